@@ -20,7 +20,7 @@ const LAYERS = [
   ["open", "not-in-browsers"],
   ["index"],
   ["watch", "sqlite"],
-  ["client"],
+  ["client", "react"],
   ["testing"],
   ["dashboard"],
   ["ops", "playground"],
@@ -42,6 +42,7 @@ const PACKAGES = {
   store: ["rxjs", "croner"],
   remote: ["rxjs"],
   client: ["rxjs", "eventsource-parser"],
+  react: ["rxjs", "react"],
   watch: ["rxjs", "eventsource-parser"],
   index: ["rxjs"],
 };
@@ -173,8 +174,15 @@ export default defineConfig(
   },
 
   {
-    // These files accept or export deprecated names.
-    files: ["lib/core/leader.ts", "lib/storage/file.ts", "lib/testing/index.ts", "lib/transport/memory.ts"],
+    // These files accept, export or test deprecated names.
+    files: [
+      "lib/core/leader.ts",
+      "lib/storage/file.ts",
+      "lib/sqlite/index.ts",
+      "lib/testing/index.ts",
+      "lib/transport/memory.ts",
+      "spec/sqlite/*.ts",
+    ],
     rules: { "@typescript-eslint/no-deprecated": "off" },
   },
 
@@ -184,7 +192,7 @@ export default defineConfig(
   { files: ["examples/**/*.cjs"], languageOptions: { globals: { __dirname: "readonly" } } },
   // A statement such as sql`DELETE …` has an effect.
   {
-    files: ["examples/sqlite/**", "lib/sqlite/**"],
+    files: ["lib/sqlite/**"],
     rules: { "@typescript-eslint/no-unused-expressions": ["error", { allowTaggedTemplates: true }] },
   },
   // Nest declares its options as a class, and tests pass doubles.

@@ -25,7 +25,7 @@ export default {
     "^rxjs/testing$": "<rootDir>/spec/support/rxjs-testing.ts",
     "^rxraft$": "<rootDir>/lib/index.ts",
     "^rxraft/(storage|transport)/(.*)$": "<rootDir>/lib/$1/$2.ts",
-    "^rxraft/(client|core|ops|recovery|sqlite|testing)$": "<rootDir>/lib/$1/index.ts",
+    "^rxraft/(client|core|ops|react|recovery|sqlite|testing)$": "<rootDir>/lib/$1/index.ts",
     "^rxraft/(prometheus|opentelemetry)$": "<rootDir>/lib/telemetry/$1.ts",
     // A worker thread needs JavaScript, and the file that says where it is needs `import.meta`.
     "^\\./worker-code\\.js$": "<rootDir>/spec/support/worker-code.ts",

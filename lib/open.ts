@@ -1,5 +1,5 @@
 import { OWN_MACHINE } from "./base/companion.js";
-import { type Clock, type Codec, systemClock } from "./base/ports.js";
+import { type Clock, type Codec, type StateMachine, systemClock } from "./base/ports.js";
 import { defaultCommandCodec, msgpackCodec } from "./codec/index.js";
 import type { NodeId } from "./core/entry.js";
 import type { NewNode } from "./core/membership.js";
@@ -16,9 +16,10 @@ import type { ReducerContext } from "./store/context.js";
 import type { LastMigration, Migrations } from "./store/evolution/migrations.js";
 import type { NoQueries, Queries } from "./store/queries/interface.js";
 import { type Probe, type Reduced, type Reducer, storeMachine } from "./store/replicated-machine.js";
+import type { Hosting } from "./store/sessions/hosting.js";
 import { sessionCodec } from "./store/sessions/session-codec.js";
 import type { SessionCommand, SessionResult } from "./store/sessions/session-command.js";
-import { withSessions } from "./store/sessions/session-machine.js";
+import { type SessionMachineOptions, withSessions } from "./store/sessions/session-machine.js";
 import type { SessionLimits } from "./store/sessions/session-limits.js";
 import { type ReplicatedNode, ReplicatedStore, type ReplicatedStoreParts } from "./store/store.js";
 import { waitingRead } from "./store/waiting-read.js";
@@ -262,57 +263,63 @@ export async function openStore<S, A, R, Q>(
   probe?: Probe,
 ): Promise<ReplicatedStore<S, A, R, Q>> {
   checkStoreOptions(options);
-  checkOnCreated(onCreated);
   const { version = 0, versionOf } = options;
   const reduced = storeMachine({ ...options, logsInitial: true, probe });
-  const machine = withSessions(reduced, {
-    ...options.sessions,
+  const { commandCodec = defaultCommandCodec<A>() } = options.node;
+  const node = { ...options.node, commandCodec: sessionCodec(commandCodec, version) };
+  const parts = await assembleStore<S, A>({ ...options, node }, onCreated, {
+    machine: reduced,
     version,
     versionOf,
     resultCodec: msgpackCodec<Reduced>(),
+    check: () => reduced.evolution.upToDate(reduced.stored().state), // throws if a migration is missing or fails
   });
-  const { commandCodec = defaultCommandCodec<A>() } = options.node;
-  const nodeOptions = { ...options.node, stateMachine: machine, commandCodec: sessionCodec(commandCodec, version) };
-  const announce = (created: ReplicatedNode<S, A>): void => {
-    options.onCreated?.(created);
-    onCreated?.(created);
+  return new ReplicatedStore({ ...parts, reduced, actionCodec: commandCodec, hasSessionCodec: true });
+}
+
+/** The options that every kind of store has. */
+interface CommonStoreOptions<S, A> extends Pick<OpenReplicatedOptions<S, A>, "sessions" | "onCreated"> {
+  readonly node: StoreNodeOptions<S, SessionCommand<A>>;
+  readonly queries?: Queries | undefined;
+}
+
+/** What makes one kind of store. */
+interface StoreKind<S, A> extends Omit<SessionMachineOptions<Reduced, A>, keyof SessionLimits> {
+  readonly machine: StateMachine<A, Reduced, void, S> & { readonly hosting: Hosting<Reduced> };
+  /** Runs once the node has the state of its previous run. If it throws, the node stops. */
+  readonly check: () => void;
+}
+
+/** Gives the machine of a store its sessions, and starts its node. Returns what all kinds of store are made of. */
+export async function assembleStore<S, A>(
+  options: CommonStoreOptions<S, A>,
+  onCreated: CommonStoreOptions<S, A>["onCreated"],
+  { machine: inner, check, ...versioning }: StoreKind<S, A>,
+): Promise<AssembledStore<S, A>> {
+  checkOnCreated(onCreated);
+  const machine = Object.assign(withSessions(inner, { ...options.sessions, ...versioning }), { [OWN_MACHINE]: true });
+  const given = { ...options.node, stateMachine: machine } as OptionsOfStoreNode<S, A>;
+  const { requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs, maxPendingReads = DEFAULT_LIMITS.maxPendingReads } =
+    given;
+  const hasAdapters = ("storage" in given || "transport" in given) && !("dataDir" in given);
+  const wrapRead: ReadWrapper<SessionCommand<A>, SessionResult<Reduced>, void, S> = (node, read) =>
+    waitingRead(node, read, { clock: clockOf(node), requestTimeoutMs, maxPendingReads });
+  const node = hasAdapters ? nodeOnAdapters(given, wrapRead) : await durableNode(given, wrapRead);
+  const announce = (): void => {
+    options.onCreated?.(node);
+    onCreated?.(node);
   };
-  // `upToDate` throws if a migration is missing or fails.
-  const parts = await startStoreNode(nodeOptions, announce, () => reduced.evolution.upToDate(reduced.stored().state));
-  const { queries } = options;
-  return new ReplicatedStore({ ...parts, queries, reduced, machine, actionCodec: commandCodec, hasSessionCodec: true });
+  await started(node, announce, () => catchUp(node).then(check));
+  const { maxPendingBytes } = memoryShares(given);
+  const limits = { requestTimeoutMs, maxPendingBytes, maxPendingProposals: given.maxPendingProposals };
+  return { node, machine, queries: options.queries, clock: clockOf(node), doesNodeWait: true, ...limits };
 }
 
 type OptionsOfStoreNode<S, A> =
   | OpenNodeOptions<SessionCommand<A>, SessionResult<Reduced>, void, S>
   | RaftNodeOptions<SessionCommand<A>, SessionResult<Reduced>, void, S>;
 
-/**
- * Starts the node of a store, whose state machine is rxraft's own, and returns it with the settings that the store needs.
- * @param check runs once the node has the state of its previous run. If it throws, the node stops.
- */
-export async function startStoreNode<S, A>(
-  options: OptionsOfStoreNode<S, A>,
-  onCreated?: (node: ReplicatedNode<S, A>) => void,
-  check?: () => void,
-): Promise<StoreNode<S, A>> {
-  Object.assign(options.stateMachine, { [OWN_MACHINE]: true });
-  const { requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs, maxPendingReads = DEFAULT_LIMITS.maxPendingReads } =
-    options;
-  const hasAdapters = ("storage" in options || "transport" in options) && !("dataDir" in options);
-  const wrapRead: ReadWrapper<SessionCommand<A>, SessionResult<Reduced>, void, S> = (node, read) =>
-    waitingRead(node, read, { clock: clockOf(node), requestTimeoutMs, maxPendingReads });
-  const node = hasAdapters ? nodeOnAdapters(options, wrapRead) : await durableNode(options, wrapRead);
-  await started(node, onCreated, async () => {
-    await catchUp(node);
-    check?.();
-  });
-  const { maxPendingBytes } = memoryShares(options);
-  const { maxPendingProposals } = options;
-  return { node, clock: clockOf(node), requestTimeoutMs, maxPendingBytes, maxPendingProposals, doesNodeWait: true };
-}
-
-type StoreNode<S, A> = Omit<ReplicatedStoreParts<S, A>, "reduced" | "machine" | "actionCodec"> & {
+type AssembledStore<S, A> = Omit<ReplicatedStoreParts<S, A>, "reduced" | "actionCodec"> & {
   readonly clock: Clock;
   readonly requestTimeoutMs: number;
 };

@@ -1,8 +1,8 @@
 /** The page of server.ts. It has no reducer: the members send it the user's list, and then the changes. */
-import { type SubmitEvent, useCallback, useMemo, useState, useSyncExternalStore } from "react";
+import { type SubmitEvent, useState } from "react";
 import { createRoot } from "react-dom/client";
 import { connect, type StoreOf } from "rxraft/client";
-import type { Observable } from "rxjs";
+import { useLive } from "rxraft/react";
 import type { handler } from "./server.js";
 import { MAX_TEXT, origins } from "./todos.js";
 
@@ -10,14 +10,14 @@ type Store = StoreOf<typeof handler>;
 
 const user = new URLSearchParams(location.search).get("user") ?? "ada";
 const urls = Object.values(origins).map((origin) => `${origin}/todos`); // behind a load balancer, just "/todos"
-const root = createRoot(document.querySelector("main") as HTMLElement);
+const root = createRoot(document.querySelector("main") as HTMLElement, { onUncaughtError: fail });
 
 const connecting: Promise<Store> = connect(urls, { token: user, state: false, presence: { type: "here" } });
 connecting.then((store) => root.render(<Todos store={store} />), fail);
 
 function Todos({ store }: { readonly store: Store }) {
-  const todos = useLive(useMemo(() => store.follow("mine"), [store])) ?? [];
-  const online = useLive(useMemo(() => store.follow("online"), [store])) ?? [];
+  const todos = useLive(store.follow("mine")) ?? [];
+  const online = useLive(store.follow("online")) ?? [];
   const connection = useLive(store.connection);
   const [draft, setDraft] = useState(() => draftOf(""));
   const [problem, setProblem] = useState("");
@@ -70,18 +70,6 @@ function Todos({ store }: { readonly store: Store }) {
       ))}
     </>
   );
-}
-
-/** The current value of a followed query, or of `store.connection`. */
-function useLive<T>(live: Observable<unknown> & { readonly getValue: () => T }): T {
-  const subscribe = useCallback(
-    (onChange: () => void) => {
-      const subscription = live.subscribe({ next: onChange, error: fail });
-      return () => subscription.unsubscribe();
-    },
-    [live],
-  );
-  return useSyncExternalStore(subscribe, live.getValue);
 }
 
 /** A page on plain HTTP has no `crypto.randomUUID`. */

@@ -123,6 +123,7 @@ export const CALL_OPTIONS: readonly string[] = Object.keys({
   timeoutMs: true,
   signal: true,
   traceparent: true,
+  commitTimeoutMs: true,
 } satisfies Record<keyof CallOptions, true>);
 
 /**
@@ -233,6 +234,12 @@ export interface CallOptions {
    * @internal
    */
   readonly traceparent?: string | null;
+  /**
+   * Replaces the `timeoutMs` of a proposal once the leader has appended it. Sessions repeat a command that may be lost,
+   * but wait for one that is merely slow.
+   * @internal
+   */
+  readonly commitTimeoutMs?: number;
 }
 
 export interface ReadOptions extends CallOptions {

@@ -1,4 +1,5 @@
 import type { MonoTypeOperatorFunction, Observable } from "rxjs";
+import type { Applied, CallOptions } from "./call.js";
 import type { Limits } from "./limits.js";
 import type { Codec, Committed } from "./ports.js";
 
@@ -6,6 +7,10 @@ import type { Codec, Committed } from "./ports.js";
 export interface CommandPath {
   readonly stateMachine: object;
   readonly commandCodec: Codec<unknown>;
+  /** The node's `propose`, without `CommandGate.intercept` and without the application's wrappers. */
+  readonly submit: (command: unknown, options: CallOptions) => Promise<Applied<unknown>>;
+  /** See `Backend.awaitEntries`. */
+  readonly awaitEntries: (isWaiting: boolean) => void;
 }
 
 /** Turns the commands of the log into those that `committed()` emits. */
@@ -15,6 +20,8 @@ export type CommandView<C> = MonoTypeOperatorFunction<Committed<C>>;
 export interface CommandGate {
   /** True if a command that has waited must pass `prepare` again. */
   readonly preparesAnew?: boolean;
+  /** Takes over a proposal that needs more work before it is submitted. Returns null for any other. */
+  intercept?(command: unknown, options: CallOptions, timeoutMs: number): Promise<Applied<unknown>> | null;
   holds(command: unknown): boolean;
   whenOpen(command: unknown, limits: Limits): Promise<void>;
   /** Resolves once the state machine has written what a new format lets it write. */

@@ -445,6 +445,11 @@ export interface TransportIdentity {
    * connection between nodes with different history ids. The node also checks the history id of every message.
    */
   readonly history?: () => number;
+  /**
+   * True if the node has a log or a snapshot, so that its peers may depend on its settings.
+   * @internal
+   */
+  readonly hasData?: boolean;
 }
 
 /**

@@ -6,6 +6,7 @@ import type { LeaderReport, MembersReport } from "../ops/member-report.js";
 import { endpointUrl } from "./addresses.js";
 import { type HttpCall, type HttpClient, type HttpReply, UnsentError } from "./http-client.js";
 import { LearnedAddresses } from "./learned-addresses.js";
+import { type NamedCall, NamedRequests } from "./named-requests.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
 
 const MAX_PAUSE_MS = 200;
@@ -25,6 +26,8 @@ export const REPLY_MARGIN_MS = 1_000;
  * this limit does not apply to them.
  */
 const MAX_REQUEST_MS = 10_000 + REPLY_MARGIN_MS;
+/** How long a listed address is tried, before the node is sought behind the given endpoints. */
+const HEAD_START_MS = 1_000;
 
 export interface ClusterClientOptions {
   readonly http: HttpClient;
@@ -44,7 +47,10 @@ export interface ClusterClientOptions {
 export class ClusterClient {
   /** Whoever sends a request past this client must `check` its endpoint first. */
   readonly learned: LearnedAddresses;
-  /** Every known address, in the order in which the client learned them. */
+  readonly named = new NamedRequests((endpoint, method, path, call) =>
+    this.options.http.send(method, this.urlOf(endpoint, path), call),
+  );
+  /** Every known address, in the order in which the client tries them. */
   readonly #endpoints: Set<string>;
 
   constructor(readonly options: ClusterClientOptions) {
@@ -90,11 +96,24 @@ export class ClusterClient {
   async stream(path: string, call: HttpCall): Promise<AsyncIterable<Uint8Array>> {
     const reply = await this.#retry(false, async (endpoint, until) => {
       const reply = await this.#attempt(endpoint, "GET", path, { ...call, isStreamed: true }, until);
+      if (reply.stream !== undefined) return { ...reply, stream: this.#demotingOnFailure(endpoint, reply.stream) };
       if (reply.status !== 400 || refusalOf(reply).code !== "bad_parameter") return reply;
       throw new UnsentError(`${endpoint}: the node may run an older rxraft: ${refusalOf(reply).message}`);
     });
     if (reply.stream === undefined) throw refusalError(reply);
     return reply.stream;
+  }
+
+  /** If the stream fails, its node is asked last from then on. It may be frozen, and would delay every request. */
+  async *#demotingOnFailure(endpoint: string, stream: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+    try {
+      yield* stream;
+    } catch (error) {
+      const aliases = this.endpoints.filter((each) => this.urlOf(each, "") === this.urlOf(endpoint, ""));
+      for (const alias of aliases) this.#endpoints.delete(alias);
+      this.learn(aliases);
+      throw error;
+    }
   }
 
   /** Learns the members' addresses while the given endpoints still answer, and can vouch for them. */
@@ -115,7 +134,7 @@ export class ClusterClient {
       const next = await this.#find(leader.id, until, leader.http);
       if (next === null)
         throw new UnsentError(`${endpoint}: only the leader can do this, but ${unknownAddress(leader.id)}`);
-      return next === endpoint ? reply : this.#attempt(next, method, path, jsonCall(body), until);
+      return this.#attempt(next, method, path, { ...jsonCall(body), node: leader.id }, until);
     });
   }
 
@@ -138,9 +157,15 @@ export class ClusterClient {
     const endpoint = await this.#find(id, this.#deadline());
     if (endpoint === null) throw new CliError(unknownAddress(id));
     await this.#refuseOtherNode(id, endpoint);
-    const call = { ...given, timeoutMs: this.options.timeoutMs + REPLY_MARGIN_MS };
+    const call = { ...given, node: id, timeoutMs: this.options.timeoutMs + REPLY_MARGIN_MS };
     const isWrite = method !== "GET" && call.isStreamed !== true;
-    return this.#retry(isWrite, () => this.#send(endpoint, method, path, call), endpoint);
+    let attempts = 0;
+    const ask = async (_: string, until: number): Promise<HttpReply> => {
+      // An attempt may have revealed a balancer, through which a node of an earlier release can't be changed.
+      const better = attempts++ > 0 && this.named.balancers.has(endpoint) ? await this.#find(id, until) : null;
+      return this.#send(better ?? endpoint, method, path, call);
+    };
+    return this.#retry(isWrite, ask, endpoint);
   }
 
   /**
@@ -165,7 +190,7 @@ export class ClusterClient {
     const seen = await this.json<MembersReport>(this.anyNode("GET", "/members"));
     if (seen.leader === null || seen.leader.id === seen.node) return seen;
     const endpoint = await this.#find(seen.leader.id, until, seen.leader.http);
-    return (endpoint === null ? null : await this.#membersAt(endpoint, until)) ?? seen;
+    return (endpoint === null ? null : await this.#membersAt(endpoint, until, seen.leader.id)) ?? seen;
   }
 
   /** Parses the JSON body of a response. @throws {CliError} when the response is an error. */
@@ -180,7 +205,7 @@ export class ClusterClient {
    * node, the client first checks that the node answers `/healthz`. For a write, `until` limits only this check; the
    * write itself may take up to `MAX_REQUEST_MS`.
    */
-  async #attempt(endpoint: string, method: string, path: string, call: HttpCall, until: number): Promise<HttpReply> {
+  async #attempt(endpoint: string, method: string, path: string, call: NamedCall, until: number): Promise<HttpReply> {
     const timeoutMs = this.#waitMs(until);
     if (method === "GET") return this.#send(endpoint, method, path, { ...call, timeoutMs });
     await this.#send(endpoint, "GET", "/healthz", { timeoutMs }).catch((error: unknown) => {
@@ -193,16 +218,30 @@ export class ClusterClient {
    * Sends a request, and prefixes any error message with the endpoint. The prefix is added here, because one attempt
    * may involve two nodes: a follower, and then the leader that the follower names.
    */
-  async #send(endpoint: string, method: string, path: string, call: HttpCall): Promise<HttpReply> {
+  async #send(endpoint: string, method: string, path: string, call: NamedCall): Promise<HttpReply> {
     try {
       await this.learned.check(endpoint, call.timeoutMs ?? MAX_REQUEST_MS).catch((error: unknown) => {
         throw new UnsentError(error);
       });
-      return await this.options.http.send(method, this.urlOf(endpoint, path), call);
+      return await this.named.send(endpoint, method, path, call);
     } catch (error) {
       const named = new Error(`${endpoint}: ${messageOf(error)}`, { cause: error });
       throw error instanceof UnsentError ? new UnsentError(named) : named;
     }
+  }
+
+  /** Finds an endpoint that leads to a node: its own address, or else a given endpoint that is a load balancer. */
+  async #find(id: string, until: number, hint: string | null = null): Promise<string | null> {
+    const { endpoints: given, now } = this.options;
+    const own = await this.#lookUp(id, until, hint);
+    if (own !== null && given.includes(own)) return own;
+    const leadsToNode = async (endpoint: string, deadline: number): Promise<boolean> =>
+      (await this.#membersAt(endpoint, deadline, id))?.node === id;
+    if (own !== null && (await leadsToNode(own, Math.min(until, now() + HEAD_START_MS)))) return own;
+    for (const [i, endpoint] of given.entries())
+      if (now() < until && (await leadsToNode(endpoint, this.#endOfShare(until, given.length - i + 1))))
+        return endpoint;
+    return own;
   }
 
   /**
@@ -211,7 +250,7 @@ export class ClusterClient {
    * user has given come first. Returns null if no answer reveals the address before the deadline `until`.
    * @param hint the address that a node has already listed for `id`.
    */
-  async #find(id: string, until: number, hint: string | null = null): Promise<string | null> {
+  async #lookUp(id: string, until: number, hint: string | null): Promise<string | null> {
     const given = this.options.endpoints;
     let listed = hint;
     if (listed !== null && given.length === 1) return listed; // the hint has come from the only endpoint
@@ -221,7 +260,7 @@ export class ClusterClient {
       const shares = known.length - i + (listed === null ? 0 : 1); // a listed address needs some of the time, too
       const report = await this.#membersAt(endpoint, this.#endOfShare(until, shares));
       if (report === null) continue;
-      if (report.node === id) return endpoint;
+      if (report.node === id && !this.named.balancers.has(endpoint)) return endpoint;
       listed ??= report.effective.members.find((member) => member.id === id)?.http ?? null;
       if (listed === null) known.push(...this.#learnFrom(report));
     }
@@ -233,9 +272,9 @@ export class ClusterClient {
    * server is not an rxraft node.
    * @throws {CliError} when access is denied by one of `options.endpoints`.
    */
-  async #membersAt(endpoint: string, until: number): Promise<MembersReport | null> {
+  async #membersAt(endpoint: string, until: number, node?: string): Promise<MembersReport | null> {
     try {
-      const reply = await this.#send(endpoint, "GET", "/members", { timeoutMs: this.#waitMs(until) });
+      const reply = await this.#send(endpoint, "GET", "/members", { node, timeoutMs: this.#waitMs(until) });
       const report = jsonOf(reply) as Partial<MembersReport> | null;
       return Array.isArray(report?.effective?.members) ? (report as MembersReport) : null;
     } catch (error) {
@@ -282,7 +321,8 @@ export class ClusterClient {
         if (reply.status === 507) diskFull = reply;
         else mayImprove = true;
         outcomes.set(endpoint, { answer: refusalOf(reply).message });
-        if (only !== undefined) continue;
+        // Only in the rounds 1, 2, 4, 8…: equal rounds could keep step with a round robin, and always meet the same node.
+        if (only !== undefined || !Number.isInteger(Math.log2(round))) continue;
         const report = await this.#membersAt(endpoint, this.#endOfShare(giveUpAt, known.length - i));
         if (report !== null) known.push(...this.#learnFrom(report));
       }
@@ -382,6 +422,8 @@ export class AccessError extends CliError {}
 interface Refusal {
   readonly code: string;
   readonly message: string;
+  /** With `wrong_node`: the node that has answered. */
+  readonly node?: string;
   readonly leader?: LeaderReport | null;
   readonly problems?: readonly string[];
 }

@@ -34,21 +34,26 @@ The exit code is 0 if the states are equal, 5 if they differ, and 6 if not all m
   ],
   run: async (context) => {
     const deadline = context.now() + context.cluster.options.timeoutMs;
-    const endpoint = await findMember(context, Math.min(deadline, context.now() + 1000 * DEFAULT_TIMEOUT_S));
+    const member = await findMember(context, Math.min(deadline, context.now() + 1000 * DEFAULT_TIMEOUT_S));
     context.notes.progress("comparing…");
     const timeoutMs = Math.max(1, Math.ceil(deadline - context.now()));
-    const compared = await compareAt(endpoint, context.cluster, timeoutMs).finally(() => context.notes.progress(""));
+    const compared = await compareAt(member, context.cluster, timeoutMs).finally(() => context.notes.progress(""));
     print(context, compared, () => linesOf(compared, context.terminal.style));
     return VERDICT_EXIT[compared.comparison.verdict];
   },
 };
 
-/** Returns the endpoint to ask. A cluster that is down, or that has no leader, doesn't get the long time limit. */
-async function findMember(context: ClientContext, deadline: number): Promise<string> {
+interface Member {
+  readonly node: string;
+  readonly endpoint: string;
+}
+
+/** Returns the member to ask. A cluster that is down, or that has no leader, doesn't get the long time limit. */
+async function findMember(context: ClientContext, deadline: number): Promise<Member> {
   for (;;) {
     const found = await survey(context.cluster);
-    const endpoint = bestOf(found);
-    if (endpoint !== null) return endpoint;
+    const member = bestOf(found);
+    if (member !== null) return member;
     if (context.now() + RETRY_MS >= deadline) {
       const reason = found.answers.size === 0 ? NO_ANSWER_ADVICE : "there is no leader; see `rxraft status`";
       throw new CliError(reason, EXIT.unavailable);
@@ -58,20 +63,21 @@ async function findMember(context: ClientContext, deadline: number): Promise<str
 }
 
 /** Any member with a leader will do. But the leader runs the checks, so it knows at once if it can't. */
-function bestOf({ answers }: Survey): string | null {
+function bestOf({ answers }: Survey): Member | null {
   const led = [...answers.values()]
     .filter(({ metrics }) => metrics.runningState === "running" && metrics.leaderId !== null)
     .sort((a, b) => b.metrics.term - a.metrics.term);
   const best = led.find(({ metrics }) => metrics.nodeId === led[0]?.metrics.leaderId) ?? led[0];
-  if (best === undefined || best.metrics.comparison !== undefined) return best?.endpoint ?? null;
+  if (best === undefined) return null;
+  if (best.metrics.comparison !== undefined) return { node: best.metrics.nodeId, endpoint: best.endpoint };
   const problem = `node ${best.metrics.nodeId} runs an older rxraft, which compares nothing; upgrade all members`;
   throw new CliError(printable(problem), EXIT.unchecked);
 }
 
-async function compareAt(endpoint: string, cluster: ClusterClient, timeoutMs: number): Promise<Compared> {
+async function compareAt({ node, endpoint }: Member, cluster: ClusterClient, timeoutMs: number): Promise<Compared> {
   const call = { body: JSON.stringify({ timeoutMs }), headers: { "Content-Type": "application/json" } };
-  const reply = await cluster.options.http
-    .send("POST", cluster.urlOf(endpoint, "/compare"), { ...call, timeoutMs: timeoutMs + REPLY_MARGIN_MS })
+  const reply = await cluster.named
+    .send(endpoint, "POST", "/compare", { ...call, node, timeoutMs: timeoutMs + REPLY_MARGIN_MS })
     .catch((error: unknown) => {
       throw new CliError(printable(`no answer from ${endpoint}: ${messageOf(error)}`), EXIT.unavailable);
     });

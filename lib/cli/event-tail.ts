@@ -29,8 +29,9 @@ export function eventsOf(
   query: string,
   lastEventId: string,
   credentials: ClientCredentials,
+  node?: string,
 ): Observable<Batch> {
-  const client = new NodeClient(url, { fetch: fetchWith(credentials) });
+  const client = new NodeClient(url, { node, fetch: fetchWith(credentials) });
   const silence = (): Error => new Error(`no data arrived for ${SILENCE_MS / 1000} s`);
   return client.events(query, lastEventId).pipe(timeout({ each: SILENCE_MS, with: () => throwError(silence) }));
 }

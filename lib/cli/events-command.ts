@@ -20,7 +20,8 @@ import type { StreamItem } from "../events/buffer.js";
 import { ESSENTIAL_EVENTS } from "../events/text.js";
 import { httpOf } from "../ops/member-report.js";
 import { type Answer, followCluster, type Report, type View } from "../watch/follow-cluster.js";
-import { type Batch, isDenial, Refusal } from "../watch/node-client.js";
+import type { Batch } from "../watch/node-client.js";
+import { isDenial, Refusal } from "../watch/refusal.js";
 import { type ClientCommand, type ClientContext, printJson } from "./client-command.js";
 import { AccessError, accessError, type ClusterClient, setAddressCommand } from "./cluster-client.js";
 import { EventPrinter, isEssential } from "./event-line.js";
@@ -90,13 +91,14 @@ function follow(context: ClientContext, types: readonly string[], end: AbortSign
     urls: cluster.options.endpoints,
     since: flags.since ?? "now",
     isFiltered: true,
-    ask: (endpoint) => defer(() => answerAt(endpoint, cluster)),
+    balancers: cluster.named.balancers,
+    ask: (endpoint, node) => defer(() => answerAt(endpoint, cluster, node)),
     stream: ({ node, url, since }, lastEventId, { runId, seq }) => {
       if (flags.node?.includes(node) === false) return NEVER;
       // A filtered stream may break before it has sent any id. It must still resume where it began.
       const position = lastEventId === "" && since === "now" ? `${runId}:${seq}` : lastEventId;
       const open = (selection: string): Observable<Batch> =>
-        eventsOf(cluster.urlOf(url, ""), `since=${since}${selection}`, position, credentials);
+        eventsOf(cluster.urlOf(url, ""), `since=${since}${selection}`, position, credentials, node);
       return open(query).pipe(
         catchError((error: unknown) => {
           if (!(error instanceof Refusal) || error.status !== 400 || query === "") throw error;
@@ -110,8 +112,12 @@ function follow(context: ClientContext, types: readonly string[], end: AbortSign
 }
 
 /** Reads the metrics, because the first release has no `/discovery.json`. */
-async function answerAt(endpoint: string, cluster: ClusterClient): Promise<Answer & { runId: string }> {
-  const { nodeId: node, runId, seq, term, membership } = await metricsAt(endpoint, cluster);
+async function answerAt(
+  endpoint: string,
+  cluster: ClusterClient,
+  wanted?: string,
+): Promise<Answer & { runId: string }> {
+  const { nodeId: node, runId, seq, term, membership } = await metricsAt(endpoint, cluster, wanted);
   const identity = await cluster.learned.identityAt(endpoint, PROBE_TIMEOUT_MS);
   const { effective, effectiveIndex } = membership;
   return { node, ...identity, runId, seq, term, membershipIndex: effectiveIndex, members: addressesIn(effective) };

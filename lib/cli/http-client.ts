@@ -33,7 +33,7 @@ export interface HttpCall {
    */
   readonly isStreamed?: boolean;
   /** With `isStreamed`: replaces the timeout once the response has begun. */
-  readonly silenceMs?: number;
+  readonly silenceMs?: (headers: IncomingHttpHeaders) => number;
 }
 
 export interface ClientCredentials {
@@ -98,9 +98,8 @@ export class HttpClient {
       outgoing.on("error", (error) => reject(isConnected ? error : new UnsentError(error)));
       outgoing.on("response", (incoming) => {
         if (!isStreamed || incoming.statusCode !== 200) return void readReply(incoming).then(resolve, reject);
-        const { silenceMs = timeoutMs } = call;
-        incoming.setTimeout(silenceMs, () => incoming.destroy(new Error(`no data for ${silenceMs} ms`)));
-        resolve({ status: 200, headers: incoming.headers, body: Buffer.alloc(0), stream: incoming });
+        const stream = chunksOf(incoming, call.silenceMs?.(incoming.headers) ?? timeoutMs);
+        resolve({ status: 200, headers: incoming.headers, body: Buffer.alloc(0), stream });
       });
       outgoing.end(body);
     }).finally(() => clearTimeout(timer));
@@ -148,6 +147,21 @@ export function openRequest(url: string, options: RequestOptions, { ca, token }:
     return token === undefined ? outgoing : outgoing.setHeader("Authorization", `Bearer ${token.secret}`);
   } catch (error) {
     throw new UnsentError(error);
+  }
+}
+
+/** Only the wait for a chunk counts as silence, not the time that the reader takes. */
+async function* chunksOf(incoming: IncomingMessage, silenceMs: number): AsyncGenerator<Uint8Array> {
+  const giveUp = (): void => void incoming.destroy(new Error(`no data for ${silenceMs} ms`));
+  let timer = setTimeout(giveUp, silenceMs);
+  try {
+    for await (const chunk of incoming) {
+      clearTimeout(timer);
+      yield chunk as Uint8Array;
+      timer = setTimeout(giveUp, silenceMs);
+    }
+  } finally {
+    clearTimeout(timer);
   }
 }
 

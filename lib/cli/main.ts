@@ -10,6 +10,7 @@ import { pause } from "../base/waits.js";
 import { runCheck } from "./check/command.js";
 import type { ProcessContext } from "./client-command.js";
 import { type CommandContext, runCluster } from "./cluster-command.js";
+import { exportFile, importFile } from "./database-commands.js";
 import { readInput, readLine } from "./input.js";
 import { type Actions, runClient, runProgram } from "./program.js";
 import { recover, restore } from "./recovery-commands.js";
@@ -47,6 +48,8 @@ const actions: Actions = {
         ),
   recover: (flags) => recover(flags, processContext()),
   restore: (file, flags) => restore(file, flags, processContext()),
+  import: (database, backup, flags) => importFile(database, backup, flags, processContext()),
+  export: (backup, database) => exportFile(backup, database, processContext()),
   client: (command, args, flags) => runClient(command, args, flags, processContext()),
 };
 

@@ -32,6 +32,7 @@ import {
 import { ClusterClient, REPLY_MARGIN_MS } from "./cluster-client.js";
 import { compareCommand } from "./compare-command.js";
 import { eventsCommand } from "./events-command.js";
+import type { ImportFlags } from "./database-commands.js";
 import { HttpClient } from "./http-client.js";
 import { delCommand, getCommand, listCommand, putCommand } from "./kv-commands.js";
 import { lockCommand, locksCommand } from "./lock-commands.js";
@@ -50,6 +51,8 @@ export interface Actions {
   cluster(flags: ClusterFlags): Promise<number>;
   recover(flags: RecoverFlags): Promise<number>;
   restore(file: string, flags: RestoreFlags): Promise<number>;
+  import(database: string, backup: string, flags: ImportFlags): Promise<number>;
+  export(backup: string, database: string): Promise<number>;
   client(command: ClientCommand, args: readonly string[], flags: ClientFlags): Promise<number>;
 }
 
@@ -111,6 +114,17 @@ export async function runProgram(
   );
   program.addCommand(
     recoverCommand().action(async (flags: RecoverFlags) => void (exitCode = await actions.recover(flags))),
+  );
+  program.addCommand(
+    importCommand().action(
+      async (database: string, backup: string, flags: ImportFlags) =>
+        void (exitCode = await actions.import(database, backup, flags)),
+    ),
+  );
+  program.addCommand(
+    exportCommand().action(
+      async (backup: string, database: string) => void (exitCode = await actions.export(backup, database)),
+    ),
   );
   inheritSettings(program);
   try {
@@ -281,7 +295,7 @@ function clusterCommand(): Command {
 function restoreCommand(): Command {
   return new Command("restore")
     .description("Begin a new cluster with the state of a backup. Every write after the backup is lost.")
-    .argument("<file>", "a file that `rxraft backup` has written")
+    .argument("<file>", "a file that `rxraft backup` or `rxraft import` has written")
     .requiredOption("--id <id>", "the node that gets the backup: the id in --peers that sorts first", parsed(parseId))
     .requiredOption(
       "--peers <id=host:port/http-port,…>",
@@ -293,6 +307,27 @@ function restoreCommand(): Command {
     .addOption(lockWaitOption())
     .addOption(optionOf(OPTIONS.yes))
     .addHelpText("after", RESTORE_HELP);
+}
+
+function importCommand(): Command {
+  return new Command("import")
+    .description("Turn a SQLite file into a backup, with which `rxraft restore` begins a cluster of openDatabase.")
+    .argument("<database>", "the SQLite file; it stays untouched")
+    .argument("<backup>", "the file to write; it must not exist")
+    .option(
+      "--migrations <count>",
+      "required: how many of your program's migrations the file has had",
+      integer(0, 100_000),
+    )
+    .addHelpText("after", IMPORT_HELP);
+}
+
+function exportCommand(): Command {
+  return new Command("export")
+    .description("Turn the backup of a SQLite service into a plain SQLite file.")
+    .argument("<backup>", "a file that `rxraft backup` has written")
+    .argument("<database>", "the file to write; it must not exist")
+    .addHelpText("after", EXPORT_HELP);
 }
 
 function recoverCommand(): Command {
@@ -401,6 +436,20 @@ Exit codes: 0 done, 1 failed or declined, 2 wrong usage.
 
 Examples:
   rxraft restore monday.backup --id a --data ./data --peers a=10.0.0.1:7101/8101,b=10.0.0.2:7101/8101,c=10.0.0.3:7101/8101`;
+
+const IMPORT_HELP = `
+Stop the program that writes to the file first. The command needs the package better-sqlite3.
+Exit codes: 0 done, 1 failed, 2 wrong usage.
+
+Examples:
+  rxraft import app.sqlite app.backup --migrations 3    the cluster goes on with migration 4`;
+
+const EXPORT_HELP = `
+The file has no timers, locks or idempotency keys. The command needs the package better-sqlite3.
+Exit codes: 0 done, 1 failed, 2 wrong usage.
+
+Examples:
+  rxraft export monday.backup monday.sqlite`;
 
 const RECOVER_HELP = `
 The command says what may be lost, and asks before it acts. If no node has intact data, use \`rxraft restore\`.

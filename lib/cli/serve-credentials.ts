@@ -43,11 +43,11 @@ export async function loadCredentials(flags: ServeFlags, log: Log): Promise<Cred
   const nodeFiles = { "--tls-ca": flags.tlsCa, "--tls-cert": flags.tlsCert, "--tls-key": flags.tlsKey };
   const httpFiles = { "--http-cert": flags.httpCert, "--http-key": flags.httpKey };
   return {
-    secret: await Credential.load({ "--secret-file": flags.secretFile }, log, ([text = ""]) => ({
-      value: checkedSecret(text),
+    secret: await Credential.load({ "--secret-file": flags.secretFile }, log, ([text = ""], previous?: string) => ({
+      value: checkedSecret(text, previous),
       certificates: [],
     })),
-    nodeTls: await Credential.load(nodeFiles, log, ([ca = "", cert = "", key = ""]) => {
+    nodeTls: await Credential.load<TlsOptions>(nodeFiles, log, ([ca = "", cert = "", key = ""]) => {
       checkNodeTls({ ca, cert, key }, { clusterId: flags.clusterId, nodeId: flags.id });
       return { value: { ca, cert, key }, certificates: certificatesIn(cert + ca) };
     }),
@@ -74,9 +74,11 @@ export function secretOfEnvironment({ RXRAFT_SECRET: text }: NodeJS.ProcessEnv):
   }
 }
 
-function checkedSecret(text: string): string {
+/** At the start, the node judges a text that looks like something else, because only it knows whether it has data. */
+function checkedSecret(text: string, previous = text): string {
   try {
-    parseSecrets(text);
+    const { mistake } = parseSecrets(text);
+    if (mistake !== null && parseSecrets(previous).mistake === null) throw new Error(mistake);
     return text;
   } catch (error) {
     throw new Error(`${messageOf(error)}; use ${SECRET_RULE}`, { cause: error });
@@ -105,7 +107,7 @@ class Credential<T> {
   private constructor(
     private readonly files: Files,
     private readonly log: Log,
-    private readonly parse: (texts: readonly string[]) => Parsed<T>,
+    private readonly parse: (texts: readonly string[], previous?: T) => Parsed<T>,
     private texts: readonly string[],
     private parsed: Parsed<T>,
   ) {}
@@ -114,7 +116,7 @@ class Credential<T> {
   static async load<T>(
     files: Files,
     log: Log,
-    parse: (texts: readonly string[]) => Parsed<T>,
+    parse: (texts: readonly string[], previous?: T) => Parsed<T>,
   ): Promise<Credential<T> | null> {
     if (Object.values(files).every((path) => path === undefined)) return null;
     const paths = Object.fromEntries(Object.entries(files).map(([name, path]) => [name, path && pathOf(name, path)]));
@@ -153,7 +155,7 @@ class Credential<T> {
   }
 
   #replace(texts: readonly string[], nowMs: number): void {
-    const parsed = this.parse(texts);
+    const parsed = this.parse(texts, this.value);
     const [own] = parsed.certificates;
     if (own !== undefined && (nowMs < Date.parse(own.validFrom) || nowMs > Date.parse(own.validTo)))
       throw new Error(`the new certificate is valid only from ${own.validFrom} to ${own.validTo}`);

@@ -232,13 +232,34 @@ export async function survey(cluster: ClusterClient): Promise<Survey> {
   let latest: RaftMetrics["membership"] | null = null;
   for (const { membership } of [...answers.values()].map(({ metrics }) => metrics))
     if (membership.effectiveIndex >= (latest?.effectiveIndex ?? 0)) latest = membership;
-  return { answers, errors, configuration: latest?.effective ?? null };
+  const found = { answers, errors, configuration: latest?.effective ?? null };
+  return { ...found, answers: new Map([...answers, ...(await behindBalancers(found, cluster))]) };
 }
 
-export async function metricsAt(endpoint: string, cluster: ClusterClient): Promise<RaftMetrics> {
-  const url = cluster.urlOf(endpoint, "/metrics.json");
-  const reply = await cluster.options.http.send("GET", url, { timeoutMs: PROBE_TIMEOUT_MS });
+/** Seeks the members that have not answered behind the given endpoints, because each may be a load balancer. */
+async function behindBalancers(
+  { answers, errors, configuration }: Survey,
+  cluster: ClusterClient,
+): Promise<Survey["answers"]> {
+  const members = Object.entries(configuration?.nodes ?? {});
+  const isOfOneMember = (endpoint: string): boolean =>
+    members.filter(([, info]) => httpOf(info) === endpoint).length === 1;
+  const endpoints = cluster.options.endpoints.filter((endpoint) => !errors.has(endpoint) && !isOfOneMember(endpoint));
+  const missing = members.filter(([id]) => !answers.has(id));
+  const searches = missing.flatMap(([id]) =>
+    endpoints.map(async (endpoint) => ({ endpoint, metrics: await metricsAt(endpoint, cluster, id) })),
+  );
+  // A member that is not found keeps the error of its own address.
+  const found = (await Promise.allSettled(searches)).flatMap((each) => (each.status === "fulfilled" ? each.value : []));
+  return new Map(
+    found.filter(({ metrics }) => !answers.has(metrics.nodeId)).map((each) => [each.metrics.nodeId, each]),
+  );
+}
+
+export async function metricsAt(endpoint: string, { named }: ClusterClient, node?: string): Promise<RaftMetrics> {
+  const reply = await named.send(endpoint, "GET", "/metrics.json", { node, timeoutMs: PROBE_TIMEOUT_MS });
   const metrics = jsonOf(reply) as Partial<RaftMetrics> | null;
-  if (metrics?.membership === undefined) throw refusalError(reply);
+  if (metrics?.membership === undefined || metrics.nodeId === undefined) throw refusalError(reply);
+  named.balancers.note(endpoint, metrics.nodeId);
   return metrics as RaftMetrics;
 }

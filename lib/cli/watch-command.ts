@@ -1,11 +1,14 @@
 import { printable } from "../base/printable.js";
 import { prefixProblem } from "../server/kv-machine.js";
+import { PULSE_HEADER, PULSE_MS } from "../server/watches.js";
 import { type SseMessage, SseParser } from "../watch/sse-parser.js";
 import { type ClientCommand, type ClientContext, print } from "./client-command.js";
 import { SILENCE_MS } from "./event-tail.js";
 import { CliError, EXIT, interruptedExit, messageOf, unlessInterrupted } from "./terminal.js";
 
 const RETRY_MS = 500;
+/** A node that misses this many pulses counts as frozen. */
+const MAX_MISSED_PULSES = 5;
 
 export const watchCommand: ClientCommand = {
   name: "watch",
@@ -62,7 +65,10 @@ class Watcher {
     const headers = this.#lastEventId === "" ? {} : { "Last-Event-ID": this.#lastEventId };
     const path = `/kv?watch&values=base64&prefix=${encodeURIComponent(this.prefix)}`;
     await cluster.learnMembers();
-    return cluster.stream(path, { headers, silenceMs: SILENCE_MS });
+    return cluster.stream(path, {
+      headers: { ...headers, [PULSE_HEADER]: "true" },
+      silenceMs: (answered) => (PULSE_HEADER in answered ? MAX_MISSED_PULSES * PULSE_MS : SILENCE_MS),
+    });
   }
 
   /** Null if the command is interrupted first. */

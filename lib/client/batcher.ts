@@ -1,7 +1,8 @@
 import { Interruption } from "../base/call.js";
 import { CommandTooLargeError } from "../base/errors.js";
-import { type CallSignal, systemClock } from "../base/ports.js";
+import type { CallSignal } from "../base/ports.js";
 import { type Answer, type Call, MAX_BATCH } from "../remote/protocol.js";
+import { clientClock } from "./page.js";
 
 /** Stays below the 1 MiB that nginx and Fastify take by default, also in base64. A larger action travels alone. */
 const MAX_BATCH_BYTES = 512 << 10;
@@ -32,6 +33,8 @@ export class Batcher {
       signal: CallSignal,
       onLife: () => void,
     ) => Promise<readonly Answer[]>,
+    /** After this time without a request, one more than `maxRequests` may begin. */
+    private readonly slowMs = SLOW_MS,
   ) {}
 
   /** A call whose signal has aborted may never settle. @param onLife see `Link.call`. */
@@ -55,7 +58,7 @@ export class Batcher {
     (typeof setImmediate === "function" ? setImmediate : queueMicrotask)(() => {
       this.isDue = false;
       while (this.waiting.size > 0 && this.mayRequest()) {
-        this.requestedAt = systemClock.now();
+        this.requestedAt = clientClock.now();
         void this.request(this.take());
       }
     });
@@ -64,7 +67,7 @@ export class Batcher {
   /** A slow claim goes on beside its next attempt, and must not hold that up. A single request keeps an order. */
   private mayRequest(): boolean {
     const { requests, maxRequests } = this;
-    return requests < maxRequests || (maxRequests > 1 && systemClock.now() - this.requestedAt >= SLOW_MS);
+    return requests < maxRequests || (maxRequests > 1 && clientClock.now() - this.requestedAt >= this.slowMs);
   }
 
   private take(): WaitingCall[] {

@@ -9,7 +9,7 @@ import type { RemoteStore, Store } from "../store/interface.js";
 import type { UnknownQueries } from "../store/queries/interface.js";
 import { credentialProblems, type Credentials } from "./credentials.js";
 import { HttpLink } from "./http-link.js";
-import { clientClock, isPageShown, pageUrl, processName } from "./page.js";
+import { backgroundClock, clientClock, isPageShown, pageUrl, processName } from "./page.js";
 import { openRemoteStore, LISTENER_OPTIONS } from "./remote-store.js";
 
 /** `timeoutMs` and `signal` apply only to `connect` itself. */
@@ -55,10 +55,10 @@ export interface ConnectOptions extends CallOptions, Credentials {
  * todos.state.subscribe({ next: render, error: showError });
  * await todos.dispatch({ type: 'add', text: 'Buy milk' });
  */
-export function connect<S = unknown, A = unknown, R = never, Q = UnknownQueries>(
+export function connect<S = unknown, A = unknown, R = never, Q = UnknownQueries, Dispatch = unknown>(
   urls: string | URL | readonly (string | URL)[],
   options?: ConnectOptions,
-): Promise<RemoteStore<S, A, R, Q>>;
+): Promise<RemoteStore<S, A, R, Q, Dispatch>>;
 /** @hidden `ReturnType<typeof connect>` and mocks take the last signature, so a fake of `Store` still fits them. */
 export function connect<S = unknown, A = unknown, R = never>(
   urls: string | URL | readonly (string | URL)[],
@@ -96,6 +96,7 @@ export async function connect(
   const links = bases.map((base) => new HttpLink(base, caller, { token, headers }));
   const settings = {
     clock: clientClock,
+    backgroundClock,
     random: secureRandom,
     isShown: isPageShown(),
     hasState,

@@ -1,8 +1,9 @@
 import { EncodingError, messageOf } from "../base/errors.js";
+import { Baseline } from "../codec/delta.js";
 import { frozenDecoder } from "../codec/index.js";
 import { patched } from "../codec/patch.js";
 import type { LogIndex } from "../core/entry.js";
-import type { Frame } from "../remote/protocol.js";
+import type { Frame, Greeting } from "../remote/protocol.js";
 import { fromWire } from "../remote/wire-errors.js";
 import type { Outcome } from "../store/queries/followed.js";
 
@@ -18,15 +19,24 @@ export interface Received {
 
 /** Folds the frames of a member into its view and its answers. */
 export class FrameReader {
+  /** Null until a stream has sent it. */
+  greeting: Greeting | null = null;
   private readonly decode = frozenDecoder();
 
-  /** @param isFollowed false for the id of a query that nobody waits for any more. */
-  constructor(private readonly isFollowed: (id: number) => boolean) {}
+  /**
+   * @param isFollowed false for the id of a query that nobody waits for any more.
+   * @param baseline what the request has said that the client has.
+   */
+  constructor(
+    private readonly isFollowed: (id: number) => boolean,
+    private readonly baseline = new Baseline([], 0),
+  ) {}
 
   /** Returns `before` if the frame changes nothing. @throws the error of a stream's last frame. */
   after(before: Received | null, bytes: Uint8Array): Received | null {
     const frame = this.frameOf(bytes);
     if (frame.type === "end") throw fromWire(frame.error);
+    if (frame.type === "greeting") this.greeting = frame;
     if (frame.type === "answers") {
       const view = frame.view === null ? null : this.after(before, frame.view);
       const answers = new Map([...(before?.answers ?? [])].filter(([id]) => this.isFollowed(id)));
@@ -52,7 +62,9 @@ export class FrameReader {
 
   private frameOf(bytes: Uint8Array): Frame {
     try {
-      return this.decode(bytes) as Frame;
+      const frame = this.decode(bytes) as Frame;
+      if (frame.type !== "delta") return frame;
+      return { type: "view", index: frame.index, view: this.decode(this.baseline.restore(frame.delta)) };
     } catch (error) {
       throw new EncodingError(`the member has sent a broken frame: ${messageOf(error)}`);
     }

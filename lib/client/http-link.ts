@@ -6,7 +6,15 @@ import { EncodingError, TransportError } from "../base/errors.js";
 import type { CallSignal } from "../base/ports.js";
 import { pause } from "../base/waits.js";
 import { msgpackCodec } from "../codec/index.js";
-import { type Answer, type Call, type Caller, type Following, type Link, PROTOCOL } from "../remote/protocol.js";
+import {
+  type Answer,
+  type Call,
+  type Caller,
+  type Following,
+  isOnlyView,
+  type Link,
+  PROTOCOL,
+} from "../remote/protocol.js";
 import { Batcher } from "./batcher.js";
 import { type Credentials, headersOf } from "./credentials.js";
 import { refusalOf, transportError } from "./http-errors.js";
@@ -23,6 +31,8 @@ import { answerTo, UnsentError } from "./links.js";
 import { ConnectionShare } from "./page-connections.js";
 import { clientClock, foreignPageAdvice, isPage, isPageHidden } from "./page.js";
 
+/** Leaves a page connections for its locks while commits are slow. */
+const REPEATS_GAP_MS = 1_500;
 const PAGE_POLL_MS = 500;
 /** A link is taken to carry at least `bytes` in `ms`. */
 const SLOWEST_UPLOAD = { bytes: 8 << 10, ms: 1_000 };
@@ -34,12 +44,16 @@ export class HttpLink implements Link {
   private readonly codec = msgpackCodec<unknown>();
   /** One request at a time, so that actions keep their order. Locks don't wait for them. */
   private readonly actions = new Batcher(1, (...batch) => this.post(...batch));
+  /** These wait for a slow commit, and must not keep new actions out of the log meanwhile. */
+  private readonly repeats = new Batcher(2, (...batch) => this.post(...batch), REPEATS_GAP_MS);
   private readonly locks = new Batcher(2, (...batch) => this.post(...batch));
   /** A member holds renewals back to merge them, and a release must not wait for that. A page has few connections. */
   private readonly renewals = isPage() ? this.locks : new Batcher(2, (...batch) => this.post(...batch));
   private readonly share: ConnectionShare;
   /** By the path: until when the server wants no request, and why. */
   private readonly rests = new Map<string, { readonly until: number; readonly reason: string }>();
+  /** For a page that is being left. It can't wait for the functions of `credentials`. */
+  private latestHeaders: Record<string, string> | null = null;
   private needsNewConnection = false;
 
   /**
@@ -57,7 +71,8 @@ export class HttpLink implements Link {
   }
 
   call(call: Call, signal: CallSignal, onLife?: () => void): Promise<Answer> {
-    if (call.type === "dispatch") return this.actions.add(call, signal, onLife);
+    if (call.type === "dispatch")
+      return (call.isRepeat === true ? this.repeats : this.actions).add(call, signal, onLife);
     if (call.type === "stay" || (call.type === "claim" && call.token !== undefined))
       return this.renewals.add(call, signal);
     if (call.type === "claim" || call.type === "release") return this.locks.add(call, signal);
@@ -90,7 +105,7 @@ export class HttpLink implements Link {
   /** The body is text, because every framework passes text on, while Fastify refuses bytes without a parser for them. */
   private async post(calls: readonly Call[], signal: CallSignal, onLife?: () => void): Promise<readonly Answer[]> {
     const body = toBase64(this.codec.encode({ caller: this.caller, calls }));
-    let responding = this.request("/calls", "", "application/octet-stream", signal, body, calls[0]?.type === "close");
+    let responding = this.request("/calls", "", "application/octet-stream", signal, body, calls[0]);
     if (onLife !== undefined && body.length > SLOWEST_UPLOAD.bytes) {
       const uploaded = new Interruption();
       responding = responding.finally(() => uploaded.abort(null));
@@ -131,9 +146,7 @@ export class HttpLink implements Link {
     signal: CallSignal,
     following?: Following,
   ): Promise<never> {
-    const query = `?${new URLSearchParams({ ...this.caller }).toString()}`;
-    const body = following && toBase64(this.codec.encode(following));
-    const response = await this.request("/stream", query, "text/event-stream", signal, body);
+    const response = await this.requestStream(signal, following);
     let frames = 0;
     const parser = createParser({
       maxBufferSize: MAX_BODY_BYTES,
@@ -156,6 +169,18 @@ export class HttpLink implements Link {
     throw new TransportError("the stream has ended");
   }
 
+  private async requestStream(signal: CallSignal, following?: Following): Promise<HttpResponse> {
+    const query = `?${new URLSearchParams({ ...this.caller }).toString()}`;
+    const body = following && toBase64(this.codec.encode(following));
+    try {
+      return await this.request("/stream", query, "text/event-stream", signal, body);
+    } catch (error) {
+      if (body === undefined || !isOnlyView(following) || signal.aborted || error instanceof UnsentError) throw error;
+      // A CSRF middleware and a member of 0.1.0 refuse a POST. A GET brings the same view, although all of it.
+      return this.requestStream(signal);
+    }
+  }
+
   /** Resolves with a successful response of the given type. */
   private async request(
     path: string,
@@ -163,24 +188,31 @@ export class HttpLink implements Link {
     type: string,
     signal: CallSignal,
     body?: string,
-    keepalive = false,
+    call?: Call,
   ): Promise<HttpResponse> {
     const rest = this.rests.get(path);
     if (rest !== undefined && clientClock.now() < rest.until) throw new UnsentError(rest.reason);
-    const response = await this.send(this.name + path + query, { signal, body, keepalive });
+    const response = await this.send(this.name + path + query, { signal, body }, call);
     if (response.status === 200 && response.header("content-type").startsWith(type)) return response;
     const { error, restMs } = await refusalOf(response, this.name, body?.length ?? 0);
     if (restMs > 0) this.rests.set(path, { until: clientClock.now() + restMs, reason: error.message });
     throw error;
   }
 
-  private async send(url: string, options: Pick<HttpRequest, "signal" | "body" | "keepalive">): Promise<HttpResponse> {
+  private async send(url: string, options: Pick<HttpRequest, "signal" | "body">, call?: Call): Promise<HttpResponse> {
+    const keepalive = call?.type === "close";
+    const latest = keepalive && call.isLeaving === true ? this.latestHeaders : null;
+    this.latestHeaders = latest ?? (await headersOf(this.credentials));
     // The header makes a browser ask the member before a foreign page may send anything.
-    const headers = { ...(await headersOf(this.credentials)), "Rxraft-Protocol": String(PROTOCOL) };
+    const headers = { ...this.latestHeaders, "Rxraft-Protocol": String(PROTOCOL) };
     if (this.needsNewConnection && this.open === undefined) closeIdleConnections(url);
     this.needsNewConnection = false;
     try {
-      return await request(url, { ...options, headers, hasCookies: this.credentials.token === undefined }, this.open);
+      return await request(
+        url,
+        { ...options, keepalive, headers, hasCookies: this.credentials.token === undefined },
+        this.open,
+      );
     } catch (error) {
       if (options.signal.aborted && options.body !== undefined) this.share.check(); // perhaps it has waited for a connection
       throw transportError(error, foreignPageAdvice(this.name));

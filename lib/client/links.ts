@@ -1,12 +1,13 @@
-import { BehaviorSubject, Observable } from "rxjs";
+import { BehaviorSubject, defer, map, Observable } from "rxjs";
 import { Interruption, listen } from "../base/call.js";
-import { ConfigError, messageOf, TimeoutError, TransportError } from "../base/errors.js";
+import { AccessError, ConfigError, messageOf, TimeoutError, TransportError } from "../base/errors.js";
 import { judge } from "../base/judgement.js";
-import type { Attempt, Coordinator, PatientAttempt } from "../coordination/coordinator.js";
+import type { Attempt, PatientAttempt } from "../coordination/coordinator.js";
 import { diagnosisOf } from "../coordination/retrying.js";
 import type { Surroundings } from "../coordination/surroundings.js";
-import type { Answer, Call, Calls, Link } from "../remote/protocol.js";
-import { fromWire } from "../remote/wire-errors.js";
+import type { Answer, Call, Calls, Link, OfUser } from "../remote/protocol.js";
+import { fromWire, isSlow } from "../remote/wire-errors.js";
+import { type Login, Logins } from "./logins.js";
 
 /** A link's error for a call that has certainly reached no member, such as after a refused connection. */
 export class UnsentError extends TransportError {}
@@ -28,15 +29,25 @@ interface LinkAttempt extends Attempt {
   readonly deadline?: number;
 }
 
+/** The value of a member's answer, and the login with which the request has arrived. */
+export interface Reply<T extends keyof Calls = keyof Calls> {
+  readonly value: Calls[T][1];
+  readonly login: Login;
+}
+
 /** A member gets this share of an attempt's time, so that its reason for a failure arrives before the attempt ends. */
 const MEMBER_SHARE = 0.8;
+
+/** A single URL may be that of a balancer. If a member behind it refuses a call, a round has so many requests. */
+const BALANCED_MEMBERS = 3;
 
 export const TOO_SLOW = "the data is still under way on a slow link; raise timeoutMs";
 
 /** The links to all members. A client uses one of them until it fails, then the next. */
 export class Links {
-  /** Emits the link that has answered the latest call; null if none could. */
+  /** Emits the link that has answered the latest request; null if none could. */
   readonly answering = new BehaviorSubject<Link | null>(null);
+  readonly logins = new Logins();
   private position: number;
   /** Why each link has failed last, until it works again. */
   private readonly problems = new Map<Link, string>();
@@ -54,6 +65,11 @@ export class Links {
     return this.links.length;
   }
 
+  /** How many members may be behind the links. */
+  get memberCount(): number {
+    return this.count === 1 ? BALANCED_MEMBERS : this.count;
+  }
+
   get current(): Link {
     return this.links[this.position] as Link;
   }
@@ -61,58 +77,64 @@ export class Links {
   /**
    * Makes one attempt at a call. If a link fails at once, the attempt goes on with the next, and so at most once around.
    * A member that refuses the client may have other tokens or an older version than the others, so they are asked too.
-   * @param onDoubt called when the call may have reached a member that has not told its outcome.
+   * @param onDoubt called when the call may have reached a member that has not told its outcome. It may change
+   * `request` for the next link.
    * @throws {TransportError | TimeoutError} if the call is worth another attempt. Otherwise a member's refusal.
    */
   async call<T extends keyof Calls>(
     type: T,
-    request: Calls[T][0],
+    request: Calls[T][0] & OfUser,
     attempt: LinkAttempt,
-    onDoubt?: () => void,
-  ): Promise<Calls[T][1]> {
+    onDoubt?: (error: unknown) => void,
+  ): Promise<Reply<T>> {
     const { clock } = this.surroundings;
     const deadline = clock.now() + attempt.timeoutMs;
     const first = this.position;
     const refusals: unknown[] = [];
-    for (let tried = 0; tried < this.count && (tried === 0 || clock.now() < deadline); tried += 1) {
+    let round = this.count;
+    for (let tried = 0; tried < round && (tried === 0 || clock.now() < deadline); tried += 1) {
       const link = this.links[(first + tried) % this.count] as Link;
       (attempt as PatientAttempt).whenSlow?.((afterMs) => this.passOver(link, afterMs));
       const timeoutMs = tried === 0 ? attempt.timeoutMs : deadline - clock.now();
+      let answer: Answer | undefined;
       try {
         const call = { ...request, type, timeoutMs: Math.ceil(MEMBER_SHARE * timeoutMs) } as Call;
-        const answer = await this.send(link, call, { ...attempt, timeoutMs });
-        if ("error" in answer) throw fromWire(answer.error);
+        const sentAs = this.logins.current;
+        answer = await this.send(link, call, { ...attempt, timeoutMs });
+        const reply = this.replyOf<T>(answer, sentAs);
         this.noteSuccess(link);
-        return answer.value as Calls[T][1];
+        return reply;
       } catch (thrown) {
         const error = this.meaningOf(thrown);
         const judgement = judge(error);
         const isAborted = attempt.signal?.aborted === true;
-        if (isAborted || (judgement === "again" && !(error instanceof UnsentError))) onDoubt?.();
+        if (isAborted || (judgement === "again" && !(error instanceof UnsentError))) onDoubt?.(error);
+        // A member's own refusal concerns one call. That of a middleware or of `authorize` shuts the client out.
+        if (answer === undefined && error instanceof AccessError) this.noteShutOut(link, error);
         if (isAborted || judgement === "giveUp") throw error;
         this.noteFailure(link, error);
+        if (this.count === 1) round = answer === undefined || isSlow(error) ? tried + 1 : BALANCED_MEMBERS;
         if (judgement === "elsewhere") refusals.push(error);
       }
     }
     // A member that serves no store may just be older than the others. That counts only if all members say so.
     // But the refusal of a schedule's time must reach its caller while a member is down, too.
     const needsAll = type === "schedule" ? NoStoreError : ConfigError;
-    const refusal = refusals.find((error) => !(error instanceof needsAll) || refusals.length === this.count);
+    const refusal = refusals.find((error) => !(error instanceof needsAll) || refusals.length === round);
     if (refusal !== undefined) throw refusal as Error;
     this.answering.next(null);
-    throw new TransportError(this.diagnose());
+    // A member whose share of the time was too short needs a longer attempt, which a `TimeoutError` brings.
+    const isTimeUp = attempt.deadline !== undefined && deadline - clock.now() < attempt.timeoutMs / 4;
+    const diagnosis = this.diagnose();
+    throw isTimeUp ? new TimeoutError(type, attempt.timeoutMs, { diagnosis }) : new TransportError(diagnosis);
   }
 
-  /** The calls of locks and schedules. */
-  coordinator(): Coordinator {
-    return {
-      claim: (request, attempt) => this.call("claim", request, attempt, attempt.onDoubt),
-      wait: (request, attempt) => this.call("wait", request, attempt),
-      release: async (claim, attempt) => {
-        await this.call("release", claim, attempt);
-      },
-      schedule: (request, attempt) => this.call("schedule", request, attempt),
-    };
+  /** One call on one link, without a time limit. Emits null at each sign of life, and then the reply. */
+  ask(link: Link, call: Call): Observable<Reply | null> {
+    return defer(() => {
+      const sentAs = this.logins.current;
+      return answerTo(call, link).pipe(map((answer) => answer && this.replyOf(answer, sentAs)));
+    });
   }
 
   /**
@@ -140,6 +162,18 @@ export class Links {
   diagnose(): string {
     const problems = [...this.problems].map(([{ name }, problem]) => `${name}: ${problem}`);
     return problems.length === 0 ? `${this.current.name} has not answered yet` : problems.join("; ");
+  }
+
+  /** @throws the member's refusal. */
+  private replyOf<T extends keyof Calls>(answer: Answer, sentAs: Login): Reply<T> {
+    const login = this.logins.note(answer.user, sentAs);
+    if ("error" in answer) throw fromWire(answer.error);
+    return { value: answer.value as Calls[T][1], login };
+  }
+
+  private noteShutOut(link: Link, error: AccessError): void {
+    this.problems.set(link, error.message);
+    this.answering.next(null);
   }
 
   /** Moves on from a link whose answer may still come, and says what is known of all links. */

@@ -10,6 +10,7 @@ interface Globals {
     readonly env?: Readonly<Record<string, string | undefined>>;
     getBuiltinModule?(name: string): unknown;
   };
+  readonly Deno?: { readonly permissions?: { querySync?(permission: object): { readonly state: string } } };
   /** Of zone.js. */
   readonly Zone?: {
     readonly root?: { run<T>(work: () => T): T };
@@ -28,6 +29,16 @@ export const clientClock: Clock = {
   schedule(delayMs, callback) {
     const inZone = globals.Zone?.current?.wrap(callback, "rxraft") ?? callback;
     return outsideZone(() => systemClock.schedule(delayMs, inZone));
+  },
+};
+
+/** Its timers don't keep a process alive. */
+export const backgroundClock: Pick<Clock, "schedule"> = {
+  schedule(delayMs, callback) {
+    if (isPage()) return clientClock.schedule(delayMs, callback);
+    const timer = setTimeout(callback, delayMs);
+    (timer as { unref?(): void }).unref?.();
+    return () => clearTimeout(timer);
   },
 };
 
@@ -82,8 +93,14 @@ export function foreignPageAdvice(url: string): string {
 
 /** In a container, `HOSTNAME` is the name of the pod. */
 export function processName(): string {
-  const { pid, env } = globals.process ?? {};
-  return pid === undefined ? "a page" : `${env?.["HOSTNAME"]?.slice(0, 200) ?? "process"} ${pid}`;
+  const pid = globals.process?.pid;
+  return pid === undefined ? "a page" : `${hostName()?.slice(0, 200) ?? "process"} ${pid}`;
+}
+
+/** Without `--allow-env`, Deno throws at a look at a variable, or asks on the terminal. */
+function hostName(): string | undefined {
+  const permission = globals.Deno?.permissions?.querySync?.({ name: "env", variable: "HOSTNAME" });
+  return (permission?.state ?? "granted") === "granted" ? globals.process?.env?.["HOSTNAME"] : undefined;
 }
 
 /** Returns a module of Node.js, or undefined elsewhere. An `import` would break the bundles for browsers. */

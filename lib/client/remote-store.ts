@@ -1,4 +1,4 @@
-import { defer, distinctUntilChanged, endWith, firstValueFrom, map, NEVER, type Observable, of, takeUntil } from "rxjs";
+import { defer, distinctUntilChanged, endWith, firstValueFrom, map, NEVER, type Observable, takeUntil } from "rxjs";
 import { type CallOptions, Interruption, listen } from "../base/call.js";
 import { rule } from "../base/check.js";
 import { StoppedError } from "../base/errors.js";
@@ -7,7 +7,7 @@ import { within } from "../base/waits.js";
 import type { Lock, LockOptions } from "../coordination/lock.js";
 import { Locker } from "../coordination/locker.js";
 import { persist } from "../coordination/retrying.js";
-import { newSecret, secureRandom, type Surroundings } from "../coordination/surroundings.js";
+import { newSecret, secureRandom } from "../coordination/surroundings.js";
 import type { RaftEvent } from "../core/events.js";
 import type { LiveValue } from "../events/metrics.js";
 import { isReporter, type Reporter } from "../events/reporter.js";
@@ -26,17 +26,17 @@ import type { LiveAnswer, UnknownQueries } from "../store/queries/interface.js";
 import { questionOf } from "../store/queries/question.js";
 import { conditionsOf } from "../store/sessions/terms.js";
 import { storeStreams } from "../store/streams.js";
+import type { ContactSettings } from "./contacts.js";
 import { Links } from "./links.js";
 import { pageHides } from "./page.js";
+import { Presence } from "./presence.js";
+import { remoteCoordinator } from "./remote-coordinator.js";
 import { RemoteFold } from "./remote-fold.js";
 import { RemoteSession } from "./remote-session.js";
 import { RemoteState } from "./remote-state.js";
-import { whenShown } from "./remote-wills.js";
 
-export interface RemoteSettings extends Surroundings {
-  readonly hasState: boolean;
+export interface RemoteSettings extends ContactSettings {
   readonly version: number;
-  readonly requestTimeoutMs: number;
   readonly presence?: unknown;
   /** The `nodeId` of the events. Default: `client`. */
   readonly name?: string;
@@ -44,8 +44,6 @@ export interface RemoteSettings extends Surroundings {
   readonly onUnhandledError?: ((error: unknown) => void) | undefined;
   /** The position of the link to begin with. Default: a random one. */
   readonly firstLink?: number;
-  /** Emits false while the page is hidden, and true otherwise. Default: always true. */
-  readonly isShown?: Observable<boolean>;
 }
 
 /** The options that a remote store has in common with a node. */
@@ -77,6 +75,8 @@ export async function openRemoteStore<S, A, R = never, Q = UnknownQueries>(
 
 /** The store of a process that is not a member. */
 class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
+  /** Vue wraps no object with a tag in its proxies. The parts of a store compare each other by identity. */
+  readonly [Symbol.toStringTag] = "RemoteStore";
   readonly state: LiveValue<S>;
   readonly connection: LiveValue<Connection>;
   readonly events: Observable<RaftEvent>;
@@ -88,8 +88,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
   /** Aborts once the jobs have ended, so that they can still dispatch while they stop. */
   private readonly stopped = new AbortController();
   private stopping: Promise<void> | null = null;
-  /** The index of the latest `presence`. */
-  private presentAt = Infinity;
+  private readonly presence: Presence;
 
   constructor(
     private readonly links: Links,
@@ -100,20 +99,27 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     const stream = (this.stream = new EventStream(new RemoteFold(nodeId, runId), { ...settings, nodeId, runId }));
     const { failures, metrics } = stream;
     const remoteState = (this.remoteState = new RemoteState(links, settings, stream));
-    this.locker = new Locker(links.coordinator(), { clock, random }, requestTimeoutMs, failures, stream.outbox);
-    this.session = new RemoteSession({
+    this.locker = new Locker(
+      () => remoteCoordinator(links),
+      { clock, random },
+      requestTimeoutMs,
+      failures,
+      stream.outbox,
+    );
+    const parts = {
       ...settings,
       links,
       locker: this.locker,
       stopped: this.stopped.signal,
-      onError: failures.ofListener(),
-      onRenewed: async (lapsedAt) => {
-        if (lapsedAt > this.presentAt) await whenShown(settings).then(() => this.announce({}));
-      },
-    });
-    const leave = pageHides().subscribe(() => this.session.hasWills && void this.session.close());
+      isLive: () => this.connection.value === "live",
+      onLoss: (error: unknown) => failures.ofListener()(error),
+      onAnswer: () => void this.presence.restore(),
+    };
+    this.session = new RemoteSession(parts);
+    this.presence = new Presence(settings.presence, this.session, parts);
+    const leave = pageHides().subscribe(() => this.session.hasWills && void this.session.close({ isLeaving: true }));
     listen(this.stopped.signal, () => leave.unsubscribe());
-    const views = remoteState.shown.pipe(
+    const views = remoteState.replica.shown.pipe(
       map((shown) => shown?.view as S),
       distinctUntilChanged(),
     );
@@ -121,7 +127,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     const connections = metrics.pipe(map(connection), takeUntil(remoteState.ended.pipe(endWith(null))));
     const streams = storeStreams({
       state: hasState
-        ? { values: views, current: () => remoteState.shown.value?.view as S }
+        ? { values: views, current: () => remoteState.replica.shown.value?.view as S }
         : { values: NEVER, current: throwNoState },
       connection: { values: connections, current: connection },
       ended: hasState ? remoteState.ended : defer(throwNoState),
@@ -135,18 +141,21 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
 
   async open(limits: Limits): Promise<void> {
     const { links, remoteState, settings } = this;
-    const { hasState, isShown = of(true) } = settings;
+    const { hasState } = settings;
     if (!hasState) await persist((attempt) => links.call("hello", {}, attempt), limits, settings, { attemptMs: 2_000 });
-    remoteState.follow(isShown);
+    remoteState.follow();
     if (hasState)
       await within(firstValueFrom(remoteState.reaching(0)), limits, settings.clock, () => remoteState.diagnose());
-    if (settings.presence !== undefined)
-      await this.announce({ signal: limits.signal, timeoutMs: limits.timeoutMs } as CallOptions);
+    if (settings.presence === undefined) return;
+    const options = { signal: limits.signal, timeoutMs: limits.timeoutMs } as CallOptions;
+    await this.limited("dispatch", options, undefined, async (own) =>
+      remoteState.include(await this.presence.announce(own), own),
+    );
   }
 
   dispatch(action: A, options: DispatchOptions = {}): Promise<Dispatched<R>> {
     return this.limited("dispatch", options, DISPATCH_OPTIONS, async (limits) => {
-      const dispatched = await this.session.dispatch(action, conditionsOf(options) ?? {}, limits);
+      const { dispatched } = await this.session.dispatch(action, conditionsOf(options) ?? {}, limits);
       await this.remoteState.include(dispatched.index, limits);
       return dispatched as Dispatched<R>;
     });
@@ -162,7 +171,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
   }
 
   follow(name: string, ...[argument]: readonly unknown[]): LiveAnswer<never> {
-    return this.remoteState.queries.followed.follow(name, argument);
+    return this.remoteState.replica.queries.followed.follow(name, argument);
   }
 
   lock(name: string, options?: LockOptions): Promise<Lock> {
@@ -179,10 +188,6 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.stop();
-  }
-
-  private async announce(options: CallOptions): Promise<void> {
-    this.presentAt = (await this.dispatch(this.settings.presence as A, options)).index;
   }
 
   /** Runs a call that ends at its time limit, by its signal, or when the store stops. */

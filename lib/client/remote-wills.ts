@@ -1,24 +1,28 @@
 import { filter, firstValueFrom, type Observable, of } from "rxjs";
-import { EncodingError, OverloadedError } from "../base/errors.js";
+import { Interruption, listen } from "../base/call.js";
+import { AccessError, EncodingError, TransportError } from "../base/errors.js";
 import { judge } from "../base/judgement.js";
-import { type Limits, limitsOf } from "../base/limits.js";
+import type { Limits } from "../base/limits.js";
 import type { CallSignal } from "../base/ports.js";
 import { type Attempt, WILL_MS, type WillStanding } from "../coordination/coordinator.js";
-import { attemptMsOf, type Moment, momentOf } from "../coordination/lock.js";
+import { type Confirmation, hedged } from "../coordination/hedging.js";
+import type { Renewable } from "../coordination/keeper.js";
+import { attemptMsOf, type Moment, momentOf, msSince } from "../coordination/lock.js";
 import type { Locker } from "../coordination/locker.js";
-import { persist } from "../coordination/retrying.js";
+import { diagnosisOf } from "../coordination/retrying.js";
 import type { Surroundings } from "../coordination/surroundings.js";
+import type { LogIndex } from "../core/entry.js";
+import { isLoginChanged } from "../remote/wire-errors.js";
 import type { Links } from "./links.js";
+import type { Login } from "./logins.js";
 
-/** A session that may have wills. */
-export interface WillSession {
+/** A session in the cluster. It belongs to one login. */
+export interface SessionHandle {
   readonly session: number;
   readonly secret: string;
+  readonly login: Login;
   /** When the last request that the cluster has confirmed was sent. */
   usedAt: Moment;
-  /** Set it when an action may have made a will. The next renewal finds out. */
-  mayHaveWills?: boolean;
-  isRenewed?: boolean;
 }
 
 export interface WillsParts extends Surroundings {
@@ -26,54 +30,121 @@ export interface WillsParts extends Surroundings {
   readonly locker: Locker;
   readonly stopped: CallSignal;
   readonly isShown?: Observable<boolean>;
-  /** Gets the index of the last entry that has fired the wills, after each renewal. */
-  readonly onRenewed: (lapsedAt: number) => Promise<void>;
-  readonly onError: (error: unknown) => void;
+  readonly isLive: () => boolean;
+  /** Called when `haveFiredAfter` may have changed. */
+  readonly onAnswer: () => void;
+  /** Gets the reason why wills could not be renewed in time, once for each such loss. */
+  readonly onLoss: (error: unknown) => void;
 }
 
-/** Renews the wills of a session until it has none, at the beat of the store's locks. */
-export async function renewWills(own: WillSession, parts: WillsParts): Promise<void> {
-  const { clock, locker, stopped } = parts;
-  own.mayHaveWills = true;
-  if (own.isRenewed) return;
-  own.isRenewed = true;
-  while (own.mayHaveWills && !stopped.aborted) {
-    await locker.beat.next(WILL_MS.renewal, WILL_MS.renewal, clock, stopped);
-    // A browser slows the timers of a hidden page down to one a minute, so its wills would fire again and again.
-    if (!locker.hasClaims) await whenShown(parts);
-    own.mayHaveWills = false;
+/** The wills of one session. The store's keeper renews them until there are none, or another user has logged in. */
+export class RemoteWills {
+  /** See `WillStanding`. */
+  private lapsedAt: LogIndex = 0;
+  /** Ends the renewals; null while there are none. */
+  private renewals: Interruption | null = null;
+  /** True if an action may have made a will since the latest renewal began. */
+  private mayBeNew = false;
+  /** True from the cluster's word that there are wills until their end or their loss. */
+  private areConfirmed = false;
+  /** True if the store was stale at a failure since the latest answer. */
+  private wasStale = false;
+
+  constructor(
+    private readonly handle: SessionHandle,
+    private readonly parts: WillsParts,
+  ) {}
+
+  get mayExist(): boolean {
+    return this.renewals !== null;
+  }
+
+  haveFiredAfter(index: LogIndex): boolean {
+    return this.lapsedAt > index || !this.isOfCurrentLogin;
+  }
+
+  /** Call it when an action has made a will, or may have. The next renewal finds out. */
+  keep(certainty: "made" | "mayBeMade"): void {
+    const { locker, stopped, clock } = this.parts;
+    this.mayBeNew = true;
+    this.areConfirmed ||= certainty === "made";
+    if (this.mayExist || stopped.aborted) return;
+    this.renewals = new Interruption();
+    const stopListening = listen(stopped, () => this.end());
+    void locker.keeper.keep(this.renewable(this.renewals), momentOf(clock)).finally(stopListening);
+  }
+
+  /** True if the session still has wills. Asks the cluster, unless it is known to have none. */
+  async confirm(limits: Limits, onRetry: () => void): Promise<boolean> {
+    const patience = { attemptMs: attemptMsOf(WILL_MS.silence), onDoubt: onRetry };
+    return this.mayExist && this.note(await hedged((attempt) => this.stay(attempt), limits, this.parts, patience));
+  }
+
+  private get isOfCurrentLogin(): boolean {
+    return this.handle.login === this.parts.links.logins.current;
+  }
+
+  private renewable(signal: CallSignal): Renewable<WillStanding> {
+    return {
+      ttlMs: WILL_MS.silence,
+      periodMs: WILL_MS.renewal,
+      signal,
+      whenReady: () => {
+        this.mayBeNew = false;
+        // A browser slows the timers of a hidden page down to one a minute, so its wills would fire again and again.
+        return this.parts.locker.hasClaims ? undefined : whenShown(this.parts);
+      },
+      request: (attempt) => this.stay(attempt),
+      onAnswer: (confirmation) => {
+        if (!this.note(confirmation) && !this.mayBeNew) this.end();
+      },
+      onFailure: (error) => this.noteFailure(error),
+    };
+  }
+
+  private async stay(attempt: Attempt): Promise<WillStanding> {
+    const { session, secret, login } = this.handle;
+    if (!this.isOfCurrentLogin) return [false, 0];
     try {
-      const [, lapsedAt] = await renewOnce(own, limitsOf("keepAlive", { signal: stopped }, Infinity, clock), parts);
-      await parts.onRenewed(lapsedAt);
+      return (await this.parts.links.call("stay", { session, secret, user: login.user }, attempt)).value;
     } catch (error) {
-      if (judge(error) !== "giveUp" || error instanceof OverloadedError) own.mayHaveWills = true;
-      // A member of an earlier release doesn't know the call, and has no wills.
-      else if (!(error instanceof EncodingError)) parts.onError(error);
+      // A member of 0.1.0 doesn't know the call, and has no wills.
+      if (error instanceof EncodingError || isLoginChanged(error)) return [false, 0];
+      throw error;
     }
   }
-  own.isRenewed = false;
-}
 
-/** True if the session still has wills. Asks the cluster, unless it is known to have none. */
-export async function keepsWills(own: WillSession, limits: Limits, parts: WillsParts): Promise<boolean> {
-  try {
-    return own.isRenewed === true && (await renewOnce(own, limits, parts))[0];
-  } catch (error) {
-    if (error instanceof EncodingError) return false; // a member of an earlier release
-    throw error;
+  private note({ answer: [hasWills, lapsedAt], sent }: Confirmation<WillStanding>): boolean {
+    if (hasWills) this.handle.usedAt = sent;
+    this.areConfirmed = hasWills || (this.areConfirmed && this.mayBeNew);
+    this.wasStale = false;
+    this.lapsedAt = Math.max(this.lapsedAt, lapsedAt);
+    this.parts.onAnswer();
+    return hasWills;
   }
-}
 
-async function renewOnce(own: WillSession, limits: Limits, parts: WillsParts): Promise<WillStanding> {
-  const { session, secret } = own;
-  let sent = own.usedAt;
-  const attemptOnce = (attempt: Attempt): Promise<WillStanding> => {
-    sent = momentOf(parts.clock);
-    return parts.links.call("stay", { session, secret }, attempt);
-  };
-  const standing = await persist(attemptOnce, limits, parts, { attemptMs: attemptMsOf(WILL_MS.silence) });
-  if (standing[0]) [own.mayHaveWills, own.usedAt] = [true, sent];
-  return standing;
+  private noteFailure(error: unknown): "soon" | "nextPeriod" {
+    const { clock, isLive, onLoss } = this.parts;
+    this.wasStale ||= !isLive();
+    if (msSince(this.handle.usedAt, clock) < WILL_MS.silence) return "soon";
+    const isRefusal = judge(error) !== "again";
+    // `connection` reports an outage. The wills may outlast it, because time without a leader doesn't count.
+    if (this.areConfirmed && (isRefusal || !this.wasStale)) {
+      this.areConfirmed = false;
+      const message = `this client could not renew its wills, so it counts as gone: ${diagnosisOf(error)}`;
+      onLoss(
+        error instanceof AccessError
+          ? new AccessError(error.reason, message)
+          : new TransportError(message, { cause: error }),
+      );
+    }
+    return isRefusal ? "nextPeriod" : "soon";
+  }
+
+  private end(): void {
+    this.renewals?.abort(null);
+    this.renewals = null;
+  }
 }
 
 export function whenShown({ isShown = of(true) }: Pick<WillsParts, "isShown">): Promise<unknown> {

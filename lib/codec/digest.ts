@@ -224,12 +224,12 @@ export function digestOfRow(key: Key, row: unknown): Hash {
   return digestOf([key, row]);
 }
 
-function stirHigh(hash: number, code: number): number {
+export function stirHigh(hash: number, code: number): number {
   const product = Math.imul(hash ^ code, 0x9e3779b1);
   return product ^ (product >>> 15);
 }
 
-function stirLow(hash: number, code: number): number {
+export function stirLow(hash: number, code: number): number {
   const product = Math.imul((hash + code) | 0, 0x5bd1e995);
   return product ^ (product >>> 13);
 }

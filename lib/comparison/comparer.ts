@@ -4,7 +4,7 @@ import type { Limits } from "../base/limits.js";
 import { within } from "../base/waits.js";
 import type { warn as warnProcess } from "../base/warning.js";
 import { digestOf } from "../codec/digest.js";
-import type { Versions } from "../core/configuration.js";
+import { type Versions, voteResult } from "../core/configuration.js";
 import type { LogIndex, NodeId } from "../core/entry.js";
 import type { Comparison, Difference, EventBodies } from "../core/events.js";
 import type { Note } from "../engine/comparison/note.js";
@@ -34,6 +34,8 @@ const MAX_WAITING_CALLS = 100;
  * when this member has missed one, and checks the replay at the start.
  */
 export class Comparer implements Inspector {
+  /** The latest index at which a majority has had this member's state, and nobody has differed. */
+  confirmedAt: LogIndex = 0;
   private readonly context: Context;
   private readonly witness: Witness;
   private examiner: Examiner | null = null;
@@ -81,6 +83,11 @@ export class Comparer implements Inspector {
 
   get isRunning(): boolean {
     return this.standing !== null;
+  }
+
+  /** True once the leader has checked this member since its start. */
+  get wasChecked(): boolean {
+    return this.checkedAt >= 0;
   }
 
   /** The versions of the cluster. Unlike the metrics, this is cheap enough for every turn. */
@@ -245,6 +252,10 @@ export class Comparer implements Inspector {
       this.checkedAt = heard.index;
       this.askMs = FIRST_ASK_MS;
     }
+    const isEqual = (member: NodeId): boolean =>
+      comparison.difference === null && heard.members.includes(member) && !Object.hasOwn(comparison.unchecked, member);
+    if (isEqual(id) && voteResult(this.context.fold.current.membership.effective, isEqual) === "won")
+      this.confirmedAt = heard.index;
     if (majority.includes(id) && digest?.index === heard.index && this.changedAt === null)
       order({ type: "remember", digest });
     // A leader that has not heard this member doesn't know what it remembers.

@@ -27,6 +27,12 @@ export interface Context {
 export interface Steward {
   /** See `CheckAnswer.migration`. */
   readonly newestMigration: number;
+  /** See `CheckAnswer.logsEffects`. */
+  readonly logsEffects?: boolean;
+  /** Only pages of the same version are compared. Default: the `version` of the program. */
+  readonly pageVersion?: number;
+  /** True if it also acts after the first page, because all pages of a database may take hours. */
+  readonly actsEarly?: boolean;
   /** True if it needs checks, even on a node that compares nothing. */
   readonly hasWork: boolean;
   /** See `Standing.needsSnapshot`. */
@@ -53,6 +59,8 @@ export interface Lead {
   readonly isIncomparable: boolean;
   /** The newest migration of each member that has answered. */
   readonly migrations: ReadonlyMap<NodeId, number>;
+  /** The members that have answered with `logsEffects`. */
+  readonly loggingEffects: readonly NodeId[];
   /** Stands for the runs of all members, so it changes when one restarts. */
   readonly runs: string;
   /** The previous result of `act`, maybe on an earlier leader. */

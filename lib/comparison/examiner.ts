@@ -16,6 +16,9 @@ const HOLD_REST_FACTOR = 10;
 /** That rest doubles with each further trial that times out. */
 const MAX_DOUBLINGS = 5;
 
+/** A pass asks a member only if it has answered for all pages so far. After this time, a silent one gets a new chance. */
+const RESTART_MS = 5_000;
+
 const ENDED = new Error("the leadership has ended");
 
 /**
@@ -28,6 +31,8 @@ export class Examiner {
   /** The index at which the latest pass has begun. */
   private checkedAt: LogIndex = 0;
   private isAsked = true;
+  /** True if a member has started since the running pass began. */
+  private hasNewRun = false;
   /** The tickets of the members that wait for a verdict: of the running pass, and of the next. */
   private serving = new Map<NodeId, number>();
   private waiting = new Map<NodeId, number>();
@@ -62,6 +67,7 @@ export class Examiner {
     this.isAsked = true;
     if (ticket > 0) this.waiting.set(from, ticket);
     if (this.phase === "idle" || ticket > 0 || this.runs.get(from) !== runId) this.wake();
+    this.hasNewRun ||= this.runs.get(from) !== runId;
     this.runs.set(from, runId);
   }
 
@@ -79,17 +85,21 @@ export class Examiner {
     await this.rest(PAGE_REST_MS);
     for (;;) {
       while (!this.isDue) await this.sleep("idle", Infinity);
-      this.isAsked = false;
+      this.isAsked = this.hasNewRun = false;
       [this.serving, this.waiting] = [this.waiting, new Map<NodeId, number>()];
       const pass = await this.checkAllPages();
+      if (pass === null) continue;
       this.serving.clear();
       await this.letStewardAct(pass);
       await this.rest(PASS_REST_MS);
     }
   }
 
-  private async checkAllPages(): Promise<Pass> {
+  /** Resolves with null if it gives up, because a member has started that the steward may be waiting for. */
+  private async checkAllPages(): Promise<Pass | null> {
     const { inquiry } = this;
+    const { clock, steward } = this.context;
+    const startedAt = clock.now();
     const { applied, membership } = this.context.fold.current;
     const pass = new Pass(membership.effective, this.known.comparison);
     let values: Verdict["values"] = {};
@@ -103,7 +113,14 @@ export class Examiner {
         if (check.next !== undefined || pass.suspectsOf(check).length > 0) this.announce(pass);
       }
       if (pass.suspectsOf(check).length > 0) await this.confirm(pass, check, from);
+      const actsEarly = steward?.actsEarly === true && steward.hasWork;
+      if (actsEarly && from === undefined) await this.letStewardAct(pass, pass.verdict(check.next === undefined));
       if (check.next === undefined) break;
+      const lacksMember = pass.heard.length < pass.members.length && clock.now() - startedAt > RESTART_MS;
+      if (actsEarly && this.serving.size === 0 && (this.hasNewRun || lacksMember)) {
+        this.isAsked = true;
+        return null;
+      }
       from = check.next;
     }
     this.checkedAt = Math.max(this.checkedAt, pass.index);
@@ -129,11 +146,13 @@ export class Examiner {
     this.inquiry.announce(pass.members, { comparison, heard, majority: [], tickets: {}, values: {}, delay });
   }
 
-  private async letStewardAct(pass: Pass): Promise<void> {
+  private async letStewardAct(pass: Pass, comparison = this.known.comparison): Promise<void> {
     const { steward } = this.context;
     if (steward === null) return;
     const lead: Lead = {
       ...this.known,
+      comparison,
+      loggingEffects: pass.heard.filter((id) => pass.answers.get(id)?.logsEffects === true),
       silent: pass.members.filter((id) => !pass.heard.includes(id)),
       problem: problemIn(pass.answers),
       isIncomparable: [...pass.answers.values()].some(({ page }) => page.kind === "incomparable"),

@@ -37,6 +37,8 @@ export interface CheckAnswer {
   readonly runId: string;
   /** The newest migration of the member's program; 0 for none. */
   readonly migration: number;
+  /** True if the member runs `openDatabase`. */
+  readonly logsEffects?: boolean;
   readonly isOutvoted: boolean;
   readonly isReplayChanged: boolean;
   readonly page:

@@ -77,7 +77,8 @@ export class Witness {
     if (index === null || page === null) return null;
     this.firstIndex = Math.min(this.firstIndex, index);
     const migration = steward?.newestMigration ?? 0;
-    return { index, runId: run, migration, ...this.standing(), page } satisfies CheckAnswer;
+    const abilities = { migration, ...(steward?.logsEffects === true && { logsEffects: true }) };
+    return { index, runId: run, ...abilities, ...this.standing(), page } satisfies CheckAnswer;
   }
 
   private async pageOf(
@@ -104,7 +105,7 @@ export class Witness {
     index: LogIndex,
     effort: Effort,
   ): Promise<CheckAnswer["page"] | null> {
-    const { clock, codec, resolved } = this.context;
+    const { clock, codec, resolved, steward } = this.context;
     const startedAt = clock.now();
     try {
       const ignored = ignore.map((path) => parsePattern(path) ?? []);
@@ -115,7 +116,7 @@ export class Witness {
         throw new RangeError(`comparable() returned a \`next\` of more than ${MAX_NEXT_BYTES} bytes`);
       const digest = await this.work(sample, sample.digest(), effort);
       if (digest === null) return null;
-      const scope = isOfAnyVersion ? "" : `version ${resolved.core.versions?.machine ?? 0}`;
+      const scope = isOfAnyVersion ? "" : `version ${steward?.pageVersion ?? resolved.core.versions?.machine ?? 0}`;
       const rules = digestOf([scope, ignore.toSorted()]).text;
       if (from === undefined && next === undefined) this.digest = { index, digest, rules };
       return { kind: "digest", digest, scope, next };

@@ -4,15 +4,20 @@ import type { CallSignal } from "../base/ports.js";
 import { pause } from "../base/waits.js";
 import { claimantText } from "../events/words.js";
 import { type ClaimRequest, tooManyClaims } from "./claim.js";
-import { confirmClaim, type ConfirmParts } from "./confirm-claim.js";
+import type { Coordinator } from "./coordinator.js";
+import { hedged } from "./hedging.js";
 import { attemptMsOf, type Moment, msSince, RENEWAL_SHARE } from "./lock.js";
+import type { Surroundings } from "./surroundings.js";
 
 /** Proxies end a request that is silent for 30 or 60 s. */
 export const MAX_WAIT_MS = 20_000;
 /** A caller gives up after this many late grants. Its requests renew the claim, so it would keep the lock from all. */
 const MAX_LATE_GRANTS = 3;
 
-interface GrantParts extends ConfirmParts {
+interface GrantParts extends Surroundings {
+  readonly coordinator: Coordinator;
+  /** Called when a request has got no answer. */
+  readonly onDoubt: () => void;
   readonly signal: CallSignal;
   /** The time limit until the cluster has queued the claim. */
   readonly answerMs: number;
@@ -27,12 +32,17 @@ export async function awaitGrant(
   request: ClaimRequest,
   parts: GrantParts,
 ): Promise<{ readonly token: number; readonly sent: Moment } | null> {
-  const { clock, signal, answerMs, timeoutMs } = parts;
+  const { coordinator, clock, signal, answerMs, timeoutMs, onDoubt } = parts;
   const startedAt = clock.now();
   const deadline = startedAt + timeoutMs;
   let limits: Limits = { operation: "lock", deadline: clock.now() + answerMs, timeoutMs: answerMs, signal };
   for (let lateGrants = 0; ;) {
-    const { state, sent } = await confirmClaim(request, limits, parts);
+    const { answer: state, sent } = await hedged(
+      (attempt, slowMs) => coordinator.claim({ ...request, slowMs }, attempt),
+      limits,
+      parts,
+      { attemptMs: attemptMsOf(request.ttlMs), onDoubt },
+    );
     limits = { ...limits, deadline, timeoutMs };
     if (state.type === "full") throw tooManyClaims(state.limit);
     if (state.type === "absent") {

@@ -38,6 +38,12 @@ export interface Coordinator {
   schedule(request: ScheduleRequest, attempt: Attempt): Promise<ScheduleProgress>;
 }
 
+/** What this member has applied of the calls of remote sessions. Each returns undefined if it knows no result. */
+export interface SessionResults {
+  ofOpening(secret: string, user: string): unknown;
+  ofCommand(session: LogIndex, secret: string, sequence: number): unknown;
+}
+
 /**
  * A client renews its wills after each `renewal`. They fire a `silence` after the last entry of its session. A renewal may
  * wait a second for its entry, so a client is gone within 11 s.

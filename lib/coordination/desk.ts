@@ -16,7 +16,7 @@ import { diagnoseMetrics } from "../events/diagnosis.js";
 import { internalsOf } from "../events/internals.js";
 import type { LiveValue, ObservableValue, RaftMetrics, ServerMetrics } from "../events/metrics.js";
 import { type ClaimState, MAX_CLAIMS } from "./claim.js";
-import type { Attempt, ClientWills, Coordinator, WaitRequest } from "./coordinator.js";
+import type { Attempt, ClientWills, Coordinator, SessionResults, WaitRequest } from "./coordinator.js";
 import { Countdown, type CountdownRule, type Lapsing } from "./countdown.js";
 import { COORDINATION_FORMAT, type CoordinationFormat, TIDY_FORMAT } from "./fields.js";
 import { Gatherer, type GathererParts, MERGE_MS } from "./gatherer.js";
@@ -42,6 +42,8 @@ export interface CoordinatedMachine {
   /** Emits after a batch that has changed the locks, and after a restore. */
   readonly locksChanged: Observable<void>;
   readonly journal: Journal;
+  /** Missing without sessions. */
+  readonly results?: SessionResults;
 }
 
 const DESK = Symbol.for("rxraft.desk");
@@ -76,6 +78,8 @@ export class Desk {
   readonly streams: OpenStreams;
   /** Null unless the node runs a store. */
   wills: ClientWills | null = null;
+  /** Says why the store takes no calls, although its node does; null if it takes them. Anybody may read the text. */
+  unreadyReason = (): string | null => null;
   private readonly entries: Gatherer<LockStep, ClaimState>;
   private readonly historyWait: HistoryWait;
   /** The callers of `wait`, by the name of the lock and the id of the claim. */
@@ -124,6 +128,10 @@ export class Desk {
   /** `tables` include the entries up to this one, and no later one. */
   get index(): LogIndex {
     return Math.max(this.node.metrics.value.applied.index, this.machine.journal.lastIndex);
+  }
+
+  get results(): SessionResults | undefined {
+    return this.machine.results;
   }
 
   /** See `Journal.untold`. */

@@ -1,5 +1,6 @@
 import { distinctUntilChanged, EMPTY, map, merge, startWith, switchMap } from "rxjs";
 import { RaftError } from "../base/errors.js";
+import type { Limits } from "../base/limits.js";
 import type { LogIndex } from "../core/entry.js";
 import { TAKE_OVER_MS } from "./countdown.js";
 import type { Desk } from "./desk.js";
@@ -16,6 +17,9 @@ const APPLY_MS = 20;
 const BURST_MS = 500;
 const ENTRY_MS = 5_000;
 const RETRY_MS = 250;
+
+/** Fires up to `limit` due timers. Resolves with the index of the last entry, or with null if none was needed. */
+export type FireDue = (limit: number, limits: Limits) => Promise<LogIndex | null>;
 
 /**
  * Proposes a `FireCommand` when a timer is due, one at a time. That is the leader's task, but any member does it if the
@@ -36,6 +40,7 @@ export class Firing {
     private readonly desk: Desk,
     private readonly timers: TimerTable,
     private readonly stamps: Stamps,
+    private readonly fireDue: FireDue = (limit, limits) => this.proposeCommand(limit, limits),
   ) {
     // Following the metrics costs time in every turn.
     const leaders = timers.changes.pipe(
@@ -101,8 +106,7 @@ export class Firing {
     this.isProposing = true;
     try {
       if (!stamps.isReady) await stamps.whenReady(limits); // a restored cluster has timers before it has their format
-      const command: FireCommand = { type: "fire", format: TIME_FORMAT, limit, ...stamps.next() };
-      this.ownIndex = (await desk.propose(command, limits)).index;
+      this.ownIndex = await this.fireDue(limit, limits);
     } catch (error) {
       this.failedAt = stamps.calendar.now();
       // The timers stay due, so this member or another tries again. The node's events tell what is wrong.
@@ -110,5 +114,10 @@ export class Firing {
     }
     this.isProposing = false;
     this.plan();
+  }
+
+  private async proposeCommand(limit: number, limits: Limits): Promise<LogIndex> {
+    const command: FireCommand = { type: "fire", format: TIME_FORMAT, limit, ...this.stamps.next() };
+    return (await this.desk.propose(command, limits)).index;
   }
 }

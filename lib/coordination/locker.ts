@@ -7,11 +7,12 @@ import type { Limits } from "../base/limits.js";
 import type { CallSignal } from "../base/ports.js";
 import { pause } from "../base/waits.js";
 import type { ListenerFailures } from "../events/failures.js";
-import { Beat } from "./beat.js";
 import type { Outbox } from "../events/outbox.js";
+import { Beat } from "./beat.js";
 import { type ClaimRequest, MAX_CLAIMS, tooManyClaims, TTL_MS } from "./claim.js";
 import type { Attempt, Coordinator } from "./coordinator.js";
 import { isName, MAX_NAME } from "./fields.js";
+import { Keeper } from "./keeper.js";
 import { attemptMsOf, HeldLock, type Lock, type LockOptions } from "./lock.js";
 import { OwnLocks } from "./own-locks.js";
 import { persist } from "./retrying.js";
@@ -60,13 +61,15 @@ export class Locker {
   /** The names of the schedules that run on this store. */
   readonly scheduleNames = new Set<string>();
   readonly beat = new Beat();
+  readonly keeper: Keeper;
   private readonly own: OwnLocks;
   private readonly open = new Set<OpenClaim>();
   /** Aborts when `stop` no longer waits for releases. */
   private readonly abandoned = new Interruption();
 
   constructor(
-    private readonly coordinator: Coordinator,
+    /** Called for each claim, because a client's user may change while a claim stays with its own. */
+    private readonly newCoordinator: () => Coordinator,
     readonly surroundings: Surroundings,
     readonly requestTimeoutMs: number,
     /** Takes the exceptions of the subscribers of jobs. */
@@ -74,6 +77,7 @@ export class Locker {
     /** Takes the events of its locks and jobs. */
     readonly outbox?: Outbox,
   ) {
+    this.keeper = new Keeper(surroundings, this.beat);
     this.own = new OwnLocks(outbox);
   }
 
@@ -107,7 +111,7 @@ export class Locker {
     const stopListening = listen(call.signal, () => wait.abort(call.signal?.reason));
     const allowJumps = holdJumps(this.surroundings.clock, call.timeoutMs);
     try {
-      const parts = { ...this.surroundings, coordinator: this.coordinator, beat: this.beat };
+      const parts = { ...this.surroundings, coordinator: this.newCoordinator(), keeper: this.keeper };
       const onDoubt = (): void => void (claim.isInDoubt = true);
       const grant = await awaitGrant(request, { ...parts, ...call, signal: wait, onDoubt });
       wait.throwIfAborted();
@@ -146,7 +150,7 @@ export class Locker {
     const limits: Limits = { operation: "schedule", deadline, timeoutMs, signal };
     const attemptOnce = (attempt: Attempt): Promise<ScheduleProgress> => {
       this.abandoned.throwIfAborted();
-      return this.coordinator.schedule(request, attempt);
+      return this.newCoordinator().schedule(request, attempt);
     };
     const isTemporary = (error: unknown): boolean => !this.abandoned.aborted && judge(error) === "again";
     return persist(attemptOnce, limits, this.surroundings, { attemptMs: SCHEDULE_ATTEMPT_MS, isTemporary });
@@ -202,7 +206,8 @@ export class Locker {
     const timeoutMs = Math.min(ttlMs, this.requestTimeoutMs);
     const deadline = this.surroundings.clock.now() + timeoutMs;
     const limits: Limits = { operation: "release", deadline, timeoutMs, signal: this.abandoned };
-    const attemptOnce = (attempt: Attempt): Promise<void> => this.coordinator.release({ name, id, isInDoubt }, attempt);
+    const attemptOnce = (attempt: Attempt): Promise<void> =>
+      this.newCoordinator().release({ name, id, isInDoubt }, attempt);
     return persist(attemptOnce, limits, this.surroundings, { attemptMs: attemptMsOf(ttlMs) });
   }
 }

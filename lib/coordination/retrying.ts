@@ -8,6 +8,8 @@ import type { Surroundings } from "./surroundings.js";
 export interface Patience {
   /** The time limit of the first attempt. It doubles after each attempt that has reached it, up to eight times. */
   readonly attemptMs: number;
+  /** So many attempts may reach that limit before it begins to double. Default 1. */
+  readonly steadyAttempts?: number;
   /** Default: what `judge` says. */
   readonly isTemporary?: (error: unknown) => boolean;
 }
@@ -24,11 +26,11 @@ export async function persist<T>(
   call: (attempt: Attempt) => Promise<T>,
   { operation, deadline, timeoutMs, signal }: Limits,
   { clock, random }: Surroundings,
-  { attemptMs, isTemporary = (error) => judge(error) === "again" }: Patience,
+  { attemptMs, steadyAttempts = 1, isTemporary = (error) => judge(error) === "again" }: Patience,
 ): Promise<T> {
   let cause: unknown;
   let limitMs = attemptMs;
-  for (let failures = 0; ; failures += 1) {
+  for (let failures = 0, timeouts = 0; ; failures += 1) {
     signal?.throwIfAborted();
     const startedAt = clock.now();
     const leftMs = deadline - startedAt;
@@ -40,8 +42,8 @@ export async function persist<T>(
       if (!isTemporary(error)) throw error;
       // An attempt that the deadline has cut short says little.
       if (cause === undefined || clock.now() < deadline) cause = error;
-      if (clock.now() - startedAt >= limitMs || error instanceof TimeoutError)
-        limitMs = Math.min(2 * limitMs, MAX_GROWTH * attemptMs);
+      const isTimeout = clock.now() - startedAt >= limitMs || error instanceof TimeoutError;
+      if (isTimeout && ++timeouts >= steadyAttempts) limitMs = Math.min(2 * limitMs, MAX_GROWTH * attemptMs);
     }
     const pauseMs = Math.min(attemptMs / 4, FIRST_PAUSE_MS * 2 ** failures) * (0.5 + random() / 2);
     await pause(Math.max(1, Math.min(pauseMs, deadline - clock.now())), clock, signal);

@@ -130,6 +130,21 @@ export class TimerTable {
     return exceeded;
   }
 
+  /** Names the limit that so many more bytes of this user would exceed. */
+  exceededBy(user: string, bytes: number): keyof Capacity | null {
+    return this.bytes.exceeded(user, bytes);
+  }
+
+  /** Like `set`, for a timer that has been admitted already. */
+  load(timer: Timer): void {
+    this.put(timer.name, this.rowOf(timer));
+  }
+
+  /** The names of the first timers that are due at `now`. */
+  dueNames(now: number, limit: number): string[] {
+    return this.dueRows(now, limit).map(({ timer }) => timer.name);
+  }
+
   cancel(name: string): void {
     this.put(name, undefined);
   }
@@ -163,11 +178,7 @@ export class TimerTable {
     this.fires.next({ type: "begun" });
     const gone = silent.filter((id) => this.wills.has(id));
     for (const id of gone) this.makeDue(id, now);
-    const due: Row[] = [];
-    for (const row of this.queue.keys()) {
-      if (due.length === limit || row.timer.time > now) break;
-      due.push(row);
-    }
+    const due = this.dueRows(now, limit);
     const errors: unknown[] = [];
     let count = 0;
     for (const row of due) {
@@ -200,7 +211,7 @@ export class TimerTable {
 
   restore(timers: readonly Timer[]): void {
     for (const name of this.rows.keys()) this.put(name, undefined);
-    for (const timer of timers) this.put(timer.name, this.rowOf(timer));
+    for (const timer of timers) this.load(timer);
     this.publish();
   }
 
@@ -208,6 +219,15 @@ export class TimerTable {
     if (!this.hasChanged) return;
     this.hasChanged = false;
     this.changes.next();
+  }
+
+  private dueRows(now: number, limit: number): Row[] {
+    const due: Row[] = [];
+    for (const row of this.queue.keys()) {
+      if (due.length === limit || row.timer.time > now) break;
+      due.push(row);
+    }
+    return due;
   }
 
   private makeDue(client: LogIndex, time: number): void {
@@ -254,6 +274,6 @@ function compareRows(a: Row, b: Row): number {
   return a.timer.time === b.timer.time ? a.order - b.order : a.timer.time < b.timer.time ? -1 : 1;
 }
 
-function bytesOf({ name, user, payload }: Timer): number {
+export function bytesOf({ name, user, payload }: Timer): number {
   return ROW_BYTES + 2 * (name.length + user.length) + (payload?.length ?? 0);
 }

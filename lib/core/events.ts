@@ -422,6 +422,18 @@ export interface EventBodies extends ApplicationEventBodies {
   };
   /** This node's option `initial` is not the one that the cluster began with, and no migration explains that. */
   InitialIgnored: { readonly message: string };
+  /** This member runs `openDatabase`, but the cluster still follows the rules of `openSqlite`. */
+  ChangeoverDelayed: {
+    /** Names the members that the cluster waits for. */
+    readonly message: string;
+  };
+  /** After the entry at `index`, the log holds what transactions wrote, and `openSqlite` no longer opens the database. */
+  ChangedOver: { readonly index: LogIndex };
+  /**
+   * A logged statement of `openDatabase` has had another outcome here than on the member that ran the transaction, so the
+   * two had different rows. This member has rolled the transaction back, although its caller may have got a result.
+   */
+  TransactionDiverged: { readonly index: LogIndex; readonly message: string };
 
   // — Storage, network and reporter —
   /** A write has been waiting for the disk for `ms`, which is at least `storageStallMs`. */

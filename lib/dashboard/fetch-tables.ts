@@ -15,7 +15,8 @@ import {
   timer,
 } from "rxjs";
 import type { NodeId } from "../index.js";
-import { type NodeClient, Refusal } from "../watch/node-client.js";
+import type { NodeClient } from "../watch/node-client.js";
+import { Refusal } from "../watch/refusal.js";
 import type { Tables } from "./ledger.js";
 import { isName, isObject, isRows } from "./shapes.js";
 import type { Update } from "./source.js";

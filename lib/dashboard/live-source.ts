@@ -1,7 +1,9 @@
 import { defer, firstValueFrom, Observable, share, Subject, takeUntil, tap } from "rxjs";
 import type { NodeId, StreamItem } from "../index.js";
+import { Balancers } from "../watch/balancers.js";
 import { followCluster, type Report, type View } from "../watch/follow-cluster.js";
-import { type Discovery, NodeClient, Refusal } from "../watch/node-client.js";
+import { type Discovery, NodeClient } from "../watch/node-client.js";
+import { Refusal } from "../watch/refusal.js";
 import { fetchTables } from "./fetch-tables.js";
 import { breaksTables } from "./ledger.js";
 import { isOwnMachine, isSameServer } from "./origins.js";
@@ -29,8 +31,9 @@ export class LiveSource implements Source {
     return followCluster({
       urls: [this.options.url],
       since: "start",
-      ask: (url) => this.#discover(url),
-      stream: ({ url }, lastEventId) => this.#client(url).events("since=start&metrics=true", lastEventId),
+      balancers: this.#balancers,
+      ask: (url, node) => this.#discover(url, node),
+      stream: ({ url, node }, lastEventId) => this.#client(url, node).events("since=start&metrics=true", lastEventId),
       mayUse: (node, url, members) =>
         node === this.#home ? url === this.options.url : this.#obstacleTo(node, url, members) === null,
     })
@@ -41,6 +44,7 @@ export class LiveSource implements Source {
 
   readonly #updates = new Subject<Update>();
   readonly #needsTables = new Subject<NodeId>();
+  readonly #balancers = new Balancers();
   readonly #reloads = new Subject<void>();
   #view: View<Discovery> = { given: new Map(), members: {}, links: new Map(), positions: new Map(), answers: [] };
   /** The last update about the connection to each node. */
@@ -109,7 +113,7 @@ export class LiveSource implements Source {
   async #signIn(token: string): Promise<string> {
     if (!/^[!-~]+$/.test(token)) throw new Error("a token has only ASCII characters and no spaces; check the token");
     const urls = new Set([this.options.url, ...[...this.#view.links.values()].map(({ url }) => url)]);
-    const attempts = [...urls].map((url) => firstValueFrom(this.#client(url, token).discover()));
+    const attempts = [...urls].map((url) => firstValueFrom(new NodeClient(url, { token: () => token }).discover()));
     const { access } = await Promise.any(attempts).catch((failure: unknown) => {
       const errors = (failure as AggregateError).errors as [Error, ...Error[]];
       throw errors.find((error) => error instanceof Refusal) ?? errors[0];
@@ -141,17 +145,17 @@ export class LiveSource implements Source {
     if (link === undefined || !isAnswer(link.state))
       throw new Error(`this page is not connected to ${node}; if the node is running, open its own dashboard`);
     try {
-      await firstValueFrom(this.#client(link.url).post(path, body));
+      await firstValueFrom(this.#client(link.url, node).post(path, body));
     } catch (cause) {
       if (cause instanceof Refusal) throw cause;
       throw new Error(`${(cause as Error).message}; the action may have taken effect, so check the events`, { cause });
     }
   }
 
-  #discover(url: string): Observable<Discovery> {
+  #discover(url: string, node?: NodeId): Observable<Discovery> {
     return defer(() => {
       const sentAtMs = this.now();
-      return this.#client(url)
+      return this.#client(url, node)
         .discover()
         .pipe(
           tap((answer) => {
@@ -200,7 +204,8 @@ export class LiveSource implements Source {
     if (failure instanceof Error && !needsToken(failure))
       problems.set("home", `The members are unknown: ${failure.message}.`);
     for (const [node, url] of Object.entries(members)) {
-      const obstacle = node === this.#home ? null : this.#obstacleTo(node, url, members);
+      const isAtOwnUrl = node === this.#home || this.#balancers.has(this.options.url);
+      const obstacle = isAtOwnUrl ? null : this.#obstacleTo(node, url, members);
       if (obstacle !== null) problems.set(...obstacle);
     }
     const advice = this.#adviceAfterRemoval();
@@ -337,11 +342,11 @@ export class LiveSource implements Source {
   /** Null unless the node's events arrive. */
   #clientOf(node: NodeId): NodeClient | null {
     const link = this.#view.links.get(node);
-    return link?.isConnected === true ? this.#client(link.url) : null;
+    return link?.isConnected === true ? this.#client(link.url, node) : null;
   }
 
-  #client(url: string, token = this.#token): NodeClient {
-    return new NodeClient(url, { token: () => token });
+  #client(url: string, node?: NodeId): NodeClient {
+    return new NodeClient(url, { node, balancers: this.#balancers, token: () => this.#token });
   }
 }
 

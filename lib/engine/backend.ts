@@ -35,6 +35,8 @@ export interface Backend {
   read(read: PendingRead, signal: CallSignal | undefined, maxStalenessMs: number): void;
   /** Resolves with the result of `changeMembership`, `transferLeadership`, `found`, `upgrade` or `takeSnapshot`. */
   ask(request: BackendRequest, signal: CallSignal | undefined): Promise<unknown>;
+  /** While true, the state machine gets other members' entries without delay, although no caller waits for them. */
+  awaitEntries?(isWaiting: boolean): void;
   tell(order: Order): void;
   /** Does nothing once the engine has ended. */
   compare(order: ComparisonOrder): void;

@@ -73,7 +73,8 @@ export class LocalBackend implements Backend {
       // A jump takes a snapshot. A program that never takes one may need its whole log, and may lack a real `snapshot()`.
       const keepsWholeLog = resolved.snapshotPolicy === null && stored.snapshot === null;
       const state = keepsWholeLog ? stored : await replay.jumpIfDue(stored);
-      await parts.transport.start({ ...identity, history: () => this.engine?.requiredHistory ?? 0 });
+      const hasData = stored.lastLog.index > 0;
+      await parts.transport.start({ ...identity, hasData, history: () => this.engine?.requiredHistory ?? 0 });
       this.engine = new Engine({
         ...parts,
         founders,
@@ -118,6 +119,7 @@ export class LocalBackend implements Backend {
   propose(batch: CommandBatch): void {
     const proposal = new Proposal(batch, batch.takePayloads(), batch.startedAt, batch.timeoutMs);
     proposal.signal = batch.signal;
+    proposal.commitTimeoutMs = batch.commitTimeoutMs;
     proposal.traceparent = batch.traceparent;
     // The caller may have blocked the thread, or moved a fake clock, before the batch left.
     if (proposal.deadline <= this.parts.clock.now()) proposal.reject(proposal.errorFor("timeout"));

@@ -111,6 +111,14 @@ export class TurnLoop {
   }
 
   /**
+   * Publishes the queued reports now. A turn has the core's events first, so call this before an input whose event must
+   * follow a report. It has no effect inside a turn.
+   */
+  publishReports(): void {
+    if (this.reports.length > 0) this.run();
+  }
+
+  /**
    * Runs one turn, then further turns while there is work. Once `MAX_BUSY_MS` have passed since the last pause for I/O,
    * it schedules the remaining work for later.
    */

@@ -63,6 +63,8 @@ export interface Compared {
 /** `propose` in two steps, for a caller that encodes the command itself and needs no promise. */
 export interface EncodedProposals {
   readonly maxCommandBytes: number;
+  /** Missing in a node of an older copy of rxraft, which refuses the option `commitTimeoutMs`. */
+  readonly takesCommitTimeout?: true;
   /** False while something, such as tracing, has replaced the node's `propose` and must see every proposal. */
   isAllowed(): boolean;
   /** See `StateMachine.prepare`. */
@@ -78,6 +80,7 @@ export interface EncodedProposals {
     timeoutMs: number,
     signal: CallSignal | undefined,
     listener: ProposalListener,
+    commitTimeoutMs?: number,
   ): void;
 }
 

@@ -96,6 +96,9 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodi
   StatesDiffer: changesNothing,
   StateMigrated: changesNothing,
   MigrationFailed: changesNothing,
+  ChangeoverDelayed: changesNothing,
+  ChangedOver: changesNothing,
+  TransactionDiverged: changesNothing,
   InitialIgnored: changesNothing,
 
   MembershipAppended(draft, event) {

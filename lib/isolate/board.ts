@@ -6,6 +6,7 @@ const BACKLOG_SINCE = 2;
 const HANDLED_EVENTS = 0;
 const IS_HEARD = 1;
 const POSTED_EVENTS = 2;
+const AWAITS_ENTRIES = 3;
 
 /** Stands for Infinity, in µs. */
 const FOREVER = 2 ** 62;
@@ -20,9 +21,9 @@ export class Board {
   #term: Term = 0;
   #deadline = -Infinity;
 
-  constructor(readonly memory = new SharedArrayBuffer(36)) {
+  constructor(readonly memory = new SharedArrayBuffer(40)) {
     this.#longs = new BigInt64Array(memory, 0, 3);
-    this.#ints = new Int32Array(memory, 24, 3);
+    this.#ints = new Int32Array(memory, 24, 4);
   }
 
   /** Called by the node's thread before it posts the events of a turn. */
@@ -66,6 +67,15 @@ export class Board {
 
   set handledEvents(count: number) {
     Atomics.store(this.#ints, HANDLED_EVENTS, count);
+  }
+
+  /** See `Backend.awaitEntries`. */
+  get awaitsEntries(): boolean {
+    return Atomics.load(this.#ints, AWAITS_ENTRIES) === 1;
+  }
+
+  set awaitsEntries(isWaiting: boolean) {
+    Atomics.store(this.#ints, AWAITS_ENTRIES, Number(isWaiting));
   }
 
   /** True while the application has a reporter or a subscriber of `events`. */

@@ -28,6 +28,7 @@ export type ToWorker =
       readonly timeoutMs: number;
       readonly isAbortable: boolean;
       readonly payloads: readonly Uint8Array[];
+      readonly commitTimeoutMs: number;
       readonly traceparent: string | null;
     }
   | {

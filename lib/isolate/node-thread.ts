@@ -1,5 +1,5 @@
 import { resolve as resolvePath } from "node:path";
-import { Worker } from "node:worker_threads";
+import { MessageChannel, type MessagePort, Worker } from "node:worker_threads";
 import { type NodeOptions, resolveOptions } from "../engine/options.js";
 import type { FrontOptions } from "../node/node.js";
 import type { RaftNode } from "../node/raft-node.js";
@@ -29,6 +29,8 @@ export interface IsolatedNodeOptions<C, R, Q, A>
 export interface WorkerData extends WorkerSetup {
   readonly dataDir: string;
   readonly listen: string;
+  /** Takes the arguments of `process.emitWarning`. */
+  readonly warnings: MessagePort;
   readonly secret: Renewable<string> | undefined;
   readonly tls: Renewable<TlsOptions> | undefined;
   /** `performance.timeOrigin` of the application's thread, so that both threads have the same monotonic time. */
@@ -54,17 +56,19 @@ export function createIsolatedNode<C, R, Q = never, A = never>(
 }
 
 function startWorker(
-  setup: Omit<WorkerData, "secret" | "tls">,
+  setup: Omit<WorkerData, "secret" | "tls" | "warnings">,
   secretSource: SecretSource | undefined,
   tlsSource: TlsSource | undefined,
 ): NodeThread {
   const secret = secretSource === undefined ? null : share(() => readSecret(secretSource), String);
   const tls = tlsSource === undefined ? null : share(() => readTls(tlsSource), plainTls);
   const credentials = secret ?? tls; // they exclude each other
+  const { port1: warned, port2: warnings } = new MessageChannel();
+  warned.on("message", (warning: [string, string, string?]) => process.emitWarning(...warning)).unref();
   const worker = new Worker(workerCode, {
     eval: true,
-    workerData: { ...setup, secret: secret?.renewable, tls: tls?.renewable } satisfies WorkerData,
-    transferList: credentials === null ? [] : [credentials.renewable.renewals],
+    workerData: { ...setup, warnings, secret: secret?.renewable, tls: tls?.renewable } satisfies WorkerData,
+    transferList: credentials === null ? [warnings] : [warnings, credentials.renewable.renewals],
     // Under load, this saves about 30 MiB compared with the default, at the same speed.
     resourceLimits: { maxYoungGenerationSizeMb: 12 },
     name: `rxraft ${setup.resolved.core.id}`,

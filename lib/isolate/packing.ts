@@ -29,7 +29,7 @@ const KIND = {
 export function pack(writer: BatchWriter, message: Message): void {
   switch (message.type) {
     case "propose":
-      begin(writer, KIND.propose, message.id, message.timeoutMs);
+      begin(writer, KIND.propose, message.id, message.timeoutMs, message.commitTimeoutMs);
       writer.byte(message.isAbortable ? 1 : 0);
       writer.byte(message.traceparent === null ? 0 : 1);
       if (message.traceparent !== null) writer.text(message.traceparent);
@@ -78,6 +78,7 @@ export function unpack(reader: BatchReader): Message {
         type: "propose",
         id: reader.number(),
         timeoutMs: reader.number(),
+        commitTimeoutMs: reader.number(),
         isAbortable: reader.byte() === 1,
         traceparent: reader.byte() === 1 ? reader.text() : null,
         payloads: reader.payloads(),

@@ -182,10 +182,18 @@ class ThreadBackend implements Backend {
 
   propose(batch: CommandBatch): void {
     if (this.watch.isSilent) return batch.reject(new OverloadedError("the node's thread", Infinity));
-    const { signal, timeoutMs, traceparent } = batch;
+    const { signal, timeoutMs, commitTimeoutMs, traceparent } = batch;
     const id = this.calls.add("propose", batch, signal);
     const isAbortable = signal !== undefined;
-    this.post({ type: "propose", id, timeoutMs, isAbortable, traceparent, payloads: batch.takePayloads() });
+    this.post({
+      type: "propose",
+      id,
+      timeoutMs,
+      commitTimeoutMs,
+      isAbortable,
+      traceparent,
+      payloads: batch.takePayloads(),
+    });
   }
 
   beforeSending(flush: () => void): boolean {
@@ -230,6 +238,10 @@ class ThreadBackend implements Backend {
   get stalenessMs(): number {
     const { clock } = this.parts;
     return Math.max(clock.now() - this.fresh.at, clock.wallTime() - this.fresh.wallTime);
+  }
+
+  awaitEntries(isWaiting: boolean): void {
+    this.turns.board.awaitsEntries = isWaiting;
   }
 
   leaseDeadline(term: Term): number {

@@ -169,6 +169,7 @@ export class WorkerNode {
     const { id, payloads, timeoutMs } = message;
     const callers = new ThreadCallers(id, payloads.length, this.#answers);
     const proposal = new Proposal(callers, payloads, this.#clock.now(), timeoutMs);
+    proposal.commitTimeoutMs = message.commitTimeoutMs;
     proposal.traceparent = message.traceparent;
     proposal.signal = this.#signalOf(message);
     try {
@@ -258,7 +259,8 @@ export class WorkerNode {
     this.#batch = null;
     const last = message.runs.at(-1);
     const isNewest = last !== undefined && last.index + last.count - 1 === this.#backend.engine?.core.commitIndex;
-    this.#isBatchLazy = isNewest && this.#callers === 0 && this.#machine.blockedMs < FAST_BATCH_MS;
+    const isAwaited = this.#callers > 0 || this.#board.awaitsEntries;
+    this.#isBatchLazy = isNewest && !isAwaited && this.#machine.blockedMs < FAST_BATCH_MS;
     this.#events.flush();
     if (this.#isBatchLazy) this.#channel.postLazily(message, !this.#board.isHeard);
     else this.#channel.post(message);

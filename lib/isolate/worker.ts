@@ -11,8 +11,13 @@ import { WorkerNode } from "./worker-node.js";
 if (parentPort === null)
   throw new Error("this file runs only in a worker thread; to start one, set isolate in the options of openRaftNode");
 
-const { dataDir, listen, secret, tls, timeOrigin, ...setup } = workerData as WorkerData;
+const { dataDir, listen, secret, tls, timeOrigin, warnings, ...setup } = workerData as WorkerData;
 const offsetMs = performance.timeOrigin - timeOrigin;
+
+// The application's listeners and flags for warnings belong to its own thread.
+process.removeAllListeners("warning").on("warning", ({ message, name, code }: NodeJS.ErrnoException) => {
+  warnings.postMessage([message, name, code]);
+});
 
 new WorkerNode(parentPort, setup, {
   clock: { ...realClock, now: () => realClock.now() + offsetMs },

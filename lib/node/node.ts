@@ -188,7 +188,12 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
 
     const read = this.readOnce.bind(this);
     this.reader = wrapRead?.(this, read) ?? read;
-    const companion = companionOf(options.stateMachine)?.(this, options);
+    const companion = companionOf(options.stateMachine)?.(this, {
+      stateMachine: options.stateMachine,
+      commandCodec: options.commandCodec,
+      submit: (command, call) => this.proposeThrough(null, command as C, call),
+      awaitEntries: (isWaiting) => backend.awaitEntries?.(isWaiting),
+    });
     this.commandView = (companion?.commandView ?? identity) as CommandView<C>;
     this.gate = companion?.gate ?? null;
   }
@@ -217,27 +222,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
 
   // Not `async`, because a second promise would slow down every proposal. The same holds for `readOnce`.
   propose(command: C, options: CallOptions = {}): Promise<Applied<R>> {
-    try {
-      const { commandCodec } = this.options;
-      const timeoutMs = timeoutOf(options, this.resolved.limits.requestTimeoutMs);
-      const payload = this.encoded(command);
-      // If a command that can't be decoded got into the log, it would stop every node, and again after each restart.
-      const decoded = commandCodec.decode(payload);
-      this.checked(options);
-      if (!this.mustWait(command)) return this.submit(payload, decoded, timeoutMs, options);
-      const call = limitsOf("propose", options, timeoutMs, this.clock);
-      const release = this.pending.reserve(payload.length);
-      return this.whenAllowed(command, call)
-        .finally(release)
-        .then(() => {
-          const leftMs = Math.max(1, call.deadline - this.clock.now());
-          if (this.gate?.preparesAnew !== true) return this.submit(payload, decoded, leftMs, options);
-          const anew = this.encoded(decoded);
-          return this.submit(anew, commandCodec.decode(anew), leftMs, options);
-        });
-    } catch (error) {
-      return Promise.reject(error as Error);
-    }
+    return this.proposeThrough(this.gate, command, options);
   }
 
   async proposeBatch(commands: readonly C[], options: CallOptions = {}): Promise<Applied<R>[]> {
@@ -322,6 +307,39 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     return guarded(entries.pipe(this.commandView), this.stream.failures);
   }
 
+  private proposeThrough(interceptor: CommandGate | null, command: C, options: CallOptions): Promise<Applied<R>> {
+    try {
+      const { commandCodec } = this.options;
+      const timeoutMs = timeoutOf(options, this.resolved.limits.requestTimeoutMs);
+      if (interceptor?.intercept !== undefined) {
+        this.checked(options);
+        const intercepted = interceptor.intercept(command, options, timeoutMs);
+        if (intercepted !== null) return intercepted as Promise<Applied<R>>;
+      }
+      const payload = this.encoded(command);
+      // If a command that can't be decoded got into the log, it would stop every node, and again after each restart.
+      const decoded = commandCodec.decode(payload);
+      this.checked(options);
+      if (!this.mustWait(command)) return this.submit(payload, decoded, timeoutMs, options);
+      const call = limitsOf("propose", options, timeoutMs, this.clock);
+      const release = this.pending.reserve(payload.length);
+      return this.whenAllowed(command, call)
+        .finally(release)
+        .then(() => {
+          const leftMs = Math.max(1, call.deadline - this.clock.now());
+          const later = {
+            ...options,
+            commitTimeoutMs: Math.max(0, (options.commitTimeoutMs ?? 0) - (timeoutMs - leftMs)),
+          };
+          if (this.gate?.preparesAnew !== true) return this.submit(payload, decoded, leftMs, later);
+          const anew = this.encoded(decoded);
+          return this.submit(anew, commandCodec.decode(anew), leftMs, later);
+        });
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
+  }
+
   private readOnce(query: Q, options: ReadOptions = {}): Promise<A> {
     try {
       const timeoutMs = readTimeoutOf(options, this.resolved.limits.requestTimeoutMs);
@@ -349,6 +367,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
         timeoutMs,
         options.signal,
         options.traceparent ?? null,
+        options.commitTimeoutMs,
       ),
     );
   }
@@ -358,10 +377,11 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
       maxCommandBytes: this.resolved.limits.maxCommandBytes,
       isAllowed: () => this.propose === Node.prototype.propose,
       prepare: (command) => prepareCommand(this.options.stateMachine, command as C),
-      propose: (payload, command, timeoutMs, signal, listener) => {
+      takesCommitTimeout: true,
+      propose: (payload, command, timeoutMs, signal, listener, commitTimeoutMs) => {
         this.checked();
         signal?.throwIfAborted();
-        this.pending.propose(payload, command, listener, timeoutMs, signal, null);
+        this.pending.propose(payload, command, listener, timeoutMs, signal, null, commitTimeoutMs);
       },
     };
   }

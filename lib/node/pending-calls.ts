@@ -25,6 +25,8 @@ export class PendingCalls {
   reads = 0;
   private open: CommandBatch | null = null;
   private openedAt = 0;
+  /** The `commitTimeoutMs` of the open batch's first command. Those of actions that have queued differ slightly. */
+  private firstCommitMs = 0;
 
   /** @param backend if its `propose` throws, the error is the answer to all commands of the batch. */
   constructor(
@@ -44,18 +46,25 @@ export class PendingCalls {
     timeoutMs: number,
     signal: CallSignal | undefined,
     traceparent: string | null,
+    commitTimeoutMs = 0,
   ): void {
     this.count(payload.length);
     const now = this.clock.now();
     let batch = this.open;
-    const isAlike = batch?.timeoutMs === timeoutMs && batch.traceparent === traceparent;
+    const isAlike =
+      batch?.timeoutMs === timeoutMs &&
+      batch.traceparent === traceparent &&
+      commitTimeoutMs >= (1 - OPEN_SHARE) * this.firstCommitMs &&
+      commitTimeoutMs <= (1 + OPEN_SHARE) * this.firstCommitMs;
     if (batch === null || !isAlike || now - this.openedAt > OPEN_SHARE * timeoutMs) {
       if (batch === null && !this.backend.beforeSending(this.flush)) void SETTLED.then(this.flush);
       this.flush();
       batch = this.open = new CommandBatch(this, timeoutMs, traceparent);
       this.openedAt = now;
+      this.firstCommitMs = commitTimeoutMs;
     }
     batch.startedAt = now;
+    batch.commitTimeoutMs = Math.max(batch.commitTimeoutMs, commitTimeoutMs);
     batch.add(payload, command, caller, signal);
     if (batch.bytes >= BATCH_BYTES || batch.unanswered >= BATCH_COMMANDS) this.flush();
   }

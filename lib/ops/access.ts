@@ -136,7 +136,7 @@ export class Access {
 
   /** The URL of each member. An address without a scheme gets the scheme of this node's own server. */
   memberUrls({ incoming }: Exchange): Record<string, string | null> {
-    const scheme = "encrypted" in incoming.socket ? "https" : "http";
+    const scheme = incoming.socket.encrypted === true ? "https" : "http";
     const { nodes } = this.node.metrics.value.membership.effective;
     return Object.fromEntries(Object.entries(nodes).map(([id, info]) => [id, httpUrlOf(info, scheme)]));
   }
@@ -190,10 +190,11 @@ function hostNameOf(host: string): string | null {
 
 /**
  * True if the browser seems to run on this node's machine. A remote browser is mistaken for a local browser if it uses
- * a tunnel with the same port at both ends, such as `ssh -L 8101:localhost:8101`.
+ * a tunnel with the same port at both ends, such as `ssh -L 8101:localhost:8101`. Without a socket, a tunnel
+ * can't be told from a local visit.
  */
-function isLocalVisit({ incoming, host }: Exchange, memberOrigins: readonly string[]): boolean {
-  if (!isOwnMachine(`http://${host}`)) return false;
+function isLocalVisit({ request, incoming, host }: Exchange, memberOrigins: readonly string[]): boolean {
+  if (request.fetchRequest !== undefined || !isOwnMachine(`http://${host}`)) return false;
   if (host.endsWith(`:${incoming.socket.localPort ?? ""}`)) return !isForwarded(incoming);
   // The browser connected to localhost:P, but this node listens on another port, so the port is being forwarded.
   // - If localhost:P is a member's HTTP address, assume that this node runs in a container on the browser's machine,

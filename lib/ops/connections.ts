@@ -1,10 +1,9 @@
-import type { IncomingMessage, ServerResponse } from "node:http";
-import type { Socket } from "node:net";
 import { Subject } from "rxjs";
 import { Interruption } from "../base/call.js";
 import type { CallSignal } from "../base/ports.js";
 import { Backlog } from "../remote/backlog.js";
 import { discardRest, type Exchange } from "./exchange.js";
+import type { HttpSocket, Incoming, Outgoing } from "./messages.js";
 
 /** The estimated memory overhead of a request and its response, excluding headers and body. */
 const REQUEST_BYTES = 8 * 1024;
@@ -21,7 +20,7 @@ interface Connection {
   /** Aborts when the connection closes. */
   readonly gone: Interruption;
   /** The responses that have not been fully sent, including event streams. */
-  readonly responses: Set<ServerResponse>;
+  readonly responses: Set<Outgoing>;
   /** The number of pipelined requests that have not started. */
   waiting: number;
   /** When the connection was opened or last completed a response. Not a time, but a value of the counter `#ticks`. */
@@ -37,9 +36,9 @@ interface Connection {
 export class Connections {
   /** Emits when a response is complete, or when its connection has closed. */
   readonly answered = new Subject<void>();
-  readonly #open = new Map<Socket, Connection>();
+  readonly #open = new Map<HttpSocket, Connection>();
   /** The unread responses and the pipelined requests. */
-  readonly #unread: Backlog<ServerResponse>;
+  readonly #unread: Backlog<Outgoing>;
   #unreadBytes = 0;
   #ticks = 0;
   /** The number of abandoned requests in the second that ends at `until`. */
@@ -64,12 +63,12 @@ export class Connections {
     return count;
   }
 
-  get responses(): ServerResponse[] {
+  get responses(): Outgoing[] {
     return [...this.#open.values()].flatMap(({ responses }) => [...responses]);
   }
 
   /** Tracks a connection until it closes. */
-  add(socket: Socket): Connection {
+  add(socket: HttpSocket): Connection {
     const connection: Connection = {
       gone: new Interruption(),
       responses: new Set(),
@@ -88,7 +87,7 @@ export class Connections {
    * could fill the memory with gigabytes of responses. Consecutive PUTs and DELETEs are the exception: their responses
    * are small, and starting them together lets the node batch the writes.
    */
-  schedule(outgoing: ServerResponse, start: (gone: CallSignal) => void): void {
+  schedule(outgoing: Outgoing, start: (gone: CallSignal) => void): void {
     const incoming = outgoing.req;
     const { socket } = incoming;
     if (socket.destroyed) return;
@@ -143,7 +142,7 @@ export class Connections {
   }
 
   /** Stops tracking a connection, and aborts its requests. */
-  forget(socket: Socket): void {
+  forget(socket: HttpSocket): void {
     const connection = this.#open.get(socket);
     if (connection === undefined) return;
     this.#open.delete(socket);
@@ -159,33 +158,33 @@ export class Connections {
     this.#abandoned.count += count;
   }
 
-  #close(socket: Socket): void {
+  #close(socket: HttpSocket): void {
     stopParsing(socket);
     socket.destroy();
     this.forget(socket); // frees the connection's share of the limits now, without waiting for the `close` event
   }
 
-  #oldest(isCandidate: (connection: Connection) => boolean): Socket | undefined {
-    let oldest: Socket | undefined;
+  #oldest(isCandidate: (connection: Connection) => boolean): HttpSocket | undefined {
+    let oldest: HttpSocket | undefined;
     let oldestAt = Infinity;
     for (const [socket, connection] of this.#open)
       if (connection.activeAt < oldestAt && isCandidate(connection)) [oldest, oldestAt] = [socket, connection.activeAt];
     return oldest;
   }
 
-  #hold(outgoing: ServerResponse, user: string, bytes: number): void {
+  #hold(outgoing: Outgoing, user: string, bytes: number): void {
     const isFresh = this.#unread.bytesOf(outgoing) === 0;
     this.#unread.set(outgoing, user, this.#unread.bytesOf(outgoing) + bytes);
     this.#unreadBytes += bytes;
     while (this.#unreadBytes > this.maxUnreadBytes) {
-      const first = this.#unread.firstToGo() as ServerResponse;
+      const first = this.#unread.firstToGo() as Outgoing;
       if (this.#unread.bytesOf(first) === this.#unreadBytes && isFresh) return; // one response may exceed the limit
       this.#close(first.req.socket);
       this.#release(first);
     }
   }
 
-  #release(outgoing: ServerResponse): void {
+  #release(outgoing: Outgoing): void {
     this.#unreadBytes -= this.#unread.bytesOf(outgoing);
     this.#unread.delete(outgoing);
   }
@@ -196,11 +195,11 @@ export class Connections {
  * data it has already read, and that data can contain 2,500 pipelined requests. Without this function, 200 such
  * connections block the process for 17 s and use 1 GiB.
  */
-function stopParsing({ parser }: Socket & { readonly parser?: { onIncoming: () => number } | null }): void {
+function stopParsing({ parser }: HttpSocket & { readonly parser?: { onIncoming: () => number } | null }): void {
   if (parser) parser.onIncoming = () => -1; // the parser takes -1 as an error
 }
 
-function isWrite({ req: { method } }: ServerResponse): boolean {
+function isWrite({ req: { method } }: Outgoing): boolean {
   return method === "PUT" || method === "DELETE";
 }
 
@@ -210,7 +209,7 @@ function waitsForClient({ responses: [current] }: Connection): boolean {
 }
 
 /** Estimates the memory used by a queued request. */
-function requestBytes({ url = "", rawHeaders, headers }: IncomingMessage): number {
+function requestBytes({ url = "", rawHeaders, headers }: Incoming): number {
   const bodyBytes = headers["transfer-encoding"] === undefined ? Number(headers["content-length"] ?? 0) : Infinity;
   const headerBytes = rawHeaders.reduce((sum, text) => sum + text.length + 32, url.length);
   return REQUEST_BYTES + headerBytes + Math.min(bodyBytes, UNREAD_BODY_BYTES);

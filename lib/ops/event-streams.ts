@@ -1,5 +1,3 @@
-import type { ServerResponse } from "node:http";
-import type { Server, Socket } from "node:net";
 import { setImmediate } from "node:timers/promises";
 import {
   catchError,
@@ -24,6 +22,7 @@ import { recent, type RecentEvents } from "../events/recent.js";
 import { isEventType } from "../events/text.js";
 import { badParameter, choiceParam, type Exchange, HttpProblem, paramsOf } from "./exchange.js";
 import type { OpsService } from "./handler.js";
+import type { HttpSocket, Outgoing } from "./messages.js";
 import { badLastEventId, endNow, StreamPool } from "./stream-pool.js";
 
 /**
@@ -147,7 +146,7 @@ export class EventStreams {
    * keep `server.close()` waiting for ever. `skip(1)` waits for one more check, so that the client can read the last
    * events.
    */
-  #shutdownOf({ server }: Socket & { readonly server?: Server | null }): Observable<unknown> {
+  #shutdownOf({ server }: HttpSocket): Observable<unknown> {
     const isListening = (): boolean => server?.listening === true;
     const wasListening = isListening(); // false for a server that gets its connections from another process
     return interval(END_CHECK_MS).pipe(
@@ -194,7 +193,7 @@ function typesOf(list: string | undefined): ReadonlySet<EventType> | null {
  * for `setImmediate` before it emits. Without yielding, replaying the history to one client blocked a leader on a busy
  * machine for 770 ms.
  */
-function drained(outgoing: ServerResponse, count: number): Observable<unknown> {
+function drained(outgoing: Outgoing, count: number): Observable<unknown> {
   const drains = fromEvent(outgoing, "drain");
   return count % DRAINS_PER_TURN === 0 ? drains.pipe(exhaustMap(() => setImmediate())) : drains;
 }

@@ -15,6 +15,7 @@ import {
   TimeoutError,
 } from "../base/errors.js";
 import type { CallSignal } from "../base/ports.js";
+import type { Incoming, Outgoing } from "./messages.js";
 
 /**
  * If the response is sent before the whole request has arrived, the server reads and drops the rest of the request for
@@ -32,10 +33,12 @@ const UNBUFFERED_JSON = {
 /** The time limit of a body begins anew after this many bytes. So a slow link gets through, but a trickle does not. */
 export const BODY_STEP_BYTES = 16 << 10;
 
-/** The request of `node:http`, Express or Fastify. */
+/** The request of `node:http`, Express or Fastify. `handler.fetch` gives its requests this shape too. */
 export interface OpsRequest extends Pick<IncomingMessage, "headers" | "method" | "socket" | "url"> {
   /** The body, if a framework has read it. */
   readonly body?: unknown;
+  /** The argument of `handler.fetch`. Such a request has no `socket`, and reading that property throws. */
+  readonly fetchRequest?: Request;
 }
 
 /** The response of `node:http` or Express, or the reply of Fastify. */
@@ -43,11 +46,11 @@ export type OpsResponse = ServerResponse | { readonly raw: ServerResponse; hijac
 
 /** One HTTP request and its response. */
 export class Exchange {
-  readonly incoming: IncomingMessage;
+  readonly incoming: Incoming;
   /** The path of the request below the base path, still percent-encoded. */
   readonly path: string;
   /** The query of the request, still percent-encoded; empty if the URL has no query. */
-  readonly query: string;
+  query: string;
   /** The user of the request's grant; "" for a role. */
   user = "";
   /** The length of the response's body; 0 until it is sent, and for a stream. */
@@ -63,7 +66,7 @@ export class Exchange {
   constructor(
     /** The framework's own request object. With Fastify, it is a wrapper around `incoming`. */
     readonly request: OpsRequest,
-    readonly outgoing: ServerResponse,
+    readonly outgoing: Outgoing,
     /** Aborts when the client closes the connection. */
     readonly gone: CallSignal,
     basePath: string,
@@ -92,6 +95,15 @@ export class Exchange {
   header(name: string): string | undefined {
     const value = this.incoming.headers[name];
     return Array.isArray(value) ? value.join(", ") : value;
+  }
+
+  /** Removes a parameter that every route takes from `query`, and returns its value. @throws {HttpProblem} 400 */
+  takeParam(name: string): string | undefined {
+    if (!this.query.includes(name)) return undefined;
+    const pairs = this.query.split("&");
+    const isWanted = (pair: string): boolean => pair.startsWith(`${name}=`);
+    this.query = pairs.filter((pair) => !isWanted(pair)).join("&");
+    return paramsOf(pairs.filter(isWanted).join("&"), [name]).get(name);
   }
 
   /** Sets a response header. */
@@ -175,6 +187,8 @@ export class Exchange {
    */
   async readBody(maxBytes: number, timeoutMs: number, growTo: (bytes: number) => void): Promise<Uint8Array> {
     const { incoming } = this;
+    if (this.request.fetchRequest?.bodyUsed === true)
+      throw new Error("the body was read before handler.fetch got the request; let your middleware read a clone");
     // Most bodies arrive together with their headers, and need neither listeners nor a timer.
     if (incoming.readableEnded || (incoming.complete && !incoming.destroyed)) {
       const body = incoming.readableEnded
@@ -264,7 +278,7 @@ function tooLarge(maxBytes: number): HttpProblem {
  * Reads and drops the rest of a request that has already been answered. If the server closed the connection at once, a
  * client that is still sending would not see the response.
  */
-export function discardRest(incoming: IncomingMessage): void {
+export function discardRest(incoming: Incoming): void {
   const timer = setTimeout(() => incoming.socket.destroySoon(), DISCARD_MS).unref();
   incoming.once("close", () => clearTimeout(timer));
   incoming.resume();

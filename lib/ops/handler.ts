@@ -13,7 +13,9 @@ import { Connections } from "./connections.js";
 import { Dashboard, DASHBOARD_IS_OFF } from "./dashboard.js";
 import { EventStreams } from "./event-streams.js";
 import { Exchange, HttpProblem, isBasePath, type OpsRequest, type OpsResponse, problemOf } from "./exchange.js";
+import { type FetchHandler, fetchOf, outgoingOf } from "./fetch/serve.js";
 import { AdmissionControl, DEFAULT_OPS_LIMITS, type OpsLimits, resolveLimits } from "./limits.js";
+import type { Outgoing } from "./messages.js";
 import { Readiness, STATUS_ROUTES } from "./status-routes.js";
 
 /** Any node, whatever its commands and queries are. */
@@ -74,7 +76,7 @@ export interface OpsHandler<Request extends OpsRequest = OpsRequest> {
  * Creates an HTTP/1.1 handler for the health checks, metrics, events and administration of a node. The handler works
  * with `node:http`, Express, Fastify and Nest, and serves the API that the `rxraft` command uses. The handler neither
  * starts nor stops the node. It records events for `/events` from the moment it is created. Browsers get the cluster's
- * dashboard at `/`.
+ * dashboard at `/`. Its `fetch` serves the same for Hono, Bun, Deno and Next.js.
  *
  * @throws {ConfigError} if an option is wrong or unknown.
  * @example
@@ -84,12 +86,15 @@ export interface OpsHandler<Request extends OpsRequest = OpsRequest> {
 export function opsHandler<Request extends OpsRequest = OpsRequest>(
   node: NodeOrStore<ServedNode>,
   options: OpsOptions<Request> = {},
-): OpsHandler<Request> {
+): OpsHandler<Request> & FetchHandler {
   checkOptions(node, options);
   const limits = resolveLimits(DEFAULT_OPS_LIMITS, options.limits);
-  // The cast is safe: the callbacks are only called with the `Request` objects that are passed to the handler below.
+  // The callbacks get the `Request` objects that are passed to the handler below; from `fetch`, only an `OpsRequest`.
   const service = new OpsService(nodeOf(node, "takeSnapshot"), limits, options as OpsOptions);
-  return Object.assign((request: Request, response: OpsResponse) => service.serve(request, response), {
+  const serve = (request: Request, response: OpsResponse): void =>
+    service.serve(request, outgoingOf(request, response));
+  return Object.assign(serve, {
+    fetch: fetchOf((request, outgoing) => service.serve(request, outgoing)),
     close: () => service.close(),
   });
 }
@@ -232,9 +237,7 @@ export class OpsService {
     this.#basePath = basePath.replace(/\/$/, "");
   }
 
-  serve(request: OpsRequest, response: OpsResponse): void {
-    if ("hijack" in response) response.hijack(); // tells Fastify not to respond itself
-    const outgoing = "hijack" in response ? response.raw : response;
+  serve(request: OpsRequest, outgoing: Outgoing): void {
     this.connections.schedule(outgoing, (gone) => {
       this.#answer(new Exchange(request, outgoing, gone, this.#basePath)).catch(warn);
     });
@@ -275,6 +278,7 @@ export class OpsService {
       if (isRead) exchange.set("Cross-Origin-Resource-Policy", "same-origin");
       // The application may have responded while `authorize` ran, for example after a timeout of its own.
       if (exchange.gone.aborted || outgoing.headersSent) return;
+      if (role !== null) this.#refuseIfForOtherNode(exchange);
       if (needed === "admin") this.#trace.granted(route, exchange.request);
       await handler(exchange, this, role);
     } catch (error) {
@@ -287,6 +291,17 @@ export class OpsService {
     } finally {
       this.connections.countUnread(exchange);
     }
+  }
+
+  /** With `?node=`, a client behind a load balancer repeats its request until it meets that node. */
+  #refuseIfForOtherNode(exchange: Exchange): void {
+    const { id } = this.node;
+    const wanted = exchange.takeParam("node") ?? id;
+    if (wanted === id) return;
+    exchange.outgoing.shouldKeepAlive = false; // a TCP balancer chooses again only for a new connection
+    const message = `the request for ${JSON.stringify(wanted)} has reached another node; check that the node runs, and that this address leads to it`;
+    // Not 421, at which a browser repeats the request by itself, and so hides the balancer from the dashboard.
+    throw new HttpProblem(409, "wrong_node", message, {}, { node: id });
   }
 
   /** Serves the page without authorization, because the page itself is where the user enters the token. */

@@ -5,6 +5,7 @@
 export { type AccessRole, type Authorize, bearerTokens } from "./access.js";
 export type { AccessRecord } from "./access-trace.js";
 export type { OpsRequest, OpsResponse } from "./exchange.js";
+export type { FetchHandler } from "./fetch/serve.js";
 export { type MetricsRegistry, type OpsHandler, opsHandler, type OpsNode, type OpsOptions } from "./handler.js";
 export type { OpsLimits } from "./limits.js";
 export type { Grant } from "../remote/rights.js";

@@ -113,7 +113,8 @@ export class Readiness {
     try {
       await node.read(NO_QUERY as never, { timeoutMs });
       // Only now does the node know the current members.
-      return awaitsItsVote(node.metrics.value) ? "the node is not a voter yet; the leader will promote it" : null;
+      if (awaitsItsVote(node.metrics.value)) return "the node is not a voter yet; the leader will promote it";
+      return deskOf(node.metrics)?.unreadyReason() ?? null;
     } catch (error) {
       if (!(error instanceof RaftError)) throw error;
       if (!(error instanceof TimeoutError)) return `the node can't serve reads (${error.code})`;

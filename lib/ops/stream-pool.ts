@@ -1,7 +1,7 @@
-import type { ServerResponse } from "node:http";
 import { tokenHashOf } from "./access.js";
 import { type Exchange, HttpProblem } from "./exchange.js";
 import type { OpsLimits } from "./limits.js";
+import type { Outgoing } from "./messages.js";
 
 /** How long a client should wait before it connects again after a lost connection. */
 const RETRY_MS = 500;
@@ -9,7 +9,7 @@ const RETRY_MS = 500;
 /** The open streams of server-sent events of one resource. It limits their number, and shares them among the clients. */
 export class StreamPool {
   /** The open streams, oldest first, each with its client: the hash of a token, or else an IP address. */
-  readonly #open = new Map<ServerResponse, string>();
+  readonly #open = new Map<Outgoing, string>();
 
   /** @param name what a refusal calls the streams. */
   constructor(
@@ -32,14 +32,8 @@ export class StreamPool {
       });
     this.#open.set(outgoing, client);
     outgoing.on("close", () => this.#open.delete(outgoing));
-    outgoing.shouldKeepAlive = false;
     outgoing.socket?.setTimeout(heartbeatMs + streamStallMs); // disconnects a client that stops reading
-    outgoing.writeHead(200, {
-      "Content-Type": "text/event-stream",
-      "Cache-Control": "no-store, no-transform", // compression would hold events back
-      "X-Accel-Buffering": "no",
-    });
-    outgoing.write(`retry: ${RETRY_MS}\n\n`);
+    beginEvents(outgoing, RETRY_MS);
   }
 
   /**
@@ -48,7 +42,7 @@ export class StreamPool {
    */
   #makeRoomFor(client: string): boolean {
     const shares = new Map<string, number>();
-    let largest = { share: 0, stream: null as ServerResponse | null };
+    let largest = { share: 0, stream: null as Outgoing | null };
     for (const [stream, owner] of this.#open) {
       const share = (shares.get(owner) ?? 0) + 1;
       shares.set(owner, share);
@@ -61,8 +55,19 @@ export class StreamPool {
   }
 }
 
+/** Sends the head of server-sent events. @param retryMs how long an `EventSource` waits before it connects again. */
+export function beginEvents(outgoing: Outgoing, retryMs: number): void {
+  outgoing.shouldKeepAlive = false;
+  outgoing.writeHead(200, {
+    "Content-Type": "text/event-stream",
+    "Cache-Control": "no-store, no-transform", // compression would hold events back
+    "X-Accel-Buffering": "no",
+  });
+  outgoing.write(`retry: ${retryMs}\n\n`);
+}
+
 /** Ends a response without waiting for its client to read. */
-export function endNow(outgoing: ServerResponse): void {
+export function endNow(outgoing: Outgoing): void {
   outgoing.end();
   outgoing.destroy();
 }

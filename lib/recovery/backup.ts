@@ -9,6 +9,7 @@ import { messageOf, OutdatedError, StorageError, TimeoutError } from "../base/er
 import { type CallSignal, type ExportedSnapshot, systemClock } from "../base/ports.js";
 import { decodeText } from "../base/text.js";
 import type { LogId } from "../core/entry.js";
+import { versionsOf } from "../core/versions.js";
 import { readTimeoutOf } from "../engine/calls/reads.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { syncDirectory } from "../storage/file/directory.js";
@@ -17,7 +18,7 @@ import { userPath } from "../storage/user-path.js";
 /*
  * A backup is one file:
  *
- *   header    one line of JSON: format, version, and the fields of BackupInfo
+ *   header    one line of JSON: format, version, the fields of BackupInfo, and agreedFormat unless it is 0
  *   state     the snapshot of the state machine
  *   checksum  SHA-256 of header and state
  */
@@ -35,6 +36,12 @@ export interface BackupInfo {
   readonly takenAt: string;
   /** The size of the state machine's snapshot, in bytes. */
   readonly bytes: number;
+}
+
+interface Header {
+  readonly info: BackupInfo;
+  /** The format of rxraft that the cluster had agreed on; 0 in a backup of a release before 0.3.0. */
+  readonly agreedFormat: number;
 }
 
 /**
@@ -81,7 +88,9 @@ function fileError(error: unknown, message: string): unknown {
 /** The bytes of a backup file. */
 export async function* encodeBackup({ meta, chunks }: ExportedSnapshot): AsyncGenerator<Uint8Array> {
   const info: BackupInfo = { last: meta.last, takenAt: new Date().toISOString(), bytes: meta.bytes };
-  let header = Buffer.from(`${JSON.stringify({ format: FORMAT, version: VERSION, ...info })}\n`);
+  const agreedFormat = versionsOf(meta.configuration).format;
+  const fields = { format: FORMAT, version: VERSION, ...info, ...(agreedFormat > 0 && { agreedFormat }) };
+  let header = Buffer.from(`${JSON.stringify(fields)}\n`);
   const hash = createHash("sha256").update(header);
   // Yield the header together with the first chunk, not before the loop. If the consumer stops at a `yield` inside the
   // loop, `for await` closes `chunks`. If it stopped at a `yield` before the loop, `chunks` would stay open.
@@ -173,15 +182,15 @@ export async function checkBackup(file: string): Promise<BackupInfo> {
 export async function openBackup(
   file: string,
   signal?: CallSignal,
-): Promise<{ readonly info: BackupInfo; readonly state: () => AsyncIterable<Uint8Array> }> {
+): Promise<Header & { readonly state: () => AsyncIterable<Uint8Array> }> {
   const start = await buffer(createReadStream(file, { end: MAX_HEADER_BYTES - 1 })).catch((error: unknown) => {
     throw fileError(error, `can't read ${file}; check the path and the permissions`);
   });
   const header = start.subarray(0, start.indexOf("\n") + 1);
   refuseIfRewritten(file, start, header);
-  const info = parseHeader(file, header.toString());
+  const { info, agreedFormat } = parseHeader(file, header.toString());
   for await (const _ of readState(file, header, info.bytes)) signal?.throwIfAborted();
-  return { info, state: () => readState(file, header, info.bytes) };
+  return { info, agreedFormat, state: () => readState(file, header, info.bytes) };
 }
 
 /** A tool that takes a backup for text changes its encoding or its line ends, and so destroys the state. */
@@ -194,25 +203,31 @@ function refuseIfRewritten(file: string, start: Buffer, header: Buffer): void {
   );
 }
 
-function parseHeader(file: string, line: string): BackupInfo {
+function parseHeader(file: string, line: string): Header {
   if (!line.startsWith(SIGNATURE))
     throw new StorageError("backup", `${file} is not a backup; use a file that rxraft backup has written`);
-  let header: Partial<BackupInfo> & { readonly version?: unknown };
+  let header: Partial<BackupInfo> & { readonly version?: unknown; readonly agreedFormat?: unknown };
   try {
     header = JSON.parse(line) as typeof header;
   } catch {
     throw damaged(file);
   }
-  const { version, last, takenAt, bytes } = header;
+  const { version, last, takenAt, bytes, agreedFormat = 0 } = header;
   if (isCount(version) && version > VERSION) throw new OutdatedError(VERSION, version, null, file);
   if (version !== VERSION)
     throw new StorageError(
       "backup",
       `${file} has format ${String(version)}, but this build reads format ${VERSION}; use the version of rxraft that wrote the backup`,
     );
-  if (!isCount(last?.index) || !isCount(last.term) || !isCount(bytes) || typeof takenAt !== "string")
+  if (
+    !isCount(last?.index) ||
+    !isCount(last.term) ||
+    !isCount(bytes) ||
+    !isCount(agreedFormat) ||
+    typeof takenAt !== "string"
+  )
     throw damaged(file);
-  return { last: { index: last.index, term: last.term }, takenAt, bytes };
+  return { info: { last: { index: last.index, term: last.term }, takenAt, bytes }, agreedFormat };
 }
 
 async function* readState(file: string, header: Buffer, bytes: number): AsyncGenerator<Uint8Array> {

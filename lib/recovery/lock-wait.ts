@@ -1,16 +1,12 @@
 /** How long a new history grants no lock. `coordination/history-wait.ts` does the waiting. */
-import { watchForCheckpoint } from "../base/checkpoint.js";
-import { ByteReader } from "../base/chunks.js";
 import { whole } from "../base/check.js";
-import { ConfigError, EncodingError, OutdatedError } from "../base/errors.js";
+import { ConfigError, EncodingError } from "../base/errors.js";
 import { msgpackCodec } from "../codec/index.js";
 import { TTL_MS } from "../coordination/claim.js";
-import { decodeSection } from "../coordination/section.js";
 import { type CoordinationView, isCoordinationCommand } from "../coordination/tables.js";
 import type { LockWait } from "../core/configuration.js";
 import type { Entry } from "../core/entry.js";
 import { sessionCodec } from "../store/sessions/session-codec.js";
-import { decodeTable } from "../store/sessions/table-codec.js";
 
 export type PlannedWait = Omit<LockWait, "afterIndex">;
 
@@ -40,33 +36,9 @@ export function planLockWait(
   return { wait: { ms, isChosen: chosenMs !== undefined }, statement };
 }
 
-/** The longest TTL of the claims in a snapshot; 0 if it has none, or is the snapshot of a machine that rxraft doesn't know. */
-export async function longestTtlInSnapshot(chunks: AsyncIterable<Uint8Array>): Promise<number> {
-  const reader = new ByteReader(watchForCheckpoint(chunks, () => "strip"));
-  try {
-    const { claims = [] } = await tablesOf(reader);
-    return claims.reduce((longest, { ttlMs }) => Math.max(longest, ttlMs), 0);
-  } catch (error) {
-    // The node judges its snapshot when it starts.
-    if (error instanceof EncodingError || error instanceof OutdatedError) return 0;
-    throw error;
-  } finally {
-    await reader.close();
-  }
-}
-
-/** See `server/kv-snapshot.ts` and `store/sessions/table-codec.ts`. */
-async function tablesOf(reader: ByteReader): Promise<{ readonly claims?: CoordinationView["claims"] | undefined }> {
-  await reader.need(8);
-  const prefix = Buffer.from(reader.bytes(8));
-  if (prefix.toString("latin1", 0, 4) === "RXKV")
-    return prefix.readUInt32BE(4) === 1 ? {} : ((await decodeSection(reader)) as CoordinationView);
-  return decodeTable(new ByteReader(rejoined(prefix, reader.rest())));
-}
-
-async function* rejoined(first: Uint8Array, rest: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-  yield first;
-  yield* rest;
+/** 0 if there is no claim. */
+export function longestTtlOf({ claims }: Pick<CoordinationView, "claims">): number {
+  return claims.reduce((longest, { ttlMs }) => Math.max(longest, ttlMs), 0);
 }
 
 /** The longest TTL that these entries ask for, as far as a codec of rxraft has written them. */

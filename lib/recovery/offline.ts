@@ -22,14 +22,15 @@ import { type Entry, type Incarnation, isValidId, type NodeId, type Term } from 
 import { jumpMarker } from "../core/index-jump.js";
 import { isRecord, type NewNode, planChange, sizeFault } from "../core/membership.js";
 import { withMove } from "../core/move.js";
-import { versionsOf, withVersions } from "../core/versions.js";
+import { FORMAT, versionsOf, withVersions } from "../core/versions.js";
 import { FileStorage } from "../storage/file.js";
 import { IDENTITY_FILE, randomIncarnation, readIdentity, writeMove } from "../storage/file/directory.js";
 import { prepareReplacement } from "../storage/file/replacement.js";
 import { userPath } from "../storage/user-path.js";
 import { openBackup } from "./backup.js";
 import { historyStart } from "./history-start.js";
-import { checkLockWait, longestTtlInLog, longestTtlInSnapshot, planLockWait } from "./lock-wait.js";
+import { checkLockWait, longestTtlInLog, longestTtlOf, planLockWait } from "./lock-wait.js";
+import { tablesInSnapshot } from "./snapshot-tables.js";
 
 /** The log is copied in parts of this size. */
 const COPY_BYTES = 4 << 20;
@@ -183,7 +184,7 @@ async function holdsCheckpoint(storage: Storage): Promise<boolean> {
 
 async function longestTtlIn(storage: Storage, state: RecoveredState): Promise<number> {
   const snapshot = await usableSnapshot(storage, state);
-  let longest = snapshot === null ? 0 : await longestTtlInSnapshot(snapshot.chunks);
+  let longest = snapshot === null ? 0 : longestTtlOf(await tablesInSnapshot(snapshot.chunks));
   for await (const entries of logAfter(snapshot, storage, state)) longest = Math.max(longest, longestTtlInLog(entries));
   return longest;
 }
@@ -263,8 +264,11 @@ export async function restoreBackup(file: string, options: RestoreOptions): Prom
     throw new ConfigError([{ option: "clusterId", value: clusterId, allowed: "1–64 of A–Z a–z 0–9 . _ -" }]);
   const owner = await readIdentity(join(dataDir, IDENTITY_FILE));
   if (owner !== null) await withStorage(dataDir, owner, async (_, state) => requireEmpty(dataDir, state));
-  const { info, state: chunks } = await openBackup(file);
-  const locks = planLockWait(options.lockWaitMs, await longestTtlInSnapshot(chunks()));
+  const { info, agreedFormat, state: chunks } = await openBackup(file);
+  const tables = await tablesInSnapshot(chunks());
+  // Agreeing on the format anew would need every member. An older backup shows it only by its data.
+  const versions = { machine: 0, format: Math.min(FORMAT, Math.max(agreedFormat, tables.format)) };
+  const locks = planLockWait(options.lockWaitMs, longestTtlOf(tables));
   const { last, takenAt } = info;
   const statement = [
     `Node ${id} in ${dataDir} begins a new cluster with the state of ${file}.`,
@@ -277,7 +281,7 @@ export async function restoreBackup(file: string, options: RestoreOptions): Prom
   if (!(await confirm(statement.join("\n")))) return false;
   await withStorage(dataDir, { clusterId, nodeId: id }, async (storage, state) => {
     requireEmpty(dataDir, state); // the node may have run while `confirm` waited
-    const members = { ...NO_CONFIGURATION, voters: [id, ...others], nodes };
+    const members = { ...NO_CONFIGURATION, voters: [id, ...others], nodes, versions };
     const configuration = newHistory(members, id, state.incarnation, { ...locks.wait, afterIndex: last.index });
     const start = historyStart({ index: last.index, term: Math.max(last.term, state.hardState.term) }, Date.now());
     await setTerm(storage, state, start.term);

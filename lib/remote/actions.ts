@@ -4,6 +4,7 @@ import { isPromise } from "../base/ports.js";
 import { within } from "../base/waits.js";
 import { encodeCommand, msgpackCodec } from "../codec/index.js";
 import { PROTOTYPE_FORMAT } from "../codec/prototypes.js";
+import type { SessionResults } from "../coordination/coordinator.js";
 import type { Desk } from "../coordination/desk.js";
 import { COORDINATION_FORMAT } from "../coordination/fields.js";
 import type { Reduced } from "../store/replicated-machine.js";
@@ -12,6 +13,7 @@ import { hashed } from "../store/sessions/terms.js";
 import type { Served } from "../store/store.js";
 import type { ActionRate } from "./action-rate.js";
 import type { Calls, DispatchRequest } from "./protocol.js";
+import { earlierOutcome } from "./repeats.js";
 import type { Rights } from "./rights.js";
 
 type Allow = NonNullable<Rights["allow"]>;
@@ -31,9 +33,11 @@ export class Actions {
     private readonly onError: (error: unknown) => void,
   ) {}
 
-  open({ secret }: Calls["open"][0], rights: Rights, limits: Limits): Promise<LoggedResult<Reduced>> {
+  async open({ secret, isRepeat }: Calls["open"][0], rights: Rights, limits: Limits): Promise<LoggedResult<Reduced>> {
     allowOf(rights);
-    return this.propose({ type: "openSession", terms: { secret, user: rights.user } }, limits);
+    const earlier =
+      isRepeat === true ? await this.recall((results) => results.ofOpening(secret, rights.user), limits) : null;
+    return earlier ?? this.propose({ type: "openSession", terms: { secret, user: rights.user } }, limits);
   }
 
   async stay({ session, secret }: Calls["stay"][0], rights: Rights, limits: Limits): Promise<Calls["stay"][1]> {
@@ -61,7 +65,10 @@ export class Actions {
     if (!(isPromise(verdict) ? await verdict : verdict))
       throw new AccessError("forbidden", "this client may not dispatch this action");
     try {
-      const result = await this.propose(this.commandOf(call, action, rights.user), limits);
+      const { session, secret, sequence, isRepeat } = call;
+      const earlier =
+        isRepeat === true ? await this.recall((results) => results.ofCommand(session, secret, sequence), limits) : null;
+      const result = earlier ?? (await this.propose(this.commandOf(call, action, rights.user), limits));
       // The action had no effect, and will find room once its client has the answers to the earlier ones.
       if (result.type === "refused" && result.reason === "beyondWindow")
         throw new OverloadedError("the table of results", Infinity);
@@ -72,6 +79,14 @@ export class Actions {
       this.onError(error);
       throw new EncodingError("the member can't encode the action, or tell its version; its log has the reason");
     }
+  }
+
+  private recall(
+    find: (results: SessionResults) => unknown,
+    limits: Limits,
+  ): Promise<LoggedResult<Reduced> | undefined> {
+    const { results } = this.desk;
+    return earlierOutcome(() => results && (find(results) as LoggedResult<Reduced> | undefined), this.desk, limits);
   }
 
   private decode(bytes: Uint8Array): unknown {

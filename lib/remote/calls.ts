@@ -2,6 +2,7 @@ import { isClaimId, isClaimRequest, isLockProof } from "../coordination/claim.js
 import { fieldsOf, isCount, isName, isOptionalCount, isSecret } from "../coordination/fields.js";
 import { isScheduleRequest } from "../coordination/tables.js";
 import { MAX_WAIT_MS } from "../coordination/await-grant.js";
+import { CHUNK_BITS, MAX_HASHES } from "../codec/delta.js";
 import { kindOf } from "../codec/plain-data.js";
 import { bytesOf, MAX_FOLLOWED, type Question } from "../store/queries/question.js";
 import type { Call, Caller, Following } from "./protocol.js";
@@ -54,7 +55,14 @@ export function isCaller(value: unknown): value is Caller {
 }
 
 export function isFollowing(value: unknown): value is Following {
-  return typeof fieldsOf(value)["hasView"] === "boolean" && isQueryList(value);
+  const { hasView, has } = fieldsOf(value);
+  return typeof hasView === "boolean" && isQueryList(value) && (has === undefined || isSignature(has));
+}
+
+function isSignature(value: unknown): boolean {
+  const { bits, seed, hashes } = fieldsOf(value);
+  const areHashes = Array.isArray(hashes) && hashes.length <= MAX_HASHES && hashes.every(isCount);
+  return areHashes && isCount(seed) && isCount(bits) && bits >= CHUNK_BITS.min && bits <= CHUNK_BITS.max;
 }
 
 function isQueryList(value: unknown): boolean {

@@ -1,8 +1,9 @@
 import { OverloadedError } from "../base/errors.js";
+import type { Signature } from "../codec/delta.js";
 import { unsharedBytes } from "../codec/weight.js";
 import type { LogIndex } from "../core/entry.js";
 import { Answers, type AnswersParts } from "./answers.js";
-import type { Following, Frame, QueryList } from "./protocol.js";
+import { type Following, type Frame, isOnlyView, type QueryList } from "./protocol.js";
 import { requireSight, type Rights, viewOf } from "./rights.js";
 import type { SentView } from "./views.js";
 
@@ -16,6 +17,8 @@ export class Picture {
   private keptBytes = 0;
   /** Null while the client has followed no query. */
   private answers: Answers | null = null;
+  /** What the client has from elsewhere. It counts only for the first frame. */
+  private has: Signature | undefined;
 
   /** @throws {AccessError} if the client wants a view, and has no right to one. */
   constructor(
@@ -26,7 +29,8 @@ export class Picture {
     this.hasView = following?.hasView ?? true;
     if (this.hasView) viewOf(rights);
     else requireSight(rights);
-    if (following !== undefined) this.follow(following, rights);
+    this.has = following?.has;
+    if (following !== undefined && !isOnlyView(following)) this.follow(following, rights);
   }
 
   /** @param rights of the request that has brought the list. */
@@ -50,18 +54,21 @@ export class Picture {
    */
   update(): { readonly index: LogIndex; readonly frame: Uint8Array; readonly isEmpty: boolean } {
     const { views } = this.parts;
+    const { has } = this;
+    this.has = undefined;
+    const shorten = (frame: Uint8Array): Uint8Array => (has === undefined ? frame : views.shorten(frame, has));
     const isFirst = this.index === null;
     const view = this.hasView ? views.update(viewOf(this.rights), this.view) : null;
     const index = (this.index = views.currentIndex);
     if (view !== null) this.keep(view);
-    if (view !== null && this.answers === null) return view;
+    if (view !== null && this.answers === null) return { index, frame: shorten(view.frame), isEmpty: view.isEmpty };
     const exactly = (): number => (view === null ? 0 : views.update(viewOf(this.rights)).maxBytes);
     const answers = this.answers?.update({ atMost: view?.maxBytes ?? 0, exactly }) ?? [];
     const content = {
       type: "answers",
       index,
-      view: view === null || view.isEmpty ? null : view.frame,
-      answers,
+      view: view === null || view.isEmpty ? null : shorten(view.frame),
+      answers: answers.map(([id, news]) => [id, ArrayBuffer.isView(news) ? shorten(news) : news] as const),
     } as const;
     const isEmpty = !isFirst && content.view === null && answers.length === 0;
     return { index, frame: views.encodeFrame(content satisfies Frame), isEmpty };

@@ -1,6 +1,7 @@
 /** What a remote store and a member say to each other. All of it is plain data, and travels as MessagePack. */
 import type { Observable } from "rxjs";
 import type { CallSignal } from "../base/ports.js";
+import type { Delta, Signature } from "../codec/delta.js";
 import type { ClaimId, ClaimRequest, ClaimState } from "../coordination/claim.js";
 import type { WaitRequest, WillStanding } from "../coordination/coordinator.js";
 import type { ScheduleProgress } from "../coordination/schedule-table.js";
@@ -48,7 +49,18 @@ interface OfSession {
   readonly secret: string;
 }
 
-export interface DispatchRequest extends OfSession, Conditions {
+/** Any call may have this. */
+export interface OfUser {
+  /** From 0.3.0 on, a member refuses the call if its request is that of another user. */
+  readonly user?: string | undefined;
+}
+
+interface Repeatable {
+  /** True if an earlier attempt has run out of time, and so its entry may be about to commit. */
+  readonly isRepeat?: boolean;
+}
+
+export interface DispatchRequest extends OfSession, Repeatable, Conditions {
   readonly sequence: number;
   readonly ackedThrough: number;
   /** As MessagePack. */
@@ -73,41 +85,67 @@ export interface QueryList {
 /** What a client wants of a stream or a read, if that is not just the view. */
 export interface Following extends QueryList {
   readonly hasView: boolean;
+  /** Describes the encoded view and answers that the client has. The first frame may then have deltas. */
+  readonly has?: Signature;
+}
+
+export function isOnlyView(following: Following | undefined): boolean {
+  return following === undefined || (following.hasView && following.queries.length === 0);
+}
+
+interface OfStream {
+  /** From the `Greeting`. A member may still have a stream that its client has left. Default: any stream of the caller. */
+  readonly stream?: string | undefined;
 }
 
 /** For each type of call: its request, and the value of its answer. */
 export interface Calls {
-  hello: [object, null];
+  /** With `needsLeader`, a member that could serve no other call refuses this one too. */
+  hello: [{ readonly needsLeader?: boolean }, null];
   claim: [ClaimRequest, ClaimState];
   wait: [WaitRequest, number | null];
   release: [ClaimId, null];
   schedule: [ScheduleRequest, ScheduleProgress];
-  open: [{ readonly secret: string }, LoggedResult<never>];
+  open: [{ readonly secret: string } & Repeatable, LoggedResult<never>];
   dispatch: [DispatchRequest, LoggedResult<Reduced> & { readonly hasResult?: boolean; readonly hasWills?: true }];
   /** Renews the wills of a session. */
   stay: [OfSession, WillStanding];
-  close: [OfSession, null];
+  /** With `isLeaving`, the page runs no further task, so the link must send the call at once. */
+  close: [OfSession & { readonly isLeaving?: boolean }, null];
   /** The answer is the first frame of a stream; null if the client has that of the index `known` already. */
   read: [{ readonly known?: LogIndex; readonly following?: Following }, Uint8Array | null];
   /** The answer is an encoded `view` frame. */
   query: [Question, Uint8Array];
   /** Replaces the queries of the caller's stream. The answer is false if this member has no such stream. */
-  follow: [QueryList, boolean];
+  follow: [QueryList & OfStream, boolean];
   /** Gives the caller's stream the rights of this request. The answer is false if this member has no such stream. */
-  renew: [object, boolean];
+  renew: [OfStream, boolean];
 }
 
 export type Call = {
-  [T in keyof Calls]: { readonly type: T; readonly timeoutMs: number } & Calls[T][0];
+  [T in keyof Calls]: { readonly type: T; readonly timeoutMs: number } & OfUser & Calls[T][0];
 }[keyof Calls];
 
-export type Answer = { readonly value: unknown } | { readonly error: WireError };
+export type Answer = ({ readonly value: unknown } | { readonly error: WireError }) & {
+  /** Whose request the member has seen; "" for a role. Members before 0.3.0 don't say. */
+  readonly user?: string;
+};
+
+/** Precedes the first view of a stream, from 0.3.0 on. */
+export interface Greeting {
+  readonly type: "greeting";
+  readonly stream: string;
+  readonly user: string;
+}
 
 /** `index` is that of the last action in the state. A `patch` applies to the view after the stream's previous frame. */
 export type Frame =
+  | Greeting
   | { readonly type: "view"; readonly index: LogIndex; readonly view: unknown }
   | { readonly type: "patch"; readonly index: LogIndex; readonly patch: Patch }
-  /** The view and each answer are an encoded `view` or `patch` frame. What has not changed is left out. */
+  /** Stands for a `view` frame. It gives the encoded view, from what the request has named in `has`. */
+  | { readonly type: "delta"; readonly index: LogIndex; readonly delta: Delta }
+  /** The view and each answer are an encoded `view`, `delta` or `patch` frame. What has not changed is left out. */
   | {
       readonly type: "answers";
       readonly index: LogIndex;

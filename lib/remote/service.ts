@@ -17,12 +17,20 @@ import { type AnswersParts, failureOf, requireQuery } from "./answers.js";
 import { USER_SHARE } from "./backlog.js";
 import { isCall } from "./calls.js";
 import { Picture } from "./picture.js";
-import { type Answer, type Call, type Caller, type Calls, type Following, versionOfCaller } from "./protocol.js";
+import {
+  type Answer,
+  type Call,
+  type Caller,
+  type Calls,
+  type Following,
+  isOnlyView,
+  versionOfCaller,
+} from "./protocol.js";
 import { requireSight, type Rights, viewOf } from "./rights.js";
 import { type FrameSink, type StreamLimits, Streams, tooManyStreams } from "./streams.js";
 import { Turns } from "./turns.js";
 import { Views } from "./views.js";
-import { fromWire, misconfigured, toWire, unavailable, type WireError } from "./wire-errors.js";
+import { fromWire, loginChanged, misconfigured, toWire, unavailable, type WireError } from "./wire-errors.js";
 
 export interface ServiceLimits extends StreamLimits {
   /** The largest view of the state together with the answers of a client's queries, encoded. Default 4 MiB. */
@@ -109,10 +117,11 @@ export class StoreService {
     try {
       if (!isCall(call)) throw new EncodingError("the member does not understand the call; upgrade its rxraft");
       if (this.isClosed) throw new StoppedError("stopping");
-      return { value: await this.execute(call, caller, rights, gone) };
+      if ((call.user ?? user) !== user) return { error: this.failure(loginChanged()), user };
+      return { value: await this.execute(call, caller, rights, gone), user };
     } catch (error) {
       if (error instanceof AccessError) reportDenial(this.desk.node.metrics, error.reason);
-      return { error: this.failure(error) };
+      return { error: this.failure(error), user };
     } finally {
       this.calls.remove(user);
     }
@@ -125,7 +134,7 @@ export class StoreService {
     const stream = streams.add(caller, rights.user, new Picture(answering, rights, following), sink);
     const end = (error?: unknown): void => streams.end(stream, error === undefined ? null : this.failure(error));
     const begin = (): void => {
-      if (following !== undefined) this.requireVersion(caller);
+      if (!isOnlyView(following)) this.requireVersion(caller);
       streams.begin(stream);
     };
     store.read({ timeoutMs: FIRST_READ_MS }).then(begin).catch(end);
@@ -158,6 +167,7 @@ export class StoreService {
     const answering = { runner: store.served.queries, views, kept, limits, onError, clock: desk.clock };
     const turns = new Turns(desk.clock);
     const streams = new Streams({
+      runId: desk.node.metrics.value.runId,
       clock: desk.clock,
       shown: store.served.shown,
       views,
@@ -176,6 +186,9 @@ export class StoreService {
     const attempt = { timeoutMs: Math.min(call.timeoutMs, MAX_CALL_MS), signal: undefined };
     switch (call.type) {
       case "hello":
+        if (call.needsLeader !== true) return null;
+        this.requireLeader();
+        await this.state?.store.read({ timeoutMs: attempt.timeoutMs }); // the leader may have lost its majority
         return null;
       case "claim":
         return this.coordinatorFor(call.name, caller, rights).claim(call, attempt);
@@ -199,7 +212,7 @@ export class StoreService {
         return result;
       }
       case "read":
-        if (call.following !== undefined) this.requireVersion(caller);
+        if (!isOnlyView(call.following)) this.requireVersion(caller);
         return this.read(call, rights, attempt);
       case "query":
         this.requireVersion(caller);
@@ -208,11 +221,11 @@ export class StoreService {
         const { streams } = this.requireState();
         requireSight(rights);
         this.requireVersion(caller);
-        if (!streams.has(caller, rights.user)) return false;
+        if (streams.find(caller, rights.user, call.stream) === undefined) return false;
         return this.afterRead(rights.user, attempt, () => streams.follow(caller, rights, call));
       }
       case "renew": {
-        const isRenewed = this.requireState().streams.renew(caller, rights); // also takes away what the client has lost
+        const isRenewed = this.requireState().streams.renew(caller, rights, call.stream); // also takes away what the client has lost
         requireSight(rights);
         return isRenewed;
       }
@@ -228,9 +241,13 @@ export class StoreService {
     return coordinator.wait(request, attempt).finally(() => this.waits.remove(rights.user));
   }
 
-  /** The right to a lock may have been taken away since its claim was made. Its user may still end that claim. */
+  /**
+   * The right to a lock may have been taken away since its claim was made. Its user may still end that claim. All roles
+   * share the user "", so that proves nothing.
+   */
   private toRelease(claim: ClaimId, rights: Rights): Rights {
-    return this.desk.tables.locks.find(claim)?.user === rights.user ? { ...rights, mayLock: () => true } : rights;
+    const isOwn = rights.user !== "" && this.desk.tables.locks.find(claim)?.user === rights.user;
+    return isOwn ? { ...rights, mayLock: () => true } : rights;
   }
 
   private read({ known, following }: Calls["read"][0], rights: Rights, attempt: Attempt): Promise<Uint8Array | null> {
@@ -318,7 +335,7 @@ export class StoreService {
    * programs for 0.1.0 may rely on that.
    */
   private requireVersion(caller: Caller): void {
-    const { version } = this.requireState().store.served;
+    const version = this.requireState().store.served.answersVersion();
     const needed = versionOfCaller(caller);
     if (needed > version) throw new TransportError(tooOld(version, needed).message);
   }

@@ -1,6 +1,7 @@
 import { skip, Subscription } from "rxjs";
 import { OverloadedError } from "../base/errors.js";
 import type { Clock } from "../base/ports.js";
+import { digestOf } from "../codec/digest.js";
 import { msgpackCodec } from "../codec/index.js";
 import type { OpenStreams } from "../coordination/open-streams.js";
 import { type Capacity, Tally } from "../coordination/tally.js";
@@ -8,7 +9,7 @@ import type { LogIndex } from "../core/entry.js";
 import type { Served } from "../store/store.js";
 import { Backlog } from "./backlog.js";
 import type { Picture } from "./picture.js";
-import { type Caller, type Frame, HEARTBEAT_MS, type QueryList, RENEWAL_MS } from "./protocol.js";
+import { type Caller, type Calls, type Frame, HEARTBEAT_MS, RENEWAL_MS } from "./protocol.js";
 import type { Rights } from "./rights.js";
 import type { Turns } from "./turns.js";
 import type { Views } from "./views.js";
@@ -39,6 +40,8 @@ export interface StreamLimits {
 
 /** One client's stream. It has no queue: it remembers what it has sent, and then sends the difference. */
 export interface Stream {
+  /** Differs from that of every other stream of the caller, on any member. */
+  readonly id: string;
   readonly caller: Caller;
   readonly user: string;
   readonly sink: FrameSink;
@@ -60,6 +63,8 @@ export interface Stream {
 }
 
 interface StreamsParts {
+  /** Names this run of the member. */
+  readonly runId: string;
   readonly clock: Clock;
   readonly shown: Served<unknown, unknown>["shown"];
   readonly views: Views;
@@ -95,6 +100,7 @@ export class Streams {
   /** Closed while there are no streams, so that a member without clients pays nothing. */
   private activity = Subscription.EMPTY;
   private cancelRound: (() => void) | null = null;
+  private added = 0;
   private roundAt = -Infinity;
 
   constructor(private readonly parts: StreamsParts) {
@@ -115,6 +121,7 @@ export class Streams {
     if (exceeded !== null) throw tooManyStreams(exceeded, limits);
     const times = { writtenAt: clock.now(), lapsesAt: clock.now() + RIGHTS_MS };
     const stream = {
+      id: digestOf([this.parts.runId, clock.now(), (this.added += 1)]).text,
       caller,
       user,
       picture,
@@ -132,19 +139,23 @@ export class Streams {
     return stream;
   }
 
-  /** Sends the whole view. Call it after a linearizable read. */
+  /** Sends the greeting and the whole view. Call it after a linearizable read. */
   begin(stream: Stream): void {
+    if (!this.isOpen(stream)) return;
+    stream.sink.write(this.codec.encode({ type: "greeting", stream: stream.id, user: stream.user }), () => undefined);
     stream.hasBegun = true;
     this.send(stream);
   }
 
-  has(caller: Caller, user: string): boolean {
-    return this.open.has(keyOf(caller, user));
+  /** @param id default: any. */
+  find(caller: Caller, user: string, id?: string): Stream | undefined {
+    const stream = this.open.get(keyOf(caller, user));
+    return id === undefined || id === stream?.id ? stream : undefined;
   }
 
   /** Lets a client's stream go on with fresh rights. Returns false if it has none here. @throws {AccessError} */
-  renew(caller: Caller, rights: Rights): boolean {
-    const stream = this.open.get(keyOf(caller, rights.user));
+  renew(caller: Caller, rights: Rights, id?: string): boolean {
+    const stream = this.find(caller, rights.user, id);
     if (stream === undefined) return false;
     if (stream.picture.hasView && rights.view === null)
       this.end(stream, unavailable("the client's rights have changed"));
@@ -155,8 +166,8 @@ export class Streams {
   }
 
   /** Replaces the queries of a client's stream. Call it after a linearizable read. Returns false if it has no stream here. */
-  follow(caller: Caller, rights: Rights, list: QueryList): boolean {
-    const stream = this.open.get(keyOf(caller, rights.user));
+  follow(caller: Caller, rights: Rights, list: Calls["follow"][0]): boolean {
+    const stream = this.find(caller, rights.user, list.stream);
     stream?.picture.follow(list, rights);
     if (stream !== undefined && this.isBehind(stream)) this.send(stream);
     return stream !== undefined;

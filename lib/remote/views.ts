@@ -1,4 +1,5 @@
 import { CommandTooLargeError, EncodingError } from "../base/errors.js";
+import { deltaOf, type Signature } from "../codec/delta.js";
 import { encodeCommand, viewCodec } from "../codec/index.js";
 import type { LogIndex } from "../core/entry.js";
 import { synchronous } from "../store/checked-state.js";
@@ -65,6 +66,15 @@ export class Views {
   /** Encodes a frame whose parts have met the limit. */
   encodeFrame(frame: Frame): Uint8Array {
     return this.codec.encode(frame);
+  }
+
+  /** Leaves out of a `view` frame of the current index what the client has already. */
+  shorten(frame: Uint8Array, has: Signature): Uint8Array {
+    const { index } = this;
+    // The view is the frame's last field, and null takes one byte. This saves encoding the view a second time.
+    const headBytes = this.encodeFrame({ type: "view", index, view: null }).length - 1;
+    const shortened = this.encodeFrame({ type: "delta", index, delta: deltaOf(frame.subarray(headBytes), has) });
+    return shortened.length < frame.length ? shortened : frame;
   }
 
   /** Drops the shared bytes. Without this call, they pile up while the state stays the same. */

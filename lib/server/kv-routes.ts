@@ -23,6 +23,7 @@ import {
   type KvResult,
   prefixProblem,
 } from "./kv-machine.js";
+import { postponeEventSource } from "./watches.js";
 
 /**
  * The routes of the key-value store. Any node can serve them. A follower forwards writes to the leader, and asks the
@@ -42,7 +43,12 @@ export function kvRoutes(service: HttpService): Routes {
     },
     "/kv": {
       help: "GET: keys in order; ?prefix=&after=&limit=&values=none|base64. With ?watch&prefix=&values=: the keys and then their changes, as server-sent events; the header Last-Event-ID resumes",
-      GET: (exchange, { admission }) => admission.admit(0, () => (isWatch(exchange) ? watch : list)(exchange, service)),
+      GET: (exchange, { admission }) =>
+        isWatch(exchange)
+          ? admission
+              .admit(0, () => watch(exchange, service))
+              .catch((error: unknown) => postponeEventSource(exchange, error))
+          : admission.admit(0, () => list(exchange, service)),
     },
     "/state.json": {
       help: "GET: size and checksum of this node's copy of the store; with ?consistency=linearizable, the copy has every acknowledged write",

@@ -1,11 +1,11 @@
-import type { ServerResponse } from "node:http";
+import type { Outgoing } from "../ops/messages.js";
 
 /** A value up to this size costs a watcher no more than the buffer of its socket does. */
 const SMALL_BYTES = 16 << 10;
 
 interface Unread {
   readonly text: Buffer;
-  readonly readers: Set<ServerResponse>;
+  readonly readers: Set<Outgoing>;
 }
 
 /**
@@ -20,7 +20,7 @@ export class ValueWriter {
   constructor(private readonly maxBytes: number) {}
 
   /** Writes the value between two texts. */
-  write(outgoing: ServerResponse, before: string, value: Uint8Array, after: string): void {
+  write(outgoing: Outgoing, before: string, value: Uint8Array, after: string): void {
     if (value.length <= SMALL_BYTES) return void outgoing.write(before + base64Of(value) + after);
     const { text, readers } = this.#unread.get(value) ?? this.#add(value);
     const leave = (): void => {
@@ -35,7 +35,7 @@ export class ValueWriter {
   }
 
   #add(value: Uint8Array): Unread {
-    const added = { text: Buffer.from(base64Of(value), "latin1"), readers: new Set<ServerResponse>() };
+    const added = { text: Buffer.from(base64Of(value), "latin1"), readers: new Set<Outgoing>() };
     this.#bytes += added.text.length + value.length;
     for (const [oldest, { readers }] of this.#unread) {
       if (this.#bytes <= this.maxBytes) break;

@@ -1,9 +1,20 @@
-import type { ServerResponse } from "node:http";
-import { exhaustMap, fromEvent, ignoreElements, interval, merge, type Observable, share, takeUntil, tap } from "rxjs";
+import {
+  EMPTY,
+  exhaustMap,
+  fromEvent,
+  ignoreElements,
+  interval,
+  merge,
+  type Observable,
+  share,
+  takeUntil,
+  tap,
+} from "rxjs";
 import { DivergedError, OverloadedError } from "../base/errors.js";
 import { NO_QUERY } from "../engine/calls/reads.js";
 import { type Exchange, HttpProblem, problemOf } from "../ops/exchange.js";
-import { badLastEventId, endNow, StreamPool } from "../ops/stream-pool.js";
+import type { Outgoing } from "../ops/messages.js";
+import { badLastEventId, beginEvents, endNow, StreamPool } from "../ops/stream-pool.js";
 import { historyIn } from "../watch/identity.js";
 import type { ChangeHistory } from "./change-history.js";
 import type { HttpService } from "./http.js";
@@ -18,8 +29,12 @@ const CHECK_MS = 1_000;
 /** The node shares this thread. So the watches get this much time in each pass of the event loop. */
 const PASS_MS = 5;
 
+/** With this header, a watcher asks for a comment every `PULSE_MS`, to tell a frozen node from a quiet one. */
+export const PULSE_HEADER = "rxraft-pulse";
+export const PULSE_MS = 1_000;
+
 interface Watch {
-  readonly outgoing: ServerResponse;
+  readonly outgoing: Outgoing;
   readonly cursor: WatchCursor;
   readonly history: ChangeHistory;
   readonly hasValues: boolean;
@@ -64,6 +79,7 @@ export class Watches {
     const history = await this.#catchUp(exchange);
     if (this.#isClosed) throw shuttingDown();
     if (exchange.gone.aborted) return;
+    if (wantsPulse(exchange)) exchange.outgoing.setHeader(PULSE_HEADER, "true"); // earlier releases send none
     this.#pool.begin(exchange);
     const cursor = new WatchCursor(this.machine, historyIn(this.service.node.metrics.value), prefix, mark);
     this.#serve({ outgoing: exchange.outgoing, cursor, history, hasValues }, exchange);
@@ -104,7 +120,8 @@ export class Watches {
       tap(() => isWritable(outgoing) && outgoing.write(`: heartbeat\nid: ${cursor.id}\n\n`)),
     );
     const drains = fromEvent(outgoing, "drain").pipe(tap(() => this.#wake(watch)));
-    merge(heartbeats, drains, this.#contact)
+    const pulse = interval(PULSE_MS).pipe(tap(() => isWritable(outgoing) && outgoing.write(":\n\n")));
+    merge(heartbeats, wantsPulse(exchange) ? pulse : EMPTY, drains, this.#contact)
       .pipe(takeUntil(fromEvent(outgoing, "close")))
       .subscribe({
         complete: () => this.#forget(watch),
@@ -161,10 +178,10 @@ export class Watches {
   }
 
   /** @param id "" makes the watcher list again. */
-  #end(watch: Watch, { body }: HttpProblem, id = watch.cursor.id): void {
+  #end(watch: Watch, problem: HttpProblem, id = watch.cursor.id): void {
     if (!this.#open.has(watch)) return;
     this.#forget(watch);
-    watch.outgoing.write(`id: ${id}\nevent: end\ndata: ${body}\n`);
+    watch.outgoing.write(endEvent(id, problem));
     endNow(watch.outgoing);
   }
 
@@ -174,7 +191,27 @@ export class Watches {
   }
 }
 
-function isWritable({ writableNeedDrain, writableEnded, destroyed, socket }: ServerResponse): boolean {
+/**
+ * An `EventSource` gives up for good at any status but 200. So it gets a problem that may pass as a stream that ends at
+ * once, and comes back with its Last-Event-ID.
+ * @throws the error, for other clients and for other problems.
+ */
+export function postponeEventSource(exchange: Exchange, error: unknown): void {
+  const problem = problemOf(error);
+  if (exchange.header("accept") !== "text/event-stream" || ![503, 504].includes(problem.status)) throw error;
+  beginEvents(exchange.outgoing, 1000 * Number(problem.headers["Retry-After"] ?? 1));
+  exchange.outgoing.end(endEvent(exchange.header("last-event-id") ?? "", problem));
+}
+
+function endEvent(id: string, { body }: HttpProblem): string {
+  return `id: ${id}\nevent: end\ndata: ${body}\n`;
+}
+
+function wantsPulse(exchange: Exchange): boolean {
+  return exchange.header(PULSE_HEADER) === "true";
+}
+
+function isWritable({ writableNeedDrain, writableEnded, destroyed, socket }: Outgoing): boolean {
   return !writableNeedDrain && !writableEnded && !destroyed && socket?.destroyed === false;
 }
 

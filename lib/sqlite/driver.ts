@@ -10,7 +10,6 @@ export interface Driver {
 }
 
 const NAME = "better-sqlite3";
-const INSTALL = `run \`npm install ${NAME}@12\``;
 
 /** For each version that works: the oldest Node.js for it. Version 13 would crash Node.js 20 as it loads. */
 const OLDEST_NODE: Readonly<Record<number, number>> = { 12: 20, 13: 22 };
@@ -23,9 +22,9 @@ export function loadDriver(): Driver {
   const load = loaderOfDriver();
   const { version } = load(`${NAME}/package.json`) as { readonly version: string };
   const oldestNode = OLDEST_NODE[parseInt(version)];
-  if (oldestNode === undefined) throw unusable(`it has version ${version}, and only 12 and 13 work; ${INSTALL}`);
+  if (oldestNode === undefined) throw unusable(`it has version ${version}, and only 12 and 13 work; ${howToInstall()}`);
   if (parseInt(process.versions.node) < oldestNode)
-    throw unusable(`version ${version} needs Node.js ${oldestNode}; upgrade Node.js, or ${INSTALL}`);
+    throw unusable(`version ${version} needs Node.js ${oldestNode}; upgrade Node.js, or ${howToInstall()}`);
   try {
     const Database = load(NAME) as typeof BetterSqlite3;
     new Database(":memory:").close(); // loads the native part
@@ -40,6 +39,7 @@ export function loadDriver(): Driver {
 function loaderOfDriver(): NodeJS.Require {
   const modules = process.getBuiltinModule("node:module");
   const paths = process.getBuiltinModule("node:path");
+  const searched = new Set<string>();
   let cause: unknown;
   for (const from of [typeof __filename === "string" ? __filename : undefined, process.argv[1], "index.js"]) {
     if (from === undefined) continue;
@@ -48,14 +48,29 @@ function loaderOfDriver(): NodeJS.Require {
       load.resolve(`${NAME}/package.json`);
       return load;
     } catch (error) {
-      cause ??= error;
+      searched.add(paths.dirname(paths.resolve(from)));
+      if (cause === undefined || isNotFound(cause)) cause = error;
     }
   }
-  throw unusable(`it is not installed; ${INSTALL}`, cause);
+  if (!isNotFound(cause)) throw unusable(`the search for it has failed: ${messageOf(cause)}`, cause);
+  const bundled = `If it is installed, a build such as the standalone output of Next.js has left it out; add \`import "${NAME}"\` to your program`;
+  throw unusable(
+    `it is in no node_modules at or above ${[...searched].join(" or ")}; ${howToInstall()}. ${bundled}`,
+    cause,
+  );
+}
+
+function isNotFound(error: unknown): boolean {
+  return (error as NodeJS.ErrnoException).code === "MODULE_NOT_FOUND";
+}
+
+function howToInstall(): string {
+  const fitting = Object.entries(OLDEST_NODE).findLast(([, node]) => node <= parseInt(process.versions.node));
+  return `run \`npm install ${NAME}@${fitting?.[0] ?? 12}\``;
 }
 
 function unusable(problem: string, cause?: unknown): StorageError {
-  return new StorageError("open", `openSqlite needs the package ${NAME}, but ${problem}`, cause ? { cause } : {});
+  return new StorageError("open", `rxraft/sqlite needs the package ${NAME}, but ${problem}`, cause ? { cause } : {});
 }
 
 /** The code of an error of SQLite, such as `SQLITE_FULL`; "" for any other error. */

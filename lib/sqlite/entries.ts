@@ -1,14 +1,17 @@
 /**
- * What the log and the stored results of a database hold. A `Call` and a result are those of the example that rxraft 0.1.0
+ * Calls and their results, and what the log holds until the changeover to `effects/entries.ts`.
+ *
+ * A `Call` and a result are those of the example that rxraft 0.1.0
  * had in place of this entry point, because its databases open here, and its members may share a cluster with ours.
  */
 import { ConfigError, EncodingError } from "../base/errors.js";
 import { concatBytes } from "../base/chunks.js";
 import type { Codec } from "../base/ports.js";
-import { msgpackCodec } from "../codec/index.js";
+import { defaultCommandCodec, msgpackCodec } from "../codec/index.js";
 import { fieldsOf, isCount } from "../coordination/fields.js";
 import type { Reduced } from "../store/replicated-machine.js";
-import type { Program } from "./program.js";
+import { type EffectEntry, isEffectEntry } from "./effects/entries.js";
+import type { MemberProgram } from "./program.js";
 
 export type Entry = Call | Migration;
 
@@ -43,7 +46,11 @@ export function emptyCall(version: number): Call {
  * Makes the call for an action, which may come from the network. The machine's `prepare` fills in `now` and `seed`.
  * @throws {EncodingError | ConfigError} unless the action names a transaction that this member can run.
  */
-export function callOf({ transactions, since = {}, migrations }: Program, action: unknown, user = ""): Call {
+export function callOf(
+  { transactions, since = {}, migrations, logsEffects }: MemberProgram,
+  action: unknown,
+  user = "",
+): Call {
   const [name, ...args] = Array.isArray(action) ? (action as unknown[]) : [];
   if (typeof name !== "string")
     throw new EncodingError('an action is the name of a transaction and its arguments, such as ["add", "milk"]');
@@ -52,15 +59,29 @@ export function callOf({ transactions, since = {}, migrations }: Program, action
     const allowed = "a name in this member's `transactions`; if it is new, finish the rollout to all members first";
     throw new ConfigError([{ option: "name", value: name.slice(0, 100), allowed }]);
   }
-  const version = (Object.hasOwn(since, name) ? since[name] : undefined) ?? 1;
+  const declared = (Object.hasOwn(since, name) ? since[name] : undefined) ?? 1;
+  const version = logsEffects === true ? Math.min(declared, migrations.length) : declared;
   if (version <= migrations.length) return { name, args, version, now: 0, seed: "", ...(user !== "" && { user }) };
   const allowed = `at most the number of migrations, ${migrations.length}; add a migration, if only ""`;
   throw new ConfigError([{ option: `since.${name}`, value: version, allowed }]);
 }
 
 /** A member's own store proposes actions. All other commands are entries already. */
-export function entryOf(program: Program, command: unknown): Entry {
-  return isCall(command) || isMigration(command) ? command : callOf(program, command);
+export function entryOf(program: MemberProgram, command: unknown): Entry | EffectEntry {
+  return isCall(command) || isMigration(command) || isEffectEntry(command) ? command : callOf(program, command);
+}
+
+/** The call of the application in a command of the sessions; null for all other commands. */
+export function transactionIn(program: MemberProgram, sessionCommand: unknown): Call | null {
+  const { type, command } = fieldsOf(sessionCommand);
+  const entry = type === "command" || type === "plain" ? entryOf(program, command) : null;
+  return isCall(entry) && entry.name !== null ? entry : null;
+}
+
+/** The version that a command needs, of the database and of the program. */
+export function versionOf(program: MemberProgram, command: unknown): number {
+  const entry = entryOf(program, command);
+  return isCall(entry) ? entry.version : 0;
 }
 
 export function isCall(command: unknown): command is Call {
@@ -73,6 +94,7 @@ export function isMigration(command: unknown): command is Migration {
   return isCount(migration) && typeof text === "string";
 }
 
+export const actionCodec = defaultCommandCodec<unknown>();
 export const valueCodec = msgpackCodec<unknown>();
 
 /** The bytes of `{ value }` that come before those of the value. */

@@ -8,6 +8,7 @@ import { pause } from "../base/waits.js";
 import { HEADROOM_BYTES } from "../engine/databases/checkpoints.js";
 import { findDamage } from "./damage.js";
 import type { Database, Driver } from "./driver.js";
+import { offerTemporaryDirectory } from "./temporary-files.js";
 
 const CHUNK_BYTES = 1 << 20;
 /** SQLite's default. With pages of 4 KiB, the write-ahead log then has about 4 MiB. */
@@ -28,6 +29,7 @@ export class DatabaseFile {
     private readonly driver: Driver,
     private handle: FileHandle,
     public db: Database,
+    private readonly withdrawDirectory: () => void,
   ) {}
 
   static async open(driver: Driver, directory: string): Promise<DatabaseFile> {
@@ -35,12 +37,15 @@ export class DatabaseFile {
     await removeIncoming(directory);
     const path = join(directory, "db.sqlite");
     const handle = await open(path, "a+", 0o600);
+    let withdraw: (() => void) | undefined;
     try {
+      withdraw = offerTemporaryDirectory(driver, directory);
       syncDirectory(dirname(directory));
       syncDirectory(directory);
-      return new DatabaseFile(driver, handle, connect(driver, path));
+      return new DatabaseFile(driver, handle, connect(driver, path), withdraw);
     } catch (error) {
       await handle.close();
+      withdraw?.();
       throw error;
     }
   }
@@ -104,6 +109,7 @@ export class DatabaseFile {
       await writeFile(spare, chunks);
       await spare.sync();
       await this.prepareIncoming(path, amend);
+      await this.handle.close(); // on Windows, no rename replaces a file that is open
 
       // Nothing is awaited from here on, so no query finds the database closed.
       this.db.pragma("wal_checkpoint(TRUNCATE)");
@@ -123,6 +129,7 @@ export class DatabaseFile {
   async close(): Promise<void> {
     this.db.close();
     await this.handle.close();
+    this.withdrawDirectory();
   }
 
   private async *read(copy: AbortController, damaged: (problem: string) => Error): AsyncGenerator<Uint8Array> {

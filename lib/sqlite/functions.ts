@@ -1,6 +1,7 @@
 /** Replaces the functions of SQLite that differ between members. They then hold in defaults, triggers and views too. */
 import type { Statement } from "better-sqlite3";
 import type { Database } from "./driver.js";
+import { DATE_FUNCTIONS } from "./schema.js";
 
 const SEED = "use the transaction's `seed`";
 const RETURNING = "use RETURNING";
@@ -33,17 +34,32 @@ const CLOCKS = {
   unixepoch: "unixepoch",
 };
 
-const OF_DATES = ["date", "time", "datetime", "julianday", "unixepoch", "strftime", "timediff"];
-
 /** SQLite reads a blob as a text, and a text only up to its first zero. */
 const CLOCK = /^(now|subsec|subsecond)(\0|$)/i;
 const TIME_ZONE = /^(localtime|utc)(\0|$)/i;
+
+const MAX_RANDOM_BYTES = 64 << 20;
+
+/** A statement has called a function that would differ between members. */
+export class ImpureCallError extends Error {}
+
+/** What statements may also use if the log holds the statements themselves. */
+interface Repeatable {
+  randomBytes(length: number): Buffer;
+  /** See `storedDateFunctions`. */
+  allowsNow(name: string): boolean;
+}
 
 /**
  * @param calendar another connection, which still has SQLite's own functions.
  * @param now the time of the entry that is being applied; null outside of entries.
  */
-export function replaceImpureFunctions(db: Database, calendar: Database, now: () => number | null): void {
+export function replaceImpureFunctions(
+  db: Database,
+  calendar: Database,
+  now: () => number | null,
+  repeatable?: Repeatable,
+): void {
   const original = callerOf(calendar);
   const present = (name: string): string => {
     const time = now();
@@ -54,16 +70,38 @@ export function replaceImpureFunctions(db: Database, calendar: Database, now: ()
   };
   for (const [name, advice] of Object.entries(REFUSED))
     db.function(name, { varargs: true }, () => {
-      throw new Error(`${name}() differs between members; ${advice}`);
+      throw new ImpureCallError(`${name}() differs between members; ${advice}`);
     });
   for (const [name, form] of Object.entries(CLOCKS)) db.function(name, () => original(form, [present(name)]));
   db.function("strftime", (format: unknown) => original("strftime", [format, present("strftime")]));
-  // An index may use these. So they can't give the entry's time for 'now', which may also be a user's text.
-  for (const name of OF_DATES)
-    db.function(name, { varargs: true, deterministic: true, safeIntegers: true }, (...args: unknown[]) => {
+  if (repeatable !== undefined) replaceRandom(db, repeatable);
+  for (const name of DATE_FUNCTIONS)
+    db.function(name, { varargs: true, deterministic: true, safeIntegers: true }, (...given: unknown[]) => {
+      const args = repeatable?.allowsNow(name) === true ? withPresent(name, given, present) : given;
       checkDateArguments(name, args);
       return original(name, args);
     });
+}
+
+function replaceRandom(db: Database, repeatable: Repeatable): void {
+  db.function("random", () => repeatable.randomBytes(8).readBigInt64BE());
+  db.function("randomblob", (wanted: unknown) => {
+    const length = Math.max(1, Math.trunc(Number(wanted)) || 1);
+    if (length > MAX_RANDOM_BYTES) throw new ImpureCallError(`randomblob() gives at most ${MAX_RANDOM_BYTES} bytes`);
+    return repeatable.randomBytes(length);
+  });
+}
+
+/** Puts the entry's time in the place of 'now'. As a time, 'subsec' means 'now' with that modifier. */
+function withPresent(name: string, args: readonly unknown[], present: (name: string) => string): unknown[] {
+  return args.flatMap((value, at) => {
+    if (typeof value !== "string" || !isTimeArgument(name, at) || !CLOCK.test(value)) return [value];
+    return /^now/i.test(value) || name === "timediff" ? [present(name)] : [present(name), "subsec"];
+  });
+}
+
+function isTimeArgument(name: string, at: number): boolean {
+  return name === "timediff" || at === (name === "strftime" ? 1 : 0);
 }
 
 function checkDateArguments(name: string, args: readonly unknown[]): void {
@@ -71,11 +109,11 @@ function checkDateArguments(name: string, args: readonly unknown[]): void {
     const text = ArrayBuffer.isView(value) ? (value as Buffer).toString("latin1", 0, 10) : value;
     const isFormat = name === "strftime" && at === 0;
     if (typeof text !== "string" || isFormat) continue;
-    const isTime = name === "timediff" || at === (name === "strftime" ? 1 : 0);
+    const isTime = isTimeArgument(name, at);
     const [, word] = (isTime ? CLOCK : TIME_ZONE).exec(text) ?? [];
     if (word === undefined) continue;
     const advice = isTime ? "use CURRENT_TIMESTAMP, unixepoch(), or the transaction's `now`" : "stay in UTC";
-    throw new Error(`'${word}' in ${name}() differs between members; ${advice}`);
+    throw new ImpureCallError(`'${word}' in ${name}() differs between members; ${advice}`);
   }
 }
 

@@ -58,14 +58,19 @@ function tablesOf(db: Database): TableReader[] {
   return db
     .prepare<[], { name: string; wr: number }>(query)
     .all()
-    .filter(({ name }) => name !== "sqlite_schema" && !OWN_TABLES.includes(name))
+    .filter(({ name }) => name !== "sqlite_schema" && !isLocal(name))
     .sort((a, b) => (a.name < b.name ? -1 : 1))
     .map(({ name, wr }) => new TableReader(db, name, wr === 0));
 }
 
+/** The statistics of `ANALYZE` also cover rxraft's own tables. */
+function isLocal(table: string): boolean {
+  return OWN_TABLES.includes(table) || table.startsWith("sqlite_stat");
+}
+
 function schemaOf(db: Database): Fields {
   const all = db.prepare<[], { name: string; tbl_name: string; sql: unknown }>("SELECT * FROM sqlite_schema").all();
-  return fieldsFrom(all.flatMap(({ name, tbl_name, sql }) => (OWN_TABLES.includes(tbl_name) ? [] : [[name, sql]])));
+  return fieldsFrom(all.flatMap(({ name, tbl_name, sql }) => (isLocal(tbl_name) ? [] : [[name, sql]])));
 }
 
 function newestOf(table: TableReader, tableCount: number): Fields {

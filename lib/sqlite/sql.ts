@@ -8,7 +8,7 @@ export function sqlTag(prepare: (text: string) => Statement): Sql {
   return <Row>(text: TemplateStringsArray, ...values: unknown[]): Row[] => {
     let statement = statements.get(text);
     if (statement === undefined) {
-      if (!Array.isArray(text)) throw new TypeError("sql is a tag; write sql`SELECT …`, without parentheses");
+      requireTemplate(text);
       statements.set(text, (statement = prepare(text.join("?"))));
     }
     return rowsOf(statement, values) as Row[];
@@ -24,4 +24,20 @@ export function rowsOf(statement: Statement, values: readonly unknown[]): unknow
   if (statement.reader) return statement.all(values);
   statement.run(values);
   return [];
+}
+
+/**
+ * Says why SQLite would not get the template as it is written; null if it would. After an invalid escape, JavaScript
+ * leaves out that piece of the text. SQLite ignores what follows a zero.
+ */
+export function checkTemplate(template: TemplateStringsArray): string | null {
+  requireTemplate(template);
+  const isWhole = template.every((piece: string | undefined) => piece?.includes("\0") === false);
+  return isWhole
+    ? null
+    : "the statement has a backslash that JavaScript can't keep; double it, or pass the text as a value";
+}
+
+function requireTemplate(template: unknown): void {
+  if (!Array.isArray(template)) throw new TypeError("sql is a tag; write sql`SELECT …`, without parentheses");
 }

@@ -1,7 +1,20 @@
 import { isDeepStrictEqual } from "node:util";
-import { distinctUntilChanged, endWith, filter, ignoreElements, map, type Observable, takeUntil } from "rxjs";
-import type { CallOptions, ReadOptions } from "../base/call.js";
+import {
+  concatMap,
+  distinctUntilChanged,
+  endWith,
+  filter,
+  ignoreElements,
+  map,
+  merge,
+  type Observable,
+  takeUntil,
+} from "rxjs";
+import type { Applied, CallOptions, ReadOptions } from "../base/call.js";
 import { ActionRefusedError, ConfigError, RaftError } from "../base/errors.js";
+import { type Limits, limitsOf } from "../base/limits.js";
+import type { Clock } from "../base/ports.js";
+import { READ_OPTIONS } from "../engine/calls/reads.js";
 import { guardedLike } from "../events/internals.js";
 import type { Dispatched, DispatchOptions } from "../store/interface.js";
 import type { NoQueries } from "../store/queries/interface.js";
@@ -11,31 +24,73 @@ import {
   ReplicatedStore,
   type ReplicatedStoreParts,
 } from "../store/store.js";
+import { codeOf } from "./driver.js";
+import { isKind } from "./effects/entries.js";
 import { callOf, isCall } from "./entries.js";
-import type { ActionOf, ArgumentsOf, Program, Sql, SqliteState, Transactions } from "./program.js";
+import type {
+  ActionOf,
+  AnyTransactions,
+  ArgumentsOf,
+  DatabaseTransactions,
+  MemberProgram,
+  Sql,
+  SqliteState,
+  Transactions,
+} from "./program.js";
 
-/** A transaction, or a migration that it needs, has thrown an error with this message, and has had no effect. */
+/**
+ * A transaction or a migration has thrown an error with this message, and has had no effect. It is also an instance of
+ * `ActionRefusedError`, so one handler serves `run` and `dispatch`.
+ */
 export class TransactionRefusedError extends RaftError {
   override readonly name = "TransactionRefusedError";
   override readonly code = "RAFT_TRANSACTION_REFUSED";
+
+  /** The message, as in an `ActionRefusedError`. */
+  get reason(): string {
+    return this.message;
+  }
+}
+// It can't extend that class, whose `name` and `code` have literal types.
+Object.setPrototypeOf(TransactionRefusedError.prototype, ActionRefusedError.prototype);
+
+type ResultOf<T extends AnyTransactions> = ReturnType<T[keyof T]>;
+
+/** A `dispatch` whose `value` has the type that the named transaction returns. */
+interface TypedDispatch<T extends AnyTransactions> {
+  dispatch<const Action extends ActionOf<T>>(
+    action: Action,
+    options?: DispatchOptions,
+  ): Promise<Applied<ReturnType<T[Action[0]]>>>;
 }
 
-type ResultOf<T extends Transactions> = ReturnType<T[keyof T]>;
+/** What `openDatabase` resolves with. `T` is the type of the transactions, and `Q` of the queries. */
+export type DatabaseStore<T extends AnyTransactions = DatabaseTransactions, Q = NoQueries> = TypedDispatch<T> &
+  SqliteStore<T, Q> & {
+    /** @hidden Only the compiler knows this field. `storeHandler` adds it to the type of its clients. */
+    readonly "~calls"?: TypedDispatch<T>;
+  };
 
 /** What the store needs of the database. */
 interface SqliteParts {
-  readonly program: Program;
+  readonly program: MemberProgram;
   readonly machine: { readonly sql: Sql; readonly isOpen: boolean; readonly current: Observable<unknown> };
-  readonly migrate: (version: number, options: CallOptions) => Promise<void>;
-  /** Waits for the first migration. Resolves with the options for the time that is left. */
-  readonly whenCreated: (options: ReadOptions) => Promise<ReadOptions>;
+  readonly member: {
+    readonly isWaiting: boolean;
+    readonly changes: Observable<void>;
+    check(): void;
+    whenMigrated(limits: Limits): Promise<void>;
+    migrate(version: number, limits: Limits): Promise<void>;
+  };
+  readonly clock: Clock;
+  readonly requestTimeoutMs: number;
 }
 
 /**
  * A SQLite database as a store. An action is the name of a transaction and its arguments, and `state` has only the
  * version of the schema. Everything in rxraft that takes a store or a node takes it too.
  */
-export class SqliteStore<T extends Transactions = Transactions, Q = NoQueries> extends ReplicatedStore<
+export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries> extends ReplicatedStore<
   SqliteState,
   ActionOf<T>,
   ResultOf<T>,
@@ -50,8 +105,8 @@ export class SqliteStore<T extends Transactions = Transactions, Q = NoQueries> e
   }
 
   /**
-   * Runs a transaction on every member, exactly once, and resolves with its result. First waits for the migration of its
-   * `since`. For a time limit, a key or a lock, use `dispatch([name, ...args], options)`.
+   * Runs a transaction, which takes effect exactly once, and resolves with its result. First waits for the migrations
+   * that it needs. For a time limit, a key or a lock, use `dispatch([name, ...args], options)`.
    * @throws {TransactionRefusedError} in place of an `ActionRefusedError`. Also throws the other errors of `dispatch`.
    */
   async run<Name extends keyof T & string>(name: Name, ...args: ArgumentsOf<T[Name]>): Promise<ReturnType<T[Name]>> {
@@ -68,23 +123,29 @@ export class SqliteStore<T extends Transactions = Transactions, Q = NoQueries> e
     return super.dispatch(action, options);
   }
 
-  /** Calls `query` on this member. By default, it sees the first migration, and every transaction that was acknowledged before. */
+  /** Calls `query` on this member. By default, it sees every transaction that was acknowledged before. */
   override read<A>(query: (sql: Sql) => A, options?: ReadOptions): Promise<Awaited<A>>;
   /** Returns `{ version }`, like the `read` of every store. */
   override read(options?: ReadOptions): Promise<SqliteState>;
   override async read(first?: ((sql: Sql) => unknown) | ReadOptions, second?: ReadOptions): Promise<unknown> {
     const [query, given = {}] = typeof first === "function" ? [first, second] : [undefined, first];
-    // Every query begins with a read, and would find no tables in a new cluster.
-    const mustWait = this.state.value.version === 0 && given?.consistency !== "stale" && this.sqlite.machine.isOpen;
-    return this.node.read(query as never, mustWait ? await this.sqlite.whenCreated(given) : given);
+    const { member, machine, program, clock, requestTimeoutMs } = this.sqlite;
+    const checked = (sql: Sql): unknown => {
+      member.check();
+      return query === undefined ? this.state.value : query(sql);
+    };
+    // Every query begins with a read, so it waits here. A stale read of `openSqlite` never waits.
+    const mayWait = machine.isOpen && (given?.consistency !== "stale" || program.logsEffects === true);
+    if (!member.isWaiting || !mayWait) return this.node.read(checked as never, given);
+    const limits = limitsOf("read", given, requestTimeoutMs, clock, READ_OPTIONS);
+    await member.whenMigrated(limits);
+    return this.node.read(checked as never, { ...given, timeoutMs: Math.max(1, limits.deadline - clock.now()) });
   }
 
   /** Emits the answer of this member's database, and again whenever it changes. Is guarded and ends like `state`. */
   live<A>(query: (sql: Sql) => A): Observable<A> {
-    const { machine } = this.sqlite;
-    const answers = machine.current.pipe(
-      filter(() => machine.isOpen),
-      map(() => query(machine.sql)),
+    const answers = merge(this.sqlite.machine.current, this.sqlite.member.changes).pipe(
+      concatMap(() => this.answerNow(query)),
       distinctUntilChanged<A>(isDeepStrictEqual),
       takeUntil(this.state.pipe(ignoreElements(), endWith(null))),
     );
@@ -92,15 +153,17 @@ export class SqliteStore<T extends Transactions = Transactions, Q = NoQueries> e
   }
 
   /**
-   * Resolves once this member's database has had this many migrations. The leader logs them by itself, but only this call
-   * makes it try a refused text again. Without a `timeoutMs`, it waits as long as the node runs.
+   * Resolves once this member's database has had this many migrations. The members log them by themselves, but only this
+   * call makes them try a refused text again. Without a `timeoutMs`, it waits as long as the node runs.
    * @throws {TransactionRefusedError} if a migration is refused.
    */
   async migrate(version: number, options: CallOptions = {}): Promise<void> {
     const { length } = this.sqlite.program.migrations;
     if (!Number.isInteger(version) || version < 0 || version > length)
       throw new ConfigError([{ option: "version", value: version, allowed: `a whole number from 0 to ${length}` }]);
-    await this.sqlite.migrate(version, options).catch(asTransactionRefused);
+    await this.sqlite.member
+      .migrate(version, limitsOf("upgrade", options, Infinity, this.sqlite.clock))
+      .catch(asTransactionRefused);
   }
 
   override actions(options?: ActionsOptions): Observable<CommittedAction<ActionOf<T>>> {
@@ -109,9 +172,23 @@ export class SqliteStore<T extends Transactions = Transactions, Q = NoQueries> e
       filter((each): each is CommittedAction<ActionOf<T>> & typeof each => each.action !== null),
     );
   }
+
+  /** Returns no answer before the migrations. With `openSqlite`, a query that works on the earlier schema has one. */
+  private answerNow<A>(query: (sql: Sql) => A): A[] {
+    const { machine, member, program } = this.sqlite;
+    if (!machine.isOpen || (member.isWaiting && program.logsEffects === true)) return [];
+    member.check();
+    try {
+      return [query(machine.sql)];
+    } catch (error) {
+      if (member.isWaiting && codeOf(error) === "SQLITE_ERROR") return [];
+      throw error;
+    }
+  }
 }
 
 function actionIn(entry: unknown): unknown {
+  if (isKind("effect", entry)) return entry.timer === undefined ? entry.action : null;
   return isCall(entry) && entry.name !== null ? [entry.name, ...entry.args] : null;
 }
 

@@ -58,7 +58,17 @@ export function quoted(name: string): string {
   return `"${name.replaceAll('"', '""')}"`;
 }
 
-function* wordsOf(text: string): Generator<string> {
+/** Is the same for texts that differ only in comments, white space, line endings and empty statements. */
+export function normalized(text: string): string {
+  const tokens = [...text.replaceAll("\r\n", "\n").matchAll(TOKENS)].flatMap(({ 0: token, groups }) =>
+    groups?.["space"] === undefined ? [token] : [],
+  );
+  const kept = tokens.filter((token, at) => token !== ";" || (at > 0 && (tokens[at + 1] ?? ";") !== ";"));
+  return kept.join(" ");
+}
+
+/** The tokens of a text, in capitals. */
+export function* wordsOf(text: string): Generator<string> {
   for (const { word } of tokensOf(text)) yield word;
 }
 

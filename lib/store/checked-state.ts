@@ -1,3 +1,5 @@
+import { isPromise } from "../base/ports.js";
+
 /** @throws {TypeError} if the function that `returnedBy` names has returned `undefined` or a promise. */
 export function checkedState<S>(state: S, returnedBy: string): S {
   if (state === undefined)
@@ -9,5 +11,6 @@ export function checkedState<S>(state: S, returnedBy: string): S {
 export function synchronous<T>(value: T, returnedBy: string): T {
   if (typeof (value as Partial<PromiseLike<unknown>> | null | undefined)?.then !== "function") return value;
   Promise.resolve(value).catch(() => undefined); // an unhandled rejection would end the process of every node
-  throw new TypeError(`it returned a promise; ${returnedBy} must not be async`);
+  const hint = isPromise(value) ? "" : "; if that is a statement of an ORM, end it with get(), all() or sync()";
+  throw new TypeError(`it returned a promise; ${returnedBy} must not be async${hint}`);
 }

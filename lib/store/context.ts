@@ -1,4 +1,5 @@
 import { OverloadedError } from "../base/errors.js";
+import type { Codec } from "../base/ports.js";
 import { digestOf } from "../codec/digest.js";
 import { defaultCommandCodec } from "../codec/index.js";
 import type { Capacity } from "../coordination/tally.js";
@@ -54,7 +55,8 @@ export class Contexts<A> {
   /** If `work` throws, the timers stay as they were. */
   run<T>(occasion: Occasion, index: LogIndex, payer: string, work: (context: ReducerContext<A>) => T): T {
     const { now, user, client } = occasion;
-    const { random, at, whenGone, cancel } = this;
+    const { random } = this;
+    const { at, whenGone, cancel } = this.timerCalls;
     this.running = { occasion, index, payer };
     try {
       return this.timers.attempt(() => work({ now, user, client: client?.id ?? 0, random, at, whenGone, cancel }));
@@ -79,37 +81,51 @@ export class Contexts<A> {
     return ((high >>> 11) * 2 ** 32 + (low >>> 0)) / 2 ** 53;
   };
 
-  private readonly at = (name: string, time: number, action: A): void => {
-    if (!Number.isFinite(time)) throw new TypeError("at() needs a time in ms since 1970, such as now + 1000");
-    this.set("at", { name, time }, action);
-  };
-
-  private readonly whenGone = (name: string, action: A): void => {
-    const { client } = this.current("whenGone").occasion;
-    if (client === null) throw new TypeError("whenGone() needs a client, and the action of a timer has none");
-    this.set("whenGone", { name, time: Infinity, client }, action);
-  };
-
-  private readonly cancel = (name: string): void => {
-    this.current("cancel");
-    this.timers.cancel(checkedName(name, "cancel"));
-  };
-
-  private set(call: string, timer: Omit<Timer, "user" | "payload">, action: A): void {
-    const user = this.current(call).payer;
-    checkedName(timer.name, call);
-    if (action === undefined) throw new TypeError(`${call}() needs an action as its last argument`);
-    // The copy frees the buffer that the codec shares among its results.
-    const limit = this.timers.set({ ...timer, user, payload: this.codec.encode(action).slice() });
-    if (limit === null) return;
-    const resource = `bytes of the timers and wills of ${limit === "all" ? "all users" : "one user"}`;
-    throw new OverloadedError(resource, TIMER_BYTES[limit], "cancel some, or let them fire", "cluster");
-  }
+  private readonly timerCalls = timerCalls<A>((call) => {
+    const { occasion, payer } = this.current(call);
+    return { client: occasion.client, payer, timers: this.timers };
+  }, this.codec);
 
   private current(call: string): NonNullable<Contexts<A>["running"]> {
     if (this.running === null) throw new TypeError(`${call}() works only while the reducer runs`);
     return this.running;
   }
+}
+
+/** Whose timers a running action sets, and where. */
+export interface TimerScope {
+  readonly client: Testator | null;
+  readonly payer: string;
+  readonly timers: Pick<TimerTable, "set" | "cancel">;
+}
+
+/** Makes the functions of a context that set timers. @param scopeOf throws unless an action is running. */
+export function timerCalls<A>(
+  scopeOf: (call: string) => TimerScope,
+  codec: Pick<Codec<A>, "encode">,
+): Pick<ReducerContext<A>, "at" | "whenGone" | "cancel"> {
+  const set = (call: string, timer: Omit<Timer, "user" | "payload">, action: A): void => {
+    const { payer: user, timers } = scopeOf(call);
+    checkedName(timer.name, call);
+    if (action === undefined) throw new TypeError(`${call}() needs an action as its last argument`);
+    // The copy frees the buffer that the codec shares among its results.
+    const limit = timers.set({ ...timer, user, payload: codec.encode(action).slice() });
+    if (limit === null) return;
+    const resource = `bytes of the timers and wills of ${limit === "all" ? "all users" : "one user"}`;
+    throw new OverloadedError(resource, TIMER_BYTES[limit], "cancel some, or let them fire", "cluster");
+  };
+  return {
+    at(name, time, action) {
+      if (!Number.isFinite(time)) throw new TypeError("at() needs a time in ms since 1970, such as now + 1000");
+      set("at", { name, time }, action);
+    },
+    whenGone(name, action) {
+      const { client } = scopeOf("whenGone");
+      if (client === null) throw new TypeError("whenGone() needs a client, and the action of a timer has none");
+      set("whenGone", { name, time: Infinity, client }, action);
+    },
+    cancel: (name) => scopeOf("cancel").timers.cancel(checkedName(name, "cancel")),
+  };
 }
 
 function checkedName(name: unknown, call: string): string {

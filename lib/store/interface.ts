@@ -58,17 +58,29 @@ export interface Store<S, A, R = never> extends AsyncDisposable {
   stop(): Promise<void>;
 }
 
-/** What `connect` resolves with. `Q` is the type of the members' option `queries`; `StoreOf` fills in all four. */
-export interface RemoteStore<S = unknown, A = unknown, R = never, Q = UnknownQueries>
+/**
+ * What `connect` resolves with. `Q` is the type of the members' option `queries`. `Dispatch` is a more exact type of
+ * `dispatch`, as a database has. `StoreOf` fills in all five.
+ */
+export interface RemoteStore<S = unknown, A = unknown, R = never, Q = UnknownQueries, Dispatch = unknown>
   extends Store<S, A, R>, Querying<Q> {
+  dispatch: Dispatch & Store<S, A, R>["dispatch"];
   /**
    * What this store says of itself: `ConnectionChanged`, `OwnLocksChanged`, `LockLost`, `JobStarted`, `JobEnded` and
    * `SubscriberFailed`. `nodeId` is its `name`, and `term` is 0. Hot; completes when the store stops.
    */
   readonly events: Observable<RaftEvent>;
   /** The fold of `events`. */
-  readonly metrics: LiveValue<RemoteMetrics>;
+  readonly metrics: StoreMetrics<object>;
 }
+
+/**
+ * A `LiveValue` of `RaftMetrics` on a member, and of `RemoteMetrics` otherwise. A member always has `application`, but
+ * `RaftMetrics` can't require it, because users build that type. The compiler compares two `StoreMetrics` by `Kind`
+ * alone, so a member fits wherever a remote store does.
+ */
+// eslint-disable-next-line @typescript-eslint/no-empty-object-type -- an alias would be compared as a `LiveValue`
+export interface StoreMetrics<out Kind> extends LiveValue<[Kind] extends [RaftMetrics] ? RaftMetrics : RemoteMetrics> {}
 
 /** The part of a member's metrics that a remote store has too. */
 export interface RemoteMetrics extends Pick<RaftMetrics, "seq" | "nodeId" | "runId"> {

@@ -14,6 +14,7 @@ import type { Limits } from "../base/limits.js";
 import type { Clock } from "../base/ports.js";
 import { pause } from "../base/waits.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
+import { internalsOf } from "../events/internals.js";
 import type { ServerMetrics } from "../events/metrics.js";
 import type { ObservedNode } from "../events/operators.js";
 import type { RaftNode } from "../node/raft-node.js";
@@ -39,6 +40,8 @@ const MAX_PAUSE_MS = 1_000;
 /**
  * Repeats calls to a node until they have a result. After a lost connection, a timeout or a temporary refusal, it
  * pauses, then tries again. A new leader ends every attempt and every pause, because the old leader may never answer.
+ *
+ * An attempt whose command is in the leader's log gets all the time of its call: a second copy could only commit later.
  */
 export class Retrier {
   /** True once the node has stopped or failed. */
@@ -143,9 +146,12 @@ export class Retrier {
     const interrupt = (): void => interruption.abort(new NotLeaderError(null, null));
     this.interrupts.add(interrupt);
     const stopListening = listen(signal, () => interruption.abort(signal?.reason));
+    const leftMs = Math.max(1, deadline - this.clock.now()); // the deadline may have just passed
+    const mayLast = leftMs > timeoutMs && internalsOf(this.node.metrics)?.encoded?.takesCommitTimeout;
     try {
       return await call({
-        timeoutMs: Math.max(1, Math.min(timeoutMs, deadline - this.clock.now())), // the deadline may have just passed
+        timeoutMs: Math.min(timeoutMs, leftMs),
+        ...(mayLast === true && { commitTimeoutMs: leftMs }),
         signal: interruption,
       });
     } finally {

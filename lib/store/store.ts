@@ -16,7 +16,7 @@ import { guardedLike, internalsOf } from "../events/internals.js";
 import type { LiveValue, RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
 import type { Shown } from "./evolution/shown-state.js";
-import type { Connection, Dispatched, DispatchOptions, Store } from "./interface.js";
+import type { Connection, Dispatched, DispatchOptions, Store, StoreMetrics } from "./interface.js";
 import { connectionOf, reportConnection } from "./member-connection.js";
 import type { AnswerOf, ArgumentOf, LiveAnswer, NoQueries, Queries, Querying } from "./queries/interface.js";
 import { MemberQueries } from "./queries/member-queries.js";
@@ -58,6 +58,8 @@ export interface ReplicatedStoreParts<S, A> {
   readonly hasSessionCodec?: boolean;
   /** @internal */
   readonly commandOf?: Served<S, A>["commandOf"];
+  /** @internal */
+  readonly answersVersion?: () => number;
 }
 
 /** What a member needs to serve its store to clients. */
@@ -72,6 +74,8 @@ export interface Served<S, A> {
   readonly hasContext: boolean;
   readonly actionCodec: Codec<A>;
   readonly version: number;
+  /** The version whose shape the answers of queries have now. */
+  readonly answersVersion: () => number;
   readonly queries: QueryRunner;
   /** Makes what the log gets for the action of a client. */
   readonly commandOf: (action: unknown, user: string) => unknown;
@@ -113,7 +117,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   /** The events of the store's node. To get those of its start too, use the option `reporter` or `onCreated`. */
   readonly events: Observable<RaftEvent>;
   /** The metrics of the store's node. */
-  readonly metrics: LiveValue<RaftMetrics>;
+  readonly metrics: StoreMetrics<RaftMetrics>;
   /** @internal */
   readonly served: Served<S, A>;
 
@@ -140,6 +144,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     queries = {},
     queryContext = (user) => ({ state: this.state.value, user }),
     commandOf = (action) => action,
+    answersVersion = () => this.served.version,
   }: ReplicatedStoreParts<S, A>) {
     const read: ReplicatedNode<S, A>["read"] = (query, options) => node.read(query, options);
     this.readState = doesNodeWait ? read : waitingRead(node, read, { clock, requestTimeoutMs, maxPendingReads });
@@ -172,6 +177,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       hasContext,
       actionCodec,
       version,
+      answersVersion,
       commandOf,
       queries: new QueryRunner(queries, queryContext, clock),
     };
@@ -264,7 +270,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     const desk = requireDesk(this.metrics);
     const coordinator = desk.coordinatorOf({ user: "", owner: this.node.id });
     const { failures, stream } = internalsOf(this.metrics) ?? {};
-    const locker = new Locker(coordinator, { clock, random }, requestTimeoutMs, failures, stream?.outbox);
+    const locker = new Locker(() => coordinator, { clock, random }, requestTimeoutMs, failures, stream?.outbox);
     desk.lifetime.add(() => void locker.stop(new StoppedError("stopped"), false));
     return (this.madeLocker = locker);
   }

@@ -55,6 +55,7 @@ export {
   type TestStoresOptions,
 } from "./test-cluster.js";
 export type { TestClientOptions } from "./test-clients.js";
+export { openTestDatabases, type TestDatabases, type TestDatabasesOptions } from "./test-databases.js";
 export { testEvent } from "./test-event.js";
 export { type TransportFixture, transportSuite } from "./transport-suite.js";
 export { settled, VirtualClock, type VirtualClockOptions } from "./virtual-clock.js";

@@ -30,6 +30,7 @@ import {
   metricsAreWhole,
   ReportedState,
 } from "./invariants/events.js";
+import { EventPairs } from "./invariants/event-pairs.js";
 import {
   cleanRestartKeepsTheState,
   configurationsFollowOneAnother,
@@ -123,6 +124,7 @@ export class Invariants {
       fold: new MetricsFold(initialMetrics(id, runId)),
       equalConfigurations: new Map(),
       told: new ReportedState(),
+      pairs: new EventPairs(),
       seq: 0,
       metricsSeq: 0,
       turns: 0,
@@ -167,6 +169,7 @@ export class Invariants {
     metricsAreCurrent(id, run, event);
     leadershipsArePaired(id, run, event);
     run.told.take(id, event);
+    run.pairs.take(id, event);
     run.fold.apply(event, event.at, event.seq);
     if (event.type === "NodeStopped") run.hasEnded = true;
     if (run.delivery !== "at once") lateFoldEqualsState(id, run, event);
@@ -378,6 +381,7 @@ export interface RunRecord {
   readonly equalConfigurations: Map<unknown, unknown>;
   /** The node's state, rebuilt from the events that it has published. */
   readonly told: ReportedState;
+  readonly pairs: EventPairs;
   /** The sequence number of the last event. */
   seq: number;
   /** The `seq` of the most recently emitted metrics. */

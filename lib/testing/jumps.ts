@@ -3,6 +3,7 @@ import { deskOf } from "../coordination/desk.js";
 import type { LogIndex } from "../core/entry.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
+import type { RealWork } from "./real-work.js";
 import type { TestClock } from "./test-clock.js";
 
 /** The members have this long to finish what a timer has begun, and to set the next one. A countdown ticks in it. */
@@ -21,6 +22,7 @@ export class Jumps {
   /** @param inTouch returns the running members; null unless they and all clients reach one leader. */
   constructor(
     private readonly clock: TestClock,
+    private readonly realWork: RealWork,
     private readonly inTouch: () => readonly Member[] | null,
   ) {}
 
@@ -29,7 +31,8 @@ export class Jumps {
     const { clock } = this;
     const now = clock.now();
     if (now - Math.max(this.lookedAt, clock.firedAt) < SETTLE_MS) return;
-    if (this.isCalm(now)) clock.jump(deadline - LAST_MS);
+    const isWorking = this.realWork.isUnderWay();
+    if (this.isCalm(now) && !isWorking) clock.jump(deadline - LAST_MS);
     this.lookedAt = clock.now();
   }
 

@@ -39,6 +39,9 @@ export class TestClock implements Calendar {
   /** Both are used only as queues. Their `now()` lags behind, because it advances only when a timer fires. */
   readonly #timers = new VirtualClock();
   readonly #steadyTimers = new VirtualClock();
+  /** The pending timers of this clock. */
+  readonly #sleepers = new Set<object>();
+  #sleepersBefore = 0;
   readonly #holds = new Set<object>();
   readonly #ticker = setInterval(() => this.#runTimers(), TICK_MS);
   #readAt = realNow();
@@ -56,10 +59,22 @@ export class TestClock implements Calendar {
   }
 
   schedule(delayMs: number, callback: () => void): () => void {
-    return enqueue(this.#timers, this.now(), delayMs, () => {
+    const cancel = enqueue(this.#timers, this.now(), delayMs, () => {
       this.firedAt = this.now();
+      this.#sleepersBefore = Math.max(this.#sleepersBefore, this.#sleepers.size);
+      this.#sleepers.delete(cancel);
       callback();
     });
+    this.#sleepers.add(cancel);
+    return () => {
+      this.#sleepers.delete(cancel);
+      cancel();
+    };
+  }
+
+  /** True if a timer has fired since the last jump, and no new one has taken its place. */
+  get isCallerAwake(): boolean {
+    return this.#sleepers.size < this.#sleepersBefore;
   }
 
   yield(callback: () => void): void {
@@ -95,6 +110,7 @@ export class TestClock implements Calendar {
   /** Moves this clock alone to just before its next timer, but not beyond the time `limit`. */
   jump(limit: number): void {
     if (this.#holds.size > 0) return;
+    this.#sleepersBefore = 0;
     this.jumpedMs += Math.max(0, Math.floor(Math.min(this.#timers.nextAt, limit) - this.now()));
   }
 

@@ -17,6 +17,7 @@ import type { ReplicatedStore } from "../store/store.js";
 import { MemoryNetwork, type MemoryTransport } from "../transport/memory.js";
 import { holdEnd, Jumps } from "./jumps.js";
 import { CheckedMembers } from "./purity/checked-members.js";
+import { RealWork } from "./real-work.js";
 import { SnapshotWork } from "./snapshot-work.js";
 import { type TestClientOptions, TestClients } from "./test-clients.js";
 import { TestClock } from "./test-clock.js";
@@ -24,11 +25,13 @@ import { TestClock } from "./test-clock.js";
 /** The options that the cluster gives to each node. */
 type Wiring = Required<Pick<RaftNodeOptions<never, never>, "id" | "peers" | "storage" | "transport" | "clock">>;
 
-interface CommonOptions<C> {
+export interface CommonOptions<C> {
   /** The ids of the nodes. Default: a, b and c. */
   readonly ids?: readonly NodeId[];
   /** The wall time at which `clock` begins, as a `Date` or in ms since 1970. Default: now. */
   readonly startTime?: Date | number;
+  /** With false, `advance` never jumps, and an hour takes about three seconds. Default: true. */
+  readonly jumps?: boolean;
   /** Options for every node, such as `snapshotPolicy`. The defaults are the same as in production. */
   readonly node?: Omit<RaftNodeOptions<C, never>, keyof Wiring | "stateMachine" | "seed" | "runId">;
 }
@@ -77,7 +80,7 @@ export interface TestCluster<M> extends AsyncDisposable {
   caughtUp(): Promise<void>;
   /**
    * Lets `ms` milliseconds pass on `clock`, as fast as the members can work. After the first minute, it jumps over the
-   * time in which a healthy cluster would only send heartbeats and renewals.
+   * time in which a healthy cluster would only send heartbeats and renewals. A jump waits for pending I/O and real timers.
    */
   advance(ms: number): Promise<void>;
   /** Cuts all links between these members and the others. */
@@ -128,7 +131,7 @@ export async function openTestNodes<C, R, Q = never, A = never>(
   options: TestNodesOptions<C, R, Q, A>,
 ): Promise<TestCluster<RaftNode<C, R, Q, A>>> {
   const { stateMachine } = options ?? {}; // `unknownOptions` refuses a missing object
-  const problems = unknownOptions(options, ["ids", "node", "startTime", "stateMachine"]);
+  const problems = unknownOptions(options, ["ids", "node", "startTime", "jumps", "stateMachine"]);
   if (typeof stateMachine !== "function")
     problems.push({ option: "stateMachine", value: stateMachine, allowed: "a function that creates a state machine" });
   if (problems.length > 0) throw new ConfigError(problems);
@@ -158,17 +161,29 @@ export async function openTestStores<S, A, R>(
   given: TestStoresOptions<S, A, R> | WithContext<TestStoresOptions<S, A, R>, S, A>,
 ): Promise<TestStores<S, A, R>> {
   const options = given as TestStoresOptions<S, A, R>;
-  if (!isRecord(options)) refuseUnknownOptions(options, ["reducer", "initial", "ids", "node", "startTime"]);
-  const { ids: _ids, startTime: _startTime, node, ...store } = options;
-  const programs = new Map<NodeId, typeof store>();
-  return MemoryCluster.open(options, async (members, wiring, changes = {}) => {
+  if (!isRecord(options)) refuseUnknownOptions(options, ["reducer", "initial", "ids", "node", "startTime", "jumps"]);
+  const { ids: _ids, startTime: _startTime, jumps: _jumps, node, ...store } = options;
+  const openMember = withChanges(store, "{ reducer, version, migrations }", (members, wiring, program) =>
+    members.openStore<S, A, R>({ ...program, node: { ...node, ...wiring } }),
+  );
+  return MemoryCluster.open(options, openMember);
+}
+
+/** Opens each member with the program of its last successful start, and the `changes` of this one. */
+export function withChanges<Program, M>(
+  first: Program,
+  example: string,
+  open: (members: CheckedMembers, wiring: Wiring, program: Program) => Promise<M>,
+): OpenMember<M> {
+  const programs = new Map<NodeId, Program>();
+  return async (members, wiring, changes = {}) => {
     if (!isRecord(changes) || "node" in changes)
-      refuseChanges(changes, "options of the store other than `node`, such as { reducer, version, migrations }");
-    const program = { ...(programs.get(wiring.id) ?? store), ...changes };
-    const member = await members.openStore<S, A, R>({ ...program, node: { ...node, ...wiring } });
+      refuseChanges(changes, `options of the store other than \`node\`, such as ${example}`);
+    const program = { ...(programs.get(wiring.id) ?? first), ...changes };
+    const member = await open(members, wiring, program);
     programs.set(wiring.id, program);
     return member;
-  });
+  };
 }
 
 function refuseChanges(changes: unknown, allowed: string): never {
@@ -184,7 +199,7 @@ const MAX_TIMEOUTS = 30;
 /** A strict cluster that closes gives its members this many election timeouts to apply the last action. */
 const CLOSING_TIMEOUTS = 3;
 
-class MemoryCluster<M extends Member> implements TestCluster<M> {
+export class MemoryCluster<M extends Member> implements TestCluster<M> {
   readonly network: MemoryNetwork;
   readonly #disks: ReadonlyMap<NodeId, MemoryDisk>;
   readonly #runs = new Map<
@@ -192,11 +207,13 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     { readonly member: M; readonly transport: MemoryTransport; readonly work: SnapshotWork }
   >();
   readonly #clients: TestClients;
+  readonly #realWork: RealWork;
   #closing: Promise<void> | null = null;
 
   static async open<C, M extends Member>(
-    { ids = ["a", "b", "c"], node, startTime = Date.now() }: CommonOptions<C>,
+    { ids = ["a", "b", "c"], node, startTime = Date.now(), jumps = true }: CommonOptions<C>,
     openMember: OpenMember<M>,
+    cleanUp?: () => Promise<void>,
   ): Promise<MemoryCluster<M>> {
     if (!isListOfIds(ids))
       throw new ConfigError([{ option: "ids", value: ids, allowed: "an array of one or more different node ids" }]);
@@ -205,9 +222,12 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
       throw new ConfigError([
         { option: "startTime", value: startTime, allowed: "a Date from 1970 on, or whole ms since 1970" },
       ]);
+    if (typeof jumps !== "boolean")
+      throw new ConfigError([{ option: "jumps", value: jumps, allowed: "true or false" }]);
     const maxWaitMs = MAX_TIMEOUTS * (node?.electionTimeoutMaxMs ?? DEFAULT_CORE_OPTIONS.electionTimeoutMaxMs);
     const checked = new CheckedMembers(node?.compare);
-    const cluster = new MemoryCluster(new TestClock(startMs), ids, maxWaitMs, checked, openMember);
+    const cluster = new MemoryCluster(new TestClock(startMs), ids, maxWaitMs, checked, openMember, cleanUp);
+    if (!jumps) cluster.clock.hold();
     try {
       for (const id of ids) await cluster.restart(id);
       await cluster.leader();
@@ -224,8 +244,10 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     private readonly maxWaitMs: number,
     private readonly checked: CheckedMembers,
     private readonly openMember: OpenMember<M>,
+    private readonly cleanUp?: () => Promise<void>,
   ) {
     this.network = new MemoryNetwork({ clock: clock.steady });
+    this.#realWork = new RealWork(clock);
     this.#disks = new Map(ids.map((id) => [id, new MemoryDisk()]));
     this.#clients = new TestClients(ids, (id) => this.#runs.get(id)?.member, clock.steady);
   }
@@ -265,7 +287,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   async advance(ms: number): Promise<void> {
     if (!(Number.isFinite(ms) && ms >= 0))
       throw new ConfigError([{ option: "ms", value: ms, allowed: "a finite number from 0" }]);
-    const jumps = new Jumps(this.clock, () => this.#membersInTouch());
+    const jumps = new Jumps(this.clock, this.#realWork, () => this.#membersInTouch());
     const release = holdEnd(this.clock, ms);
     await this.#unlessDiverged(() => this.#skipUntil(() => false, ms, jumps)).finally(release);
   }
@@ -298,8 +320,9 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   }
 
   close(): Promise<void> {
-    this.#closing ??= this.#stopAll().finally(() => {
+    this.#closing ??= this.#stopAll().finally(async () => {
       this.clock.close();
+      await this.cleanUp?.();
       this.#throwIfDiverged();
     });
     return this.#closing;

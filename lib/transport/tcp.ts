@@ -103,6 +103,7 @@ export class TcpTransport implements Transport {
   /**
    * Starts to listen and connects to the peers. After a failure, `start` may be called again.
    * @throws {TransportError} when the address can't be used, or the certificate does not belong to this node
+   * @throws {ConfigError} when the node is empty, and its secret looks like something else, such as `NAME=value`
    */
   async start(identity: TransportIdentity): Promise<void> {
     if (this.#state.type !== "new")
@@ -256,6 +257,6 @@ export class TcpTransport implements Transport {
 }
 
 function socketsFor({ secret, tls, handshakeTimeoutMs }: TcpSettings, identity: TransportIdentity): Sockets {
-  if (secret !== null) return new SecretSockets(secret, handshakeTimeoutMs);
+  if (secret !== null) return new SecretSockets(secret, handshakeTimeoutMs, identity.hasData === true);
   return tls === null ? plainSockets : new TlsSockets(tls, identity, handshakeTimeoutMs);
 }

@@ -20,6 +20,7 @@ import {
 } from "rxjs";
 import { type NodeId, ofNode } from "../core/entry.js";
 import type { StreamItem } from "../events/buffer.js";
+import type { Balancers } from "./balancers.js";
 import { GivenIdentities, type Identity, StrangerError } from "./identity.js";
 import { type Batch, type Discovery, SILENCE_MS } from "./node-client.js";
 
@@ -41,7 +42,9 @@ export interface FollowOptions<A extends Answer> {
   readonly urls: readonly string[];
   /** Where the streams of the first members begin. A member that joins later is followed from its start. */
   readonly since: Since;
-  readonly ask: (url: string) => Observable<A>;
+  /** Shared with `ask` and `stream`. A given URL that turns out to be a load balancer is tried for every member. */
+  readonly balancers: Balancers;
+  readonly ask: (url: string, node?: NodeId) => Observable<A>;
   readonly stream: (link: Readonly<Link<A>>, lastEventId: string, answer: A) => Observable<Batch>;
   /** True if a stream may leave events out. The polls never end such a stream, so it needs a timeout of its own. */
   readonly isFiltered?: boolean;
@@ -175,7 +178,8 @@ class Follower<A extends Answer> implements View<A> {
    * cluster's network.
    */
   #urlsOf(node: NodeId): string[] {
-    const urls = new Set([ofNode(this.members, node) ?? [], this.#givenUrls.get(node) ?? []].flat());
+    const balancers = this.options.urls.filter((url) => this.options.balancers.has(url));
+    const urls = new Set([ofNode(this.members, node) ?? [], this.#givenUrls.get(node) ?? [], balancers].flat());
     return [...urls].filter((url) => this.options.mayUse?.(node, url, this.members) ?? true);
   }
 
@@ -226,13 +230,14 @@ class Follower<A extends Answer> implements View<A> {
   }
 
   #ask(node: NodeId, url: string): Observable<A> {
-    return this.#askAt(url).pipe(tap((answer) => requireNode(node, url, answer.node)));
+    return this.#askAt(url, node).pipe(tap((answer) => requireNode(node, url, answer.node)));
   }
 
   /** Fails if a URL that the user has not given leads to a stranger. */
-  #askAt(url: string): Observable<A> {
-    return this.options.ask(url).pipe(
+  #askAt(url: string, node?: NodeId): Observable<A> {
+    return this.options.ask(url, node).pipe(
       tap((answer) => {
+        this.options.balancers.note(url, answer.node);
         if (this.options.urls.includes(url)) this.#identities.note(url, answer);
         else if (!this.#identities.vouchesFor(answer)) throw new StrangerError(`${url}: ${this.#identities.doubt}`);
       }),
@@ -296,6 +301,6 @@ function senderOf(item: Exclude<StreamItem, { type: "EventsMissed" }>): NodeId {
 function requireNode(node: NodeId, url: string, sender: NodeId): void {
   if (sender !== node)
     throw new Error(
-      `${sender} answers at ${url} instead of ${node}; use each member's own address, not a load balancer`,
+      `${sender} answers at ${url} instead of ${node}; correct the address, or upgrade the rxraft of ${sender} if this is a load balancer`,
     );
 }

@@ -1,8 +1,10 @@
-import { defer, map, Observable, of, switchMap, take, throwError, timeout } from "rxjs";
+import { catchError, defer, map, Observable, of, switchMap, take, throwError, timeout } from "rxjs";
 import type { NodeId } from "../core/entry.js";
 import type { StreamItem } from "../events/buffer.js";
 import type { RaftMetrics } from "../events/metrics.js";
+import { addressedTo, Balancers, olderNodeBehind, WrongNodeError } from "./balancers.js";
 import { historyIn, type Identity } from "./identity.js";
+import { Refusal } from "./refusal.js";
 import { MAX_MESSAGE_CHARACTERS, SseParser } from "./sse-parser.js";
 
 /** The response to `GET /discovery.json`. */
@@ -25,28 +27,14 @@ export interface Batch {
   readonly id: string;
 }
 
-/** The server has rejected the request. Lost connections and internal server errors are plain `Error`s instead. */
-export class Refusal extends Error {
-  constructor(
-    message: string,
-    readonly status: number,
-    /** The node to ask instead, if the request needs the leader. */
-    readonly leader?: NodeId,
-  ) {
-    super(message);
-  }
-}
-
-/** True if the server does not accept the client's credentials. */
-export function isDenial(error: unknown): error is Refusal {
-  return error instanceof Refusal && (error.status === 401 || error.status === 403);
-}
-
 /** A node that sends nothing for this long counts as disconnected. */
 export const SILENCE_MS = 5000;
 const COMMAND_TIMEOUT_MS = 60_000;
 
 export interface NodeClientOptions {
+  /** The node that the requests are meant for. Default: whichever answers. */
+  readonly node?: NodeId | undefined;
+  readonly balancers?: Balancers;
   /** Called for each request. */
   readonly token?: () => string | null | Promise<string>;
   /** Default: the global `fetch`. */
@@ -118,11 +106,27 @@ export class NodeClient {
     );
   }
 
+  /** A node of an earlier release can't check a name. It gets reads without one, because their answers name the sender. */
+  #send(path: string, call: Call): Observable<Response> {
+    const { node, balancers = new Balancers() } = this.options;
+    if (node === undefined) return this.#sendOnce(path, call);
+    return balancers
+      .reach(this.url, () => this.#sendOnce(addressedTo(node, path), call))
+      .pipe(
+        catchError((error: unknown) => {
+          if (!(error instanceof BadParameter)) throw error;
+          if (call.method === "POST" && balancers.has(this.url))
+            throw new Refusal(olderNodeBehind(this.url, node), 400);
+          return this.#sendOnce(path, call);
+        }),
+      );
+  }
+
   /**
    * Emits a successful response. Does not complete, because completing would abort the request before the caller has
    * read the body. The request is aborted when the caller unsubscribes.
    */
-  #send(path: string, call: Call): Observable<Response> {
+  #sendOnce(path: string, call: Call): Observable<Response> {
     return new Observable((subscriber) => {
       const request = new AbortController();
       defer(() => this.#fetch(path, call, request.signal)).subscribe({
@@ -146,7 +150,8 @@ export class NodeClient {
       });
     });
     if (response.ok) return response;
-    throw errorOf(this.url + path, response.status, (await this.#jsonOf(response).catch(() => null)) as ErrorBody);
+    const body = (await this.#jsonOf(response).catch(() => null)) as ErrorBody;
+    throw errorOf(this.url + path, call, response.status, body);
   }
 
   /** @throws {Error} if the body is not JSON, or is too long. */
@@ -184,12 +189,23 @@ function isDiscovery(body: unknown): body is Discovery {
 
 /** The response may come from a proxy, so its body may have any form. */
 type ErrorBody = {
-  readonly error?: { readonly message?: string; readonly leader?: { readonly id: NodeId } | null };
+  readonly error?: {
+    readonly code?: string;
+    readonly message?: string;
+    readonly node?: NodeId;
+    readonly leader?: { readonly id: NodeId } | null;
+  };
 } | null;
 
-function errorOf(url: string, status: number, body: ErrorBody): Error {
+class BadParameter extends Refusal {}
+
+function errorOf(url: string, { method = "GET" }: Call, status: number, body: ErrorBody): Error {
   const message = body?.error?.message ?? `${url} answered with status ${status}`;
+  const { code, node = null } = body?.error ?? {};
+  const isFromProxy = status > 500 && body?.error?.message === undefined;
+  if (code === "wrong_node" || (isFromProxy && method === "GET")) return new WrongNodeError(message, node);
+  if (code === "bad_parameter") return new BadParameter(message, status);
   // The node may have acted before it failed, or before a proxy gave up.
-  const isOutcomeUnknown = status === 500 || (status > 500 && body?.error?.message === undefined);
+  const isOutcomeUnknown = status === 500 || isFromProxy;
   return isOutcomeUnknown ? new Error(message) : new Refusal(message, status, body?.error?.leader?.id);
 }

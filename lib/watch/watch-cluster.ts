@@ -15,9 +15,11 @@ import { ConfigError, type ConfigProblem, TransportError } from "../base/errors.
 import type { RaftEvent } from "../core/events.js";
 import { CurrentValue } from "../events/guard.js";
 import type { LiveValue } from "../events/metrics.js";
+import { Balancers } from "./balancers.js";
 import { ClusterFold, type ClusterMetrics, NO_METRICS, type WatchNotice } from "./cluster-fold.js";
 import { type Answer, followCluster, type Since, type View } from "./follow-cluster.js";
-import { isDenial, NodeClient } from "./node-client.js";
+import { NodeClient } from "./node-client.js";
+import { isDenial } from "./refusal.js";
 import { mayCarryToken } from "./privacy.js";
 
 export interface WatchOptions {
@@ -55,13 +57,15 @@ export interface ClusterWatch {
  */
 export function watchCluster(urls: string | readonly string[], options: WatchOptions = {}): ClusterWatch {
   const { given, token, since } = settingsOf(urls, options);
-  const client = (url: string): NodeClient =>
-    new NodeClient(url, token === undefined ? {} : { token: () => tokenFor(url, given, token) });
+  const balancers = new Balancers();
+  const client = (url: string, node?: string): NodeClient =>
+    new NodeClient(url, { node, balancers, token: () => (token === undefined ? null : tokenFor(url, given, token)) });
   const reports = followCluster({
     urls: given,
     since,
-    ask: (url) => client(url).discover(),
-    stream: (link, lastEventId) => client(link.url).events(`since=${link.since}&metrics=true`, lastEventId),
+    balancers,
+    ask: (url, node) => client(url, node).discover(),
+    stream: (link, lastEventId) => client(link.url, link.node).events(`since=${link.since}&metrics=true`, lastEventId),
   });
   let current: ClusterFold | null = null;
   const getValue = (): ClusterMetrics => current?.metrics ?? NO_METRICS;

@@ -11,6 +11,7 @@ import { handOver, heldLocks } from "./parts/clients/locks.js";
 import { liveState } from "./parts/clients/state.js";
 import { comparison } from "./parts/comparison.js";
 import { data } from "./parts/data.js";
+import { database } from "./parts/database.js";
 import { delays, stalls } from "./parts/delays.js";
 import { largeCommands, library, manyKeys } from "./parts/library.js";
 import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
@@ -55,6 +56,11 @@ const PARTS = [
   { name: "state", measure: largeState, title: "snapshots of a large state, beside a writer" },
   { name: "step", measure: longestStep, title: "the longest synchronous step" },
   { name: "waiting", measure: waiting, title: "the cost of a proposal while others wait" },
+  {
+    name: "database",
+    measure: database,
+    title: "only on request: orders with openDatabase, beside openSqlite of 0.2.0",
+  },
   { name: "sqlite", measure: sqlite, title: "only on request: rxraft/sqlite with a small and a large database" },
 ];
 const NAMES = PARTS.map(({ name }) => name);
@@ -64,7 +70,7 @@ const USAGE = `npm run bench -- [part …] [options]
 Measures this library beside its peers, and prints its figures and budgets. The first run builds the peers in
 .build/peers, with Go, Rust, npm and apt. It names a peer that it can't build, and leaves it out.
 
-Parts (default: all but sqlite):
+Parts (default: all but database and sqlite):
 ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
 
   --rounds <count>      how many turns each system gets; the tables show medians (default 5)
@@ -102,7 +108,7 @@ function parseFlags(args: readonly string[]): Setting | null {
   for (const name of positionals)
     if (!NAMES.includes(name)) throw new Error(`there is no part "${name}"; the parts are ${NAMES.join(", ")}`);
   return {
-    parts: positionals.length === 0 ? NAMES.filter((name) => name !== "sqlite") : positionals,
+    parts: positionals.length === 0 ? NAMES.filter((name) => name !== "database" && name !== "sqlite") : positionals,
     rounds: integerFlag("rounds", values.rounds, 1, 1000, 5),
     seconds: secondsFlag("seconds", values.seconds ?? "1"),
     warmUpSeconds: secondsFlag("warm-up", values["warm-up"] ?? "12"),

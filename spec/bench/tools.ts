@@ -5,6 +5,8 @@ import { join, resolve } from "node:path";
 
 /** Release 0.1.0, which the budgets of the part `release` refer to. */
 export const BASELINE = "9f8f2c74";
+/** Release 0.2.0, which those of the part `database` refer to. */
+export const SQLITE_BASELINE = "558c4bf2";
 
 interface Recipe {
   /** Folders of spec/bench. A change in them causes a new build. */
@@ -16,6 +18,14 @@ interface Recipe {
 const go = (module: string, path: string): Recipe => ({
   sources: ["peers/load", `peers/${module}`],
   script: `go build -C "$BENCH/peers/${module}" -trimpath -o "$PWD/program" ${path}`,
+});
+
+/** Without a better-sqlite3 of its own, a release finds the compiled one of this repository. */
+const releaseAt = (commit: string): Recipe => ({
+  sources: [],
+  script: `git -C "$BENCH/../.." archive --output "$PWD/release.tar" ${commit}; tar -xf release.tar
+    npm ci --silent --no-audit --no-fund --prefer-offline --ignore-scripts; npm run --silent build; ln -s dist program
+    rm -rf node_modules/better-sqlite3`,
 });
 
 /** How to build each peer from its usual packages, and the two programs that slow down disks and links. */
@@ -38,11 +48,8 @@ const RECIPES = {
     script: `cp -R "$BENCH/peers/openraft/." .; cargo build --release --target-dir ../target
       cp ../target/release/bench-openraft program`,
   },
-  [BASELINE]: {
-    sources: [],
-    script: `git -C "$BENCH/../.." archive --output "$PWD/release.tar" ${BASELINE}; tar -xf release.tar
-      npm ci --silent --no-audit --no-fund --prefer-offline --ignore-scripts; npm run --silent build; ln -s dist program`,
-  },
+  [BASELINE]: releaseAt(BASELINE),
+  [SQLITE_BASELINE]: releaseAt(SQLITE_BASELINE),
   "slow disk": { sources: ["delays"], script: 'cc -O2 -shared -fPIC -o program "$BENCH/delays/slow-disk.c" -ldl' },
   "slow link": { sources: ["delays"], script: 'cc -O2 -pthread -o program "$BENCH/delays/slow-link.c"' },
 } satisfies Record<string, Recipe>;

@@ -200,7 +200,7 @@ describe("ClusterClient", () => {
     );
     const reply = await fixture.client([follower, leader]).leader("POST", "/step-down", {});
     expect(JSON.parse(reply.body.toString())).toEqual({ done: true });
-    expect(asked).toEqual(["POST /step-down", "GET /members", "GET /members", "POST /step-down"]);
+    expect(asked).toEqual(["POST /step-down", "GET /members", "GET /members", "POST /step-down?node=b"]);
   });
 
   describe("if the listed address of a node works only elsewhere", () => {

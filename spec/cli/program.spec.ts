@@ -200,7 +200,15 @@ describe("the command line", () => {
       runProgram(
         ["cluster"],
         "1.2.3",
-        { serve: action, cluster: action, recover: action, restore: action, client: action },
+        {
+          serve: action,
+          cluster: action,
+          recover: action,
+          restore: action,
+          import: action,
+          export: action,
+          client: action,
+        },
         { out: () => undefined, err: () => undefined },
       ),
     ).rejects.toThrow("no disk");
@@ -262,6 +270,8 @@ async function run(args: readonly string[]): Promise<Ran> {
     },
     recover: async () => 0,
     restore: async () => 0,
+    import: async () => 0,
+    export: async () => 0,
     client: async ({ name }: { readonly name: string }, args: readonly string[], flags: ClientFlags) => {
       ran.client = { name, args, flags };
       return 3;

@@ -10,13 +10,17 @@ import { openKvServer } from "../../lib/server/kv-server.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { KvCluster } from "../support/kv-cluster.js";
+import { ageBackup } from "../support/old-backup.js";
 
 const fixture = new ClientFixture();
 const root = temporaryDirectory();
+const backupOfFormat0 = join(root, "empty backup");
 let cluster: KvCluster;
 
 beforeAll(async () => {
   cluster = await KvCluster.open("a");
+  await fixture.run("backup", [backupOfFormat0], [cluster.url()]);
+  ageBackup(backupOfFormat0);
   const store = await cluster.connect();
   await store.lock("invoice/42", { ttlMs: 90_000 });
   await cronCoordinator(store).shouldRun("report:2020-01-01T00:00:00.000Z");
@@ -53,13 +57,14 @@ it("`restore` says how long no lock is granted, and a reset does not raise the r
     await restore(file, { ...flags, ...more, data: join(root, name) }, { terminal, notes: terminal } as never);
   expect(lines.join("\n").match(/(?<=No lock is granted for )\d+ s/g)).toEqual(["90 s", "2 s"]);
 
+  await restore(backupOfFormat0, { ...flags, data: join(root, "old") }, { terminal, notes: terminal } as never);
   const http = { host: "127.0.0.1", port: 0 };
   const server = await openKvServer({
     id: "a",
     clusterId: "c",
     listen: "127.0.0.1:0",
     http,
-    dataDir: join(root, "short"),
+    dataDir: join(root, "old"),
   });
   const refusal = await fixture.run("reset-schedule", ["node-cron/report"], [`127.0.0.1:${server.http.port}`]);
   await server.stop();

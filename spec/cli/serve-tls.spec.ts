@@ -66,6 +66,8 @@ describe("rxraft serve with TLS", () => {
       cluster: () => Promise.resolve(0),
       recover: async () => 0,
       restore: async () => 0,
+      import: async () => 0,
+      export: async () => 0,
       client: () => Promise.resolve(0),
     };
     const args = [

@@ -2,6 +2,7 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { ClientFixture, type CommandResult } from "../support/client-fixture.js";
+import { useFakeTimers } from "../support/fake-timers.js";
 import { eventually, HttpFixture } from "../support/http-fixture.js";
 import { ask } from "../support/http-request.js";
 import { KvCluster } from "../support/kv-cluster.js";
@@ -22,6 +23,7 @@ describe("rxraft watch", () => {
     command.onOutput = (text) => (out = text);
   });
   afterEach(async () => {
+    jest.useRealTimers();
     command.close();
     await http.close();
   });
@@ -87,6 +89,28 @@ describe("rxraft watch", () => {
     await printed("listed");
     expect((await interrupted(running)).code).toBe(130);
     old.close();
+  });
+
+  it.each([
+    [5_000, { "Rxraft-Pulse": "true" }],
+    [40_000, {}],
+  ])("leaves a frozen node after %d ms if it has answered with %j, and asks it last", async (silenceMs, headers) => {
+    useFakeTimers();
+    const frozen = createServer(({ url }, response) => {
+      if (out !== "") return;
+      if (url === "/members") response.end('{"effective":{"members":[]}}');
+      else response.writeHead(200, headers).write("event: reset\ndata: {}\n\n");
+    }).listen(0, "127.0.0.1");
+    await once(frozen, "listening");
+    const running = command.run("watch", [], [`127.0.0.1:${(frozen.address() as AddressInfo).port}`, http.url("")]);
+    await printed("reset");
+    await jest.advanceTimersByTimeAsync(silenceMs);
+    await printed("listed");
+    expect((await interrupted(running)).notes).toEqual([
+      expect.stringContaining(`no data for ${silenceMs} ms`),
+      "watching again",
+    ]);
+    frozen.close();
   });
 
   it("gives up if no node answers at first", async () => {

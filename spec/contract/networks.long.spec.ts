@@ -1,9 +1,13 @@
 /** The contract through what users put in front of a store, and what each of these adds to it. */
 import type { RequestListener } from "node:http";
+import { getRequestListener } from "@hono/node-server";
 import compression from "compression";
 import express from "express";
 import { rateLimit } from "express-rate-limit";
 import session from "express-session";
+import { Hono } from "hono";
+import { compress } from "hono/compress";
+import { cors } from "hono/cors";
 import morgan from "morgan";
 import { connect, type ConnectOptions } from "../../lib/client/index.js";
 import { storeHandler } from "../../lib/ops/index.js";
@@ -61,6 +65,16 @@ describe("Express with logging, compression, a rate limiter, sessions and a CSRF
     expect(statuses.join()).not.toContain("429,429");
   });
 });
+
+describeStore("Hono with compression and CORS, through the Fetch API", (settings) =>
+  stageOf(async (cluster, atEnd) => {
+    const handler = storeHandler(cluster.member("b"), { authorize, basePath: "/store" });
+    const app = new Hono().use(compress(), cors()).all("/store/*", ({ req }) => handler.fetch(req.raw));
+    const listener = getRequestListener(app.fetch);
+    const { url } = await listen((request, response) => void listener(request, response), atEnd);
+    return connect(`${url}/store`, { ...settings, token: TOKENS.write });
+  }),
+);
 
 /** Serves every member. An uplink leads each new connection to the member that `pick` names. */
 async function balancer(cluster: Cluster, atEnd: AtEnd, pick: () => string, watch?: RequestListener): Promise<Uplink> {

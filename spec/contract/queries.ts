@@ -95,4 +95,14 @@ export function queries(test: Clause): void {
     await store.stop();
     expect([notes, count.value, unhandled.length]).toEqual([[0, 1, "complete"], 1, 1]);
   });
+
+  test("an equal `follow` returns the same stream while the query has a subscriber", async ({ store }) => {
+    const first = asking(store).follow("at", 0);
+    const subscription = first.subscribe();
+    await firstValueFrom(first);
+    expect(asking(store).follow("at", 0)).toBe(first);
+    expect(asking(store).follow("at", 1)).not.toBe(first);
+    subscription.unsubscribe();
+    expect([first.value, asking(store).follow("at", 0).value]).toEqual([null, undefined]);
+  });
 }

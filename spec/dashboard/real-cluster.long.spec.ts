@@ -10,6 +10,7 @@ import { dashboardHtml } from "../../lib/dashboard/html.js";
 import { SILENCE_MS } from "../../lib/watch/node-client.js";
 import { MemoryNetwork, MemoryStorage, openReplicated } from "../../lib/index.js";
 import { bearerTokens, opsHandler } from "../../lib/ops/index.js";
+import { balancedCluster } from "../support/balanced-cluster.js";
 import { bundlePage, describeInBrowser } from "../support/browser.js";
 import { defined } from "../support/defined.js";
 import { transpile, type Transpiled } from "../support/transpile.js";
@@ -84,6 +85,18 @@ describeInBrowser("the dashboard of real nodes", (openTab) => {
       await button(page, "Close recording").waitFor();
       expect(await shownLeader(page)).toBe(old);
     }));
+
+  it("follows all members through a load balancer, and acts on the chosen one", async () => {
+    await using served = await balancedCluster();
+    const page = await openPatientTab();
+    await page.goto(served.url);
+    await untilFollowed(page, ["a", "b", "c"]);
+    expect(await problemsOn(page)).toEqual([]);
+    await card(page, "b").getByRole("button").click();
+    await button(page, "Pause elections").click();
+    await card(page, "b").getByText("Its elections are paused").waitFor();
+    expect(await served.paused()).toEqual(["b"]);
+  });
 
   it("opens the output of `rxraft events`", () =>
     withCluster(scripts.file(COMMAND), async (cluster) => {

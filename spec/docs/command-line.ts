@@ -26,7 +26,15 @@ async function parsed(args: readonly string[]): Promise<{ readonly taken: boolea
     taken = true;
     return 0;
   };
-  const actions: Actions = { serve: take, cluster: take, recover: take, restore: take, client: take };
+  const actions: Actions = {
+    serve: take,
+    cluster: take,
+    recover: take,
+    restore: take,
+    import: take,
+    export: take,
+    client: take,
+  };
   const print = (text: string): void => void (printed += text);
   await runProgram(args, "0.0.0", actions, { out: print, err: print });
   return { taken, printed };

@@ -30,7 +30,15 @@ describe("the table of commands", () => {
 
   it("has every command", () => {
     expect(rows.map(({ command }) => command).toSorted()).toEqual(
-      ["cluster", "serve", "recover", "restore", ...CLIENT_COMMANDS.map(({ name }) => name)].toSorted(),
+      [
+        "cluster",
+        "serve",
+        "recover",
+        "restore",
+        "import",
+        "export",
+        ...CLIENT_COMMANDS.map(({ name }) => name),
+      ].toSorted(),
     );
     for (const option of COMMON.slice(0, -1)) expect(allText).toMatch(new RegExp(`\`${option}[ \`]`));
   });

@@ -20,6 +20,14 @@ function isReal(value: unknown): boolean {
   return typeof value === "object" && value !== null ? Object.values(value).some(isReal) : Boolean(value);
 }
 
+/** These need the compiled driver, so the tests in spec/sqlite/database check each of their fields. */
+const OF_SQLITE = [
+  "ChangeoverDelayed.message",
+  "ChangedOver.index",
+  "TransactionDiverged.index",
+  "TransactionDiverged.message",
+];
+
 /** If this fails for a new field, add a run that fills it: to `EVENT_SCENARIOS`, or to `FIELD_SCENARIOS`. */
 test("every field of every event takes a real value in some run", async () => {
   const unfilled = new Set(declaredFields());
@@ -27,5 +35,5 @@ test("every field of every event takes a real value in some run", async () => {
   for (const play of Object.values<() => Promise<RaftEvent[]>>({ ...EVENT_SCENARIOS, ...FIELD_SCENARIOS }))
     for (const event of await play())
       for (const [field, value] of Object.entries(event)) if (isReal(value)) unfilled.delete(`${event.type}.${field}`);
-  expect([...unfilled]).toEqual([]);
+  expect([...unfilled]).toEqual(OF_SQLITE);
 });

@@ -9,10 +9,12 @@ type OnFiles = "DataMigrated" | "StorageMeasured";
 type OnTcp = "ExposureChanged";
 /** Needs a wrong clock, so spec/time/context.spec.ts checks it. */
 type OfClocks = "ClockDiffers";
+/** These need SQLite, so the tests in spec/sqlite check them. */
+type OfSqlite = "ChangeoverDelayed" | "ChangedOver" | "TransactionDiverged";
 
 /** The scenario in which a real node publishes each kind of event. The compiler asks for an entry for each new kind. */
 const REACHED_BY: Readonly<
-  Record<Exclude<EventType, OnFiles | OnTcp | OfClocks | keyof ApplicationEventBodies>, EventScenario>
+  Record<Exclude<EventType, OnFiles | OnTcp | OfClocks | OfSqlite | keyof ApplicationEventBodies>, EventScenario>
 > = {
   NodeStarted: "a cluster starts, is given commands and queries, and stops",
   ClusterBootstrapped: "a cluster is founded late, and a server loses its data",

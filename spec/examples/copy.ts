@@ -1,4 +1,4 @@
-import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { transformSync } from "esbuild";
 import { Addresses } from "../docs/addresses.js";
@@ -38,6 +38,8 @@ export function useCopyOf(folder: string, outDir = "."): Copy {
     await installBundledRxjs(project);
     mkdirSync(join(copy.directory, outDir), { recursive: true });
     for (const file of readdirSync(join(ROOT, "examples", folder), { withFileTypes: true })) {
+      if (file.name === "drizzle")
+        cpSync(join(file.parentPath, file.name), join(copy.directory, file.name), { recursive: true });
       if (!file.isFile() || file.name === "tsconfig.json") continue;
       const text = await addresses.translate(readFileSync(join(file.parentPath, file.name), "utf8"));
       if (file.name.endsWith(".ts")) {

@@ -112,6 +112,7 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     id: number,
     timeoutMs: number,
     isAbortable: fc.boolean(),
+    commitTimeoutMs: fc.nat(),
     traceparent: fc.option(fc.string()),
     payloads: fc.array(bytes),
   }),
@@ -190,7 +191,15 @@ describe("frames", () => {
   it("are not kept in memory by a few commands that have travelled with a snapshot", () => {
     const writer = new BatchWriter();
     const payloads = [Uint8Array.of(1, 2), Uint8Array.of(3)];
-    pack(writer, { type: "propose", id: 1, timeoutMs: 1, isAbortable: false, traceparent: null, payloads });
+    pack(writer, {
+      type: "propose",
+      id: 1,
+      timeoutMs: 1,
+      commitTimeoutMs: 0,
+      isAbortable: false,
+      traceparent: null,
+      payloads,
+    });
     pack(writer, { type: "chunk", stream: 1, data: new Uint8Array(256 << 10) });
     const reader = new BatchReader(writer.takeFrame());
     const arrived = (unpack(reader) as Extract<Message, { type: "propose" }>).payloads;

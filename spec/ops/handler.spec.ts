@@ -3,6 +3,7 @@ import { createServer, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { Counter, Registry } from "prom-client";
+import { NO_CONFIGURATION } from "../../lib/core/configuration.js";
 import { configurationOf } from "../../lib/core/configuration.js";
 import type { StreamItem } from "../../lib/index.js";
 import { bearerTokens, type OpsHandler, opsHandler, type OpsNode, type OpsOptions } from "../../lib/ops/index.js";
@@ -155,7 +156,7 @@ it("a backup that fails halfway is cut off and reported", async () => {
     yield Buffer.alloc(1);
     await Promise.reject(new Error("EIO"));
   }
-  node.exportSnapshot = () => Promise.resolve({ meta: {}, chunks: chunks() } as never);
+  node.exportSnapshot = () => Promise.resolve({ meta: { configuration: NO_CONFIGURATION }, chunks: chunks() } as never);
   await expect(ask(`${url}/backup`, { method: "POST" })).rejects.toThrow();
   await eventually(() => errors.length > 0);
   expect(errors).toEqual([new Error("EIO")]);

@@ -21,6 +21,7 @@ import { temporaryDirectory } from "../support/file-fixture.js";
 import { ListMachine } from "../support/list-machine.js";
 import { ManualClock } from "../support/manual-clock.js";
 import { outcomeOf } from "../support/memory-cluster.js";
+import { ageBackup } from "../support/old-backup.js";
 import "../support/without-disk-threads.js";
 
 const root = temporaryDirectory();
@@ -69,7 +70,7 @@ class Life {
   }
 
   locker(id = "a"): Locker {
-    return new Locker(this.calls(id), { clock: this.clock, random: secureRandom }, 10_000);
+    return new Locker(() => this.calls(id), { clock: this.clock, random: secureRandom }, 10_000);
   }
 
   /** Returns the time that has passed. */
@@ -192,6 +193,7 @@ describe("during the wait", () => {
 
   test("callers queue in their order on any member, below format 3 and across a change of the leader", async () => {
     await firstHistory();
+    ageBackup(backup);
     await restore({}, "abc");
     const life = await Life.begin("abc");
     const waits = [];
@@ -232,6 +234,7 @@ test("a wait that is over does not begin again with the next start, but with the
 
 test("a program without locks meets no command of the wait, and keeps its format", async () => {
   await firstHistory();
+  ageBackup(backup);
   await restore();
   const life = await Life.begin();
   const { lastLog } = life.node().metrics.value;

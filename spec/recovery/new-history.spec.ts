@@ -10,6 +10,7 @@ import { openKvServer } from "../../lib/server/kv-server.js";
 import { FileStorage } from "../../lib/storage/file.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { ListMachine } from "../support/list-machine.js";
+import { ageBackup } from "../support/old-backup.js";
 import "../support/without-disk-threads.js";
 
 const root = temporaryDirectory();
@@ -146,6 +147,21 @@ describe("a new history", () => {
     const agreed = store.metrics.value.versions?.agreed;
     await store.stop();
     expect(agreed).toEqual({ machine: 2, format: FORMAT });
+  });
+
+  it("has the format of the backup's cluster, or else the one that the data of an older backup uses", async () => {
+    const old = await openSum();
+    await old.lock("uses format 3");
+    await saveBackup(old, backup);
+    await old.stop();
+    for (const format of [FORMAT, 3]) {
+      await restore();
+      const store = await openSum();
+      const agreed = store.metrics.value.versions?.agreed;
+      await store.stop();
+      expect(agreed).toEqual({ machine: 0, format });
+      ageBackup(backup);
+    }
   });
 
   it("skips no indexes once a build that ignores the marker has held an election", async () => {

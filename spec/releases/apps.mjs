@@ -4,7 +4,7 @@ import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { inspect } from "node:util";
-import { msgpackCodec, onDisk, openReplicated, withSessions } from "rxraft";
+import { msgpackCodec, onDisk, openReplicated, Table, withSessions } from "rxraft";
 
 /** Counts the actions and chains them, so that a lost, doubled or reordered action changes the state. */
 const ledger = {
@@ -39,6 +39,24 @@ export const APPS = {
   },
   versioned: { ...sum, options: { version: 3 } },
   hasty: { ...ledger, options: { sessions: { sessionTimeoutMs: 2000 } } },
+  /** Its `initial` doesn't fit into an entry, so a snapshot stands for it. */
+  narrow: {
+    ...ledger,
+    initial: { ...ledger.initial, notes: { padding: "x".repeat(2000) } },
+    node: { maxCommandBytes: 1000 },
+  },
+  /** A Map, which its own codec writes. */
+  coded: {
+    initial: new Map([["first", 0]]),
+    reducer: (map, key) => new Map(map).set(key, map.size),
+    next: "later",
+    options: {
+      stateCodec: {
+        encode: (map) => Buffer.from(JSON.stringify([...map])),
+        decode: (bytes) => new Map(JSON.parse(Buffer.from(bytes))),
+      },
+    },
+  },
   /** A ledger with results, with a Buffer in its state, and with actions that need version 2. */
   bank: {
     ...ledger,
@@ -108,6 +126,65 @@ export function ticketsOnDisk(dataDir, onApply) {
   };
   return withSessions(onDisk(machine), { resultCodec: msgpackCodec() });
 }
+
+/**
+ * A store with the context. Version 0 keeps its posts in an array, and version 1 in a Table.
+ * `rung` lists the timers and wills that have fired.
+ */
+export function openBoard(node, { version = 1, title = "as founded" } = {}) {
+  const reducerWith =
+    (put) =>
+    (state, { type, key, value, name, time }, { now, user, client, random, at, whenGone, cancel }) => {
+      if (type === "timer") at(name, time, { type: "ring", name });
+      if (type === "will") whenGone(name, { type: "ring", name });
+      if (type === "cancel") cancel(name);
+      if (type === "ring") return { ...state, rung: [...state.rung, name] };
+      if (type === "fill")
+        return {
+          ...state,
+          posts: Array.from({ length: value }).reduce((posts, _, i) => put(posts, ["~", i], i), state.posts),
+        };
+      if (type !== "post") return state;
+      const last = { value, now, user, client, dice: [random(), random()] };
+      return { ...state, last, posts: put(state.posts, key, last), bare: Object.assign(Object.create(null), { key }) };
+    };
+  const [before, result] = [reducerWith((posts, key, row) => [...posts, [key, row]]), ({ last }) => last];
+  const first = { node, context: true, result, reducer: before, initial: { title, posts: [], rung: [], last: null } };
+  const up = (old) => ({ ...old, posts: new Table(old.posts) });
+  return openReplicated(
+    version === 0
+      ? first
+      : {
+          ...first,
+          version,
+          reducer: reducerWith((posts, key, row) => posts.with(key, row)),
+          initial: up(first.initial),
+          migrations: { 1: { before, up, result } },
+        },
+  );
+}
+
+/** The options of `openSqlite` with `count` migrations. `rows` gives what the transactions have returned. */
+export const library = {
+  program: (count) => ({
+    migrations: [
+      "CREATE TABLE books (id INTEGER PRIMARY KEY, title TEXT NOT NULL UNIQUE, cover BLOB, price REAL, at INTEGER, seed TEXT, who TEXT)",
+      "CREATE TABLE loans (book INTEGER REFERENCES books ON DELETE CASCADE, since INTEGER DEFAULT (unixepoch()))",
+      "ALTER TABLE books ADD COLUMN shelf TEXT",
+    ].slice(0, count),
+    transactions: {
+      add: ({ sql, now, seed, user = "" }, title, cover) =>
+        sql`INSERT INTO books (title, cover, price, at, seed, who) VALUES (${title}, ${cover}, ${0.1}, ${now}, ${seed}, ${user}) RETURNING id, title, hex(cover) AS cover, price, at, seed, who`[0],
+      ...(count > 1 && { lend: ({ sql }, book) => sql`INSERT INTO loans (book) VALUES (${book}) RETURNING *`[0] }),
+    },
+    since: count > 1 ? { lend: 2 } : {},
+  }),
+  rows: (sql) => ({
+    add: sql`SELECT id, title, hex(cover) AS cover, price, at, seed, who FROM books ORDER BY id`,
+    lend:
+      sql`SELECT 1 FROM sqlite_schema WHERE name = 'loans'`.length > 0 ? sql`SELECT * FROM loans ORDER BY book` : [],
+  }),
+};
 
 /** Encodes the value at once, because later commands change it. */
 function chunksOf(value) {

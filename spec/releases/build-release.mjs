@@ -12,7 +12,7 @@ const FIRST_RELEASE = "84c3197";
 /**
  * Builds the releases that the command line names, or all that can share a cluster with this build. The folder in
  * `RXRAFT_BUILDS` keeps the builds for the next call.
- * @returns `{ release, root, hasClient }` for each. `hasClient` tells whether it has `rxraft/client`, and so locks.
+ * @returns `{ release, root }` for each, with its abilities.
  */
 export async function builtReleases() {
   const all = releases().filter((release) => release !== FIRST_RELEASE);
@@ -26,10 +26,16 @@ export async function builtReleases() {
   for (const release of given.length > 0 ? given : all) {
     const root = join(folder, release);
     if (!existsSync(root) && hasCommit(release)) await build(release, root);
-    if (existsSync(root)) built.push({ release, root, hasClient: "./client" in manifestOf(root).exports });
+    if (existsSync(root)) built.push({ release, root, ...abilitiesOf(root) });
     else console.log(`${release} is skipped, because this copy of the repository lacks that commit.`);
   }
   return built;
+}
+
+/** Locks came with the client. Wills, TTLs, watches and comparisons came with queries, as did `rxraft/sqlite`. */
+export function abilitiesOf(root) {
+  const { exports } = manifestOf(root);
+  return { hasClient: "./client" in exports, hasQueries: "./sqlite" in exports };
 }
 
 function hasCommit(commit) {

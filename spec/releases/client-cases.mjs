@@ -2,9 +2,9 @@
 // gives it the library of each build as `own` and `other`. Add cases, but never change one to suit a later release.
 import assert from "node:assert/strict";
 import { join } from "node:path";
-import { FinalError, lockRoutes, request, scratch, sleep, until } from "./common.mjs";
+import { cliOf, FinalError, lockRoutes, PATIENCE_MS, request, scratch, sleep, start, until } from "./common.mjs";
 
-const RICH = {
+export const RICH = {
   text: "Grüße, 世界 🙂",
   numbers: [0, -1, 2 ** 53 - 1, 0.1],
   date: new Date(1_700_000_000_123),
@@ -228,7 +228,82 @@ export const OF_THE_SERVICE = [
       "curl's routes": ({ ports }) => useLockRoutes(lockRoutes(ports[2], "/store")),
     },
   },
+  {
+    needs: (client, member) => client.hasQueries && member.hasQueries,
+    cases: {
+      async "rxraft watch sees a key with a TTL come and go"({ json, ports, clientRoot }) {
+        await json("put", "workers/1", "up");
+        const watch = start([cliOf(clientRoot), "watch", "workers/", "--json", "--endpoint", `127.0.0.1:${ports[1]}`]);
+        await until("the listing", () => watch.out.includes('"listed"'));
+        await json("del", "workers/1");
+        const { expiresAt } = await json("put", "workers/2", "up", "--ttl-s", "1");
+        await until("the expiry", () => watch.out.includes('"expire"')).finally(() => watch.stop());
+        const lines = watch.out
+          .trim()
+          .split("\n")
+          .map((line) => JSON.parse(line));
+        assert.deepEqual(
+          [lines.map(({ type }) => type).join(), lines[4].expiresAt, expiresAt > 0],
+          ["reset,put,listed,delete,put,expire", expiresAt, true],
+        );
+      },
+      async "rxraft compare and rxraft reset-schedule"({ cli, json, own }) {
+        assert.equal((await cli("compare")).code, 0);
+        await own.cronCoordinator(await own.open({ state: false })).shouldRun("reset:2026-03-01T03:00:00.000Z");
+        assert.deepEqual(
+          [(await json("reset-schedule", "node-cron/reset")).name, (await cli("reset-schedule", "unknown")).code],
+          ["node-cron/reset", 1],
+        );
+      },
+    },
+  },
+  {
+    needs: (_, member) => member.hasQueries,
+    cases: {
+      async "curl resumes a watch on another node, and names a lock in the query"({ ports }) {
+        await request(ports[0], "PUT", "/kv/sse/1", "one");
+        const { id, events } = await watchUpTo(ports[0], "listed");
+        await request(ports[0], "DELETE", "/kv/sse/1");
+        await request(ports[0], "PUT", "/kv/sse/2?ttlMs=1", "two");
+        assert.deepEqual(
+          [events, (await watchUpTo(ports[1], "expire", { "Last-Event-ID": id })).events],
+          [
+            ["reset", "put sse/1 one", "listed"],
+            ["delete sse/1", "put sse/2 two", "expire sse/2"],
+          ],
+        );
+        const claim = (method) =>
+          request(ports[2], method, "/store/locks?name=s3%3A%2F%2Fa&claim=named-claim-0123456789");
+        assert.deepEqual(
+          [(await claim("PUT")).json.name, (await claim("DELETE")).status, (await claim("PUT")).json.error.code],
+          ["s3://a", 204, "lost"],
+        );
+      },
+    },
+  },
 ];
+
+/** Reads a watch up to the event `last`, as EventSource would. */
+async function watchUpTo(port, last, headers = {}) {
+  const { body } = await fetch(`http://127.0.0.1:${port}/kv?watch&prefix=sse/&values=base64`, {
+    headers,
+    signal: AbortSignal.timeout(PATIENCE_MS),
+  });
+  let text = "";
+  for await (const chunk of body)
+    if (new RegExp(`^event: ?${last}\\n(.+\\n)*\\n`, "m").test((text += Buffer.from(chunk)))) break;
+  const field = (block, name) => [...block.matchAll(new RegExp(`^${name}: ?(.*)$`, "gm"))].at(-1)?.[1];
+  return {
+    id: field(text, "id"),
+    events: text
+      .split("\n\n")
+      .filter((block) => field(block, "event"))
+      .map((block) => {
+        const { key, value } = JSON.parse(field(block, "data"));
+        return [field(block, "event"), key, value && Buffer.from(value, "base64").toString()].join(" ").trim();
+      }),
+  };
+}
 
 /** Two clients, one of each release, share a job, a schedule and a task of node-cron. */
 async function shareJobs(clients) {

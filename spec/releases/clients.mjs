@@ -5,12 +5,15 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { builtReleases } from "./build-release.mjs";
+import { abilitiesOf, builtReleases } from "./build-release.mjs";
 import { OF_A_STORE, OF_AN_UPGRADE, OF_THE_SERVICE } from "./client-cases.mjs";
 import { cliOf, FinalError, finish, freePorts, PATIENCE_MS, ROOT, scratch, serve, start, until } from "./common.mjs";
 import { load } from "./load.mjs";
+import { OF_AN_UPGRADE_OF_ROOMS, OF_ROOMS } from "./rooms-cases.mjs";
 
-const NEW = { release: "this build", root: ROOT, hasClient: true };
+const NEW = { release: "this build", root: ROOT, ...abilitiesOf(ROOT) };
+const SHOP = { script: "shop-member.mjs", cases: OF_A_STORE, upgrades: OF_AN_UPGRADE };
+const ROOMS = { script: "rooms-member.mjs", cases: OF_ROOMS, upgrades: OF_AN_UPGRADE_OF_ROOMS };
 const LIMIT = { timeout: 5 * PATIENCE_MS };
 const IN_TURN = { concurrency: 1 };
 
@@ -24,16 +27,18 @@ describe("clients and members of different builds", { concurrency: 3 }, () => {
   for (const [client, member] of directions) {
     const who = `clients of ${client.release} call`;
     if (client.hasClient && member.hasClient)
-      describe(`${who} a store of ${member.release}`, IN_TURN, () => testStore(client, member));
+      describe(`${who} a store of ${member.release}`, IN_TURN, () => testStore(client, member, SHOP));
+    if (client.hasQueries && member.hasQueries)
+      describe(`${who} the queries of ${member.release}`, IN_TURN, () => testStore(client, member, ROOMS));
     describe(`${who} the service of ${member.release}`, IN_TURN, () => testService(client, member));
   }
 });
 
-function testStore(client, member) {
+function testStore(client, member, { script, cases, upgrades }) {
   const dataDir = scratch();
   let ports, run;
   async function up(root) {
-    run = start([join(import.meta.dirname, "shop-member.mjs"), root, dataDir, ...ports]);
+    run = start([join(import.meta.dirname, script), root, dataDir, ...ports]);
     await until("the member to serve", () => {
       if (run.isOver) throw new FinalError(`the member has ended: ${run.err}`);
       return run.out.includes("serving");
@@ -47,7 +52,7 @@ function testStore(client, member) {
 
   const shop = { stop: () => run.stop(), startThisBuild: () => up(ROOT) };
   // Only the upgrade is promised. This build may have founded its cluster at a format that the release can't read.
-  for (const [name, check] of Object.entries({ ...OF_A_STORE, ...(member === NEW ? {} : OF_AN_UPGRADE) }))
+  for (const [name, check] of Object.entries({ ...cases, ...(member === NEW ? {} : upgrades) }))
     test(name, LIMIT, (t) => {
       const url = `http://127.0.0.1:${ports[1]}/shop`;
       return check({ ...clientsOf(t, client, member, url, url), port: ports[1], shop });
@@ -94,5 +99,5 @@ function clientsOf(t, client, member, urls, endpoint) {
     assert.equal(code, 0, err);
     return JSON.parse(out);
   }
-  return { own: libraryOf(client), other: libraryOf(member), cli, json };
+  return { own: libraryOf(client), other: libraryOf(member), clientRoot: client.root, cli, json };
 }

@@ -16,8 +16,24 @@ export async function checkServiceCoordination(port, expected, round) {
   await checkSchedules(port, store, expected).finally(() => store.stop());
 }
 
-/** Serves the store under the routes of `rxraft serve` for the time of the check. */
-export async function checkStoreCoordination(store, expected, round) {
+export function checkStoreCoordination(store, expected, round) {
+  return whileServed(store, {}, async (port, ann) => {
+    await checkLocks(port, expected.locks, round);
+    await checkSchedules(port, store, expected);
+    for (const { user, ...keyed } of expected.keys) await checkKey(user === null ? store : ann, keyed);
+  });
+}
+
+export function checkDatabaseCoordination(db, { locks, keyed }, round) {
+  return whileServed(db, { state: false }, async (port, ann) => {
+    await checkLocks(port, locks, round);
+    const { index, value } = await ann.dispatch(keyed.action, { key: keyed.key, ...PATIENT });
+    assert.equal(show({ index, value }), keyed.outcome, "the outcome of the key");
+  });
+}
+
+/** Serves the store under the routes of `rxraft serve`, and connects the user ann with `options`. */
+async function whileServed(store, options, check) {
   const [port] = await freePorts(1);
   const remote = storeHandler(store, { authorize, basePath: "/store" });
   const ops = opsHandler(store, { authorize: () => "read" });
@@ -27,10 +43,8 @@ export async function checkStoreCoordination(store, expected, round) {
   await once(server.listen(port, "127.0.0.1"), "listening");
   let ann;
   try {
-    await checkLocks(port, expected.locks, round);
-    await checkSchedules(port, store, expected);
-    ann = await connect(`http://127.0.0.1:${port}/store`, { token: "ann", ...PATIENT });
-    for (const { user, ...keyed } of expected.keys) await checkKey(user === null ? store : ann, keyed);
+    ann = await connect(`http://127.0.0.1:${port}/store`, { token: "ann", ...options, ...PATIENT });
+    await check(port, ann);
   } finally {
     await ann?.stop();
     remote.close();

@@ -6,7 +6,6 @@ import { basename, join } from "node:path";
 import { describe, test } from "node:test";
 import { firstValueFrom, skip, timeout } from "rxjs";
 import { initialMetrics, openRaftNode, reduceMetrics, waitFor } from "rxraft";
-import { restoreBackup } from "rxraft/recovery";
 import { APPS, openStore, show, tickets, ticketsOnDisk } from "./apps.mjs";
 import { withDashboard } from "./browser.mjs";
 import {
@@ -16,18 +15,35 @@ import {
   FinalError,
   finish,
   freePorts,
+  lockRoutes,
   PATIENCE_MS,
+  request,
   reserveFixturePorts,
   ROOT,
   scratch,
   serve,
   until,
 } from "./common.mjs";
+import { checkBoard } from "./data-board.mjs";
 import { checkServiceCoordination, checkStoreCoordination } from "./data-coordination.mjs";
+import { restoreAnyBackup, stopAll, STRICT, watchInitial } from "./data-members.mjs";
+import { checkDatabase } from "./data-sqlite.mjs";
 import { pathIn, releases } from "./releases.mjs";
 
-const CHECKS = { store: checkStore, machine: checkMachine, kv: checkService, recording: checkRecording };
+const CHECKS = {
+  store: checkStore,
+  board: checkBoard,
+  sqlite: checkDatabase,
+  machine: checkMachine,
+  kv: checkService,
+  recording: checkRecording,
+};
 const PATIENT = { timeoutMs: PATIENCE_MS };
+
+const alarms = [];
+process.on("warning", ({ code, message }) => {
+  if (/^RXRAFT_(STATES_DIFFER|MIGRATION_EDITED|DATABASE_DAMAGED)$/.test(code)) alarms.push(message);
+});
 
 await reserveFixturePorts();
 
@@ -45,13 +61,17 @@ for (const release of releases())
       });
   });
 
+test("no fixture has raised a false alarm", () => assert.deepEqual(alarms, []));
+
 /** Compares the state of every node, writes once more, restarts the nodes, and compares again. */
 async function checkStore(folder, expected, stores) {
   const { app, peers, ids, joined = {}, state, actions, schedules = {}, versions, indexAbove = 0, locks } = expected;
   await restoreAnyBackup(folder, peers);
+  const initial = watchInitial();
+  const checks = { reporter: initial.reporter, ...(expected.isStrict && STRICT) };
   const open = async (id) => {
     const role = id in joined ? { listen: joined[id] } : { peers };
-    stores.push(await openStore(app, { id, ...role, dataDir: join(folder, id) }));
+    stores.push(await openStore(app, { id, ...role, ...checks, dataDir: join(folder, id) }));
   };
 
   await Promise.all(ids.map(open));
@@ -76,11 +96,7 @@ async function checkStore(folder, expected, stores) {
   for (const store of stores)
     assert.equal(show(await read(store)), nextState, `the state of ${store.node.id} after a write and a restart`);
   if (locks !== undefined) await checkStoreCoordination(stores.at(-1), expected, { isLast: true });
-}
-
-async function restoreAnyBackup(folder, peers) {
-  const backup = join(folder, "backup");
-  if (existsSync(backup)) await restoreBackup(backup, { id: "a", peers, dataDir: join(folder, "a") });
+  initial.check();
 }
 
 /** Opening the data raises no version, so that a node can go back. */
@@ -131,9 +147,12 @@ async function checkService(folder, expected, runs) {
   for (const isLast of [false, true]) {
     runs.push(...ids.map((id) => serve(ROOT, id, nodes, join(folder, id), { peers, more })));
     await Promise.all(runs.map((run) => run.ready()));
+    if (expected.expiries !== undefined) await checkExpiries(runs[0].port, expected);
     for (const { port } of runs) assert.deepEqual(await until("the keys", () => allKeys(port)), keys);
     const [{ port }] = runs;
     if (!isLast) checkVersions((await call(port, "GET", "/metrics.json")).json, versions);
+    for (const [name, claim] of expected.released ?? [])
+      assert.equal((await lockRoutes(port, "/store").put(name, { claim })).error?.code, "lost", "a released claim");
     if (locks !== undefined) await checkServiceCoordination(port, expected, { isLast });
     const { json } = await until("a write", () => call(port, "PUT", "/kv/later", "x"));
     keys.later = [Buffer.from("x").toString("base64"), json.revision];
@@ -141,8 +160,18 @@ async function checkService(folder, expected, runs) {
   }
 }
 
+/** Overdue keys go, and the others keep their ends. A TTL has at most ten years, so one day all are overdue. */
+async function checkExpiries(port, { keys, expiries, overdue = [] }) {
+  for (const key of [...overdue, ...Object.keys(expiries).filter((each) => expiries[each] < Date.now())]) {
+    await until(`${key} to expire`, async () => (await request(port, "GET", `/kv/${key}`)).status === 404);
+    delete keys[key];
+  }
+  for (const { key, expiresAt } of (await call(port, "GET", "/kv")).json.entries)
+    assert.equal(expiresAt, expiries[key], `the end of ${key}`);
+}
+
 /** The events still fold into metrics, and the dashboard plays them without a complaint. */
-async function checkRecording(folder, { leader, foldsTo }, running) {
+async function checkRecording(folder, { leader, foldsTo, shows = [] }, running) {
   const file = join(folder, "file.jsonl");
   if (foldsTo !== undefined) {
     const lines = readFileSync(file, "utf8").trim().split("\n");
@@ -159,10 +188,6 @@ async function checkRecording(folder, { leader, foldsTo }, running) {
       .first()
       .waitFor();
     assert.doesNotMatch(await page.locator("body").innerText(), /Can't open|skipped|broken|cut off/i);
+    for (const text of shows) await page.getByText(text).first().waitFor({ state: "attached" });
   });
-}
-
-/** Stops the nodes, stores or processes, and empties the list. */
-async function stopAll(running) {
-  await Promise.all(running.splice(0).map((each) => each.stop()));
 }

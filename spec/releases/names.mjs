@@ -63,6 +63,7 @@ async function* namesInService() {
   try {
     await node.ready();
     await call(node.port, "PUT", "/kv/key", "value");
+    await call(node.port, "PUT", "/kv/leased?ttlMs=600000", "value");
     // A holder and a waiter, so that the lists of locks show all their fields.
     for (const claim of ["holder-0123456789", "waiter-0123456789"]) {
       const { json } = await request(node.port, "PUT", `/store/locks/name?claim=${claim}&ttlMs=600000`);
@@ -74,12 +75,14 @@ async function* namesInService() {
       const { status, headers } = await request(node.port, "PATCH", route);
       if (status === 405) for (const method of headers.get("allow").split(/, */)) yield ["routes", route, method];
     }
-    for (const route of JSON_ROUTES) {
+    for (const route of [...JSON_ROUTES, "/application.json?all=true"]) {
       const { json } = await get(route);
       // The types already give the inner fields of the metrics.
       for (const field of route === "/metrics.json" ? Object.keys(json) : fieldsOf(json))
         yield ["answer fields", route, field];
     }
+    for (const field of fieldsOf((await call(node.port, "POST", "/compare", {})).json))
+      yield ["answer fields", "/compare", field];
     for (const [, name] of (await get("/metrics")).text.matchAll(/^# TYPE (rxraft\S+)/gm))
       yield ["prometheus", "/metrics", name];
   } finally {

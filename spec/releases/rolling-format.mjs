@@ -6,6 +6,8 @@ import { IDS, othersOf } from "./rolling-cluster.mjs";
 
 /** The format that locks, keys and the actions of remote stores need. */
 export const LOCK_FORMAT = 2;
+/** The format of the first release that logs `initial`, compares states, and has TTLs and watches. */
+export const COMPARISON_FORMAT = 3;
 const BRIEFLY = { timeoutMs: 1000 };
 const PATIENT = { timeoutMs: PATIENCE_MS };
 const REFUSED = { key: "refused", value: "x" };
@@ -16,7 +18,7 @@ export async function checkRefusals(cluster) {
   const remote = await connect(`${cluster.urlOf("a")}/store`, { state: isStore, ...PATIENT });
   // A failed `lock` goes on withdrawing its claim for one TTL.
   const lock = { ...BRIEFLY, ttlMs: 1000 };
-  const calls = { "a remote lock": () => remote.lock("door", lock) };
+  const calls = { "a remote lock": () => lockAsNewClient(cluster, lock) };
   if (isStore)
     Object.assign(calls, {
       "a remote dispatch": () => remote.dispatch(REFUSED, BRIEFLY),
@@ -30,6 +32,12 @@ export async function checkRefusals(cluster) {
     await until("the remote state to follow the writes", () => Object.keys(remote.state.value).length > keys.length);
   }
   await remote.stop();
+}
+
+/** A client's timeout quotes its latest failure, which could be the withdrawal of its previous claim. */
+async function lockAsNewClient(cluster, options) {
+  const remote = await connect(`${cluster.urlOf("a")}/store`, { state: false, ...PATIENT });
+  await remote.lock("door", options).finally(() => remote.stop());
 }
 
 /** The call must never succeed. Its error may name others too, until their reports have reached the leader. */
@@ -85,9 +93,11 @@ async function checkFormat(cluster, format) {
  * with an `OutdatedError` when it meets the format. It harms neither the cluster nor its own data, with which this build
  * goes on. Call it while the first lock is held.
  *
- * A store must stop. A service may write nothing new; its old build must then have the right keys.
+ * A store that has now logged its state must stop. Any other cluster may have written nothing new; its old build must
+ * then have the right keys.
  */
-export async function checkOldBuild(cluster, oldRoot) {
+export async function checkOldBuild(cluster, oldRoot, oldFormat) {
+  const mustStop = cluster.kind === "store" && oldFormat < COMPARISON_FORMAT;
   // A store writes its first entry of format 3 once a check has found all members equal. The old build would prevent that.
   await until("equal states", async () => (await cluster.metricsOf("b")).comparison.verdict === "equal");
   for (const place of ["log", "snapshot"]) {
@@ -100,7 +110,7 @@ export async function checkOldBuild(cluster, oldRoot) {
     const { isOutdated } = await until(`the old build to meet the format in its ${place}`, async () => {
       if (run.isOver) throw new FinalError(`the old build has ended: ${run.err || run.out}`);
       const metrics = await cluster.metricsOf("b");
-      const hasReadAll = cluster.kind === "service" && metrics.applied.index >= committed.index;
+      const hasReadAll = !mustStop && metrics.applied.index >= committed.index;
       return (metrics.isOutdated || hasReadAll) && metrics;
     });
     await (isOutdated ? checkStopped(cluster, run) : checkKeysAndStop(cluster, run, keys));

@@ -6,21 +6,30 @@
  * node must catch up from a snapshot. A node that goes back must read the snapshot and the log that this build has
  * written, and must lead. Then the format rises. In the end, all nodes must hold every acknowledged write.
  */
+import assert from "node:assert/strict";
+import { defer, lastValueFrom, merge } from "rxjs";
 import { builtReleases } from "./build-release.mjs";
-import { ROOT } from "./common.mjs";
+import { ROOT, until } from "./common.mjs";
 import { IDS, othersOf, RollingCluster } from "./rolling-cluster.mjs";
 import {
   checkFirstLock,
   checkOldBuild,
   checkRefusals,
   checkUpgrade,
+  COMPARISON_FORMAT,
   LOCK_FORMAT,
   OldSession,
 } from "./rolling-format.mjs";
 import { OldLock } from "./rolling-lock.mjs";
+import { OldWatch } from "./rolling-watch.mjs";
 
-// The clusters mostly wait for elections, so all run at the same time.
-await Promise.all((await builtReleases()).flatMap((old) => ["service", "store"].map((kind) => check(old, kind))));
+/** The clusters mostly wait for elections, but more than these would starve each other on two cores. */
+const CLUSTERS_AT_ONCE = 4;
+
+const checks = (await builtReleases()).flatMap((old) =>
+  ["service", "store"].map((kind) => defer(() => check(old, kind))),
+);
+await lastValueFrom(merge(...checks, CLUSTERS_AT_ONCE), { defaultValue: undefined });
 
 async function check({ release, root, hasClient }, kind) {
   // Secrets came with the same release as the client.
@@ -39,11 +48,14 @@ async function roll(cluster, oldRoot, say) {
   const oldFormat = (await cluster.metricsOf("a")).versions?.agreed.format ?? 0;
   const lock = oldFormat >= LOCK_FORMAT ? await OldLock.take(cluster) : null;
   const session = oldFormat < LOCK_FORMAT && cluster.kind === "store" ? await OldSession.open(cluster) : null;
+  const compares = oldFormat >= COMPARISON_FORMAT;
+  const watch = compares && cluster.kind === "service" ? await OldWatch.start(cluster, oldRoot) : null;
+  const checkMixed = () => Promise.all([lock?.check(), watch?.check(), compares && checkNoDifference(cluster)]);
   for (const id of IDS) {
-    await upgrade(cluster, id, () => (lock === null ? id === "b" && checkRefusals(cluster) : lock.check()));
+    await upgrade(cluster, id, () => (lock === null ? id === "b" && checkRefusals(cluster) : checkMixed()));
     say(`${id} is upgraded; its snapshot ends at ${(await cluster.metricsOf(id)).snapshot.index}`);
   }
-  await rollBack(cluster, "b", oldRoot, () => lock?.check());
+  await rollBack(cluster, "b", oldRoot, checkMixed);
   say(`b is rolled back; its snapshot ends at ${(await cluster.metricsOf("b")).snapshot.index}`);
   await cluster.runs.b.stop();
   await cluster.up("b", ROOT);
@@ -53,35 +65,45 @@ async function roll(cluster, oldRoot, say) {
   await session?.writeLast();
   await session?.checkExpiry();
   if (oldFormat > 0 && format > oldFormat) {
-    await checkOldBuild(cluster, oldRoot);
+    await checkOldBuild(cluster, oldRoot, oldFormat);
     say("the old build has met the new format, and has done no harm");
   }
   await lock?.checkHandOver();
+  await watch?.checkAndStop();
   await holder.stop();
   say(await cluster.finish());
 }
 
-async function upgrade(cluster, id, checkLocks) {
+async function upgrade(cluster, id, checkMixed) {
   await cluster.runs[id].stop(id === "b" ? "SIGKILL" : "SIGTERM");
   await cluster.writesThrough(othersOf(id));
   for (const other of othersOf(id)) await cluster.compact(other);
   await cluster.up(id, ROOT);
   // c is the last node of the earlier release.
-  await leadInTurn(cluster, new Set([id, "c"]), checkLocks);
+  await leadInTurn(cluster, new Set([id, "c"]), checkMixed);
 }
 
-async function rollBack(cluster, id, oldRoot, checkLocks) {
+async function rollBack(cluster, id, oldRoot, checkMixed) {
   await cluster.compact(id);
   await cluster.writesThrough(IDS);
   await cluster.runs[id].stop();
   await cluster.writesThrough(othersOf(id));
   await cluster.up(id, oldRoot);
-  await leadInTurn(cluster, [id, "a"], checkLocks);
+  await leadInTurn(cluster, [id, "a"], checkMixed);
 }
 
-async function leadInTurn(cluster, leaders, checkLocks) {
+async function leadInTurn(cluster, leaders, checkMixed) {
   for (const leader of leaders) {
     await cluster.makeLeader(leader);
-    await Promise.all([cluster.writesThrough(IDS), checkLocks()]);
+    await Promise.all([cluster.writesThrough(IDS), checkMixed()]);
   }
+}
+
+/** A build may leave a member of another build unchecked, but must raise no false alarm. */
+async function checkNoDifference(cluster) {
+  const { verdict } = await until(
+    "a comparison",
+    async () => (await cluster.send("a", "POST", "/compare", {})).json.comparison,
+  );
+  assert.notEqual(verdict, "differ", "the members take their states for different");
 }

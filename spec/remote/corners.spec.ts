@@ -82,6 +82,16 @@ test("a state that has shown a passing value of `read` goes on to the newest one
   expect(store.state.value).toEqual(["off"]);
 });
 
+test("the role `read` can't release the lock of a role, although it knows the claim", async () => {
+  const cluster = await StoreCluster.started();
+  const claim = { name: "deploy", id: CALLER.id, ttlMs: 10_000, timeoutMs: 1_000 };
+  const ask = (type: string, role: string) =>
+    cluster.run(cluster.member("a").service.answer({ type, ...claim }, CALLER, rightsOf(role)));
+  await ask("claim", "write");
+  expect(await ask("release", "read")).toMatchObject({ error: { name: "AccessError" } });
+  expect(await cluster.queueOf("deploy")).toEqual(["x"]);
+});
+
 test("a user has no more reads at once than streams, because each answer is a whole view", async () => {
   const cluster = await StoreCluster.started({ limits: { maxStreamsPerUser: 2 } });
   const read = (user: string) => {

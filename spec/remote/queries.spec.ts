@@ -115,6 +115,13 @@ describe("followed queries", () => {
     expect(frames).toHaveBeenCalledTimes(3);
   });
 
+  it("reopen the stream if a member of an earlier release gives the list to one that the client has left", async () => {
+    const link = linkTo("a");
+    const call = () => Promise.resolve({ value: true });
+    const store = await clientOf({ name: "balancer", call, frames: link.frames.bind(link) }, true);
+    expect(await cluster.run(firstValueFrom(store.follow("mine")), 2_100)).toEqual([]);
+  });
+
   it("are fetched behind a proxy that holds streams back", async () => {
     const link = linkTo("a");
     const store = await clientOf({ name: "proxy", call: link.call.bind(link), frames: () => NEVER }, false);

@@ -121,7 +121,7 @@ describe("a remote dispatch", () => {
       await ask({ type: "close", session });
     }
     const opened = await Promise.all(Array.from({ length: 201 }, () => ask({ type: "open" })));
-    expect(opened.at(-1)).toEqual({ value: { type: "refused", reason: "sessionsOfUser" } });
+    expect(opened.at(-1)).toEqual({ value: { type: "refused", reason: "sessionsOfUser" }, user: "x" });
     await cluster.run(member.dispatch("member again"));
     await cluster.run(store.dispatch("client again"));
     expect(sessions).toHaveLength(202);
@@ -315,6 +315,11 @@ test.each([
   { type: "propose", timeoutMs: 1 },
   { type: "claim", timeoutMs: 1, name: "x", id: "short", ttlMs: 1_000 },
   { type: "hello" },
+  {
+    type: "read",
+    timeoutMs: 1,
+    following: { edition: 0, queries: [], hasView: true, has: { bits: 1, seed: 0, hashes: [] } },
+  },
 ])("a member refuses the malformed call %j", async (call) => {
   const { service } = (await StoreCluster.started()).member("a");
   expect(await service.answer(call, { id: "i".repeat(16), owner: "x" }, rightsOf("write"))).toMatchObject({

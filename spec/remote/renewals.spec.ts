@@ -1,6 +1,7 @@
 import { lastValueFrom } from "rxjs";
 import { openRemoteStore } from "../../lib/client/remote-store.js";
 import { msgpackCodec } from "../../lib/codec/index.js";
+import { AccessError } from "../../lib/index.js";
 import type { Call, Link } from "../../lib/remote/protocol.js";
 import { type Rights, rightsOf } from "../../lib/remote/rights.js";
 import { MemoryLink } from "../../lib/testing/memory-link.js";
@@ -71,14 +72,14 @@ describe("a stream", () => {
     expect([calls.length, connections]).toEqual([1, ["live"]]);
   });
 
-  test("ends after 30 s without a renewal, and its client opens another", async () => {
+  test("that can't be renewed is replaced before its member ends it", async () => {
     const { store, connections } = await follow(() => new Promise(() => undefined));
     await cluster.clock.advance(29_900);
     expect(connections).toEqual(["live"]);
     await cluster.clock.advance(500);
     await cluster.run(cluster.member("a").store.dispatch("one"));
     await cluster.until(() => store.state.value.length === 1, 200);
-    expect(connections).toEqual(["live", "stale", "live"]);
+    expect(connections).toEqual(["live"]);
   });
 
   test("finishes the frame that is on its way at that time, and begins no other", async () => {
@@ -96,7 +97,10 @@ describe("a stream", () => {
     expect(ends).toEqual([]);
     callbacks[0]?.();
     await cluster.clock.advance(300);
-    expect([frames, ends]).toMatchObject([[{ type: "view", view: [] }, { type: "end" }], [false]]);
+    expect([frames, ends]).toMatchObject([
+      [{ type: "greeting" }, { type: "view", view: [] }, { type: "end" }],
+      [false],
+    ]);
   });
 
   test("gets a narrower view within 15 s", async () => {
@@ -120,6 +124,23 @@ describe("a stream", () => {
     await follow();
     const renew = (user: string) =>
       cluster.member("a").service.answer({ type: "renew", timeoutMs: 1 }, CALLER, rightsOf({ user, view: whole }));
-    expect([await renew("eve"), await renew("ann")]).toEqual([{ value: false }, { value: true }]);
+    expect([await renew("eve"), await renew("ann")]).toEqual([
+      { value: false, user: "eve" },
+      { value: true, user: "ann" },
+    ]);
+  });
+
+  test("takes no call that is meant for another stream of its client", async () => {
+    await follow();
+    for (const type of ["renew", "follow"]) {
+      const call = { type, timeoutMs: 1, stream: "another", edition: 9, queries: [] };
+      expect(await cluster.member("a").service.answer(call, CALLER, rights)).toMatchObject({ value: false });
+    }
+  });
+
+  test("stays live although a CSRF middleware refuses its renewals", async () => {
+    const { calls, connections } = await follow(() => Promise.reject(new AccessError("forbidden", "no CSRF token")));
+    await cluster.clock.advance(61_000);
+    expect([calls.length, connections]).toEqual([4, ["live"]]);
   });
 });

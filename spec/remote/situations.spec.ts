@@ -260,6 +260,7 @@ test("12. clients that stop reading hold one frame each, delay nobody, and get t
     await cluster.clock.advance(50);
     expect(store.state.value).toHaveLength(i + 2);
   }
+  for (const { frames } of readers) frames.shift(); // the greeting
   expect(readers.map(({ frames, hasEnded }) => [frames.length, hasEnded])).toEqual([
     [1, true],
     [1, true],

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import tls from "node:tls";
 import { inspect } from "node:util";
 import { parseAddress } from "../../lib/base/address.js";
-import { openReplicated, type RaftEvent, severityOf } from "../../lib/index.js";
+import { ConfigError, openReplicated, type RaftEvent, severityOf } from "../../lib/index.js";
 import { transportSuite } from "../../lib/testing/transport-suite.js";
 import { type SecretSource, TcpTransport, type TcpTransportOptions } from "../../lib/transport/tcp.js";
 import { Authority } from "../support/certificates.js";
@@ -25,9 +25,9 @@ afterEach(async () => {
   for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
 });
 
-async function start(id: string, secret?: SecretSource, more: Partial<TcpTransportOptions> = {}) {
+async function start(id: string, secret?: SecretSource, more: Partial<TcpTransportOptions> = {}, hasData = false) {
   const transport = new TcpTransport({ ...FAST, secret, ...more });
-  await transport.start({ clusterId: "test", nodeId: id });
+  await transport.start({ clusterId: "test", nodeId: id, hasData });
   cleanups.push(() => transport.stop());
   return transport;
 }
@@ -181,13 +181,8 @@ describe("the option secret", () => {
     [Buffer.from(NEW), "the secret is not a string"],
     [null, "the secret is not a string"],
     [() => undefined, "the secret is not a string"],
-  ])("refuses case %#, and does not quote it", (secret, reason) => {
-    let error: unknown;
-    try {
-      new TcpTransport({ ...FAST, secret: secret as string });
-    } catch (thrown) {
-      error = thrown;
-    }
+  ])("refuses case %#, and does not quote it", async (secret, reason) => {
+    const error = await start("a", secret as string).catch((thrown: unknown) => thrown);
     expect(error).toMatchObject({ code: "RAFT_CONFIG", message: expect.stringContaining(reason) });
     expect(inspect(error, { depth: null })).not.toMatch(new RegExp(`hunt|${NEW}`));
   });
@@ -198,8 +193,8 @@ describe("the option secret", () => {
     "//8Zq0m1Yw3r+T5uVx7A9bCdEfGhIjKlMnOpQrStUvW=",
     "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567ABCDEFGHIJKLMNOPQRST====",
     "k=7!pQ;z//Lm2$Vx9&Rt4^Wy6*Bn8(Cd1)",
-  ])("may be %s", (secret) => {
-    expect(() => new TcpTransport({ ...FAST, secret })).not.toThrow();
+  ])("may be %s", async (secret) => {
+    await expect(start("a", secret)).resolves.toBeInstanceOf(TcpTransport);
   });
 
   it.each(["bun", "deno"])("is refused on %s, with what works instead", (runtime) => {
@@ -218,6 +213,46 @@ describe("the option secret", () => {
     expect(() => new TcpTransport({ ...FAST, secret: NEW, tls: authority.node("test", "a") })).toThrow(
       "either secret or tls",
     );
+  });
+});
+
+describe("a secret that looks like something else", () => {
+  const MISTAKEN = `RXRAFT_SECRET=${OLD}`;
+  afterEach(() => jest.restoreAllMocks());
+
+  it.each([true, false])("stops an empty node, and only warns one with data (isolate: %p)", async (isolate) => {
+    const warned = new Promise((resolve) => jest.spyOn(process, "emitWarning").mockImplementation(resolve));
+    const dataDir = mkdtempSync(join(tmpdir(), "rxraft-secret-"));
+    cleanups.push(() => rmSync(dataDir, { recursive: true }));
+    const node = { id: "a", peers: { a: "127.0.0.1:7101" }, listen: "127.0.0.1:0", dataDir, isolate };
+    const open = (secret: string) =>
+      openReplicated({ node: { ...node, secret }, reducer: (sum: number, by: number) => sum + by, initial: 0 });
+    await expect(open(MISTAKEN)).rejects.toThrow(ConfigError);
+    await expect(open(MISTAKEN)).rejects.toThrow('rotate it: give each member "<new>,<old text>"');
+    const earlier = await open(OLD);
+    await earlier.dispatch(1).finally(() => earlier.stop());
+
+    await using store = await open(MISTAKEN);
+    expect(await store.read()).toBe(1);
+    expect(await warned).toMatch(/looks like NAME=value.*rotate it/);
+    expect(await warned).not.toContain(OLD);
+  });
+
+  it("can be rotated out of a running cluster", async () => {
+    jest.spyOn(process, "emitWarning").mockImplementation();
+    let text = MISTAKEN;
+    const a = await start("a", () => text, {}, true);
+    const b = await start("b", MISTAKEN, {}, true);
+    text = `${NEW},${MISTAKEN}`;
+    expect(await dial(a, "b", b.address)).toBe("");
+    expect(await dial(await start("c", NEW), "a", a.address)).toBe("");
+  });
+
+  it("does not replace a sound secret while the node runs", async () => {
+    let text = OLD;
+    const a = await start("a", () => text, {}, true);
+    text = MISTAKEN;
+    expect(await dial(a, "b", (await start("b", OLD)).address)).toContain("looks like NAME=value");
   });
 });
 

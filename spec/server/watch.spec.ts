@@ -1,3 +1,4 @@
+import type { Socket } from "node:net";
 import { DivergedError, OverloadedError, TimeoutError } from "../../lib/base/errors.js";
 import { bearerTokens } from "../../lib/ops/access.js";
 import { type HttpLimits, HttpService } from "../../lib/server/http.js";
@@ -195,7 +196,7 @@ describe("GET /kv?watch", () => {
   it("gives a watch's socket the time limit of a stream", async () => {
     await open({ heartbeatMs: 700_000, streamStallMs: 9 });
     await listed();
-    expect(http.service.ops.connections.responses.map(({ socket }) => socket?.timeout)).toEqual([700_009]);
+    expect(http.service.ops.connections.responses.map(({ socket }) => (socket as Socket).timeout)).toEqual([700_009]);
   });
 
   it("gives the watches a quarter of the connections", async () => {
@@ -230,6 +231,29 @@ describe("GET /kv?watch", () => {
     http.node.failure = new TimeoutError("read", 5_000);
     expect(refusal(await http.send("GET", "/kv?watch"))).toMatchObject({ status: 504, code: "timeout" });
     expect(http.node.reads.map(({ consistency = "linearizable" }) => consistency)).toEqual(["linearizable"]);
+  });
+
+  it("tells an EventSource to come back after an outage, with its id, but refuses a wrong request", async () => {
+    await open();
+    http.node.failure = new TimeoutError("read", 5_000);
+    const headers = { Accept: "text/event-stream", "Last-Event-ID": "0.0.0" };
+    expect(await ask(http.url("/kv?watch"), { headers })).toMatch(
+      /^200 retry: 1000\n\nid: 0.0.0\nevent: end\ndata: .*"timeout".*\n\n$/,
+    );
+    expect(await ask(http.url("/kv?watch&limit=1"), { headers })).toMatch(/^400 /);
+  });
+
+  it("sends a pulse every second to a watcher that asks for it", async () => {
+    useFakeTimers();
+    await open();
+    const response = await begin(http.url("/kv?watch"), { headers: { "Rxraft-Pulse": "true" } });
+    let text = "";
+    response.on("data", (chunk) => (text += String(chunk)));
+    await jest.advanceTimersByTimeAsync(3_000);
+    await put("last");
+    await eventually(() => text.includes("last"));
+    expect([response.headers["rxraft-pulse"], text.match(/^:$/gm)?.length]).toEqual(["true", 3]);
+    response.destroy();
   });
 
   it("ends when its node has lost the leader, but not when the node is only busy", async () => {

@@ -5,8 +5,7 @@ import type { Sql } from "../../lib/sqlite/index.js";
 import { describeStore } from "../contract/contract.js";
 import { PROGRAM, type Stage, type StoreSettings } from "../contract/stage.js";
 import { type List, listen } from "../support/served-store.js";
-import { clusters, type Context, type Members } from "./members.js";
-import { describeWithSqlite } from "./support.js";
+import { clusters, type Context, describeBoth, type Members } from "./members.js";
 
 const list = (sql: Sql): List =>
   Object.freeze(sql<{ word: string }>`SELECT word FROM list ORDER BY rowid`.map(({ word }) => word));
@@ -58,8 +57,8 @@ function open(members: Members, id: "a" | "b", settings: Partial<StoreSettings> 
   );
 }
 
-describeWithSqlite("SQLite", () => {
-  const cluster = clusters();
+describeBoth("SQLite", (opener) => {
+  const cluster = clusters(opener);
 
   describeStore("a member", async (settings) => {
     const members = await cluster("a", "b");

@@ -4,8 +4,8 @@ import Database from "better-sqlite3";
 import { StorageError, StorageFullError } from "../../lib/index.js";
 import { saveBackup } from "../../lib/recovery/index.js";
 import type { Sql } from "../../lib/sqlite/index.js";
-import { clusters, type Context, dropLog, lead, type Members, until } from "./members.js";
-import { describeWithSqlite, scratchDirectories } from "./support.js";
+import { clusters, type Context, describeBoth, dropLog, lead, type Members, until } from "./members.js";
+import { scratchDirectories } from "./support.js";
 
 const PROGRAM = {
   migrations: ["CREATE TABLE docs (id INTEGER PRIMARY KEY, body CHECK (unixepoch() > 0))"],
@@ -24,8 +24,8 @@ async function damage(members: Members, id: string): Promise<void> {
   fs.closeSync(file);
 }
 
-describeWithSqlite("the disk of a SQLite store", () => {
-  const [cluster, emptyDirectory] = [clusters(), scratchDirectories()];
+describeBoth("the disk of a SQLite store", (opener) => {
+  const [cluster, emptyDirectory] = [clusters(opener), scratchDirectories()];
   afterEach(() => jest.restoreAllMocks());
 
   /** The comparison would meet the damage first. */
@@ -93,7 +93,6 @@ describeWithSqlite("the disk of a SQLite store", () => {
   it("gives up a slow copy before the writes meanwhile fill it, and goes on", async () => {
     const members = await cluster("a");
     const db = await members.open("a", PROGRAM, { compare: false });
-    await db.run("fill", 16, 1 << 20);
     const logBytes = () => fs.statSync(`${members.fileOf("a")}-wal`).size;
     // The disk has 48 MiB for the write-ahead log, and so no room for a stored copy.
     const { statfsSync } = fs;
@@ -101,6 +100,7 @@ describeWithSqlite("the disk of a SQLite store", () => {
     const short = <T extends { bsize: number }>(real: T, free: number) => ({ ...real, bavail: free / real.bsize });
     jest.spyOn(fs, "statfsSync").mockImplementation((path) => short(statfsSync(path), (48 << 20) - logBytes()));
     jest.spyOn(fs.promises, "statfs").mockImplementation(async (path) => short(await statfs(path), 30 << 20));
+    await db.run("fill", 16, 1 << 20);
 
     const chunks = (await db.node.exportSnapshot()).chunks[Symbol.asyncIterator]();
     await chunks.next();

@@ -8,12 +8,12 @@ describe("the loader of better-sqlite3", () => {
   const emptyDirectory = scratchDirectories();
 
   /** Loads the driver in a project with a stand-in of this version, as if it ran on that version of Node.js. */
-  async function load(version: string | null, node: number, format: "cjs" | "esm" = "cjs", code = "") {
+  async function load(version: string | null, node: number, format: "cjs" | "esm" = "cjs", code = "", manifest = {}) {
     const project = emptyDirectory();
     const folder = join(project, "node_modules/better-sqlite3");
     if (version !== null) {
       mkdirSync(folder, { recursive: true });
-      writeFileSync(join(folder, "package.json"), JSON.stringify({ version }));
+      writeFileSync(join(folder, "package.json"), JSON.stringify({ version, ...manifest }));
       writeFileSync(join(folder, "index.js"), `console.log("loaded"); module.exports = class { close() {} }; ${code}`);
     }
     const contents = `
@@ -31,11 +31,18 @@ describe("the loader of better-sqlite3", () => {
   });
 
   it.each([
-    [null, 24, "it is not installed; run `npm install better-sqlite3@12`"],
+    [null, 20, "run `npm install better-sqlite3@12`. If it is installed, a build such as the standalone output"],
+    [null, 22, "run `npm install better-sqlite3@13`"],
+    [null, 24, "rxraft/sqlite needs the package better-sqlite3, but it is in no node_modules at or above"],
     ["11.10.0", 24, "it has version 11.10.0, and only 12 and 13 work"],
     ["13.2.0", 20, "version 13.2.0 needs Node.js 22"],
   ])("refuses version %s on Node.js %d before it loads", async (version, node, message) => {
     expect(await load(version, node)).toEqual([expect.stringContaining(message)]);
+  });
+
+  it("gives the cause if the package is there, but can't be resolved", async () => {
+    const lines = await load("12.0.0", 20, "cjs", "", { exports: {} });
+    expect(lines).toEqual([expect.stringMatching(/the search for it has failed: .*"exports"/)]);
   });
 
   it("says how to build a driver that doesn't load", async () => {

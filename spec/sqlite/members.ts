@@ -2,13 +2,21 @@ import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { findFree } from "../../lib/cli/cluster.js";
 import { type Clock, type RaftMetrics, systemClock, waitFor } from "../../lib/index.js";
-import { openSqlite, type SqliteStore } from "../../lib/sqlite/index.js";
+import {
+  type DatabaseOptions,
+  type DatabaseStore,
+  openDatabase,
+  openSqlite,
+  type SqliteStore,
+} from "../../lib/sqlite/index.js";
 import { defined } from "../support/defined.js";
-import { scratchDirectories } from "./support.js";
+import { describeWithSqlite, scratchDirectories } from "./support.js";
 
 export type Options = Parameters<typeof openSqlite>[0];
 type Transactions = Options["transactions"];
 type Program<T extends Transactions, Q> = Omit<Parameters<typeof openSqlite<T, Q>>[0], "node">;
+type DatabaseTransactions = DatabaseOptions["transactions"];
+type DatabaseProgram<T, Q> = Omit<DatabaseOptions<T, Q>, "node">;
 export type Context = Parameters<Transactions[string]>[0];
 
 /** Only a lone member can't lose an election to a busy machine. */
@@ -23,6 +31,7 @@ export class Members {
   constructor(
     private readonly directory: string,
     readonly peers: Readonly<Record<string, string>>,
+    private readonly opener = openSqlite,
   ) {}
 
   nodeOf(id: string) {
@@ -37,7 +46,7 @@ export class Members {
 
   /** Stops the member first, if it runs. */
   open<T extends Transactions, Q>(id: string, program: Program<T, Q>, node: Partial<Options["node"]> = {}) {
-    return this.start(id, () => openSqlite({ ...program, node: { ...this.nodeOf(id), ...node } }));
+    return this.start(id, () => this.opener({ ...program, node: { ...this.nodeOf(id), ...node } }));
   }
 
   async openAll<T extends Transactions, Q>(program: Program<T, Q>, node: Partial<Options["node"]> = {}) {
@@ -45,6 +54,23 @@ export class Members {
     await this.stop(...ids);
     const stores = await Promise.all(ids.map((id) => this.open(id, program, node)));
     return stores as [SqliteStore<T, Q>, SqliteStore<T, Q>, SqliteStore<T, Q>];
+  }
+
+  /** Like `open`, but always with `openDatabase`. */
+  database<T extends DatabaseTransactions, Q>(
+    id: string,
+    program: DatabaseProgram<T, Q>,
+    node: Partial<Options["node"]> = {},
+  ) {
+    return this.start(id, () => openDatabase<T, Q>({ ...program, node: { ...this.nodeOf(id), ...node } }));
+  }
+
+  async databases<T extends DatabaseTransactions, Q>(
+    program: DatabaseProgram<T, Q>,
+    node: Partial<Options["node"]> = {},
+  ) {
+    const stores = await Promise.all(Object.keys(this.peers).map((id) => this.database(id, program, node)));
+    return stores as [DatabaseStore<T, Q>, DatabaseStore<T, Q>, DatabaseStore<T, Q>];
   }
 
   async start<S extends { stop(): Promise<void> }>(id: string, open: () => Promise<S>): Promise<S> {
@@ -67,7 +93,7 @@ export class Members {
 }
 
 /** Returns a function that makes clusters. Their members stop after each test, and their warnings go to `warnings`. */
-export function clusters(): { (...ids: string[]): Promise<Members>; readonly warnings: string[] } {
+export function clusters(opener = openSqlite): { (...ids: string[]): Promise<Members>; readonly warnings: string[] } {
   const emptyDirectory = scratchDirectories();
   const all: Members[] = [];
   const warnings: string[] = [];
@@ -85,9 +111,15 @@ export function clusters(): { (...ids: string[]): Promise<Members>; readonly war
   const create = async (...ids: string[]): Promise<Members> => {
     const ports = await findFree(ids.length);
     const peers = Object.fromEntries(ids.map((id, at) => [id, `127.0.0.1:${defined(ports[at])}`]));
-    return defined(all[all.push(new Members(emptyDirectory(), peers)) - 1]);
+    return defined(all[all.push(new Members(emptyDirectory(), peers, opener)) - 1]);
   };
   return Object.assign(create, { warnings });
+}
+
+/** Defines the same tests for both functions. */
+export function describeBoth(name: string, defineTests: (open: typeof openSqlite) => void): void {
+  for (const open of [openDatabase as typeof openSqlite, openSqlite])
+    describeWithSqlite(`${name}, with ${open.name}`, () => defineTests(open));
 }
 
 export function clockAhead(ms: number): Clock {

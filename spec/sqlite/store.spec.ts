@@ -10,8 +10,7 @@ import { openSqlite, type Sql } from "../../lib/sqlite/index.js";
 import { recorded } from "../support/recorded.js";
 import { urlOf } from "../support/served-store.js";
 import { rejectionsReported } from "../support/unhandled.js";
-import { clusters, type Context, dropLog, PATIENT } from "./members.js";
-import { describeWithSqlite } from "./support.js";
+import { clusters, type Context, describeBoth, dropLog, PATIENT } from "./members.js";
 
 const PROGRAM = {
   migrations: ["CREATE TABLE notes (text TEXT UNIQUE, at INTEGER, seed TEXT, user TEXT)"],
@@ -24,8 +23,8 @@ const PROGRAM = {
 const notes = (sql: Sql) => sql<{ text: string; at: number; user: string }>`SELECT * FROM notes ORDER BY rowid`;
 const texts = (sql: Sql) => notes(sql).map(({ text }) => text);
 
-describeWithSqlite("a SQLite store", () => {
-  const cluster = clusters();
+describeBoth("a SQLite store", (opener) => {
+  const cluster = clusters(opener);
 
   it("emits a live query on every member when its answer changes, with the same time and seed", async () => {
     const all = await (await cluster("a", "b", "c")).openAll(PROGRAM, { isolate: true });
@@ -68,13 +67,14 @@ describeWithSqlite("a SQLite store", () => {
 
     const d = await members.open("d", PROGRAM, { peers: undefined as never, listen });
     const tables = (sql: Sql) => sql`SELECT name FROM sqlite_schema WHERE name = 'notes'`;
-    const emitted = lastValueFrom(d.live((sql) => tables(sql).flatMap(() => texts(sql))).pipe(take(2), toArray()));
+    // With `openDatabase`, a live query waits for the migrations.
+    const answers = opener === openSqlite ? [[], ["one"]] : [["one"]];
+    const emitted = lastValueFrom(
+      d.live((sql) => tables(sql).flatMap(() => texts(sql))).pipe(take(answers.length), toArray()),
+    );
     const { notes: states } = recorded(d.state);
     await a.node.changeMembership({ voters: ["d"], nodes: { d: listen } });
-    expect([await emitted, states]).toEqual([
-      [[], ["one"]],
-      [{ version: 0 }, { version: 1 }],
-    ]);
+    expect([await emitted, states]).toEqual([answers, [{ version: 0 }, { version: 1 }]]);
     expect(d.metrics.value.counters.snapshotsReceived).toBe(1);
     await a.stop();
     expect(await d.run("add", "two")).toBe(2);
@@ -128,12 +128,18 @@ describeWithSqlite("a SQLite store", () => {
   it("lists its wrong options, and creates nothing", async () => {
     const node = (await cluster("a")).nodeOf("a");
     const problems = (options: object) =>
-      openSqlite({ node, ...PROGRAM, ...options }).catch((error: unknown) =>
+      opener({ node, ...PROGRAM, ...options }).catch((error: unknown) =>
         (error as ConfigError).problems.map(({ option }) => option),
       );
     expect(
       await problems({ migrations: ["", 7, "a\0b"], transactions: { add: "INSERT" }, since: { ad: 2 }, dataDir: "" }),
-    ).toEqual(["dataDir", "migrations[1]", "migrations[2]", "transactions.add", "since.ad"]);
+    ).toEqual([
+      "dataDir",
+      "migrations[1]",
+      "migrations[2]",
+      "transactions.add",
+      ...(opener === openSqlite ? ["since.ad"] : []),
+    ]);
     expect(await problems({ migrations: "CREATE", transactions: undefined })).toEqual(["migrations", "transactions"]);
     expect(await problems({ since: { add: 1.5 }, node: undefined })).toEqual(["since.add", "node"]);
     expect(await problems({ node: { ...node, dataDir: undefined } })).toEqual(["dataDir"]);
@@ -166,7 +172,7 @@ describeWithSqlite("a SQLite store", () => {
         transactions: { add: PROGRAM.transactions.add },
       };
       const db = await members.start("a", () =>
-        openSqlite({
+        opener({
           ...program,
           node: members.nodeOf("a"),
           queries: {
@@ -226,6 +232,9 @@ describeWithSqlite("a SQLite store", () => {
       await stage.client.dispatch(["add", "one"]);
       await expect(stage.client.dispatch(["add", "one"])).rejects.toThrow(/^the reducer refused the action: UNIQUE/);
     });
+
+    // With `openDatabase`, every call needs all migrations; see database/releases.spec.ts.
+    if (opener !== openSqlite) return;
 
     it("tells it that the migration of its transaction is refused", async () => {
       await using stage = await served({

@@ -72,14 +72,22 @@ export class StoreCluster {
   readonly network = new MemoryNetwork({ clock: this.clock });
   /** What the services have reported to `onError`. */
   readonly errors: unknown[] = [];
+  /** How long each disk needs for a write. Counts only with the option `hasSlowDisks`. */
+  syncMs = 0;
   private readonly members = new Map<string, Member>();
-  private readonly disks = new Map(this.ids.map((id) => [id, new MemoryDisk()]));
+  private readonly disks: ReadonlyMap<string, MemoryDisk>;
   private clients = 0;
 
-  private constructor(private readonly options: StoreOptions) {}
+  private constructor(
+    private readonly options: StoreOptions,
+    hasSlowDisks: boolean,
+  ) {
+    const disk = hasSlowDisks ? { clock: this.clock, syncLatencyMs: () => this.syncMs } : {};
+    this.disks = new Map(this.ids.map((id) => [id, new MemoryDisk(disk)]));
+  }
 
-  static async started(options: StoreOptions = {}): Promise<StoreCluster> {
-    const cluster = new StoreCluster(options);
+  static async started(options: StoreOptions = {}, { hasSlowDisks = false } = {}): Promise<StoreCluster> {
+    const cluster = new StoreCluster(options, hasSlowDisks);
     for (const id of cluster.ids) await cluster.start(id);
     await cluster.leader();
     return cluster;
@@ -117,6 +125,10 @@ export class StoreCluster {
     defined(this.disks.get(id)).crash();
     this.members.delete(id);
     service.close();
+  }
+
+  get running(): Member[] {
+    return [...this.members.values()];
   }
 
   member(id: string): Member {

@@ -329,7 +329,7 @@ describe("a test cluster of nodes", () => {
       });
     await using cluster = await openTestNodes({ stateMachine, node: STRICT });
     for (const command of TEXTS) await cluster.member("a").propose({ type: "plain", command });
-    await cluster.caughtUp();
+    await cluster.advance(3_000); // the restart would lose a check that is under way, and the leader would wait for it
     await cluster.restart("b");
     await cluster.advance(3_000);
     expect(cluster.member("b").metrics.value.comparison?.verdict).toBe("equal");

@@ -1,3 +1,6 @@
+import { once } from "node:events";
+import { stat } from "node:fs/promises";
+import { type AddressInfo, connect, createServer } from "node:net";
 import {
   ConfigError,
   msgpackCodec,
@@ -149,5 +152,63 @@ describe("a long `advance`", () => {
       sums.push(store.state.value);
     }
     expect(sums).toEqual([1, 1, 2]);
+  });
+});
+
+describe("a jump", () => {
+  /** Counts the turns of a job that pauses for an hour, and then repeats `step` for ten seconds of the cluster. */
+  async function turnsOf(step: () => Promise<unknown>): Promise<number> {
+    await using cluster = await openTestStores(COUNTER);
+    const { clock } = cluster;
+    let [turns, isOver] = [0, false];
+    const turn = async (): Promise<void> => {
+      for (const end = clock.now() + 10_000; clock.now() < end && !isOver;) await step();
+      turns += 1;
+      clock.schedule(HOUR, () => void turn());
+    };
+    clock.schedule(HOUR, () => void turn());
+    await cluster.advance(3.9 * HOUR);
+    isOver = true;
+    return turns;
+  }
+
+  it("waits for a job that reads files", async () => {
+    expect(await turnsOf(() => stat("."))).toBe(3);
+  });
+
+  it("waits for a job that uses an open connection", async () => {
+    await using echo = createServer((socket) => socket.pipe(socket)).listen(0, "127.0.0.1");
+    await once(echo, "listening");
+    const socket = connect((echo.address() as AddressInfo).port, "127.0.0.1");
+    const ask = () => new Promise((resolve) => socket.once("data", resolve).write("?"));
+    await ask();
+    expect(await turnsOf(ask).finally(() => socket.end())).toBe(3);
+  });
+
+  it("follows a snapshot that was saved before the node's next turn", async () => {
+    await using cluster = await openTestStores(COUNTER);
+    const { node } = await cluster.leader();
+    await cluster.advance(1_000);
+    const types: string[] = [];
+    node.events.subscribe(({ type }) => type.startsWith("Snapshot") && types.push(type));
+    // A node that has not yielded for some time lets I/O run before its next turn.
+    for (const end = cluster.clock.now() + 5; cluster.clock.now() < end;);
+    await node.takeSnapshot();
+    await cluster.caughtUp();
+    expect(types).toEqual(["SnapshotStarted", "SnapshotSaved"]);
+    await cluster.advance(DAY);
+  });
+
+  it("never happens with `jumps: false`, so the `at` of events follows the clock", async () => {
+    await using cluster = await openTestStores({ ...COUNTER, jumps: false });
+    await cluster.advance(3 * MINUTE);
+    let last = 0;
+    cluster.member("a").events.subscribe(({ at }) => (last = at));
+    await cluster.member("a").dispatch(1);
+    expect(Math.floor(last / MINUTE)).toBe(3);
+  });
+
+  it("is turned off only by a boolean", async () => {
+    await expect(openTestStores({ ...COUNTER, jumps: "no" as never })).rejects.toThrow(ConfigError);
   });
 });

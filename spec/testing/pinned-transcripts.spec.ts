@@ -10,22 +10,22 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "0df7f7ee76d003a8", committed: 122 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "6df46e43503d4580", committed: 115 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "eb11d3c0fd3526f4",
-    committed: 114,
+    digest: "065b07c0b566e9e9",
+    committed: 109,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "f5f0769123f7bde0",
+    digest: "4a1610fcf45ade10",
     committed: 44,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "2394e72bf33afc92", committed: 73 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "f1ac50405d09f8ec", committed: 75 },
 ];
 
 test.each(PINNED)(

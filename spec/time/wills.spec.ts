@@ -148,6 +148,22 @@ describe("a will", () => {
     ]);
   });
 
+  test("stays through an outage in which two members are silent, although only one returns", async () => {
+    const { cluster, connect, textsOf } = await started();
+    let silent: string[] = [];
+    for (let i = 0; i < 12; i += 1) {
+      const { network } = await connect({ presence: { whenGone: [`${i}`, { note: "gone" }] } });
+      network.fateOf = (_, member) => (silent.includes(member) ? "loseCall" : "deliver");
+      await cluster.clock.advance(250);
+    }
+    for (const id of (silent = ["b", "c"])) cluster.crash(id);
+    await cluster.clock.advance(11_000);
+    await cluster.start("b");
+    silent = ["c"];
+    await cluster.clock.advance(16_000);
+    expect(textsOf("a")).toEqual([]);
+  });
+
   test("of a hidden tab fires once, and the tab returns when it is shown", async () => {
     const { cluster, connect, textsOf } = await started();
     const isShown = new BehaviorSubject(true);

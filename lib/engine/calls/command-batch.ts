@@ -32,6 +32,8 @@ export class CommandBatch extends PendingCall<never> implements Callers, Decoded
   bytes = 0;
   /** How many commands the backend has yet to answer. After `reject`, it may still name them. */
   unanswered = 0;
+  /** The longest of its commands. See `CallOptions`. */
+  commitTimeoutMs = 0;
   private payloads: Uint8Array[] = [];
   private lengths: number[] = [];
   /** Null for a caller who has the outcome. */
@@ -44,6 +46,10 @@ export class CommandBatch extends PendingCall<never> implements Callers, Decoded
     readonly traceparent: string | null,
   ) {
     super(0, timeoutMs);
+  }
+
+  override get deadline(): number {
+    return this.startedAt + Math.max(this.timeoutMs, this.commitTimeoutMs);
   }
 
   /** `totals` must count the command already. */

@@ -35,6 +35,8 @@ export class Proposal extends ClientCall<never> {
   stage: "queued" | "submitted" | "appended" | "forwarded" = "queued";
   /** The caller's W3C trace context, which a forwarded proposal carries to the leader. */
   traceparent: string | null = null;
+  /** See `CallOptions`. 0 if there is none. */
+  commitTimeoutMs = 0;
   signal: CallSignal | undefined = undefined;
   /** The commands that are not settled yet, as in `BatchPart`. `index` and `term` are 0 until they are appended. */
   position = 0;
@@ -51,6 +53,10 @@ export class Proposal extends ClientCall<never> {
   ) {
     super(startedAt, timeoutMs);
     this.count = payloads.length;
+  }
+
+  override get deadline(): number {
+    return this.startedAt + Math.max(this.timeoutMs, this.stage === "appended" ? this.commitTimeoutMs : 0);
   }
 
   /** Keeps the first `count` commands, and returns a proposal with the others. Only before they are appended. */
@@ -118,6 +124,7 @@ export class Proposal extends ClientCall<never> {
     part.position = this.position + from;
     part.stage = this.stage;
     part.traceparent = this.traceparent;
+    part.commitTimeoutMs = this.commitTimeoutMs;
     part.signal = this.signal;
     return part;
   }

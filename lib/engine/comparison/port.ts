@@ -24,7 +24,15 @@ export interface Delivery {
   readonly index: LogIndex | null;
 }
 
-type ReportedKind = "ComparisonChanged" | "StatesDiffer" | "StateMigrated" | "MigrationFailed" | "InitialIgnored";
+type ReportedKind =
+  | "ComparisonChanged"
+  | "StatesDiffer"
+  | "StateMigrated"
+  | "MigrationFailed"
+  | "InitialIgnored"
+  | "ChangeoverDelayed"
+  | "ChangedOver"
+  | "TransactionDiverged";
 
 /** An event without the term, which the engine adds. */
 export type Report = { [K in ReportedKind]: { readonly type: K } & EventBodies[K] }[ReportedKind];

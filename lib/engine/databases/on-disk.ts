@@ -26,10 +26,18 @@ export function onDisk<C, R, Q = never, A = never>(machine: DiskMachine<C, R, Q,
   return onDiskInParts(machine, null);
 }
 
-/** Like `onDisk`. A command for which `isAlone` is true gets a batch and a mark of its own. */
+/** What a database of rxraft itself knows about its entries. */
+export interface EntryRules<C, R> {
+  /** True if the command needs a batch and a mark of its own. */
+  isAlone(command: C): boolean;
+  /** Takes the place of `results`, for a database that stores no result which the entry itself holds. */
+  resultOf(entry: Committed<C>): R;
+}
+
+/** Like `onDisk`, with `EntryRules`. */
 export function onDiskInParts<C, R, Q, A>(
   machine: DiskMachine<C, R, Q, A>,
-  isAlone: ((command: C) => boolean) | null,
+  rules: EntryRules<C, R> | null,
 ): StateMachine<C, R, Q, A> {
   const given = Object(machine) as Readonly<Record<string, unknown>>;
   const missing = METHODS.filter((method) => typeof given[method] !== "function");
@@ -37,7 +45,7 @@ export function onDiskInParts<C, R, Q, A>(
     throw new ConfigError([
       { option: "machine", value: machine, allowed: `an object that has ${missing.join("(), ")}()` },
     ]);
-  const database = new MarkedDatabase(machine, isAlone);
+  const database = new MarkedDatabase(machine, rules);
   const stateMachine: StateMachine<C, R, Q, A> = {
     apply: (batch) => database.apply(batch),
     snapshot: () => database.snapshot(),
@@ -68,7 +76,7 @@ class MarkedDatabase<C, R> implements LocalDatabase {
 
   constructor(
     private readonly machine: DiskMachine<C, R, never, unknown>,
-    private readonly isAlone: ((command: C) => boolean) | null,
+    private readonly rules: EntryRules<C, R> | null,
   ) {}
 
   get hasResults(): boolean {
@@ -170,8 +178,8 @@ class MarkedDatabase<C, R> implements LocalDatabase {
   }
 
   private applyNew(batch: readonly Committed<C>[]): readonly R[] | Promise<readonly R[]> {
-    const { isAlone } = this;
-    const alone = isAlone === null ? -1 : batch.findIndex(({ command }) => isAlone(command));
+    const { rules } = this;
+    const alone = rules === null ? -1 : batch.findIndex(({ command }) => rules.isAlone(command));
     if (alone < 0 || batch.length === 1) return this.applyPart(batch);
     const end = Math.max(alone, 1);
     const applyRest = (first: readonly R[]): readonly R[] | Promise<readonly R[]> => {
@@ -198,7 +206,8 @@ class MarkedDatabase<C, R> implements LocalDatabase {
     if (this.machine.results === undefined) return new Array<R>(known.length);
     const indexes = known.map(({ index }) => index);
     try {
-      const results = await this.machine.results(indexes);
+      const { rules } = this;
+      const results = rules ? known.map((entry) => rules.resultOf(entry)) : await this.machine.results(indexes);
       if (results.length === indexes.length) return results;
       throw new Error(`results() must return one result for each index, but returned ${results.length}`);
     } catch (cause) {

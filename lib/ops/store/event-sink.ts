@@ -1,6 +1,6 @@
-import type { ServerResponse } from "node:http";
 import { toBase64 } from "../../base/base64.js";
 import type { FrameSink } from "../../remote/streams.js";
+import type { Outgoing } from "../messages.js";
 
 /** A long frame leaves in slices, which show that a slow client is reading. A multiple of 3, so base64 pads no slice. */
 const SLICE_BYTES = 48 << 10;
@@ -15,7 +15,7 @@ export class EventSink implements FrameSink {
   private hasEnded = false;
 
   constructor(
-    private readonly outgoing: ServerResponse,
+    private readonly outgoing: Outgoing,
     private readonly onEnd: () => void,
   ) {}
 

@@ -10,16 +10,28 @@ import type { ReplicatedStore } from "../../store/store.js";
 import { Access, type AccessRole, isHostPattern, unauthorized } from "../access.js";
 import { Connections } from "../connections.js";
 import { Exchange, HttpProblem, isBasePath, type OpsRequest, type OpsResponse, problemOf } from "../exchange.js";
+import { type FetchHandler, fetchOf, outgoingOf } from "../fetch/serve.js";
 import { warn } from "../handler.js";
+import type { Outgoing } from "../messages.js";
 import { handleOrigin, isOrigin } from "./origins.js";
 import { resolveStoreLimits, type StoreLimits, StoreRoutes } from "./routes.js";
 
 type Verdict<S, A, View> = AccessRole | Grant<S, A, View> | null | undefined | false | "" | 0;
 
+/** The union of the views in some verdicts. If the compiler inferred `View` itself, they would need one shape. */
+type ViewIn<Given> = Given extends { readonly view?: infer F }
+  ? F extends (state: never) => infer V
+    ? V
+    : never
+  : never;
+
+type SeenState<S, View> = [View] extends [never] ? S : unknown extends View ? S : View;
+
 /** What the compiler learns from a store about its results and its queries. */
-interface TypesOf<Outcome, Q> {
+interface TypesOf<Outcome, Q, Dispatch> {
   readonly dispatch?: (action: never) => Promise<Outcome>;
   readonly "~queries"?: Q;
+  readonly "~calls"?: { readonly dispatch: Dispatch };
 }
 
 /** A pipelined request waits for those before it. After this time, what middleware has said of its user is too old. */
@@ -59,7 +71,7 @@ export interface StoreHandler<Request extends OpsRequest = OpsRequest, Remote = 
 /**
  * Creates an HTTP handler that serves a member's store to processes and pages that are not members; see `connect` in
  * `rxraft/client`. Its routes for locks also work with curl. The handler works with `node:http`, Express, Fastify and
- * Nest. It neither starts nor stops the store.
+ * Nest, and its `fetch` with Hono, Bun, Deno and Next.js. It neither starts nor stops the store.
  *
  * @throws {ConfigError} if an option is wrong or unknown.
  * @example
@@ -72,13 +84,18 @@ export function storeHandler<
   View = unknown,
   Outcome = unknown,
   Q = unknown,
+  Given extends Verdict<S, A, View> = Verdict<S, A, View>,
+  Dispatch = unknown,
 >(
-  store: Pick<ReplicatedStore<S, A>, "node" | "read" | "metrics"> & TypesOf<Outcome, Q>,
-  options: StoreHandlerOptions<S, A, Request, View>,
+  store: Pick<ReplicatedStore<S, A>, "node" | "read" | "metrics"> & TypesOf<Outcome, Q, Dispatch>,
+  options: Omit<StoreHandlerOptions<S, A>, "authorize"> & {
+    readonly authorize: (request: Request) => Given | Promise<Given>;
+  },
 ): StoreHandler<
   Request,
-  RemoteStore<unknown extends View ? S : View, A, Outcome extends { readonly value: infer R } ? R : never, Q>
-> {
+  RemoteStore<SeenState<S, ViewIn<Given>>, A, Outcome extends { readonly value: infer R } ? R : never, Q, Dispatch>
+> &
+  FetchHandler {
   const {
     allowedOrigins,
     allowedHosts,
@@ -120,18 +137,19 @@ export function storeHandler<
       connections.countUnread(exchange);
     }
   };
-  const serve = (request: Request, response: OpsResponse): void => {
-    if ("hijack" in response) response.hijack(); // tells Fastify not to respond itself
-    const outgoing = "hijack" in response ? response.raw : response;
+  const schedule = (request: OpsRequest, outgoing: Outgoing, sharedOrigin?: unknown): void => {
     const arrivedAt = clock.now();
-    // Fastify keeps the headers in its reply.
-    const sharedOrigin = (response as Partial<ServerResponse>).getHeader?.("access-control-allow-origin");
     connections.schedule(outgoing, (gone) => {
       const exchange = new Exchange(request, outgoing, gone, basePath.replace(/\/$/, ""));
       answer(exchange, arrivedAt, sharedOrigin).catch(warn);
     });
   };
-  return Object.assign(serve, { close: () => routes.close() });
+  const serve = (request: Request, response: OpsResponse): void => {
+    const outgoing = outgoingOf(request, response);
+    // Fastify keeps the headers in its reply.
+    schedule(request, outgoing, (response as Partial<ServerResponse>).getHeader?.("access-control-allow-origin"));
+  };
+  return Object.assign(serve, { fetch: fetchOf(schedule), close: () => routes.close() });
 }
 
 const OPTIONS = {

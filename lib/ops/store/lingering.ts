@@ -1,4 +1,4 @@
-import type { Server, Socket } from "node:net";
+import type { Server } from "node:net";
 import { Interruption, listen } from "../../base/call.js";
 import type { CallSignal } from "../../base/ports.js";
 import type { Exchange } from "../exchange.js";
@@ -70,7 +70,7 @@ export class LingeringRequests {
   }
 
   private hasClosedServer({ incoming }: Exchange): boolean {
-    const { server = null } = incoming.socket as Socket & { readonly server?: Server | null };
+    const { server = null } = incoming.socket;
     if (server?.listening === true) this.servers.add(server);
     return server?.listening === false && this.servers.has(server);
   }

@@ -45,9 +45,13 @@ export function handleOrigin(exchange: Exchange, allowedOrigins: readonly string
 function isForeign(exchange: Exchange, shared: unknown): boolean {
   const [site, origin] = [exchange.header("sec-fetch-site"), exchange.header("origin")];
   if (site !== undefined) return site === "cross-site" || site === "same-site";
+  if (origin === undefined) return false;
+  const isOwn = (host: string): boolean => host.trim().toLowerCase() === origin.split("://")[1];
+  // With the Fetch API, a middleware adds its headers later, so it may let any page read the response.
+  if (exchange.request.fetchRequest !== undefined) return !isOwn(exchange.host);
   // Over plain HTTP, a browser sends only the origin. It may differ from the host merely because a proxy has changed
   // that, so it counts only if a middleware would let a foreign page in.
-  if (origin === undefined || (shared !== origin && shared !== "*")) return false;
+  if (shared !== origin && shared !== "*") return false;
   const hosts = [exchange.host, ...(exchange.header("x-forwarded-host")?.split(",") ?? [])];
-  return !hosts.some((host) => host.trim().toLowerCase() === origin.split("://")[1]);
+  return !hosts.some(isOwn);
 }

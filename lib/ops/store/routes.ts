@@ -11,7 +11,7 @@ import { deleteClaim, listLocks, putClaim } from "./lock-routes.js";
 import { openStream, openStreamWithQueries } from "./stream-route.js";
 
 /** Limits the memory that clients can take up. The limits of locks, keys and sessions are the same on every member. */
-export interface StoreLimits extends ServiceLimits {
+export interface StoreLimits extends Omit<ServiceLimits, "maxKeptBytes">, Partial<Pick<ServiceLimits, "maxKeptBytes">> {
   /** The largest request. An action may have about three quarters of it. Default 1 MiB, which is also the least. */
   readonly maxBodyBytes: number;
   /** The most requests that are read or carried out at once. Streams and waits for locks don't count. Default 4096. */
@@ -23,7 +23,7 @@ export interface StoreLimits extends ServiceLimits {
 const MIN_BODY_BYTES = 1 << 20;
 
 /** @throws {ConfigError} */
-export function resolveStoreLimits(given: Partial<StoreLimits> = {}): StoreLimits {
+export function resolveStoreLimits(given: Partial<StoreLimits> = {}): StoreLimits & ServiceLimits {
   const defaults = {
     ...DEFAULT_SERVICE_LIMITS,
     maxBodyBytes: MIN_BODY_BYTES,
@@ -41,7 +41,7 @@ export function resolveStoreLimits(given: Partial<StoreLimits> = {}): StoreLimit
 interface StoreRoutesParts {
   readonly desk: Desk;
   readonly store: ServedStore | null;
-  readonly limits: StoreLimits;
+  readonly limits: StoreLimits & ServiceLimits;
   /** The most requests that may wait for locks at once. Default: as many as there are claims. */
   readonly maxWaits?: number;
   readonly onError: (error: unknown) => void;
@@ -61,7 +61,7 @@ export class StoreRoutes {
   readonly service: StoreService;
   readonly lingering = new LingeringRequests();
   readonly admission: StoreAdmission;
-  readonly limits: StoreLimits;
+  readonly limits: StoreLimits & ServiceLimits;
 
   constructor(private readonly parts: StoreRoutesParts) {
     this.service = new StoreService(parts);

@@ -154,7 +154,8 @@ class SharedMemory {
 const WORKER_CODE = `
 const fs = process.getBuiltinModule("node:fs");
 const { parentPort, receiveMessageOnPort, workerData } = process.getBuiltinModule("node:worker_threads");
-const { started, calls, write, data } = workerData;
+const { started, calls, write } = workerData;
+const data = new Uint8Array(workerData.buffer);
 let received;
 try {
   received = receiveMessageOnPort(parentPort);
@@ -203,9 +204,11 @@ class DiskWorker {
   #ended: Error | null = null;
 
   constructor(private idleMs: number) {
+    const { started, calls, write, data } = this.#shared;
     this.#worker = new Worker(WORKER_CODE, {
       eval: true,
-      workerData: this.#shared,
+      // Passed as a typed array, `data` would block this thread for 0.3 s on Deno.
+      workerData: { started, calls, write, buffer: data.buffer },
       // Clear the command-line flags and NODE_OPTIONS, so the worker doesn't run the application's preloaded modules.
       execArgv: [],
       env: {},

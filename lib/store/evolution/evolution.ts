@@ -46,7 +46,7 @@ export class Evolution<S, A> {
   origin: Origin | null = null;
   /** The newest migration of this program; 0 for none. */
   readonly newest: number;
-  /** The digest of this node's `initial`; empty if this node never logs it. */
+  /** The digest of this node's `initial`; empty if this node never logs it, or it is not plain data. */
   readonly initial: string;
   /** Emits each entry that has taken effect. */
   readonly changes = new Subject<{ readonly change: StateChange; readonly index: LogIndex }>();
@@ -100,6 +100,12 @@ export class Evolution<S, A> {
   /** True if the state depends on this node's option `initial`. */
   get usesInitial(): boolean {
     return this.source !== "stored";
+  }
+
+  /** True if this node's `initial` is known to differ from the cluster's. */
+  get hasOtherInitial(): boolean {
+    const logged = this.origin?.initial ?? "";
+    return logged !== "" && this.initial !== "" && logged !== this.initial;
   }
 
   get hasWrongBeginning(): boolean {

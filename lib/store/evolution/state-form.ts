@@ -21,7 +21,7 @@ export interface StateForm<S> {
   /** Returns the bytes for a snapshot. Later actions don't change them. */
   slicesOf(state: S): Iterable<Uint8Array>;
   restore(chunks: AsyncIterable<Uint8Array>): Promise<S>;
-  /** Stands for the value of a state. */
+  /** Stands for the value of a state. Empty if that is not plain data. */
   digestOf(state: S): string;
   /** @throws if the state can't be compared. */
   pageOf(state: S): Page;
@@ -105,13 +105,11 @@ class CodedForm<S> implements StateForm<S> {
   }
 
   digestOf(state: S): string {
-    for (const valueOf of [() => state, () => encodeToBytes(this.codec, state)])
-      try {
-        return digestOf(valueOf()).text;
-      } catch {
-        continue; // it is not plain data, or the codec serves only to keep the state from being frozen
-      }
-    return "";
+    try {
+      return digestOf(state).text;
+    } catch {
+      return ""; // its bytes can't stand in, because a codec may write other ones each time, as one that encrypts does
+    }
   }
 
   pageOf(state: S): Page {

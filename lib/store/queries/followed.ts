@@ -18,8 +18,13 @@ export type Outcome = { readonly answer: unknown } | { readonly error: unknown }
 interface Entry extends FollowedQuery {
   answer: unknown;
   readonly answers: Subject<unknown>;
+  /** The stream of the first subscriber. */
+  readonly stream: LiveAnswer<never>;
   subscribers: number;
 }
+
+/** What `follow` returns. Unlike other live values, it has a value only once somebody has subscribed. */
+export class AnswerStream extends CurrentValue<never> {}
 
 interface FollowedParts {
   /** Completes when the store stops, and errors when it fails. */
@@ -46,7 +51,10 @@ export class FollowedQueries {
     return [...this.entries.values()];
   }
 
-  /** Equal calls share one entry. The stream errors if the name or the argument is wrong. */
+  /**
+   * While a query has a subscriber, equal calls return the same stream, so a framework that calls this in each render
+   * keeps its subscription. The stream errors if the name or the argument is wrong.
+   */
   follow(name: unknown, argument: unknown): LiveAnswer<never> {
     let question: Question;
     let key: string | null = null;
@@ -57,14 +65,20 @@ export class FollowedQueries {
     } catch (error) {
       refusal = error;
     }
+    const followed = (): Entry | undefined => (key === null ? undefined : this.entries.get(key));
+    const shared = followed()?.stream;
+    if (shared !== undefined) return shared;
+    /** Keeps the value after the last subscriber has left, and until a new one has its answer. */
     let latest: Entry | undefined;
     const answers = new Observable<unknown>((subscriber) => {
       if (key === null) throw refusal;
       subscriber.add(this.parts.ended.subscribe({ error: (error: unknown) => subscriber.error(error) }));
-      const entry = (latest = this.entries.get(key) ?? this.add(key, question));
+      const entry = followed() ?? this.add(key, question, stream);
       let last: unknown;
       const emit = (answer: unknown): void => {
-        if (!Object.is(answer, last)) subscriber.next((last = answer));
+        if (Object.is(answer, last)) return;
+        latest = entry;
+        subscriber.next((last = answer));
       };
       entry.subscribers += 1;
       subscriber.add(() => (entry.subscribers -= 1) === 0 && this.remove(entry));
@@ -73,8 +87,13 @@ export class FollowedQueries {
       emit(entry.answer);
       subscriber.add(this.parts.ended.subscribe({ complete: () => subscriber.complete(), error: () => undefined }));
     });
-    const current = (): unknown => (key === null ? undefined : (this.entries.get(key)?.answer ?? latest?.answer));
-    return new CurrentValue(answers as Observable<never>, current as () => never, this.parts.failures);
+    const current = (): unknown => (followed()?.answer === undefined ? latest : followed())?.answer;
+    const stream: AnswerStream = new AnswerStream(
+      answers as Observable<never>,
+      current as () => never,
+      this.parts.failures,
+    );
+    return stream;
   }
 
   /**
@@ -99,9 +118,10 @@ export class FollowedQueries {
     }
   }
 
-  private add(key: string, question: Question): Entry {
+  private add(key: string, question: Question, stream: LiveAnswer<never>): Entry {
     this.parts.admit(question);
-    const entry = { ...question, id: (this.lastId += 1), answer: undefined, answers: new Subject(), subscribers: 0 };
+    const id = (this.lastId += 1);
+    const entry = { ...question, id, answer: undefined, answers: new Subject(), stream, subscribers: 0 };
     this.entries.set(key, entry);
     return entry;
   }

@@ -44,6 +44,7 @@ export interface Querying<Q> {
   /**
    * Follows a query while it has a subscriber. The first answer is that of `query`. Later ones never go back, and
    * `dispatch` resolves once they include its action. The errors of `query` end the stream, except for a timeout.
+   * While the query has a subscriber, an equal call returns the same object.
    * @example
    * page$.pipe(switchMap((page) => store.follow('todos', page))).subscribe({ next: render, error: showError });
    */

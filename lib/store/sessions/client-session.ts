@@ -34,8 +34,8 @@ export interface OpenSessionOptions extends CallOptions {
   /** The timeout for calls that don't pass `timeoutMs`. Default 10 000. */
   readonly requestTimeoutMs?: number;
   /**
-   * If a command has no result after this many milliseconds, the session proposes it again. This timeout doubles with
-   * each attempt. Default 1 000.
+   * If a command has not reached the leader's log after this many milliseconds, the session proposes it again. This
+   * timeout doubles with each attempt. Default 1 000.
    */
   readonly attemptTimeoutMs?: number;
   /**

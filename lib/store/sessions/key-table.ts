@@ -53,6 +53,10 @@ export class KeyTable {
     return this.keys.get(idOf(user, name));
   }
 
+  isFullFor(user: string): boolean {
+    return this.tally.exceeded(user) !== null;
+  }
+
   /** Adds the key of the command that has `record`, or names the limit that it would exceed. */
   add(
     user: string,

@@ -94,7 +94,7 @@ export type LoggedResult<R> =
   | SessionResult<R>
   | CoordinationResult
   | { readonly type: "expired" }
-  | { readonly type: "refused"; readonly reason: TermsRefusal }
+  | { readonly type: "refused"; readonly reason: TermsRefusal | "stale" }
   /** The action of this key, or of a remote session, was applied before, but its result was too large to keep. */
   | { readonly type: "forgotten"; readonly index: LogIndex; readonly term: Term };
 

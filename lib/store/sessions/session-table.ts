@@ -6,9 +6,10 @@ import { CoordinationTables, type CoordinationView } from "../../coordination/ta
 import { type Capacity, Tally } from "../../coordination/tally.js";
 import type { LogIndex, Term } from "../../core/entry.js";
 import { invariant } from "../../core/invariant.js";
+import { NO_HEAD } from "./basis.js";
 import { KeyTable, type KeysView } from "./key-table.js";
 import { ResultBudget } from "./result-budget.js";
-import { isBounded, type NumberedCommand, type SessionId, termsOf } from "./session-command.js";
+import { isBounded, type LoggedResult, type NumberedCommand, type SessionId, termsOf } from "./session-command.js";
 import type { SessionLimits } from "./session-limits.js";
 import { SkippedEntries } from "./skipped-entries.js";
 import { MAX_KEYS, MAX_REMOTE_SESSIONS, type TermsRefusal } from "./terms.js";
@@ -69,6 +70,8 @@ export interface TableView {
   /** These two exist from format 3 on. */
   readonly released?: CoordinationView["released"];
   readonly now?: number;
+  /** Exists from format 4 on. */
+  readonly head?: string;
   /** These two exist from format 2 on. */
   readonly claims?: CoordinationView["claims"];
   readonly keys?: KeysView;
@@ -112,6 +115,8 @@ export class SessionTable {
   format: number;
   /** The greatest `Stamp` in the log so far; 0 for none. */
   now: number;
+  /** See `Basis`. */
+  head: string;
   /** Replicated time, ms since 1970: the greatest `wallTime` in the log so far. */
   private time: number;
   /** Least recently used first: `touch` moves a session to the end. */
@@ -140,6 +145,7 @@ export class SessionTable {
     this.format = from.format ?? 0;
     this.time = from.time;
     this.now = from.now ?? 0;
+    this.head = from.head ?? NO_HEAD;
     this.coordination = new CoordinationTables({ ...from, claims: from.claims ?? [] });
     this.keys = new KeyTable(from.keys);
     for (const { remote, results } of from.sessions) {
@@ -203,6 +209,14 @@ export class SessionTable {
     return session?.remote?.secret === secret ? session : undefined;
   }
 
+  /** The result of the entry that has opened a client's session; undefined if there is no such session. */
+  openingOf({ secret, user }: RemoteOwner): LoggedResult<never> | undefined {
+    for (const { id, remote, sessionTimeoutMs, maxResultsPerSession } of this.sessions.values())
+      if (remote?.secret === secret && remote.user === user)
+        return { type: "opened", session: id, sessionTimeoutMs, maxResultsPerSession };
+    return undefined;
+  }
+
   /** Opens a member's session for the entry at `index`. First evicts the least recently used ones to make room. */
   open(index: LogIndex, limits: SessionLimits): Session {
     for (const session of this.sessions.values()) {
@@ -224,6 +238,16 @@ export class SessionTable {
   /** True if the remote sessions of this user, or of all, have too many results. */
   isCrowdedFor(user: string): boolean {
     return this.remoteResults.exceeded(user) !== null;
+  }
+
+  /** True only if the table would answer the command itself, so that the inner machine never gets it. Changes nothing. */
+  hasAnswerFor(command: NumberedCommand<unknown>): boolean {
+    const { secret, user = "", key, lock } = termsOf(command) ?? {};
+    const session = this.find(command.session, secret);
+    if (session === undefined) return true;
+    if (command.sequence <= session.ackedThrough || session.results.has(command.sequence)) return true;
+    if (key !== undefined && (this.keys.find(user, key.name) !== undefined || this.keys.isFullFor(user))) return true;
+    return lock !== undefined && !this.coordination.locks.isHeldBy(lock);
   }
 
   /** Decides whether the command of the entry at `index` is new. Also keeps the session alive, like `keepAlive`. */
@@ -286,6 +310,7 @@ export class SessionTable {
       format: this.format,
       time: this.time,
       now: this.now,
+      ...(this.head !== NO_HEAD && { head: this.head }),
       sessions: [...this.sessions.values()],
       skippedFrom: this.skipped.knownFrom,
       entriesWithoutEffect: this.skipped.toArray(),

@@ -161,8 +161,8 @@ export class StoreSession<A, R, T> {
       writeHead(command, call.payload);
       call.isHandedOver = true;
       // A whole number, because only commands with equal time limits share a batch.
-      const timeoutMs = Math.max(1, Math.min(ATTEMPT_MS, Math.round(deadline - now)));
-      direct.propose(call.payload, command, timeoutMs, signal, attempt);
+      const leftMs = Math.max(1, Math.round(deadline - now));
+      direct.propose(call.payload, command, Math.min(ATTEMPT_MS, leftMs), signal, attempt, leftMs);
     } catch (error) {
       attempt.reject(error);
     }

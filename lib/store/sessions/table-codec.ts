@@ -32,12 +32,15 @@ import { TERMS_REFUSALS } from "./terms.js";
  *
  * Version 6 has the layout of version 5, and says that a command has used format 3.
  *
+ * Version 7 adds the `head` of format 4 to the section.
+ *
  * In a `result` row, a length of 2^32 − 1 means that the result could not be encoded. The lengths just below it stand for
  * the `TERMS_REFUSALS`. The table has no checksum, because the storage adds one. Two nodes in the same state write the
  * same bytes.
  */
 const MAGIC = 0x52585345;
-const VERSION = 6;
+const VERSION = 7;
+const VERSION_OF_FORMAT_3 = 6;
 const VERSION_OF_FORMAT_2 = 5;
 const VERSION_OF_FORMAT_1 = 4;
 const VERSION_OF_FORMAT_0 = 3;
@@ -55,6 +58,7 @@ interface Section {
   /** One item for each session, in their order. */
   readonly sessions: readonly (readonly [activeIndex: LogIndex, remote: Session["remote"], lapsedAt?: LogIndex])[];
   readonly now?: number;
+  readonly head?: string;
 }
 
 /**
@@ -72,10 +76,11 @@ export function* encodeTable({
   claims = [],
   released,
   now = 0,
+  head,
   keys = { minute: 0, keys: [] },
 }: TableView): IterableIterator<Uint8Array> {
   const chunk = new Chunk();
-  const version = versionFor(format, schedules.length > 0);
+  const version = head === undefined ? versionFor(format, schedules.length > 0) : VERSION;
   chunk.u32(MAGIC).u32(version).f64(neededVersion).f64(time).f64(skippedFrom).u32(skipped.length).u32(sessions.length);
   for (const index of skipped) {
     if (!chunk.hasRoomFor(8)) yield chunk.take();
@@ -107,13 +112,14 @@ export function* encodeTable({
       lapsedAt === 0 ? ([activeIndex, remote] as const) : ([activeIndex, remote, lapsedAt] as const),
     );
     const coordination = { claims, schedules, ...(released && { released }) };
-    yield* encodeSection({ coordination, keys, sessions: activities, ...(now > 0 && { now }) } satisfies Section);
+    const optional = { ...(now > 0 && { now }), ...(head !== undefined && { head }) };
+    yield* encodeSection({ coordination, keys, sessions: activities, ...optional } satisfies Section);
   } else if (version > VERSION_WITHOUT_SCHEDULES) yield* encodeSchedules(schedules);
 }
 
 /** The oldest version that can hold the table, so that older builds read it for as long as possible. */
 function versionFor(format: number, hasSchedules: boolean): number {
-  if (format >= EVOLUTION_FORMAT) return VERSION;
+  if (format >= EVOLUTION_FORMAT) return VERSION_OF_FORMAT_3;
   if (format === COORDINATION_FORMAT) return VERSION_OF_FORMAT_2;
   if (format === 1) return VERSION_OF_FORMAT_1;
   return hasSchedules ? VERSION_OF_FORMAT_0 : VERSION_WITHOUT_SCHEDULES;
@@ -157,7 +163,7 @@ export async function decodeTable(reader: ByteReader): Promise<TableView> {
   const sessions: Session[] = [];
   for (let i = 0; i < sessionCount; i += 1) sessions.push(await decodeSession(reader));
   const table = { neededVersion, time, skippedFrom, entriesWithoutEffect: skipped };
-  const format = version === VERSION ? EVOLUTION_FORMAT : COORDINATION_FORMAT;
+  const format = version >= VERSION_OF_FORMAT_3 ? EVOLUTION_FORMAT : COORDINATION_FORMAT;
   if (version >= VERSION_OF_FORMAT_2) return { ...table, format, ...(await readSection(reader, sessions)) };
   const schedules = version > VERSION_WITHOUT_SCHEDULES ? await decodeSchedules(reader) : [];
   return { ...table, format: version === VERSION_OF_FORMAT_1 ? 1 : 0, sessions, schedules };
@@ -166,16 +172,16 @@ export async function decodeTable(reader: ByteReader): Promise<TableView> {
 async function readSection(
   reader: ByteReader,
   sessions: readonly Session[],
-): Promise<Pick<TableView, "sessions" | "schedules" | "claims" | "released" | "keys" | "now">> {
+): Promise<Pick<TableView, "sessions" | "schedules" | "claims" | "released" | "keys" | "now" | "head">> {
   const section = (await decodeSection(reader)) as Partial<Section> | null;
-  const { coordination, keys, now = 0 } = section ?? {};
+  const { coordination, keys, now = 0, head } = section ?? {};
   if (section?.sessions?.length !== sessions.length || coordination === undefined || keys === undefined)
     throw new EncodingError("the locks and keys of the snapshot don't fit its sessions");
   const completed = sessions.map((session, i) => {
     const [activeIndex, remote, lapsedAt = 0] = section.sessions?.[i] ?? [0, null];
     return { ...session, activeIndex, remote, lapsedAt };
   });
-  return { ...coordination, keys, now, sessions: completed };
+  return { ...coordination, keys, now, ...(head !== undefined && { head }), sessions: completed };
 }
 
 async function decodeSchedules(reader: ByteReader): Promise<TableView["schedules"]> {

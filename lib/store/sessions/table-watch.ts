@@ -1,7 +1,8 @@
 import { Subject } from "rxjs";
+import type { SessionResults } from "../../coordination/coordinator.js";
 import { type CoordinatedMachine, Desk, type DeskNode } from "../../coordination/desk.js";
 import { COORDINATION_FORMAT } from "../../coordination/fields.js";
-import { Firing } from "../../coordination/firing.js";
+import { type FireDue, Firing } from "../../coordination/firing.js";
 import type { Stamps } from "../../coordination/stamps.js";
 import { Journal } from "../../coordination/journal.js";
 import type { CoordinationTables } from "../../coordination/tables.js";
@@ -29,18 +30,25 @@ export class TableWatch implements CoordinatedMachine {
   isWrapped = false;
   private readonly sessionsChanged = new Subject<void>();
 
-  constructor(private readonly table: () => SessionTable) {}
+  constructor(
+    private readonly table: () => SessionTable,
+    readonly results: SessionResults,
+  ) {}
 
   get coordination(): CoordinationTables {
     return this.table().coordination;
   }
 
   /** Gives a node its desk, which also ends idle sessions and old keys, and fires the timers and wills of a store. */
-  openDesk(node: DeskNode, isWrapped: boolean, timed: { timers: TimerTable; stamps: Stamps } | null): void {
+  openDesk(
+    node: DeskNode,
+    isWrapped: boolean,
+    timed: { timers: TimerTable; stamps: Stamps; fireDue?: FireDue } | null,
+  ): void {
     this.isWrapped = isWrapped;
     const desk = new Desk(node, this, isWrapped);
     if (timed !== null) {
-      new Firing(desk, timed.timers, timed.stamps);
+      new Firing(desk, timed.timers, timed.stamps, timed.fireDue);
       desk.wills = new Wills(desk, { ...timed, table: this.table, sessionsChanged: this.sessionsChanged });
     }
     const isKeptByWills = ({ id }: LapsingSession): boolean => timed?.timers.testator(id)?.isRenewing === true;

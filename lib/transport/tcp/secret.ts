@@ -1,6 +1,8 @@
 import { constants, hkdfSync } from "node:crypto";
 import type { Socket } from "node:net";
 import tls from "node:tls";
+import { ConfigError } from "../../base/errors.js";
+import { warn } from "../../base/warning.js";
 import { Handshakes } from "./handshakes.js";
 import { type AcceptOutcome, type Dial, plainSockets, type Sockets, type VerifyName } from "./sockets.js";
 
@@ -35,6 +37,8 @@ const UNKNOWN_SECRET = "the other side has another secret; give all nodes the sa
 const NO_SECRET = "the other side has not shown the secret; give all nodes the same secret";
 const SECRET_REQUIRED = "this node requires the cluster's secret; give all nodes the same secret";
 const SECRET_REMOVED = "the secret of this connection was removed";
+const ROTATION =
+  'If a running cluster has this text, any edit changes the key, so rotate it: give each member "<new>,<old text>", and in a second round "<new>"';
 
 interface Key {
   /** Tells the accepting node which of its keys to use. It travels unencrypted. */
@@ -52,6 +56,8 @@ interface Key {
 export class SecretSockets implements Sockets {
   dials: Sockets["dials"] = plainSockets.dials;
   readonly #source: SecretSource;
+  /** A node that has started with a mistaken secret must be able to list it beside its successor. */
+  readonly #toleratesMistakes: boolean;
   readonly #handshakes: Handshakes;
   readonly #context = tls.createSecureContext({ ...CONTEXT, ca: [] });
   /** The identity that each accepted connection has offered last. */
@@ -61,8 +67,11 @@ export class SecretSockets implements Sockets {
   #allowsNone = false;
 
   /** @throws {Error} when the secret is invalid */
-  constructor(source: SecretSource, handshakeTimeoutMs: number) {
+  constructor(source: SecretSource, handshakeTimeoutMs: number, hasData: boolean) {
     this.#source = source;
+    const { mistake } = parseSecrets(readSecret(source));
+    if (mistake !== null) refuseOrWarn(mistake, hasData);
+    this.#toleratesMistakes = mistake !== null;
     this.refresh();
     const pskCallback = (socket: tls.TLSSocket, identity: string): Buffer | null => {
       this.#offers.set(socket, identity);
@@ -87,7 +96,8 @@ export class SecretSockets implements Sockets {
   refresh(): void {
     const text = readSecret(this.#source);
     if (text === this.#text) return;
-    const { secrets, allowsNone } = parseSecrets(text);
+    const { secrets, allowsNone, mistake } = parseSecrets(text);
+    if (mistake !== null && !this.#toleratesMistakes) throw new Error(mistake);
     const [first, ...others] = secrets;
     const keys = [keyFrom(first), ...others.map(keyFrom)] as const;
     const plain = allowsNone ? [{ ...plainSockets.dials[0], distrust: () => this.#distrustOfPlain() }] : [];
@@ -139,6 +149,13 @@ export class SecretSockets implements Sockets {
   }
 }
 
+/** Earlier releases took such a text. Its correction is another key, with which the peers would lock this node out. */
+function refuseOrWarn(mistake: string, hasData: boolean): void {
+  if (hasData) return warn("RXRAFT_SUSPICIOUS_SECRET", `${mistake}. This node uses the text as it is. ${ROTATION}`);
+  const allowed = `${SECRET_RULE}; but ${mistake}. ${ROTATION}. An empty node can join with <new> after the first round`;
+  throw new ConfigError([{ option: "secret", value: "(hidden)", allowed }]);
+}
+
 /** OpenSSL treats a pre-shared key as a resumed session. */
 function hasUsedKey(socket: tls.TLSSocket): boolean {
   return socket.isSessionReused() && socket.getPeerX509Certificate() === undefined;
@@ -158,23 +175,31 @@ export function readSecret(source: SecretSource): string {
   return text;
 }
 
+interface Secrets {
+  readonly secrets: readonly [string, ...string[]];
+  readonly allowsNone: boolean;
+  /** Says why a secret that would work seems to be meant as something else. */
+  readonly mistake: string | null;
+}
+
 /** @throws {Error} that says what is wrong, without quoting the text */
-export function parseSecrets(text: string): { secrets: readonly [string, ...string[]]; allowsNone: boolean } {
+export function parseSecrets(text: string): Secrets {
   // Without comments, a long remark in a file would pass for a secret.
   const uncommented = text.replaceAll(/(^|\s)#.*/g, "");
   const parts = uncommented.split(/[,\r\n]/).flatMap((part) => part.trim() || []);
+  const mistakes: string[] = [];
   for (const [index, part] of parts.entries()) {
     if (part === NONE) continue;
     const name = parts.length === 1 ? "the secret" : `secret ${index + 1} of the ${parts.length} in the list`;
     const mistake = mistakeIn(part);
-    if (mistake !== null) throw new Error(`${name} ${mistake}`);
-    if (part.length < MIN_LENGTH) throw new Error(`${name} is too short`);
+    if (mistake !== null) mistakes.push(`${name} ${mistake}`);
+    if (part.length < MIN_LENGTH) throw new Error(`${name} ${mistake ?? "is too short"}`);
     if (new Set(part).size < MIN_DISTINCT_CHARACTERS) throw new Error(`${name} is easy to guess`);
   }
   const [first, ...others] = parts.filter((part) => part !== NONE);
   if (first === undefined) throw new Error(parts.length === 0 ? "the secret is empty" : `"${NONE}" is the only secret`);
   if (others.length >= MAX_SECRETS) throw new Error(`the list has more than ${MAX_SECRETS} secrets`);
-  return { secrets: [first, ...others], allowsNone: parts.includes(NONE) };
+  return { secrets: [first, ...others], allowsNone: parts.includes(NONE), mistake: mistakes[0] ?? null };
 }
 
 /** Base64 may begin with two slashes, but has no spaces. */

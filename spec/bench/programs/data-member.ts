@@ -49,8 +49,8 @@ async function openStore({ build, node, kind }: MemberTask) {
       reducer: (state, [, rows]: Action) => rows.reduce((table, row) => table.with(row.id, row), state),
       queries: { page: ({ state }, from: number) => state.range({ from, limit: ROWS_PER_ANSWER }) },
     });
-  const { openSqlite } = (await import(`${build}sqlite/index.js`)) as typeof Sqlite;
-  return openSqlite({
+  const { openDatabase } = (await import(`${build}sqlite/index.js`)) as typeof Sqlite;
+  return openDatabase({
     node,
     migrations: ["CREATE TABLE rows (id INTEGER PRIMARY KEY, edition INTEGER, text TEXT)"],
     transactions: {

@@ -1,6 +1,6 @@
 // The process of an application with `rxraft/sqlite`. The callers are in the same process.
 import { type EventOf, ofType, openSession } from "rxraft";
-import { openSqlite } from "rxraft/sqlite";
+import { openDatabase } from "rxraft/sqlite";
 import { closedLoop } from "../load.js";
 import { obey } from "../orders.js";
 import { CALLERS, ROW_BYTES, ROWS_PER_COMMAND, rowsOfCommand, TABLE, usage } from "./sqlite-rows.js";
@@ -8,8 +8,8 @@ import { CALLERS, ROW_BYTES, ROWS_PER_COMMAND, rowsOfCommand, TABLE, usage } fro
 export type SqliteOrders = typeof ORDERS;
 
 const startedAt = performance.now();
-const db = await openSqlite({
-  node: JSON.parse(process.argv[2] ?? "") as Parameters<typeof openSqlite>[0]["node"],
+const db = await openDatabase({
+  node: JSON.parse(process.argv[2] ?? "") as Parameters<typeof openDatabase>[0]["node"],
   migrations: [TABLE],
   transactions: {
     insert({ sql }, rows: Uint8Array[]) {

@@ -43,6 +43,7 @@ class Bench {
       loop: {
         suspendedAt: -Infinity,
         noticeSuspension: () => undefined,
+        publishReports: () => undefined,
         enqueue: (input) => void (typeof input === "object" && this.inputs.push(input.type)),
         report: (event) =>
           void (event.type === "SnapshotReceived"

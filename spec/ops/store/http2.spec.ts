@@ -42,10 +42,14 @@ describe("on node:http2", () => {
     const parser = createParser({
       onEvent({ data }) {
         frames.push(msgpackCodec().decode(Buffer.from(data, "base64")));
-        handler.close();
+        if (frames.length === 2) handler.close();
       },
     });
     for await (const chunk of stream) parser.feed(String(chunk));
-    expect(frames).toMatchObject([{ view }, { type: "end", error: { message: "the member is stopping" } }]);
+    expect(frames).toMatchObject([
+      { type: "greeting" },
+      { view },
+      { type: "end", error: { message: "the member is stopping" } },
+    ]);
   });
 });

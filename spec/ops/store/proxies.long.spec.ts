@@ -1,14 +1,10 @@
 import { once } from "node:events";
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { request as httpRequest, type Server } from "node:http";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
-import { setTimeout } from "node:timers/promises";
-import { findFree } from "../../../lib/cli/cluster.js";
-import { Child } from "../../support/child.js";
 import { defined } from "../../support/defined.js";
 import { ask } from "../../support/http-request.js";
+import { describeWith } from "../../support/programs.js";
+import { startProxy } from "../../support/proxies.js";
 import { ServedList, TOKENS, urlOf, when } from "../../support/served-store.js";
 
 test("14. if a proxy buffers the stream until it ends, the state still arrives, by polling", async () => {
@@ -37,18 +33,14 @@ test("14. if a proxy buffers the stream until it ends, the state still arrives, 
   expect([store.state.value, store.connection.value]).toEqual([["before", "from the member", "own"], "live"]);
 });
 
-const NGINX = process.env["NGINX"] ?? "/usr/sbin/nginx";
-const isAbsent = process.env["NGINX"] === undefined && !existsSync(NGINX);
-if (isAbsent) process.stderr.write(`skipped the tests with nginx: ${NGINX} is absent; install it, or set NGINX\n`);
-
-(isAbsent ? describe.skip : describe)("nginx with its default settings before three members", () => {
+describeWith("nginx", "nginx with its default settings before three members", () => {
   let served: ServedList;
   let servers: Server[];
   let url: string;
   beforeEach(async () => {
     served = await ServedList.open(["a", "b", "c"]);
     servers = await Promise.all(served.cluster.members.map(async (member) => (await served.serve({}, member)).server));
-    url = await startNginx(served, servers);
+    url = await startProxy("nginx", servers.map(urlOf), (cleanUp) => served.atEnd(cleanUp));
   });
   afterEach(() => served[Symbol.asyncDispose]());
 
@@ -100,33 +92,3 @@ if (isAbsent) process.stderr.write(`skipped the tests with nginx: ${NGINX} is ab
     expect(await store.read()).toHaveLength(10);
   });
 });
-
-/** Resolves with the URL once nginx answers. The paths only let it run without privileges. */
-async function startNginx(served: ServedList, servers: readonly Server[]): Promise<string> {
-  const directory = mkdtempSync(join(tmpdir(), "nginx-"));
-  const address = `127.0.0.1:${defined((await findFree(1))[0])}`;
-  const paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((kind) => `${kind}_temp_path ${kind};`);
-  // If root starts nginx, its workers would otherwise become a user who can't write to the directory.
-  const user = process.getuid?.() === 0 ? "user root;" : "";
-  writeFileSync(
-    join(directory, "nginx.conf"),
-    `${user} daemon off; pid nginx.pid; events {}
-    http {
-      access_log access.log; ${paths.join(" ")}
-      upstream members { ${servers.map((server) => `server ${new URL(urlOf(server)).host};`).join(" ")} }
-      server { listen ${address}; location /store/ { proxy_pass http://members/; } }
-    }`,
-  );
-  const nginx = new Child(NGINX, ["-p", directory, "-c", "nginx.conf", "-e", "stderr"]);
-  served.atEnd(async () => {
-    nginx.process.kill("SIGTERM");
-    await nginx.ended;
-    rmSync(directory, { recursive: true });
-  });
-  const url = `http://${address}/store`;
-  while ((await ask(`${url}/`).catch(() => null)) === null) {
-    if (nginx.process.exitCode !== null) throw new Error(`nginx has ended: ${(await nginx.ended).stderr}`);
-    await setTimeout(20);
-  }
-  return url;
-}

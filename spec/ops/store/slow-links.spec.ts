@@ -30,8 +30,9 @@ describe("a client that reads a view of 600 kB", () => {
     const response = await begin(`${url}/stream?id=0123456789abcdef&owner=test`);
     let received = "";
     response.on("data", (chunk) => (received += String(chunk))).on("error", () => undefined);
-    while (!received.includes("\n\n") && !response.closed) await served.cluster.advance(1_000);
-    return received;
+    const afterGreeting = (): string => received.slice(received.indexOf("\n\n") + 2);
+    while (!afterGreeting().includes("\n\n") && !response.closed) await served.cluster.advance(1_000);
+    return afterGreeting();
   }
 
   it("gets it whole, although that takes 80 s", async () => {

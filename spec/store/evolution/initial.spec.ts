@@ -76,6 +76,22 @@ describe("`initial` in a new cluster", () => {
     expect(cluster.states).toEqual(cluster.ids.map(() => new Set(["tea", "milk"])));
   });
 
+  it("causes no warning if a stateCodec writes other bytes each time", async () => {
+    let nonce = 0;
+    const stateCodec = {
+      encode: (words: Set<string>) => Buffer.from(JSON.stringify([(nonce += 1), ...words])),
+      decode: (bytes: Uint8Array) => new Set((JSON.parse(Buffer.from(bytes).toString()) as string[]).slice(1)),
+    };
+    const reducer = (words: Set<string>, word: string) => new Set(words).add(word);
+    const program = { initial: new Set(["tea"]), reducer, stateCodec };
+    const cluster = await RolloutCluster.started(program);
+    await cluster.dispatch("milk");
+    await cluster.rollOut(program);
+    await cluster.settle();
+    expect(cluster.states).toEqual(cluster.ids.map(() => new Set(["tea", "milk"])));
+    expect(cluster.eventsOf("InitialIgnored")).toEqual([]);
+  });
+
   it("is kept by snapshots if it exceeds a command, and the log stays whole", async () => {
     const node = { maxCommandBytes: 500 };
     const large = { todos: [], text: "x".repeat(1_000) };

@@ -1,5 +1,6 @@
 import { Interruption } from "../../../base/call.js";
 import {
+  AccessError,
   ActionRefusedError,
   ConfigError,
   FatalError,
@@ -22,6 +23,7 @@ import { isRefusal } from "../clients.js";
 import { needsOwnVersion, type TaggedCommand } from "../machines.js";
 import { Dice } from "../plan.js";
 import { errorName } from "../run.js";
+import { PROXY_REFUSAL } from "./link.js";
 import {
   type Counted,
   type Counts,
@@ -329,6 +331,7 @@ export class Application {
   /** @throws an error that the interface of a store does not name. */
   #excuse(error: unknown): null {
     if (error === GIVEN_UP || isRefusal(error)) return null;
+    if (error instanceof AccessError && error.message === PROXY_REFUSAL) return null;
     throw error;
   }
 }

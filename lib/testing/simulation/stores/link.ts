@@ -1,6 +1,6 @@
 import { Observable, type Subscriber } from "rxjs";
 import { Interruption, listen } from "../../../base/call.js";
-import { TransportError } from "../../../base/errors.js";
+import { AccessError, TransportError } from "../../../base/errors.js";
 import type { CallSignal } from "../../../base/ports.js";
 import { UnsentError } from "../../../client/links.js";
 import { msgpackCodec } from "../../../codec/index.js";
@@ -26,6 +26,8 @@ export interface Weather {
   readonly answerDelayMs: Range;
   /** How long a member waits until the client has read a frame. */
   readonly readMs: Range;
+  /** A proxy answers requests with this status. */
+  readonly status?: 401 | 403 | 429 | 502;
 }
 
 export interface ServingMember {
@@ -39,13 +41,18 @@ export interface LinkParts {
   /** The client's process. */
   readonly process: Process;
   readonly caller: Caller;
-  readonly rights: Rights;
+  /** Those of a request that begins now. */
+  readonly rights: () => Rights;
+  /** False if a proxy checks only the login of requests that write. */
+  readonly guardsReads: boolean;
   /** True if a proxy holds back all frames. */
   readonly isBuffered: boolean;
   readonly weather: () => Weather;
   /** The member that the link's address leads to now; null if nothing listens there. */
   readonly member: () => ServingMember | null;
 }
+
+export const PROXY_REFUSAL = "a proxy refuses the login";
 
 /** A client's way to a member, in virtual time. It encodes everything, so that the two share no objects. */
 export class SimulatedLink implements Link {
@@ -61,7 +68,8 @@ export class SimulatedLink implements Link {
   }
 
   call(call: Call, signal: CallSignal): Promise<Answer> {
-    const { dice, process, caller, rights, weather, member } = this.parts;
+    const { dice, process, caller, weather, member } = this.parts;
+    const rights = this.parts.rights();
     const bytes = this.#codec.encode(call);
     const copies = dice.chance(weather().duplicateRate) ? 2 : 1;
     return new Promise((resolve, reject) => {
@@ -74,6 +82,8 @@ export class SimulatedLink implements Link {
           answer(() => resolve(this.#codec.decode(encoded) as Answer));
         });
       };
+      const refusal = this.#refusal(call.type === "read" || call.type === "hello");
+      if (refusal !== null) return answer(() => reject(refusal));
       if (dice.chance(weather().resetRate)) answer(() => reject(reset()));
       for (let copy = 0; copy < copies; copy += 1)
         this.#carry("callDelayMs", () => {
@@ -85,8 +95,11 @@ export class SimulatedLink implements Link {
   }
 
   #stream(subscriber: Subscriber<Uint8Array | null>, following: Following | undefined): void {
-    const { clock, dice, caller, rights, weather, member, isBuffered } = this.parts;
+    const { clock, dice, caller, weather, member, isBuffered } = this.parts;
+    const rights = this.parts.rights();
     const send = this.#inOrder(subscriber);
+    const refusal = this.#refusal(true);
+    if (refusal !== null) return send(() => subscriber.error(refusal));
     const open = ({ run, service }: ServingMember): void => {
       let stream: OpenStream;
       try {
@@ -119,6 +132,14 @@ export class SimulatedLink implements Link {
       if (found === null) send(() => subscriber.error(new UnsentError("the connection is refused")));
       else found.run.inApplication(() => open(found));
     });
+  }
+
+  #refusal(isRead: boolean): Error | null {
+    const { status } = this.parts.weather();
+    if (status === undefined) return null;
+    if (status > 403) return new (status === 429 ? UnsentError : TransportError)(`status ${status}`);
+    if (isRead && !this.parts.guardsReads) return null;
+    return new AccessError(status === 401 ? "unauthorized" : "forbidden", PROXY_REFUSAL);
   }
 
   /** Returns a function that sends to the client. A stream keeps its order, and has no gaps. */

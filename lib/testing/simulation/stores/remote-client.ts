@@ -1,16 +1,19 @@
 import { BehaviorSubject } from "rxjs";
-import { TimeoutError } from "../../../base/errors.js";
+import { AccessError, TimeoutError, TransportError } from "../../../base/errors.js";
 import { openRemoteStore } from "../../../client/remote-store.js";
 import { newSecret } from "../../../coordination/surroundings.js";
-import { rightsOf } from "../../../remote/rights.js";
+import { type Rights, rightsOf } from "../../../remote/rights.js";
 import type { SimulatedCluster } from "../../simulated-cluster.js";
 import type { TaggedCommand } from "../machines.js";
 import { Dice, FAIR_CLOCK_RATES, type Range } from "../plan.js";
 import { Process } from "../process.js";
 import { Application } from "./application.js";
-import { type ServingMember, SimulatedLink, type Weather } from "./link.js";
+import { type LinkParts, type ServingMember, SimulatedLink, type Weather } from "./link.js";
 import { type Counted, type Counts, type ListAction, type Lists, type User, USERS, viewOf } from "./lists.js";
+import { SearchPage } from "./search-page.js";
 import type { Stores } from "./stores.js";
+
+type Access = Pick<LinkParts, "rights" | "guardsReads">;
 
 const CALM: Weather = {
   lossRate: 0,
@@ -25,6 +28,8 @@ const CALM: Weather = {
 export class RemoteClient {
   /** Null until the current process has connected. */
   application: Application | null = null;
+  /** A second store, which some processes have. */
+  page: SearchPage | null = null;
   process!: Process;
   /**
    * A machine that sleeps needs its wall clock to notice that. So a machine either sleeps, or has a wall clock that jumps
@@ -116,16 +121,38 @@ export class RemoteClient {
     const user = dice.pick(["", "", ...USERS] as const);
     const hasState = dice.chance(0.8);
     const random = (): number => dice.between([0, 1]);
-    const settings = { clock: process, random, hasState, version: 0, requestTimeoutMs: 5000, isShown: this.#isShown };
+    const onUnhandledError = (error: unknown): void =>
+      error instanceof AccessError || error instanceof TransportError
+        ? cluster.note(`${name} reports the loss of its wills`)
+        : cluster.fail(error);
+    const settings = {
+      onUnhandledError,
+      clock: process,
+      random,
+      hasState,
+      version: 0,
+      requestTimeoutMs: 5000,
+      isShown: this.#isShown,
+    };
     const host = {
       name,
       clock: process,
       isAlive: () => process.isAlive,
       isPunctual: () => !process.isPaused && cluster.clock.now() > this.#resumedAt,
     };
+    const linksOf = (access: Access): SimulatedLink[] =>
+      this.#links({ id: newSecret(random), owner: name }, access, process, dice);
+    const page = dice.chance(0.3)
+      ? new SearchPage(cluster, stores, { ...settings, hasState: true, name: `the page of ${name}` }, dice)
+      : null;
+    this.page = page;
+    page
+      ?.run(() => linksOf({ rights: () => page.rights, guardsReads: true }))
+      .catch((error: unknown) => cluster.fail(error));
+    const rights = rightsOfUser(user);
     for (;;) {
       try {
-        const links = this.#links({ id: newSecret(random), owner: name }, user, process, dice);
+        const links = linksOf({ rights: () => rights, guardsReads: false });
         const store = await openRemoteStore<Counted, TaggedCommand, Counts>(links, settings);
         this.application = new Application(cluster, stores, {
           host,
@@ -143,16 +170,9 @@ export class RemoteClient {
   }
 
   /** The addresses of three members, or one of a load balancer, which picks a member for each request. */
-  #links(caller: { id: string; owner: string }, user: User | "", process: Process, dice: Dice): SimulatedLink[] {
+  #links(caller: { id: string; owner: string }, access: Access, process: Process, dice: Dice): SimulatedLink[] {
     const { cluster, stores } = this;
-    const grant = {
-      user,
-      view: (state: Lists) => viewOf(state, user),
-      allow: ({ command }: TaggedCommand) => (command as ListAction).user === user,
-      locks: true,
-    };
-    const rights = rightsOf(user === "" ? "write" : grant);
-    const parts = { clock: cluster.clock, dice, process, caller, rights, weather: () => this.#weather };
+    const parts = { clock: cluster.clock, dice, process, caller, ...access, weather: () => this.#weather };
     const isBuffered = dice.chance(0.15);
     const memberAt = (place: number): ServingMember | null => {
       const { members } = cluster;
@@ -165,6 +185,16 @@ export class RemoteClient {
       (place) => new SimulatedLink(`member ${place}`, { ...parts, isBuffered, member: () => memberAt(place) }),
     );
   }
+}
+
+function rightsOfUser(user: User | ""): Rights {
+  if (user === "") return rightsOf("write");
+  return rightsOf({
+    user,
+    view: (state: Lists) => viewOf(state, user),
+    allow: ({ command }: TaggedCommand) => (command as ListAction).user === user,
+    locks: true,
+  });
 }
 
 type ClientFault = (client: RemoteClient, dice: Dice) => void | Promise<void>;
@@ -187,5 +217,10 @@ export const CLIENT_FAULTS: Readonly<Record<string, ClientFault>> = {
   "has slow calls": (client, dice) => client.suffer({ callDelayMs: [0, dice.pick([200, 2500])] }, [100, 3000]),
   "gets late answers": (client, dice) =>
     client.suffer({ answerDelayMs: [50, dice.pick([200, 1000])], lossRate: dice.pick([0, 0.4]) }, [100, 3000]),
+  "is refused by a proxy": (client, dice) =>
+    client.suffer({ status: dice.pick([401, 403, 429, 502] as const) }, [100, 3000]),
+  "has another user in its page": ({ page }) => {
+    if (page !== null) page.user = page.user === "ann" ? "bob" : "ann";
+  },
   "reads slowly": (client) => client.suffer({ readMs: [100, 3000] }, [100, 3000]),
 };

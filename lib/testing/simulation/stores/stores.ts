@@ -17,6 +17,7 @@ import type { ServingMember } from "./link.js";
 import type { Counted, Counts } from "./lists.js";
 import { type ListsMachine, Programs } from "./programs.js";
 import { CLIENT_FAULTS, RemoteClient } from "./remote-client.js";
+import { QUERIES } from "./search-page.js";
 import { Time } from "./time.js";
 
 type MemberStore = ReplicatedStore<Counted, TaggedCommand, Counts>;
@@ -97,6 +98,7 @@ export class Stores {
     const backlog = (): string | null =>
       [
         ...this.#clients.map(({ name, application }) => (application ? application.backlog : `${name} can't connect`)),
+        ...this.#clients.map(({ page }) => page?.backlog ?? null),
         ...members().map(({ application }) => application.backlog),
       ].find((text) => text !== null) ?? null;
     await this.#await(backlog);
@@ -106,6 +108,7 @@ export class Stores {
     await this.#await(() => this.programs.missingEntry, SETTLE_MS + this.retrialMs);
     await this.time?.prove(members(), this.#clients[0]?.application);
     await this.#await(backlog);
+    for (const { page } of this.#clients) void page?.stop();
     let running = this.#clients.length;
     for (const { application } of this.#clients) void application?.stop().then(() => (running -= 1));
     await this.#await(() => (running > 0 ? "a client does not stop" : this.locks.hasClaims ? "a claim is left" : null));
@@ -136,6 +139,7 @@ export class Stores {
       random: () => dice.between([0, 1]),
       maxPendingBytes: 16 << 10,
       hasSessionCodec: true,
+      queries: QUERIES,
     });
     const service = new StoreService({
       desk: requireDesk(store.metrics),

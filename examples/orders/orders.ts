@@ -1,0 +1,58 @@
+/** Everything that the service writes and reads. A transaction may run twice, so it touches only the database. */
+import { and, desc, eq, lt } from "drizzle-orm";
+import type { BetterSQLite3Database } from "drizzle-orm/better-sqlite3";
+import type { QueryContext, TransactionContext } from "rxraft/sqlite";
+import type * as schema from "./schema.js";
+import { type Order, orders, outbox, tabs } from "./schema.js";
+
+type Orm = BetterSQLite3Database<typeof schema>;
+type Writing = TransactionContext<Orm>;
+type Reading = QueryContext<Orm>;
+
+const PAY_WITHIN_MS = Number(process.env.PAY_WITHIN_MS ?? 15 * 60_000);
+const KEEP_CANCELLED_MS = 30 * 24 * 3_600_000;
+
+export const transactions = {
+  place({ orm, now, at }: Writing, item: string): Order {
+    const order = orm.insert(orders).values({ item, status: "unpaid", placedAt: now }).returning().get();
+    at(`expire/${order.id}`, now + PAY_WITHIN_MS, ["expire", order.id]);
+    return order;
+  },
+  pay({ orm, cancel }: Writing, id: string): Order {
+    cancel(`expire/${id}`);
+    return settle(orm, id, "paid");
+  },
+  expire({ orm }: Writing, id: string): void {
+    settle(orm, id, "cancelled");
+  },
+  delivered({ orm }: Writing, id: number): void {
+    orm.delete(outbox).where(eq(outbox.id, id)).run();
+  },
+  purge({ orm, now }: Writing): void {
+    const isOld = and(eq(orders.status, "cancelled"), lt(orders.placedAt, now - KEEP_CANCELLED_MS));
+    orm.delete(orders).where(isOld).run();
+  },
+  arrive({ orm, client, user, whenGone }: Writing): void {
+    orm.insert(tabs).values({ client, user }).onConflictDoNothing().run();
+    whenGone(`tab/${client}`, ["leave", client]);
+  },
+  leave({ orm }: Writing, client: number): void {
+    orm.delete(tabs).where(eq(tabs.client, client)).run();
+  },
+};
+
+export const queries = {
+  newest: ({ orm }: Reading) => orm.select().from(orders).orderBy(desc(orders.placedAt)).limit(20).all(),
+  order: ({ orm }: Reading, id: string) => orm.select().from(orders).where(eq(orders.id, id)).get(),
+  online: ({ orm }: Reading) => orm.selectDistinct({ user: tabs.user }).from(tabs).orderBy(tabs.user).all(),
+  nextMessage: ({ orm }: Reading) => orm.select().from(outbox).orderBy(outbox.id).limit(1).get(),
+};
+
+/** The new status and the message for the webhook are committed together. */
+function settle(orm: Orm, id: string, status: "paid" | "cancelled"): Order {
+  const isUnpaid = and(eq(orders.id, id), eq(orders.status, "unpaid"));
+  const [order] = orm.update(orders).set({ status }).where(isUnpaid).returning().all();
+  if (order === undefined) throw new Error(`there is no unpaid order ${id}`);
+  orm.insert(outbox).values({ order }).run();
+  return order;
+}

@@ -1,0 +1,48 @@
+/// <reference lib="dom" />
+/** The page of server.ts: the newest orders and who is online, both live. */
+import { connect, type StoreOf } from "rxraft/client";
+import type { Order } from "./schema.js";
+import type { handler } from "./server.js";
+
+const find = (selector: string) => document.querySelector(selector) as HTMLElement;
+const showProblem = (error: unknown) => find("[role=alert]").replaceChildren(String(error));
+addEventListener("error", ({ error }) => showProblem(error));
+
+const user = new URLSearchParams(location.search).get("user") ?? "ada";
+const store: StoreOf<typeof handler> = await connect("/store", { token: user, state: false, presence: ["arrive"] });
+
+store.connection.subscribe({
+  next: (now) => find("[role=status]").replaceChildren(now === "live" ? "Live" : "Reconnecting…"),
+  error: showProblem,
+});
+store.follow("newest").subscribe({
+  next: (orders) => find("tbody").replaceChildren(...orders.map(rowOf)),
+  error: showProblem,
+});
+store.follow("online").subscribe({
+  next: (tabs) => find("#online").replaceChildren(`Online: ${tabs.map(({ user }) => user).join(", ")}`),
+  error: showProblem,
+});
+
+// A draft keeps its key until it is edited. So it is ordered once, however often the user submits it.
+const input = find("input") as HTMLInputElement;
+const newKey = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
+let draftKey = newKey();
+input.oninput = () => (draftKey = newKey());
+find("form").onsubmit = (event) => {
+  event.preventDefault();
+  showProblem("");
+  const key = draftKey;
+  store.dispatch(["place", input.value], { key }).then(() => {
+    if (key === draftKey) input.value = "";
+  }, showProblem);
+};
+find("form").hidden = false;
+
+function rowOf({ id, item, status, placedAt }: Order): HTMLElement {
+  const pay = Object.assign(document.createElement("button"), { textContent: "Pay", hidden: status !== "unpaid" });
+  pay.onclick = () => store.dispatch(["pay", id]).catch(showProblem);
+  const row = Object.assign(document.createElement("tr"), { className: status });
+  for (const content of [item, new Date(placedAt).toLocaleTimeString(), status, pay]) row.insertCell().append(content);
+  return row;
+}

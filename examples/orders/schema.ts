@@ -1,0 +1,28 @@
+/** After a change, run this here: npx drizzle-kit generate --dialect sqlite --schema schema.ts */
+import { randomUUID } from "node:crypto";
+import { index, integer, sqliteTable, text } from "drizzle-orm/sqlite-core";
+
+export const orders = sqliteTable(
+  "orders",
+  {
+    id: text().primaryKey().$defaultFn(randomUUID),
+    item: text().notNull(),
+    status: text({ enum: ["unpaid", "paid", "cancelled"] }).notNull(),
+    placedAt: integer("placed_at").notNull(),
+  },
+  (table) => [index("orders_by_time").on(table.placedAt)],
+);
+
+export type Order = typeof orders.$inferSelect;
+
+/** The orders that the webhook has still to hear of. */
+export const outbox = sqliteTable("outbox", {
+  id: integer().primaryKey({ autoIncrement: true }),
+  order: text({ mode: "json" }).$type<Order>().notNull(),
+});
+
+/** The open pages. */
+export const tabs = sqliteTable("tabs", {
+  client: integer().primaryKey(),
+  user: text().notNull(),
+});

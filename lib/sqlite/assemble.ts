@@ -1,0 +1,84 @@
+import { join } from "node:path";
+import { systemClock } from "../base/ports.js";
+import { onDiskInParts } from "../engine/databases/on-disk.js";
+import { memoryShares } from "../engine/options.js";
+import { assembleStore } from "../open.js";
+import { userPath } from "../storage/user-path.js";
+import type { Queries } from "../store/queries/interface.js";
+import { type Reduced, shortenedForKey } from "../store/replicated-machine.js";
+import type { Hosting } from "../store/sessions/hosting.js";
+import { loadDriver } from "./driver.js";
+import { isEffectEntry } from "./effects/entries.js";
+import { actionCodec, callOf, isMigration, outcomeCodec, valueCodec, versionOf } from "./entries.js";
+import { SqliteMachine } from "./machine.js";
+import type { Member, MemberParts } from "./member.js";
+import type { CommonOptions, OnCreated } from "./options.js";
+import type { MemberProgram, SqliteState } from "./program.js";
+import { SqliteStore } from "./store.js";
+
+/** What `openDatabase` and `openSqlite` differ in. */
+interface Kind {
+  readonly program: MemberProgram;
+  readonly memberOf: (parts: MemberParts) => Member;
+  /** Where the database is. Default: `state` in the node's `dataDir`. */
+  readonly directory?: string | undefined;
+}
+
+/** Creates and starts the store of a member. The options must have been checked. */
+export async function openMember(
+  options: CommonOptions & { readonly queries?: Queries },
+  onCreated: OnCreated | undefined,
+  { program, memberOf, directory = join(userPath("dataDir", options.node.dataDir), "state") }: Kind,
+): Promise<SqliteStore> {
+  const { node } = options;
+  const wallTime = (): number => (node.clock ?? systemClock).wallTime();
+  const machine = new SqliteMachine({
+    driver: loadDriver(),
+    directory,
+    program,
+    wallTime,
+    compares: node.compare !== false,
+  });
+  let member!: Member; // exists as soon as the node does
+  const hosting: Hosting<Reduced> = {
+    timers: machine.timers,
+    evolves: false,
+    // A stamp needs format 3, which a member that runs the example may never reach.
+    needsStamp: (command) => machine.rules !== "example" || isMigration(command) || isEffectEntry(command),
+    shortened: shortenedForKey,
+    gateFor(host) {
+      const { maxPendingBytes } = memoryShares(node);
+      return (member = memberOf({
+        host,
+        machine,
+        program,
+        maxPendingBytes,
+        hasSnapshotPolicy: node.snapshotPolicy !== null,
+      }));
+    },
+    fireDue: async (limit, limits) => member.fireDue?.(limit, limits) ?? null,
+    noteBasis: (basis, isStale) => member.noteBasis?.(basis, isStale),
+  };
+  // The store proposes actions, and the machine makes entries of them.
+  const parts = await assembleStore<SqliteState, never>(options as never, onCreated, {
+    machine: Object.assign(onDiskInParts(machine, machine), { hosting }) as never,
+    resultCodec: outcomeCodec,
+    version: program.migrations.length,
+    // After the changeover, no entry stops an older program.
+    versionOf: (command) => (machine.logsEffects ? 0 : versionOf(program, command)),
+    check: () => member.start?.(),
+  });
+  const { current, exceptions, sql, access } = machine;
+  const hasContext = program.logsEffects === true;
+  return new SqliteStore(
+    {
+      ...parts,
+      reduced: { current, exceptions, resultCodec: valueCodec, isFrozen: true, hasContext },
+      actionCodec: actionCodec as never,
+      commandOf: (action, user) => callOf(program, action, user),
+      queryContext: (user) => (hasContext ? { sql, orm: access.orm, user } : { sql, user }),
+      answersVersion: () => Math.min(machine.version, program.migrations.length),
+    },
+    { program, machine, member, clock: parts.clock, requestTimeoutMs: parts.requestTimeoutMs },
+  );
+}

@@ -1,0 +1,28 @@
+import type { Sql } from "../program.js";
+import { OrmConnection } from "./orm-connection.js";
+import { type Execute, tagMaker } from "./statements.js";
+
+/** Gives the application's code its `sql` and its ORM. Both outlast a restore of the database. */
+export class Access {
+  /** For queries. */
+  readonly sql: Sql;
+  /** Writes while a transaction runs, and otherwise only reads. */
+  readonly orm: unknown;
+  private readonly tagOf = tagMaker();
+  private transaction: Execute | null = null;
+
+  constructor(read: Execute, makeOrm: ((connection: never) => unknown) | undefined) {
+    const execute: Execute = (text, values, shape) => (this.transaction ?? read)(text, values, shape);
+    this.sql = this.tagOf(read);
+    this.orm = makeOrm?.(new OrmConnection({ execute, isInTransaction: () => this.transaction !== null }) as never);
+  }
+
+  inTransaction<T>(execute: Execute, code: (sql: Sql, orm: unknown) => T): T {
+    this.transaction = execute;
+    try {
+      return code(this.tagOf(execute), this.orm);
+    } finally {
+      this.transaction = null;
+    }
+  }
+}

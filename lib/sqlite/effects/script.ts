@@ -1,0 +1,35 @@
+/** Which statements of a migration run. Logged migrations depend on this, so a rule may only turn a refusal into a success. */
+import { checkBeginning, statementsOf, wordsOf } from "../syntax.js";
+
+/** They tune the file or the connection, which rxraft manages, or only report something. */
+const IGNORED_PRAGMAS = [
+  "ANALYSIS_LIMIT|AUTO_VACUUM|BUSY_TIMEOUT|CACHE_SIZE|ENCODING|INCREMENTAL_VACUUM|INTEGRITY_CHECK|JOURNAL_MODE",
+  "JOURNAL_SIZE_LIMIT|LOCKING_MODE|MMAP_SIZE|OPTIMIZE|PAGE_SIZE|QUICK_CHECK|SYNCHRONOUS|TEMP_STORE",
+  "WAL_AUTOCHECKPOINT|WAL_CHECKPOINT|WRITABLE_SCHEMA",
+].join("|");
+
+const IGNORED = [
+  /^(BEGIN|COMMIT|END)( DEFERRED| IMMEDIATE| EXCLUSIVE)?( TRANSACTION)?$/, // a migration is one transaction anyway
+  /^VACUUM$/,
+  new RegExp(`^PRAGMA (MAIN \\. )?(${IGNORED_PRAGMAS})( [=(].*)?$`),
+  /^CREATE TABLE IF NOT EXISTS SQLITE_SEQUENCE$/, // in the output of `.dump`
+];
+
+const ALSO_ALLOWED =
+  /^(ANALYZE|REINDEX|SAVEPOINT|RELEASE|ROLLBACK TO|PRAGMA (MAIN \. )?(USER_VERSION|APPLICATION_ID|LEGACY_ALTER_TABLE))\b/;
+
+/** @throws if a statement is not allowed. */
+export function statementsToRun(migration: string): string[] {
+  return statementsOf(migration).filter((statement) => {
+    const beginning = beginningOf(statement);
+    if (IGNORED.some((pattern) => pattern.test(beginning))) return false;
+    if (!ALSO_ALLOWED.test(beginning)) checkBeginning(statement, "migration");
+    return true;
+  });
+}
+
+function beginningOf(statement: string): string {
+  const words: string[] = [];
+  for (const word of wordsOf(statement)) if (words.push(word) === 6) break;
+  return words.join(" ");
+}

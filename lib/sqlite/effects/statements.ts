@@ -1,0 +1,121 @@
+/** Runs statements by their text, for the tag `sql` and for an ORM. */
+import type { Statement } from "better-sqlite3";
+import type { Database } from "../driver.js";
+import type { Sql } from "../program.js";
+import { checkTemplate } from "../sql.js";
+import { checkBeginning, wordsOf } from "../syntax.js";
+
+/**
+ * @param values as the driver takes them: one for each `?`, and at most one object for the named parameters.
+ */
+export type Execute = (text: string, values: readonly unknown[], shape?: Shape) => Executed;
+
+export interface Shape {
+  /** Makes each row an array. */
+  readonly isRaw?: boolean;
+  /** The caller needs only the first row. */
+  readonly isFirstEnough?: boolean;
+  /** The caller needs `lastInsertRowid` even if the statement has rows. */
+  readonly needsRowid?: boolean;
+}
+
+export interface Executed {
+  readonly rows: unknown[];
+  readonly changes: number;
+  readonly lastInsertRowid: number | bigint;
+}
+
+/** Bounds the prepared statements: each counts as its text, and at least as `ofOne`. */
+const CACHED_CHARACTERS = { all: 1 << 20, ofOne: 1 << 10 };
+
+/** Prepares each text once. An ORM makes new texts without end, so the oldest are dropped. */
+export class StatementCache<T> {
+  private readonly cached = new Map<string, T>();
+  private characters = 0;
+
+  constructor(private readonly prepare: (text: string) => T) {}
+
+  get(text: string): T {
+    const known = this.cached.get(text);
+    if (known !== undefined) return known;
+    const prepared = this.prepare(text);
+    this.cached.set(text, prepared);
+    this.characters += Math.max(text.length, CACHED_CHARACTERS.ofOne);
+    for (const oldest of this.cached.keys()) {
+      if (this.characters <= CACHED_CHARACTERS.all) break;
+      this.cached.delete(oldest);
+      this.characters -= Math.max(oldest.length, CACHED_CHARACTERS.ofOne);
+    }
+    return prepared;
+  }
+}
+
+/** Runs the statements of queries. */
+export function readerOf(db: Database): Execute {
+  const statements = new StatementCache((text) => {
+    const isExplanation = explains(text);
+    if (!isExplanation) checkBeginning(text, "query");
+    const statement = db.prepare(text).safeIntegers();
+    if (!statement.readonly && !isExplanation) throw new Error("a query can't write; use a transaction");
+    return statement;
+  });
+  return (text, values, shape) => execute(statements.get(text), values, shape);
+}
+
+/** @throws for `EXPLAIN PRAGMA`, because merely preparing it may change a setting. */
+export function explains(text: string): boolean {
+  const [first, second = "", , fourth = ""] = wordsOf(text);
+  if (first === "EXPLAIN") checkBeginning(second === "QUERY" ? fourth : second, "transaction");
+  return first === "EXPLAIN";
+}
+
+/** The statement must have `safeIntegers`. */
+export function execute(statement: Statement, values: readonly unknown[], shape: Shape = {}): Executed {
+  if (!statement.reader) {
+    const { changes, lastInsertRowid } = statement.run(...values);
+    return { rows: [], changes, lastInsertRowid: narrowed(lastInsertRowid as bigint) };
+  }
+  statement.raw(shape.isRaw === true);
+  const stopsEarly = shape.isFirstEnough === true && statement.readonly;
+  const rows = stopsEarly ? [statement.get(...values)].filter((row) => row !== undefined) : statement.all(...values);
+  for (const row of rows as Record<string, unknown>[])
+    for (const column in row) if (typeof row[column] === "bigint") row[column] = narrowed(row[column]);
+  const lastInsertRowid = shape.needsRowid === true ? lastRowidOf(statement.database) : 0;
+  return { rows, changes: statement.readonly ? 0 : rows.length, lastInsertRowid };
+}
+
+/** Makes the tags of one database. They share the texts of their templates. */
+export function tagMaker(): (run: Execute) => Sql {
+  const texts = new WeakMap<TemplateStringsArray, string>();
+  return (run) =>
+    <Row>(template: TemplateStringsArray, ...values: unknown[]): Row[] => {
+      let text = texts.get(template);
+      if (text === undefined) texts.set(template, (text = textOf(template)));
+      return run(text, values.map(bindable)).rows as Row[];
+    };
+}
+
+/** Returns the value as the log gets it. Bytes are copied, because the transaction may change them afterwards. */
+export function bindable(value: unknown): unknown {
+  if (value === null || value === undefined) return null;
+  if (typeof value === "string" || typeof value === "number" || typeof value === "bigint") return value;
+  if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength).slice();
+  throw new TypeError("SQLite3 can only bind numbers, strings, bigints, buffers, and null");
+}
+
+/** The function of SQL is replaced, but the driver tells the rowid after any `run`. */
+function lastRowidOf(db: Database): number | bigint {
+  return narrowed(db.prepare("SELECT 1").safeIntegers().run().lastInsertRowid as bigint);
+}
+
+function textOf(template: TemplateStringsArray): string {
+  const problem = checkTemplate(template);
+  if (problem !== null) throw new SyntaxError(problem);
+  return template.join("?");
+}
+
+/** An integer is a number, unless that would round it. */
+function narrowed(integer: bigint): number | bigint {
+  const number = Number(integer);
+  return Number.isSafeInteger(number) ? number : integer;
+}

@@ -1,0 +1,91 @@
+import type { World } from "./world.js";
+
+export interface Disturbance {
+  /** For an ability that the disturbance may hurt: the errors that it may report. All others must not notice it. */
+  readonly costs?: Readonly<Record<string, readonly string[]>>;
+  /** True if `connection` must stay live throughout. */
+  readonly staysLive?: true;
+  /** Resolves when the disturbance is over. */
+  strike(world: World): Promise<void>;
+}
+
+const during =
+  (ms: number, changes: Partial<World["conditions"]>) =>
+  async ({ conditions, cluster }: World): Promise<void> => {
+    const before = { ...conditions };
+    Object.assign(conditions, changes);
+    await cluster.clock.advance(ms);
+    Object.assign(conditions, before);
+  };
+
+/** A call that is refused fails at once. */
+const REFUSED = { query: ["AccessError"], dispatch: ["AccessError"], schedules: ["AccessError"] };
+
+export const DISTURBANCES = {
+  "another member for each request": { staysLive: true, strike: during(35_000, { isBalanced: true }) },
+  "connections that die in silence": {
+    async strike({ conditions, cluster: { clock } }) {
+      conditions.latencyMs = 300; // so that calls are under way too
+      await clock.advance(2_000);
+      Object.assign(conditions, { severedAt: clock.now(), latencyMs: 1 });
+    },
+  },
+  "a passing 401": { costs: REFUSED, strike: during(4_000, { status: 401 }) },
+  "a passing 403": { costs: REFUSED, strike: during(4_000, { status: 403 }) },
+  "a passing 429": { strike: during(3_500, { status: 429 }) },
+  "a passing 502": { strike: during(4_000, { status: 502 }) },
+  "a change of login": {
+    staysLive: true,
+    costs: { locks: ["LockLostError"], jobs: ["LockLostError"], schedules: ["LockLostError"], presence: [] },
+    async strike({ conditions, cluster }) {
+      conditions.user = "bob";
+      await cluster.clock.advance(5_000);
+    },
+  },
+  "an outage": {
+    costs: {
+      query: ["TimeoutError"],
+      dispatch: ["TimeoutError", "ProposalIndeterminateError"],
+      locks: ["LockLostError", "TimeoutError"],
+      jobs: ["LockLostError", "TimeoutError"],
+      schedules: ["LockLostError", "TimeoutError"],
+    },
+    async strike({ cluster }) {
+      for (const id of cluster.ids) cluster.crash(id);
+      await cluster.clock.advance(20_000);
+      for (const id of cluster.ids) await cluster.start(id);
+      await cluster.clock.advance(10_000); // the claims of lost locks last for their TTL
+    },
+  },
+  "a frozen member": {
+    async strike(world) {
+      const { cluster } = world;
+      for (const id of cluster.ids) {
+        const resume = cluster.member(id).clock.pause();
+        cluster.network.isolate(id);
+        await during(12_000, { frozen: id })(world);
+        resume();
+        cluster.network.heal();
+        await cluster.clock.advance(3_000);
+      }
+    },
+  },
+  "a slow link": { staysLive: true, strike: during(20_000, { latencyMs: 400, bytesPerMs: 16 }) },
+  "slow commits": {
+    async strike({ cluster }) {
+      cluster.syncMs = 1_500;
+      await cluster.clock.advance(20_000);
+      cluster.syncMs = 0;
+    },
+  },
+  "a rolling restart": {
+    async strike({ cluster }) {
+      for (const id of cluster.ids) {
+        cluster.crash(id);
+        await cluster.clock.advance(3_000);
+        await cluster.start(id);
+        await cluster.clock.advance(3_000);
+      }
+    },
+  },
+} satisfies Record<string, Disturbance>;
