@@ -1,4 +1,5 @@
 import { AsyncLocalStorage } from "node:async_hooks";
+import { createRequire } from "node:module";
 import { setFlagsFromString } from "node:v8";
 import vm from "node:vm";
 import { TestEnvironment } from "jest-environment-node";
@@ -57,5 +58,15 @@ export default class Environment extends TestEnvironment {
     await super.teardown();
     for (const storage of storages) storage.disable();
     storages.clear();
+    resetSqliteErrors();
   }
+}
+
+/**
+ * A worker loads the native part of better-sqlite3 once, and that keeps the `SqliteError` of the first test file. In
+ * later files, its errors would not be instances of `Error`, and `rejects.toThrow` would not accept them.
+ */
+function resetSqliteErrors(): void {
+  for (const [path, module] of Object.entries(createRequire(__filename).cache))
+    if (path.endsWith("better_sqlite3.node")) (module?.exports as { isInitialized: boolean }).isInitialized = false;
 }

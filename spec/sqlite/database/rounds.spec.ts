@@ -12,7 +12,7 @@ import { saveBackup } from "../../../lib/recovery/index.js";
 import { Turns } from "../../../lib/sqlite/effects/turns.js";
 import { type TransactionContext, TransactionRefusedError } from "../../../lib/sqlite/index.js";
 import { MAX_KEYS } from "../../../lib/store/sessions/terms.js";
-import { openTestDatabases } from "../../../lib/testing/index.js";
+import { openTestDatabases, type TestCluster } from "../../../lib/testing/index.js";
 import { defined } from "../../support/defined.js";
 import { recorded } from "../../support/recorded.js";
 import { clusters, PATIENT } from "../members.js";
@@ -37,6 +37,13 @@ function counting() {
   };
 }
 
+/** All members try to log the migration, and the losers line up for a turn. Waits until they have passed it on. */
+async function withEmptyLine<Db extends { migrate(version: number): Promise<void> }>(test: TestCluster<Db>) {
+  await Promise.all(test.members.map((db) => db.migrate(1)));
+  await test.advance(200);
+  return test.leader();
+}
+
 describeWithSqlite("the rounds of openDatabase", () => {
   const [cluster, emptyDirectory] = [clusters(), scratchDirectories()];
 
@@ -59,7 +66,7 @@ describeWithSqlite("the rounds of openDatabase", () => {
       ...program,
       node: { electionTimeoutMinMs: 10_000, electionTimeoutMaxMs: 20_000 },
     });
-    const db = await test.leader();
+    const db = await withEmptyLine(test);
     const { index } = await db.dispatch(["next"]);
     test.network.setFaults({ delayMs: [1_500, 1_500] });
     const [result] = await Promise.all([db.run("next"), test.advance(8_000)]);
@@ -68,7 +75,7 @@ describeWithSqlite("the rounds of openDatabase", () => {
 
   it("keep the order of calls that wait behind others for longer than one attempt", async () => {
     await using test = await openTestDatabases(PROGRAM);
-    const db = await test.leader();
+    const db = await withEmptyLine(test);
     await db.run("add", "first");
     test.network.setFaults({ delayMs: [40, 40] });
     const calls: Promise<unknown>[] = [];
@@ -87,7 +94,7 @@ describeWithSqlite("the rounds of openDatabase", () => {
 
   it("keep the place of an attempt that times out behind a round, and call its outcome unknown", async () => {
     await using test = await openTestDatabases(PROGRAM);
-    const db = await test.leader();
+    const db = await withEmptyLine(test);
     await db.run("add", "first");
     test.network.setFaults({ delayMs: [100, 100] });
     const slow = db.run("add", "slow");
@@ -170,7 +177,7 @@ describeWithSqlite("the rounds of openDatabase", () => {
 
   it("go on within the bound if the member whose turn it is falls silent, and keep a shorter time limit meanwhile", async () => {
     await using test = await openTestDatabases(PROGRAM);
-    const leader = await test.leader();
+    const leader = await withEmptyLine(test);
     const slow = defined(test.members.find((db) => db !== leader));
     await leader.run("add", "first");
     test.network.setFaults({ delayMs: [100, 100] }, { from: leader.node.id, to: slow.node.id });
