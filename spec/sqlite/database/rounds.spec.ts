@@ -203,6 +203,8 @@ describeWithSqlite("the rounds of openDatabase", () => {
     const results = await Promise.all(all.map((db) => db.dispatch(["next"], { key: db.node.id })));
     // Goes on until a call has run twice, and so has left a stale entry.
     do {
+      await all[0].run("next"); // the others pass their turns; members in the line would never collide
+      await Promise.all(all.map((db) => db.read()));
       next.mockClear();
       await Promise.all(all.map((db) => db.run("next")));
     } while (next.mock.calls.length === all.length);
