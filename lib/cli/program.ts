@@ -303,7 +303,7 @@ function restoreCommand(): Command {
       parsed(parsePeers),
     )
     .requiredOption("--data <directory>", "data directory of this node; it must hold no data")
-    .option("--cluster-id <id>", "name of the new cluster", parsed(parseId), "rxraft")
+    .option("--cluster-id <id>", "the clusterId with which the nodes will start", parsed(parseId), "rxraft")
     .addOption(lockWaitOption())
     .addOption(optionOf(OPTIONS.yes))
     .addHelpText("after", RESTORE_HELP);

@@ -51,7 +51,9 @@ export async function restore(file: string, flags: RestoreFlags, io: Dialogue): 
   const { id, clusterId, peers, data, yes } = flags;
   const node = { id, clusterId, peers: nodesOf(peers), dataDir: data };
   await restoreBackup(file, { ...node, ...asking(io, yes), ...lockWaitOf(flags) }).catch(fail);
-  io.terminal.line("The backup is restored. Start all nodes with the same --peers.");
+  io.terminal.line(
+    `The backup is restored. Start all nodes with the same --peers, and with the clusterId "${clusterId}". If they use another, delete the new directory, and restore again with --cluster-id.`,
+  );
   return EXIT.ok;
 }
 

@@ -273,6 +273,7 @@ export async function restoreBackup(file: string, options: RestoreOptions): Prom
   const statement = [
     `Node ${id} in ${dataDir} begins a new cluster with the state of ${file}.`,
     `The backup was taken at ${takenAt}. It ends with entry ${last.index} of term ${last.term}.`,
+    `Its clusterId is "${clusterId}". If your nodes run with another, give that as --cluster-id, or as the option clusterId.`,
     "LOST: every write after this entry. If a node still has newer data, rxraft recover --lost-majority loses less.",
     "Stop all nodes of the old cluster first.",
     ...howOthersJoin(others),

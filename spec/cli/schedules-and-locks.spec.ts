@@ -48,6 +48,19 @@ it("`reset-schedule` says when the schedule goes on, or that there is none", asy
   expect(await reset("report")).toMatchObject({ code: 1, error: expect.stringContaining("node-cron/<name>") });
 });
 
+it("`restore` prints the clusterId, and both it and a node with another one point to --cluster-id", async () => {
+  const [dataDir, lines] = [join(root, "named"), [] as string[]];
+  const terminal = { line: (text: string) => lines.push(text) };
+  const flags = { id: "a", peers: { a: { address: "127.0.0.1:1", http: null } }, clusterId: "rxraft", yes: true };
+  await restore(backupOfFormat0, { ...flags, data: dataDir }, { terminal, notes: terminal } as never);
+  expect(lines.filter((line) => /clusterId.* "rxraft".*--cluster-id/.test(line))).toHaveLength(2);
+
+  const http = { host: "127.0.0.1", port: 0 };
+  await expect(openKvServer({ id: "a", clusterId: "orders", listen: "127.0.0.1:0", http, dataDir })).rejects.toThrow(
+    "restore into an empty one with --cluster-id orders",
+  );
+});
+
 it("`restore` says how long no lock is granted, and a reset does not raise the restored cluster's format", async () => {
   const [file, lines] = [join(root, "backup"), [] as string[]];
   await fixture.run("backup", [file], [cluster.url()]);

@@ -293,9 +293,10 @@ export function randomIncarnation(): Incarnation {
 export function checkIdentity(found: StorageIdentity, wanted: StorageIdentity, directory: string): void {
   for (const key of ["clusterId", "nodeId"] as const) {
     if (found[key] === wanted[key]) continue;
+    const ofRestore = `. If rxraft restore has just made the directory, restore into an empty one with --cluster-id ${wanted.clusterId}`;
     throw new StorageError(
       "open",
-      `${directory} belongs to ${key} ${found[key]}, not ${wanted[key]}; correct the ${key} if this is the node's data, or else give this node a directory of its own`,
+      `${directory} belongs to ${key} ${found[key]}, not ${wanted[key]}; correct the ${key} if this is the node's data, or else give this node a directory of its own${key === "clusterId" ? ofRestore : ""}`,
     );
   }
 }
