@@ -29,6 +29,7 @@ export { RaftError } from "./base/errors.js";
 export type { OpenReplicatedOptions } from "./open.js";
 export type { Connection, Dispatched, DispatchOptions, RemoteStore, StoreOf } from "./store/interface.js";
 export type { ActionsOptions, CommittedAction, ReplicatedNode } from "./store/store.js";
+export type { Transition } from "./store/transitions.js";
 export { proposeTo, type Proposed, type Proposer, type ProposeToOptions } from "./store/propose-to.js";
 
 // # Locks, jobs and schedules

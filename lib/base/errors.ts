@@ -107,8 +107,8 @@ export class SessionExpiredError extends RaftError {
 }
 
 /**
- * The reducer of a replicated store refused an action: it threw an exception or returned no state. The action is in the
- * log, but did not change the state. `cause` is the reducer's exception.
+ * A store refused an action: its reducer or transaction threw an exception, or the reducer returned no state. The action
+ * is in the log, but did not change the state. `cause` is the exception.
  */
 export class ActionRefusedError extends RaftError {
   override readonly name = "ActionRefusedError";
@@ -118,7 +118,7 @@ export class ActionRefusedError extends RaftError {
     readonly reason: string,
     options?: ErrorOptions,
   ) {
-    super(`the reducer refused the action: ${reason}`, options);
+    super(`the action was refused: ${reason}`, options);
   }
 }
 

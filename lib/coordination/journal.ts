@@ -128,6 +128,12 @@ export class Journal {
     if (events.length > 0) this.unpublished.push({ index, events });
   }
 
+  /** The machine calls it after `noteBatch`, once it has the outcomes of that batch. */
+  noteRefused(count: number): void {
+    const index = this.lastIndex;
+    if (this.audience !== null) this.unpublished.push({ index, events: [{ type: "ActionsRefused", index, count }] });
+  }
+
   private noteFire(step: FireStep): void {
     if (step.type === "begun") return;
     const { index, gone, count, errors } = step;

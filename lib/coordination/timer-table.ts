@@ -37,6 +37,8 @@ export interface Timer {
   readonly payload: Uint8Array | null;
   /** Only a will has it. */
   readonly client?: Testator;
+  /** Marks a will whose client is gone. No digest includes it, because members of earlier releases don't set it. */
+  readonly wasWill?: true;
 }
 
 /** The session that has made a will. */
@@ -231,8 +233,10 @@ export class TimerTable {
   }
 
   private makeDue(client: LogIndex, time: number): void {
-    for (const { timer } of [...(this.wills.get(client) ?? [])].sort(compareRows))
-      this.put(timer.name, this.rowOf({ name: timer.name, time, user: timer.user, payload: timer.payload }));
+    for (const { timer } of [...(this.wills.get(client) ?? [])].sort(compareRows)) {
+      const { name, user, payload } = timer;
+      this.put(name, this.rowOf({ name, time, user, payload, wasWill: true }));
+    }
   }
 
   private rowOf(timer: Timer): Row {

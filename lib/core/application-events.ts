@@ -38,7 +38,13 @@ export interface ApplicationEventBodies {
    */
   SlotsOverdue: { readonly count: number; readonly slots: readonly ScheduleSlot[] };
 
-  // — Timers and wills, on every member —
+  // — Actions, timers and wills, on every member —
+  /**
+   * ⊞ The reducer or the transactions have refused `count` dispatched actions, in a batch that ends with the entry at
+   * `index`. `store.transitions` has the actions and the reasons. A start or a snapshot reports none; after a crash, the
+   * last ones may come again.
+   */
+  ActionsRefused: { readonly index: LogIndex; readonly count: number };
   /**
    * ⊞ The entry at `index` has fired `count` timers and wills. The reducer has refused `failed` of them, which are dropped;
    * `error` is the message of the first. A start or a snapshot reports none; after a crash, the last ones may come again.

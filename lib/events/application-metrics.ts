@@ -8,6 +8,8 @@ export interface ApplicationMetrics extends OwnMetrics, TableSizes {
   readonly locksExpired: number;
   readonly timersFired: number;
   readonly timersFailed: number;
+  /** Dispatched actions that were refused, counted like `timersFailed`. Missing for a member of an earlier release. */
+  readonly actionsRefused?: number;
   /** The `count` of the latest `SlotsOverdue`. */
   readonly overdueSlots: number;
   /** The open streams of this member's remote stores. */
@@ -29,6 +31,7 @@ export const NO_APPLICATION_METRICS: ApplicationMetrics = Object.freeze({
   locksExpired: 0,
   timersFired: 0,
   timersFailed: 0,
+  actionsRefused: 0,
   overdueSlots: 0,
   streams: 0,
   requestsDenied: Object.freeze({ unauthorized: 0, forbidden: 0, host_not_allowed: 0, cross_origin: 0 }),
@@ -51,6 +54,7 @@ export const APPLICATION_RULES: Rules<ApplicationMetrics, keyof ApplicationEvent
     fullness,
   }),
   SlotsOverdue: (_, { count }) => ({ overdueSlots: count }),
+  ActionsRefused: ({ actionsRefused = 0 }, { count }) => ({ actionsRefused: actionsRefused + count }),
   TimersFired: ({ timersFired, timersFailed }, { count, failed }) => ({
     timersFired: timersFired + count,
     timersFailed: timersFailed + failed,

@@ -26,7 +26,9 @@ export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: 
     (e) => (e.count === 0 ? "no slot is overdue any more" : firstOf(e.slots, describeOverdue, e.count)),
   ],
 
-  // — Timers and wills, on every member —
+  // — Actions, timers and wills, on every member —
+  // Any client can cause it, so it must not fill a log.
+  ActionsRefused: ["debug", (e, node) => `${node} has refused ${some(e.count, "action")} up to entry ${e.index}`],
   TimersFired: [
     (e) => (e.failed > 0 ? "warn" : "debug"),
     (e) =>

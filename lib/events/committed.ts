@@ -87,7 +87,8 @@ export function committedEntries<C>(
         error: (fault: unknown) => subscriber.error(fault),
         complete: () => {
           hasStopped = true;
-          if (!isReading) complete();
+          if (reader.next <= log.appliedIndex) follow();
+          else if (!isReading) complete();
         },
       }),
     );

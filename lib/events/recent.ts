@@ -251,6 +251,7 @@ const ROUTINE_EVENTS: ReadonlySet<EventType> = new Set([
   "LocksChanged",
   "SlotsChanged",
   "TablesCounted",
+  "ActionsRefused",
   "ClientsGone",
   "StreamsChanged",
   "OwnLocksChanged",

@@ -42,12 +42,15 @@ export class RemoteLog implements AppliedLog {
     private readonly clock: Clock,
     private readonly errors: ErrorCodec,
     private readonly post: (message: ToWorker) => void,
+    private readonly machine: Pick<AppliedLog, "appliedIndex"> = { appliedIndex: 0 },
   ) {
     this.progress = stream.folds.pipe(map(() => undefined));
   }
 
+  /** No event reports a batch that was under way when the node stopped, but the state includes it. */
   get appliedIndex(): LogIndex {
-    return this.stream.fold.current.applied.index;
+    const { runningState, applied } = this.stream.fold.current;
+    return runningState === "stopped" ? Math.max(applied.index, this.machine.appliedIndex) : applied.index;
   }
 
   readApplied(from: LogIndex, maxBytes: number): Promise<readonly Entry[]> {

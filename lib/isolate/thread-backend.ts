@@ -142,7 +142,7 @@ class ThreadBackend implements Backend {
       errors,
       streams,
     });
-    this.log = new RemoteLog(stream, clock, errors, post);
+    this.log = new RemoteLog(stream, clock, errors, post, this.host);
     stream.isHeard.subscribe((isHeard) => (turns.board.isHeard = isHeard));
   }
 

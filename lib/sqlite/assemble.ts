@@ -7,6 +7,7 @@ import { userPath } from "../storage/user-path.js";
 import type { Queries } from "../store/queries/interface.js";
 import { type Reduced, shortenedForKey } from "../store/replicated-machine.js";
 import type { Hosting } from "../store/sessions/hosting.js";
+import { Refusals } from "../store/sessions/refusals.js";
 import { loadDriver } from "./driver.js";
 import { isEffectEntry } from "./effects/entries.js";
 import { actionCodec, callOf, isMigration, outcomeCodec, valueCodec, versionOf } from "./entries.js";
@@ -15,6 +16,7 @@ import type { Member, MemberParts } from "./member.js";
 import type { CommonOptions, OnCreated } from "./options.js";
 import type { MemberProgram, SqliteState } from "./program.js";
 import { SqliteStore } from "./store.js";
+import { actionIn } from "./transitions.js";
 
 /** What `openDatabase` and `openSqlite` differ in. */
 interface Kind {
@@ -42,6 +44,7 @@ export async function openMember(
   let member!: Member; // exists as soon as the node does
   const hosting: Hosting<Reduced> = {
     timers: machine.timers,
+    refusals: new Refusals((command) => actionIn(command) !== null),
     evolves: false,
     // A stamp needs format 3, which a member that runs the example may never reach.
     needsStamp: (command) => machine.rules !== "example" || isMigration(command) || isEffectEntry(command),
@@ -68,12 +71,12 @@ export async function openMember(
     versionOf: (command) => (machine.logsEffects ? 0 : versionOf(program, command)),
     check: () => member.start?.(),
   });
-  const { current, exceptions, sql, access } = machine;
+  const { current, exceptions, transitions, sql, access } = machine;
   const hasContext = program.logsEffects === true;
   return new SqliteStore(
     {
       ...parts,
-      reduced: { current, exceptions, resultCodec: valueCodec, isFrozen: true, hasContext },
+      reduced: { current, exceptions, transitions, hosting, resultCodec: valueCodec, isFrozen: true, hasContext },
       actionCodec: actionCodec as never,
       commandOf: (action, user) => callOf(program, action, user),
       queryContext: (user) => (hasContext ? { sql, orm: access.orm, user } : { sql, user }),

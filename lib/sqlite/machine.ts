@@ -12,6 +12,7 @@ import { TIMER_BYTES } from "../store/context.js";
 import type { Shown } from "../store/evolution/shown-state.js";
 import { RecentExceptions } from "../store/recent-exceptions.js";
 import type { Reduced, StoreEntry } from "../store/replicated-machine.js";
+import { TransitionFeed } from "../store/transitions.js";
 import { isDamage } from "./damage.js";
 import { codeOf, type Database, type Driver } from "./driver.js";
 import { Access } from "./effects/access.js";
@@ -33,6 +34,7 @@ import { pageOf } from "./pages.js";
 import type { MemberProgram, Sql, SqliteState } from "./program.js";
 import { definitionsOf, refusedTimeIn, storedDateFunctions } from "./schema.js";
 import { ownSql } from "./sql.js";
+import { transitionOf } from "./transitions.js";
 
 /** Without a function, the answer is the `SqliteState`. */
 export type Query = ((sql: Sql) => unknown) | undefined;
@@ -73,6 +75,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   /** Says how the file is damaged; null as long as no damage is known. */
   readonly damage = new BehaviorSubject<string | null>(null);
   readonly exceptions = new RecentExceptions();
+  readonly transitions = new TransitionFeed<SqliteState, unknown>();
   /** Emits the entry of the changeover. */
   readonly changedOver = new Subject<LogIndex>();
   readonly diverged = new Subject<Divergence>();
@@ -169,12 +172,20 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   apply(batch: readonly Committed<Logged>[], mark: string): Reduced[] {
     const { index, command } = batch.at(-1) as Committed<Logged>;
     const { version } = this;
+    const usesOwnClock = this.rules === "example";
+    const wills = this.transitions.isObserved ? new Set<LogIndex>() : null;
     this.exceptions.trim();
     const outcomes = this.withRoom(() => {
       const place = this.opened;
-      if ("writer" in place) return applyEffects(place, batch, mark);
+      if ("writer" in place) return applyEffects(place, batch, mark, wills);
       return isKind("changeover", command) ? this.changeOver(index, mark) : this.applyLegacy(place, batch, mark);
     });
+    if (wills !== null)
+      for (const [at, entry] of batch.entries()) {
+        const standing = { version, usesOwnClock, isWill: wills.has(entry.index) };
+        const transition = transitionOf(entry, outcomes[at] as Reduced, standing);
+        if (transition !== null) this.transitions.note(transition);
+      }
     const isPlain = this.logsEffects
       ? !this.isAlone(command)
       : batch.every((each) => isCall(each.command) && each.command.name !== null);
@@ -185,6 +196,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       : isKind("migration", command) && this.version > version;
     if (wasNext) this.migrated.next({ ...(this.migrations.value.at(-1) as LoggedMigration), index });
     if (isKind("changeover", command)) this.changedOver.next(index);
+    this.transitions.publish();
     return outcomes;
   }
 
@@ -239,7 +251,10 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     };
     await this.opened.file.replace(chunks, amend, () => {
       this.damage.next(null);
-      this.showAll(this.attach(this.opened).tables.index);
+      const { index } = this.attach(this.opened).tables;
+      if (index > 0 && this.transitions.isObserved) this.transitions.note({ index, origin: "snapshot" });
+      this.showAll(index);
+      this.transitions.publish();
     });
   }
 

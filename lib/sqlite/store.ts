@@ -18,6 +18,7 @@ import { READ_OPTIONS } from "../engine/calls/reads.js";
 import { guardedLike } from "../events/internals.js";
 import type { Dispatched, DispatchOptions } from "../store/interface.js";
 import type { NoQueries } from "../store/queries/interface.js";
+import { shortRefusal } from "../store/sessions/refusals.js";
 import {
   type ActionsOptions,
   type CommittedAction,
@@ -26,7 +27,7 @@ import {
 } from "../store/store.js";
 import { codeOf } from "./driver.js";
 import { isKind } from "./effects/entries.js";
-import { callOf, isCall } from "./entries.js";
+import { callOf } from "./entries.js";
 import type {
   ActionOf,
   AnyTransactions,
@@ -37,6 +38,7 @@ import type {
   SqliteState,
   Transactions,
 } from "./program.js";
+import { actionIn } from "./transitions.js";
 
 /**
  * A transaction or a migration has thrown an error with this message, and has had no effect. It is also an instance of
@@ -168,7 +170,7 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
 
   override actions(options?: ActionsOptions): Observable<CommittedAction<ActionOf<T>>> {
     return super.actions(options).pipe(
-      map(({ action, ...position }) => ({ ...position, action: actionIn(action) })),
+      map((each) => ({ ...each, ...loggedRefusalIn(each.action), action: actionIn(each.action) as unknown })),
       filter((each): each is CommittedAction<ActionOf<T>> & typeof each => each.action !== null),
     );
   }
@@ -187,9 +189,9 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
   }
 }
 
-function actionIn(entry: unknown): unknown {
-  if (isKind("effect", entry)) return entry.timer === undefined ? entry.action : null;
-  return isCall(entry) && entry.name !== null ? [entry.name, ...entry.args] : null;
+/** An entry of `openDatabase` has its outcome, however old it is. */
+function loggedRefusalIn(entry: unknown): Pick<CommittedAction<never>, "refusal"> {
+  return isKind("effect", entry) && !entry.outcome.ok ? { refusal: shortRefusal(entry.outcome.message) } : {};
 }
 
 function asTransactionRefused(error: unknown): never {

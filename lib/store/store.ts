@@ -1,4 +1,4 @@
-import { BehaviorSubject, defer, filter, ignoreElements, map, type Observable } from "rxjs";
+import { BehaviorSubject, defer, filter, ignoreElements, map, NEVER, type Observable } from "rxjs";
 import type { Applied, CallOptions, CommittedOptions, ReadOptions } from "../base/call.js";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ActionRefusedError, ResultLostError, StoppedError, StorageError } from "../base/errors.js";
@@ -22,10 +22,12 @@ import type { AnswerOf, ArgumentOf, LiveAnswer, NoQueries, Queries, Querying } f
 import { MemberQueries } from "./queries/member-queries.js";
 import { QueryRunner } from "./queries/runner.js";
 import type { LocalOutcomes, Reduced, ReplicatedMachine } from "./replicated-machine.js";
+import type { Refusals } from "./sessions/refusals.js";
 import type { SessionCommand, SessionResult } from "./sessions/session-command.js";
 import type { SessionMachine } from "./sessions/session-machine.js";
 import { StoreSession } from "./sessions/store-session.js";
-import { storeStreams } from "./streams.js";
+import { storeStreams, until } from "./streams.js";
+import type { Transition } from "./transitions.js";
 import { waitingRead } from "./waiting-read.js";
 
 /** The node of a replicated store. */
@@ -86,6 +88,8 @@ export interface CommittedAction<A> {
   readonly index: LogIndex;
   readonly term: Term;
   readonly action: A;
+  /** Only a refused action has it: the first 1,000 characters of the exception's message. */
+  readonly refusal?: string;
 }
 
 /** The options of `actions`. `from` is the log index to start at. Default: the first entry that is not applied yet. */
@@ -112,6 +116,14 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
    * the node had before. After a crash, and without a leader, that state may lack the last second.
    */
   readonly state: LiveValue<S>;
+  /**
+   * One value for each action that this member applies from now on, in order and once, also for those of timers and
+   * wills, and one for each migration and each snapshot from the leader. They follow the `state` of their batch. Hot,
+   * and costs nothing without a subscriber. Is guarded and ends like `state`.
+   * @example
+   * store.transitions.pipe(filter(({ user }) => user === 'ann')).subscribe(({ action }) => console.log(action));
+   */
+  readonly transitions: Observable<Transition<S, A>>;
   /** `live` while the node runs, knows a leader, and can apply its entries. */
   readonly connection: LiveValue<Connection>;
   /** The events of the store's node. To get those of its start too, use the option `reporter` or `onCreated`. */
@@ -127,6 +139,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   private readonly readState: ReplicatedNode<S, A>["read"];
   private readonly session: StoreSession<A, Reduced, Dispatched<R>>;
   private readonly machine: ReplicatedStoreParts<S, A>["machine"];
+  private readonly refusals: Refusals | undefined;
 
   constructor({
     node,
@@ -152,6 +165,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     this.events = node.events;
     this.metrics = node.metrics;
     this.machine = machine;
+    this.refusals = reduced.hosting?.refusals;
     const { format = 0, hasContext = false } = reduced;
     this.session = new StoreSession(node, {
       clock,
@@ -204,6 +218,8 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     });
     this.state = streams.state;
     this.connection = streams.connection;
+    const transitions = (reduced.transitions?.values ?? NEVER) as Observable<Transition<S, A>>;
+    this.transitions = guardedLike(node.metrics, until(transitions, internalsOf(node.metrics)?.ended ?? ended));
     reportConnection(node.metrics);
   }
 
@@ -277,8 +293,11 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
 
   /**
    * Emits each action once, in log order: first the existing actions from index `from` on, then every new action.
-   * Without `from`, emits only actions that this node has not applied yet. Actions that the reducer refused are
-   * included. The observable is cold. It completes when the node stops, and errors when the node fails.
+   * Without `from`, emits only actions that this node has not applied yet. The observable is cold. It completes when
+   * the node stops, and errors when the node fails.
+   *
+   * A refused action has a `refusal`. The log has no outcomes, so the member marks only what it has applied or replayed
+   * since it was opened, and remembers the latest 8 MiB of refusals. With `openDatabase`, it marks all.
    *
    * It errors with `StorageError` if the next entry is unusable:
    * - The entry is compacted away, or storage fails to read it.
@@ -286,7 +305,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
    *   several times, and the node skips the duplicates. It remembers at least the last 4,096 skipped commands.
    */
   actions(options: ActionsOptions = {}): Observable<CommittedAction<A>> {
-    const { machine, node } = this;
+    const { machine, node, refusals } = this;
     const { shown } = this.served;
     const actions = defer(() => {
       refuseUnknownOptions(options, ["from", "signal"]);
@@ -303,11 +322,11 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
             );
           return (command.type === "command" || command.type === "plain") && machine.hasEffect(index);
         }),
-        map(({ index, term, command }) => ({
-          index,
-          term,
-          action: (command as SessionCommand<A> & { readonly command: A }).command,
-        })),
+        map(({ index, term, command }) => {
+          const action = (command as SessionCommand<A> & { readonly command: A }).command;
+          const refusal = refusals?.at(index);
+          return refusal === undefined ? { index, term, action } : { index, term, action, refusal };
+        }),
       );
     });
     return guardedLike(node.metrics, actions);

@@ -23,17 +23,21 @@ interface StreamSources<S> {
 /** Makes the streams that every store has, so that all stores guard them and end them alike. */
 export function storeStreams<S>(sources: StreamSources<S>): Pick<Store<S, never>, "state" | "connection"> {
   const { state, connection, ended, failures } = sources;
-  const states = new Observable<S>((subscriber) => {
-    subscriber.add(state.values.subscribe((value) => subscriber.next(value)));
-    return ended.subscribe(subscriber);
-  });
   const connections = connection.values.pipe(
     catchError(() => EMPTY), // `state` reports the failure
     endWith("stale" as const),
     distinctUntilChanged(),
   );
   return {
-    state: new CurrentValue(states, state.current, failures),
+    state: new CurrentValue(until(state.values, ended), state.current, failures),
     connection: new CurrentValue(connections, connection.current, failures),
   };
+}
+
+/** Emits `values`, and completes or errors with `ended`. */
+export function until<T>(values: Observable<T>, ended: Observable<never>): Observable<T> {
+  return new Observable<T>((subscriber) => {
+    subscriber.add(values.subscribe((value) => subscriber.next(value)));
+    return ended.subscribe(subscriber);
+  });
 }

@@ -31,7 +31,7 @@ export class StateGuard {
   /** Returns the state for an unchecked action. */
   thawed<S>(state: S): S {
     if (this.isThawed) return state;
-    const copy = thaw(state, new Map()) as S;
+    const copy = copyOf(state);
     this.isThawed = true;
     return copy;
   }
@@ -74,6 +74,11 @@ export class StateGuard {
     if (!isContainer(value) || Object.getPrototypeOf(value) === null) this.tolerated.add(value);
     if (isContainer(value)) for (const child of Object.values(Object.freeze(value))) this.freezeAny(child, seen);
   }
+}
+
+/** Copies all arrays and plain objects in a value. */
+export function copyOf<T>(value: T): T {
+  return thaw(value, new Map()) as T;
 }
 
 /** Copies all arrays and objects. One that occurs twice is copied once. */

@@ -165,6 +165,7 @@ export const READINGS: readonly Reading[] = [
   ofApplication("gauge", "table.fullness", "1", "How near the fullest table is to its limit, from 0 to 1.", "fullness"),
   ofApplication("counter", "locks.granted", "{lock}", "Locks that the cluster has granted.", "locksGranted"),
   ofApplication("counter", "locks.expired", "{lock}", "Locks whose holder has stopped renewing them.", "locksExpired"),
+  ofApplication("counter", "actions.refused", "{action}", "Dispatched actions that were refused.", "actionsRefused"),
   ofApplication("counter", "timers.fired", "{timer}", "Timers and wills that have fired.", "timersFired"),
   ofApplication(
     "counter",

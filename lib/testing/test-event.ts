@@ -210,6 +210,7 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
     timers: 0,
     fullness: 0.0002,
   },
+  ActionsRefused: { index: 12, count: 2 },
   TimersFired: { index: 12, count: 3, failed: 1, error: "no such key" },
   ClientsGone: { index: 12, clients: [7] },
   SlotsOverdue: { count: 1, slots: [{ name: "report", slot: TEST_EPOCH_MS }] },

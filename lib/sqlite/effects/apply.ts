@@ -37,8 +37,16 @@ export function loggedOutcomeOf(command: unknown): Reduced {
   return isKind("effect", command) ? command.outcome : DONE;
 }
 
-/** A migration must come in a batch of its own. */
-export function applyEffects(place: Workplace, batch: readonly StoreEntry<unknown>[], mark: string): Reduced[] {
+/**
+ * A migration must come in a batch of its own.
+ * @param wills gets the index of each entry that fires a will.
+ */
+export function applyEffects(
+  place: Workplace,
+  batch: readonly StoreEntry<unknown>[],
+  mark: string,
+  wills: Set<LogIndex> | null,
+): Reduced[] {
   const { writer, tables, timers } = place;
   const last = batch.at(-1) as StoreEntry<unknown>;
   const schema = tables.version;
@@ -50,6 +58,8 @@ export function applyEffects(place: Workplace, batch: readonly StoreEntry<unknow
         index,
         firing.silent.map((client) => ({ client, names: timers.makeDue(client, occasion?.now ?? 0) })),
       );
+    if (wills !== null && isKind("effect", command) && command.timer !== undefined && timers.wasWill(command.timer))
+      wills.add(index);
     const isTried = isKind("effect", command) || isKind("migration", command);
     const difference = isTried ? repeat(place, command, index, schema) : null;
     if (difference === null) return loggedOutcomeOf(command);

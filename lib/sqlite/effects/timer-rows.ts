@@ -45,10 +45,15 @@ export class TimerRows {
     return row && this.timerOf(row);
   }
 
-  /** Turns the wills of a client into due timers, and returns their names. */
+  /** True for a timer that `makeDue` has made. */
+  wasWill(name: string): boolean {
+    return this.sql`SELECT 1 FROM raft_timers WHERE name = ${name} AND is_renewing = 1`.length > 0;
+  }
+
+  /** Turns the wills of a client into due timers, and returns their names. `is_renewing` tells them from other timers. */
   makeDue(client: LogIndex, now: number): string[] {
     const rows = this
-      .sql<Row>`UPDATE raft_timers SET time = ${now}, client = NULL WHERE client = ${client} RETURNING name`;
+      .sql<Row>`UPDATE raft_timers SET time = ${now}, client = NULL, is_renewing = 1 WHERE client = ${client} RETURNING name`;
     return rows.map(({ name }) => name);
   }
 

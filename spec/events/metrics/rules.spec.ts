@@ -95,6 +95,7 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
   SubscriberFailed: { "counters.subscriberErrors": 1 },
   LocksChanged: { "application.locksGranted": 1 },
   LockExpired: { "application.locksExpired": 1 },
+  ActionsRefused: { "application.actionsRefused": 2 },
   TimersFired: { "application.timersFired": 3, "application.timersFailed": 1 },
   TablesCounted: {
     "application.locks": 1,

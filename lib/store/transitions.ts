@@ -1,0 +1,80 @@
+import { Observable } from "rxjs";
+import { Broadcast } from "../base/subjects.js";
+import type { LogIndex } from "../core/entry.js";
+
+/**
+ * One step of a store's state: an action, a migration, or a snapshot from the leader. A field that doesn't apply is
+ * missing. `S` is the type of the state, and `A` of an action.
+ */
+export interface Transition<S = unknown, A = unknown> {
+  /** The entry in the log. Timers that fire together share one. A snapshot has that of the last change in it. */
+  readonly index: LogIndex;
+  readonly origin: "dispatch" | "timer" | "will" | "migration" | "snapshot";
+  /** Missing for a migration and a snapshot. */
+  readonly action?: A;
+  /** The name of the timer or will. */
+  readonly timer?: string;
+  /** The `user` of the client that has dispatched the action. Missing for a role, a member, a timer and a will. */
+  readonly user?: string;
+  /** The `now` that the action has got, in ms since 1970. A reducer has one only with `context: true`. */
+  readonly now?: number;
+  /** The message of the exception that has refused the action. */
+  readonly refusal?: string;
+  /**
+   * The `after` of the previous transition. Only a reducer without a `stateCodec` has the two. Until a migration is
+   * applied, they have the shape of the version before it.
+   */
+  readonly before?: S;
+  readonly after?: S;
+  /**
+   * What a transaction of `openDatabase` has written, or the text of a migration of SQLite. `changes` counts a
+   * statement's rows; `error` is SQLite's code, if the statement has failed and the transaction has caught that.
+   */
+  readonly statements?: readonly {
+    readonly text: string;
+    readonly values: readonly unknown[];
+    readonly changes?: number;
+    readonly error?: string;
+  }[];
+}
+
+/** A transition that is being built. */
+export type Draft<S, A> = { -readonly [K in keyof Transition<S, A>]: Transition<S, A>[K] };
+
+/** Adds who has acted, and when. The log has "" and 0 for what it doesn't know. */
+export function attribute<S, A>(transition: Draft<S, A>, user = "", now = 0): Draft<S, A> {
+  if (user !== "") transition.user = user;
+  if (now !== 0) transition.now = now;
+  return transition;
+}
+
+/**
+ * Collects the transitions of a batch, and emits them once the store shows the state after it. A machine builds them
+ * only while `isObserved`.
+ */
+export class TransitionFeed<S, A> {
+  /** Hot, and never ends. A subscriber that comes while a batch is shown or emitted begins after that batch. */
+  readonly values = new Observable<Transition<S, A>>((subscriber) => {
+    const shown = this.noted.length === 0 ? null : this.noted;
+    return this.batches.subscribe((batch) => {
+      if (batch !== shown) for (const transition of batch) subscriber.next(transition);
+    });
+  });
+  private readonly batches = new Broadcast<readonly Transition<S, A>[]>();
+  private noted: Transition<S, A>[] = [];
+
+  get isObserved(): boolean {
+    return this.batches.observed;
+  }
+
+  note(transition: Transition<S, A>): void {
+    this.noted.push(transition);
+  }
+
+  publish(): void {
+    const batch = this.noted;
+    if (batch.length === 0) return;
+    this.noted = [];
+    this.batches.next(batch);
+  }
+}
