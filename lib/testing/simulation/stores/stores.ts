@@ -5,8 +5,10 @@ import { DEFAULT_LIMITS } from "../../../engine/options.js";
 import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../../../remote/service.js";
 import type { LoggedCommand, LoggedResult } from "../../../store/sessions/session-command.js";
 import { ReplicatedStore } from "../../../store/store.js";
+import type { Transition } from "../../../store/transitions.js";
 import { LockInvariants } from "../../invariants/locks.js";
 import { type DispatchedAction, StoreInvariants } from "../../invariants/stores.js";
+import { TransitionInvariants } from "../../invariants/transitions.js";
 import { WrongReducer } from "../../invariants/wrong-reducer.js";
 import type { SimulatedCluster } from "../../simulated-cluster.js";
 import { type ObservedMachine, type TaggedCommand, taggedCodecOf } from "../machines.js";
@@ -14,7 +16,7 @@ import { Dice } from "../plan.js";
 import type { ServerRun } from "../run.js";
 import { Application } from "./application.js";
 import type { ServingMember } from "./link.js";
-import type { Counted, Counts } from "./lists.js";
+import type { Counted, Counts, Lists } from "./lists.js";
 import { type ListsMachine, Programs } from "./programs.js";
 import { CLIENT_FAULTS, RemoteClient } from "./remote-client.js";
 import { QUERIES } from "./search-page.js";
@@ -49,6 +51,7 @@ export class Stores {
   readonly #members = new WeakMap<ServerRun, Member>();
   readonly #clients: readonly RemoteClient[];
   readonly #dice: Dice;
+  readonly #transitions: TransitionInvariants;
   /** The indexes of all commands that a server has applied, in ascending order. */
   readonly #applied: LogIndex[] = [];
 
@@ -60,6 +63,7 @@ export class Stores {
     this.programs = new Programs(cluster, this);
     const { initial, wrongId } = this.programs;
     this.states = new StoreInvariants(cluster, this.locks, initial);
+    this.#transitions = new TransitionInvariants(cluster);
     this.wrongReducer = wrongId === null ? null : new WrongReducer(cluster, wrongId);
     this.gapMs = this.#dice.pick([200, 500, 1500]);
     const length = this.#dice.whole(2, 5);
@@ -140,6 +144,11 @@ export class Stores {
       maxPendingBytes: 16 << 10,
       hasSessionCodec: true,
       queries: QUERIES,
+    });
+    const check = this.#transitions.checkerOf(run.id);
+    store.transitions.subscribe({
+      next: (transition) => cluster.guard(() => check(transition as Transition<Lists>)),
+      error: () => undefined, // `SimulatedServer` handles the error of a failed node
     });
     const service = new StoreService({
       desk: requireDesk(store.metrics),
