@@ -121,7 +121,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
    * wills, and one for each migration and each snapshot from the leader. They follow the `state` of their batch. Hot,
    * and costs nothing without a subscriber. Is guarded and ends like `state`.
    * @example
-   * store.transitions.pipe(filter(({ user }) => user === 'ann')).subscribe(({ action }) => console.log(action));
+   * store.transitions.pipe(filter(({ user }) => user === 'ann')).subscribe({ next: console.log, error: console.error });
    */
   readonly transitions: Observable<Transition<S, A>>;
   /** `live` while the node runs, knows a leader, and can apply its entries. */

@@ -21,6 +21,7 @@ import { requests } from "./parts/requests.js";
 import { service } from "./parts/service.js";
 import { sqlite } from "./parts/sqlite.js";
 import { presence, stamps, testDay, timers } from "./parts/time.js";
+import { transitions } from "./parts/transitions.js";
 import { Report } from "./report.js";
 import { type Setting, Stage } from "./stage.js";
 
@@ -49,6 +50,7 @@ const PARTS = [
   { name: "data", measure: data, title: "a Table of a million rows; 1,000 live queries on it, and on SQLite" },
   { name: "subscriber", measure: subscriber, title: "the cost of events" },
   { name: "events", measure: lockEvents, title: "the cost of the events of locks, also in the bundle" },
+  { name: "transitions", measure: transitions, title: "the cost of store.transitions, beside rxraft 0.2.0" },
   { name: "compare", measure: comparison, title: "the cost of comparing the members' states" },
   { name: "delays", measure: delays, title: "slow disks and slow links" },
   { name: "stalls", measure: stalls, title: "a blocked application and stalled disks" },
@@ -81,8 +83,9 @@ ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
   --no-peers            measure only rxraft
   --build <directory>   the build to measure (default: dist)
   --against <build>     another build, such as ../other-clone/dist, which takes turns with this one in the parts
-                        spread, light, dispatch, propose, memory, service, handover, live, remote, held and large.
-                        May be given more than once. "--against dist" shows how much the ratios vary by chance.
+                        spread, light, dispatch, propose, memory, service, handover, live, remote, held, large and
+                        transitions. May be given more than once. "--against dist" shows how much the ratios vary by
+                        chance.
   --help                this text
 `;
 

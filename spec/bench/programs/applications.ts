@@ -31,6 +31,7 @@ interface Put<Value> {
 export const APPLICATIONS = {
   dispatch: openSum,
   stamped: (library: typeof Library, node: NodeOptions) => openSum(library, node, { context: true }),
+  audited: openAudited,
   rows: openRows,
   list: openList,
   propose: openMap,
@@ -46,8 +47,22 @@ const PAIRS_PER_CHUNK = 200;
 
 /** A store whose reducer costs next to nothing. */
 async function openSum({ openReplicated }: typeof Library, node: NodeOptions, more = {}): Promise<Application> {
-  const reducer = (sum: number, { value }: Put<string>): number => sum + value.length;
-  return puttingInto(await openReplicated({ node, reducer, initial: 0, ...more }));
+  return puttingInto(await openReplicated({ node, reducer: addLength, initial: 0, ...more }));
+}
+
+/** The same store, with a subscriber that follows the chain of its transitions. */
+async function openAudited({ openReplicated }: typeof Library, node: NodeOptions): Promise<Application> {
+  const store = await openReplicated({ node, reducer: addLength, initial: 0 });
+  let last: number | undefined = store.state.value;
+  store.transitions.subscribe(({ index, before, after }) => {
+    if (before !== last) throw new Error(`the chain of transitions is broken at ${index}`);
+    last = after;
+  });
+  return puttingInto(store);
+}
+
+function addLength(sum: number, { value }: Put<string>): number {
+  return sum + value.length;
 }
 
 /** A store that keeps each value in a `Table`. */
