@@ -14,13 +14,18 @@ const KEEP_CANCELLED_MS = 30 * 24 * 3_600_000;
 
 export const transactions = {
   place({ orm, now, at }: Writing, item: string): Order {
-    const order = orm.insert(orders).values({ item, status: "unpaid", placedAt: now }).returning().get();
+    const number = (orm.select().from(orders).orderBy(desc(orders.number)).limit(1).get()?.number ?? 0) + 1;
+    const order = orm.insert(orders).values({ number, item, status: "unpaid", placedAt: now }).returning().get();
     at(`expire/${order.id}`, now + PAY_WITHIN_MS, ["expire", order.id]);
     return order;
   },
   pay({ orm, cancel }: Writing, id: string): Order {
     cancel(`expire/${id}`);
     return settle(orm, id, "paid");
+  },
+  cancel({ orm, cancel }: Writing, id: string): Order {
+    cancel(`expire/${id}`);
+    return settle(orm, id, "cancelled");
   },
   expire({ orm }: Writing, id: string): void {
     settle(orm, id, "cancelled");

@@ -39,10 +39,14 @@ find("form").onsubmit = (event) => {
 };
 find("form").hidden = false;
 
-function rowOf({ id, item, status, placedAt }: Order): HTMLElement {
-  const pay = Object.assign(document.createElement("button"), { textContent: "Pay", hidden: status !== "unpaid" });
-  pay.onclick = () => store.dispatch(["pay", id]).catch(showProblem);
+function rowOf({ id, number, item, status, placedAt }: Order): HTMLElement {
+  const button = (textContent: string, transaction: "pay" | "cancel") => {
+    const onclick = () => store.dispatch([transaction, id]).catch(showProblem);
+    return Object.assign(document.createElement("button"), { textContent, onclick, hidden: status !== "unpaid" });
+  };
+  const time = new Date(placedAt).toLocaleTimeString();
   const row = Object.assign(document.createElement("tr"), { className: status });
-  for (const content of [item, new Date(placedAt).toLocaleTimeString(), status, pay]) row.insertCell().append(content);
+  for (const content of [item, `No. ${number}`, time, status, button("Pay", "pay"), button("Cancel", "cancel")])
+    row.insertCell().append(content);
   return row;
 }

@@ -6,11 +6,12 @@ export const orders = sqliteTable(
   "orders",
   {
     id: text().primaryKey().$defaultFn(randomUUID),
+    number: integer().notNull(),
     item: text().notNull(),
     status: text({ enum: ["unpaid", "paid", "cancelled"] }).notNull(),
     placedAt: integer("placed_at").notNull(),
   },
-  (table) => [index("orders_by_time").on(table.placedAt)],
+  (table) => [index("orders_by_time").on(table.placedAt), index("orders_by_number").on(table.number)],
 );
 
 export type Order = typeof orders.$inferSelect;

@@ -62,11 +62,13 @@ export const handler = storeHandler(db, {
 function isForPages(action: unknown): boolean {
   const [name, argument, ...rest] = Array.isArray(action) ? (action as unknown[]) : [];
   const isText = typeof argument === "string" && argument !== "" && argument.length <= MAX_TEXT;
-  return rest.length === 0 && (name === "place" || name === "pay" ? isText : name === "arrive" && !argument);
+  const takesText = name === "place" || name === "pay" || name === "cancel";
+  return rest.length === 0 && (takesText ? isText : name === "arrive" && !argument);
 }
 
 const token = process.env.RXRAFT_TOKEN;
-const ops = opsHandler(db, { basePath: "/raft", ...(token && { authorize: bearerTokens({ admin: token }) }) });
+const forOperators = token ? { authorize: bearerTokens({ admin: token }), inspect: true } : {};
+const ops = opsHandler(db, { basePath: "/raft", ...forOperators });
 app.all("/store/*", handler).all("/raft", ops).all("/raft/*", ops);
 
 const fileOf = (name: string): string => fileURLToPath(new URL(name, import.meta.url));

@@ -109,6 +109,8 @@ export interface ClientFlags {
   readonly compact?: boolean;
   readonly limit?: number;
   readonly after?: string;
+  readonly offset?: number;
+  readonly path?: string;
   readonly ifAbsent?: boolean;
   readonly ifRevision?: number;
   readonly yes?: boolean;
@@ -197,10 +199,15 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
   all: { flags: "--all", description: "every kind of event, not only the essential kinds" },
   since: {
     flags: "--since <moment>",
-    description: "now (default): show only new events; start: first replay the past events that the nodes still have",
+    description:
+      "now (default): show only what is new; start: first replay the past, as far as the nodes still have it",
     choices: ["start", "now"],
   },
-  count: { flags: "--count <events>", description: "end after this many events", parse: integer(1, 1_000_000_000) },
+  count: {
+    flags: "--count <events>",
+    description: "end after this many events or transitions",
+    parse: integer(1, 1_000_000_000),
+  },
   watch: { flags: "--watch", description: "refresh until Ctrl-C" },
   interval: {
     flags: "--interval <ms>",
@@ -242,10 +249,16 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
   compact: { flags: "--compact", description: "also delete the log entries that the snapshot covers" },
   limit: {
     flags: "--limit <keys>",
-    description: `the greatest number of keys to list (default: ${DEFAULT_LIST_LIMIT})`,
+    description: `the greatest number of keys or items to list (default: ${DEFAULT_LIST_LIMIT})`,
     parse: integer(1, 1_000_000),
   },
   after: { flags: "--after <key>", description: "list only the keys that sort after this one" },
+  offset: {
+    flags: "--offset <count>",
+    description: "skip this many items, or characters of a text (default: 0)",
+    parse: integer(0, 1_000_000_000_000),
+  },
+  path: { flags: "--path <path>", description: "print only this part of the answer, such as answer.0.title" },
   yes: { flags: "--yes", description: "don't ask for confirmation (for scripts)" },
   ttl: {
     flags: "--ttl <seconds>",

@@ -34,6 +34,7 @@ import { compareCommand } from "./compare-command.js";
 import { eventsCommand } from "./events-command.js";
 import type { ImportFlags } from "./database-commands.js";
 import { HttpClient } from "./http-client.js";
+import { queryCommand, stateCommand, transitionsCommand } from "./inspect-commands.js";
 import { delCommand, getCommand, listCommand, putCommand } from "./kv-commands.js";
 import { lockCommand, locksCommand } from "./lock-commands.js";
 import { backupCommand, type RecoverFlags, type RestoreFlags } from "./recovery-commands.js";
@@ -478,6 +479,9 @@ function parsed<T>(parse: (text: string) => T): (text: string) => T {
 export const CLIENT_COMMANDS: readonly ClientCommand[] = [
   statusCommand,
   eventsCommand,
+  transitionsCommand,
+  stateCommand,
+  queryCommand,
   putCommand,
   getCommand,
   delCommand,

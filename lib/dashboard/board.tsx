@@ -12,7 +12,9 @@ import { Findings, type Incident, incidentsOf, reignsOf } from "./incidents.js";
 import { Lanes } from "./lanes.js";
 import { CELL_KINDS, NodeCard } from "./node-card.js";
 import { type Recording, saveRecording } from "./recording.js";
+import type { Inspect } from "./source.js";
 import { type Filter, search, Timeline } from "./timeline.js";
+import { TransitionsSection } from "./transitions-section.js";
 import { verdictLine, withNamedMembers } from "./verdict.js";
 import { clock, count, duration, exactClock, list, named } from "./words.js";
 
@@ -29,6 +31,8 @@ interface BoardProps {
   readonly Stage: ComponentType<StageProps> | undefined;
   /** Undefined if the visitor may not change the cluster. */
   readonly perform: Perform | undefined;
+  /** Undefined if the visitor may not see the application's data. */
+  readonly inspect: Inspect | undefined;
   /**
    * The board stores a function in this ref, and the page's "Save recording" button calls it. The function returns the
    * visible time span as a file.
@@ -45,7 +49,7 @@ const ZOOMS = [
 ] as const;
 
 /** Shows the cluster as it was at the point in time that the visitor has chosen. */
-export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNode {
+export function Board({ shown, isFile, Stage, perform, inspect, saver }: BoardProps): VNode {
   const { history, endMs } = shown;
   // While the visitor views the past, the end of the visible span (`toMs`) is frozen. If the span kept advancing, the
   // slider's track would move under the pointer.
@@ -186,6 +190,7 @@ export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNo
       </section>
       {Stage && summary}
       <Members cluster={cluster} metrics={metrics} perform={perform} isLive={isLive} />
+      {inspect && <TransitionsSection inspect={inspect} through={appliedIndexOf(metrics)} />}
       <ApplicationSection history={history} moment={moment} cluster={cluster} metrics={metrics} />
       <div class="details">
         <Charts history={history} span={span} timeMs={timeMs} />
@@ -193,6 +198,10 @@ export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNo
       </div>
     </>
   );
+}
+
+function appliedIndexOf(metrics: StageProps["metrics"]): number {
+  return Math.max(0, ...[...metrics.values()].map(({ applied }) => applied.index));
 }
 
 /** Shows the latest state even while the visitor views the past, or the slider below would move during a drag. */

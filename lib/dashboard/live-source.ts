@@ -5,9 +5,10 @@ import { followCluster, type Report, type View } from "../watch/follow-cluster.j
 import { type Discovery, NodeClient } from "../watch/node-client.js";
 import { Refusal } from "../watch/refusal.js";
 import { fetchTables } from "./fetch-tables.js";
+import { fetchTransitions } from "./fetch-transitions.js";
 import { breaksTables } from "./ledger.js";
 import { isOwnMachine, isSameServer } from "./origins.js";
-import type { Action, Source, Update } from "./source.js";
+import type { Action, Inspect, Source, Update } from "./source.js";
 
 export interface LiveSourceOptions {
   /** The URL of the handler that has served the page, without a slash at its end. */
@@ -41,10 +42,12 @@ export class LiveSource implements Source {
       .subscribe((report) => this.#take(report));
   }).pipe(share());
   readonly delayMs = 200;
+  inspect: Inspect | undefined;
 
   readonly #updates = new Subject<Update>();
   readonly #needsTables = new Subject<NodeId>();
   readonly #balancers = new Balancers();
+  readonly #inspect: Inspect = (wanted) => fetchTransitions(wanted, this.#view.answers, (node) => this.#clientOf(node));
   readonly #reloads = new Subject<void>();
   #view: View<Discovery> = { given: new Map(), members: {}, links: new Map(), positions: new Map(), answers: [] };
   /** The last update about the connection to each node. */
@@ -212,6 +215,9 @@ export class LiveSource implements Source {
     if (advice !== null) problems.set("removed", advice);
     this.#setProblems(problems);
 
+    // While no node answers, the page keeps what it shows.
+    if (answers.length > 0)
+      this.inspect = answers.some(({ transitionsAfter }) => transitionsAfter !== undefined) ? this.#inspect : undefined;
     if (answers.length > 0) this.#setAccess(answers.some(({ access }) => access === "admin") ? "admin" : "read");
     else if (needsToken(failure) || [...links.values()].some(({ state }) => needsToken(state))) this.#setAccess("none");
   }

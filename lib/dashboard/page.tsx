@@ -11,6 +11,7 @@ import { GLOSSARY, messageOf, withNames } from "./words.js";
 import "./page.css";
 import "./board.css";
 import "./application.css";
+import "./transitions.css";
 
 export type { StageProps };
 
@@ -158,6 +159,7 @@ function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source:
             isFile={file !== null}
             Stage={file ? undefined : Stage}
             perform={file === null && live.role === "admin" ? perform : undefined}
+            inspect={file === null ? source.inspect : undefined}
             saver={saver}
           />
         </Guard>

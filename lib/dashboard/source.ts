@@ -1,5 +1,6 @@
 import type { Observable } from "rxjs";
 import type { NodeId, StreamItem } from "../index.js";
+import type { TransitionPage } from "../watch/inspection.js";
 import type { Tables } from "./ledger.js";
 
 /** A cluster that the page shows: real nodes over HTTP, or the nodes of the playground. */
@@ -14,6 +15,18 @@ export interface Source {
   readonly delayMs?: number;
   /** Resolves with a status message for the visitor. If the action is refused, rejects with an error that says why. */
   perform(action: Action): Promise<string>;
+  /** Undefined unless the visitor may see the application's data. */
+  readonly inspect?: Inspect | undefined;
+}
+
+/** Asks a member for its latest transitions. */
+export type Inspect = (wanted: TransitionsWanted) => Observable<TransitionPage>;
+
+export interface TransitionsWanted {
+  /** The words that must occur. */
+  readonly match: string;
+  /** The index of the last entry. */
+  readonly through: number;
 }
 
 export type Update =

@@ -11,7 +11,7 @@ import { httpOf, httpUrlOf } from "./member-report.js";
  * What a client may do. `write` includes `read`, and `admin` includes both.
  * - `read`: read status, members and events, and the key-value store of `rxraft serve`.
  * - `write`: write to the key-value store of `rxraft serve`.
- * - `admin`: change members and leadership, take snapshots and backups.
+ * - `admin`: change members and leadership, take snapshots and backups; with `inspect`, see the data of the store.
  */
 export type AccessRole = "read" | "write" | "admin";
 

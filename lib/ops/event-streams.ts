@@ -1,4 +1,3 @@
-import { setImmediate } from "node:timers/promises";
 import {
   catchError,
   defer,
@@ -8,9 +7,7 @@ import {
   fromEvent,
   interval,
   merge,
-  type Observable,
   repeat,
-  skip,
   type Subscription,
   takeUntil,
   takeWhile,
@@ -22,16 +19,7 @@ import { recent, type RecentEvents } from "../events/recent.js";
 import { isEventType } from "../events/text.js";
 import { badParameter, choiceParam, type Exchange, HttpProblem, paramsOf } from "./exchange.js";
 import type { OpsService } from "./handler.js";
-import type { HttpSocket, Outgoing } from "./messages.js";
-import { badLastEventId, endNow, StreamPool } from "./stream-pool.js";
-
-/**
- * How often a stream checks whether the HTTP server is closing or the node has stopped. The stream can't wait for the
- * server's `close` event instead: that event comes only after all connections have ended, including the stream's own.
- */
-const END_CHECK_MS = 500;
-/** A stream yields to the event loop after filling its socket's buffer this many times. */
-const DRAINS_PER_TURN = 4;
+import { badLastEventId, drained, endNow, shutdownOf, StreamPool } from "./stream-pool.js";
 
 /**
  * `GET /events`: the node's events as server-sent events.
@@ -130,8 +118,12 @@ export class EventStreams {
       filter(() => !outgoing.writableNeedDrain && !outgoing.writableEnded),
       tap(() => outgoing.write(`: heartbeat\nid: ${this.#idOf(position)}\n\n`)),
     );
+    const shutdown = shutdownOf(
+      incoming.socket,
+      (isServerClosing) => this.#recording.closed || (this.#endsWithServer && isServerClosing),
+    );
     merge(events, heartbeats)
-      .pipe(takeUntil(merge(fromEvent(outgoing, "close"), this.#shutdownOf(incoming.socket))))
+      .pipe(takeUntil(merge(fromEvent(outgoing, "close"), shutdown)))
       .subscribe({
         complete: () => endNow(outgoing),
         error: (error: unknown) => {
@@ -139,20 +131,6 @@ export class EventStreams {
           if (!(error instanceof HttpProblem)) onError(error);
         },
       });
-  }
-
-  /**
-   * Emits when a stream must end: the HTTP server is closing, or the node's events have ended. An open stream would
-   * keep `server.close()` waiting for ever. `skip(1)` waits for one more check, so that the client can read the last
-   * events.
-   */
-  #shutdownOf({ server }: HttpSocket): Observable<unknown> {
-    const isListening = (): boolean => server?.listening === true;
-    const wasListening = isListening(); // false for a server that gets its connections from another process
-    return interval(END_CHECK_MS).pipe(
-      filter(() => this.#recording.closed || (this.#endsWithServer && wasListening && !isListening())),
-      skip(1),
-    );
   }
 
   /**
@@ -184,16 +162,4 @@ function typesOf(list: string | undefined): ReadonlySet<EventType> | null {
   const unknown = types.find((name) => !isEventType(name));
   if (unknown !== undefined) throw badParameter(`${JSON.stringify(unknown)} in "?type=" is not a kind of event`);
   return new Set(types.filter(isEventType));
-}
-
-/**
- * Emits when the socket has drained. `count` is the number of times that the stream has filled the socket so far.
- *
- * With a fast client, `drain` fires before the event loop gets to run. So after every few drains, this function waits
- * for `setImmediate` before it emits. Without yielding, replaying the history to one client blocked a leader on a busy
- * machine for 770 ms.
- */
-function drained(outgoing: Outgoing, count: number): Observable<unknown> {
-  const drains = fromEvent(outgoing, "drain");
-  return count % DRAINS_PER_TURN === 0 ? drains.pipe(exhaustMap(() => setImmediate())) : drains;
 }

@@ -1,4 +1,4 @@
-import { collectProblems, nodeOf, type NodeOrStore, unknownOptions } from "../base/check.js";
+import { collectProblems, isStore, nodeOf, type NodeOrStore, unknownOptions } from "../base/check.js";
 import { ConfigError, textOf } from "../base/errors.js";
 import { reportDenial } from "../events/denials.js";
 import { internalsOf } from "../events/internals.js";
@@ -14,6 +14,8 @@ import { Dashboard, DASHBOARD_IS_OFF } from "./dashboard.js";
 import { EventStreams } from "./event-streams.js";
 import { Exchange, HttpProblem, isBasePath, type OpsRequest, type OpsResponse, problemOf } from "./exchange.js";
 import { type FetchHandler, fetchOf, outgoingOf } from "./fetch/serve.js";
+import { type InspectedStore, Inspector } from "./inspect/inspector.js";
+import { inspectRoutes } from "./inspect/routes.js";
 import { AdmissionControl, DEFAULT_OPS_LIMITS, type OpsLimits, resolveLimits } from "./limits.js";
 import type { Outgoing } from "./messages.js";
 import { Readiness, STATUS_ROUTES } from "./status-routes.js";
@@ -44,6 +46,11 @@ export interface OpsOptions<Request extends OpsRequest = OpsRequest> {
    * URL, as Express's `app.use` does.
    */
   readonly basePath?: string;
+  /**
+   * Lets the role `admin` see the application's data: the latest transitions, the state, and the answers of queries.
+   * Needs a store and `authorize`. Default false.
+   */
+  readonly inspect?: boolean;
   /** The registry that `/metrics` serves, such as a `Registry` of prom-client. Default: the metrics of this node. */
   readonly registry?: MetricsRegistry;
   readonly limits?: Partial<OpsLimits>;
@@ -89,8 +96,9 @@ export function opsHandler<Request extends OpsRequest = OpsRequest>(
 ): OpsHandler<Request> & FetchHandler {
   checkOptions(node, options);
   const limits = resolveLimits(DEFAULT_OPS_LIMITS, options.limits);
+  const inspected = options.inspect === true ? (node as unknown as InspectedStore) : undefined;
   // The callbacks get the `Request` objects that are passed to the handler below; from `fetch`, only an `OpsRequest`.
-  const service = new OpsService(nodeOf(node, "takeSnapshot"), limits, options as OpsOptions);
+  const service = new OpsService(nodeOf(node, "takeSnapshot"), limits, options as OpsOptions, {}, [], inspected);
   const serve = (request: Request, response: OpsResponse): void =>
     service.serve(request, outgoingOf(request, response));
   return Object.assign(serve, {
@@ -104,6 +112,7 @@ function checkOptions(node: NodeOrStore<ServedNode>, options: unknown): void {
     "authorize",
     "allowedHosts",
     "basePath",
+    "inspect",
     "registry",
     "limits",
     "onError",
@@ -130,6 +139,13 @@ function checkOptions(node: NodeOrStore<ServedNode>, options: unknown): void {
     (list) => Array.isArray(list) && list.every(isHostPattern),
   );
   check("basePath", "a path such as /raft", isBasePath);
+  check("inspect", "true or false", (value) => typeof value === "boolean");
+  check("inspect", "false without the option `authorize`", (value) => value !== true || authorize !== undefined);
+  check(
+    "inspect",
+    "false for a node; to see the data of a store, pass the store itself",
+    (value) => value !== true || (isStore(node) && "transitions" in node),
+  );
   check("registry", "a Registry of prom-client", (value) => {
     const registry = value as Partial<MetricsRegistry> | null;
     return typeof registry?.metrics === "function" && typeof registry.contentType === "string";
@@ -140,15 +156,17 @@ function checkOptions(node: NodeOrStore<ServedNode>, options: unknown): void {
 /** The resources by path. `<key>` is a wildcard: `/kv/<key>` matches every path below `/kv/`. */
 export type Routes = Readonly<Record<string, Resource>>;
 
-/** A resource has a handler for each method that it takes. The GET handler also answers HEAD, except for `/events`. */
+/** A resource has a handler for each method that it takes. The GET handler also answers HEAD, except for streams. */
 interface Resource extends Readonly<Partial<Record<(typeof METHODS)[number], Handler>>> {
   /** The description in the response to `GET /`. */
   readonly help: string;
   /**
    * True if every client may use the resource: neither the client's role nor the Host header is checked. For all other
-   * resources, GET needs the role `read`.
+   * resources, the client needs a role.
    */
   readonly isPublic?: true;
+  /** The role required for GET. Default `read`. */
+  readonly readBy?: AccessRole;
   /** The role required for PUT, POST and DELETE. Default `admin`. */
   readonly changedBy?: AccessRole;
 }
@@ -170,7 +188,7 @@ const ROUTES: Routes = {
   ...STATUS_ROUTES,
   "/discovery.json": {
     help: "GET: the URLs of the members, the identity of the cluster, the node's clock and the client's role",
-    GET: (exchange, { node, access }, role) => {
+    GET: (exchange, { node, access, inspector }, role) => {
       const { seq, term, leaderId: leader, membership } = node.metrics.value;
       exchange.set("Cache-Control", "no-store");
       exchange.json({
@@ -184,6 +202,7 @@ const ROUTES: Routes = {
         leader,
         membershipIndex: membership.effectiveIndex,
         members: access.memberUrls(exchange),
+        transitionsAfter: role === "admin" ? inspector?.keptAfter : undefined,
       });
     },
   },
@@ -206,6 +225,8 @@ export class OpsService {
   readonly backups = new AdmissionControl(2, 1);
   /** Null without `authorize`, because no client may read the events then. */
   readonly eventStreams: EventStreams | null;
+  /** Null without `inspect`. */
+  readonly inspector: Inspector | null;
   readonly readiness: Readiness;
   readonly registry: MetricsRegistry;
   readonly onError: (error: unknown) => void;
@@ -220,16 +241,19 @@ export class OpsService {
     { authorize, allowedHosts = [], basePath = "", registry, onError = warn, onAccess }: Omit<OpsOptions, "limits">,
     moreRoutes: Routes = {},
     moreReadings: readonly Reading[] = [],
+    inspected?: InspectedStore,
   ) {
-    this.routes = { ...moreRoutes, ...ROUTES };
     this.access = new Access(node, authorize, allowedHosts);
     this.connections = new Connections(limits.maxUnreadBytes);
     this.admission = new AdmissionControl(limits.maxInFlight, limits.maxBufferedBytes);
     this.readiness = new Readiness(node, limits.readyTimeoutMs);
     // A failing `onError` must not end the application, whether it throws or rejects.
     this.onError = (error) => void new Promise((resolve) => resolve(onError(error))).catch(warn);
+    this.inspector = inspected === undefined ? null : new Inspector(inspected, this);
+    const dataRoutes = this.inspector === null ? {} : inspectRoutes(this.inspector);
+    this.routes = { ...moreRoutes, ...dataRoutes, ...ROUTES };
     this.#trace = new AccessTrace(
-      Object.keys(ADMIN_ROUTES),
+      Object.keys({ ...ADMIN_ROUTES, ...dataRoutes }),
       (record) => void new Promise((resolve) => resolve(onAccess?.(record))).catch(this.onError),
     );
     this.registry = registry ?? this.#ownRegistry(authorize !== undefined, [...this.#trace.readings, ...moreReadings]);
@@ -246,6 +270,7 @@ export class OpsService {
   close(): void {
     this.readiness.shutDown();
     this.eventStreams?.end();
+    this.inspector?.close();
     this.#closed.abort();
   }
 
@@ -272,7 +297,7 @@ export class OpsService {
         return this.#sendDashboard(exchange);
       const resource = this.#resourceAt(route, exchange.path);
       const handler = handlerOf(resource, exchange);
-      const needed = isRead ? "read" : (resource.changedBy ?? "admin");
+      const needed = isRead ? (resource.readBy ?? "read") : (resource.changedBy ?? "admin");
       const role = resource.isPublic === true ? null : await this.access.require(needed, exchange);
       // Keeps a foreign page from loading the response as a script or an image.
       if (isRead) exchange.set("Cross-Origin-Resource-Policy", "same-origin");
@@ -332,7 +357,7 @@ function routeOf(path: string): string {
 
 /** @throws {HttpProblem} 405 */
 function handlerOf(resource: Resource, { path, incoming: { method = "" } }: Exchange): Handler {
-  const hasHead = path !== "/events"; // the event stream never ends, so HEAD makes no sense
+  const hasHead = path !== "/events" && path !== "/transitions"; // a stream never ends, so HEAD makes no sense
   const handler = resource[(method === "HEAD" && hasHead ? "GET" : method) as (typeof METHODS)[number]];
   if (handler !== undefined) return handler;
   const methods = METHODS.filter((name) => name in resource);

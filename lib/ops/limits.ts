@@ -17,9 +17,9 @@ export interface OpsLimits {
    * fewer. Default 32.
    */
   readonly maxEventStreams: number;
-  /** How many past events are kept for clients that lag or reconnect. Default 16384. */
+  /** How many past events are kept for clients that lag or reconnect; with `inspect`, as many transitions. Default 16384. */
   readonly maxBufferedEvents: number;
-  /** The memory limit for the buffered past events, based on their estimated size. Default 16 MiB. */
+  /** The memory limit for the buffered past events, and again for the transitions, by their estimated size. Default 16 MiB. */
   readonly maxBufferedEventBytes: number;
   /**
    * When past events are dropped from the buffer, the important ones, such as elections, are kept in a summary for the

@@ -1,10 +1,19 @@
+import { setImmediate } from "node:timers/promises";
+import { exhaustMap, filter, fromEvent, interval, type Observable, skip } from "rxjs";
 import { tokenHashOf } from "./access.js";
 import { type Exchange, HttpProblem } from "./exchange.js";
 import type { OpsLimits } from "./limits.js";
-import type { Outgoing } from "./messages.js";
+import type { HttpSocket, Outgoing } from "./messages.js";
 
 /** How long a client should wait before it connects again after a lost connection. */
 const RETRY_MS = 500;
+/**
+ * How often a stream checks whether the HTTP server is closing or the node has stopped. The stream can't wait for the
+ * server's `close` event instead: that event comes only after all connections have ended, including the stream's own.
+ */
+const END_CHECK_MS = 500;
+/** A stream yields to the event loop after filling its socket's buffer this many times. */
+const DRAINS_PER_TURN = 4;
 
 /** The open streams of server-sent events of one resource. It limits their number, and shares them among the clients. */
 export class StreamPool {
@@ -64,6 +73,34 @@ export function beginEvents(outgoing: Outgoing, retryMs: number): void {
     "X-Accel-Buffering": "no",
   });
   outgoing.write(`retry: ${retryMs}\n\n`);
+}
+
+/**
+ * Emits when a stream must end, such as when the HTTP server is closing. An open stream would keep `server.close()`
+ * waiting for ever. `skip(1)` waits for one more check, so that the client can read the last events.
+ */
+export function shutdownOf(
+  { server }: HttpSocket,
+  mustEnd: (isServerClosing: boolean) => boolean,
+): Observable<unknown> {
+  const isListening = (): boolean => server?.listening === true;
+  const wasListening = isListening(); // false for a server that gets its connections from another process
+  return interval(END_CHECK_MS).pipe(
+    filter(() => mustEnd(wasListening && !isListening())),
+    skip(1),
+  );
+}
+
+/**
+ * Emits when the socket has drained. `count` is the number of times that the stream has filled the socket so far.
+ *
+ * With a fast client, `drain` fires before the event loop gets to run. So after every few drains, this function waits
+ * for `setImmediate` before it emits. Without yielding, replaying the history to one client blocked a leader on a busy
+ * machine for 770 ms.
+ */
+export function drained(outgoing: Outgoing, count: number): Observable<unknown> {
+  const drains = fromEvent(outgoing, "drain");
+  return count % DRAINS_PER_TURN === 0 ? drains.pipe(exhaustMap(() => setImmediate())) : drains;
 }
 
 /** Ends a response without waiting for its client to read. */

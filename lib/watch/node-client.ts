@@ -19,6 +19,8 @@ export interface Discovery extends Identity {
   readonly membershipIndex: number;
   /** The URL of each member; null if the member has no valid HTTP address. */
   readonly members: Readonly<Record<NodeId, string | null>>;
+  /** Present if the client may see the node's transitions. The node has all of them after this index. */
+  readonly transitionsAfter?: number;
 }
 
 /** The items that have arrived together; may be empty. A later stream can resume after `id`. */

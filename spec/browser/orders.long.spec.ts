@@ -21,7 +21,7 @@ describeWithSqlite("the orders service", () => {
         await ada.locator("form").evaluate((form: HTMLFormElement) => [form.requestSubmit(), form.requestSubmit()]);
         await bob.getByText(item).waitFor();
       }
-      await bob.getByRole("row", { name: "Teapot" }).getByRole("button").click();
+      await bob.getByRole("row", { name: "Teapot" }).getByRole("button", { name: "Pay" }).click();
       await ada.getByText("paid", { exact: true }).waitFor();
       expect(await ada.locator("td:first-child").allTextContents()).toEqual(["Two <b>large</b> cups", "Teapot"]);
 

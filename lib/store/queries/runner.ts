@@ -22,6 +22,10 @@ export class QueryRunner {
     private readonly clock: Pick<Clock, "now">,
   ) {}
 
+  get names(): string[] {
+    return Object.keys(this.queries);
+  }
+
   /** @throws {OutdatedError} if there is no such query. */
   require(name: string): void {
     if (!Object.hasOwn(this.queries, name)) throw unknownQuery(name);
