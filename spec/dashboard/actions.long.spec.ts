@@ -4,7 +4,16 @@ import { lineOf, useCopyOf } from "../examples/copy.js";
 import { NOTES, ServedCluster } from "../ops/served-cluster.js";
 import { IDS, PEERS, post, shutDown, URLS, whenReady } from "../sqlite/orders.js";
 import { describeWithSqlite } from "../sqlite/support.js";
-import { describeInBrowser } from "../support/browser.js";
+import { bundlePage, describeInBrowser } from "../support/browser.js";
+
+jest.mock("../../lib/dashboard/html.js", () => {
+  let html: string | undefined;
+  return {
+    get dashboardHtml() {
+      return (html ??= bundlePage("rxraft", ["lib/dashboard/main.ts"]));
+    },
+  };
+});
 
 const TOKEN = "token-of-an-operator";
 const MARKUP = '<img src="x" onerror="throw 1">\u202e';
