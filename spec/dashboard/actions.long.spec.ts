@@ -62,18 +62,12 @@ describeInBrowser("the dashboard's list of actions", (openTab) => {
       await tab.goto(`${a}/raft/`);
       await tab.getByLabel("Token").fill(TOKEN);
       await tab.getByRole("button", { name: "Sign in" }).click();
+      await tab.getByRole("button", { name: "Dismiss" }).click();
       await actionsOf(tab).getByText("refused", { exact: true }).waitFor();
       const answer = [["bob", `["cancel","${ids[6]}"]`, "applied", "update orders, insert outbox"]];
       expect(await filterBy(tab, "cancelled 7")).toEqual(answer);
       await actionsOf(tab).locator("summary").click();
       expect(await actionsOf(tab).locator(".lines").innerText()).toMatch(/update "orders" set "status".*"cancelled"/);
-      if (process.env["SCREENSHOT"] !== undefined) {
-        await tab.screenshot({ path: process.env["SCREENSHOT"], fullPage: true });
-        await filterBy(tab, "");
-        await tab.screenshot({ path: "/tmp/inspect-tools/all.png", fullPage: true });
-        await tab.setViewportSize({ width: 400, height: 900 });
-        await actionsOf(tab).screenshot({ path: "/tmp/inspect-tools/narrow.png" });
-      }
 
       expect(await filterBy(tab, "refused")).toEqual([
         ["no user", `["pay","${ids[6]}"]`, "refused", `there is no unpaid order ${ids[6]}`],
@@ -81,6 +75,11 @@ describeInBrowser("the dashboard's list of actions", (openTab) => {
       const [marked] = await filterBy(tab, "onerror");
       expect(marked?.[1]).toBe(JSON.stringify(["place", MARKUP]).replace("\u202e", "\\u202e"));
       expect(await tab.locator("img").count()).toBe(0);
+
+      await tab.getByRole("slider").press("Home");
+      await actionsOf(tab).getByText("Nothing matches.").waitFor(); // nobody had ordered yet
+      await tab.getByRole("slider").press("End");
+      await actionsOf(tab).locator("summary").waitFor();
 
       const download = tab.waitForEvent("download");
       await tab.getByRole("button", { name: "Save recording" }).click();
@@ -102,7 +101,7 @@ describeInBrowser("the dashboard's list of actions", (openTab) => {
     let served: ServedCluster;
     afterEach(() => served.close());
 
-    it("follows new actions with their changed paths, and goes back in time", async () => {
+    it("follows new actions with their changed paths", async () => {
       served = await ServedCluster.open(NOTES, {}, { inspect: true });
       const tab = await openTab();
       await tab.goto(served.url("a"));
@@ -110,8 +109,6 @@ describeInBrowser("the dashboard's list of actions", (openTab) => {
       await served.stores.dispatch(["ann", "hi"]);
       await actionsOf(tab).getByText("state.ann", { exact: true }).click();
       await actionsOf(tab).getByText('state.ann: added "hi"').waitFor();
-      await tab.getByRole("button", { name: "Last election" }).click();
-      await actionsOf(tab).getByText("No actions.").waitFor();
     });
 
     it.each([
