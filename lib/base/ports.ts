@@ -286,6 +286,11 @@ export interface StorageSpace {
  */
 export interface Storage {
   /**
+   * True if the data ends with the process.
+   * @internal
+   */
+  readonly isInMemory?: boolean;
+  /**
    * Emits the system's error message when the store runs out of space, and null when it has space again. While the
    * store is full, the node refuses commands. An append that does not fit must wait for space rather than fail. A new
    * subscriber gets the current value. Never errors. If a store does not implement `full`, a full disk makes the write
@@ -450,6 +455,11 @@ export interface TransportIdentity {
    * @internal
    */
   readonly hasData?: boolean;
+  /**
+   * A transport that refuses other histories calls this whenever it has dialed a peer and met one.
+   * @internal
+   */
+  readonly noteForeignPeer?: (peer: NodeId) => void;
 }
 
 /**
@@ -470,6 +480,11 @@ export interface Transport {
    * @internal
    */
   readonly socketAddresses?: SocketAddresses | undefined;
+  /**
+   * True while the transport listens beyond loopback.
+   * @internal
+   */
+  readonly acceptsOtherMachines?: boolean | undefined;
   /**
    * Begins to listen and to deliver messages.
    * @throws {Error} if the transport can't listen on its address.

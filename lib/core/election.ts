@@ -1,5 +1,6 @@
+import { lacksCommitted } from "./commit-hints.js";
 import { type Configuration, isVoter, priorityOf, voteResult } from "./configuration.js";
-import { isAtLeastAsUpToDate, type NodeId } from "./entry.js";
+import { isAtLeastAsUpToDate, type LogId, type NodeId } from "./entry.js";
 import type { RoleChangeReason, VoteRejection } from "./events.js";
 import { askIfRemoved, introduce, isOutsider } from "./identity.js";
 import { invariant } from "./invariant.js";
@@ -239,11 +240,20 @@ export function handlePreVoteReply(raft: RaftState, from: NodeId, reply: PreVote
 }
 
 function concludePreVote(raft: RaftState, votes: ReadonlyMap<NodeId, boolean>, trigger: "timeout" | "requested"): void {
-  const result = voteResult(raft.configuration, (id) => votes.get(id));
+  const result = resultOf(raft, votes);
   if (result === "lost") becomeFollower(raft, raft.term, "electionLost");
   if (result !== "won") return;
   reportPreVote(raft, votes, true);
   startElection(raft, trigger, "preVoteWon");
+}
+
+/**
+ * No quorum elects a server that knows its own log to lack a committed entry. The server still asks for pre-votes,
+ * because the answers tell it the current term, and whether it was removed.
+ */
+function resultOf(raft: RaftState, votes: ReadonlyMap<NodeId, boolean>): ReturnType<typeof voteResult> {
+  const result = voteResult(raft.configuration, (id) => votes.get(id));
+  return result === "won" && lacksCommitted(raft, raft.persistedLast) ? "lost" : result;
 }
 
 /**
@@ -284,7 +294,7 @@ function countVote(raft: RaftState, from: NodeId, granted: boolean): void {
   if (raft.role.type !== "candidate") return;
   const { votes, startedAt } = raft.role;
   if (!votes.has(from)) votes.set(from, granted);
-  const result = voteResult(raft.configuration, (id) => votes.get(id));
+  const result = resultOf(raft, votes);
   if (result === "lost") becomeFollower(raft, raft.term, "electionLost");
   if (result !== "won") return;
   raft.emit({ type: "ElectionWon", term: raft.term, durationMs: raft.now - startedAt });
@@ -315,7 +325,13 @@ export function handlePreVoteRequest(raft: RaftState, from: NodeId, request: Pre
 function preVoteRejection(raft: RaftState, request: PreVoteRequest): VoteRejection | null {
   if (request.term <= raft.term) return "staleTerm";
   if (hearsALeader(raft)) return "leaderAlive";
-  return isAtLeastAsUpToDate(request.lastLog, raft.persistedLast) ? null : "logBehind";
+  return logRejection(raft, request.lastLog);
+}
+
+/** The election restriction (§5.4.1), and its extension to what other members have committed. */
+function logRejection(raft: RaftState, lastLog: LogId): VoteRejection | null {
+  if (!isAtLeastAsUpToDate(lastLog, raft.persistedLast)) return "logBehind";
+  return lacksCommitted(raft, lastLog) ? "lacksCommitted" : null;
 }
 
 /**
@@ -348,7 +364,7 @@ function voteRejection(raft: RaftState, from: NodeId, request: VoteRequest): Vot
   if (request.term < raft.term) return "staleTerm";
   if (raft.votedFor !== null && raft.votedFor !== from) return "alreadyVoted";
   if (raft.leaderId !== null) return "leaderAlive";
-  return isAtLeastAsUpToDate(request.lastLog, raft.persistedLast) ? null : "logBehind";
+  return logRejection(raft, request.lastLog);
 }
 
 function refuseVote(raft: RaftState, from: NodeId, request: VoteRequest, reason: VoteRejection): void {

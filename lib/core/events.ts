@@ -68,6 +68,12 @@ export interface EventBodies extends ApplicationEventBodies {
    * lists the differences and says what to do.
    */
   PeersIgnored: { readonly message: string };
+  /**
+   * This node was restored or recovered, no member has joined it, and a majority of its peers answer from another
+   * history. So the old cluster still runs, and both may acknowledge writes. The node is not ready meanwhile.
+   * `foreignPeers` names those peers, and is empty once the conflict has ended.
+   */
+  HistoryConflictChanged: { readonly foreignPeers: readonly NodeId[] };
   /** The node has taken another role. */
   RoleChanged: { readonly from: Role; readonly to: Role; readonly reason: RoleChangeReason };
   /**
@@ -148,6 +154,12 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly preVote: boolean;
     readonly reason: VoteRejection;
   };
+  /**
+   * This node has refused to elect a candidate, or itself, because that log lacks the entry `committed`, which `member`
+   * has committed. The election waits for `member`, or for another voter with the entry. If none comes, a majority may
+   * have started from old copies of their data. `message` says what to do.
+   */
+  ElectionDelayed: { readonly member: NodeId; readonly committed: LogId; readonly message: string };
   /** A server answered this node's vote request or pre-vote request. */
   VoteReceived: { readonly from: NodeId; readonly granted: boolean; readonly preVote: boolean };
   /** A quorum has voted for this node. */
@@ -595,8 +607,9 @@ export type LeadershipLossReason =
  * - `leaderAlive`: this server has recently heard from a leader (§6).
  * - `alreadyVoted`: this server gave its vote to another candidate (§5.2).
  * - `logBehind`: the candidate's log is behind (§5.4.1).
+ * - `lacksCommitted`: the candidate's log lacks an entry that another member has committed.
  */
-export type VoteRejection = "staleTerm" | "leaderAlive" | "alreadyVoted" | "logBehind";
+export type VoteRejection = "staleTerm" | "leaderAlive" | "alreadyVoted" | "logBehind" | "lacksCommitted";
 
 /** The name of a kind of event. */
 export type EventType = keyof EventBodies;

@@ -17,10 +17,10 @@ import { foundingVersions, withVersions } from "./versions.js";
  * unreachable.
  *
  * Empty disks don't prove that the cluster is new. For example, a cluster may grow from two founders to five members,
- * and then both founders may lose their data. To avoid founding a second cluster, founders first listen for one
- * election timeout (at most `MAX_LISTEN_MS`). If a request from an existing cluster arrives, they postpone the
- * founding. That fails if the founders are cut off from their cluster. A manual founding closes this gap: it also needs
- * a permission, which an operator gives once and which is never stored.
+ * and then both founders may lose their data. To avoid founding a second cluster, founders first listen for a while
+ * (`firstListenMs`). If a request from an existing cluster arrives, they postpone the founding. That fails if the
+ * founders are cut off from their cluster. A manual founding closes this gap: it also needs a permission, which an
+ * operator gives once and which is never stored.
  */
 export interface Founding {
   readonly configuration: Configuration;
@@ -61,12 +61,12 @@ const POSTPONED_TIMEOUTS = 5;
  * Begins to found a cluster. A server with data belongs to a cluster already, so it only reports how the option `peers`
  * differs from its stored members.
  */
-export function handleFound(raft: RaftState, { configuration, isManual = false }: FoundInput): void {
+export function handleFound(raft: RaftState, input: FoundInput): void {
+  const { configuration, isManual = false } = input;
   if (raft.log.last.index > 0) return reportDifferences(raft, configuration);
   const hash = hashOf(configuration.voters.join() + (isManual ? " manual" : ""));
   const { electionTimeoutMaxMs } = raft.options;
-  // A sole founder does not wait. If it turns out to be a member of another cluster, `checkFoundedAlone` stops it.
-  const listenUntil = raft.now + (configuration.voters.length > 1 ? listenMs(raft) : 0);
+  const listenUntil = raft.now + firstListenMs(raft, input);
   const reportAt = listenUntil + electionTimeoutMaxMs;
   raft.founding ??= {
     configuration,
@@ -82,6 +82,16 @@ export function handleFound(raft: RaftState, { configuration, isManual = false }
   };
 }
 
+/**
+ * A sole founder has no peer that could object, so it listens twice as long: its members must connect anew, and may
+ * call only at their next election timeout. It skips the wait if nobody can call, or if an operator decides. If it later
+ * turns out to be a member of another cluster, `checkFoundedAlone` stops it.
+ */
+function firstListenMs(raft: RaftState, { configuration, isManual = false, mayBeCalled = false }: FoundInput): number {
+  if (configuration.voters.length > 1) return listenMs(raft);
+  return mayBeCalled && !isManual ? 2 * listenMs(raft) : 0;
+}
+
 export function listenMs({ options }: RaftState): number {
   return Math.min(options.electionTimeoutMaxMs, MAX_LISTEN_MS);
 }
@@ -93,8 +103,8 @@ export function freshAnswerOf(raft: RaftState, { answers }: Founding, id: NodeId
 }
 
 /**
- * Postpones the founding. `member` has sent a request that names an earlier incarnation of this server (see
- * `identity.ts`). So this server once belonged to a cluster, and has lost its data.
+ * Postpones the founding. `member` has called this server as a member of its cluster, for example with a request that
+ * names an earlier incarnation (see `identity.ts`). So this server once belonged to a cluster, and has lost its data.
  */
 export function postponeFounding(raft: RaftState, founding: Founding, member: NodeId): void {
   founding.listenUntil = raft.now + POSTPONED_TIMEOUTS * raft.options.electionTimeoutMaxMs;

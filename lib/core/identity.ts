@@ -17,6 +17,7 @@ import { type Configuration, incarnationOf, isMember, isOnlyVoter, membersOf } f
 import { type Incarnation, isAtLeastAsUpToDate, type LogId, type NodeId, ORIGIN } from "./entry.js";
 import { rejectMessage } from "./follower.js";
 import { postponeFounding } from "./founding.js";
+import { noteForeignPeer } from "./history-conflict.js";
 import { invariant } from "./invariant.js";
 import { startReplication, stopReplication } from "./leader.js";
 import type { Introduction, MessageHeader, RaftMessage } from "./messages.js";
@@ -111,6 +112,7 @@ export function admit(raft: RaftState, from: NodeId, message: RaftMessage): bool
 /** Returns false, and reports the sender, if the two servers belong to different clusters. */
 function checkHistory(raft: RaftState, from: NodeId, history: Incarnation): boolean {
   if (!isForeign(raft, history)) return true;
+  noteForeignPeer(raft, from);
   if (isNews(raft, from, `history ${history}`)) rejectMessage(raft, from, ANOTHER_CLUSTER);
   return false;
 }
@@ -190,6 +192,9 @@ export function isOutsider(raft: RaftState, id: NodeId): boolean {
 /** Learns another server's history and incarnation. */
 export function handleIntroduction(raft: RaftState, from: NodeId, message: Introduction & MessageHeader): void {
   const { history = 0, incarnation = 0, founders, wantsReply, removedAt } = message;
+  // A learner never campaigns, so without a leader this question is its only call (see `askIfRemoved`).
+  const isFromMember = wantsReply && history !== 0 && founders === 0;
+  if (isFromMember && raft.founding?.configuration.voters.length === 1) postponeFounding(raft, raft.founding, from);
   if (wantsReply && raft.now >= (raft.founding?.listenUntil ?? -Infinity)) introduce(raft, from, false);
   if (raft.founding !== null && incarnation !== 0 && isMember(raft.founding.configuration, from))
     raft.founding.answers.set(from, { at: raft.now, history, incarnation, founders });

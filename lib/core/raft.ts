@@ -1,4 +1,5 @@
 import { applicableIndex, applyCommitted, handleApplied } from "./commit.js";
+import { handleCommitHint } from "./commit-hints.js";
 import { type Configuration, isOnlyVoter, type Membership, type Versions } from "./configuration.js";
 import {
   checkElectionTimeout,
@@ -20,6 +21,7 @@ import { handleHealth, judgeFitness } from "./fitness.js";
 import { handleAppend, handleHeartbeat, replyToLeader } from "./follower.js";
 import { continueFounding, type Founding, handleFound } from "./founding.js";
 import { handleStorageSpace } from "./full-storage.js";
+import { judgeHistoryConflict, noteForeignPeer } from "./history-conflict.js";
 import {
   address,
   type Addressable,
@@ -332,6 +334,10 @@ function step(raft: RaftState, input: Input): void {
       if (!input.up) raft.versions.reports.delete(input.peer); // the peer may come back with an older version
       if (raft.founding !== null) noteConnection(raft, raft.founding, input);
       return handleConnection(raft, input);
+    case "commitHint":
+      return handleCommitHint(raft, input);
+    case "foreignPeer":
+      return noteForeignPeer(raft, input.peer);
     case "snapshotSaved":
       return handleSnapshotSaved(raft, input);
     case "snapshotStaged":
@@ -470,6 +476,7 @@ function finishTurn(raft: RaftState): void {
     expireTransfer(raft);
   }
   publishVersions(raft);
+  if (raft.unjoined !== null) judgeHistoryConflict(raft, raft.unjoined);
   const { term, votedFor, promiseMs } = raft;
   raft.outbox.write = raft.durability.takeWrite({ term, votedFor, promiseMs }, raft.log);
   applyCommitted(raft);

@@ -1,9 +1,11 @@
+import type { CommitHint } from "./commit-hints.js";
 import { type Configuration, decodeConfiguration, isOnlyVoter, isVoter, type Membership } from "./configuration.js";
 import { Durability } from "./durability.js";
 import { type Entry, type Incarnation, type LogId, type LogIndex, type NodeId, ORIGIN, type Term } from "./entry.js";
 import type { RaftEventBody, ReplicationState, Role } from "./events.js";
 import { Fitness } from "./fitness.js";
 import type { Founding } from "./founding.js";
+import { type Unjoined, unjoinedAtStart } from "./history-conflict.js";
 import { address, hashOf } from "./identity.js";
 import { Rounds } from "./lease.js";
 import { RaftLog } from "./log.js";
@@ -105,6 +107,8 @@ export class RaftState {
   termsWithoutLeader = 0;
   /** This server refuses leadership until this time, because it was asked to step down, or was unfit repeatedly. */
   noLeadershipBefore = -Infinity;
+  /** What the members have said to be committed. */
+  readonly commitHints = new Map<NodeId, CommitHint>();
 
   /** The ongoing transfer of leadership, which this server began as leader; null for none. */
   transfer: LeadershipTransfer | null = null;
@@ -127,6 +131,8 @@ export class RaftState {
    * only while the log is empty.
    */
   joinedHistory: Incarnation = 0;
+  /** Null unless this server has begun a new history, and waits for its first member. */
+  unjoined: Unjoined | null = null;
   /** True once this server has learned that the cluster removed it, until a leader contacts it again. */
   isRemoved = false;
   /** The last problem that was reported about each server, such as "not a member". Prevents repeated reports. */
@@ -366,6 +372,7 @@ export function restore(options: CoreOptions, restored: Restored, now: number): 
     if (index > (snapshot?.configurationIndex ?? 0))
       raft.membership.append(index, withMove(decodeConfiguration(payload), raft.move));
   raft.membership.commit(committed);
+  raft.unjoined = unjoinedAtStart(raft);
   startElectionTimer(raft, restored);
   emitStarted(raft);
   return raft;

@@ -18,6 +18,8 @@ export type Input =
   | AppliedInput
   | EntriesReadInput
   | ConnectionInput
+  | CommitHintInput
+  | ForeignPeerInput
   | SnapshotSavedInput
   | SnapshotStagedInput
   | SnapshotAbandonedInput
@@ -245,6 +247,21 @@ export interface FoundInput {
   readonly configuration: Configuration;
   /** True if the founding also needs a `permitFounding` input. Default false. */
   readonly isManual?: boolean;
+  /** True if members of an existing cluster could call from other machines. Then a sole founder listens first. */
+  readonly mayBeCalled?: boolean;
+}
+
+/** A member of this server's history has named its last committed entry (see `commit-hints.ts`). */
+export interface CommitHintInput {
+  readonly type: "commitHint";
+  readonly from: NodeId;
+  readonly committed: LogId;
+}
+
+/** The transport has dialed `peer`, and a server of another history has answered. */
+export interface ForeignPeerInput {
+  readonly type: "foreignPeer";
+  readonly peer: NodeId;
 }
 
 /** Gives or withdraws the permission that a manual founding needs. */

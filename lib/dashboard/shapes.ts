@@ -124,6 +124,7 @@ const metrics = like(initialMetrics(), {
   unreachable: byNode(text),
   storage: optional(orNull(fields({ logBytes: number, snapshotBytes: number, stateBytes: number }))),
   exposedAddress: optional(orNull(text)),
+  foreignPeers: optional(orNull(names)),
   lastQuorumAckAt: orNull(number),
   application: optional(like(NO_APPLICATION_METRICS)),
 });

@@ -1,5 +1,6 @@
 import { type Observable, skipWhile, Subject, Subscription } from "rxjs";
 import { exposureOf, fullOf, maxPayloadBytesOf, savesCommit, socketAddressesOf, spaceOf } from "../base/abilities.js";
+import { hintedCommit } from "../base/commit-hint.js";
 import { databaseOf } from "../base/database.js";
 import { CorruptLogError, OutdatedError, StorageError } from "../base/errors.js";
 import type { Inbound, RecoveredState, Transport } from "../base/ports.js";
@@ -27,6 +28,7 @@ import type { NodeContext } from "./context.js";
 import { Checkpoints } from "./databases/checkpoints.js";
 import { Copies } from "./databases/copies.js";
 import type { Base } from "./databases/start.js";
+import { HintExchange } from "./hint-exchange.js";
 import type { ResolvedOptions } from "./options.js";
 import type { Replay } from "./replay.js";
 import { SnapshotExports } from "./snapshots/exports.js";
@@ -101,6 +103,7 @@ export class Engine {
   private readonly progressed = new Subject<void>();
   private readonly loop: TurnLoop;
   private readonly applier: Applier;
+  private readonly hints: HintExchange;
   private readonly writes: WriteWatch;
   private readonly snapshots: SnapshotKeeper;
   private readonly sender: SnapshotSender;
@@ -161,6 +164,7 @@ export class Engine {
     this.admin = this.calls.admin;
     this.upgrades = new Upgrades(node, resolved.core.versions ?? NO_VERSIONS, () => this.calls.diagnose());
     this.clocks = new ClockPoll(node);
+    this.hints = new HintExchange(node);
     this.foundCalls = new FoundCalls(node, () => this.calls.diagnose());
     this.applier = new Applier(
       node,
@@ -202,6 +206,7 @@ export class Engine {
     this.subscriptions.add(transport.messages.subscribe((inbound) => this.receive(inbound)));
     this.subscriptions.add(
       transport.connections.subscribe((change) => {
+        if (change.up) this.hints.tell(change.peer);
         this.calls.handleConnection(change);
         this.sender.handleConnection(change.peer, change.up);
         this.progressed.next();
@@ -236,6 +241,7 @@ export class Engine {
         type: "found",
         configuration: founders,
         isManual: this.options.resolved.founding === "manual",
+        ...(transport.acceptsOtherMachines === true && storage.isInMemory !== true && { mayBeCalled: true }),
       });
       if (core.configuration === NO_CONFIGURATION) this.setPeers(founders);
     }
@@ -461,6 +467,8 @@ export class Engine {
    */
   private receive({ from, message }: Inbound): void {
     if (message.type === "forwardRequest" || message.type === "forwardReply") {
+      const hinted = hintedCommit(message);
+      if (hinted !== null) return this.hints.handle(from, message.history ?? 0, hinted);
       if (isAboutVersions(message)) return this.upgrades.handle(from, message);
       if (isAboutComparison(message)) return this.comparison.handle(from, message);
       if (isAboutClocks(message)) return this.clocks.handle(from, message);

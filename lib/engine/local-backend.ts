@@ -74,7 +74,12 @@ export class LocalBackend implements Backend {
       const keepsWholeLog = resolved.snapshotPolicy === null && stored.snapshot === null;
       const state = keepsWholeLog ? stored : await replay.jumpIfDue(stored);
       const hasData = stored.lastLog.index > 0;
-      await parts.transport.start({ ...identity, hasData, history: () => this.engine?.requiredHistory ?? 0 });
+      await parts.transport.start({
+        ...identity,
+        hasData,
+        history: () => this.engine?.requiredHistory ?? 0,
+        noteForeignPeer: (peer) => this.engine?.enqueue({ type: "foreignPeer", peer }),
+      });
       this.engine = new Engine({
         ...parts,
         founders,

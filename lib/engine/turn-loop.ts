@@ -101,6 +101,11 @@ export class TurnLoop {
     this.planLazyTurn();
   }
 
+  /** Queues an input that has no effect of its own, and so needs no turn. It precedes whatever causes the next one. */
+  enqueueForNextTurn(input: QueuedInput): void {
+    this.queue.push(input);
+  }
+
   /**
    * Queues an event that does not come from the core. It is published at the end of the current turn, or of the next
    * turn if none is running.

@@ -51,6 +51,9 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodi
   ClusterBootstrapped: changesNothing,
   FoundingDelayed: changesNothing,
   PeersIgnored: changesNothing,
+  HistoryConflictChanged(draft, event) {
+    draft.foreignPeers = event.foreignPeers.length > 0 ? Object.freeze([...event.foreignPeers]) : null;
+  },
   NodeUnfit(draft, event) {
     draft.unfitReason = event.reason;
   },
@@ -143,6 +146,7 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodi
   /** `votedFor` changes only once the vote is on disk; see `HardStatePersisted`. */
   VoteGranted: changesNothing,
   VoteRejected: changesNothing,
+  ElectionDelayed: changesNothing,
   VoteReceived: changesNothing,
   ElectionWon(draft) {
     draft.counters.electionsWon += 1;

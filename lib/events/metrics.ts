@@ -72,6 +72,11 @@ export interface RaftMetrics {
    */
   readonly exposedAddress?: string | null;
   /**
+   * The peers that still run the old cluster beside this restored node (`HistoryConflictChanged`); otherwise null.
+   * Missing only in metrics that an older version of rxraft has produced.
+   */
+  readonly foreignPeers?: readonly NodeId[] | null;
+  /**
    * The leader sends heartbeats to all peers in rounds. This is the start time of the latest round that a quorum has
    * answered. Null before the first such round, and while this node does not lead.
    */
@@ -231,6 +236,7 @@ export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
     replication: Object.freeze({}),
     unreachable: Object.freeze({}),
     exposedAddress: null,
+    foreignPeers: null,
     lastQuorumAckAt: null,
     application: NO_APPLICATION_METRICS,
     counters: ZERO_COUNTERS,

@@ -71,6 +71,13 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   // The nodes of a new cluster rarely start together, so a delay is normal. Warn only if their `peers` options differ.
   FoundingDelayed: [(e) => warnIf(e.disagreeing.length > 0), (e) => e.message],
   PeersIgnored: ["warn", (e) => e.message],
+  HistoryConflictChanged: [
+    (e) => (e.foreignPeers.length > 0 ? "error" : "info"),
+    (e, node) =>
+      e.foreignPeers.length > 0
+        ? `${node} ${describeHistoryConflict(e.foreignPeers)}`
+        : `${node} no longer has a conflict with another history`,
+  ],
   RoleChanged: ["info", (e, node) => `${node} is now ${ROLES[e.to]}${because(e.reason)}`],
   // A replay is a normal part of a restart.
   NodeUnfit: [(e) => warnIf(e.reason !== "replaying"), (e, node) => `${node} is ${describeUnfit(e.reason)}`],
@@ -113,6 +120,7 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   ],
   VoteGranted: ["debug", (e, node) => `${node} ${vote(true, e.preVote)} for ${e.to}`],
   VoteRejected: ["debug", (e, node) => `${node} ${vote(false, e.preVote)} for ${e.to}${because(e.reason)}`],
+  ElectionDelayed: ["warn", (e) => e.message],
   VoteReceived: ["debug", (e, node) => `${e.from} ${vote(e.granted, e.preVote)} for ${node}`],
   ElectionWon: ["info", (e, node) => `${node} won the election after ${ms(e.durationMs)}`],
   ElectionLost: [
@@ -398,6 +406,7 @@ const REASONS = {
   leaderDiscovered: "it has heard from a leader",
   leadershipLost: "it no longer leads",
   logBehind: "the candidate's log is behind its own",
+  lacksCommitted: "the candidate's log lacks a committed entry",
   compacted: "the entries are compacted",
   logMismatch: "they don't continue its log",
   manual: "it was asked to",
@@ -473,4 +482,12 @@ function fieldsOf(event: RaftEvent): string {
     .filter(([name]) => !ENVELOPE.has(name))
     .map(([name, value]) => `${name}=${JSON.stringify(value)}`)
     .join(" ");
+}
+
+/** Completes a sentence that begins with a node. */
+export function describeHistoryConflict(foreignPeers: readonly string[]): string {
+  return (
+    `leads a new history that no member has joined, while the old cluster still runs on ${foreignPeers.join(", ")}; both may acknowledge writes. ` +
+    "To keep the old cluster, start this node with an empty directory. To keep the new history, do that with the other nodes"
+  );
 }

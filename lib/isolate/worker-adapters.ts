@@ -184,6 +184,10 @@ export class BackpressureTransport implements Transport {
     return this.options.inner.socketAddresses;
   }
 
+  get acceptsOtherMachines(): Transport["acceptsOtherMachines"] {
+    return this.options.inner.acceptsOtherMachines;
+  }
+
   start(identity: TransportIdentity): Promise<void> {
     return this.options.inner.start(identity);
   }

@@ -4,7 +4,7 @@ import { applicationOf, rowsOf } from "../coordination/overview.js";
 import { isJoint, isMember } from "../core/configuration.js";
 import { NO_QUERY } from "../engine/calls/reads.js";
 import type { RaftMetrics } from "../events/metrics.js";
-import { describeUnfit } from "../events/text.js";
+import { describeHistoryConflict, describeUnfit } from "../events/text.js";
 import { badParameter, choiceParam, HttpProblem, paramsOf } from "./exchange.js";
 import type { ServedNode, Routes } from "./handler.js";
 
@@ -92,10 +92,11 @@ export class Readiness {
 
   /** Resolves with the reason why the node is not ready; with null if it is ready. */
   async obstacle(): Promise<string | null> {
-    const { runningState, leaderId, membership, unfitReason = null } = this.node.metrics.value;
+    const { runningState, leaderId, membership, unfitReason = null, foreignPeers = null } = this.node.metrics.value;
     if (this.#isShuttingDown) return "the node is shutting down";
     if (runningState !== "running") return `the node is not running (state: ${runningState})`;
     if (unfitReason !== null) return `the node is ${describeUnfit(unfitReason)}`;
+    if (foreignPeers !== null) return `the node ${describeHistoryConflict(foreignPeers)}`;
     if (leaderId === null)
       return isMember(membership.effective, this.node.id)
         ? "no leader is known; an election needs a majority of the voters"

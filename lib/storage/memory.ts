@@ -21,6 +21,8 @@ const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
  * ```
  */
 export class MemoryStorage implements Storage {
+  /** @internal */
+  readonly isInMemory: boolean = true;
   #state: "new" | "open" | "closed" = "new";
 
   constructor(readonly disk: MemoryDisk = new MemoryDisk()) {

@@ -5,6 +5,7 @@ import { isJoint, majorityOf } from "../core/configuration.js";
 import { type CompareOptions, compareOptionsOf } from "../engine/comparison/options.js";
 import { SimulatedCluster } from "./simulated-cluster.js";
 import { FAULT_NAMES } from "./simulation/faults.js";
+import { LAST_MISTAKES, makeLastMistake } from "./simulation/last-mistake.js";
 import { electWithSlowDisks, expectRunningJob } from "./simulation/leadership.js";
 import type { SimulatedMachine } from "./simulation/machines.js";
 import { canSpareAServer } from "./simulation/mistakes.js";
@@ -138,6 +139,7 @@ export async function simulate<C = unknown, R = unknown, Q = unknown, A = unknow
     if (cluster.servers.length > cluster.members.length) await comeToRest(cluster);
     await expectRunningJob(cluster);
     await cluster.comparisons.settle();
+    await makeLastMistake(cluster, () => converge(cluster));
     if (cluster.plan.endsWithSlowElection) await electWithSlowDisks(cluster);
     await stopAll(cluster);
     invariants.committedEntriesSurvive();
@@ -164,7 +166,7 @@ function checkOptions(
   const { seed, nodes, turns, plan = {}, machine = WORKLOADS.journal, compare } = options;
   const problems: ConfigProblem[] = [
     ...unknownOptions(options, ["seed", "nodes", "turns", "plan", "machine", "compare", "skip", "tamper"]),
-    ...unknownOptions(plan, [...Object.keys(planOf(1)), "commandBytes"], "plan"),
+    ...unknownOptions(plan, [...Object.keys(planOf(1)), "commandBytes", "endsWithMistake"], "plan"),
   ];
   const refuse = (option: string, value: unknown, allowed: string): void =>
     void problems.push({ option, value, allowed });
@@ -176,6 +178,8 @@ function checkOptions(
     if (!FAULT_NAMES.includes(fault)) refuse("plan.faults", fault, FAULT_NAMES.join(", "));
   for (const name of plan.operations ?? [])
     if (!OPERATION_NAMES.includes(name)) refuse("plan.operations", name, OPERATION_NAMES.join(", "));
+  if (plan.endsWithMistake !== undefined && !Object.hasOwn(LAST_MISTAKES, plan.endsWithMistake))
+    refuse("plan.endsWithMistake", plan.endsWithMistake, Object.keys(LAST_MISTAKES).join(", "));
   for (const { fault, everyMs } of plan.schedule ?? []) {
     if (!FAULT_NAMES.includes(fault)) refuse("plan.schedule.fault", fault, FAULT_NAMES.join(", "));
     if (everyMs !== undefined && everyMs[1] <= 0)

@@ -1,4 +1,5 @@
 import { refuseUnknownOptions } from "../base/check.js";
+import { hintedCommit } from "../base/commit-hint.js";
 import { textOf } from "../base/errors.js";
 import type { PeerMessage } from "../base/ports.js";
 import { msgpackCodec } from "../codec/index.js";
@@ -91,7 +92,7 @@ export class SimulatedCluster {
   readonly foreigners = new Map<NodeId, (from: NodeId, message: PeerMessage) => void>();
   /**
    * The time and a description of the latest message from one member to another. Messages are recorded only after the
-   * faults have ended. Heartbeats, their replies and reports of versions don't count.
+   * faults have ended. Heartbeats, their replies, hints and reports of versions don't count.
    */
   lastTraffic = { at: 0, text: "" };
   #servers: readonly SimulatedServer[] = [];
@@ -268,7 +269,8 @@ export class SimulatedCluster {
         () => `${from} sends ${to} a ${type} of ${bytes} bytes`,
       ),
     );
-    if (!this.faults.isOver || type === "heartbeat" || type === "heartbeatReply") return;
+    if (!this.faults.isOver || type === "heartbeat" || type === "heartbeatReply" || hintedCommit(message) !== null)
+      return;
     if (type === "forwardRequest" && (isAboutVersions(message) || isAboutClocks(message))) return;
     if (isMember(this.configuration, from) && isMember(this.configuration, to))
       this.lastTraffic = { at: this.clock.now(), text: `${from} sends ${to} a ${type}` };

@@ -67,6 +67,8 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
     committedConfigurationIndex: 0,
   },
   FoundingDelayed: { silent: ["b"], members: [], disagreeing: [], message: "No answer: b" },
+  HistoryConflictChanged: { foreignPeers: ["b", "c"] },
+  ElectionDelayed: { member: "c", committed: { index: 9, term: 2 }, message: "the election waits for c" },
   PeersIgnored: { message: "Not in the cluster: d" },
   ClusterBootstrapped: { configuration: THREE_VOTERS },
   RoleChanged: { from: "follower", to: "candidate", reason: "electionTimeout" },

@@ -1,5 +1,6 @@
 import { type Observable, Subject } from "rxjs";
 import { refuseUnknownOptions } from "../base/check.js";
+import { hintedCommit } from "../base/commit-hint.js";
 import { outOfRange } from "../base/deprecated.js";
 import { TransportError } from "../base/errors.js";
 import {
@@ -57,7 +58,8 @@ export type { Scheduler } from "../base/deprecated.js";
  *
  * When a method such as `isolate` cuts or restores links, the affected transports emit on `connections` before the
  * method returns. There is one exception: if a `connections` subscriber calls the method, the transports emit after
- * that subscriber has returned. A delayed message is lost if its link is down at the time of delivery.
+ * that subscriber has returned. A delayed message is lost if its link is down at the time of delivery. When a link comes
+ * up, the nodes exchange their last committed entries. Neither faults nor `intercept` apply to this greeting.
  *
  * @example
  * const network = new MemoryNetwork({ seed: 7 });
@@ -183,6 +185,7 @@ export class MemoryNetwork {
     const fromId = from.identity?.nodeId ?? "";
     const receiver = this.#receiver(from, to);
     if (receiver === null) return;
+    if (hintedCommit(message) !== null) return receiver.receive(fromId, message); // a part of connecting
     const faults = this.#linkFaults.get(`${fromId}/${to}`) ?? this.#faults;
     const decision = this.#intercept?.(fromId, to, message) ?? "deliver";
     if (decision === "drop") return;

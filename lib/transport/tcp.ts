@@ -100,6 +100,12 @@ export class TcpTransport implements Transport {
     return this.#state.type === "running" ? this.#state.listener.address : null;
   }
 
+  /** @internal */
+  get acceptsOtherMachines(): boolean {
+    const { address } = this;
+    return address !== null && !isLoopback(parseAddress(address)?.host ?? "");
+  }
+
   /**
    * Starts to listen and connects to the peers. After a failure, `start` may be called again.
    * @throws {TransportError} when the address can't be used, or the certificate does not belong to this node
@@ -207,9 +213,7 @@ export class TcpTransport implements Transport {
     } catch {
       // Open connections keep working. Each new connection fails with this error, and reports it.
     }
-    const { address } = this;
-    const isExposed = !sockets.isProtected && !isLoopback(parseAddress(address ?? "")?.host ?? "");
-    this.#exposure.next(isExposed ? address : null);
+    this.#exposure.next(!sockets.isProtected && this.acceptsOtherMachines ? this.address : null);
   }
 
   #isStopped(): boolean {

@@ -20,6 +20,8 @@ const REACHED_BY: Readonly<
   ClusterBootstrapped: "a cluster is founded late, and a server loses its data",
   FoundingDelayed: "a cluster is founded late, and a server loses its data",
   MemberLostData: "a cluster is founded late, and a server loses its data",
+  ElectionDelayed: "two nodes start from old copies of their disks",
+  HistoryConflictChanged: "a node is restored beside the old cluster",
   PeersIgnored: "a server is removed while it is isolated",
   RemovedFromCluster: "a server is removed while it is isolated",
   RoleChanged: "a cluster starts, is given commands and queries, and stops",

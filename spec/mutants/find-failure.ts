@@ -38,7 +38,11 @@ export async function findFailure(mutant: Mutant | null): Promise<string | null>
   }
 }
 
-async function simulate(scripts: Transpiled, { turns, plan }: Circumstances, expected: RegExp): Promise<string | null> {
+async function simulate(
+  scripts: Transpiled,
+  { turns, plan, nodes }: Circumstances,
+  expected: RegExp,
+): Promise<string | null> {
   const { stdout } = await promisify(execFile)(
     process.execPath,
     [
@@ -47,6 +51,7 @@ async function simulate(scripts: Transpiled, { turns, plan }: Circumstances, exp
       String(turns),
       JSON.stringify({ databaseShare: 0, ...plan }),
       expected.source,
+      ...(nodes === undefined ? [] : [String(nodes)]),
     ],
     { maxBuffer: 1 << 24 },
   );

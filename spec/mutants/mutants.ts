@@ -2,6 +2,7 @@ import type { SimulationPlan } from "../../lib/testing/simulation/plan.js";
 import { COMPARISON_MUTANTS } from "./comparison-mutants.js";
 import { DISK_MUTANTS } from "./disk-mutants.js";
 import { EVENT_MUTANTS } from "./event-mutants.js";
+import { MISTAKE_MUTANTS } from "./mistake-mutants.js";
 import { STORE_MUTANTS } from "./store-mutants.js";
 import { TIME_MUTANTS } from "./time-mutants.js";
 
@@ -9,6 +10,8 @@ import { TIME_MUTANTS } from "./time-mutants.js";
 export interface Circumstances {
   readonly plan: Partial<SimulationPlan>;
   readonly turns: number;
+  /** Default: 3 to 5, by the seed. */
+  readonly nodes?: number;
 }
 
 /** One deliberate mistake in one file. */
@@ -580,6 +583,7 @@ export const MUTANTS: readonly Mutant[] = [
     circumstances: JOINT_CONFIGURATIONS,
     expectedFailure: /voters keep their incarnations/,
   },
+  ...MISTAKE_MUTANTS,
   ...DISK_MUTANTS,
   ...STORE_MUTANTS,
   ...TIME_MUTANTS,

@@ -119,6 +119,7 @@ export function coverageOf(counts: SimulationCounts): Coverage {
     // spec/node/disk-use.spec.ts cover the rest.
     // `InitialIgnored` would be a false alarm, which fails the run. spec/store/evolution covers it.
     // Simulated clients have the rights that they need, and no schedule rests for a minute. spec/events covers both.
+    // Only `plan.endsWithMistake` restores a node, or is sure to delay an election. spec/testing/mistakes.spec.ts sets it.
     // No simulated node is traced. spec/telemetry covers that.
     ...EVENT_TYPES.filter(
       (type) =>
@@ -126,7 +127,9 @@ export function coverageOf(counts: SimulationCounts): Coverage {
           "ApplyingStopped",
           "DataMigrated",
           "DataRepaired",
+          "ElectionDelayed",
           "ExposureChanged",
+          "HistoryConflictChanged",
           "InitialIgnored",
           "ChangeoverDelayed",
           "ChangedOver",

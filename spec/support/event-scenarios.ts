@@ -6,6 +6,7 @@ import { MemoryDisk } from "../../lib/storage/memory.js";
 import type { MemoryTransport } from "../../lib/transport/memory.js";
 import { defined } from "./defined.js";
 import { MemoryCluster } from "./memory-cluster.js";
+import { restore, withOldDisks } from "./operator-mistakes.js";
 import { RolloutCluster } from "./rollout-cluster.js";
 import { SessionCluster } from "./session-cluster.js";
 
@@ -35,6 +36,21 @@ export const EVENT_SCENARIOS = {
     cluster.empty("c");
     await cluster.start("c");
     await cluster.until(() => cluster.node("c").metrics.value.role === "follower");
+    return stopAndCollect(cluster);
+  },
+
+  "two nodes start from old copies of their disks": async () => {
+    const cluster = await withOldDisks(["a", "b"]);
+    for (const id of ["c", "a", "b"]) await cluster.start(id);
+    cluster.network.isolate("c");
+    await cluster.advance(3_000);
+    return stopAndCollect(cluster);
+  },
+
+  "a node is restored beside the old cluster": async () => {
+    const cluster = await MemoryCluster.started();
+    await restore(cluster, "a");
+    await cluster.advance(1_000);
     return stopAndCollect(cluster);
   },
 

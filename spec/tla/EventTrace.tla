@@ -55,7 +55,7 @@ IsJustRefusal(i, e) ==
     [] e.reason = "logBehind" ->
          \E r \in IF e.preVote THEN ballots.requests ELSE requests :
            r.term = e.forTerm /\ r.by = e.to /\ ~IsUpToDate(r.last, LastDurable(i))
-    [] OTHER -> TRUE  \* the other reasons depend on time
+    [] OTHER -> TRUE  \* the other reasons depend on time, or on what peers say when they connect
 
 (* The conditions for events that are no step of EventRaft. *)
 IsTrue(i, e) ==

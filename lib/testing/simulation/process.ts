@@ -245,6 +245,7 @@ export class ProcessTransport implements Transport {
     readonly maxPayloadBytes: number,
     private readonly onSend: (to: NodeId, message: PeerMessage) => void,
     private readonly onStop: () => void,
+    readonly acceptsOtherMachines = false,
   ) {
     this.rejections = transport.rejections;
     this.drops = transport.drops;

@@ -86,10 +86,10 @@ export class SimulatedServer {
     this.database = hasDatabase ? new ServerDatabase(this) : null;
   }
 
-  #newDisk(): MemoryDisk {
+  #newDisk(incarnation = 1 + this.dice.seedFor(`disk ${(this.#disks += 1)} of ${this.id}`)): MemoryDisk {
     return new MemoryDisk({
       clock: this.cluster.clock,
-      incarnation: 1 + this.dice.seedFor(`disk ${(this.#disks += 1)} of ${this.id}`),
+      incarnation,
       syncLatencyMs: () =>
         Math.min(this.dice.between(this.cluster.syncLatencyMs) * this.diskSlowness, this.#longestSyncMs),
     });
@@ -110,6 +110,23 @@ export class SimulatedServer {
     this.expectedErrors.clear();
     this.cluster.note(`${this.id} loses its data`);
     this.cluster.invariants.replaceDisk(this.id, this.disk.image);
+  }
+
+  /** Copies what is durable now. @internal */
+  copyDisk(): MemoryDisk {
+    const { incarnation, identity, hardState, snapshot, compacted, commit, entries } = this.disk.image;
+    const copy = this.#newDisk(incarnation);
+    Object.assign(copy.image, { identity, hardState, snapshot, compacted, commit });
+    copy.image.entries.clear(compacted.index + 1);
+    copy.image.entries.append([...entries]);
+    return copy;
+  }
+
+  /** Swaps in an earlier disk of this server, or a copy of one. The server must be down. @internal */
+  swapDisk(disk: MemoryDisk): void {
+    this.disk = disk;
+    this.cluster.note(`${this.id} gets an earlier disk`);
+    this.cluster.invariants.replaceDisk(this.id, disk.image);
   }
 
   /** Delivers a message that comes from another cluster. Used by the `foreign cluster` fault. */
@@ -240,6 +257,7 @@ export class SimulatedServer {
         (to, message) => cluster.observeMessage(id, to, message),
         // The engine has ended, and with it its lease. A busy application hears of that only later.
         () => cluster.invariants.suspend(id),
+        cluster.plan.endsWithMistake === "emptied founder",
       ),
       ...machineOptions(cluster.machine, this, process, application),
       warn: () => undefined, // each warning has an event, which `ComparisonInvariants` judges

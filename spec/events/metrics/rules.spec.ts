@@ -83,6 +83,7 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
     },
   },
   ExposureChanged: { exposedAddress: "0.0.0.0:7101" },
+  HistoryConflictChanged: { foreignPeers: ["b", "c"] },
   StorageMeasured: { storage: { logBytes: 262_144, snapshotBytes: 0, stateBytes: 0 } },
   StorageFreed: { isStorageFull: false },
   VersionsChanged: {
