@@ -94,6 +94,10 @@ export function inputText(input: Input): string {
       return `found ${membersText(input.configuration)}`;
     case "versionReport":
       return `${input.from} reads ${JSON.stringify(input.own)} and wants ${JSON.stringify(input.wanted)}`;
+    case "commitHint":
+      return `${input.from} has committed entry ${input.committed.index} of term ${input.committed.term}`;
+    case "foreignPeer":
+      return `${input.peer} answers from another history`;
     case "emptyPeers":
       return `empty peers get ${input.needSnapshots ? "a snapshot" : "the log"}`;
     case "halt":

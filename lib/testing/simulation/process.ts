@@ -1,4 +1,5 @@
 import { type Observable, Subject } from "rxjs";
+import { hintedCommit } from "../../base/commit-hint.js";
 import type {
   Clock,
   ConnectionChange,
@@ -249,7 +250,12 @@ export class ProcessTransport implements Transport {
   ) {
     this.rejections = transport.rejections;
     this.drops = transport.drops;
-    transport.messages.subscribe((inbound) => process.run(() => this.#messages.next(inbound)));
+    // A paused process reads a hint together with its next message, so that hints add no task to a run's schedule.
+    const hints: Inbound[] = [];
+    transport.messages.subscribe((inbound) => {
+      if (process.isPaused && hintedCommit(inbound.message) !== null) hints.push(inbound);
+      else process.run(() => [...hints.splice(0), inbound].forEach((each) => this.#messages.next(each)));
+    });
     // A process that has just been resumed runs a new callback before its backlog. Changes of a connection keep their order.
     const changes: ConnectionChange[] = [];
     transport.connections.subscribe((change) => {
