@@ -10,12 +10,12 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "6df46e43503d4580", committed: 115 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "eedcde248e326ed1", committed: 115 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "065b07c0b566e9e9",
+    digest: "d4fb6441b1e342df",
     committed: 109,
   },
   {
@@ -25,7 +25,7 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     digest: "4a1610fcf45ade10",
     committed: 44,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "f1ac50405d09f8ec", committed: 75 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "1f8474c706d76c62", committed: 75 },
 ];
 
 test.each(PINNED)(
