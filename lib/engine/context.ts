@@ -13,10 +13,7 @@ export interface NodeContext {
   readonly stateMachine: StateMachine<unknown, unknown, unknown, unknown> | RemoteMachine;
   readonly commandCodec: Codec<unknown>;
   readonly limits: NodeLimits;
-  readonly loop: Pick<
-    TurnLoop,
-    "enqueue" | "enqueueForNextTurn" | "report" | "noticeSuspension" | "publishReports" | "suspendedAt"
-  >;
+  readonly loop: Pick<TurnLoop, "enqueue" | "report" | "noticeSuspension" | "publishReports" | "suspendedAt">;
   /**
    * Stops the node after a fatal error in `operation`. An `OutdatedError` is not fatal: the node stops applying
    * entries, but keeps running.

@@ -164,7 +164,7 @@ export class Engine {
     this.admin = this.calls.admin;
     this.upgrades = new Upgrades(node, resolved.core.versions ?? NO_VERSIONS, () => this.calls.diagnose());
     this.clocks = new ClockPoll(node);
-    this.hints = new HintExchange(node);
+    this.hints = new HintExchange(node, loop);
     this.foundCalls = new FoundCalls(node, () => this.calls.diagnose());
     this.applier = new Applier(
       node,

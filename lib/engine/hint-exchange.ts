@@ -2,13 +2,17 @@ import { commitHintOf } from "../base/commit-hint.js";
 import { isMember } from "../core/configuration.js";
 import type { Incarnation, LogId, NodeId } from "../core/entry.js";
 import type { NodeContext } from "./context.js";
+import type { TurnLoop } from "./turn-loop.js";
 
 /** Tells each member this node's last committed entry when they connect, and takes theirs (`core/commit-hints.ts`). */
 export class HintExchange {
   /** The latest hint of each member that waits for a turn. */
   private readonly waiting = new Map<NodeId, LogId>();
 
-  constructor(private readonly node: Pick<NodeContext, "core" | "loop" | "transport">) {}
+  constructor(
+    private readonly node: Pick<NodeContext, "core" | "transport">,
+    private readonly loop: Pick<TurnLoop, "enqueueForNextTurn">,
+  ) {}
 
   /** Called when the connection to `peer` has come up. */
   tell(peer: NodeId): void {
@@ -21,14 +25,14 @@ export class HintExchange {
    * be down. Only one of two nodes is behind, so the exchange ends.
    */
   handle(from: NodeId, history: Incarnation, committed: LogId): void {
-    const { core, loop } = this.node;
+    const { core } = this.node;
     if (history === 0 || history !== core.history || !isMember(core.configuration, from)) return;
     if (committed.index < this.ownHint().index) return this.tell(from);
     if (committed.index <= core.commitIndex) return;
     const earlier = this.waiting.get(from);
     if (committed.index > (earlier?.index ?? 0)) this.waiting.set(from, committed);
     if (earlier !== undefined) return;
-    loop.enqueueForNextTurn(() => {
+    this.loop.enqueueForNextTurn(() => {
       const latest = this.waiting.get(from) ?? committed;
       this.waiting.delete(from);
       return { type: "commitHint", from, committed: latest };
