@@ -41,7 +41,8 @@ describe.each(["node:http", "the Fetch API"])("inspect through %s", (kind) => {
 
   async function* messagesOf(response: Response): AsyncGenerator<SseMessage, void> {
     const [parser, decoder] = [new SseParser(), new TextDecoder()];
-    for await (const chunk of defined(response.body)) yield* parser.push(decoder.decode(chunk, { stream: true }));
+    for await (const chunk of defined(response.body))
+      yield* parser.push(decoder.decode(chunk as Uint8Array, { stream: true }));
   }
 
   describe("access", () => {

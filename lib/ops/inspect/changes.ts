@@ -1,8 +1,8 @@
 /** Finds the paths at which two frozen states differ. They share what has not changed, so most parts are skipped. */
 import { kindOf } from "../../codec/plain-data.js";
-import { nameOf, Rows } from "../../codec/rows.js";
+import { nameOf } from "../../codec/rows.js";
 import { rowDifferences } from "../../table/differences.js";
-import type { Table } from "../../table/table.js";
+import { Table } from "../../table/table.js";
 
 /** Stands for the value on the side that doesn't have the path. */
 export const ABSENT = Symbol("absent");
@@ -21,8 +21,8 @@ export function changesBetween(before: unknown, after: unknown, limit: number): 
   const compare = (keys: readonly string[], old: unknown, next: unknown): void => {
     if (Object.is(old, next)) return;
     const pairs = childPairs(old, next, limit);
-    if (pairs === null) return void (isSameLeaf(old, next) || changes.push({ keys, before: old, after: next }));
-    for (const [key, oldChild, nextChild] of pairs) {
+    if (pairs === null && !isSameLeaf(old, next)) changes.push({ keys, before: old, after: next });
+    for (const [key, oldChild, nextChild] of pairs ?? []) {
       compare([...keys, key], oldChild, nextChild);
       if (changes.length >= limit) return;
     }
@@ -33,7 +33,7 @@ export function changesBetween(before: unknown, after: unknown, limit: number): 
 
 /** The children that may differ; null unless both values are containers of one kind. */
 function childPairs(before: unknown, after: unknown, limit: number): Iterable<Pair> | null {
-  if (before instanceof Rows && after instanceof Rows)
+  if (before instanceof Table && after instanceof Table)
     return rowPairs(before as Table<unknown>, after as Table<unknown>, limit);
   const kind = kindOf(before);
   if (kind !== kindOf(after)) return null;

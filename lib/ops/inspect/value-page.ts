@@ -1,7 +1,7 @@
 /** Cuts a state, or the answer of a query, into pages of a bounded size. */
 import { parsePattern, pathText } from "../../codec/path.js";
-import { type Key, nameOf, Rows } from "../../codec/rows.js";
-import type { Table } from "../../table/table.js";
+import { type Key, nameOf } from "../../codec/rows.js";
+import { Table } from "../../table/table.js";
 import type { PageEntry, ValuePage } from "../../watch/inspection.js";
 import { badParameter, HttpProblem } from "../exchange.js";
 import { containerOf, CUT, cut, excerptOf, leafOf, textLengthOf } from "./excerpt.js";
@@ -65,7 +65,7 @@ export function pageOf(whole: unknown, { root, keys, offset, limit }: Selection)
 }
 
 function childOf(parent: unknown, name: string): { readonly child: unknown } | null {
-  if (parent instanceof Rows) {
+  if (parent instanceof Table) {
     const row = likelyKeysOf(name).reduce<unknown>(
       (found, key) => (found === undefined ? (parent as Table<unknown>).get(key) : found),
       undefined,
