@@ -80,3 +80,20 @@ tests:
             exp_annotations:
               summary: a denies many requests (unauthorized)
               description: A client has an old token, or somebody guesses. The log has the addresses.
+
+  - name: a missing backup alerts, but not a restart of the node that gave the last one
+    interval: 1m
+    input_series:
+      # a gives a backup at 10 h, and restarts at 12 h. b gives one at 40 h.
+      - { series: 'rxraft_backup_last_timestamp_seconds{job="shop",node_id="a"}', values: 0x599 36000x119 0x1800 }
+      - { series: 'rxraft_backup_last_timestamp_seconds{job="shop",node_id="b"}', values: 0x2399 144000x120 }
+    alert_rule_test:
+      - { eval_time: 35h, alertname: RxraftBackupOld }
+      - eval_time: 39h
+        alertname: RxraftBackupOld
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop }
+            exp_annotations:
+              summary: shop has had no backup for over 26 hours
+              description: Check the job that runs `rxraft backup` or saveBackup(), and take a backup now.
+      - { eval_time: 41h, alertname: RxraftBackupOld }

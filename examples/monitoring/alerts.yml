@@ -87,6 +87,14 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.node_id }} is full"
           description: Free some space, or enlarge the volume.
+      # For nightly backups. A node forgets its backups when it restarts, hence `max_over_time`.
+      - alert: RxraftBackupOld
+        expr: time() - max by (job) (max_over_time(rxraft_backup_last_timestamp_seconds[26h])) > 26 * 3600
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has had no backup for over 26 hours"
+          description: Check the job that runs `rxraft backup` or saveBackup(), and take a backup now.
       - alert: RxraftStoreNearQuota
         expr: rxraft_kv_used_bytes / rxraft_kv_quota_bytes > 0.8
         for: 5m

@@ -4,6 +4,7 @@
  * the right shape. Read each optional member here.
  */
 import type { Observable } from "rxjs";
+import type { NodeId } from "../core/entry.js";
 import type { SocketAddresses } from "./address.js";
 import type { RecoveredState, Storage, StorageSpace, Transport, Versioning } from "./ports.js";
 
@@ -41,6 +42,10 @@ export function socketAddressesOf({
   socketAddresses,
 }: Pick<Transport, "socketAddresses">): SocketAddresses | undefined {
   return hasMethod(socketAddresses, "addressFault") ? socketAddresses : undefined;
+}
+
+export function hasOnlyInbound(transport: Pick<Transport, "hasOnlyInbound">, peer: NodeId): boolean {
+  return hasMethod(transport, "hasOnlyInbound") && transport.hasOnlyInbound?.(peer) === true;
 }
 
 export function maxPayloadBytesOf({ maxPayloadBytes }: Pick<Transport, "maxPayloadBytes">): number {

@@ -460,6 +460,11 @@ export interface TransportIdentity {
    * @internal
    */
   readonly noteForeignPeer?: (peer: NodeId) => void;
+  /**
+   * The addresses in the option `peers`. A member that has moved may be there before the log says so.
+   * @internal
+   */
+  readonly fallbackAddresses?: ReadonlyMap<NodeId, string>;
 }
 
 /**
@@ -502,6 +507,11 @@ export interface Transport {
    * queue for this peer is full.
    */
   send(to: NodeId, message: PeerMessage): void;
+  /**
+   * True if the peer can't be dialed, but messages reach it over a connection that it has opened.
+   * @internal
+   */
+  hasOnlyInbound?(peer: NodeId): boolean;
   /**
    * Sends at once any messages that `send` has buffered. Without this call, the transport sends them once the current
    * synchronous code has ended.

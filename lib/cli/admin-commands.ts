@@ -1,11 +1,14 @@
 import type { Subscription } from "rxjs";
+import { printable } from "../base/printable.js";
+import { unlessAborted } from "../base/waits.js";
 import type { EventOf } from "../core/events.js";
 import type { ConfigurationReport, MembersReport } from "../ops/member-report.js";
 import { parseId, parseKnownAddress } from "./addresses.js";
 import { type Cell, type ClientCommand, type ClientContext, print, table } from "./client-command.js";
 import { unknownAddress } from "./cluster-client.js";
 import { tailEvents } from "./event-tail.js";
-import { statusOf, survey } from "./status-command.js";
+import { joinObstacle } from "./join-obstacle.js";
+import { PROBE_TIMEOUT_MS, statusOf, survey } from "./status-command.js";
 import { CliError, EXIT, messageOf, unlessInterrupted } from "./terminal.js";
 
 export const initCommand: ClientCommand = {
@@ -180,6 +183,8 @@ function reportText({ effective, committed, leader, lastLog }: MembersReport, { 
 }
 
 const POLL_MS = 100;
+/** After this time, `--wait` says what holds the node up. It goes on waiting, because the operator may mend that. */
+const PATIENCE_MS = 5000;
 
 /**
  * Shows the progress of a new node until the node is a voter. With `asLearner`, waits only until the node has all
@@ -191,6 +196,7 @@ async function untilCaughtUp(context: ClientContext, id: string, asLearner: bool
   const { now, timeoutMs } = cluster.options;
   const interrupt = context.interrupt();
   const giveUpAt = now() + timeoutMs;
+  let explainAt = now() + PATIENCE_MS;
   let snapshot: JoinProgress["snapshot"] = null;
   const tail = followSnapshot(context, (received) => (snapshot = received));
   try {
@@ -210,16 +216,46 @@ async function untilCaughtUp(context: ClientContext, id: string, asLearner: bool
       const { index: last } = report.lastLog;
       notes.progress(progressLine(id, { snapshot: matched === 0 ? snapshot : null, matched, last }));
       if (interrupt.aborted) interrupted(id);
-      if (now() >= giveUpAt)
+      if (now() >= giveUpAt) {
+        const obstacle = await obstacleOf(context, report, id, interrupt);
+        const outlook =
+          obstacle === null
+            ? "it continues to catch up, see `rxraft member list`"
+            : `${obstacle}. It stays a learner until this is mended, or until \`rxraft member remove ${id}\``;
         throw new CliError(
-          `${id} has ${matched} of ${last} log entries after ${timeoutMs / 1000} s; it continues to catch up, see \`rxraft member list\``,
+          `${id} has ${matched} of ${last} log entries after ${timeoutMs / 1000} s; ${outlook}`,
           EXIT.unavailable,
         );
+      }
+      if (now() >= explainAt) {
+        explainAt = Infinity;
+        const obstacle = await obstacleOf(context, report, id, interrupt);
+        if (obstacle !== null) notes.line(`still waiting for ${id}; ${obstacle}`);
+      }
       await context.pause(POLL_MS, interrupt);
     }
   } finally {
     notes.progress("");
     tail?.unsubscribe();
+  }
+}
+
+/** Returns null if the leader knows no obstacle, or can't be asked. A failure to ask is printed as a note. */
+async function obstacleOf(
+  { cluster, notes }: ClientContext,
+  { role, node }: MembersReport,
+  id: string,
+  interrupt: AbortSignal,
+): Promise<string | null> {
+  if (role !== "leader") return null;
+  const limit = AbortSignal.any([interrupt, AbortSignal.timeout(PROBE_TIMEOUT_MS)]);
+  try {
+    const obstacle = await unlessAborted(joinObstacle(cluster, node, id), limit);
+    return obstacle === null ? null : printable(obstacle);
+  } catch (error) {
+    if (interrupt.aborted) interrupted(id);
+    notes.line(`can't ask ${node} what holds ${id} up: ${messageOf(error)}`);
+    return null;
   }
 }
 

@@ -30,6 +30,8 @@ export interface ClientCommand {
 export interface ProcessContext {
   /** Writes data to standard output without changing it. */
   write(data: string | Uint8Array): void;
+  /** Like `write`, but resolves once standard output has taken all of the data, and rejects if it can't. */
+  deliver(data: Uint8Array): Promise<void>;
   /** Resolves once standard output has taken all that was written to it. */
   whenWritten(): Promise<void>;
   /** Writes human-readable text to standard output. */

@@ -147,8 +147,8 @@ export class ClusterClient {
   }
 
   /** Asks one node for a file of any size. @throws {CliError} like `node`, or when the response is an error. */
-  async download(id: string, path: string): Promise<AsyncIterable<Uint8Array>> {
-    const reply = await this.#askNode(id, "POST", path, { isStreamed: true });
+  async download(id: string, path: string, method = "POST"): Promise<AsyncIterable<Uint8Array>> {
+    const reply = await this.#askNode(id, method, path, { isStreamed: true });
     if (reply.stream === undefined) throw refusalError(reply);
     return reply.stream;
   }

@@ -167,11 +167,20 @@ async function start(command: readonly string[], lock: Lock, graceMs: number): P
   try {
     return await ProcessGroup.start(command, env, graceMs);
   } catch (error) {
-    const file = quoted(command[0] ?? "");
-    if ((error as NodeJS.ErrnoException).code !== "ENOENT")
-      throw new CliError(`can't run ${file}: ${printable(messageOf(error))}`, LOCK_EXIT.notRunnable);
-    throw new CliError(`there is no command ${file}; for a line of shell, write -- sh -c '…'`, LOCK_EXIT.notFound);
+    throw startError(command[0] ?? "", error, process.platform);
   }
+}
+
+/** Windows runs `.cmd` and `.bat` files only in a shell: Node.js finds none by its bare name, and refuses the full one. */
+export function startError(file: string, error: unknown, platform: NodeJS.Platform): CliError {
+  const { code } = error as NodeJS.ErrnoException;
+  const exitCode = code === "ENOENT" ? LOCK_EXIT.notFound : LOCK_EXIT.notRunnable;
+  if (platform === "win32" && (code === "ENOENT" || code === "EINVAL")) {
+    const advice = `a .cmd or .bat file, such as npm, needs a shell: write -- cmd /c ${printable(file)} …`;
+    return new CliError(`there is no program ${quoted(file)} that runs by itself; ${advice}`, exitCode);
+  }
+  if (code !== "ENOENT") return new CliError(`can't run ${quoted(file)}: ${printable(messageOf(error))}`, exitCode);
+  return new CliError(`there is no command ${quoted(file)}; for a line of shell, write -- sh -c '…'`, exitCode);
 }
 
 function ttlMsOf({ flags: { ttl } }: ClientContext): number {

@@ -1,5 +1,7 @@
 #!/usr/bin/env node
+import { writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
+import { Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { setFlagsFromString } from "node:v8";
@@ -65,6 +67,7 @@ function clusterContext(): CommandContext {
 function processContext(): ProcessContext {
   return {
     write: (data) => void process.stdout.write(data),
+    deliver,
     whenWritten,
     terminal: createTerminal(process.stdout, process.env),
     notes: createTerminal(process.stderr, process.env),
@@ -106,6 +109,15 @@ async function serveUntilSignalled(flags: ServeFlags): Promise<never> {
   const exitCode = await serve(flags, log, tellParent, stopped, reloads, killLater);
   await Promise.race([whenWritten(), sleep(LOG_FLUSH_MS)]);
   process.exit(exitCode);
+}
+
+async function deliver(data: Uint8Array): Promise<void> {
+  const { fd } = process.stdout;
+  // If a file takes only a part, as on a full disk, `process.stdout` drops the rest and reports success.
+  if (!((process.stdout as object) instanceof Socket)) return writeFileSync(fd, data);
+  await new Promise<void>((resolve, reject) =>
+    process.stdout.write(data, (error) => (error ? reject(error) : resolve())),
+  );
 }
 
 function whenWritten(): Promise<void> {

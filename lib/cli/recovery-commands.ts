@@ -1,9 +1,9 @@
-import { existsSync } from "node:fs";
+import { existsSync, statSync } from "node:fs";
 import { ConfigError } from "../base/errors.js";
-import { writeBackup } from "../recovery/backup.js";
+import { type BackupInfo, relayBackup, writeBackup } from "../recovery/backup.js";
 import { recoverAddresses, recoverLostMajority, type RecoveryOptions, restoreBackup } from "../recovery/offline.js";
 import type { Peer } from "./addresses.js";
-import { type ClientCommand, print, type ProcessContext } from "./client-command.js";
+import { type ClientCommand, type ClientContext, print, type ProcessContext } from "./client-command.js";
 import { nodesOf } from "./serve.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
 import { pathOf } from "./text-file.js";
@@ -34,7 +34,7 @@ export async function recover(flags: RecoverFlags, io: Dialogue): Promise<number
   const { data, addresses, lostMajority, yes } = flags;
   if (addresses !== undefined) {
     await recoverAddresses(data, nodesOf(addresses), asking(io, yes)).catch(fail);
-    io.terminal.line("The addresses are stored. Start the node with its new address in --peers or --listen.");
+    io.terminal.line("The addresses are stored. Start the node so that it listens at its new address.");
   } else if (lostMajority === true) {
     await recoverLostMajority(data, { ...asking(io, yes), ...lockWaitOf(flags) }).catch(fail);
     io.terminal.line(
@@ -52,7 +52,7 @@ export async function restore(file: string, flags: RestoreFlags, io: Dialogue): 
   const node = { id, clusterId, peers: nodesOf(peers), dataDir: data };
   await restoreBackup(file, { ...node, ...asking(io, yes), ...lockWaitOf(flags) }).catch(fail);
   io.terminal.line(
-    `The backup is restored. Start all nodes with the same --peers, and with the clusterId "${clusterId}". If they use another, delete the new directory, and restore again with --cluster-id.`,
+    `The backup is restored. Start ${id} with this directory, and the other members with empty ones, each at the address given here. All need the clusterId "${clusterId}". If they use another, delete the new directory, and restore again with --cluster-id.`,
   );
   return EXIT.ok;
 }
@@ -60,27 +60,27 @@ export async function restore(file: string, flags: RestoreFlags, io: Dialogue): 
 export const backupCommand: ClientCommand = {
   name: "backup",
   arguments: "<file>",
-  summary: "Save the state of a running cluster to a file, for `rxraft restore`.",
+  summary: "Save the state of a running cluster to a file, for `rxraft restore`. The file - is standard output.",
   options: ["consistency", "yes"],
   examples: [
     ["rxraft backup monday.backup", "has every write that was acknowledged so far"],
+    ["rxraft backup -", "for a pipe; in a script, use `set -o pipefail` to notice a failure"],
     ["rxraft backup last.backup --consistency stale", "works without a leader, but may lack writes"],
   ],
   async run(context) {
     const { args, flags, cluster, notes } = context;
-    const file = pathOf("<file>", args[0] ?? "");
     const { consistency = "linearizable", yes } = flags;
-    if (existsSync(file)) await asking(context, yes).confirm(`${file} exists. The backup will overwrite it.`);
+    const file = args[0] === "-" ? null : pathOf("<file>", args[0] ?? "");
+    if (file === null) checkStandardOutput(context);
+    else if (existsSync(file) && statSync(file).isFile())
+      await asking(context, yes).confirm(`${file} exists. The backup will overwrite it.`);
     const { node } = await cluster.members();
-    const info = await writeBackup(file, () => cluster.download(node, `/backup?consistency=${consistency}`)).catch(
-      (error: unknown) => fail(error, `${file} was not written: `),
-    );
+    const download: Download = () => cluster.download(node, `/backup?consistency=${consistency}`);
+    const info = await (file === null ? toStandardOutput(download, context) : toFile(download, file, context));
     const { last, bytes } = info;
-    print(
-      context,
-      { file, node, ...info },
-      () => `${file}  from ${node}, through ${last.index}@${last.term}, ${bytes} bytes`,
-    );
+    const summary = `from ${node}, through ${last.index}@${last.term}, ${bytes} bytes`;
+    if (file === null) notes.line(`standard output  ${summary}`);
+    else print(context, { file, node, ...info }, () => `${file}  ${summary}`);
     notes.line(
       consistency === "stale"
         ? `A restore of this backup loses every write that ${node} has not applied, even acknowledged writes.`
@@ -89,6 +89,30 @@ export const backupCommand: ClientCommand = {
     return EXIT.ok;
   },
 };
+
+type Download = () => Promise<AsyncIterable<Uint8Array>>;
+
+function checkStandardOutput({ flags, terminal }: ClientContext): void {
+  if (flags.json === true)
+    throw new CliError("standard output can't take both the backup and --json; leave out --json", EXIT.usage);
+  if (terminal.isInteractive)
+    throw new CliError("a backup is binary, and standard output is a terminal; add a pipe, or name a file", EXIT.usage);
+}
+
+async function toStandardOutput(download: Download, context: ClientContext): Promise<BackupInfo> {
+  return relayBackup(await download(), (bytes) => context.deliver(bytes)).catch((error: unknown) =>
+    fail(error, "the backup is incomplete, so discard what was written: "),
+  );
+}
+
+/** A signal removes the temporary file, so that a job that keeps running out of time fills no disk. */
+function toFile(download: Download, file: string, context: ClientContext): Promise<BackupInfo> {
+  const interrupt = context.interrupt();
+  return writeBackup(file, download, interrupt).catch((error: unknown) => {
+    if (interrupt.aborted) throw new CliError(`interrupted; ${file} may not have been written`, EXIT.interrupted);
+    return fail(error, `${file} was not written: `);
+  });
+}
 
 /**
  * Builds the `confirm` callback, which prints what may be lost and asks the user whether to continue. The callback

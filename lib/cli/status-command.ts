@@ -120,9 +120,11 @@ export function statusOf({ answers, errors, configuration }: Survey): readonly N
 function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: number): NodeStatus {
   const { role, term, leaderId, committed, applied, snapshot, membership, runningState } = metrics;
   const member = ofNode(membership.effective.nodes, id);
+  const isRemoved = metrics.isRemoved === true;
+  const standing = isRemoved ? "removed" : member === undefined ? `${role} (not a member)` : role;
   return {
     id,
-    role: runningState !== "running" ? runningState : member === undefined ? `${role} (not a member)` : role,
+    role: runningState !== "running" ? runningState : standing,
     term,
     leader: leaderId,
     commit: committed.index,
@@ -135,7 +137,7 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
     error: null,
     unfitReason: metrics.unfitReason ?? null,
     exposedAddress: metrics.exposedAddress ?? null,
-    comparison: member === undefined ? null : (metrics.comparison ?? null),
+    comparison: member === undefined || isRemoved ? null : (metrics.comparison ?? null),
   };
 }
 

@@ -1,4 +1,4 @@
-import type { LogIndex, NodeId } from "./entry.js";
+import type { LogId, LogIndex, NodeId } from "./entry.js";
 
 /**
  * The kinds of event about locks, jobs and clients. The core emits none of them. None has the id of a claim or of a
@@ -63,6 +63,11 @@ export interface ApplicationEventBodies {
   StreamsChanged: { readonly streams: number; readonly changes: readonly StreamChange[] };
   /** ⊞ The member's HTTP handlers have denied requests, or calls of remote stores. */
   RequestsDenied: { readonly reason: Denial; readonly count: number };
+  /**
+   * This member has handed out a whole backup: `saveBackup` has stored it, or `POST /backup` has sent its last byte. It
+   * has a state of `bytes` through the entry `last`, as of `time`, in ms since 1970.
+   */
+  BackupTaken: { readonly last: LogId; readonly bytes: number; readonly time: number };
 
   // — Any store, of itself —
   /** The store's `connection` has a new value, or a remote store has moved to another member. */

@@ -64,8 +64,8 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly message: string;
   };
   /**
-   * The option `peers` differs from the configuration in this node's data, so the node ignores the option. `message`
-   * lists the differences and says what to do.
+   * The option `peers` differs from the configuration in this node's data, so the node keeps its stored members. It
+   * dials an address in `peers` only if the stored one fails. `message` lists the differences and says what to do.
    */
   PeersIgnored: { readonly message: string };
   /**

@@ -118,7 +118,7 @@ export function postponeFounding(raft: RaftState, founding: Founding, member: No
   raft.emit({ type: "FoundingDelayed", term: raft.term, silent: [], members: [member], disagreeing: [], message });
 }
 
-/** Tells an operator who has edited `peers` that the edit has no effect. */
+/** Tells an operator who has edited `peers` that the edit does not change the members. */
 function reportDifferences(raft: RaftState, peers: Configuration): void {
   const stored = raft.configuration;
   const added = peers.voters.filter((id) => !isMember(stored, id));

@@ -108,6 +108,7 @@ const ROLES: readonly unknown[] = ["follower", "preCandidate", "candidate", "lea
 const metrics = like(initialMetrics(), {
   role: (value) => ROLES.includes(value),
   fatalError: orNull(text),
+  isRemoved: optional(like(false)),
   unfitReason: optional(orNull(text)),
   comparison: optional(orNull(comparison)),
   versions: optional(like(initialMetrics().versions, { heldBackBy: names })),

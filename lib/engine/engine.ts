@@ -1,5 +1,13 @@
 import { type Observable, skipWhile, Subject, Subscription } from "rxjs";
-import { exposureOf, fullOf, maxPayloadBytesOf, savesCommit, socketAddressesOf, spaceOf } from "../base/abilities.js";
+import {
+  exposureOf,
+  fullOf,
+  hasOnlyInbound,
+  maxPayloadBytesOf,
+  savesCommit,
+  socketAddressesOf,
+  spaceOf,
+} from "../base/abilities.js";
 import { hintedCommit } from "../base/commit-hint.js";
 import { databaseOf } from "../base/database.js";
 import { CorruptLogError, OutdatedError, StorageError } from "../base/errors.js";
@@ -156,6 +164,7 @@ export class Engine {
       send: (to, message) => options.transport.send(to, core.address(to, message)),
       maxPayloadBytes: maxPayloadBytesOf(options.transport),
       socketAddresses: socketAddressesOf(options.transport),
+      hasOnlyInbound: (peer) => hasOnlyInbound(options.transport, peer),
       flush: () => options.transport.flush(),
     };
     const { loop } = this;

@@ -74,9 +74,11 @@ export class LocalBackend implements Backend {
       const keepsWholeLog = resolved.snapshotPolicy === null && stored.snapshot === null;
       const state = keepsWholeLog ? stored : await replay.jumpIfDue(stored);
       const hasData = stored.lastLog.index > 0;
+      const fallbackAddresses = new Map(Object.entries(founders?.nodes ?? {}).map(([id, node]) => [id, node.address]));
       await parts.transport.start({
         ...identity,
         hasData,
+        fallbackAddresses,
         history: () => this.engine?.requiredHistory ?? 0,
         noteForeignPeer: (peer) => this.engine?.enqueue({ type: "foreignPeer", peer }),
       });

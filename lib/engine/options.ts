@@ -37,9 +37,9 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<
   readonly valueCodec?: Codec<unknown>;
   /**
    * The members of a new cluster, this node included. Maps each id to an address, or to an object with an address,
-   * labels and a priority. Every node of the new cluster must have the same `peers`. The option applies only while the
-   * storage is empty; after that, the configuration in the log takes over. A node with empty storage and without
-   * `peers` waits until it is added to a cluster.
+   * labels and a priority. Every node of the new cluster must have the same `peers`. Once the node has data, the
+   * configuration in the log takes over; with TCP, an address in `peers` is then dialed only if the logged one fails. A
+   * node with empty storage and without `peers` waits until it is added to a cluster.
    */
   readonly peers?: Readonly<Record<NodeId, NewNode>>;
   /**

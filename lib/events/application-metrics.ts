@@ -16,6 +16,8 @@ export interface ApplicationMetrics extends OwnMetrics, TableSizes {
   readonly streams: number;
   /** Counts `RequestsDenied` for each reason. */
   readonly requestsDenied: Readonly<Record<Denial, number>>;
+  /** The `time` of the latest `BackupTaken`. Missing until this node's first backup since its start. */
+  readonly lastBackupTime?: number;
 }
 
 export const NO_APPLICATION_METRICS: ApplicationMetrics = Object.freeze({
@@ -64,6 +66,7 @@ export const APPLICATION_RULES: Rules<ApplicationMetrics, keyof ApplicationEvent
   RequestsDenied: ({ requestsDenied }, { reason, count }) => ({
     requestsDenied: Object.freeze({ ...requestsDenied, [reason]: (requestsDenied[reason] ?? 0) + count }),
   }),
+  BackupTaken: (_, { time }) => ({ lastBackupTime: time }),
 };
 
 /** What ends with the node. No event can follow `NodeStopped` to say so. */

@@ -44,6 +44,7 @@ export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: 
   ],
   // Anybody can cause it, so it must not fill a log.
   RequestsDenied: ["debug", (e, node) => `${node} denied ${some(e.count, "request")} as ${e.reason}`],
+  BackupTaken: ["info", (e, node) => `${node} gave out a backup of ${e.bytes} bytes, through entry ${e.last.index}`],
 
   // — Any store, of itself —
   // On a member, `LeaderLost` and `NewLeader` have told it already. Only a remote store has the term 0.

@@ -11,15 +11,18 @@ import type { Founding } from "../core/founding.js";
 import type { RaftMetrics } from "./metrics.js";
 
 /** A node's knowledge of its cluster. */
-interface ClusterView extends Pick<RaftMetrics, "nodeId" | "leaderId" | "unreachable"> {
+interface ClusterView extends Pick<RaftMetrics, "nodeId" | "leaderId" | "unreachable" | "isRemoved"> {
   readonly configuration: Configuration;
   /** The progress of founding (bootstrapping) a new cluster; null if the node is not founding one. */
   readonly founding: Readonly<Founding> | null;
 }
 
+export const REMOVED = "the cluster has removed this node; call a member instead";
+
 /** Says why calls make no progress on a node, and what to do. The text becomes part of an error message. */
 export function diagnose(view: ClusterView): string {
   const { nodeId, leaderId, configuration, founding } = view;
+  if (view.isRemoved === true) return REMOVED;
   const { voters, votersOutgoing } = founding?.configuration ?? configuration;
   const others = [...new Set([...voters, ...votersOutgoing])].filter((id) => id !== nodeId);
   const outage = describeOutage(others, view.unreachable);
@@ -50,6 +53,7 @@ export function diagnose(view: ClusterView): string {
  */
 export function diagnoseMetrics(metrics: RaftMetrics, lastError?: unknown): string {
   const { nodeId, leaderId, unreachable, membership } = metrics;
+  if (metrics.isRemoved === true) return REMOVED;
   const configuration = membership.effective;
   const current = diagnose({ nodeId, leaderId, unreachable, configuration, founding: null });
   if (leaderId === null && isMember(configuration, nodeId)) return current;

@@ -116,7 +116,9 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodi
   },
   MembershipRejected: changesNothing,
   MemberLostData: changesNothing,
-  RemovedFromCluster: changesNothing,
+  RemovedFromCluster(draft) {
+    draft.isRemoved = true;
+  },
   LearnerPromoted: changesNothing,
   LearnerHeldBack: changesNothing,
   MembershipReverted(draft, event) {
@@ -165,6 +167,7 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodi
   },
   NewLeader(draft, event) {
     draft.leaderId = event.leaderId;
+    draft.isRemoved = false;
   },
   LeaderLost(draft) {
     draft.leaderId = null;

@@ -34,6 +34,11 @@ export interface RaftMetrics {
    * The state machine then stays out of date, even if a snapshot from the leader advances `applied`.
    */
   readonly isOutdated: boolean;
+  /**
+   * True from `RemovedFromCluster` until a leader contacts the node again. `membership` may still list the node, because
+   * its log has ended before its removal. Missing only in metrics that an older version of rxraft has produced.
+   */
+  readonly isRemoved?: boolean;
   /** True from `StorageFull` until `StorageFreed`. The node refuses commands meanwhile. */
   readonly isStorageFull: boolean;
   /**
@@ -215,6 +220,7 @@ export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
     leaderId: null,
     electionsPaused: false,
     isOutdated: false,
+    isRemoved: false,
     isStorageFull: false,
     storage: null,
     unfitReason: null,

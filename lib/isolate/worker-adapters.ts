@@ -204,6 +204,10 @@ export class BackpressureTransport implements Transport {
     else inner.send(to, message);
   }
 
+  hasOnlyInbound(peer: NodeId): boolean {
+    return this.options.inner.hasOnlyInbound?.(peer) === true;
+  }
+
   flush(): void {
     this.options.inner.flush();
   }

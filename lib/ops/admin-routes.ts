@@ -14,7 +14,9 @@ import { isScheduleName } from "../coordination/schedule-table.js";
 import type { NodeInfo } from "../core/configuration.js";
 import { isValidId } from "../core/entry.js";
 import type { MembershipChange } from "../core/membership.js";
+import { REMOVED } from "../events/diagnosis.js";
 import { internalsOf } from "../events/internals.js";
+import { reportBackup } from "../recovery/backup-report.js";
 import { encodeBackup } from "../recovery/backup.js";
 import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf } from "./exchange.js";
 import type { Handler, ServedNode, OpsService, Routes } from "./handler.js";
@@ -159,7 +161,9 @@ export const ADMIN_ROUTES: Routes = {
         outgoing.socket?.setTimeout(0); // a large snapshot may take longer than the idle timeout
         const snapshot = await node.exportSnapshot({ ...options, signal: exchange.gone });
         outgoing.socket?.setTimeout(limits.streamStallMs);
+        const time = Date.now();
         await pipeline(encodeBackup(snapshot), outgoing.writeHead(200, { "Content-Type": "application/octet-stream" }));
+        reportBackup(node, snapshot.meta, time);
       }),
   },
 };
@@ -248,7 +252,7 @@ function notLeader(node: ServedNode, leaderId: string | null): HttpProblem {
     return new HttpProblem(
       503,
       "no_leader",
-      "no leader is known at the moment; retry later",
+      node.metrics.value.isRemoved === true ? REMOVED : "no leader is known at the moment; retry later",
       { "Retry-After": "1" },
       { leader: null },
     );

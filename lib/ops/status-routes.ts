@@ -92,9 +92,11 @@ export class Readiness {
 
   /** Resolves with the reason why the node is not ready; with null if it is ready. */
   async obstacle(): Promise<string | null> {
-    const { runningState, leaderId, membership, unfitReason = null, foreignPeers = null } = this.node.metrics.value;
+    const metrics = this.node.metrics.value;
+    const { runningState, leaderId, membership, unfitReason = null, foreignPeers = null, isRemoved = false } = metrics;
     if (this.#isShuttingDown) return "the node is shutting down";
     if (runningState !== "running") return `the node is not running (state: ${runningState})`;
+    if (isRemoved) return "the cluster has removed this node; stop it, or add it as a member again";
     if (unfitReason !== null) return `the node is ${describeUnfit(unfitReason)}`;
     if (foreignPeers !== null) return `the node ${describeHistoryConflict(foreignPeers)}`;
     if (leaderId === null)

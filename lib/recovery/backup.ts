@@ -1,7 +1,7 @@
 import { createHash, randomUUID } from "node:crypto";
 import { createReadStream } from "node:fs";
-import { type FileHandle, open, rename, rm } from "node:fs/promises";
-import { dirname } from "node:path";
+import { type FileHandle, open, readlink, realpath, rename, rm, stat } from "node:fs/promises";
+import { dirname, resolve as resolvePath } from "node:path";
 import { buffer } from "node:stream/consumers";
 import { listen, type ReadOptions } from "../base/call.js";
 import { nodeOf, type NodeOrStore } from "../base/check.js";
@@ -14,6 +14,7 @@ import { readTimeoutOf } from "../engine/calls/reads.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { syncDirectory } from "../storage/file/directory.js";
 import { userPath } from "../storage/user-path.js";
+import { reportBackup } from "./backup-report.js";
 
 /*
  * A backup is one file:
@@ -47,13 +48,13 @@ interface Header {
 /**
  * Saves the state of a running node to a file. The backup contains every write that was acknowledged before the call.
  * With `consistency: 'stale'`, the call needs no leader, but the backup contains only the entries that this node has
- * applied. An existing file is replaced only by a complete backup.
+ * applied. An existing file is replaced only by a complete backup. A symbolic link is followed, and stays.
  *
  * `timeoutMs` and `signal` apply to the whole call. Without `timeoutMs`, writing the file may take any time.
  * @throws the errors of `node.exportSnapshot()`.
  * @throws {TimeoutError} after `timeoutMs`.
  * @throws the signal's reason if the signal aborts.
- * @throws {StorageError} if the file can't be written.
+ * @throws {StorageError} if the file can't be written, or is a pipe or a device.
  */
 export async function saveBackup(
   source: NodeOrStore<Pick<RaftNode<never, unknown>, "exportSnapshot">>,
@@ -70,7 +71,9 @@ export async function saveBackup(
   const timeOut = (): void => limit.abort(new TimeoutError("saveBackup", timeoutMs));
   const cancelTimer = timeoutMs === Infinity ? undefined : systemClock.schedule(timeoutMs, timeOut);
   try {
-    return await writeBackup(path, async () => encodeBackup(await node.exportSnapshot(options)), limit.signal);
+    const info = await writeBackup(path, async () => encodeBackup(await node.exportSnapshot(options)), limit.signal);
+    reportBackup(node, info, Date.parse(info.takenAt));
+    return info;
   } catch (error) {
     throw fileError(error, `can't write ${path}; check its directory, the permissions and the free space`);
   } finally {
@@ -111,15 +114,16 @@ export async function writeBackup(
   take: () => Promise<AsyncIterable<Uint8Array>>,
   signal?: CallSignal,
 ): Promise<BackupInfo> {
-  const temporary = `${file}.tmp-${randomUUID().slice(0, 8)}`;
+  const target = await unlessAbandoned(targetOf(file), signal);
+  const temporary = `${target}.tmp-${randomUUID().slice(0, 8)}`;
   const write = async (): Promise<BackupInfo> => {
     const handle = await open(temporary, "wx", 0o600);
     try {
       await fill(handle, take, signal).finally(() => handle.close());
       const { info } = await openBackup(temporary, signal);
       signal?.throwIfAborted();
-      await rename(temporary, file);
-      await syncDirectory(dirname(file));
+      await rename(temporary, target);
+      await syncDirectory(dirname(target));
       return info;
     } finally {
       await rm(temporary, { force: true });
@@ -131,6 +135,25 @@ export async function writeBackup(
     // An abandoned `write` may never get as far as removing its file.
     if (signal?.aborted === true) await unlessAbandoned(rm(temporary, { force: true }), signal);
   }
+}
+
+/** The file that a path leads to, which need not exist yet. A rename onto a link, a pipe or a device would replace it. */
+async function targetOf(path: string): Promise<string> {
+  const found = await stat(path).catch(nullIfMissing);
+  if (found?.isFile() === true) return realpath(path);
+  if (found !== null) {
+    const advice = found.isDirectory()
+      ? "a directory; give the name of a file"
+      : "a pipe or a device; give the name of a file, or write to standard output with rxraft backup -";
+    throw new StorageError("backup", `${path} is ${advice}`);
+  }
+  const link = await readlink(path).catch(nullIfMissing);
+  return link === null ? path : targetOf(resolvePath(await realpath(dirname(path)), link));
+}
+
+function nullIfMissing(error: unknown): null {
+  if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
+  throw error;
 }
 
 async function fill(
@@ -168,6 +191,42 @@ function unlessAbandoned<T>(work: Promise<T>, signal: CallSignal | undefined): P
 }
 
 /**
+ * Passes a backup on to `write`, for a target that can't be read again. The checksum goes last, and only if it is right.
+ * So whatever was written before an error is no backup that `restoreBackup` accepts.
+ * @throws {StorageError} if the chunks end early, or are damaged.
+ */
+export async function relayBackup(
+  chunks: AsyncIterable<Uint8Array>,
+  write: (bytes: Uint8Array) => Promise<void>,
+): Promise<BackupInfo> {
+  const name = "the download";
+  const hash = createHash("sha256");
+  let info: BackupInfo | null = null;
+  /** The bytes that are still to come before the checksum. */
+  let left = 0;
+  let held = Buffer.alloc(0);
+  for await (const chunk of chunks) {
+    held = Buffer.concat([held, chunk]);
+    if (info === null) {
+      const headerBytes = held.subarray(0, MAX_HEADER_BYTES).indexOf("\n") + 1;
+      if (headerBytes === 0 && held.length < MAX_HEADER_BYTES) continue;
+      ({ info } = parseHeader(name, held.toString("utf8", 0, headerBytes)));
+      left = headerBytes + info.bytes;
+    }
+    const part = held.subarray(0, left);
+    held = held.subarray(part.length);
+    left -= part.length;
+    if (held.length > CHECKSUM_BYTES) break;
+    hash.update(part);
+    await write(part);
+  }
+  if (info === null || !hash.digest().equals(held))
+    throw new StorageError("backup", `${name} has ended early, or is damaged; take the backup again`);
+  await write(held);
+  return info;
+}
+
+/**
  * Reads a whole backup and verifies its checksum.
  * @throws {StorageError} if the file can't be read, is not a backup, or is damaged.
  */
@@ -183,7 +242,7 @@ export async function openBackup(
   file: string,
   signal?: CallSignal,
 ): Promise<Header & { readonly state: () => AsyncIterable<Uint8Array> }> {
-  const start = await buffer(createReadStream(file, { end: MAX_HEADER_BYTES - 1 })).catch((error: unknown) => {
+  const start = await readStart(file).catch((error: unknown) => {
     throw fileError(error, `can't read ${file}; check the path and the permissions`);
   });
   const header = start.subarray(0, start.indexOf("\n") + 1);
@@ -191,6 +250,12 @@ export async function openBackup(
   const { info, agreedFormat } = parseHeader(file, header.toString());
   for await (const _ of readState(file, header, info.bytes)) signal?.throwIfAborted();
   return { info, agreedFormat, state: () => readState(file, header, info.bytes) };
+}
+
+async function readStart(file: string): Promise<Buffer> {
+  if ((await stat(file)).isFIFO())
+    throw new StorageError("backup", `${file} is a pipe, but a backup is read more than once; save it to a file first`);
+  return buffer(createReadStream(file, { end: MAX_HEADER_BYTES - 1 }));
 }
 
 /** A tool that takes a backup for text changes its encoding or its line ends, and so destroys the state. */

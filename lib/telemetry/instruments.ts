@@ -112,6 +112,12 @@ export const READINGS: readonly Reading[] = [
   size("log.size", "The files of the log.", "logBytes"),
   size("snapshot.size", "The latest snapshot, and a new one while it is saved.", "snapshotBytes"),
   size("state.size", "The encoded state, as of the latest snapshot.", "stateBytes"),
+  gauge(
+    "backup.last_timestamp",
+    "s",
+    "When the node gave out its latest whole backup, in Unix time; 0 if it has given none since its start.",
+    (m) => (m.application?.lastBackupTime ?? 0) / 1000,
+  ),
   gauge("proposals.pending", "{proposal}", "Accepted proposals without a result yet.", (m) => m.pendingProposals),
   gaugeBy("peer", "peer.unreachable", "", "1 if the connection to the peer has failed.", (m) =>
     membersOf(m.membership.effective)

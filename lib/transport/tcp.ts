@@ -41,7 +41,8 @@ type State =
  * ```
  *
  * The peers are the nodes given to `setPeers`. Other nodes of the cluster, such as a new server, may connect too.
- * Messages to such a node travel back on its incoming connection.
+ * Messages to such a node travel back on its incoming connection. If a peer's address fails, the node also tries the
+ * one in its option `peers`.
  *
  * `send` only queues a message. The queued messages are sent together when the node calls `flush()`, or at the latest
  * in the next microtask. Heartbeats, votes and replies are urgent: they overtake bulk messages, such as appends and
@@ -75,6 +76,7 @@ export class TcpTransport implements Transport {
   #state: State = { type: "new" };
   #stopping: Promise<void> | null = null;
   #addresses: ReadonlyMap<NodeId, string> = new Map();
+  #fallbackAddresses = new Map<NodeId, string>();
   readonly #dialers = new Map<NodeId, Dialer>();
   /** Connections with messages that were queued since the last flush. */
   readonly #unflushed = new Set<Dialer | Link>();
@@ -135,6 +137,7 @@ export class TcpTransport implements Transport {
       for (const link of listener.links()) link.ping();
     }, this.#settings.pingIntervalMs);
     this.#state = { type: "running", context, listener, pinger };
+    this.#fallbackAddresses = new Map(identity.fallbackAddresses);
     this.#followRenewals(context.sockets);
     this.setPeers(this.#addresses);
   }
@@ -148,12 +151,15 @@ export class TcpTransport implements Transport {
       const address = addresses.get(id);
       if (address === dialer.address) continue;
       this.#dialers.delete(id);
+      // The cluster has left this address behind. An empty node can't tell, because it gets old configurations first.
+      if (context.identity.hasData === true && dialer.address === this.#fallbackAddresses.get(id))
+        this.#fallbackAddresses.delete(id);
       dialer.close(address === undefined ? "no longer a peer" : "the address has changed");
       if (address === undefined) listener.linkFrom(id)?.destroy("no longer a peer");
     }
     for (const [id, address] of addresses) {
       if (id === context.identity.nodeId || this.#dialers.has(id)) continue;
-      const dialer = new Dialer(id, address, context);
+      const dialer = new Dialer(id, address, context, this.#fallbackAddresses.get(id));
       this.#dialers.set(id, dialer);
       dialer.dial();
     }
@@ -172,6 +178,13 @@ export class TcpTransport implements Transport {
     if (this.#isFlushScheduled) return;
     this.#isFlushScheduled = true;
     queueMicrotask(this.#flushScheduled);
+  }
+
+  /** @internal */
+  hasOnlyInbound(peer: NodeId): boolean {
+    if (this.#state.type !== "running") return false;
+    // When a peer dies, its own connection may outlive ours for a moment. So wait for one more failed attempt.
+    return this.#dialers.get(peer)?.staysDown === true && this.#state.listener.linkFrom(peer) !== undefined;
   }
 
   flush(): void {

@@ -59,6 +59,33 @@ describe("a damaged directory", () => {
 });
 
 describe("new addresses for all nodes", () => {
+  it("members that return one by one with corrected `peers` keep a leader, and each serves calls", async () => {
+    for (const id of ["c", "b", "a"]) {
+      await cluster.stop([id]);
+      await cluster.changeAddresses(id);
+      await cluster.start([id]);
+      await cluster.write(id);
+    }
+    // Only a knows all addresses. The others reach it over its own connections.
+    await cluster.onLeader(async (leader) => leader.id === "a" || leader.transferLeadership("a"));
+    for (const id of ["b", "c"]) {
+      expect(cluster.node(id).metrics.value.unreachable).toHaveProperty("a");
+      const words = await cluster.onLeader(() => cluster.node(id).read(""));
+      expect([...new Set(words)]).toEqual(["first", "c", "b", "a"]);
+    }
+  });
+
+  it("members that all return with corrected `peers` elect a leader, which can store the addresses", async () => {
+    await cluster.stop();
+    await cluster.changeAddresses(...ALL);
+    await cluster.start(ALL);
+    for (const [id, address] of Object.entries(cluster.peers))
+      await cluster.onLeader((leader) => leader.changeMembership({ setAddress: { [id]: address } }));
+    await cluster.stop();
+    await cluster.start(ALL, { hasPeers: false });
+    expect(await cluster.write("last")).toEqual(onAll("first last"));
+  });
+
   it("S91 every node reports the changed `peers` with the way back, until it is recovered", async () => {
     const reports = (): string[] =>
       cluster.events.flatMap((event) => (event.type === "PeersIgnored" ? [event.message] : []));

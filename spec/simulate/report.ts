@@ -120,11 +120,13 @@ export function coverageOf(counts: SimulationCounts): Coverage {
     // `InitialIgnored` would be a false alarm, which fails the run. spec/store/evolution covers it.
     // Simulated clients have the rights that they need, and no schedule rests for a minute. spec/events covers both.
     // Only `plan.endsWithMistake` restores a node, or is sure to delay an election. spec/testing/mistakes.spec.ts sets it.
+    // No simulated node saves a backup to a file. spec/cli/backup.spec.ts covers that.
     // No simulated node is traced. spec/telemetry covers that.
     ...EVENT_TYPES.filter(
       (type) =>
         ![
           "ApplyingStopped",
+          "BackupTaken",
           "DataMigrated",
           "DataRepaired",
           "ElectionDelayed",

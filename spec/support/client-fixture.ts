@@ -24,6 +24,9 @@ export class ClientFixture {
   isTerminal = false;
   /** Every pause that a command has requested, in milliseconds. The commands don't really wait. */
   readonly pauses: number[] = [];
+  /** The binary output of the commands. */
+  readonly delivered: Uint8Array[] = [];
+  deliver = (data: Uint8Array): Promise<void> => Promise.resolve(void this.delivered.push(data));
   whenWritten: () => Promise<void> = () => Promise.resolve();
   /** Called with each note that a command prints. */
   onNote: (text: string) => void = () => undefined;
@@ -63,6 +66,7 @@ export class ClientFixture {
       flags,
       cluster: this.client(endpoints, (flags.timeoutS ?? 600) * 1000),
       write,
+      deliver: (data) => this.deliver(data),
       whenWritten: () => this.whenWritten(),
       terminal,
       notes: { ...terminal, line: note, progress: note },

@@ -23,7 +23,7 @@ import { hashOf } from "../../core/identity.js";
 import { Queue } from "../../core/queue.js";
 import type { RaftCore } from "../../core/raft.js";
 import { versionsOf } from "../../core/versions.js";
-import { diagnose } from "../../events/diagnosis.js";
+import { diagnose, REMOVED } from "../../events/diagnosis.js";
 import type { NodeContext } from "../context.js";
 import { decodeLeftOut, joinCommands, joinedBytes, JOINING_FORMAT, MAX_JOINED } from "./joined-commands.js";
 import { Proposal } from "./proposal.js";
@@ -91,7 +91,7 @@ export class ForwardedAdminCall extends ClientCall<Uint8Array> {
  * forwarded read is rejected, and the outcome of a forwarded proposal is indeterminate.
  */
 export class Forwarder {
-  /** Peers whose connection is down, each with the reason. The transport would drop requests to them. */
+  /** Peers whose connection is down, each with the reason. The transport may drop requests to them. */
   private readonly unreachable = new Map<NodeId, string>();
   private readonly pending = new SlotMap<SentRequest>();
   /** The calls that are not sent yet, oldest first. Some may have ended. */
@@ -130,7 +130,7 @@ export class Forwarder {
     if (call.operation === "admin" && this.count >= limits.maxPendingProposals)
       return call.reject(new OverloadedError("maxPendingProposals", limits.maxPendingProposals));
     const outage = this.unreachable.get(leaderId);
-    if (outage !== undefined)
+    if (outage !== undefined && this.node.transport.hasOnlyInbound?.(leaderId) !== true)
       return call.reject(
         new NotLeaderError(
           null,
@@ -286,8 +286,9 @@ export class Forwarder {
 
   /** Says why calls make no progress. */
   diagnose(): string {
-    const { id: nodeId, leaderId, configuration, founding } = this.node.core;
-    return diagnose({ nodeId, leaderId, configuration, founding, unreachable: Object.fromEntries(this.unreachable) });
+    const { id: nodeId, leaderId, configuration, founding, isRemoved } = this.node.core;
+    const unreachable = Object.fromEntries(this.unreachable);
+    return diagnose({ nodeId, leaderId, configuration, founding, isRemoved, unreachable });
   }
 
   /** Returns an error that names the leader, or says why there is none. */
@@ -393,6 +394,6 @@ function tooLarge(limit: number, call: ClientCall<unknown>): Error {
 
 /** Returns an error with the id and the address of the leader, as far as this node knows them. */
 export function notLeaderError(core: RaftCore, leaderId: NodeId | null = core.leaderId): NotLeaderError {
-  if (core.isRemoved) return new NotLeaderError(null, null, "the cluster has removed this node; call a member instead");
+  if (core.isRemoved) return new NotLeaderError(null, null, REMOVED);
   return new NotLeaderError(leaderId, leaderId === null ? null : (core.configuration.nodes[leaderId]?.address ?? null));
 }

@@ -23,6 +23,12 @@ export interface TransportContext {
   isPeer(id: NodeId): boolean;
 }
 
+/** An address at which a dialer seeks its peer. */
+interface Route {
+  readonly address: string;
+  readonly lookup: LookupFunction;
+}
+
 type DialerState =
   | { readonly type: "waiting"; readonly timer: NodeJS.Timeout | null }
   | { readonly type: "dialing"; readonly queue: SendQueue; readonly giveUp: (reason: string) => void }
@@ -39,6 +45,8 @@ type DialerState =
  *
  * In the state `dialing`, messages are queued. In the state `waiting`, messages are dropped, because they would be
  * outdated by the time the connection reopens.
+ *
+ * If the peer's address fails, the dialer tries `fallbackAddress` at once, before it waits.
  */
 export class Dialer {
   #state: DialerState = { type: "waiting", timer: null };
@@ -47,17 +55,29 @@ export class Dialer {
   /** How many reconnects were scheduled since the connection was last open. Each one doubles the next wait. */
   #failures = 0;
   #hasMetAnotherCluster = false;
-  readonly #lookup = lookupWithFallback(() => {
-    if (this.#state.type !== "dialing") return false;
-    this.#state.giveUp(`${this.address} has a new IP address`);
-    return true;
-  });
+  readonly #main: Route;
+  readonly #fallback: Route | null;
+  /** The route of the latest attempt. */
+  #route: Route;
 
   constructor(
     readonly peer: NodeId,
     readonly address: string,
     private readonly context: TransportContext,
-  ) {}
+    fallbackAddress = address,
+  ) {
+    this.#main = this.#route = this.#routeTo(address);
+    this.#fallback = fallbackAddress === address ? null : this.#routeTo(fallbackAddress);
+  }
+
+  #routeTo(address: string): Route {
+    const lookup = lookupWithFallback(() => {
+      if (this.#state.type !== "dialing" || this.#route.address !== address) return false;
+      this.#state.giveUp(`${address} has a new IP address`);
+      return true;
+    });
+    return { address, lookup };
+  }
 
   /** The queue for messages to the peer; null while messages are dropped. */
   get queue(): SendQueue | null {
@@ -67,6 +87,11 @@ export class Dialer {
   /** True if the connection was lost or could not be opened. Stays true until a reconnect succeeds. */
   get isDown(): boolean {
     return this.#isUp === false;
+  }
+
+  /** True if the connection is down, and the first attempt to reconnect has failed too. */
+  get staysDown(): boolean {
+    return this.#failures > 1;
   }
 
   get link(): Link | null {
@@ -81,9 +106,14 @@ export class Dialer {
   dial(): void {
     if (this.#state.type !== "waiting") return;
     if (this.#state.timer !== null) clearTimeout(this.#state.timer);
-    const target = parseAddress(this.address);
+    this.#dialAt(this.#main);
+  }
+
+  #dialAt(route: Route): void {
+    this.#route = route;
+    const target = parseAddress(route.address);
     if (target === null)
-      return this.#lost(`${JSON.stringify(this.address.slice(0, 100))} is not an address; expected host:port`);
+      return this.#failed(`${JSON.stringify(route.address.slice(0, 100))} is not an address; expected host:port`);
 
     const { settings, sockets } = this.context;
     try {
@@ -92,7 +122,7 @@ export class Dialer {
       return this.#lost(messageOf(error));
     }
     const queue = new SendQueue(settings.maxQueueBytes, settings.maxSocketBytes);
-    this.#attempt({ ...target, lookup: this.#lookup }, queue, ...sockets.dials);
+    this.#attempt({ ...target, lookup: route.lookup }, queue, ...sockets.dials);
   }
 
   /** Connects with `dial`. If the peer is there but hangs up, it may know another secret, so `others` are tried. */
@@ -111,16 +141,16 @@ export class Dialer {
         if (problem.endsWith(ANOTHER_CLUSTER)) identity.noteForeignPeer?.(this.peer);
         // The user must learn that the peer belongs to another cluster. `#lost` reports nothing if the connection was
         // already reported as down, so also report this problem as a rejection.
-        if (problem.endsWith(ANOTHER_CLUSTER) && !this.#hasMetAnotherCluster) {
+        if (problem.endsWith(ANOTHER_CLUSTER) && this.#route === this.#main && !this.#hasMetAnotherCluster) {
           this.#hasMetAnotherCluster = true;
           this.context.rejections.next({ from: this.peer, reason: ANOTHER_CLUSTER });
         }
-        this.#lost(problem);
+        this.#failed(problem);
       },
       failed: (reason) => {
         const [next, ...later] = others;
-        if (!hasHungUp) this.#lost(reason);
-        else if (next === undefined) this.#lost(dial.explain?.(reason) ?? reason);
+        if (!hasHungUp) this.#failed(reason);
+        else if (next === undefined) this.#failed(dial.explain?.(reason) ?? reason);
         else this.#attempt(target, queue, next, ...later);
       },
     });
@@ -156,7 +186,11 @@ export class Dialer {
     if (greeting.refusal !== "") return `refused by the peer: ${greeting.refusal}`;
     const refusal = refusalOf(greeting, this.context.identity);
     if (refusal !== "") return refusal;
-    return greeting.from === this.peer ? "" : `the node at ${this.address} is ${greeting.from}, not ${this.peer}`;
+    const { address } = this.#route;
+    if (greeting.from !== this.peer) return `the node at ${address} is ${greeting.from}, not ${this.peer}`;
+    // The cluster has never agreed to the fallback address, so an empty node there may be meant for another cluster.
+    const isProven = greeting.history !== 0 && greeting.history === this.context.identity.history?.();
+    return this.#route === this.#main || isProven ? "" : `the node at ${address} has no data of this cluster`;
   }
 
   #connected(socket: Socket, dial: Dial, queue: SendQueue, rest: Buffer): void {
@@ -170,6 +204,13 @@ export class Dialer {
     this.#hasMetAnotherCluster = false;
     this.#announce(true, "");
     link.open(rest);
+  }
+
+  #failed(error: string): void {
+    if (this.#fallback === null || this.#route === this.#fallback) return this.#lost(error);
+    // The second attempt may take long. Meanwhile, messages can use the connection that the peer has opened.
+    if (this.#state.type !== "closed") this.#announce(false, error);
+    if (this.#state.type !== "closed") this.#dialAt(this.#fallback); // a subscriber may have closed this dialer
   }
 
   #lost(error: string): void {

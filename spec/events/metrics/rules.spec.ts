@@ -90,6 +90,8 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
     versions: { own: { machine: 0, format: 0 }, agreed: { machine: 1, format: 1 }, heldBackBy: ["c"] },
   },
   ApplyingStopped: { isOutdated: true },
+  RemovedFromCluster: { isRemoved: true },
+  BackupTaken: { "application.lastBackupTime": 1_700_000_000_000 },
   StorageStalled: { "counters.storageStalls": 1 },
   MessageRejected: { "counters.messagesRejected": 1 },
   MessagesDropped: { "counters.messagesDropped": 5 },
@@ -125,6 +127,10 @@ describe("the effect of each kind of event on the metrics", () => {
       { ...before, seq: changed.seq },
     );
     expect(changed).toEqual(expected);
+  });
+
+  test("a leader's contact ends a removal", () => {
+    expect(after(...LEADING, body("RemovedFromCluster", {}), body("NewLeader", {})).isRemoved).toBe(false);
   });
 
   test("NodeFit ends what NodeUnfit began", () => {
