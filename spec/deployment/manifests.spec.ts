@@ -5,9 +5,12 @@ import { join } from "node:path";
 import { StatefulSet } from "kubernetes-models/apps/v1/StatefulSet";
 import { NetworkPolicy } from "kubernetes-models/networking.k8s.io/v1/NetworkPolicy";
 import { PodDisruptionBudget } from "kubernetes-models/policy/v1/PodDisruptionBudget";
+import { Pod } from "kubernetes-models/v1/Pod";
 import { Service } from "kubernetes-models/v1/Service";
+import { parse } from "yaml";
 import { parsePeers } from "../../lib/cli/addresses.js";
-import { usageError } from "../docs/command-line.js";
+import { usageError, wordsOf } from "../docs/command-line.js";
+import { blocksOf, commandsOf, ROOT } from "../docs/markdown.js";
 import { defined } from "../support/defined.js";
 import { composePlans, kubernetesObjects, kubernetesPlans } from "./manifests.js";
 
@@ -32,6 +35,21 @@ describe("kubernetes.yml", () => {
       { metadata: { name: "rxraft-peers" }, spec: { clusterIP: "None", publishNotReadyAddresses: true } },
       { spec: { serviceName: "rxraft-peers", podManagementPolicy: "Parallel" } },
     ]);
+  });
+});
+
+describe("the restore on Kubernetes", () => {
+  it("has a pod that fits the schema", () => {
+    const pod = parse(readFileSync(join(ROOT, "examples/deployment/restore-pod.yml"), "utf8")) as object;
+    expect(() => Object.assign(new Pod(), pod).validate()).not.toThrow();
+  });
+
+  it("has a valid command, with the id, the directory and the peers of the first pod", async () => {
+    const commands = blocksOf(readFileSync(join(ROOT, "docs/deployment.md"), "utf8")).flatMap(commandsOf);
+    const words = wordsOf(defined(commands.find((line) => line.includes(" rxraft restore "))));
+    expect(await usageError(words.slice(words.indexOf("restore")))).toBeNull();
+    const flags = ["--id", "--data", "--peers"].map((flag) => `${flag}=${words[words.indexOf(flag) + 1] ?? ""}`);
+    expect(kubernetesPlans()[0]?.args).toEqual(expect.arrayContaining(flags));
   });
 });
 

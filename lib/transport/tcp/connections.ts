@@ -138,10 +138,12 @@ export class Dialer {
         const problem = dial.distrust() || this.#problemOf(greeting);
         if (problem === "") return this.#connected(socket, dial, queue, rest);
         socket.on("error", () => undefined).destroy();
-        if (problem.endsWith(ANOTHER_CLUSTER)) identity.noteForeignPeer?.(this.peer);
+        // An outdated fallback address may belong to anybody by now.
+        const isForeign = problem.endsWith(ANOTHER_CLUSTER) && this.#route === this.#main;
+        if (isForeign) identity.noteForeignPeer?.(this.peer);
         // The user must learn that the peer belongs to another cluster. `#lost` reports nothing if the connection was
         // already reported as down, so also report this problem as a rejection.
-        if (problem.endsWith(ANOTHER_CLUSTER) && this.#route === this.#main && !this.#hasMetAnotherCluster) {
+        if (isForeign && !this.#hasMetAnotherCluster) {
           this.#hasMetAnotherCluster = true;
           this.context.rejections.next({ from: this.peer, reason: ANOTHER_CLUSTER });
         }
