@@ -93,7 +93,9 @@ describeWithSqlite("the orders service", () => {
     await Promise.all([...members.values()].map(shutDown));
     for (const id of IDS) {
       const file = new Database(join(dataOf(id), "state/db.sqlite"));
-      const rows = file.prepare("SELECT id, item, status, placed_at AS placedAt, note FROM orders ORDER BY id").all();
+      const rows = file
+        .prepare("SELECT id, number, item, status, placed_at AS placedAt, note FROM orders ORDER BY id")
+        .all();
       file.close();
       expect(rows).toEqual(acknowledged.map((order) => ({ note: null, ...order })));
     }

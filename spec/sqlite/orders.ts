@@ -9,6 +9,7 @@ export type Id = (typeof IDS)[number];
 
 export interface Order {
   readonly id: string;
+  readonly number: number;
   readonly item: string;
   readonly status: string;
   readonly placedAt: number;
