@@ -10,6 +10,7 @@ import type { ObservedNode } from "./events/operators.js";
 import { createNode, type ReadWrapper } from "./node/node.js";
 import type { RaftNode } from "./node/raft-node.js";
 import { checkCreateOptions, checkOnCreated, checkOpenOptions, checkStoreOptions } from "./open/checks.js";
+import { awaitSoleFounding } from "./open/first-start.js";
 import { migrateBeforeThread, migrationFor } from "./open/migration.js";
 import { catchUp } from "./store/catch-up.js";
 import type { ReducerContext } from "./store/context.js";
@@ -103,7 +104,7 @@ export async function openRaftNode<C, R, Q = never, A = never>(
   onCreated?: (node: RaftNode<C, R, Q, A>) => void,
 ): Promise<RaftNode<C, R, Q, A>> {
   checkOnCreated(onCreated);
-  return started(await durableNode(options), onCreated);
+  return started(await durableNode(options), onCreated, (node) => awaitSoleFounding(node, options));
 }
 
 /** Starts a node. If that fails, throws only after the node has released its thread, its directory and its port. */
@@ -309,7 +310,10 @@ export async function assembleStore<S, A>(
     options.onCreated?.(node);
     onCreated?.(node);
   };
-  await started(node, announce, () => catchUp(node).then(check));
+  await started(node, announce, async () => {
+    if (!hasAdapters) await awaitSoleFounding(node, given);
+    await catchUp(node).then(check);
+  });
   const { maxPendingBytes } = memoryShares(given);
   const limits = { requestTimeoutMs, maxPendingBytes, maxPendingProposals: given.maxPendingProposals };
   return { node, machine, queries: options.queries, clock: clockOf(node), doesNodeWait: true, ...limits };

@@ -89,7 +89,11 @@ export function handleFound(raft: RaftState, input: FoundInput): void {
  */
 function firstListenMs(raft: RaftState, { configuration, isManual = false, mayBeCalled = false }: FoundInput): number {
   if (configuration.voters.length > 1) return listenMs(raft);
-  return mayBeCalled && !isManual ? 2 * listenMs(raft) : 0;
+  return mayBeCalled && !isManual ? soleListenMs(raft.options.electionTimeoutMaxMs) : 0;
+}
+
+export function soleListenMs(electionTimeoutMaxMs: number): number {
+  return 2 * Math.min(electionTimeoutMaxMs, MAX_LISTEN_MS);
 }
 
 export function listenMs({ options }: RaftState): number {

@@ -9,8 +9,37 @@ export function endingWith(endsWithMistake: NonNullable<SimulationPlan["endsWith
   return { turns: 1500, nodes: 1, plan: { ...plan, ...growth, isFoundedManually: false } };
 }
 
+/** Emptied disks and other clusters, while operators remove members. */
+const MISTAKES: Circumstances = {
+  turns: 1000,
+  plan: {
+    faults: ["lost disk", "foreign cluster", "isolation"],
+    faultGapMs: [0, 200],
+    operations: ["remove", "demote", "add"],
+    operationGapMs: [20, 200],
+  },
+};
+
 /** Mistakes in the rules that limit the harm of an operator's mistake. */
 export const MISTAKE_MUTANTS: readonly Mutant[] = [
+  {
+    name: "accepts the messages of another cluster",
+    file: "lib/core/identity.ts",
+    edits: [
+      ["return history !== 0 && own !== 0 && history !== own;", "return false;"],
+      ["incarnation === 0 || incarnation === raft.incarnation;", "true;"],
+    ],
+    circumstances: MISTAKES,
+    expectedFailure:
+      /never mix|both lead|Log Matching|Leader Completeness|another cluster|correct servers|refused proposals|committed entries|Election Safety/,
+  },
+  {
+    name: "never takes an emptied voter back",
+    file: "lib/core/reconfiguration.ts",
+    edits: [["mayAppend && demoteEmptied(raft, leadership)", "false"]],
+    circumstances: MISTAKES,
+    expectedFailure: /every server applies the same log/,
+  },
   {
     name: "votes for a log that lacks what another member has committed",
     file: "lib/core/election.ts",
@@ -28,7 +57,7 @@ export const MISTAKE_MUTANTS: readonly Mutant[] = [
   {
     name: "founds a cluster alone without listening first",
     file: "lib/core/founding.ts",
-    edits: [["return mayBeCalled && !isManual ? 2 * listenMs(raft) : 0;", "return 0;"]],
+    edits: [["return mayBeCalled && !isManual ?", "return false ?"]],
     circumstances: endingWith("emptied founder"),
     expectedFailure: /Log Matching/,
   },

@@ -67,17 +67,6 @@ const LEASES: Circumstances = {
   },
 };
 
-/** Emptied disks and other clusters, while operators remove members. */
-const MISTAKES: Circumstances = {
-  turns: 1000,
-  plan: {
-    faults: ["lost disk", "foreign cluster", "isolation"],
-    faultGapMs: [0, 200],
-    operations: ["remove", "demote", "add"],
-    operationGapMs: [20, 200],
-  },
-};
-
 /** An isolated leader with a long timeout still leads while voters with short timeouts elect the next leader. */
 const UNEQUAL_TIMEOUTS: Circumstances = {
   ...LEASES,
@@ -218,24 +207,6 @@ export const MUTANTS: readonly Mutant[] = [
     ],
     circumstances: JOINT_CONFIGURATIONS,
     expectedFailure: /elected by a majority|Leader Completeness/,
-  },
-  {
-    name: "accepts the messages of another cluster",
-    file: "lib/core/identity.ts",
-    edits: [
-      ["return history !== 0 && own !== 0 && history !== own;", "return false;"],
-      ["incarnation === 0 || incarnation === raft.incarnation;", "true;"],
-    ],
-    circumstances: MISTAKES,
-    expectedFailure:
-      /never mix|both lead|Log Matching|Leader Completeness|another cluster|correct servers|refused proposals|committed entries|Election Safety/,
-  },
-  {
-    name: "never takes an emptied voter back",
-    file: "lib/core/reconfiguration.ts",
-    edits: [["mayAppend && demoteEmptied(raft, leadership)", "false"]],
-    circumstances: MISTAKES,
-    expectedFailure: /every server applies the same log/,
   },
   {
     name: "begins a membership change although too few of the new voters are up",

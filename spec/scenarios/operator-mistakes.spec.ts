@@ -5,6 +5,7 @@ import { severityOf } from "../../lib/events/text.js";
 import {
   createRaftNode,
   type NodeId,
+  openRaftNode,
   type RaftMetrics,
   type Storage,
   type Transport,
@@ -189,6 +190,18 @@ describe("a sole founder", () => {
     await node.stop();
     rmSync(root, { recursive: true });
     expect(effective.voters).toEqual(voters ?? []);
+  });
+
+  test("is opened only once it has listened, so that its first calls have their whole time", async () => {
+    const root = temporaryDirectory();
+    const node = await openRaftNode({
+      ...{ id: "a", peers: { a: "0.0.0.0:0" }, dataDir: root, isolate: false, stateMachine: new ListMachine() },
+      ...{ electionTimeoutMinMs: 100, electionTimeoutMaxMs: 200, heartbeatIntervalMs: 20 },
+    });
+    const { effective } = node.metrics.value.membership;
+    await node.stop();
+    rmSync(root, { recursive: true });
+    expect(effective.voters).toEqual(["a"]);
   });
 
   describe("that has lost its disk", () => {

@@ -1,0 +1,27 @@
+import { RaftError } from "../base/errors.js";
+import { soleListenMs } from "../core/founding.js";
+import { DEFAULT_CORE_OPTIONS } from "../core/options.js";
+import type { NodeOptions } from "../engine/options.js";
+import { type ObservedNode, waitFor } from "../events/operators.js";
+
+type Settings = Pick<NodeOptions<never, never>, "peers" | "founding" | "clock" | "electionTimeoutMaxMs">;
+
+/** Covers the way of the first entry from the node's thread. */
+const MARGIN_MS = 500;
+
+/**
+ * A sole founder may listen before it founds its cluster (`core/founding.ts`). Waits for that, so that the pause doesn't
+ * count against the time limits of the program's first calls. A clock of the program may stand still until this returns.
+ */
+export async function awaitSoleFounding(node: ObservedNode, settings: Settings): Promise<void> {
+  const { peers = {}, founding, clock, electionTimeoutMaxMs = DEFAULT_CORE_OPTIONS.electionTimeoutMaxMs } = settings;
+  const isSoleFounder = Object.keys(peers).length === 1 && founding !== "manual";
+  if (!isSoleFounder || clock !== undefined || node.metrics.value.lastLog.index > 0) return;
+  const timeoutMs = soleListenMs(electionTimeoutMaxMs) + MARGIN_MS;
+  try {
+    await waitFor(node, ({ lastLog }) => lastLog.index > 0, { timeoutMs });
+  } catch (error) {
+    // A member has called, or the node has ended. Its events and the next call say so.
+    if (!(error instanceof RaftError)) throw error;
+  }
+}
