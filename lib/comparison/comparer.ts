@@ -51,6 +51,7 @@ export class Comparer implements Inspector {
   /** The index at which the replay has missed the stored digest; null if it has not, or if a snapshot covers it. */
   private changedAt: LogIndex | null = null;
   private standing: Standing | null = null;
+  private renewals: Steward["renewals"];
   private readonly reportedPaths = new Set<string>();
   private readonly earlyReports: Report[] = [];
   /** The callers of `compareNow`, by ticket. */
@@ -167,6 +168,7 @@ export class Comparer implements Inspector {
     const { runningState, leadership, leaderId } = this.context.fold.current;
     if (runningState !== "running") return;
     if (this.standing === null) this.begin();
+    if (this.context.steward?.renewals !== this.renewals) this.tellRenewals();
     const term = leadership?.established === true ? leadership.term : undefined;
     if (term !== this.examiner?.term) {
       this.examiner?.end();
@@ -312,6 +314,11 @@ export class Comparer implements Inspector {
     const isNews = digestOf(standing).text !== digestOf(this.standing).text;
     this.standing = standing;
     if (isNews) order({ type: "standing", standing });
+  }
+
+  private tellRenewals(): void {
+    this.renewals = this.context.steward?.renewals;
+    this.context.order({ type: "renewals", patterns: this.renewals ?? [] });
   }
 
   private changedReplay(index: LogIndex): EventBodies["StatesDiffer"] {

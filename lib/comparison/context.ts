@@ -2,6 +2,7 @@ import type { Comparable } from "../base/comparable.js";
 import type { Clock } from "../base/ports.js";
 import type { LogIndex, NodeId } from "../core/entry.js";
 import type { Comparison } from "../core/events.js";
+import type { CommandPattern } from "../engine/calls/hold.js";
 import type { ComparisonOrder } from "../engine/comparison/port.js";
 import type { ResolvedOptions } from "../engine/options.js";
 import type { MetricsFold } from "../events/metrics-fold.js";
@@ -35,6 +36,8 @@ export interface Steward {
   readonly actsEarly?: boolean;
   /** True if it needs checks, even on a node that compares nothing. */
   readonly hasWork: boolean;
+  /** The commands that pass a trial; undefined while no trial can come. */
+  readonly renewals?: readonly CommandPattern[] | undefined;
   /** See `Standing.needsSnapshot`. */
   readonly needsSnapshot: boolean;
   /** The entry that has replaced the whole state in this run; 0 for none. The replay before it no longer matters. */
@@ -66,7 +69,8 @@ export interface Lead {
   /** The previous result of `act`, maybe on an earlier leader. */
   readonly delay: Delay | null;
   /**
-   * Holds back all commands while every member tries the migration. If no results differ, the command is the next entry.
+   * Holds back all commands but renewals while every member tries the migration. If no results differ, the command
+   * enters the log before them.
    */
   tryAndAppend(migration: number, commandOf: () => Uint8Array): Promise<TrialFailure | null>;
   /** Checks again after a rest, even if the log has not grown. */

@@ -1,9 +1,10 @@
 import { filter, firstValueFrom, type Observable } from "rxjs";
-import { calendarOf } from "../base/calendar.js";
+import { calendarOf, jumpedMs } from "../base/calendar.js";
 import { StoppedError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
 import type { Clock } from "../base/ports.js";
 import { within } from "../base/waits.js";
+import { SPEED_AHEAD } from "../engine/clock-poll.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
 import { internalsOf, type NodeInternals } from "../events/internals.js";
 import type { LiveValue, RaftMetrics } from "../events/metrics.js";
@@ -25,8 +26,8 @@ export function isStamped<C>(command: C): command is C & Stamp {
   return isCount(clusterTime) && isCount(randomSeed);
 }
 
-/** `now` never falls. While it is ahead of the clocks, it runs at this speed, so that they catch up. */
-const SPEED_AHEAD = 1 / 2;
+/** Network delays alone put `now` a little ahead of a member's time. From this lead on, the members share it. */
+const SHARED_LEAD_MS = 100;
 
 /** Makes the stamps of one member, from the time that a majority of the clocks has reached (`engine/clock-poll.ts`). */
 export class Stamps {
@@ -47,6 +48,8 @@ export class Stamps {
     this.internals = internalsOf(metrics) as Required<NodeInternals>;
     this.calendar = calendarOf(this.internals.clock);
     this.changes = this.internals.time.offsetMs.pipe(filter((offsetMs) => offsetMs !== null));
+    // The others must learn of this member's slowed time before it stamps anything. The stream ends with the node.
+    this.changes.subscribe(() => this.slowedAt(this.calendar.now()));
   }
 
   /** True from the moment at which this member may write stamps. */
@@ -91,10 +94,14 @@ export class Stamps {
     return at + (this.internals.time.offsetMs.value as number);
   }
 
+  /** The time that has run at `SPEED_AHEAD` since `now`, as the member that has counted the longest sees it. */
   private slowedAt(at: number): number {
-    const [now, slowed] = [this.now(), this.ahead.now + SPEED_AHEAD * (at - this.ahead.at)];
-    if (now <= slowed) return slowed;
-    this.ahead = { now, at };
-    return now;
+    const { clock, time } = this.internals;
+    const now = this.now();
+    if (now > this.ahead.now + SPEED_AHEAD * (at - this.ahead.at)) this.ahead = { now, at };
+    const own = this.ahead.now + SPEED_AHEAD * (at - this.ahead.at);
+    const slowedClock = SPEED_AHEAD * (at - jumpedMs(clock));
+    if (own > this.agreedAt(at) + SHARED_LEAD_MS) time.shareSlowed(own - slowedClock);
+    return Math.max(own, time.slowedOffsetMs() + slowedClock);
   }
 }

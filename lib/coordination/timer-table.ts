@@ -11,7 +11,10 @@ import { type Capacity, Tally } from "./tally.js";
 /** The most timers that one entry fires. */
 export const MAX_FIRED = 1_000;
 
-/** The memory of a timer beside its name, its user and its payload. It decides what fits, so it is part of the format. */
+/**
+ * What a timer counts for beside its name, its user and its payload. It takes about twice as much memory. But this number
+ * decides what fits, so it is part of the format.
+ */
 const ROW_BYTES = 384;
 
 /** Fires up to `limit` timers that are due. It names none, so no timer fires twice, and no cancelled one fires. */
@@ -40,6 +43,9 @@ export interface Timer {
   /** Marks a will whose client is gone. No digest includes it, because members of earlier releases don't set it. */
   readonly wasWill?: true;
 }
+
+/** Gives a timer a new payload, or drops it. */
+export type TimerEdit = readonly [name: string, payload: Uint8Array | null];
 
 /** The session that has made a will. */
 export interface Testator {
@@ -151,6 +157,14 @@ export class TimerTable {
     this.put(name, undefined);
   }
 
+  /** The timers must exist, and the result must fit. Each keeps its place in the order of firing. */
+  edit(edits: readonly TimerEdit[]): void {
+    for (const [name, payload] of edits) {
+      const { timer, order } = this.rows.get(name) as Row;
+      this.put(name, payload === null ? undefined : this.rowOf({ ...timer, payload }, order));
+    }
+  }
+
   /** Runs `work`, and undoes its changes of the table if it throws. */
   attempt<T>(work: () => T): T {
     invariant(this.replaced === null, () => "an attempt has begun inside another");
@@ -239,9 +253,9 @@ export class TimerTable {
     }
   }
 
-  private rowOf(timer: Timer): Row {
+  private rowOf(timer: Timer, order = this.nextOrder++): Row {
     const { high, low } = digestOf([timer.name, timer.time, timer.user, timer.payload, timer.client?.id]);
-    return { timer, order: this.nextOrder++, hash: { high, low } };
+    return { timer, order, hash: { high, low } };
   }
 
   private put(name: string, row: Row | undefined): void {

@@ -432,6 +432,16 @@ export interface EventBodies extends ApplicationEventBodies {
     /** Names the members, and the error or the path. */
     readonly message: string;
   };
+  /**
+   * Timers or wills wait, and the migration `version` has no function for their actions, so the new code gets the old
+   * ones. The member that logs the migration reports it once; the leader of a reducer's cluster does so beforehand.
+   */
+  TimersNotMigrated: {
+    readonly version: number;
+    /** How many timers and wills wait. */
+    readonly count: number;
+    readonly message: string;
+  };
   /** This node's option `initial` is not the one that the cluster began with, and no migration explains that. */
   InitialIgnored: { readonly message: string };
   /** This member runs `openDatabase`, but the cluster still follows the rules of `openSqlite`. */

@@ -9,6 +9,7 @@ import type { CommandBatch } from "./calls/command-batch.js";
 import type { FoundRequest } from "./calls/found-calls.js";
 import type { PendingRead } from "./calls/reads.js";
 import type { UpgradeRequest } from "./calls/upgrades.js";
+import type { TimeListener } from "./clock-poll.js";
 import type { ComparisonOrder } from "./comparison/port.js";
 import type { ExportStep } from "./snapshots/exports.js";
 
@@ -41,7 +42,9 @@ export interface Backend {
   /** Does nothing once the engine has ended. */
   compare(order: ComparisonOrder): void;
   /** Called once at most. `listener` gets the cluster's time minus the monotonic clock, and each later correction. */
-  followTime(listener: (offsetMs: number) => void): void;
+  followTime(listener: TimeListener): void;
+  /** See `ClockPoll.noteSlowed`. */
+  shareSlowedTime(offsetMs: number): void;
 
   readonly log: AppliedLog;
   /** See `RaftNode.stalenessMs`. */

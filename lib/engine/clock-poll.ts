@@ -1,6 +1,6 @@
 import { steadyWallTime } from "../base/calendar.js";
 import type { ForwardReply, ForwardRequest } from "../base/ports.js";
-import { isMember, quorumReached } from "../core/configuration.js";
+import { isMember, membersOf, quorumReached } from "../core/configuration.js";
 import type { NodeId } from "../core/entry.js";
 import type { NodeContext } from "./context.js";
 
@@ -10,6 +10,7 @@ import type { NodeContext } from "./context.js";
  *
  *     question   u8 2 · f64 the asker's monotonic time
  *     answer     u8 2 · f64 that time again · f64 the wall clock · f64 the cluster's time
+ *     slowed     u8 2 · f64 NaN · f64 the slowed time. Releases before 0.3.0 ignore it
  */
 const MESSAGE_ID = 2;
 const TAG = 2;
@@ -23,6 +24,14 @@ const WAKING_POLL_MS = 50;
 const SILENCE_MS = 3 * POLL_MS;
 /** Clocks that are closer than this count as equal. */
 const DIFFERENCE_MS = 1_000;
+/** Slowed times that are closer than this count as equal. */
+export const SLOWED_DIFFERENCE_MS = 10;
+
+/** `now` never falls. While it is ahead of the clocks, it runs at this speed, so that they catch up. */
+export const SPEED_AHEAD = 1 / 2;
+
+/** Gets the offset of the cluster's time, and that of the slowed time; -Infinity if no member has told of one. */
+export type TimeListener = (offsetMs: number, slowedOffsetMs: number) => void;
 
 /** True for a message about the clocks, and for an older node's refusal of one. */
 export function isAboutClocks(message: ForwardRequest | ForwardReply): boolean {
@@ -36,25 +45,40 @@ export function isAboutClocks(message: ForwardRequest | ForwardReply): boolean {
  *
  * Each time is kept as an *offset* from this node's monotonic clock. So it runs on between two answers, and without a
  * leader, and no jump of this node's wall clock moves it.
+ *
+ * After a correction of the clocks, the stamps follow a *slowed time* (`coordination/stamps.ts`). The members share the
+ * highest, because a timer would be early if one member set it by a lower time than another fires it by. Its offset is
+ * from `SPEED_AHEAD` times the monotonic clock.
  */
 export class ClockPoll {
   /** The offset of the cluster's time; null until it is known. */
   private agreed: number | null = null;
+  private slowed = -Infinity;
   private readonly clocks = new Map<NodeId, { readonly offsetMs: number; readonly heardAt: number }>();
   /** Null while no member needs the time. */
   private cancelPoll: (() => void) | null = null;
   private asked: { readonly leaderId: NodeId | null; readonly since: number } = { leaderId: null, since: 0 };
   private suspendedAt = -Infinity;
-  private listener: ((offsetMs: number) => void) | null = null;
+  private listener: TimeListener | null = null;
   private reportedAheadMs = 0;
 
   constructor(private readonly node: Pick<NodeContext, "clock" | "core" | "loop" | "transport">) {}
 
-  /** Tells `listener` the offset of the cluster's time, whenever it changes. */
-  follow(listener: (offsetMs: number) => void): void {
+  /** Tells `listener` the offsets, whenever one changes. */
+  follow(listener: TimeListener): void {
     this.listener = listener;
-    if (this.agreed !== null) listener(this.agreed);
+    if (this.agreed !== null) listener(this.agreed, this.slowed);
     if (this.cancelPoll === null) this.poll();
+  }
+
+  /** Takes the offset of a member's slowed time, and passes it on if it is the highest. */
+  noteSlowed(offsetMs: number): void {
+    const { core } = this.node;
+    if (offsetMs <= this.slowed + SLOWED_DIFFERENCE_MS) return;
+    this.slowed = offsetMs;
+    if (this.agreed !== null) this.listener?.(this.agreed, offsetMs);
+    if (core.isLeader) for (const id of membersOf(core.configuration)) this.tellSlowed(id);
+    else if (this.cancelPoll !== null) this.poll(); // this node may still go by the clocks before their correction
   }
 
   /** Called in each turn. */
@@ -67,10 +91,17 @@ export class ClockPoll {
   handle(from: NodeId, message: ForwardRequest | ForwardReply): void {
     const { clock, core } = this.node;
     if (message.type === "forwardReply" || core.isForeign(message) || !isMember(core.configuration, from)) return;
-    const [askedAt, wallTime, time = NaN] = numbersIn(message.payload);
+    const numbers = numbersIn(message.payload);
+    if (numbers.length === 2) {
+      const [, slowed = NaN] = numbers;
+      if (isTime(slowed)) this.noteSlowed(slowed - SPEED_AHEAD * clock.now());
+      return;
+    }
+    const [askedAt, wallTime, time = NaN] = numbers;
     if (askedAt === undefined) return;
     if (wallTime === undefined) {
       if (core.isLeader && this.cancelPoll === null) this.poll();
+      this.tellSlowed(from);
       return this.send(from, [askedAt, steadyWallTime(clock), (this.agreed ?? NaN) + clock.now()]);
     }
     const now = clock.now();
@@ -97,7 +128,11 @@ export class ClockPoll {
     if (now - this.suspendedAt < POLL_MS) this.pollIn(WAKING_POLL_MS);
     else this.pollIn(this.agreed === null && leaderId !== null ? POLL_MS / 4 : POLL_MS);
     const sources = core.isLeader ? new Set([...configuration.voters, ...configuration.votersOutgoing]) : [leaderId];
-    for (const id of sources) if (id !== null && id !== core.id) this.send(id, [now]);
+    for (const id of sources) {
+      if (id === null || id === core.id) continue;
+      this.tellSlowed(id);
+      this.send(id, [now]);
+    }
     if (core.isLeader) this.agree();
   }
 
@@ -138,7 +173,15 @@ export class ClockPoll {
     }
     if (offsetMs === this.agreed) return;
     this.agreed = offsetMs;
-    this.listener?.(offsetMs);
+    this.listener?.(offsetMs, this.slowed);
+  }
+
+  /** Goes ahead of each question and answer, so a member has it before it knows the time. */
+  private tellSlowed(to: NodeId): void {
+    const { clock, core } = this.node;
+    const now = clock.now();
+    const time = this.slowed + SPEED_AHEAD * now;
+    if (to !== core.id && time > now + (this.agreed ?? -Infinity)) this.send(to, [NaN, time]);
   }
 
   private send(to: NodeId, numbers: readonly number[]): void {
@@ -158,11 +201,11 @@ function refined(known: number | null, measured: number, roundTripMs: number): n
   return known !== null && known >= measured - 1 && known <= measured + roundTripMs + 1 ? known : measured;
 }
 
-/** Empty if the bytes are neither a question nor an answer. */
+/** Empty if the bytes are none of the messages. */
 function numbersIn(payload: Uint8Array): number[] {
   const count = (payload.length - 1) / 8;
   const view = new DataView(payload.buffer, payload.byteOffset, payload.length);
-  return count === 1 || count === 3 ? Array.from({ length: count }, (_, i) => view.getFloat64(1 + 8 * i)) : [];
+  return [1, 2, 3].includes(count) ? Array.from({ length: count }, (_, i) => view.getFloat64(1 + 8 * i)) : [];
 }
 
 /** True for what a `Date` can hold, from 1970 on. */

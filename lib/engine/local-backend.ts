@@ -11,6 +11,7 @@ import type { Backend, BackendRequest, Order, TurnSink } from "./backend.js";
 import type { CommandBatch } from "./calls/command-batch.js";
 import { Proposal } from "./calls/proposal.js";
 import type { PendingRead } from "./calls/reads.js";
+import type { TimeListener } from "./clock-poll.js";
 import type { ComparisonOrder, Inspector } from "./comparison/port.js";
 import type { NodeContext } from "./context.js";
 import { Engine } from "./engine.js";
@@ -161,8 +162,12 @@ export class LocalBackend implements Backend {
     if (this.engine?.hasEnded === false) this.engine.comparison.carryOut(order);
   }
 
-  followTime(listener: (offsetMs: number) => void): void {
+  followTime(listener: TimeListener): void {
     if (this.engine?.hasEnded === false) this.engine.clocks.follow(listener);
+  }
+
+  shareSlowedTime(offsetMs: number): void {
+    if (this.engine?.hasEnded === false) this.engine.clocks.noteSlowed(offsetMs);
   }
 
   /** After the node has stopped, only entries in memory can be read. */

@@ -49,6 +49,9 @@ export interface NodeInternals {
 export interface ClusterTime {
   /** That time minus the node's monotonic clock; null until it is known. Completes when the node ends. */
   readonly offsetMs: BehaviorSubject<number | null>;
+  /** The highest slowed time that a member has shared (`engine/clock-poll.ts`). `offsetMs` emits when it rises. */
+  slowedOffsetMs(): number;
+  shareSlowed(offsetMs: number): void;
   /** Lets the node find out the time as soon as it runs, and keep it from then on. */
   follow(): void;
 }

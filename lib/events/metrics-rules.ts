@@ -99,6 +99,7 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodi
   StatesDiffer: changesNothing,
   StateMigrated: changesNothing,
   MigrationFailed: changesNothing,
+  TimersNotMigrated: changesNothing,
   ChangeoverDelayed: changesNothing,
   ChangedOver: changesNothing,
   TransactionDiverged: changesNothing,

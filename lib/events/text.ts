@@ -279,6 +279,7 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   StatesDiffer: ["error", (e, node) => describeDifference(e, node)],
   StateMigrated: ["info", (e, node) => `${node} migrated its state to version ${e.version} at entry ${e.index}`],
   MigrationFailed: [(e) => (e.reason === "timedOut" ? "warn" : "error"), (e) => e.message],
+  TimersNotMigrated: ["warn", (e) => e.message],
   ChangeoverDelayed: ["warn", (e) => e.message],
   ChangedOver: ["info", (e) => `the database logs what its transactions write, after entry ${e.index}`],
   TransactionDiverged: ["error", (e) => e.message],

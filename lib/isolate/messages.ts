@@ -44,6 +44,7 @@ export type ToWorker =
   | { readonly type: "compare"; readonly order: ComparisonOrder }
   /** Asks for `time`, now and at each correction. */
   | { readonly type: "followTime" }
+  | { readonly type: "slowedTime"; readonly offsetMs: number }
   | { readonly type: "abort"; readonly id: number }
   /** The state machine has returned `count` results. It blocked the application's thread for `blockedMs`. */
   | { readonly type: "applied"; readonly count: number; readonly blockedMs: number }
@@ -95,7 +96,7 @@ export type ToApplication =
   | { readonly type: "deliver"; readonly delivery: Delivery }
   | { readonly type: "resume"; readonly request: number; readonly note: Note }
   /** See `Backend.followTime`. */
-  | { readonly type: "time"; readonly offsetMs: number }
+  | { readonly type: "time"; readonly offsetMs: number; readonly slowedOffsetMs: number }
   | { readonly type: "entries"; readonly entries: readonly Entry[] }
   | { readonly type: "readFailed"; readonly error: EncodedError }
   /** Asks for a `pong`, which proves that the application has handled all earlier messages. */

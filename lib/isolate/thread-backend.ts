@@ -7,6 +7,7 @@ import type { Backend, BackendRequest, Order } from "../engine/backend.js";
 import { ANSWER_DELAY_MS } from "../engine/calls/admin-calls.js";
 import type { CommandBatch } from "../engine/calls/command-batch.js";
 import type { PendingRead } from "../engine/calls/reads.js";
+import type { TimeListener } from "../engine/clock-poll.js";
 import type { ComparisonOrder, Inspector } from "../engine/comparison/port.js";
 import type { ResolvedOptions } from "../engine/options.js";
 import type { Recall } from "../events/internals.js";
@@ -107,7 +108,7 @@ class ThreadBackend implements Backend {
   private readonly started = new PendingCall<void>(0, Infinity);
   /** Resolves with the error of closing storage and transport, or with null, once the thread is gone. */
   private readonly closed = new PendingCall<Error | null>(0, Infinity);
-  private timeListener: ((offsetMs: number) => void) | null = null;
+  private timeListener: TimeListener | null = null;
   private thread: NodeThread | null = null;
   private channel: Channel<ToApplication, ToWorker> | null = null;
   /** Null until the node has ended. `fault` is null unless it has failed. */
@@ -230,9 +231,13 @@ class ThreadBackend implements Backend {
     this.post({ type: "compare", order });
   }
 
-  followTime(listener: (offsetMs: number) => void): void {
+  followTime(listener: TimeListener): void {
     this.timeListener = listener;
     this.post({ type: "followTime" });
+  }
+
+  shareSlowedTime(offsetMs: number): void {
+    this.post({ type: "slowedTime", offsetMs });
   }
 
   get stalenessMs(): number {
@@ -269,7 +274,7 @@ class ThreadBackend implements Backend {
       case "readFailed":
         return this.log.handle(message);
       case "time":
-        return this.timeListener?.(message.offsetMs);
+        return this.timeListener?.(message.offsetMs, message.slowedOffsetMs);
       case "ping":
         return this.post({ type: "pong" });
       case "probed":

@@ -137,7 +137,11 @@ export class WorkerNode {
       case "compare":
         return this.#backend.compare(message.order);
       case "followTime":
-        return this.#backend.followTime((offsetMs) => this.#post({ type: "time", offsetMs }));
+        return this.#backend.followTime((offsetMs, slowedOffsetMs) =>
+          this.#post({ type: "time", offsetMs, slowedOffsetMs }),
+        );
+      case "slowedTime":
+        return this.#backend.shareSlowedTime(message.offsetMs);
       case "abort":
         return this.#aborters.get(message.id)?.abort(ABORTED);
       case "applied":

@@ -1,5 +1,6 @@
 import { BehaviorSubject, first, ignoreElements } from "rxjs";
 import type { Backend } from "../engine/backend.js";
+import { SLOWED_DIFFERENCE_MS, type TimeListener } from "../engine/clock-poll.js";
 import type { ClusterTime } from "../events/internals.js";
 import type { EventStream } from "../events/stream.js";
 
@@ -8,15 +9,26 @@ export function clusterTimeOf({ folds }: EventStream, backend: Backend): Cluster
   const offsetMs = new BehaviorSubject<number | null>(null);
   const end = (): void => offsetMs.complete();
   let isFollowed = false;
+  let slowedOffsetMs = -Infinity;
+  const listener: TimeListener = (offset, slowedOffset) => {
+    slowedOffsetMs = Math.max(slowedOffsetMs, slowedOffset);
+    offsetMs.next(offset);
+  };
   folds.pipe(ignoreElements()).subscribe({ error: end, complete: end });
   return {
     offsetMs,
+    slowedOffsetMs: () => slowedOffsetMs,
+    shareSlowed(offset) {
+      if (offset <= slowedOffsetMs + SLOWED_DIFFERENCE_MS) return;
+      slowedOffsetMs = offset;
+      void Promise.resolve().then(() => backend.shareSlowedTime(offset)); // the engine may be in the middle of a turn
+    },
     follow() {
       if (isFollowed) return;
       isFollowed = true;
       folds.pipe(first(({ current }) => current.runningState === "running")).subscribe({
         // The engine may be in the middle of a turn.
-        next: () => void Promise.resolve().then(() => backend.followTime((offset) => offsetMs.next(offset))),
+        next: () => void Promise.resolve().then(() => backend.followTime(listener)),
         error: end,
       });
     },

@@ -27,7 +27,7 @@ const NAMES = ["node", "migrations", "transactions", "since", "queries", "sessio
 
 /** The values inside `node` are checked when the node is created. @throws {ConfigError} */
 export function checkOptions(options: unknown, of: "openDatabase" | "openSqlite"): void {
-  const problems = unknownOptions(options, of === "openDatabase" ? [...NAMES, "orm"] : NAMES);
+  const problems = unknownOptions(options, of === "openDatabase" ? [...NAMES, "orm", "timerMigrations"] : NAMES);
   if (isRecord(options)) {
     const { node, queries, sessions = {}, onCreated, orm } = options;
     problems.push(...programProblems(options, of === "openSqlite"), ...queryProblems(queries));
@@ -41,7 +41,7 @@ export function checkOptions(options: unknown, of: "openDatabase" | "openSqlite"
 }
 
 function programProblems(
-  { migrations, transactions, since = {} }: Readonly<Record<string, unknown>>,
+  { migrations, transactions, since = {}, timerMigrations = {} }: Readonly<Record<string, unknown>>,
   needsSince: boolean,
 ): ConfigProblem[] {
   const problems: ConfigProblem[] = [];
@@ -51,6 +51,12 @@ function programProblems(
   check("migrations", migrations, Array.isArray(migrations), "an array with the SQL of each migration");
   for (const [at, text] of (Array.isArray(migrations) ? migrations : []).entries())
     check(`migrations[${at}]`, text, isSqlText(text), "SQL as a text, without a zero or half a surrogate pair");
+  check("timerMigrations", timerMigrations, isRecord(timerMigrations), "an object such as { 2: (action) => action }");
+  for (const [key, value] of Object.entries(isRecord(timerMigrations) ? timerMigrations : {})) {
+    const isKnown = /^[1-9]\d*$/.test(key) && Array.isArray(migrations) && Number(key) <= migrations.length;
+    const allowed = "a function (action, name) => action, under the number of a migration in the list, from 1";
+    check(`timerMigrations.${key}`, value, isKnown && typeof value === "function", allowed);
+  }
   check("transactions", transactions, isRecord(transactions), "an object of functions");
   if (!isRecord(transactions)) return problems;
   for (const [name, value] of Object.entries(transactions))

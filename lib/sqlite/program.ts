@@ -48,6 +48,7 @@ export interface MemberProgram {
   readonly transactions: AnyTransactions;
   readonly since?: Readonly<Record<string, number | undefined>>;
   readonly orm?: ((connection: never) => unknown) | undefined;
+  readonly timerMigrations?: Readonly<Record<number, (action: never, name: string) => unknown>>;
   /** True for `openDatabase`. */
   readonly logsEffects?: boolean;
 }

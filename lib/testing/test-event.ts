@@ -165,6 +165,7 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
   StatesDiffer: { index: 9, path: "state.total", groups: [["a", "b"], ["c"]], equalIndex: 7, isReplay: false },
   StateMigrated: { version: 1, index: 9 },
   MigrationFailed: { version: 1, reason: "threw", message: "migration 1 has changed nothing: on a, it has failed" },
+  TimersNotMigrated: { version: 1, count: 1, message: "migration 1 leaves the actions of waiting timers as they are" },
   ChangeoverDelayed: { message: "the cluster has not changed over to openDatabase, because it waits for b" },
   ChangedOver: { index: 1 },
   TransactionDiverged: { index: 1, message: "a has rolled back the transaction of entry 1" },

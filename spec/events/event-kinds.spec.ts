@@ -108,6 +108,7 @@ const REACHED_BY: Readonly<
   ComparisonChanged: "a member restarts with an edited reducer",
   StatesDiffer: "a member restarts with an edited reducer",
   InitialIgnored: "`initial` changes, first without a migration, then with a wrong one, then with the right one",
+  TimersNotMigrated: "a timer waits during a migration",
   MigrationFailed: "`initial` changes, first without a migration, then with a wrong one, then with the right one",
   StateMigrated: "`initial` changes, first without a migration, then with a wrong one, then with the right one",
 };

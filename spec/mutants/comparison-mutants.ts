@@ -53,7 +53,7 @@ export const COMPARISON_MUTANTS: readonly Mutant[] = [
   {
     name: "logs a migration without holding back the actions during its trial",
     file: "lib/engine/comparison/link.ts",
-    edits: [["    this.parts.calls.hold();\n", ""]],
+    edits: [["    this.parts.calls.hold.begin();\n", ""]],
     circumstances: BUSY_TRIALS,
     expectedFailure: /only for the state that all members have tried/,
   },

@@ -117,7 +117,7 @@ export function coverageOf(counts: SimulationCounts): Coverage {
     // A simulated full disk fails its writes. spec/node/full-disk.spec.ts covers a storage that waits for space.
     // Simulated disks rot only while their node is down, and have no size. spec/engine/snapshots/repairs.spec.ts and
     // spec/node/disk-use.spec.ts cover the rest.
-    // `InitialIgnored` would be a false alarm, which fails the run. spec/store/evolution covers it.
+    // `InitialIgnored` would be a false alarm, which fails the run. spec/store/evolution covers it, and `TimersNotMigrated`.
     // Simulated clients have the rights that they need, and no schedule rests for a minute. spec/events covers both.
     // Only `plan.endsWithMistake` restores a node, or is sure to delay an election. spec/testing/mistakes.spec.ts sets it.
     // No simulated node saves a backup to a file. spec/cli/backup.spec.ts covers that.
@@ -133,6 +133,7 @@ export function coverageOf(counts: SimulationCounts): Coverage {
           "ExposureChanged",
           "HistoryConflictChanged",
           "InitialIgnored",
+          "TimersNotMigrated",
           "ChangeoverDelayed",
           "ChangedOver",
           "TransactionDiverged",

@@ -3,7 +3,7 @@ import { ActionRefusedError, ConfigError, type ReducerContext, TimeoutError } fr
 import { openTestStores } from "../../lib/testing/index.js";
 import { defined } from "../support/defined.js";
 import { StoreCluster } from "../support/store-cluster.js";
-import { HOUR_MS, started } from "./support.js";
+import { HOUR_MS, started, timer } from "./support.js";
 
 describe("the context of a reducer", () => {
   test("is passed only with `context: true`, so that `Math.max` stays a reducer", async () => {
@@ -172,6 +172,28 @@ describe("`now`", () => {
     expect([first > 17_000, Math.round((first - (await aheadMs())) / 100)]).toEqual([true, 50]);
     await cluster.clock.advance(30_000);
     expect(await aheadMs()).toBeCloseTo(0, -2);
+  });
+
+  test.each(["follower", "leader"])("fires no timer early that a restarted %s sets at half speed", async (role) => {
+    const { cluster, dispatch, textsOf } = await started();
+    const setClocks = async (ms: number): Promise<void> => {
+      for (const id of cluster.ids) cluster.member(id).clock.wallOffsetMs = ms;
+      await cluster.clock.advance(2_500);
+    };
+    await setClocks(HOUR_MS);
+    await dispatch(cluster.member("a"), timer("far", HOUR_MS));
+    await setClocks(0);
+    await cluster.clock.advance(20_000);
+    const { id } = await cluster.follower();
+    cluster.crash(id);
+    const member = await cluster.start(id);
+    await cluster.run(member.store.read());
+    if (role === "leader") await cluster.run((await cluster.leader()).store.node.transferLeadership(id));
+    await dispatch(member, timer("near", 4_000));
+    await cluster.clock.advance(7_500);
+    expect(textsOf(id)).toEqual([]);
+    await cluster.clock.advance(1_000);
+    expect(textsOf(id)).toEqual(["near"]);
   });
 
   test("is stamped on a proposal that had to wait for it, and hidden from `committed()`", async () => {

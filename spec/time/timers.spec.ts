@@ -144,7 +144,7 @@ describe("a timer", () => {
         at("tick", now, action),
         count + 1
       ),
-      migrations: { 1: { before: scripted, up: () => 1_000 } },
+      migrations: { 1: { before: scripted, up: () => 1_000, timers: (action: Script) => action } },
     };
     for (const id of cluster.ids) {
       cluster.crash(id);

@@ -22,6 +22,7 @@ import type { WriteWatch } from "../write-watch.js";
 import { AdminCalls } from "./admin-calls.js";
 import { RemoteProposal } from "./forwarded-requests.js";
 import { type ForwardedAdminCall, Forwarder, notLeaderError } from "./forwarding.js";
+import { Hold } from "./hold.js";
 import { Intake } from "./intake.js";
 import { Proposal } from "./proposal.js";
 import { type AppliedRange, ProposalTable } from "./proposals.js";
@@ -43,6 +44,8 @@ export class ClientCalls {
   readonly interrupted = new Subject<void>();
   readonly admin: AdminCalls;
 
+  /** Its proposals stay within the limits of their nodes, and keep their deadlines. */
+  readonly hold = new Hold();
   private readonly proposals: ProposalTable;
   private readonly reads: ReadTable;
   private readonly forwarder: Forwarder;
@@ -51,8 +54,6 @@ export class ClientCalls {
   private outdated: OutdatedError | null = null;
   /** Null unless this node refuses its own callers, because a majority has another state. */
   private diverged: DivergedError | null = null;
-  /** The proposals that wait for `release`; null unless this leader holds them back. */
-  private held: Proposal[] | null = null;
   private wasRestoring = false;
   private isInstalling = false;
   private knownHistory = 0;
@@ -78,7 +79,12 @@ export class ClientCalls {
     this.admin = new AdminCalls(node, this);
     this.reads = new ReadTable(node);
     this.intake = new Intake(node, this);
-    this.forwarder = new Forwarder(node, options.runId, (part) => part.signal && this.abortOn(part.signal, part));
+    this.forwarder = new Forwarder(
+      node,
+      options.runId,
+      this.hold,
+      (part) => part.signal && this.abortOn(part.signal, part),
+    );
     this.deadlines = new Deadlines(node.clock, (now) => this.expire(now));
   }
 
@@ -122,23 +128,16 @@ export class ClientCalls {
     const refusal = proposal.isRemote ? null : (this.diverged ?? this.diskRefusal() ?? this.backlogRefusal(proposal));
     if (refusal !== null) return proposal.reject(refusal);
     if (proposal.signal !== undefined) this.abortOn(proposal.signal, proposal);
-    if (this.held === null) this.proposals.add(proposal);
-    else this.held.push(proposal);
+    if (!this.hold.keep(proposal)) this.proposals.add(proposal);
     this.deadlines.watch(proposal.deadline);
   }
 
-  /** Keeps later proposals out of the log. They stay within the limits of their nodes, and keep their deadlines. */
-  hold(): void {
-    this.held ??= [];
-  }
-
-  /** @param command enters the log first. Nobody waits for its result. */
+  /** Ends the hold. @param command enters the log first. Nobody waits for its result. */
   release(command: Uint8Array | null): void {
-    const held = this.held ?? [];
-    this.held = null;
+    const held = this.hold.end();
     if (command !== null)
       this.proposals.add(new RemoteProposal([command], this.node.clock.now(), Infinity, () => undefined));
-    for (const proposal of held) if (!proposal.isDone) this.proposals.add(proposal);
+    for (const proposal of held) this.proposals.add(proposal);
   }
 
   /** See `ProposalTable.sealGroup`. */
@@ -447,7 +446,7 @@ export class ClientCalls {
   }
 
   private *values(): Generator<ClientCall<unknown>> {
-    yield* this.held ?? [];
+    yield* this.hold.proposals;
     yield* this.proposals.values();
     yield* this.reads.values();
     yield* this.forwarder.values();

@@ -25,6 +25,7 @@ import type { RaftCore } from "../../core/raft.js";
 import { versionsOf } from "../../core/versions.js";
 import { diagnose, REMOVED } from "../../events/diagnosis.js";
 import type { NodeContext } from "../context.js";
+import type { Hold } from "./hold.js";
 import { decodeLeftOut, joinCommands, joinedBytes, JOINING_FORMAT, MAX_JOINED } from "./joined-commands.js";
 import { Proposal } from "./proposal.js";
 import type { PendingRead } from "./reads.js";
@@ -111,6 +112,7 @@ export class Forwarder {
   constructor(
     private readonly node: Pick<NodeContext, "clock" | "core" | "limits" | "loop" | "transport">,
     runId: string,
+    private readonly hold: Pick<Hold, "isRenewal">,
     /** Gets each proposal that is split off another. */
     private readonly onSplit: (proposal: Proposal) => void,
   ) {
@@ -140,7 +142,13 @@ export class Forwarder {
       );
     if (call instanceof Proposal) {
       call.stage = "queued";
-      for (const part of this.partsOf(call)) this.unsent.push(this.counted(leaderId, part, onReply));
+      // The leader may hold back the commands that fill the window, and it holds a request back whole.
+      const goesAlone = core.founding === null && this.hold.isRenewal(call);
+      for (const part of this.partsOf(call)) {
+        const forwarded = this.counted(leaderId, part, onReply);
+        if (goesAlone) this.send([forwarded]);
+        else this.unsent.push(forwarded);
+      }
     } else if (call.operation === "read" && core.founding === null) {
       this.send([this.counted(leaderId, call, onReply)]);
     } else {

@@ -79,6 +79,9 @@ export class ComparisonLink {
         return this.send(order.to, this.node.core.lastIndex, order.payload);
       case "release":
         return this.release(order.command);
+      case "renewals":
+        this.parts.calls.hold.renewals = order.patterns;
+        return;
       case "remember":
         return this.remember({ ...this.note, digest: order.digest });
       case "standing":
@@ -127,7 +130,7 @@ export class ComparisonLink {
     const { clock, core } = this.node;
     this.hold?.cancel();
     this.hold = { term: core.term, cancel: clock.schedule(ms, () => this.release(null)) };
-    this.parts.calls.hold();
+    this.parts.calls.hold.begin();
     this.parts.loop.finish(); // appends the commands that were queued before
   }
 

@@ -4,6 +4,7 @@
  */
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import type { EventBodies } from "../../core/events.js";
+import type { CommandPattern } from "../calls/hold.js";
 import type { Note, SharedDigest } from "./note.js";
 
 /** The comparison, as the engine sees it. */
@@ -29,6 +30,7 @@ type ReportedKind =
   | "StatesDiffer"
   | "StateMigrated"
   | "MigrationFailed"
+  | "TimersNotMigrated"
   | "InitialIgnored"
   | "ChangeoverDelayed"
   | "ChangedOver"
@@ -46,6 +48,8 @@ export type ComparisonOrder =
   | { readonly type: "check"; readonly to: readonly NodeId[]; readonly payload: Uint8Array; readonly holdMs: number }
   /** Ends the hold. If it has lasted until now, `command` enters the log before the commands that have waited. */
   | { readonly type: "release"; readonly command: Uint8Array | null }
+  /** Names the commands that pass a hold. A follower needs them too, because it must forward them alone. */
+  | { readonly type: "renewals"; readonly patterns: readonly CommandPattern[] }
   | { readonly type: "remember"; readonly digest: SharedDigest | null }
   | { readonly type: "standing"; readonly standing: Standing }
   /** The state machine has met damage in its database, or has got a new one. */

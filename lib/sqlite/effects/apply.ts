@@ -123,7 +123,7 @@ function outcomeOf(
   }
 }
 
-function repeatMigration({ writer, tables }: Workplace, entry: TriedMigration): string | null {
+function repeatMigration({ writer, tables, timers }: Workplace, entry: TriedMigration): string | null {
   try {
     writer.runScript(entry.text, entry);
   } catch (error) {
@@ -131,6 +131,7 @@ function repeatMigration({ writer, tables }: Workplace, entry: TriedMigration): 
       return `its migration fails here (${reasonOf(error)})`;
     throw error;
   }
+  timers.edit(entry.timers ?? []);
   tables.addMigration({ migration: entry.schema + 1, text: entry.text }, DONE);
   return null;
 }
@@ -148,6 +149,7 @@ function mirrorTimers(timers: TimerRows, { index, command }: StoreEntry<unknown>
     for (const name of due.flatMap(({ names }) => names)) timers.refresh(name);
     mirror.fires.next({ type: "ended", index, gone, count: 0, errors: [], isFull: gone.length > 0 });
   }
+  if (isKind("migration", command) && command.timers !== undefined) timers.refreshAll();
   if (!isKind("effect", command)) return;
   for (const [text, [name]] of command.writes) if (text < 0) timers.refresh(name as string);
   if (command.timer === undefined) return;

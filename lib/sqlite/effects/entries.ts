@@ -1,5 +1,6 @@
 /** What the log holds from the changeover on. No member runs the application's code to apply these entries. */
 import { fieldsOf } from "../../coordination/fields.js";
+import type { TimerEdit } from "../../coordination/timer-table.js";
 import type { Reduced } from "../../store/replicated-machine.js";
 
 export type EffectEntry = Changeover | Probe | Effect | TriedMigration;
@@ -49,6 +50,8 @@ export const TIMER_WRITES = { set: -1, remove: -2 } as const;
 export interface TriedMigration extends Circumstances {
   readonly kind: "migration";
   readonly text: string;
+  /** What `timerMigrations` has changed. Missing if nothing. */
+  readonly timers?: readonly TimerEdit[];
 }
 
 export const PROBE: Probe = Object.freeze({ kind: "probe" });

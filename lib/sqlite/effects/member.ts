@@ -38,14 +38,14 @@ export class DatabaseMember extends Member {
 
   constructor(parts: MemberParts) {
     super(parts);
-    const { host, machine, maxPendingBytes } = parts;
+    const { host, machine, program, maxPendingBytes } = parts;
     const { internals, lifetime } = this;
     const { clock, maxPendingProposals } = internals;
     const bounds = { maxPendingBytes, maxPendingProposals, maxCommandBytes: internals.encoded.maxCommandBytes };
     const hasLeader = (): boolean => internals.stream.fold.current.leaderId !== null;
     const rounds = (this.rounds = new Rounds(host, machine, clock, hasLeader, bounds));
     const hooks = { requireTrusted: () => this.requireTrusted(), onFailure: () => this.review() };
-    this.migrator = new Migrator({ host, machine, internals, lifetime, rounds, ...hooks });
+    this.migrator = new Migrator({ host, machine, program, internals, lifetime, rounds, ...hooks });
     lifetime.add(() => rounds.end(new StoppedError(host.node.metrics.value.runningState)));
     lifetime.add(machine.changedOver.subscribe((index) => this.noteChangeover(index)));
     lifetime.add(machine.diverged.subscribe((divergence) => this.reportDivergence(divergence)));

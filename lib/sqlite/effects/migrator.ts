@@ -7,6 +7,7 @@ import { warn } from "../../base/warning.js";
 import { fieldsOf } from "../../coordination/fields.js";
 import { NO_QUERY } from "../../engine/calls/reads.js";
 import type { NodeInternals } from "../../events/internals.js";
+import { timersNotMigrated } from "../../store/evolution/timer-edits.js";
 import { type MemberParts, refusalOf } from "../member.js";
 import { logChangeover } from "./changeover.js";
 import type { Rounds } from "./rounds.js";
@@ -15,7 +16,7 @@ import type { Trial, Tried } from "./trial.js";
 const STEP_MS = 10_000;
 const PAUSE_MS = { first: 50, max: 5_000 };
 
-interface MigratorParts extends Pick<MemberParts, "host" | "machine"> {
+interface MigratorParts extends Pick<MemberParts, "host" | "machine" | "program"> {
   readonly internals: Required<NodeInternals>;
   readonly lifetime: Subscription;
   readonly rounds: Rounds;
@@ -82,7 +83,11 @@ export class Migrator {
     const limits = limitsOf("upgrade", {}, STEP_MS, internals.clock);
     if (!host.stamps.isReady) await host.stamps.whenReady(limits);
     requireTrusted();
-    const run = (trial: Trial): Tried | null => machine.pending && trial.migrate(machine.pending.text);
+    let tried = { version: 0, timers: 0 };
+    const run = (trial: Trial): Tried | null => {
+      tried = { version: machine.version + 1, timers: machine.timers.size };
+      return machine.pending && trial.migrate(machine.pending.text);
+    };
     const applied = await rounds.add({
       envelope: { type: "plain" },
       limits,
@@ -93,6 +98,15 @@ export class Migrator {
     });
     const { ok, message } = fieldsOf(fieldsOf(applied?.value)["value"]);
     if (ok === false) throw new ActionRefusedError(String(message));
+    if (ok === true) this.warnOfTimers(tried.version, tried.timers);
+  }
+
+  private warnOfTimers(version: number, count: number): void {
+    const { host, program } = this.parts;
+    if (count === 0 || program.timerMigrations?.[version] !== undefined) return;
+    const event = timersNotMigrated(version, count, `\`timerMigrations.${version}\``);
+    host.node.comparer.report(event);
+    warn("RXRAFT_TIMERS_NOT_MIGRATED", event.message);
   }
 
   private fail(version: number, error: unknown): void {

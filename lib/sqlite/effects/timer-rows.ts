@@ -1,5 +1,5 @@
 import type { Statement } from "better-sqlite3";
-import type { Timer, TimerTable } from "../../coordination/timer-table.js";
+import type { Timer, TimerEdit, TimerTable } from "../../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { Database } from "../driver.js";
 import { valueCodec } from "../entries.js";
@@ -20,6 +20,7 @@ export class TimerRows {
   private readonly sql: Sql;
   private readonly setting: Statement;
   private readonly removal: Statement;
+  private readonly rewriting: Statement;
 
   /** @param onWaiting hears why this member leaves a timer to the others. */
   constructor(
@@ -31,7 +32,8 @@ export class TimerRows {
     this.sql = ownSql(db);
     this.setting = db.prepare("REPLACE INTO raft_timers VALUES (?, ?, ?, ?, ?, ?)").safeIntegers();
     this.removal = db.prepare("DELETE FROM raft_timers WHERE name = ?").safeIntegers();
-    mirror.restore(this.sql<Row>`SELECT * FROM raft_timers ORDER BY rowid`.map((row) => this.timerOf(row)));
+    this.rewriting = db.prepare("UPDATE raft_timers SET payload = ? WHERE name = ?");
+    this.refreshAll();
   }
 
   /** @param write one of `TIMER_WRITES`. */
@@ -43,6 +45,18 @@ export class TimerRows {
   get(name: string): Timer | undefined {
     const [row] = this.sql<Row>`SELECT * FROM raft_timers WHERE name = ${name}`;
     return row && this.timerOf(row);
+  }
+
+  /** All timers and wills, to be rewritten. A transaction that this member lacks is no problem yet. */
+  all(): Timer[] {
+    return this.sql<Timer>`SELECT name, time, user, payload FROM raft_timers ORDER BY rowid`;
+  }
+
+  /** Each timer keeps its place in the order of firing. */
+  edit(edits: readonly TimerEdit[]): void {
+    for (const [name, payload] of edits)
+      if (payload === null) this.removal.run(name);
+      else this.rewriting.run(payload, name);
   }
 
   /** True for a timer that `makeDue` has made. */
@@ -62,6 +76,10 @@ export class TimerRows {
     const timer = this.get(name);
     if (timer === undefined) this.mirror.cancel(name);
     else this.mirror.load(timer);
+  }
+
+  refreshAll(): void {
+    this.mirror.restore(this.sql<Row>`SELECT * FROM raft_timers ORDER BY rowid`.map((row) => this.timerOf(row)));
   }
 
   /** Until its next start, this member no longer tries to fire the timer. */

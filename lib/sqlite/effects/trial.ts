@@ -1,9 +1,16 @@
 import { randomUUID } from "node:crypto";
 import { statfsSync } from "node:fs";
-import { ActionRefusedError, CommandTooLargeError, StorageError, StorageFullError } from "../../base/errors.js";
-import { bytesOf, type Testator, type Timer } from "../../coordination/timer-table.js";
+import {
+  ActionRefusedError,
+  CommandTooLargeError,
+  messageOf,
+  StorageError,
+  StorageFullError,
+} from "../../base/errors.js";
+import { bytesOf, type Testator, type Timer, type TimerEdit } from "../../coordination/timer-table.js";
 import { HEADROOM_BYTES } from "../../engine/databases/checkpoints.js";
 import { timerCalls, type TimerScope } from "../../store/context.js";
+import { timerEdits } from "../../store/evolution/timer-edits.js";
 import type { Reduced } from "../../store/replicated-machine.js";
 import { rollBack } from "../batch.js";
 import { codeOf, reasonOf } from "../driver.js";
@@ -103,7 +110,8 @@ export class Trial {
       try {
         sql`BEGIN`;
         this.runMigration(entry);
-        return { entry };
+        const timers = this.timerEdits();
+        return { entry: timers.length === 0 ? entry : { ...entry, timers } };
       } catch (error) {
         this.throwIfLocal(error);
         throw new ActionRefusedError(reasonOf(error), { cause: error });
@@ -197,6 +205,18 @@ export class Trial {
     new WriteGuard(db).rowidCheckOf()();
     const problem = problemIn(db, { text: entry.text, before });
     if (problem !== null) throw new Error(problem);
+  }
+
+  private timerEdits(): TimerEdit[] {
+    const { program, timers } = this.place;
+    const rewrite = program.timerMigrations?.[this.schema + 1];
+    if (rewrite === undefined) return [];
+    const waiting = timers.all();
+    try {
+      return timerEdits(waiting, rewrite, actionCodec, (action) => callOf(program, action));
+    } catch (cause) {
+      throw new Error(`timerMigrations.${this.schema + 1} has failed: ${messageOf(cause)}`, { cause });
+    }
   }
 
   private circumstances(): Circumstances {

@@ -4,6 +4,9 @@ import type { LogIndex } from "../../core/entry.js";
 /** The format of rxraft in which entries other than actions change the state of a store. */
 export const EVOLUTION_FORMAT = 3;
 
+/** The format of a `migrate` entry that also rewrites the timers. One of `EVOLUTION_FORMAT` never does. */
+export const TIMER_EDITS_FORMAT = 4;
+
 /** The most bytes of a state that are encoded in one step: for the log, or for a check with a `stateCodec`. */
 export const MAX_WHOLE_STATE_BYTES = 4 << 20;
 
@@ -27,7 +30,7 @@ export type StateChange = Common &
   );
 
 interface Common {
-  readonly format: typeof EVOLUTION_FORMAT;
+  readonly format: typeof EVOLUTION_FORMAT | typeof TIMER_EDITS_FORMAT;
   /** The lowest version of the application that can go on after this entry. */
   readonly version: number;
   /** The entry has no effect unless the state was last changed at this index. Null for any index. */
@@ -38,7 +41,8 @@ interface Common {
 
 export function isStateChange(value: unknown): value is StateChange {
   const { type, format, version, after, initial, stateVersion, state, timers } = fieldsOf(value);
-  if (format !== EVOLUTION_FORMAT || !isCount(version) || typeof initial !== "string") return false;
+  const isKnown = format === EVOLUTION_FORMAT || (format === TIMER_EDITS_FORMAT && type === "migrate");
+  if (!isKnown || !isCount(version) || typeof initial !== "string") return false;
   if (type === "migrate") return isCount(after);
   if (type !== "initial" || !isCount(stateVersion) || !(timers === undefined || ArrayBuffer.isView(timers)))
     return false;

@@ -2,11 +2,14 @@ import { Subject } from "rxjs";
 import { ConfigError, messageOf } from "../../base/errors.js";
 import type { Codec } from "../../base/ports.js";
 import { warn } from "../../base/warning.js";
+import { defaultCommandCodec } from "../../codec/index.js";
+import type { TimerEdit, TimerTable } from "../../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
 import { checkedState } from "../checked-state.js";
-import type { StateChange } from "./changes.js";
+import { type StateChange, TIMER_EDITS_FORMAT } from "./changes.js";
 import { fillTheGap, type Migration, type Migrations } from "./migrations.js";
 import { formOf, type StateForm } from "./state-form.js";
+import { timerEdits } from "./timer-edits.js";
 
 /** A replay that runs `up` this often is worth a warning. */
 const MANY_RESULTS = 1_000;
@@ -67,6 +70,8 @@ export class Evolution<S, A> {
   private readonly migrations: Migrations;
   /** The latest result of the next migration. The entry that follows a trial must give the very state that was tried. */
   private tried: { readonly from: S; readonly to: S } | null = null;
+  /** Like `tried`, for the timers as they were after the entry at `changedAt`. */
+  private triedTimers: { readonly changedAt: LogIndex; readonly edits: readonly TimerEdit[] } | null = null;
 
   /** @param isLogged true if this node writes the entries, too. Other nodes only apply them. */
   constructor(
@@ -191,17 +196,43 @@ export class Evolution<S, A> {
     return this.tried.to;
   }
 
+  /** True if the pending migration has a function for the timers. */
+  get migratesTimers(): boolean {
+    return this.migrations[this.version + 1]?.timers !== undefined;
+  }
+
+  /** Returns what the pending migration does to the timers, and changes nothing. @throws if its `timers` does. */
+  tryTimers(timers: TimerTable, changedAt: LogIndex): readonly TimerEdit[] {
+    if (this.triedTimers?.changedAt === changedAt) return this.triedTimers.edits;
+    const option = `migrations.${this.version + 1}.timers`;
+    const rewrite = this.migration(this.version + 1).timers;
+    if (rewrite === undefined) {
+      const allowed = "the function with which the cluster has run this migration; put it back";
+      throw new ConfigError([{ option, value: undefined, allowed }]);
+    }
+    const edit = (): TimerEdit[] => timerEdits(timers.view(), rewrite, defaultCommandCodec());
+    this.triedTimers = { changedAt, edits: blaming(option, rewrite, edit) };
+    return this.triedTimers.edits;
+  }
+
   /**
-   * Applies an entry. Returns the next state, or null if the entry has no effect.
+   * Applies an entry. Returns the next state, or null if the entry has no effect. A migration may edit `timers`.
    * @param changedAt the index at which the state was last changed.
    */
-  apply(change: StateChange, state: S, changedAt: LogIndex, index: LogIndex): { readonly state: S } | null {
+  apply(
+    change: StateChange,
+    state: S,
+    timers: TimerTable,
+    changedAt: LogIndex,
+    index: LogIndex,
+  ): { readonly state: S } | null {
     const isInOrder =
       change.type === "initial" ? this.origin === null : this.origin !== null && change.version === this.version + 1;
     if (!isInOrder || (change.after ?? changedAt) !== changedAt) return null;
     const next = change.type === "initial" ? this.adopted(state, change) : this.tryNext(state);
+    if (change.format === TIMER_EDITS_FORMAT) timers.edit(this.tryTimers(timers, changedAt));
     const { hasState = false, firstMigration = 0 } = this.origin ?? {};
-    this.tried = null;
+    this.tried = this.triedTimers = null;
     this.known = change.type === "initial" ? change.stateVersion : change.version;
     this.origin =
       change.type === "initial"
@@ -220,11 +251,11 @@ export class Evolution<S, A> {
     this.known = lineage?.version ?? this.versionOfActions;
     this.origin = lineage?.origin ?? null;
     this.source = "stored";
-    this.tried = null;
+    this.tried = this.triedTimers = null;
   }
 
   reset(): void {
-    this.known = this.origin = this.tried = null;
+    this.known = this.origin = this.tried = this.triedTimers = null;
     this.source = "option";
   }
 
@@ -249,13 +280,9 @@ export class Evolution<S, A> {
   private migrated(state: S, version: number): S {
     const up = this.migration(version).up as (old: S) => S;
     const [from, to] = [this.formOf(version - 1), this.formOf(version)];
-    try {
-      return to.adopted(checkedState(up(from.lent(state)), "`up`"), from.isFrozen ? state : undefined);
-    } catch (cause) {
-      const option = `migrations.${version}.up`;
-      const error = new ConfigError([{ option, value: up, allowed: "a function that accepts the cluster's state" }]);
-      throw Object.assign(error, { message: `${option} has failed: ${messageOf(cause)}`, cause });
-    }
+    return blaming(`migrations.${version}.up`, up, () =>
+      to.adopted(checkedState(up(from.lent(state)), "`up`"), from.isFrozen ? state : undefined),
+    );
   }
 
   private migration(version: number): Migration {
@@ -263,5 +290,15 @@ export class Evolution<S, A> {
     if (migration !== undefined) return migration;
     const allowed = `the migration from version ${version - 1}, which this node's state has; put it back. ${fillTheGap(version)}`;
     throw new ConfigError([{ option: `migrations.${version}`, value: undefined, allowed }]);
+  }
+}
+
+/** @throws {ConfigError} that names the option, if `work` throws. */
+function blaming<T>(option: string, value: unknown, work: () => T): T {
+  try {
+    return work();
+  } catch (cause) {
+    const error = new ConfigError([{ option, value, allowed: "a function that accepts the cluster's state" }]);
+    throw Object.assign(error, { message: `${option} has failed: ${messageOf(cause)}`, cause });
   }
 }

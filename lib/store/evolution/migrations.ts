@@ -12,6 +12,11 @@ export interface Migration {
   readonly before: (state: never, action: never, context: never) => unknown;
   /** Returns the state in the new shape. Like a reducer, it must be deterministic and leave its argument as it is. */
   readonly up: (old: never) => unknown;
+  /**
+   * Returns the new action of a timer or will that waits, or null to drop it. It must be deterministic. Without it, the
+   * actions stay as they are, and the leader warns if any wait.
+   */
+  readonly timers?: (action: never, name: string) => unknown;
   /** The `initial` of the version before. Needed if the log doesn't begin with it, as in a cluster that 0.1.0 has founded. */
   readonly initial?: unknown;
   /** The `result` of the version before. Without it, `result` gets `up(state)`, so each old action runs `up`. */
@@ -60,15 +65,16 @@ export function migrationProblems(options: Readonly<Record<string, unknown>>): C
     if (Number(key) !== expected) return refuse(`only after migrations.${expected}. ${fillTheGap(expected)}`);
     if (!isRecord(migration) || typeof migration["before"] !== "function" || typeof migration["up"] !== "function")
       return refuse("{ before: the previous reducer, up: (old) => the state in the new shape }");
-    const { result, stateCodec } = migration;
+    const { result, timers, stateCodec } = migration;
     if (result !== undefined && typeof result !== "function") return refuse("only a function as its `result`");
+    if (timers !== undefined && typeof timers !== "function") return refuse("only a function as its `timers`");
     const { encode, decode } = fieldsOf(stateCodec);
     const isCodec = stateCodec === null || (typeof encode === "function" && typeof decode === "function");
     // The next codec might drop the fields that it doesn't know, on all members alike.
     const next = fieldsOf(migrations[expected + 1] ?? options)["stateCodec"] ?? null;
     if (stateCodec === undefined ? next !== null : !isCodec)
       return refuse("only with the `stateCodec` of the version before, or with `stateCodec: null` if that had none");
-    return unknownOptions(migration, ["before", "up", "initial", "result", "stateCodec"], option);
+    return unknownOptions(migration, ["before", "up", "timers", "initial", "result", "stateCodec"], option);
   });
 }
 

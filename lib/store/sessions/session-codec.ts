@@ -5,6 +5,8 @@ import { PROTOTYPE_FORMAT } from "../../codec/prototypes.js";
 import { COORDINATION_FORMAT } from "../../coordination/fields.js";
 import { isStamped } from "../../coordination/stamps.js";
 import { FORMAT } from "../../core/versions.js";
+import type { CommandPattern } from "../../engine/calls/hold.js";
+import { TIMER_EDITS_FORMAT } from "../evolution/changes.js";
 import { isCoordinated, isSessionCommand, type LoggedCommand, type SessionCommand } from "./session-command.js";
 import { LIMITS } from "./session-limits.js";
 
@@ -25,6 +27,7 @@ import { LIMITS } from "./session-limits.js";
  *   command      11  like 2, with `format` 3
  *   any other    12  like 10, for all else that needs format 3
  *   a `Stamp`    13  clusterTime  randomSeed u32  a `command` or `plain` that has no `terms`
+ *   migrate      14  like 10, with `format` 4
  *
  * A build that doesn't know a type stops applying. Type 10 is for the commands of locks and of expiry, and for all with
  * `terms`. The types 1 to 4 add 64 to their first byte if they have `format` 2.
@@ -51,6 +54,7 @@ const GENERAL = 10;
 const COMMAND_OF_FORMAT_3 = 11;
 const GENERAL_OF_FORMAT_3 = 12;
 const STAMP = 13;
+const GENERAL_OF_FORMAT_4 = 14;
 const GENERAL_HEAD_BYTES = 5;
 const OF_FORMAT_2 = 64;
 const FIELDS = {
@@ -70,6 +74,21 @@ type CommandType = keyof typeof FIELDS;
 export const COMMAND_HEAD_BYTES = headBytesOf("command");
 export const STAMP_BYTES = 13;
 const STAMPED_HEAD_BYTES = STAMP_BYTES + COMMAND_HEAD_BYTES;
+
+/** How the commands begin that renew locks, wills and sessions. None of them reaches the inner state machine. */
+export function renewalPatterns(): CommandPattern[] {
+  return [
+    ...[0, OF_FORMAT_2].map((mark) => [1 + KINDS.indexOf("keepAlive") + mark]),
+    generalPattern(GENERAL, "locks"),
+    generalPattern(GENERAL_OF_FORMAT_3, "locks"),
+    generalPattern(GENERAL_OF_FORMAT_3, "stay"),
+  ];
+}
+
+/** Every release writes `type` as the first field. The length of the fields and their number may be any. */
+function generalPattern(kind: number, type: string): CommandPattern {
+  return [kind, ...new Array<null>(GENERAL_HEAD_BYTES).fill(null), ...msgpackCodec().encode({ type }).subarray(1)];
+}
 
 /**
  * Creates a codec for session commands from the codec of your own commands. Use it as the node's `commandCodec` if the
@@ -131,7 +150,8 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
     }),
     decode(bytes) {
       const first = bytes[0] ?? 0;
-      if (first === GENERAL || first === GENERAL_OF_FORMAT_3) return decoded(decodeGeneral(bytes));
+      if (first === GENERAL || first === GENERAL_OF_FORMAT_3 || first === GENERAL_OF_FORMAT_4)
+        return decoded(decodeGeneral(bytes));
       return decoded(first === STAMP ? decodeStamped(bytes) : decodeFixed(bytes));
     },
   });
@@ -158,10 +178,15 @@ function encodeGeneral<C>(
   const headBytes = freeBytes + GENERAL_HEAD_BYTES + fields.length;
   const bytes =
     logged.type === "command" ? encodeCommand(inner, command, maxBytes, headBytes) : new Uint8Array(headBytes);
-  bytes[freeBytes] = isCoordinated(logged) && !isStamped(logged) ? GENERAL : GENERAL_OF_FORMAT_3;
+  bytes[freeBytes] = generalKindOf(logged);
   new DataView(bytes.buffer, bytes.byteOffset, bytes.length).setUint32(freeBytes + 1, fields.length);
   bytes.set(fields, freeBytes + GENERAL_HEAD_BYTES);
   return bytes;
+}
+
+function generalKindOf(logged: LoggedCommand<unknown>): number {
+  if (logged.type === "migrate" && logged.format === TIMER_EDITS_FORMAT) return GENERAL_OF_FORMAT_4;
+  return isCoordinated(logged) && !isStamped(logged) ? GENERAL : GENERAL_OF_FORMAT_3;
 }
 
 /**

@@ -93,6 +93,44 @@ describeWithSqlite("the timers of openDatabase", () => {
     expect(warnings[0]).toMatch(/^RXRAFT_TIMER_WAITS: .*older than the schema/);
   });
 
+  it("are rewritten or dropped by a migration, on members that lack its function too", async () => {
+    await using test = await openTestDatabases(PROGRAM);
+    for (const name of ["first", "obsolete", "last"]) await test.member("a").run("plan", name, 60_000, ["add", name]);
+    await test.restart("b", {
+      migrations: [NOTES, ""],
+      timerMigrations: {
+        2: ([call, text]: [string, string], name) => (name === "obsolete" ? null : [call, text.toUpperCase()]),
+      },
+    });
+    await test.advance(10_000);
+    await test.restart("c");
+    await test.advance(60_000);
+    for (const db of test.members) expect(await db.read(texts)).toEqual(["FIRST", "LAST"]);
+    expect(warnings).toEqual([]);
+  });
+
+  it("stay as they are, with one warning, if a migration has no function for them", async () => {
+    const events: unknown[] = [];
+    const reporter = (event: { type: string }) => void (event.type === "TimersNotMigrated" && events.push(event));
+    await using test = await openTestDatabases({ ...PROGRAM, node: { reporter } });
+    await test.member("a").run("plan", "t", 60_000, ["add", "kept"]);
+    for (const id of ["a", "b", "c"]) await (await test.restart(id, { migrations: [NOTES, ""] })).read(texts);
+    await test.advance(70_000);
+    expect(await test.member("a").read(texts)).toEqual(["kept"]);
+    expect(events).toMatchObject([{ version: 2, count: 1 }]);
+    expect(warnings).toEqual([expect.stringMatching(/^RXRAFT_TIMERS_NOT_MIGRATED: .*timerMigrations.2/)]);
+  });
+
+  it("refuse a migration that gives them an unknown transaction, and a function without a migration", async () => {
+    await using test = await openTestDatabases({ ...PROGRAM, ids: ["a"] });
+    await test.member("a").run("plan", "t", 60_000, ["add", "kept"]);
+    const timerMigrations = { 2: () => ["ad", "typo"] };
+    await expect(openTestDatabases({ ...PROGRAM, timerMigrations })).rejects.toThrow("timerMigrations.2");
+    const db = await test.restart("a", { migrations: [NOTES, ""], timerMigrations });
+    await expect(db.migrate(2)).rejects.toThrow("timerMigrations.2 has failed");
+    expect(db.state.value.version).toBe(1);
+  });
+
   it("refuse an unknown transaction, and more than their room", async () => {
     await using test = await openTestDatabases({ ...PROGRAM, ids: ["a"] });
     const db = test.member("a");
