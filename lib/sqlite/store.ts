@@ -170,7 +170,7 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
 
   override actions(options?: ActionsOptions): Observable<CommittedAction<ActionOf<T>>> {
     return super.actions(options).pipe(
-      map((each) => ({ ...each, ...loggedRefusalIn(each.action), action: actionIn(each.action) as unknown })),
+      map((each) => ({ ...each, ...loggedRefusalIn(each.action), action: actionIn(each.action) })),
       filter((each): each is CommittedAction<ActionOf<T>> & typeof each => each.action !== null),
     );
   }

@@ -14,7 +14,7 @@ test("`committed()` emits a batch that the application applies while the node's 
         commands.push(...batch.map(({ command }) => command));
         return apply(batch);
       };
-      return { stateMachine: Object.assign(machine, { apply: noting }) as never };
+      return { stateMachine: Object.assign(machine, { apply: noting }) };
     },
   });
   const [leader, { node, application }] = await cluster.start();

@@ -83,4 +83,32 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     circumstances: SNAPSHOTS,
     expectedFailure: /all replicas have equal tables/,
   },
+  {
+    name: "emits no transition for a snapshot from the leader",
+    file: "lib/store/replicated-machine.ts",
+    edits: [['if (index > 0) noteReplacement("snapshot", dropped);', ""]],
+    circumstances: {
+      turns: 1000,
+      plan: {
+        workload: "store",
+        faults: ["partition", "isolation"],
+        faultGapMs: [0, 1500],
+        operations: [],
+        node: { snapshotPolicy: { entries: 3, keepEntries: 0 } },
+      },
+    },
+    expectedFailure: /each transition begins where the previous one has ended/,
+  },
+  {
+    name: "emits a refused action only at the beginning of a batch",
+    file: "lib/store/transitions.ts",
+    edits: [
+      [
+        "this.noted.push(transition);",
+        "if (!transition.refusal || this.noted.length === 0) this.noted.push(transition);",
+      ],
+    ],
+    circumstances: STORES,
+    expectedFailure: /transitions are alike on all members/,
+  },
 ];

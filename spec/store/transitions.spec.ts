@@ -120,7 +120,9 @@ describe("the transitions of a reducer", () => {
   });
 
   test("have no states with a `stateCodec`, and an action as it was dispatched", async () => {
-    type Item = { count: number };
+    interface Item {
+      count: number;
+    }
     function reducer(items: Item[], item: Item): Item[] {
       for (const earlier of items) earlier.count += 1;
       items.push(item);
