@@ -1,6 +1,7 @@
 import { OWN_MACHINE } from "./base/companion.js";
 import { type Clock, type Codec, type StateMachine, systemClock } from "./base/ports.js";
 import { defaultCommandCodec, msgpackCodec } from "./codec/index.js";
+import { secureRandom } from "./coordination/surroundings.js";
 import type { NodeId } from "./core/entry.js";
 import type { NewNode } from "./core/membership.js";
 import { DEFAULT_LIMITS, memoryShares, type NodeOptions } from "./engine/options.js";
@@ -257,11 +258,12 @@ export function openReplicated<S, A, R, Q>(
   return openStore(options as OpenReplicatedOptions<S, A, R, Q>, onCreated);
 }
 
-/** Like `openReplicated`. A test cluster passes a probe. */
+/** Like `openReplicated`. A test cluster passes a probe, and a simulation its own chance. */
 export async function openStore<S, A, R, Q>(
   options: OpenReplicatedOptions<S, A, R, Q>,
   onCreated?: (node: ReplicatedNode<S, A>) => void,
   probe?: Probe,
+  random = secureRandom,
 ): Promise<ReplicatedStore<S, A, R, Q>> {
   checkStoreOptions(options);
   const { version = 0, versionOf } = options;
@@ -275,7 +277,7 @@ export async function openStore<S, A, R, Q>(
     resultCodec: msgpackCodec<Reduced>(),
     check: () => reduced.evolution.upToDate(reduced.stored().state), // throws if a migration is missing or fails
   });
-  return new ReplicatedStore({ ...parts, reduced, actionCodec: commandCodec, hasSessionCodec: true });
+  return new ReplicatedStore({ ...parts, reduced, actionCodec: commandCodec, hasSessionCodec: true, random });
 }
 
 /** The options that every kind of store has. */

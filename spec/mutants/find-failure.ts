@@ -13,7 +13,7 @@ const SEEDS = 60;
 const ANY_CIRCUMSTANCES: Circumstances = { turns: 400, plan: {} };
 
 /** Returns the source with the mutant's mistake. */
-export function mutated({ file, edits }: Mutant): string {
+export function mutated({ file, edits }: Pick<Mutant, "file" | "edits">): string {
   return edits.reduce(
     (source, [find, replace]) => {
       const parts = source.split(find);

@@ -21,9 +21,12 @@ export interface SimulateFlags {
   readonly shrinkRuns: number;
 }
 
+export const SEEDS_PER_LIFE = 20;
+
 export const USAGE = `npm run simulate -- [options]
 
-Simulates whole clusters in virtual time, one for each seed, and checks Raft's invariants after every turn.
+Simulates whole clusters in virtual time, one for each seed, and checks Raft's invariants after every turn. A seed that
+is divisible by ${SEEDS_PER_LIFE} also simulates the life of a service, with restores and a lost majority, unless --faults or --skip is given.
 
   --seeds <count>   the number of seeds (default 100)
   --seed <number>   the first seed; the other seeds are the next numbers (default: random; the program prints it)

@@ -2,6 +2,9 @@ import { parentPort } from "node:worker_threads";
 import { shrink } from "../../lib/testing/shrink.js";
 import { simulate, SimulationError, type SimulationResult } from "../../lib/testing/simulate.js";
 import type { FaultName } from "../../lib/testing/simulation/faults.js";
+import { count } from "../../lib/testing/simulation/transcript.js";
+import { simulateLife } from "../life/simulation/simulate.js";
+import { SEEDS_PER_LIFE } from "./options.js";
 
 /** The options of one simulation. */
 export interface SimulationTask {
@@ -48,7 +51,7 @@ async function answer(task: SimulationTask): Promise<SimulationAnswer> {
       await simulate(options);
       throw error;
     });
-    return { ok: true, result };
+    return await withLife(task, result);
   } catch (error) {
     if (!(error instanceof SimulationError))
       return {
@@ -63,4 +66,13 @@ async function answer(task: SimulationTask): Promise<SimulationAnswer> {
     const { nodes: fewest = nodes, turns: fewestTurns = turns, skip: all = skip } = small?.options ?? {};
     return { ok: false, task, message, story, smallest: { ...task, nodes: fewest, turns: fewestTurns, skip: all } };
   }
+}
+
+/** Some seeds also simulate the life of a service, unless the flags choose what happens. */
+async function withLife(task: SimulationTask, result: SimulationResult): Promise<SimulationAnswer> {
+  if (task.seed % SEEDS_PER_LIFE !== 0 || task.faults !== null || task.skip.length > 0) return { ok: true, result };
+  const { steps, story, failure } = await simulateLife(task.seed);
+  if (failure !== null) return { ok: false, task, message: failure, story, smallest: task };
+  for (const step of steps) count(result.counts, "checked", `step of a life: ${step}`, 1);
+  return { ok: true, result };
 }

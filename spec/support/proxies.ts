@@ -13,17 +13,21 @@ const PROXIES = {
   HAProxy: { args: ["-f", "proxy.conf"], configure: haproxyConfiguration },
 };
 
-/** Starts a real proxy with its default balancing. Resolves with its URL, whose path `/store` it strips, once it answers. */
+/**
+ * Starts a real proxy with its default balancing. Resolves with its URL, whose path `/store` it strips, once it answers.
+ * @param healthPath what HAProxy asks each member four times a second. Default: it only connects, every 2 s.
+ */
 export async function startProxy(
   name: keyof typeof PROXIES,
   urls: readonly string[],
   atEnd: (cleanUp: () => unknown) => void,
+  healthPath?: string,
 ): Promise<string> {
   const { args, configure } = PROXIES[name];
   const directory = temporaryDirectory();
   const address = `127.0.0.1:${defined((await reservePorts(1))[0])}`;
   const hosts = urls.map((url) => new URL(url).host);
-  writeFileSync(join(directory, "proxy.conf"), configure(address, hosts));
+  writeFileSync(join(directory, "proxy.conf"), configure(address, hosts, healthPath));
   const proxy = new Child(defined(pathOfProgram(name)), args, { cwd: directory });
   atEnd(async () => {
     proxy.process.kill("SIGTERM");
@@ -52,7 +56,8 @@ function nginxConfiguration(address: string, hosts: readonly string[]): string {
 }
 
 /** The timeouts are those of Debian's configuration. */
-function haproxyConfiguration(address: string, hosts: readonly string[]): string {
+function haproxyConfiguration(address: string, hosts: readonly string[], healthPath?: string): string {
+  const checks = [`option httpchk GET ${healthPath}`, "timeout check 10s", "default-server inter 250ms rise 1 fall 1"];
   return `global
       maxconn 400
     listen members
@@ -62,5 +67,6 @@ function haproxyConfiguration(address: string, hosts: readonly string[]): string
       timeout client 50s
       timeout server 50s
       http-request replace-path /store(.*) \\1
+      ${healthPath === undefined ? "" : checks.join("\n")}
       ${hosts.map((host, i) => `server member${i} ${host} check\n`).join("")}`;
 }

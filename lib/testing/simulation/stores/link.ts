@@ -35,6 +35,11 @@ export interface ServingMember {
   readonly service: StoreService;
 }
 
+/** What a link needs of a member. */
+export interface LinkEnd extends Pick<ServingMember, "service"> {
+  readonly run: Pick<ServerRun, "process" | "inApplication">;
+}
+
 export interface LinkParts {
   readonly clock: VirtualClock;
   readonly dice: Dice;
@@ -49,7 +54,7 @@ export interface LinkParts {
   readonly isBuffered: boolean;
   readonly weather: () => Weather;
   /** The member that the link's address leads to now; null if nothing listens there. */
-  readonly member: () => ServingMember | null;
+  readonly member: () => LinkEnd | null;
 }
 
 export const PROXY_REFUSAL = "a proxy refuses the login";
@@ -74,7 +79,7 @@ export class SimulatedLink implements Link {
     const copies = dice.chance(weather().duplicateRate) ? 2 : 1;
     return new Promise((resolve, reject) => {
       const answer = (settle: () => void): void => this.#carry("answerDelayMs", () => process.run(settle));
-      const arrive = ({ run, service }: ServingMember): void => {
+      const arrive = ({ run, service }: LinkEnd): void => {
         const gone = new Interruption();
         listen(signal, () => this.#carry("callDelayMs", () => run.inApplication(() => gone.abort(null))));
         void service.answer(this.#codec.decode(bytes), caller, rights, gone).then((value) => {
@@ -100,7 +105,7 @@ export class SimulatedLink implements Link {
     const send = this.#inOrder(subscriber);
     const refusal = this.#refusal(true);
     if (refusal !== null) return send(() => subscriber.error(refusal));
-    const open = ({ run, service }: ServingMember): void => {
+    const open = ({ run, service }: LinkEnd): void => {
       let stream: OpenStream;
       try {
         stream = service.openStream(
