@@ -1,5 +1,6 @@
 import { OWN_MACHINE } from "./base/companion.js";
 import { type Clock, type Codec, type StateMachine, systemClock } from "./base/ports.js";
+import { type Warn, warn } from "./base/warning.js";
 import { defaultCommandCodec, msgpackCodec } from "./codec/index.js";
 import { secureRandom } from "./coordination/surroundings.js";
 import type { NodeId } from "./core/entry.js";
@@ -8,6 +9,7 @@ import { DEFAULT_LIMITS, memoryShares, type NodeOptions } from "./engine/options
 import { localStarter } from "./engine/starter.js";
 import { internalsOf } from "./events/internals.js";
 import type { ObservedNode } from "./events/operators.js";
+import { reportWarning } from "./events/warnings.js";
 import { createNode, type ReadWrapper } from "./node/node.js";
 import type { RaftNode } from "./node/raft-node.js";
 import { checkCreateOptions, checkOnCreated, checkOpenOptions, checkStoreOptions } from "./open/checks.js";
@@ -132,7 +134,21 @@ async function durableNode<C, R, Q, A>(
 ): Promise<RaftNode<C, R, Q, A>> {
   await checkOpenOptions(options);
   const { userPath } = await import("./storage/user-path.js");
-  const dataDir = userPath("dataDir", options.dataDir);
+  const warnings: Parameters<Warn>[] = [];
+  const dataDir = userPath("dataDir", options.dataDir, (code, message) => {
+    warn(code, message);
+    warnings.push([code, message]);
+  });
+  const node = await nodeIn(dataDir, options, wrapRead);
+  for (const [code, message] of warnings) reportWarning(node.metrics, code, message);
+  return node;
+}
+
+async function nodeIn<C, R, Q, A>(
+  dataDir: string,
+  options: OpenNodeOptions<C, R, Q, A>,
+  wrapRead?: ReadWrapper<C, R, Q, A>,
+): Promise<RaftNode<C, R, Q, A>> {
   const { isolate = options.clock === undefined && options.turnObserver === undefined, tls } = options;
   const { commandCodec = defaultCommandCodec<C>(), listen = addressOf(options.peers?.[options.id]) } = options;
   const migration = migrationFor({ ...options, commandCodec });

@@ -555,18 +555,16 @@ function show(value: unknown): string {
   return typeof value === "function" ? "a function" : String(value);
 }
 
-/** Returns the message of an error, or the text of any other thrown value. */
+/** Returns the message of an error or of an object such as `{ message }`, or the text of any other thrown value. */
 export function messageOf(thrown: unknown): string {
-  if (!isError(thrown)) return textOf(thrown);
+  const { message, errors } = Object(thrown) as { readonly message?: unknown; readonly errors?: unknown };
   // When all addresses of a host fail, Node.js gives an AggregateError without a message.
-  const { errors } = thrown as Partial<AggregateError>;
-  if (thrown.message !== "" || !Array.isArray(errors)) return thrown.message;
-  return errors.map((each) => (isError(each) ? each.message : textOf(each))).join("; ");
+  if (message === "" && Array.isArray(errors)) return errors.map(ownMessageOf).join("; ");
+  return ownMessageOf(thrown);
 }
 
-/** Also true for an error of another realm, such as one of Node.js inside Jest. */
-function isError(value: unknown): value is Error {
-  return value instanceof Error || Object.prototype.toString.call(value) === "[object Error]";
+function ownMessageOf(thrown: unknown): string {
+  return textOf((thrown as Partial<Error> | null | undefined)?.message ?? thrown);
 }
 
 /** Like `String`, but also accepts a value for which `String` throws, such as an object without a prototype. */

@@ -465,6 +465,11 @@ export interface TransportIdentity {
    * @internal
    */
   readonly fallbackAddresses?: ReadonlyMap<NodeId, string>;
+  /**
+   * Hears of each process warning of the transport's start, so that the node can report it.
+   * @internal
+   */
+  readonly onWarning?: (code: string, message: string) => void;
 }
 
 /**

@@ -1,6 +1,11 @@
 import { printable } from "./printable.js";
 
-/** Tells the developer of something that must not go unseen, even if nobody listens to the events. */
+export type Warn = typeof warn;
+
+/**
+ * Tells the developer of something that must not go unseen, even if nobody listens to the events. A member reports an
+ * event beside it: one of a kind of its own, or `WarningRaised` through `warnerOf`.
+ */
 export function warn(code: `RXRAFT_${string}`, message: string): void {
   const { process } = globalThis as { readonly process?: Partial<NodeJS.Process> };
   if (process?.emitWarning !== undefined) process.emitWarning(printable(message), { code });

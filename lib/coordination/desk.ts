@@ -112,7 +112,7 @@ export class Desk {
     const stream = internals?.stream;
     this.streams = new OpenStreams(stream?.outbox);
     this.lifetime.add(stream && machine.journal.publishIn(stream, this.plans));
-    this.lifetime.add(stream && watchOverdueSlots(this, stream));
+    this.lifetime.add(stream && watchOverdueSlots(this, stream, machine.journal.catchUp));
     this.countDown<Claim>(machine.locksChanged, {
       maxTickMs: TICK_MS,
       items: () => this.historyWait.lapsing(),

@@ -4,6 +4,7 @@ import type { LockChange, SlotChange, SlotProgress, TableSizes } from "../core/a
 import type { LogIndex } from "../core/entry.js";
 import type { ApplicationStream } from "../events/internals.js";
 import { MAX_CHANGES, type Report } from "../events/outbox.js";
+import { CatchUpWatch } from "./catch-up-watch.js";
 import { MAX_CLAIMS } from "./claim.js";
 import { HISTORY_LOCK, isStandIn } from "./history-wait.js";
 import type { Claim } from "./lock-table.js";
@@ -15,6 +16,7 @@ import type { FireStep, TimerTable } from "./timer-table.js";
 export type OtherSizes = Pick<TableSizes, "sessions" | "keys" | "fullness">;
 
 const MAX_ERROR_LENGTH = 500;
+const MAX_NAME_LENGTH = 256;
 
 /** For each schedule that runs on this member: returns its first slot after a time. */
 type Plans = ReadonlyMap<string, (after: number) => number>;
@@ -23,6 +25,8 @@ type Plans = ReadonlyMap<string, (after: number) => number>;
 interface Batch {
   readonly index: LogIndex;
   readonly events: readonly Report[];
+  /** The first entry, and the sizes after the last. Only a batch that has more to tell than sizes has them. */
+  readonly facts?: { readonly first: LogIndex; readonly sizes: TableSizes };
 }
 
 /**
@@ -32,6 +36,7 @@ interface Batch {
 export class Journal {
   /** The last entry that the tables have got; 0 after a restore. `metrics.applied` may be a turn behind. */
   lastIndex: LogIndex = 0;
+  readonly catchUp = new CatchUpWatch();
   /** Null unless the node runs. So a replay notes nothing. */
   private audience: { readonly stream: ApplicationStream; readonly plans: Plans } | null = null;
   private readonly unpublished: Batch[] = [];
@@ -62,6 +67,7 @@ export class Journal {
     const subscription = stream.published.subscribe(() => {
       const { runningState, applied, snapshot, counters } = stream.fold.current;
       if (runningState !== "running") return;
+      this.catchUp.noteTurn(stream.fold.current);
       if (this.audience === null) {
         this.audience = { stream, plans };
         this.watchTables();
@@ -72,7 +78,7 @@ export class Journal {
       // All in one turn, because `tell` calls this function again. A wrapper may cut a batch into thousands.
       let due = 0;
       while ((this.unpublished[due]?.index ?? Infinity) <= applied.index) due += 1;
-      if (due > 0) stream.tell(this.unpublished.splice(0, due).flatMap(({ events }) => events));
+      if (due > 0) stream.tell(this.unpublished.splice(0, due).flatMap((batch) => this.newsOf(batch)));
     });
     subscription.add(() => {
       this.audience = this.restored = this.tables().witness = null;
@@ -123,9 +129,16 @@ export class Journal {
     while (this.slotChanges.length > 0) events.push(this.slotsChanged(this.slotChanges.splice(0, MAX_CHANGES)));
     if (this.others.length > 0) events.push(...this.others.splice(0));
     const sizes = this.sizes();
+    const facts = events.length > 0 && { facts: { first: batch[0]?.index ?? index, sizes } };
     if (!isSame(sizes, this.counted)) events.push({ type: "TablesCounted", index, isLoaded: false, ...sizes });
     this.counted = sizes;
-    if (events.length > 0) this.unpublished.push({ index, events });
+    if (events.length > 0) this.unpublished.push({ index, events, ...facts });
+  }
+
+  /** What this member has missed is no news, so it is told like a snapshot. */
+  private newsOf({ index, events, facts }: Batch): readonly Report[] {
+    if (facts === undefined || facts.first > this.catchUp.missedThrough) return events;
+    return [{ type: "TablesCounted", index, isLoaded: true, ...facts.sizes }];
   }
 
   /** The machine calls it after `noteBatch`, once it has the outcomes of that batch. */
@@ -136,10 +149,12 @@ export class Journal {
 
   private noteFire(step: FireStep): void {
     if (step.type === "begun") return;
-    const { index, gone, count, errors } = step;
-    const error = errors.length === 0 ? null : messageOf(errors[0]).slice(0, MAX_ERROR_LENGTH);
+    const { index, gone, count, failures } = step;
+    const failed = failures.length;
+    const error = failed === 0 ? null : messageOf(failures[0]?.error).slice(0, MAX_ERROR_LENGTH);
+    const failedNames = failures.slice(0, MAX_CHANGES).map(({ name }) => name.slice(0, MAX_NAME_LENGTH));
     if (gone.length > 0) this.note({ type: "ClientsGone", index, clients: gone });
-    if (count > 0) this.note({ type: "TimersFired", index, count, failed: errors.length, error });
+    if (count > 0) this.note({ type: "TimersFired", index, count, failed, error, ...(failed > 0 && { failedNames }) });
   }
 
   private watchTables(): void {

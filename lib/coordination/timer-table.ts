@@ -63,6 +63,12 @@ interface Row {
 
 type Replaced = readonly [name: string, row: Row | undefined];
 
+/** A timer whose action was refused. */
+export interface TimerFailure {
+  readonly name: string;
+  readonly error: unknown;
+}
+
 /** Says that a `FireCommand` begins, or how it has ended. */
 export type FireStep =
   | { readonly type: "begun" }
@@ -72,7 +78,7 @@ export type FireStep =
       /** The clients whose wills have become due. */
       readonly gone: readonly LogIndex[];
       readonly count: number;
-      readonly errors: readonly unknown[];
+      readonly failures: readonly TimerFailure[];
       /** True if the `limit` was reached. */
       readonly isFull: boolean;
     };
@@ -195,7 +201,7 @@ export class TimerTable {
     const gone = silent.filter((id) => this.wills.has(id));
     for (const id of gone) this.makeDue(id, now);
     const due = this.dueRows(now, limit);
-    const errors: unknown[] = [];
+    const failures: TimerFailure[] = [];
     let count = 0;
     for (const row of due) {
       if (this.rows.get(row.timer.name) !== row) continue;
@@ -204,10 +210,10 @@ export class TimerTable {
       try {
         run(row.timer);
       } catch (error) {
-        errors.push(error);
+        failures.push({ name: row.timer.name, error });
       }
     }
-    this.fires.next({ type: "ended", index, gone, count, errors, isFull: due.length === limit });
+    this.fires.next({ type: "ended", index, gone, count, failures, isFull: due.length === limit });
   }
 
   /** Each client that has wills. */

@@ -8,8 +8,8 @@ export interface ApplicationEventBodies {
   // — Locks and schedules, on every member —
   /**
    * ⊞ Applied entries have changed the holders or the queues of locks. All members report the same `changes` for an
-   * entry. A renewal is no change. A start or a snapshot reports none; after a crash, the last ones may come again.
-   * More than 500 changes take several events.
+   * entry. A renewal is no change. A start, a snapshot or catching up reports none; after a crash, the last ones may come
+   * again. More than 500 changes take several events.
    */
   LocksChanged: { readonly changes: readonly LockChange[] };
   /** The holder of a lock has stopped renewing it, so the entry at `index` has taken the lock away. */
@@ -29,7 +29,7 @@ export interface ApplicationEventBodies {
   /** ⊞ The sizes of the replicated tables after the entry at `index`. Comes when one of them has changed. */
   TablesCounted: TableSizes & {
     readonly index: LogIndex;
-    /** True after a start or a snapshot. The tables have then changed without `LocksChanged` or `SlotsChanged`. */
+    /** True after a start or a snapshot, and while the member catches up. The tables have then changed without `LocksChanged` or `SlotsChanged`. */
     readonly isLoaded: boolean;
   };
   /**
@@ -47,12 +47,15 @@ export interface ApplicationEventBodies {
   ActionsRefused: { readonly index: LogIndex; readonly count: number };
   /**
    * ⊞ The entry at `index` has fired `count` timers and wills. The reducer has refused `failed` of them, which are dropped;
-   * `error` is the message of the first. A start or a snapshot reports none; after a crash, the last ones may come again.
+   * `error` is the message of the first. A start, a snapshot or catching up reports none; after a crash, the last ones may
+   * come again.
    */
   TimersFired: {
     readonly index: LogIndex;
     readonly count: number;
     readonly failed: number;
+    /** The names of the first 500 refused ones, each cut to 256 characters. Missing if none was refused. */
+    readonly failedNames?: readonly string[];
     readonly error: string | null;
   };
   /** ⊞ The entry at `index` has found clients stopped or silent, so their wills fire. Each is a reducer's `client`. */
@@ -92,6 +95,30 @@ export interface ApplicationEventBodies {
     readonly error: string | null;
     readonly ms: number;
   };
+
+  // — Errors and warnings —
+  /**
+   * ⊞ The `onError` of a job or of an HTTP handler has got `count` errors. A failed run is a `JobEnded` instead, and a lost
+   * lock a `LockLost`. A handler's errors of 50 ms are one event for each subject.
+   */
+  ErrorReported: {
+    readonly source: "job" | "opsHandler" | "storeHandler";
+    /** The name of the job. For a handler, what has failed, such as `GET /status`, `allow`, `view` or `query orders`. */
+    readonly subject: string;
+    /** The `reason` of a `JobError`, such as `gaveUp`; otherwise null. */
+    readonly reason: string | null;
+    /**
+     * For a job, the first 500 characters of the message. For a handler only the `name` of the latest error, because its
+     * message may quote a credential or an action.
+     */
+    readonly error: string;
+    readonly count: number;
+  };
+  /**
+   * The member has emitted a process warning that has no kind of its own, such as `RXRAFT_SLOW_QUERY`. The message names
+   * the subject, and says what to do. A warning of the start follows `NodeStarted`.
+   */
+  WarningRaised: { readonly code: string; readonly message: string };
 }
 
 /** One change of a lock, which has a holder and a queue. It has all that is needed to undo it. */

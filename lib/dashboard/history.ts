@@ -69,6 +69,7 @@ const FLOODS: ReadonlySet<string> = new Set([
   "LockLost",
   "JobEnded",
   "TimersFired",
+  "ErrorReported",
 ]);
 
 /**

@@ -3,7 +3,7 @@ import { CorruptLogError, FatalError, messageOf, StoppedError, StorageError } fr
 import { type CallSignal, type Clock, withMigration } from "../base/ports.js";
 import { pause } from "../base/waits.js";
 import type { Term } from "../core/entry.js";
-import type { RaftEventBody } from "../core/events.js";
+import type { EventBodies, RaftEventBody } from "../core/events.js";
 import { RaftCore } from "../core/raft.js";
 import type { AppliedLog } from "../events/committed.js";
 import type { Recall } from "../events/internals.js";
@@ -75,6 +75,8 @@ export class LocalBackend implements Backend {
       const keepsWholeLog = resolved.snapshotPolicy === null && stored.snapshot === null;
       const state = keepsWholeLog ? stored : await replay.jumpIfDue(stored);
       const hasData = stored.lastLog.index > 0;
+      const warnings: EventBodies["WarningRaised"][] = [];
+      const onWarning = (code: string, message: string): void => void warnings.push({ code, message });
       const fallbackAddresses = new Map(Object.entries(founders?.nodes ?? {}).map(([id, node]) => [id, node.address]));
       await parts.transport.start({
         ...identity,
@@ -82,6 +84,7 @@ export class LocalBackend implements Backend {
         fallbackAddresses,
         history: () => this.engine?.requiredHistory ?? 0,
         noteForeignPeer: (peer) => this.engine?.enqueue({ type: "foreignPeer", peer }),
+        onWarning,
       });
       this.engine = new Engine({
         ...parts,
@@ -92,6 +95,7 @@ export class LocalBackend implements Backend {
         publish: (turn) => this.sink.publish(turn),
         onFault: (operation, error) => this.fail(operation, error),
       });
+      for (const warning of warnings) this.engine.report({ type: "WarningRaised", term: this.term, ...warning });
       this.engine.begin(replay, state);
       if (replay.unfinished !== null) void this.resumeReplay(this.engine);
     } catch (error) {

@@ -62,6 +62,7 @@ export const APPLICATION_RULES: Rules<ApplicationMetrics, keyof ApplicationEvent
     timersFailed: timersFailed + failed,
   }),
   ClientsGone: () => ({}),
+  WarningRaised: () => ({}),
   StreamsChanged: (_, { streams }) => ({ streams }),
   RequestsDenied: ({ requestsDenied }, { reason, count }) => ({
     requestsDenied: Object.freeze({ ...requestsDenied, [reason]: (requestsDenied[reason] ?? 0) + count }),

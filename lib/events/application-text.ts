@@ -23,7 +23,10 @@ export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: 
   ],
   SlotsOverdue: [
     (e) => warnIf(e.count > 0),
-    (e) => (e.count === 0 ? "no slot is overdue any more" : firstOf(e.slots, describeOverdue, e.count)),
+    (e) =>
+      e.count === 0
+        ? "no slot is overdue any more"
+        : `${firstOf(e.slots, describeOverdue, e.count)}; ${OVERDUE_ADVICE}`,
   ],
 
   // — Actions, timers and wills, on every member —
@@ -32,7 +35,7 @@ export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: 
   TimersFired: [
     (e) => (e.failed > 0 ? "warn" : "debug"),
     (e) =>
-      `entry ${e.index} has fired ${some(e.count, "timer")}${e.error === null ? "" : `; ${e.failed} failed: ${e.error}`}`,
+      `entry ${e.index} has fired ${some(e.count, "timer")}${e.error === null ? "" : `; ${e.failed} failed${namesOf(e.failedNames)}: ${e.error}`}`,
   ],
   ClientsGone: ["debug", (e) => `entry ${e.index} has made the wills of ${some(e.clients.length, "client")} due`],
 
@@ -67,7 +70,23 @@ export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: 
     (e, node) =>
       `${describeRun(e)} ${e.outcome === "aborted" ? "was" : "has"} ${e.outcome} on ${node} after ${ms(e.ms)}${e.error === null ? "" : `: ${e.error}`}`,
   ],
+
+  // — Errors and warnings —
+  ErrorReported: [
+    "warn",
+    (e, node) =>
+      e.source === "job"
+        ? `the job ${quoted(e.subject)} has a problem on ${node}: ${e.error}`
+        : `the ${e.source} of ${node} has had ${some(e.count, "error")} in ${quoted(e.subject)} (${e.error}); its onError has the details`,
+  ],
+  WarningRaised: ["warn", (e) => e.message],
 };
+
+const OVERDUE_ADVICE = "check the process that runs the schedule, or if it is retired, run rxraft reset-schedule";
+
+function namesOf(timers: readonly string[] = []): string {
+  return timers.length === 0 ? "" : ` (${firstOf(timers, quoted)})`;
+}
 
 function describeLockChange({ name, change, owner, user, token }: LockChange): string {
   const [who, lock] = [claimantText(owner, user), `the lock ${quoted(name)}`];
@@ -81,7 +100,8 @@ function describeSlotChange({ name, after }: SlotChange): string {
   const schedule = `the schedule ${quoted(name)}`;
   if (after === null) return `${schedule} has made room for another`;
   if (after.lastSlot === null) return `${schedule} waits for its first slot`;
-  const step = after.attempt === 0 ? "is done with" : `makes attempt ${after.attempt} at`;
+  // The log does not say whether the slot has succeeded or was given up.
+  const step = after.attempt === 0 ? "has closed" : `makes attempt ${after.attempt} at`;
   return `${schedule} ${step} the slot ${timeText(after.lastSlot)}`;
 }
 

@@ -12,7 +12,8 @@ const GATHER_MS = 50;
 
 /** What `gather` merges: it joins the lists and adds the counts. The other fields are totals, of which the last counts. */
 interface Gathered {
-  readonly reason?: string;
+  readonly subject?: string;
+  readonly reason?: string | null;
   changes?: unknown[];
   count?: number;
 }
@@ -38,11 +39,11 @@ export class Outbox {
     this.due.push(event);
   }
 
-  /** For a kind that may come often. Those of 50 ms become one event for each `reason`. Takes over `event`. */
-  gather(event: Report<"OwnLocksChanged" | "StreamsChanged" | "RequestsDenied">): void {
+  /** For a kind that may come often. Those of 50 ms become one event for each subject or reason. Takes over `event`. */
+  gather(event: Report<"OwnLocksChanged" | "StreamsChanged" | "RequestsDenied" | "ErrorReported">): void {
     if (!this.stream.isOpen) return;
     const next = event as Gathered;
-    const key = event.type + (next.reason ?? "");
+    const key = event.type + (next.subject ?? next.reason ?? "");
     const { changes, count } = this.gathered.get(key) ?? {};
     changes?.push(...(next.changes ?? []));
     if (changes) next.changes = changes;

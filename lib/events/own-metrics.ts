@@ -28,7 +28,8 @@ export type Rules<M, K extends keyof EventBodies> = {
   readonly [T in K]: (metrics: M, event: EventBodies[T]) => Partial<M>;
 };
 
-export type OwnKind = "ConnectionChanged" | "OwnLocksChanged" | "LockLost" | "JobStarted" | "JobEnded";
+export type OwnKind =
+  "ConnectionChanged" | "OwnLocksChanged" | "LockLost" | "JobStarted" | "JobEnded" | "ErrorReported";
 
 /** The fold of a node and that of a remote store share these rules. */
 export const OWN_RULES: Rules<OwnMetrics, OwnKind> = {
@@ -40,4 +41,5 @@ export const OWN_RULES: Rules<OwnMetrics, OwnKind> = {
     jobsFinished: jobsFinished + Number(outcome === "finished"),
     jobsFailed: jobsFailed + Number(outcome === "failed"),
   }),
+  ErrorReported: () => ({}),
 };

@@ -270,6 +270,7 @@ const FLOODING_EVENTS: ReadonlySet<EventType> = new Set([
   "LockLost",
   "JobEnded",
   "RequestsDenied",
+  "ErrorReported",
 ]);
 const SAMPLE_EVERY_MS = 1000;
 /** A lower bound on `estimatedBytes` of any event. */

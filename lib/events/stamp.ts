@@ -38,6 +38,9 @@ export function stamp(
  * Builds the published event from the common fields and `body`. Building these objects is the main cost of observing a
  * busy node, so the fields of the most frequent kinds of event are copied one by one. That takes 27 ns, compared with
  * 74 ns for `...body`. The compiler catches any field that is left out.
+ *
+ * The event shares no object with `body`, whose parts may belong to the core or to the fold. Its parts are copies, and not
+ * frozen, so that a listener may sort a list.
  */
 export function stamped(
   body: RaftEventBody,
@@ -53,19 +56,33 @@ export function stamped(
     }
     case "LatestLog": {
       const { type, term, logId, first, count, bytes, checksum, origin } = body;
-      return { seq, runId, nodeId, at, wallTime, type, term, logId, first, count, bytes, checksum, origin };
+      return {
+        seq,
+        runId,
+        nodeId,
+        at,
+        wallTime,
+        type,
+        term,
+        logId: { ...logId },
+        first,
+        count,
+        bytes,
+        checksum,
+        origin,
+      };
     }
     case "CommitAdvanced": {
       const { type, term, from, to } = body;
-      return { seq, runId, nodeId, at, wallTime, type, term, from, to };
+      return { seq, runId, nodeId, at, wallTime, type, term, from, to: { ...to } };
     }
     case "EntriesPersisted": {
       const { type, term, through, ioMs } = body;
-      return { seq, runId, nodeId, at, wallTime, type, term, through, ioMs };
+      return { seq, runId, nodeId, at, wallTime, type, term, through: { ...through }, ioMs };
     }
     case "EntriesApplied": {
       const { type, term, from, to, applyMs } = body;
-      return { seq, runId, nodeId, at, wallTime, type, term, from, to, applyMs };
+      return { seq, runId, nodeId, at, wallTime, type, term, from, to: { ...to }, applyMs };
     }
     case "ProposalsAccepted": {
       const { type, term, count, first } = body;
@@ -77,6 +94,15 @@ export function stamped(
     }
     default:
       // The spread must come last. If it came first, this line would take 600 ns.
-      return { seq, runId, nodeId, at, wallTime, ...body };
+      return { seq, runId, nodeId, at, wallTime, ...copyOf(body) };
   }
+}
+
+/** A deep copy of plain data. */
+function copyOf<T>(value: T): T {
+  if (typeof value !== "object" || value === null) return value;
+  if (Array.isArray(value)) return value.map(copyOf) as T;
+  const copy = { ...value };
+  for (const name in copy) copy[name] = copyOf(copy[name]);
+  return copy;
 }

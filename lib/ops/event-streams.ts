@@ -128,7 +128,7 @@ export class EventStreams {
         complete: () => endNow(outgoing),
         error: (error: unknown) => {
           endNow(outgoing);
-          if (!(error instanceof HttpProblem)) onError(error);
+          if (!(error instanceof HttpProblem)) onError(error, "GET /events");
         },
       });
   }

@@ -4,6 +4,7 @@ import { reportDenial } from "../events/denials.js";
 import { internalsOf } from "../events/internals.js";
 import type { ObservedNode } from "../events/operators.js";
 import type { RaftNode } from "../node/raft-node.js";
+import type { ReportError } from "../remote/rights.js";
 import type { Reading } from "../telemetry/instruments.js";
 import { METRICS_CONTENT_TYPE, metricsText } from "../telemetry/metrics-text.js";
 import { Access, type AccessRole, type Authorize, isHostPattern } from "./access.js";
@@ -11,6 +12,7 @@ import { type AccessRecord, AccessTrace } from "./access-trace.js";
 import { ADMIN_ROUTES } from "./admin-routes.js";
 import { Connections } from "./connections.js";
 import { Dashboard, DASHBOARD_IS_OFF } from "./dashboard.js";
+import { errorReporter, requestNameOf, warn } from "./errors.js";
 import { EventStreams } from "./event-streams.js";
 import { Exchange, HttpProblem, isBasePath, type OpsRequest, type OpsResponse, problemOf } from "./exchange.js";
 import { type FetchHandler, fetchOf, outgoingOf } from "./fetch/serve.js";
@@ -229,7 +231,7 @@ export class OpsService {
   readonly inspector: Inspector | null;
   readonly readiness: Readiness;
   readonly registry: MetricsRegistry;
-  readonly onError: (error: unknown) => void;
+  readonly onError: ReportError;
   readonly #trace: AccessTrace;
   readonly #dashboard = new Dashboard();
   readonly #basePath: string;
@@ -247,14 +249,16 @@ export class OpsService {
     this.connections = new Connections(limits.maxUnreadBytes);
     this.admission = new AdmissionControl(limits.maxInFlight, limits.maxBufferedBytes);
     this.readiness = new Readiness(node, limits.readyTimeoutMs);
-    // A failing `onError` must not end the application, whether it throws or rejects.
-    this.onError = (error) => void new Promise((resolve) => resolve(onError(error))).catch(warn);
+    this.onError = errorReporter(node.metrics, "opsHandler", onError);
     this.inspector = inspected === undefined ? null : new Inspector(inspected, this);
     const dataRoutes = this.inspector === null ? {} : inspectRoutes(this.inspector);
     this.routes = { ...moreRoutes, ...dataRoutes, ...ROUTES };
     this.#trace = new AccessTrace(
       Object.keys({ ...ADMIN_ROUTES, ...dataRoutes }),
-      (record) => void new Promise((resolve) => resolve(onAccess?.(record))).catch(this.onError),
+      (record) =>
+        void new Promise((resolve) => resolve(onAccess?.(record))).catch((error: unknown) =>
+          this.onError(error, "onAccess"),
+        ),
     );
     this.registry = registry ?? this.#ownRegistry(authorize !== undefined, [...this.#trace.readings, ...moreReadings]);
     this.eventStreams = authorize === undefined ? null : new EventStreams(this);
@@ -263,7 +267,8 @@ export class OpsService {
 
   serve(request: OpsRequest, outgoing: Outgoing): void {
     this.connections.schedule(outgoing, (gone) => {
-      this.#answer(new Exchange(request, outgoing, gone, this.#basePath)).catch(warn);
+      const exchange = new Exchange(request, outgoing, gone, this.#basePath);
+      this.#answer(exchange).catch((error: unknown) => this.onError(error, requestNameOf(exchange)));
     });
   }
 
@@ -312,7 +317,7 @@ export class OpsService {
       reportDenial(this.node.metrics, problem.code);
       exchange.refuse(problem);
       // After the client has closed the connection, errors are expected.
-      if (problem.status === 500 && !exchange.gone.aborted) this.onError(error);
+      if (problem.status === 500 && !exchange.gone.aborted) this.onError(error, requestNameOf(exchange));
     } finally {
       this.connections.countUnread(exchange);
     }
@@ -363,12 +368,4 @@ function handlerOf(resource: Resource, { path, incoming: { method = "" } }: Exch
   const methods = METHODS.filter((name) => name in resource);
   const allowed = methods.join(", ").replace("GET", hasHead ? "GET, HEAD" : "GET");
   throw new HttpProblem(405, "method_not_allowed", `${path} takes ${allowed}, not ${method}`, { Allow: allowed });
-}
-
-export function warn(error: unknown): void {
-  try {
-    process.emitWarning(error instanceof Error ? error : textOf(error));
-  } catch {
-    process.emitWarning(textOf(error)); // under Jest, Node.js takes the test's errors for no errors
-  }
 }

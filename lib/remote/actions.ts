@@ -14,7 +14,7 @@ import type { Served } from "../store/store.js";
 import type { ActionRate } from "./action-rate.js";
 import type { Calls, DispatchRequest } from "./protocol.js";
 import { earlierOutcome } from "./repeats.js";
-import type { Rights } from "./rights.js";
+import type { ReportError, Rights } from "./rights.js";
 
 type Allow = NonNullable<Rights["allow"]>;
 type Verdict = boolean | Promise<boolean>;
@@ -30,7 +30,7 @@ export class Actions {
     private readonly desk: Desk,
     private readonly served: Served<unknown, unknown>,
     private readonly rate: ActionRate | null,
-    private readonly onError: (error: unknown) => void,
+    private readonly onError: ReportError,
   ) {}
 
   async open({ secret, isRepeat }: Calls["open"][0], rights: Rights, limits: Limits): Promise<LoggedResult<Reduced>> {
@@ -76,7 +76,7 @@ export class Actions {
     } catch (error) {
       if (error instanceof RaftError) throw error;
       // The application's codec or its `versionOf` has thrown before the action reached the log, and would do so again.
-      this.onError(error);
+      this.onError(error, "commandCodec or versionOf");
       throw new EncodingError("the member can't encode the action, or tell its version; its log has the reason");
     }
   }
@@ -100,7 +100,7 @@ export class Actions {
   /** Only `true` allows an action. The verdict rejects if `allow` has not answered within the limits. */
   private ask(allow: Allow, action: unknown, limits: Limits): Verdict {
     const refuse = (error: unknown): false => {
-      this.onError(error);
+      this.onError(error, "allow");
       return false;
     };
     try {

@@ -6,7 +6,7 @@ import type { Tally } from "../coordination/tally.js";
 import { keyOfQuestion, type Question } from "../store/queries/question.js";
 import type { QueryRunner } from "../store/queries/runner.js";
 import type { AskedQuery, Frame, QueryList } from "./protocol.js";
-import type { Rights } from "./rights.js";
+import type { ReportError, Rights } from "./rights.js";
 import { type SentView, TooLargeError, type Update, type Views } from "./views.js";
 import { toWire, type WireError } from "./wire-errors.js";
 
@@ -25,7 +25,7 @@ export interface AnswersParts {
   /** The memory of the views and answers that all streams remember. */
   readonly kept: Tally;
   readonly limits: { readonly maxViewBytes: number; readonly maxKeptBytes: number };
-  readonly onError: (error: unknown) => void;
+  readonly onError: ReportError;
 }
 
 /** What the view takes of `maxViewBytes`. `exactly` encodes it, and is called only near that limit. */
@@ -205,6 +205,7 @@ export function failureOf(
     );
   parts.onError(
     new Error(`${query} has failed: ${error instanceof Error ? error.message : "it has thrown"}`, { cause: error }),
+    `query ${name}`,
   );
   return new EncodingError(`${query} has failed; the member's log has the reason`);
 }

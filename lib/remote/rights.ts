@@ -46,11 +46,17 @@ const no = (): boolean => false;
 const whole = (state: unknown): unknown => state;
 
 /**
+ * Takes an error that a client is not told about. Must not throw.
+ * @param subject what has failed, for `ErrorReported`.
+ */
+export type ReportError = (error: unknown, subject: string) => void;
+
+/**
  * The role `read` sees the whole state and all locks, and runs every query. `write` and `admin` may do everything.
  * @param onError hears of a `locks` or `queries` that is async, and of an exception of `queries`.
  * @throws {ConfigError} if `verdict` is neither a role nor a grant.
  */
-export function rightsOf(verdict: unknown, onError?: (error: unknown) => void): Rights {
+export function rightsOf(verdict: unknown, onError?: ReportError): Rights {
   if (verdict === "read") return { user: "", view: whole, allow: null, mayLock: no, maySeeLock: yes, mayQuery: yes };
   if (verdict === "write" || verdict === "admin")
     return { user: "", view: whole, allow: yes, mayLock: yes, maySeeLock: yes, mayQuery: yes };
@@ -77,7 +83,7 @@ export function rightsOf(verdict: unknown, onError?: (error: unknown) => void): 
 function strictly<Args extends unknown[]>(
   accepts: (...args: Args) => unknown,
   field: string,
-  onError?: (error: unknown) => void,
+  onError?: ReportError,
 ): (...args: Args) => boolean {
   let isReported = false; // a list of locks asks for each name
   return (...args) => {
@@ -85,7 +91,7 @@ function strictly<Args extends unknown[]>(
     if (!isPromise(answer)) return answer === true;
     const report = (cause: unknown): void => {
       if (!isReported)
-        onError?.(new TypeError(`a grant's \`${field}\` must not be async; the call was refused`, { cause }));
+        onError?.(new TypeError(`a grant's \`${field}\` must not be async; the call was refused`, { cause }), field);
       isReported = true;
     };
     answer.then(report, report);
@@ -94,12 +100,12 @@ function strictly<Args extends unknown[]>(
 }
 
 /** One query's failure must not end the others on its stream. */
-function refusingOnError(mayQuery: QueryCheck, onError?: (error: unknown) => void): QueryCheck {
+function refusingOnError(mayQuery: QueryCheck, onError?: ReportError): QueryCheck {
   return (name, argument) => {
     try {
       return mayQuery(name, argument);
     } catch (error) {
-      onError?.(error);
+      onError?.(error, "queries");
       return false;
     }
   };

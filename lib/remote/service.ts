@@ -26,7 +26,7 @@ import {
   isOnlyView,
   versionOfCaller,
 } from "./protocol.js";
-import { requireSight, type Rights, viewOf } from "./rights.js";
+import { type ReportError, requireSight, type Rights, viewOf } from "./rights.js";
 import { type FrameSink, type StreamLimits, Streams, tooManyStreams } from "./streams.js";
 import { Turns } from "./turns.js";
 import { Views } from "./views.js";
@@ -59,8 +59,7 @@ interface ServiceParts {
   /** Null for the key-value service, which has only locks and schedules. */
   readonly store: ServedStore | null;
   readonly limits: ServiceLimits;
-  /** Gets the errors that a client is not told about. Must not throw. */
-  readonly onError: (error: unknown) => void;
+  readonly onError: ReportError;
 }
 
 /** A stream as its connection controls it. */
@@ -121,7 +120,7 @@ export class StoreService {
       return { value: await this.execute(call, caller, rights, gone), user };
     } catch (error) {
       if (error instanceof AccessError) reportDenial(this.desk.node.metrics, error.reason);
-      return { error: this.failure(error), user };
+      return { error: this.failure(error, isCall(call) ? call.type : "call"), user };
     } finally {
       this.calls.remove(user);
     }
@@ -154,9 +153,9 @@ export class StoreService {
   }
 
   /** Returns what a client is told of an error. */
-  failure(error: unknown): WireError {
+  failure(error: unknown, subject = "stream"): WireError {
     const known = toWire(error);
-    if (known === null) this.parts.onError(error);
+    if (known === null) this.parts.onError(error, subject);
     return known ?? unavailable("the member has failed to answer; its log has the reason");
   }
 
@@ -298,7 +297,7 @@ export class StoreService {
   /** A view that fails on one member fails on all, so the client must not try again. */
   private viewFailure(error: unknown): WireError {
     if (judge(error) === "again") return this.failure(error);
-    this.parts.onError(error);
+    this.parts.onError(error, "view");
     const own =
       error instanceof EncodingError
         ? error

@@ -107,7 +107,7 @@ export class HttpService {
     this.quota = quota;
     this.expiry = expiry;
     const opsOptions = { authorize: trustLoopback, ...options };
-    this.#locks = new LockService(node, this.limits, (error) => this.ops.onError(error));
+    this.#locks = new LockService(node, this.limits, (error, subject) => this.ops.onError(error, subject));
     const routes = { ...kvRoutes(this), ...this.#locks.routes };
     this.ops = new OpsService(node, this.limits, opsOptions, routes, quota?.readings);
     this.watches = machine === undefined ? null : new Watches(machine, this);
@@ -134,7 +134,8 @@ export class HttpService {
       this.#server.once("error", reject);
       // Without `exclusive`, workers of `node:cluster` would share the port, and a client would reach a random node.
       this.#server.listen({ host, port, exclusive: true, backlog: BACKLOG }, () => {
-        this.#server.off("error", reject).on("error", this.ops.onError); // a failed `accept` must not end the process
+        // A failed `accept` must not end the process.
+        this.#server.off("error", reject).on("error", (error) => this.ops.onError(error, "accept"));
         const { address, port: actual } = this.#server.address() as AddressInfo; // only Unix sockets give a string
         resolve({ host: address, port: actual });
       });

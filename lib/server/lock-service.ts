@@ -4,7 +4,7 @@ import { type Exchange, HttpProblem } from "../ops/exchange.js";
 import type { Handler, Routes } from "../ops/handler.js";
 import { MAX_WAIT_MS } from "../ops/store/lock-routes.js";
 import { resolveStoreLimits, StoreRoutes } from "../ops/store/routes.js";
-import { rightsOf } from "../remote/rights.js";
+import { type ReportError, rightsOf } from "../remote/rights.js";
 import type { HttpLimits } from "./http.js";
 import type { KvNode } from "./kv-server.js";
 
@@ -24,7 +24,7 @@ export class LockService {
   readonly #store: StoreRoutes | null;
   readonly #socketTimeoutMs: number;
 
-  constructor(node: KvNode, limits: HttpLimits, onError: (error: unknown) => void) {
+  constructor(node: KvNode, limits: HttpLimits, onError: ReportError) {
     const desk = deskOf(node.metrics);
     const { maxInFlight, maxBufferedBytes, maxConnections, callTimeoutMs, streamStallMs } = limits;
     const parts = {

@@ -128,7 +128,7 @@ export class Watches {
         error: (error: unknown) => {
           const problem = problemOf(error);
           this.#end(watch, problem, error instanceof DivergedError ? "" : cursor.id);
-          if (problem.status === 500) ops.onError(error);
+          if (problem.status === 500) ops.onError(error, "watch");
         },
       });
     this.#open.add(watch);

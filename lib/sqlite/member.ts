@@ -10,6 +10,7 @@ import type { Delay } from "../comparison/messages.js";
 import type { FireDue } from "../coordination/firing.js";
 import type { LogIndex } from "../core/entry.js";
 import { internalsOf, type NodeInternals } from "../events/internals.js";
+import { warnerOf } from "../events/warnings.js";
 import { Gate } from "../store/evolution/gate.js";
 import type { Basis } from "../store/sessions/basis.js";
 import type { Host } from "../store/sessions/hosting.js";
@@ -134,7 +135,7 @@ export abstract class Member implements Steward, CommandGate {
   }
 
   protected warnOnce(code: `RXRAFT_${string}`, message: string): void {
-    if (!this.warned.has(message)) warn(code, message);
+    if (!this.warned.has(message)) warnerOf(this.parts.host.node.metrics)(code, message);
     this.warned.add(message);
   }
 
@@ -163,7 +164,7 @@ export abstract class Member implements Steward, CommandGate {
   private reportDamage(problem: string | null): void {
     const { node } = this.parts.host;
     node.comparer.noteDamage(problem !== null);
-    if (problem !== null) warn("RXRAFT_DATABASE_DAMAGED", `${node.id}: ${problem}`);
+    if (problem !== null) warnerOf(node.metrics)("RXRAFT_DATABASE_DAMAGED", `${node.id}: ${problem}`);
   }
 }
 

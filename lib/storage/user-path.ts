@@ -3,7 +3,7 @@ import { homedir } from "node:os";
 import { join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { ConfigError, messageOf } from "../base/errors.js";
-import { printable } from "../base/printable.js";
+import { warn as warnProcess } from "../base/warning.js";
 
 /**
  * Checks a path that a user has given, and returns the path to open. A second call with the result changes nothing.
@@ -12,17 +12,15 @@ import { printable } from "../base/printable.js";
  * the path exists in a folder that is really named `~`, that one wins: a node must not start empty beside its data.
  * @throws {ConfigError} that names `option`, if `given` is no path.
  */
-export function userPath(option: string, given: unknown): string {
+export function userPath(option: string, given: unknown, warn = warnProcess): string {
   const path = textOf(option, given);
   const isInHome = (process.platform === "win32" ? /^~([/\\]|$)/ : /^~(\/|$)/).test(path);
   if (isInHome && !existsSync(path)) return join(home(option, path), path.slice(1));
   if (!isInHome && !UNEXPANDED.test(path)) return path;
   const advice = isInHome ? "move it to the home directory" : "write the full path";
-  process.emitWarning(
-    printable(
-      `${option} ${JSON.stringify(path)} is taken literally, as ${resolve(path)}; ${advice}, or begin the path with ./ to keep it there`,
-    ),
-    { code: "RXRAFT_LITERAL_PATH" },
+  warn(
+    "RXRAFT_LITERAL_PATH",
+    `${option} ${JSON.stringify(path)} is taken literally, as ${resolve(path)}; ${advice}, or begin the path with ./ to keep it there`,
   );
   return `./${path}`;
 }

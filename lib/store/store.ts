@@ -14,6 +14,7 @@ import type { RaftEvent } from "../core/events.js";
 import { DEFAULT_LIMITS } from "../engine/options.js";
 import { guardedLike, internalsOf } from "../events/internals.js";
 import type { LiveValue, RaftMetrics } from "../events/metrics.js";
+import { warnerOf } from "../events/warnings.js";
 import type { RaftNode } from "../node/raft-node.js";
 import type { Shown } from "./evolution/shown-state.js";
 import type { Connection, Dispatched, DispatchOptions, Store, StoreMetrics } from "./interface.js";
@@ -193,7 +194,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       version,
       answersVersion,
       commandOf,
-      queries: new QueryRunner(queries, queryContext, clock),
+      queries: new QueryRunner(queries, queryContext, clock, warnerOf(node.metrics)),
     };
     this.surroundings = { clock, random, requestTimeoutMs };
     const states = shown.pipe(

@@ -1,4 +1,4 @@
-import { warn } from "../base/warning.js";
+import type { Warn } from "../base/warning.js";
 import { freezeState, isBuffer, kindOf, type Tolerance } from "../codec/plain-data.js";
 import { freezeWithPrototypes } from "../codec/prototypes.js";
 
@@ -24,9 +24,14 @@ export class StateGuard {
     onLargeCopy: (path, keys) => {
       if (this.hasAdvised) return;
       this.hasAdvised = true;
-      warn("RXRAFT_LARGE_OBJECT", `an action has copied all ${keys} keys of ${path}; a Table would be much faster`);
+      this.warn(
+        "RXRAFT_LARGE_OBJECT",
+        `an action has copied all ${keys} keys of ${path}; a Table would be much faster`,
+      );
     },
   };
+
+  constructor(private readonly warn: Warn) {}
 
   /** Returns the state for an unchecked action. */
   thawed<S>(state: S): S {

@@ -274,6 +274,6 @@ export class TcpTransport implements Transport {
 }
 
 function socketsFor({ secret, tls, handshakeTimeoutMs }: TcpSettings, identity: TransportIdentity): Sockets {
-  if (secret !== null) return new SecretSockets(secret, handshakeTimeoutMs, identity.hasData === true);
+  if (secret !== null) return new SecretSockets(secret, handshakeTimeoutMs, identity);
   return tls === null ? plainSockets : new TlsSockets(tls, identity, handshakeTimeoutMs);
 }

@@ -286,7 +286,7 @@ describe("the application on the page", () => {
     expect(storiesOf(history)).toEqual([
       'The job "x" (attempt 1) has failed on a after 20 ms: no. This recurred for 2 s.',
       'The job "y" (attempt 1) has failed on a after 20 ms: no.',
-      'The schedule "z" has not started its slot 1970-01-01T00:00:00.000Z.',
+      'The schedule "z" has not started its slot 1970-01-01T00:00:00.000Z; check the process that runs the schedule, or if it is retired, run rxraft reset-schedule.',
     ]);
   });
 

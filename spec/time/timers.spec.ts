@@ -125,7 +125,7 @@ describe("a timer", () => {
     await dispatch(cluster.member("a"), { at });
     await cluster.clock.advance(2_000);
     expect(textsOf("a")).toEqual(["2"]);
-    const fired = { count: 3, failed: 2, error: "on purpose" };
+    const fired = { count: 3, failed: 2, failedNames: ["1", "3"], error: "on purpose" };
     expect(events.filter(({ type }) => type === "TimersFired")).toMatchObject([fired, fired, fired]);
     expect(cluster.member("b").store.metrics.value.application).toMatchObject({
       timers: 0,

@@ -46,7 +46,7 @@ export class Inspector {
         try {
           this.#history.add(transition, Date.now());
         } catch (error) {
-          onError(error);
+          onError(error, "transitions");
         }
       });
   }
@@ -131,7 +131,7 @@ export class Inspector {
         complete: () => endNow(outgoing),
         error: (error: unknown) => {
           endNow(outgoing);
-          if (!(error instanceof HttpProblem)) onError(error);
+          if (!(error instanceof HttpProblem)) onError(error, "transitions");
         },
       });
   }

@@ -9,9 +9,9 @@ import type { RemoteStore, Serving } from "../../store/interface.js";
 import type { ReplicatedStore } from "../../store/store.js";
 import { Access, type AccessRole, isHostPattern, unauthorized } from "../access.js";
 import { Connections } from "../connections.js";
+import { errorReporter, requestNameOf, warn } from "../errors.js";
 import { Exchange, HttpProblem, isBasePath, type OpsRequest, type OpsResponse, problemOf } from "../exchange.js";
 import { type FetchHandler, fetchOf, outgoingOf } from "../fetch/serve.js";
-import { warn } from "../handler.js";
 import type { Outgoing } from "../messages.js";
 import { handleOrigin, isOrigin } from "./origins.js";
 import { resolveStoreLimits, type StoreLimits, StoreRoutes } from "./routes.js";
@@ -104,8 +104,7 @@ export function storeHandler<
     onError: report,
   } = checked(options, OPTIONS, problemsOf(store, options));
   const limits = resolveStoreLimits(given);
-  // A failing `onError` must not end the application, whether it throws or rejects.
-  const onError = (error: unknown): void => void new Promise((resolve) => resolve(report(error))).catch(warn);
+  const onError = errorReporter(store.metrics, "storeHandler", report);
   const routes = new StoreRoutes({
     desk: requireDesk(store.metrics),
     store: store as unknown as ServedStore,
@@ -132,7 +131,7 @@ export function storeHandler<
       const problem = problemOf(error);
       reportDenial(store.metrics, problem.code);
       exchange.refuse(problem);
-      if (problem.status === 500 && !exchange.gone.aborted) onError(error);
+      if (problem.status === 500 && !exchange.gone.aborted) onError(error, requestNameOf(exchange));
     } finally {
       connections.countUnread(exchange);
     }
@@ -141,7 +140,7 @@ export function storeHandler<
     const arrivedAt = clock.now();
     connections.schedule(outgoing, (gone) => {
       const exchange = new Exchange(request, outgoing, gone, basePath.replace(/\/$/, ""));
-      answer(exchange, arrivedAt, sharedOrigin).catch(warn);
+      answer(exchange, arrivedAt, sharedOrigin).catch((error: unknown) => onError(error, requestNameOf(exchange)));
     });
   };
   const serve = (request: Request, response: OpsResponse): void => {

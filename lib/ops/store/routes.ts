@@ -1,6 +1,6 @@
 import { ConfigError } from "../../base/errors.js";
 import type { Desk } from "../../coordination/desk.js";
-import type { Rights } from "../../remote/rights.js";
+import type { ReportError, Rights } from "../../remote/rights.js";
 import { DEFAULT_SERVICE_LIMITS, type ServedStore, type ServiceLimits, StoreService } from "../../remote/service.js";
 import { type Exchange, HttpProblem } from "../exchange.js";
 import { overloaded, resolveLimits } from "../limits.js";
@@ -44,7 +44,7 @@ interface StoreRoutesParts {
   readonly limits: StoreLimits & ServiceLimits;
   /** The most requests that may wait for locks at once. Default: as many as there are claims. */
   readonly maxWaits?: number;
-  readonly onError: (error: unknown) => void;
+  readonly onError: ReportError;
 }
 
 const HELP = {

@@ -147,13 +147,13 @@ function mirrorTimers(timers: TimerRows, { index, command }: StoreEntry<unknown>
     const gone = due.flatMap(({ client, names }) => (names.length > 0 ? [client] : []));
     mirror.fires.next({ type: "begun" });
     for (const name of due.flatMap(({ names }) => names)) timers.refresh(name);
-    mirror.fires.next({ type: "ended", index, gone, count: 0, errors: [], isFull: gone.length > 0 });
+    mirror.fires.next({ type: "ended", index, gone, count: 0, failures: [], isFull: gone.length > 0 });
   }
   if (isKind("migration", command) && command.timers !== undefined) timers.refreshAll();
   if (!isKind("effect", command)) return;
   for (const [text, [name]] of command.writes) if (text < 0) timers.refresh(name as string);
   if (command.timer === undefined) return;
-  const errors = command.outcome.ok ? [] : [command.outcome.message];
+  const failures = command.outcome.ok ? [] : [{ name: command.timer, error: command.outcome.message }];
   mirror.fires.next({ type: "begun" });
-  mirror.fires.next({ type: "ended", index, gone: [], count: 1, errors, isFull: mirror.nextTime < command.now });
+  mirror.fires.next({ type: "ended", index, gone: [], count: 1, failures, isFull: mirror.nextTime < command.now });
 }

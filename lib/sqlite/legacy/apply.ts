@@ -4,7 +4,8 @@ import type { LogIndex } from "../../core/entry.js";
 import type { RecentExceptions } from "../../store/recent-exceptions.js";
 import type { Reduced, StoreEntry } from "../../store/replicated-machine.js";
 import { commitBatch, withoutForeignKeys } from "../batch.js";
-import { reasonOf } from "../driver.js";
+import { refusalMessageOf } from "../../store/refusal-message.js";
+import { codeOf, reasonOf } from "../driver.js";
 import { accepted, type Call, isCall, type Migration } from "../entries.js";
 import { invoke } from "../invoke.js";
 import { problemIn } from "../migration-check.js";
@@ -120,5 +121,6 @@ function outcomeOf({ connection, exceptions }: Workplace, index: LogIndex, now: 
   const outcome = connection.attempt(now, () => accepted(code()));
   if ("value" in outcome) return outcome.value;
   exceptions.set(index, outcome.error);
-  return { ok: false, message: reasonOf(outcome.error) };
+  const { error } = outcome;
+  return { ok: false, message: codeOf(error) === "" ? refusalMessageOf(error) : reasonOf(error) };
 }

@@ -1,7 +1,7 @@
 import { Subject } from "rxjs";
 import { ConfigError, messageOf } from "../../base/errors.js";
 import type { Codec } from "../../base/ports.js";
-import { warn } from "../../base/warning.js";
+import type { Warn } from "../../base/warning.js";
 import { defaultCommandCodec } from "../../codec/index.js";
 import type { TimerEdit, TimerTable } from "../../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -77,6 +77,7 @@ export class Evolution<S, A> {
   constructor(
     readonly program: Program<S, A>,
     readonly isLogged: boolean,
+    private readonly warn: Warn,
   ) {
     this.ownForm = formOf(program.stateCodec);
     this.initial = isLogged ? this.ownForm.digestOf(program.initial) : "";
@@ -180,9 +181,9 @@ export class Evolution<S, A> {
     if (next === null) return own(state, action, previous);
     if (next.result !== undefined) return (next.result as typeof own)(state, action, previous);
     if ((this.migratedResults += 1) === MANY_RESULTS)
-      warn(
+      this.warn(
         "RXRAFT_SLOW_RESULTS",
-        `\`up\` has run for ${MANY_RESULTS} old actions; give the migration their \`result\``,
+        `\`up\` has run for ${MANY_RESULTS} old actions; give migration ${version + 1} their \`result\``,
       );
     const before = this.upToDate(previous, version);
     return own(this.upToDate(state), action, before);

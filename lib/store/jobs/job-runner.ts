@@ -16,9 +16,8 @@ import {
   type TeardownLogic,
 } from "rxjs";
 import { JobError } from "../../base/errors.js";
-import type { Outbox } from "../../events/outbox.js";
 import { classify, isSubscription, iterate } from "./job-result.js";
-import type { JobSettings } from "./job-settings.js";
+import type { JobReporting, JobSettings } from "./job-settings.js";
 import { isAbort, RunReport } from "./run-report.js";
 
 /** A job that runs whenever this process leads, or holds a lock. It ends when its node or store stops or fails. */
@@ -77,7 +76,7 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
     private readonly job: (context: G & { readonly signal: AbortSignal }) => ObservableInput<T> | TeardownLogic,
     private readonly settings: JobSettings,
     /** Names the runs in events. Missing for a schedule, which reports its slots instead. */
-    private readonly reporting: { readonly name: string; readonly outbox?: Outbox | undefined } = { name: "" },
+    private readonly reporting: JobReporting = { name: "", outbox: undefined },
   ) {
     this.tenures = mandate.tenures(() => this.whenIdle());
     this.values = new Observable((subscriber) => {
@@ -89,7 +88,8 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
     // So start the job in a microtask, unless the caller has subscribed by then.
     void Promise.resolve().then(() => {
       if (this.wasSubscribed) return;
-      this.ownSubscription.add(this.runsFor(this.ownSubscription).subscribe({ error: settings.report }));
+      // The error is that of a run, or of the node. Both have their events.
+      this.ownSubscription.add(this.runsFor(this.ownSubscription).subscribe({ error: settings.callOnError }));
     });
   }
 
@@ -146,7 +146,7 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
   private run(owner: Owner<T>, tenure: G, subscriber: Subscriber<T>, failures: number): void {
     this.mandate.check();
     if (subscriber.closed) return;
-    const { clock, report, retryDelayMs, maxRetryDelayMs } = this.settings;
+    const { clock, retryDelayMs, maxRetryDelayMs } = this.settings;
     const controller = new AbortController();
     const abort = new Subscription(() => controller.abort());
     subscriber.add(abort);
@@ -154,9 +154,15 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
     const { name, outbox } = this.reporting;
     const ids = { name, slot: null, attempt: failures + 1, token: tenure.fencingToken };
     const run = new RunReport(outbox, clock, ids, controller.signal);
+    const report = (error: unknown): void => {
+      if (isAbort(error, controller.signal)) return;
+      // `JobEnded` has the error, unless the runs have no events.
+      if (outbox === undefined) this.settings.report(error);
+      else this.settings.callOnError(error);
+    };
     const retry = (error: unknown): void => {
       run.fail(error);
-      if (!isAbort(error, controller.signal)) report(error);
+      report(error);
       abort.unsubscribe();
       const inARow = clock.now() - startedAt > maxRetryDelayMs ? 1 : failures + 1;
       this.after(retryDelayMs(inARow), subscriber, () => this.run(owner, tenure, subscriber, inARow));
@@ -220,7 +226,7 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
       "the job has returned a value that can't end its work, so it does not run again; return a promise, an Observable, a Subscription, a function that ends the work, or nothing";
     const error = new JobError("badResult", message);
     run.fail(error);
-    if (subscriber.closed) this.settings.report(error);
+    if (subscriber.closed) this.settings.callOnError(error);
     else subscriber.error(error);
     this.stopped.next();
   }

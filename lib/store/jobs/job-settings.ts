@@ -1,7 +1,9 @@
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { type Checked, rule, whole } from "../../base/check.js";
-import type { ConfigProblem } from "../../base/errors.js";
+import { type ConfigProblem, JobError } from "../../base/errors.js";
 import { type Clock, systemClock } from "../../base/ports.js";
+import type { Outbox } from "../../events/outbox.js";
+import { errorTextOf } from "./run-report.js";
 
 export interface JobOptions {
   /**
@@ -24,24 +26,47 @@ export interface JobSettings {
   readonly maxRetryDelayMs: number;
   /** Returns the pause after this number of failures in a row. */
   readonly retryDelayMs: (failures: number) => number;
-  /** Passes an error to `onError`. Never throws. */
+  /** Publishes an error as `ErrorReported`, and passes it to `onError`. Never throws. */
   readonly report: (error: unknown) => void;
+  /** Only passes it to `onError`. For an error that has an event of its own, such as `JobEnded`. */
+  readonly callOnError: (error: unknown) => void;
+}
+
+/** Where the events of a job go, and under which name. */
+export interface JobReporting {
+  readonly name: string;
+  readonly outbox: Outbox | undefined;
 }
 
 /** @param title names the job in errors that are printed to the console. */
-export function jobSettings(title: string, options: Checked<typeof JOB_OPTIONS>): JobSettings {
+export function jobSettings(
+  title: string,
+  options: Checked<typeof JOB_OPTIONS>,
+  { name, outbox }: JobReporting,
+): JobSettings {
   // eslint-disable-next-line no-console -- an error must not vanish, and throwing it would end the process
   const print = (...errors: unknown[]): void => console.error(`rxraft: error in ${title}:`, ...errors);
   const { onError = print, clock, retryDelayMs } = options;
   const { maxRetryDelayMs = Math.max(60_000, retryDelayMs) } = options;
+  const callOnError = (error: unknown): void => {
+    new Promise((resolve) => resolve(onError(error))).catch((own: unknown) => print(error, "onError failed too:", own));
+  };
   return {
     clock,
     maxRetryDelayMs,
     retryDelayMs: (failures) => Math.min(retryDelayMs * 2 ** (failures - 1), maxRetryDelayMs),
+    callOnError,
     report(error) {
-      new Promise((resolve) => resolve(onError(error))).catch((own: unknown) =>
-        print(error, "onError failed too:", own),
-      );
+      const reason = error instanceof JobError ? error.reason : null;
+      outbox?.report({
+        type: "ErrorReported",
+        source: "job",
+        subject: name,
+        reason,
+        error: errorTextOf(error),
+        count: 1,
+      });
+      callOnError(error);
     },
   };
 }

@@ -149,7 +149,7 @@ export function onSchedule(
   const locker = anywhere ? lockerOf(source) : null;
   const timed = { ...given, clock: clock ?? calendarOf(locker?.surroundings.clock ?? given.clock) };
   const outbox = locker === null ? outboxOf(nodeOf(source as ScheduleNode, "events").metrics) : locker.outbox;
-  const settings = { ...timed, ...jobSettings(`the schedule "${name}"`, timed), name, outbox };
+  const settings = { ...timed, ...jobSettings(`the schedule "${name}"`, timed, { name, outbox }), name, outbox };
   const releaseName = reserveName(source, name, slots);
   const runner =
     locker === null

@@ -159,7 +159,7 @@ export class Schedule<G extends Tenure> {
 
   /** Makes one attempt at a slot. */
   private async run(slot: number, attempt: number, context: G): Promise<ScheduleProgress> {
-    const { name, maxAttempts, report, retryDelayMs, outbox, clock } = this.settings;
+    const { name, maxAttempts, callOnError, retryDelayMs, outbox, clock } = this.settings;
     const { signal, fencingToken: term } = context;
     await this.tearDown();
     const progress = await this.ledger.record({ type: "startSlot", name, slot, attempt, term }, context, signal);
@@ -176,7 +176,7 @@ export class Schedule<G extends Tenure> {
       run.end("finished");
     } catch (error) {
       run.fail(error);
-      if (!isAbort(error, signal)) report(error);
+      if (!isAbort(error, signal)) callOnError(error);
       if (attempt < maxAttempts) await this.pause(retryDelayMs(attempt), signal);
       return progress;
     }

@@ -53,12 +53,11 @@ export function whileHolding<T>(
   collectProblems(problems, () => lockerOf(store));
   const given = checked(options, { ...JOB_OPTIONS, ttlMs: TTL_OPTION }, problems);
   const locker = lockerOf(store);
-  const settings = jobSettings(`the job "${name}"`, {
-    ...given,
-    clock: options.clock ?? calendarOf(locker.surroundings.clock),
-  });
+  const clock = options.clock ?? calendarOf(locker.surroundings.clock);
+  const reporting = { name, outbox: locker.outbox };
+  const settings = jobSettings(`the job "${name}"`, { ...given, clock }, reporting);
   const mandate = new LockMandate(locker, name, { ...settings, ttlMs: given.ttlMs });
-  const runner = new JobRunner(mandate, job, settings, { name, outbox: locker.outbox });
+  const runner = new JobRunner(mandate, job, settings, reporting);
   return Object.assign(guardedJob(runner.values, locker.failures), { stop: () => runner.stop() });
 }
 
@@ -139,7 +138,7 @@ export class LockMandate implements Mandate<Holding> {
     lock.signal.addEventListener("abort", () => subscriber.next(null));
     if (lock.held) subscriber.next({ fencingToken: lock.fencingToken, lock });
     await pause(Infinity, settings.clock, lock.signal, left);
-    if (this.hasLost(lock)) settings.report(lock.signal.reason);
+    if (this.hasLost(lock)) settings.callOnError(lock.signal.reason); // `LockLost` reports it
     await runEnded();
     await lock.release();
     this.throwIfStoodBack();

@@ -66,8 +66,10 @@ export function whileLeader<T>(
   const rules = { ...JOB_OPTIONS, name: rule(`1 to ${MAX_NAME} characters`, isName, "whileLeader") };
   const { name, ...given } = checked(options, rules, jobProblems(node, job));
   const observed = nodeOf(node, "events");
-  const settings = jobSettings(options.name === undefined ? "the job of whileLeader" : `the job "${name}"`, given);
-  const runner = new JobRunner(leadershipOf(observed), job, settings, { name, outbox: outboxOf(observed.metrics) });
+  const reporting = { name, outbox: outboxOf(observed.metrics) };
+  const title = options.name === undefined ? "the job of whileLeader" : `the job "${name}"`;
+  const settings = jobSettings(title, given, reporting);
+  const runner = new JobRunner(leadershipOf(observed), job, settings, reporting);
   return Object.assign(guardedJob(runner.values, internalsOf(observed.metrics)?.failures), {
     stop: () => runner.stop(),
   });

@@ -1,6 +1,6 @@
 import type { ConfigProblem } from "../../base/errors.js";
 import type { Clock } from "../../base/ports.js";
-import { warn } from "../../base/warning.js";
+import type { Warn } from "../../base/warning.js";
 import { msgpackCodec } from "../../codec/index.js";
 import { isName } from "../../coordination/fields.js";
 import { isRecord } from "../../core/membership.js";
@@ -20,6 +20,7 @@ export class QueryRunner {
     private readonly queries: Queries,
     private readonly contextOf: (user: string) => unknown,
     private readonly clock: Pick<Clock, "now">,
+    private readonly warn: Warn,
   ) {}
 
   get names(): string[] {
@@ -45,7 +46,7 @@ export class QueryRunner {
     const ms = Math.round(this.clock.now() - startedAt);
     if (ms >= SLOW_MS && !this.slow.has(name)) {
       this.slow.add(name);
-      warn("RXRAFT_SLOW_QUERY", `the query ${name} has blocked its member for ${ms} ms; let it read fewer rows`);
+      this.warn("RXRAFT_SLOW_QUERY", `the query ${name} has blocked its member for ${ms} ms; let it read fewer rows`);
     }
     return synchronous(answer, "a query") ?? null;
   }

@@ -2,6 +2,7 @@ import { constants, hkdfSync } from "node:crypto";
 import type { Socket } from "node:net";
 import tls from "node:tls";
 import { ConfigError } from "../../base/errors.js";
+import type { TransportIdentity } from "../../base/ports.js";
 import { warn } from "../../base/warning.js";
 import { Handshakes } from "./handshakes.js";
 import { type AcceptOutcome, type Dial, plainSockets, type Sockets, type VerifyName } from "./sockets.js";
@@ -67,10 +68,10 @@ export class SecretSockets implements Sockets {
   #allowsNone = false;
 
   /** @throws {Error} when the secret is invalid */
-  constructor(source: SecretSource, handshakeTimeoutMs: number, hasData: boolean) {
+  constructor(source: SecretSource, handshakeTimeoutMs: number, identity: TransportIdentity) {
     this.#source = source;
     const { mistake } = parseSecrets(readSecret(source));
-    if (mistake !== null) refuseOrWarn(mistake, hasData);
+    if (mistake !== null) refuseOrWarn(mistake, identity);
     this.#toleratesMistakes = mistake !== null;
     this.refresh();
     const pskCallback = (socket: tls.TLSSocket, identity: string): Buffer | null => {
@@ -150,10 +151,15 @@ export class SecretSockets implements Sockets {
 }
 
 /** Earlier releases took such a text. Its correction is another key, with which the peers would lock this node out. */
-function refuseOrWarn(mistake: string, hasData: boolean): void {
-  if (hasData) return warn("RXRAFT_SUSPICIOUS_SECRET", `${mistake}. This node uses the text as it is. ${ROTATION}`);
-  const allowed = `${SECRET_RULE}; but ${mistake}. ${ROTATION}. An empty node can join with <new> after the first round`;
-  throw new ConfigError([{ option: "secret", value: "(hidden)", allowed }]);
+function refuseOrWarn(mistake: string, { hasData, onWarning }: TransportIdentity): void {
+  if (hasData !== true) {
+    const allowed = `${SECRET_RULE}; but ${mistake}. ${ROTATION}. An empty node can join with <new> after the first round`;
+    throw new ConfigError([{ option: "secret", value: "(hidden)", allowed }]);
+  }
+  const code = "RXRAFT_SUSPICIOUS_SECRET";
+  const message = `${mistake}. This node uses the text as it is. ${ROTATION}`;
+  warn(code, message);
+  onWarning?.(code, message);
 }
 
 /** OpenSSL treats a pre-shared key as a resumed session. */

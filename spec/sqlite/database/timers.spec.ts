@@ -49,6 +49,7 @@ describeWithSqlite("the timers of openDatabase", () => {
     await using test = await openTestDatabases({ ...PROGRAM, node: { maxCommandBytes: 100_000 } });
     const db = test.member("a");
     const fired = recorded(db.events.pipe(ofType("TimersFired")), ({ error }) => error);
+    const names = recorded(db.events.pipe(ofType("TimersFired")), ({ failedNames = [] }) => failedNames);
     const actions: Action[] = [
       ["drop", "1"],
       ["add", "cancelled"],
@@ -63,6 +64,7 @@ describeWithSqlite("the timers of openDatabase", () => {
       expect.stringMatching("UNIQUE"),
       expect.stringMatching("maxCommandBytes"),
     ]);
+    expect(names.notes.flat()).toEqual(["2", "3"]);
     expect(await db.read((sql) => sql`SELECT * FROM raft_timers`)).toEqual([]);
   });
 
