@@ -40,6 +40,8 @@ export function watchOverdueSlots(
       map(() => catchUp.missedThrough),
       pairwise(),
       filter(isInformed),
+    )
+    .pipe(
       map(() => overdueSlots(desk)),
       startWith([]),
       distinctUntilChanged((a, b) => JSON.stringify(a) === JSON.stringify(b)),

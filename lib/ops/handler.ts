@@ -1,5 +1,5 @@
 import { collectProblems, isStore, nodeOf, type NodeOrStore, unknownOptions } from "../base/check.js";
-import { ConfigError, textOf } from "../base/errors.js";
+import { ConfigError } from "../base/errors.js";
 import { reportDenial } from "../events/denials.js";
 import { internalsOf } from "../events/internals.js";
 import type { ObservedNode } from "../events/operators.js";
