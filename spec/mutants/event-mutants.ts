@@ -30,7 +30,12 @@ export const EVENT_MUTANTS: readonly Mutant[] = [
   {
     name: "does not say that an installed snapshot has replaced its tables",
     file: "lib/coordination/journal.ts",
-    edits: [["isLoaded: true", "isLoaded: this.audience?.stream.fold.current.counters.snapshotsReceived === 0"]],
+    edits: [
+      [
+        "isLoaded: true, ...this.restored.sizes",
+        "isLoaded: this.audience?.stream.fold.current.counters.snapshotsReceived === 0, ...this.restored.sizes",
+      ],
+    ],
     circumstances: SHORT_LOGS,
     expectedFailure: /folding the changes gives the tables/,
   },
