@@ -24,6 +24,9 @@ export class StablePage implements Page {
   ) {}
 }
 
+/** Thrown by a `comparable` for a reason that passes by itself, and so needs no warning. */
+export class NotYetComparable extends RangeError {}
+
 /** Returns the bound method; null if the machine has none. */
 export function comparableOf(machine: object | undefined): Comparable | null {
   return hasMethod(machine, "comparable")

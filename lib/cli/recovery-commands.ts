@@ -3,6 +3,7 @@ import { ConfigError } from "../base/errors.js";
 import { type BackupInfo, relayBackup, writeBackup } from "../recovery/backup.js";
 import { recoverAddresses, recoverLostMajority, type RecoveryOptions, restoreBackup } from "../recovery/offline.js";
 import type { Peer } from "./addresses.js";
+import { backupSource } from "./backup-source.js";
 import { type ClientCommand, type ClientContext, print, type ProcessContext } from "./client-command.js";
 import { nodesOf } from "./serve.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
@@ -74,7 +75,7 @@ export const backupCommand: ClientCommand = {
     if (file === null) checkStandardOutput(context);
     else if (existsSync(file) && statSync(file).isFile())
       await asking(context, yes).confirm(`${file} exists. The backup will overwrite it.`);
-    const { node } = await cluster.members();
+    const { node, warning } = await backupSource(cluster);
     const download: Download = () => cluster.download(node, `/backup?consistency=${consistency}`);
     const info = await (file === null ? toStandardOutput(download, context) : toFile(download, file, context));
     const { last, bytes } = info;
@@ -86,6 +87,7 @@ export const backupCommand: ClientCommand = {
         ? `A restore of this backup loses every write that ${node} has not applied, even acknowledged writes.`
         : "The backup has every write that was acknowledged before this command. A restore loses later writes.",
     );
+    if (warning !== null) notes.line(`Warning: ${warning}.`);
     return EXIT.ok;
   },
 };

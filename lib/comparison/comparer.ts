@@ -9,10 +9,11 @@ import type { LogIndex, NodeId } from "../core/entry.js";
 import type { Comparison, Difference, EventBodies } from "../core/events.js";
 import type { Note } from "../engine/comparison/note.js";
 import type { Delivery, Inspector, Report, Standing } from "../engine/comparison/port.js";
-import { describeDifference } from "../events/comparison-text.js";
+import { describeDifference, describeLackOfTime, describeNotCompared } from "../events/comparison-text.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
 import type { Compared } from "../events/internals.js";
 import type { EventStream } from "../events/stream.js";
+import { describeDoubtedBackup, type Doubt, doubtOf } from "../events/verdict.js";
 import type { Context, Steward } from "./context.js";
 import { Examiner } from "./examiner.js";
 import { type Delay, MessageCodec, type Numbered, type Verdict } from "./messages.js";
@@ -50,6 +51,13 @@ export class Comparer implements Inspector {
   private isOutvoted = false;
   /** The index at which the replay has missed the stored digest; null if it has not, or if a snapshot covers it. */
   private changedAt: LogIndex | null = null;
+  /** The replay has led to the stored digest at this index. Infinity once `ActionLacksTime` is reported. */
+  private harmlessThrough: LogIndex = 0;
+  private past: Delivery["past"] = { isNew: false, differedThrough: 0 };
+  private differedThrough: LogIndex = 0;
+  /** How many snapshots this member had installed when it asked for the leader's state; null unless it waits for that. */
+  private installsBefore: number | null = null;
+  private wasIncomparable = false;
   private standing: Standing | null = null;
   private renewals: Steward["renewals"];
   private readonly reportedPaths = new Set<string>();
@@ -66,10 +74,11 @@ export class Comparer implements Inspector {
     const { fold, folds, failures } = stream;
     const run = digestOf([parts.resolved.runId, parts.clock.wallTime()]).text;
     this.context = { ...parts, run, fold, codec: new MessageCodec(), onError: failures.ofListener(), steward: null };
-    this.witness = new Witness(this.context, () => ({
-      isOutvoted: this.isOutvoted,
-      isReplayChanged: this.changedAt !== null,
-    }));
+    this.witness = new Witness(
+      this.context,
+      () => ({ ...this.past, isOutvoted: this.isOutvoted, isReplayChanged: this.changedAt !== null }),
+      (reason) => this.reportIncomparable(reason),
+    );
     folds.subscribe({
       next: () => this.noteTurn(),
       error: () => this.end("failed"),
@@ -122,6 +131,15 @@ export class Comparer implements Inspector {
     else this.earlyReports.push(event);
   }
 
+  /** Warns if the state of a backup may be wrong. */
+  noteBackup(index: LogIndex): void {
+    const { doubt } = this;
+    if (doubt === null) return;
+    const message = describeDoubtedBackup(this.context.resolved.core.id, doubt);
+    this.report({ type: "BackupInDoubt", index, message });
+    this.warn("RXRAFT_BACKUP_IN_DOUBT", message);
+  }
+
   /**
    * Lets the leader check all pages without a rest.
    * @throws {TimeoutError | OverloadedError | StoppedError} or the signal's reason.
@@ -138,23 +156,28 @@ export class Comparer implements Inspector {
     return within(call.promise, limits, clock, () => this.diagnose()).finally(() => this.callers.delete(ticket));
   }
 
-  deliver({ from, payload, index }: Delivery): void {
+  deliver({ from, payload, index, past }: Delivery): void {
+    this.past = past;
     const message = this.context.codec.decode(payload);
     if (message === null) return;
     if (message.type === "ask") return this.examiner?.noteAsk(from, message.runId, message.ticket);
+    if (message.type === "askState") return this.examiner?.noteAskState(from);
     if (message.type === "answer" || message.type === "busy") return this.examiner?.inquiry.handle(from, message);
     const { term, id } = message;
     if (term < this.latest.term || (term === this.latest.term && id <= this.latest.id)) return;
     this.latest = { term, id };
-    if (message.type === "verdict") this.take(message.verdict);
-    else this.witness.handle(from, message, index);
+    if (message.type !== "verdict") return this.witness.handle(from, message, index);
+    this.take(message.verdict);
+    this.takeAsNewcomer(from, message.verdict);
   }
 
   async resume({ digest, isOutvoted }: Note): Promise<void> {
     const { core, compare } = this.context.resolved;
     this.isOutvoted = isOutvoted && compare !== null;
     if (digest !== null) {
-      if (((await this.witness.recompute(digest)) ?? digest.digest) !== digest.digest) this.changedAt = digest.index;
+      const replayed = await this.witness.recompute(digest);
+      if (replayed === digest.digest) this.harmlessThrough = digest.index;
+      else if (replayed !== null) this.changedAt = digest.index;
       return;
     }
     if (this.isReplayCovered) this.changedAt = null;
@@ -165,7 +188,7 @@ export class Comparer implements Inspector {
 
   /** Runs after every turn, so it only compares a few numbers unless something has changed. */
   private noteTurn(): void {
-    const { runningState, leadership, leaderId } = this.context.fold.current;
+    const { runningState, leadership, leaderId, counters } = this.context.fold.current;
     if (runningState !== "running") return;
     if (this.standing === null) this.begin();
     if (this.context.steward?.renewals !== this.renewals) this.tellRenewals();
@@ -177,6 +200,8 @@ export class Comparer implements Inspector {
     }
     this.examiner?.noteTurn();
     if (this.isReplayCovered) this.acceptReplay();
+    if (counters.snapshotsReceived > (this.installsBefore ?? Infinity)) this.checkAnew();
+    if ((this.context.steward?.timelessAt ?? 0) > this.harmlessThrough) this.reportLackOfTime();
     if (this.needsSnapshot !== this.standing?.needsSnapshot) this.tellStanding();
     if (leaderId !== this.leaderId) this.followLeader(leaderId);
     if (this.cancelAsk === null && this.examiner === null && leaderId !== null && this.wantsCheck) this.askLater();
@@ -206,6 +231,16 @@ export class Comparer implements Inspector {
     return this.changedAt !== null && Math.max(fold.current.snapshot.index, steward?.replacedAt ?? 0) >= this.changedAt;
   }
 
+  /** What this member knows of itself counts, even if the leader has not heard of it. */
+  private get doubt(): Doubt | null {
+    const { core, compare } = this.context.resolved;
+    if (this.isOutvoted) return "outvoted";
+    if (this.changedAt !== null) return "changedReplay";
+    const { comparison } = this.known;
+    const changedReplays = comparison.changedReplays.filter((id) => id !== core.id);
+    return compare === null ? null : doubtOf(core.id, { ...comparison, changedReplays });
+  }
+
   /** A snapshot would keep the state of a changed replay for good. */
   private get needsSnapshot(): boolean {
     return this.changedAt === null && this.context.steward?.needsSnapshot === true;
@@ -221,6 +256,12 @@ export class Comparer implements Inspector {
 
   private acceptReplay(): void {
     this.changedAt = null;
+    this.tellStanding();
+    this.checkAnew();
+  }
+
+  private checkAnew(): void {
+    this.installsBefore = null;
     this.checkedAt = -1;
     this.ask();
   }
@@ -244,12 +285,13 @@ export class Comparer implements Inspector {
     });
   }
 
-  private take({ comparison, heard, majority, tickets, values, delay }: Verdict): void {
+  private take({ comparison, heard, majority, tickets, values, delay, differedThrough = 0 }: Verdict): void {
     const { order, resolved } = this.context;
     const { id } = resolved.core;
     const { digest } = this.witness;
     this.witness.dropSample();
     this.known = { comparison, delay };
+    this.differedThrough = Math.max(this.differedThrough, differedThrough, comparison.difference?.index ?? 0);
     if (heard.members.includes(id)) {
       this.checkedAt = heard.index;
       this.askMs = FIRST_ASK_MS;
@@ -272,6 +314,18 @@ export class Comparer implements Inspector {
     }
     for (const [ticket, call] of this.callers)
       if (Object.hasOwn(tickets, id) && ticket <= (tickets[id] ?? 0)) call.resolve({ comparison: adopted, values });
+  }
+
+  /** The leader sends its state only when asked, because the engine must be ready for it first. */
+  private takeAsNewcomer(leader: NodeId, { heard, confirmed = [], strays = [] }: Verdict): void {
+    const { codec, fold, order, resolved } = this.context;
+    const { id } = resolved.core;
+    if (!this.past.isNew || !heard.members.includes(id)) return;
+    if (confirmed.includes(id)) order({ type: "newState", isConfirmed: true });
+    if (!strays.includes(id)) return;
+    this.installsBefore ??= fold.current.counters.snapshotsReceived;
+    order({ type: "newState", isConfirmed: false });
+    order({ type: "send", to: [leader], payload: codec.encode({ type: "askState" }) });
   }
 
   /**
@@ -298,6 +352,7 @@ export class Comparer implements Inspector {
       outvoted: withSelf(found.outvoted, this.isOutvoted),
       changedReplays: withSelf(found.changedReplays, this.changedAt !== null),
       unchecked: found.unchecked,
+      ...(resolved.compare?.strict === true && { isStrict: true }),
     };
     this.tellStanding();
     if (resolved.compare !== null) this.report({ type: "ComparisonChanged", comparison });
@@ -307,10 +362,18 @@ export class Comparer implements Inspector {
   private tellStanding(): void {
     const { fold, order } = this.context;
     const { difference, outvoted, changedReplays } = this.known.comparison;
-    const { isOutvoted, needsSnapshot } = this;
+    const { isOutvoted, needsSnapshot, differedThrough } = this;
     const { voters } = fold.current.membership.effective;
     const majority = isOutvoted ? voters.filter((id) => !outvoted.includes(id) && !changedReplays.includes(id)) : [];
-    const standing = { isOutvoted, majority, doStatesDiffer: difference !== null, needsSnapshot };
+    const standing = {
+      isOutvoted,
+      majority,
+      isReplayChanged: this.changedAt !== null,
+      isInDoubt: this.doubt !== null,
+      doStatesDiffer: difference !== null,
+      differedThrough,
+      needsSnapshot,
+    };
     const isNews = digestOf(standing).text !== digestOf(this.standing).text;
     this.standing = standing;
     if (isNews) order({ type: "standing", standing });
@@ -330,6 +393,21 @@ export class Comparer implements Inspector {
     if (compare === null) return;
     this.report({ type: "StatesDiffer", ...difference });
     this.warn("RXRAFT_STATES_DIFFER", `${core.id}: ${describeDifference(difference, core.id)}`);
+  }
+
+  private reportIncomparable(reason: string): void {
+    if (this.wasIncomparable) return;
+    this.wasIncomparable = true;
+    this.report({ type: "StateNotCompared", reason });
+    this.warn("RXRAFT_NOT_COMPARED", `${this.context.resolved.core.id}: ${describeNotCompared(reason)}`);
+  }
+
+  private reportLackOfTime(): void {
+    const { resolved, steward } = this.context;
+    const index = steward?.timelessAt ?? 0;
+    this.harmlessThrough = Infinity;
+    this.report({ type: "ActionLacksTime", index });
+    this.warn("RXRAFT_ACTION_LACKS_TIME", `${resolved.core.id}: ${describeLackOfTime(index)}`);
   }
 
   private diagnose(): string {

@@ -42,6 +42,8 @@ export interface Steward {
   readonly needsSnapshot: boolean;
   /** The entry that has replaced the whole state in this run; 0 for none. The replay before it no longer matters. */
   readonly replacedAt: LogIndex;
+  /** The latest action of this run for which the reducer has read a `now` that the log lacks; 0 for none. */
+  readonly timelessAt?: LogIndex;
   /**
    * Shows the state after a migration. In a trial, 0 leaves it as it is; null is for a check.
    * @throws if the migration does, or if the state is known to be wrong.

@@ -19,6 +19,9 @@ const MAX_DOUBLINGS = 5;
 /** A pass asks a member only if it has answered for all pages so far. After this time, a silent one gets a new chance. */
 const RESTART_MS = 5_000;
 
+/** A member gets no entries while it gets the leader's state. So an attempt that fails is repeated only after this time. */
+const REPLACE_REST_MS = 30_000;
+
 const ENDED = new Error("the leadership has ended");
 
 /**
@@ -38,6 +41,8 @@ export class Examiner {
   private waiting = new Map<NodeId, number>();
   /** The latest `runId` of each member. */
   private readonly runs = new Map<NodeId, string>();
+  /** The members that may ask for this leader's state, and when each has last got it. */
+  private strays = new Map<NodeId, number>();
   private phase: "working" | "resting" | "idle" = "working";
   private wake = (): void => undefined;
   private heldMs = 0;
@@ -71,6 +76,13 @@ export class Examiner {
     this.runs.set(from, runId);
   }
 
+  noteAskState(from: NodeId): void {
+    const { clock, order } = this.context;
+    if (clock.now() - (this.strays.get(from) ?? Infinity) < REPLACE_REST_MS) return;
+    this.strays.set(from, clock.now());
+    order({ type: "replaceState", peer: from });
+  }
+
   end(): void {
     this.waits.end(ENDED);
   }
@@ -98,10 +110,10 @@ export class Examiner {
   /** Resolves with null if it gives up, because a member has started that the steward may be waiting for. */
   private async checkAllPages(): Promise<Pass | null> {
     const { inquiry } = this;
-    const { clock, steward } = this.context;
+    const { clock, resolved, steward } = this.context;
     const startedAt = clock.now();
     const { applied, membership } = this.context.fold.current;
-    const pass = new Pass(membership.effective, this.known.comparison);
+    const pass = new Pass(membership.effective, this.known.comparison, resolved.core.id);
     let values: Verdict["values"] = {};
     this.checkedAt = applied.index;
     for (let from: unknown; ; await this.rest(PAGE_REST_MS)) {
@@ -123,14 +135,25 @@ export class Examiner {
       }
       from = check.next;
     }
+    this.conclude(pass, values);
+    return pass;
+  }
+
+  private conclude(pass: Pass, values: Verdict["values"]): void {
+    const { fold, order } = this.context;
     this.checkedAt = Math.max(this.checkedAt, pass.index);
     for (const [id, { runId }] of pass.answers) this.runs.set(id, runId);
     for (const id of this.runs.keys()) if (!pass.members.includes(id)) this.runs.delete(id);
     this.known = { ...this.known, comparison: pass.verdict(true) };
     const heard = { index: pass.index, members: pass.heard };
     const tickets = Object.fromEntries(this.serving);
-    inquiry.announce(pass.members, { ...this.known, heard, majority: pass.majority, tickets, values });
-    return pass;
+    const { differedThrough, majority } = pass;
+    const { confirmed, strays, successors } = pass.newcomers;
+    this.strays = new Map(strays.map((id) => [id, this.strays.get(id) ?? -Infinity]));
+    const findings = { heard, majority, differedThrough, confirmed, strays };
+    this.inquiry.announce(pass.members, { ...this.known, ...findings, tickets, values });
+    const successor = successors.find((id) => fold.current.membership.effective.voters.includes(id));
+    if (successor !== undefined) order({ type: "handOver", to: successor });
   }
 
   private async confirm(pass: Pass, first: Check, from: unknown): Promise<void> {

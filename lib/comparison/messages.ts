@@ -41,6 +41,9 @@ export interface CheckAnswer {
   readonly logsEffects?: boolean;
   readonly isOutvoted: boolean;
   readonly isReplayChanged: boolean;
+  /** See `Note`. Both are missing in the answers of 0.2.0. */
+  readonly isNew?: boolean;
+  readonly differedThrough?: LogIndex;
   readonly page:
     /** Only digests of the same `scope` can be compared. */
     | { readonly kind: "digest"; readonly digest: string; readonly scope: string; readonly next: unknown }
@@ -75,6 +78,10 @@ export interface Verdict {
   /** For those who have asked: the value at the difference, of one member of each group. */
   readonly values: Readonly<Record<NodeId, string>>;
   readonly delay: Delay | null;
+  /** The following are missing before the last page, and in the verdicts of 0.2.0. See `Note` and `Newcomers`. */
+  readonly differedThrough?: LogIndex;
+  readonly confirmed?: readonly NodeId[];
+  readonly strays?: readonly NodeId[];
 }
 
 export type Message =
@@ -84,6 +91,8 @@ export type Message =
   | ({ readonly type: "answer"; readonly answer: unknown; readonly workMs: number } & Numbered)
   /** The member is still working on the answer. */
   | ({ readonly type: "busy" } & Numbered)
+  /** One of the `strays` is ready for the leader's state. */
+  | { readonly type: "askState" }
   /** Asks the leader for a check. One with a `ticket` above 0 does not wait for the leader's rest. */
   | { readonly type: "ask"; readonly runId: string; readonly ticket: number };
 
@@ -140,6 +149,9 @@ const isVerdict = shape({
   tickets: byMember(isCount),
   values: byMember(isText),
   delay: orNull(shape({ reason: isText, runs: orNull(isText) })),
+  differedThrough: orMissing(isCount),
+  confirmed: orMissing(isIds),
+  strays: orMissing(isIds),
 });
 
 const MESSAGES: Readonly<Record<Message["type"], Test>> = {
@@ -149,6 +161,7 @@ const MESSAGES: Readonly<Record<Message["type"], Test>> = {
   verdict: shape({ ...NUMBERED, verdict: isVerdict }),
   answer: shape({ ...NUMBERED, workMs: isCount }),
   busy: shape(NUMBERED),
+  askState: shape({}),
   ask: shape({ runId: isId, ticket: isCount }),
 };
 
@@ -162,6 +175,8 @@ const ANSWERS: Readonly<Record<Request["type"], Test>> = {
     migration: isCount,
     isOutvoted: isFlag,
     isReplayChanged: isFlag,
+    isNew: orMissing(isFlag),
+    differedThrough: orMissing(isCount),
     page: (value) => isDigest(value) || isExcuse(value),
   }),
   survey: shape({
@@ -187,6 +202,10 @@ function listOf(test: Test): Test {
 
 function orNull(test: Test): Test {
   return (value) => value === null || test(value);
+}
+
+function orMissing(test: Test): Test {
+  return (value) => value === undefined || test(value);
 }
 
 function oneOf(...texts: readonly string[]): Test {

@@ -3,6 +3,7 @@ import type { LogIndex, NodeId } from "../core/entry.js";
 import type { Difference } from "../core/events.js";
 import type { Check } from "./inquiry.js";
 import type { CheckAnswer, Verdict } from "./messages.js";
+import { Newcomers } from "./newcomers.js";
 
 export const NOT_COMPARED: Verdict["comparison"] = Object.freeze({
   verdict: "unchecked",
@@ -26,6 +27,7 @@ export class Pass {
   difference: Difference | null = null;
   /** See `Verdict.majority`. */
   majority: readonly NodeId[] = [];
+  readonly newcomers: Newcomers;
   private pages = 0;
   private readonly unchecked = new Map<NodeId, string>();
   /** The members that have been with a majority on every page so far. */
@@ -35,14 +37,17 @@ export class Pass {
   constructor(
     private readonly configuration: Configuration,
     private readonly before: Verdict["comparison"],
+    leader: NodeId,
   ) {
     this.members = this.heard = this.agreeing = membersOf(configuration).sort();
     this.outvoted = new Set(before.outvoted);
+    this.newcomers = new Newcomers(this.members, leader);
   }
 
   add(check: Check): void {
     const { answers, groups, next } = check;
     this.pages += 1;
+    this.newcomers.add(check);
     if (this.pages === 1) this.index = check.index;
     for (const id of this.heard) {
       const answer = answers.get(id);
@@ -93,10 +98,23 @@ export class Pass {
     };
   }
 
-  /** Halfway through the deployment of an edited reducer, the majority is wrong. So a changed replay has no vote. */
-  private trustedMajorityOf({ answers, groups }: Check): readonly NodeId[] {
+  /** See `Note.differedThrough`. The pass that ends a difference counts, because its cause may have lasted until then. */
+  get differedThrough(): LogIndex {
+    const known = [...this.answers.values()].map((answer) => answer.differedThrough ?? 0);
+    return Math.max((this.difference ?? this.before.difference) === null ? 0 : this.index, ...known);
+  }
+
+  /**
+   * Halfway through the deployment of an edited reducer, the majority is wrong. So a changed replay has no vote, and new
+   * members have none by themselves.
+   */
+  private trustedMajorityOf(check: Check): readonly NodeId[] {
+    const { answers, groups } = check;
     const isTrusted = (id: NodeId): boolean => answers.get(id)?.isReplayChanged === false;
-    return groups.find((group) => this.isMajority(group.filter(isTrusted))) ?? [];
+    return (
+      groups.find((group) => this.isMajority(group.filter(isTrusted)) && this.newcomers.hasEstablished(group, check)) ??
+      []
+    );
   }
 
   private isMajority(group: readonly NodeId[]): boolean {

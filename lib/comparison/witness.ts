@@ -1,4 +1,4 @@
-import type { Comparable } from "../base/comparable.js";
+import { type Comparable, NotYetComparable } from "../base/comparable.js";
 import { messageOf } from "../base/errors.js";
 import { type DigestCache, digestOf } from "../codec/digest.js";
 import { parsePattern } from "../codec/path.js";
@@ -31,7 +31,9 @@ export class Witness {
 
   constructor(
     private readonly context: Context,
-    private readonly standing: () => Pick<CheckAnswer, "isOutvoted" | "isReplayChanged">,
+    private readonly standing: () => Pick<CheckAnswer, "isOutvoted" | "isReplayChanged" | "isNew" | "differedThrough">,
+    /** Called at each check whose sample fails for a reason that may last. */
+    private readonly onIncomparable: (reason: string) => void,
   ) {}
 
   /** @param index where the state machine stands during this call; null if it has missed the check. */
@@ -122,7 +124,9 @@ export class Witness {
       return { kind: "digest", digest, scope, next };
     } catch (error) {
       effort.workMs = Math.max(effort.workMs, Math.min(clock.now() - startedAt, BUSY_NOTICE_MS));
-      return { kind: "incomparable", reason: shortened(messageOf(error)) };
+      const reason = shortened(messageOf(error));
+      if (!(error instanceof NotYetComparable)) this.onIncomparable(reason);
+      return { kind: "incomparable", reason };
     }
   }
 

@@ -419,6 +419,22 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly equalIndex: LogIndex;
     readonly isReplay: boolean;
   };
+  /**
+   * This member can't show its state to a check, so a difference would go unnoticed. It reports this once in each run.
+   * `compare: false` turns the checks off.
+   */
+  StateNotCompared: { readonly reason: string };
+  /** This member has begun a backup through the entry at `index`, although its state may be wrong. */
+  BackupInDoubt: {
+    readonly index: LogIndex;
+    /** Says why the state is in doubt. */
+    readonly message: string;
+  };
+  /**
+   * The reducer has read `now` for the action at `index`, and has got 0, because the action was logged before the store
+   * had `context: true`. A member reports this once in each run, unless its replay has led to the same state as before.
+   */
+  ActionLacksTime: { readonly index: LogIndex };
   /** The entry at `index` has changed the state by the migration `version`. */
   StateMigrated: { readonly version: number; readonly index: LogIndex };
   /**
@@ -550,6 +566,8 @@ export interface Comparison {
   readonly changedReplays: readonly NodeId[];
   /** The members that the latest check has not covered, each with the reason. */
   readonly unchecked: Readonly<Record<NodeId, string>>;
+  /** True if this node has `compare: { strict: true }`; otherwise missing. */
+  readonly isStrict?: boolean;
 }
 
 /** Where members differ. It has no values. */

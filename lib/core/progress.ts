@@ -140,6 +140,8 @@ interface ReceivingSnapshot {
   readonly type: "snapshot";
   /** The last entry in the snapshot. */
   readonly through: LogIndex;
+  /** True if the peer has the entries, and needs the state. Only the end of the transfer then ends this state. */
+  readonly replacesState?: boolean;
 }
 
 /** The appends that the peer has not acknowledged, oldest first. The caller limits their number and total size. */

@@ -1,6 +1,6 @@
 import { applicableIndex, applyCommitted, handleApplied } from "./commit.js";
 import { handleCommitHint } from "./commit-hints.js";
-import { type Configuration, isOnlyVoter, type Membership, type Versions } from "./configuration.js";
+import { type Configuration, isOnlyVoter, isVoter, type Membership, type Versions } from "./configuration.js";
 import {
   checkElectionTimeout,
   countOwnVote,
@@ -42,6 +42,7 @@ import {
   handleConnection,
   handleEntriesRead,
   handleHeartbeatReply,
+  handleReplaceState,
 } from "./replication.js";
 import { becomeFollower, setLeader } from "./roles.js";
 import {
@@ -54,6 +55,7 @@ import {
   handleSnapshotSaved,
   handleSnapshotSendEnded,
   handleSnapshotStaged,
+  lacksSnapshot,
 } from "./snapshot.js";
 import { type CoreStatus, plainLogId, type RaftState, restore, type Restored, statusOf } from "./state.js";
 import { isFromStranger, noteConnection } from "./strangers.js";
@@ -217,6 +219,22 @@ export class RaftCore {
     return this.#raft.restoring;
   }
 
+  /**
+   * True if this server would install a snapshot with this last entry.
+   * @internal
+   */
+  lacksSnapshot(last: LogId): boolean {
+    return lacksSnapshot(this.#raft, last);
+  }
+
+  /**
+   * True if the configuration in force gives this server's data a vote.
+   * @internal
+   */
+  get hasVote(): boolean {
+    return isVoter(this.#raft.configuration, this.id, this.#raft.incarnation);
+  }
+
   /** The configuration in force. Each new configuration is a new object. */
   get configuration(): Configuration {
     return this.#raft.configuration;
@@ -350,6 +368,11 @@ function step(raft: RaftState, input: Input): void {
       return handleSnapshotSendEnded(raft, input);
     case "compact":
       return handleCompact(raft, input.through);
+    case "replaceState":
+      return handleReplaceState(raft, input.peer);
+    case "wantsState":
+      raft.wantsState = input.isWanted;
+      return;
     case "emptyPeers":
       raft.doEmptyPeersNeedSnapshots = input.needSnapshots;
       return;

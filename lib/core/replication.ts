@@ -206,6 +206,15 @@ function sendSnapshot(raft: RaftState, peer: PeerProgress): void {
   raft.outbox.snapshotSends.push({ peer: peer.id });
 }
 
+/** See `ReplaceStateInput`. */
+export function handleReplaceState(raft: RaftState, id: NodeId): void {
+  const peer = raft.leadership?.peers.get(id);
+  if (peer?.state.type !== "replicate") return;
+  peer.sentSnapshot = raft.appliedIndex;
+  enterState(raft, peer, { type: "snapshot", through: peer.match, replacesState: true });
+  raft.outbox.snapshotSends.push({ peer: id, atLeast: peer.next - 1 });
+}
+
 /** Emits an event if the peer's progress changed since the last event. */
 export function reportProgress(raft: RaftState, peer: PeerProgress): void {
   const { match, next, inFlight, reported } = peer;
@@ -301,7 +310,8 @@ export function acknowledge(raft: RaftState, leadership: LeaderState, peer: Peer
   if (peer.acknowledge(matched)) leadership.isCommitDue = true;
   const { state } = peer;
   if (state.type === "probe" && matched === peer.match) replicate(raft, peer, state.waitsFor);
-  else if (state.type === "snapshot" && peer.match >= state.through) replicate(raft, peer, null);
+  else if (state.type === "snapshot" && peer.match >= state.through && state.replacesState !== true)
+    replicate(raft, peer, null);
 }
 
 /** Sends a peer the old entries that storage has read for it. */

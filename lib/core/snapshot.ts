@@ -60,9 +60,18 @@ export function handleInstallSnapshot(raft: RaftState, from: NodeId, chunk: Inst
   const { last } = chunk.snapshot;
   if (last.index <= raft.commitIndex) checkLeaderCompleteness(raft, from, last.index, last.term);
   if (raft.restoring === null && raft.log.termAt(last.index) === last.term) advanceCommit(raft, last.index);
-  if (last.index <= raft.commitIndex)
+  if (!lacksSnapshot(raft, last))
     replyInstalled(raft, from, chunk.snapshot, Math.min(raft.commitIndex, raft.durability.persistedIndex));
   else raft.outbox.snapshotChunks.push({ from, chunk });
+}
+
+/**
+ * True if this server would install the snapshot. One that wants the leader's state takes it in place of entries that it
+ * has. That loses no acknowledged entry as long as the snapshot covers the whole log.
+ */
+export function lacksSnapshot(raft: RaftState, last: LogId): boolean {
+  if (last.index > raft.commitIndex) return true;
+  return raft.wantsState && raft.role.type === "follower" && last.index === raft.log.last.index;
 }
 
 /**
@@ -74,7 +83,7 @@ export function handleSnapshotStaged(raft: RaftState, last: LogId): void {
   // have acknowledged these entries, so the snapshot must not replace the log. Commit through the snapshot's last entry
   // instead, which is safe because a snapshot covers only committed entries.
   if (raft.log.termAt(last.index) === last.term) advanceCommit(raft, last.index);
-  if (last.index > raft.commitIndex) raft.restoring = last;
+  if (lacksSnapshot(raft, last)) raft.restoring = last;
 }
 
 /** Resumes normal work, because the leader's snapshot will not be installed. */
@@ -90,9 +99,11 @@ export function handleSnapshotInstalled(raft: RaftState, snapshot: SnapshotMeta)
   const { configurationIndex } = snapshot;
   const configuration = withMove(snapshot.configuration, raft.move);
   const last = plainLogId(snapshot.last);
+  const wasAwaited = raft.restoring?.index === last.index;
   // Leave `restoring` set if it already refers to a newer snapshot.
   if (raft.restoring !== null && raft.restoring.index <= last.index) raft.restoring = null;
-  if (last.index <= raft.commitIndex) return;
+  if (last.index <= raft.commitIndex && !wasAwaited) return;
+  raft.wantsState = false;
   const role = visibleRole(raft);
   raft.snapshot = snapshot;
   raft.log.restart(last);

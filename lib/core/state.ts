@@ -100,6 +100,8 @@ export class RaftState {
   isStorageFull = false;
   /** See `EmptyPeersInput`. */
   doEmptyPeersNeedSnapshots = false;
+  /** See `WantsStateInput`. */
+  wantsState = false;
   readonly fitness = new Fitness();
   /** Counts election timeouts while elections are paused. Reset when this server hears from a leader. */
   pausedTimeouts = 0;

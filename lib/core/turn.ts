@@ -27,6 +27,8 @@ export type Input =
   | SnapshotSendEndedInput
   | CompactInput
   | EmptyPeersInput
+  | ReplaceStateInput
+  | WantsStateInput
   | ChangeMembershipInput
   | WithdrawChangeInput
   | VersionReportInput
@@ -172,6 +174,21 @@ export interface CompactInput {
 export interface EmptyPeersInput {
   readonly type: "emptyPeers";
   readonly needSnapshots: boolean;
+}
+
+/**
+ * Makes a leader send a snapshot to a peer that lacks no entry, because the peer's state is wrong. The peer gets no
+ * entries meanwhile. It installs the snapshot only after a `WantsStateInput`.
+ */
+export interface ReplaceStateInput {
+  readonly type: "replaceState";
+  readonly peer: NodeId;
+}
+
+/** Says whether this server installs the next snapshot that covers its whole log, even if it has all those entries. */
+export interface WantsStateInput {
+  readonly type: "wantsState";
+  readonly isWanted: boolean;
 }
 
 /** Changes the cluster's membership. This turn or a later one answers with a `MembershipOutcome`. */
@@ -356,6 +373,8 @@ export interface LogRead {
 /** Asks the node to send the latest snapshot to a peer, because the entries that the peer needs are compacted away. */
 export interface SnapshotSend {
   readonly peer: NodeId;
+  /** After a `ReplaceStateInput`: the last entry that the peer may have. The snapshot must cover it. */
+  readonly atLeast?: LogIndex;
 }
 
 /** A chunk of a snapshot from the current leader. */

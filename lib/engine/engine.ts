@@ -187,9 +187,12 @@ export class Engine {
     this.snapshots = new SnapshotKeeper(node, this.applier, resolved.snapshotPolicy, checkpoints);
     this.copies = checkpoints && new Copies(node, this.snapshots, checkpoints, 2 * electionTimeoutMaxMs);
     this.repairs = new Repairs(node, this.snapshots);
-    this.exports = new SnapshotExports(node, this.snapshots, this.repairs, this.copies);
+    this.exports = new SnapshotExports(node, this.snapshots, this.repairs, this.copies, () => this.sources.isInDoubt);
     this.sender = new SnapshotSender(node, this.repairs, electionTimeoutMaxMs, this.copies);
-    this.receiver = new SnapshotReceiver(node, this.applier, this.snapshots, (copy) => this.copies?.noteReceived(copy));
+    this.receiver = new SnapshotReceiver(node, this.applier, this.snapshots, (snapshot) => {
+      this.copies?.noteReceived(snapshot);
+      this.comparison.endNewness();
+    });
     this.sources = new SnapshotSources(node, resolved, this.snapshots, this.sender, this.admin);
     const { applier, calls, snapshots: keeper, sources } = this;
     const { inspector = null, note } = options;
@@ -439,7 +442,7 @@ export class Engine {
       this.sources.cancelAll();
       this.sender.cancelAll();
     }
-    for (const { peer } of output.snapshotSends) this.sources.send(peer);
+    for (const { peer, atLeast } of output.snapshotSends) this.sources.send(peer, atLeast);
     for (const chunk of output.snapshotChunks) this.receiver.handleChunk(chunk);
     this.receiver.afterTurn();
     this.calls.setInstalling(now - this.receiver.startedAt > PATIENCE_MS);

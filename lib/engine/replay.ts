@@ -11,7 +11,7 @@ import type { LogIndex } from "../core/entry.js";
 import { dueJump } from "../core/index-jump.js";
 import type { Recall } from "../events/internals.js";
 import { Applier, type PendingSlice, restoreMachine } from "./applier.js";
-import { type Note, parseNote } from "./comparison/note.js";
+import { NO_NOTE, type Note, parseNote } from "./comparison/note.js";
 import type { Inspector } from "./comparison/port.js";
 import type { NodeContext } from "./context.js";
 import { checkpointOf, neededResultsAfter } from "./databases/checkpoints.js";
@@ -52,7 +52,7 @@ export class Replay {
   hasThrown = false;
 
   /** What the previous run remembers of its checks. */
-  note: Note = { digest: null, isOutvoted: false };
+  note: Note = NO_NOTE;
 
   /** Null until the comparison has got `note`. Rejects if it refuses the start. */
   private resuming: Promise<void> | null = null;

@@ -1,4 +1,4 @@
-import type { NodeId } from "../core/entry.js";
+import type { LogIndex, NodeId } from "../core/entry.js";
 import type { Comparison, Difference, EventBodies } from "../core/events.js";
 
 /** One sentence, such as "the states differ at state.total: a, b against c; outvoted: c". */
@@ -26,6 +26,17 @@ export function describeDifference(event: EventBodies["StatesDiffer"], node: Nod
     );
   const since = equalIndex > 0 ? `; they were equal at entry ${equalIndex}` : "";
   return `the members' states differ ${placeOf(event)} (entry ${index}${since}). They run different code, or code that is not deterministic; \`rxraft compare\` shows the values`;
+}
+
+export function describeNotCompared(reason: string): string {
+  return `this member's state is not compared with the others', so a difference would go unnoticed: ${reason}. To do without the checks, give the node \`compare: false\``;
+}
+
+export function describeLackOfTime(index: LogIndex): string {
+  return (
+    `the reducer has got 0 as \`now\` for entry ${index}, which was logged without \`context: true\`, so stored times may be of 1970. ` +
+    "Put the old code back and restart. Then take a snapshot before you change the code, or keep the old reducer as `before` of a migration"
+  );
 }
 
 export function placeOf({ path, groups }: Pick<Difference, "path" | "groups">): string {

@@ -9,6 +9,7 @@ import { reduceLeadership } from "./metrics-rules.js";
 import type { Leadership, RaftMetrics } from "./metrics.js";
 import type { ObservedNode } from "./operators.js";
 import type { EventStream } from "./stream.js";
+import { isBarred } from "./verdict.js";
 
 /** This node's leadership while `whileLeader` runs a job. */
 export interface ActiveLeadership {
@@ -121,10 +122,10 @@ function recordedLeadership({ events, metrics }: ObservedNode): Observable<Leade
  * terms. A job that started sooner would see stale state, and could repeat finished work.
  */
 function readyLeadership(
-  metrics: Pick<RaftMetrics, "leadership" | "applied" | "isOutdated" | "unfitReason">,
+  metrics: Pick<RaftMetrics, "leadership" | "applied" | "isOutdated" | "nodeId" | "comparison" | "unfitReason">,
 ): Leadership | null {
-  const { leadership, applied, isOutdated, unfitReason } = metrics;
+  const { leadership, applied, isOutdated } = metrics;
   if (leadership === null || !leadership.established || !leadership.leaseValid) return null;
-  if (unfitReason === "outvoted") return null;
+  if (isBarred(metrics)) return null;
   return !isOutdated && applied.index >= leadership.noopIndex - 1 ? leadership : null;
 }

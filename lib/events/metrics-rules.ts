@@ -97,6 +97,9 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodi
   },
   /** `ComparisonChanged` has the difference, too. */
   StatesDiffer: changesNothing,
+  StateNotCompared: changesNothing,
+  BackupInDoubt: changesNothing,
+  ActionLacksTime: changesNothing,
   StateMigrated: changesNothing,
   MigrationFailed: changesNothing,
   TimersNotMigrated: changesNothing,

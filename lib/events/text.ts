@@ -3,7 +3,7 @@ import { printable } from "../base/printable.js";
 import { type Configuration, isJoint } from "../core/configuration.js";
 import type { EventOf, EventType, RaftEvent, Role, UnfitReason } from "../core/events.js";
 import { APPLICATION_KINDS } from "./application-text.js";
-import { describeComparison, describeDifference } from "./comparison-text.js";
+import { describeComparison, describeDifference, describeLackOfTime, describeNotCompared } from "./comparison-text.js";
 import { type Kind, ms, some, warnIf } from "./words.js";
 
 /**
@@ -277,6 +277,9 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   // — Comparison of the members' states —
   ComparisonChanged: ["debug", (e) => describeComparison(e.comparison)],
   StatesDiffer: ["error", (e, node) => describeDifference(e, node)],
+  StateNotCompared: ["warn", (e) => describeNotCompared(e.reason)],
+  BackupInDoubt: ["warn", (e) => e.message],
+  ActionLacksTime: ["warn", (e) => describeLackOfTime(e.index)],
   StateMigrated: ["info", (e, node) => `${node} migrated its state to version ${e.version} at entry ${e.index}`],
   MigrationFailed: [(e) => (e.reason === "timedOut" ? "warn" : "error"), (e) => e.message],
   TimersNotMigrated: ["warn", (e) => e.message],

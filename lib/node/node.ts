@@ -290,10 +290,12 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     const limits = limitsOf("exportSnapshot", options, SNAPSHOT_TIMEOUT_MS, this.clock, READ_OPTIONS);
     await this.read(NO_QUERY as Q, options);
     const opening = openExport(async (step) => this.running().ask({ type: "snapshot", step }, undefined));
-    return within(opening, limits, this.clock, slowSnapshot).catch((error: unknown) => {
+    const snapshot = await within(opening, limits, this.clock, slowSnapshot).catch((error: unknown) => {
       opening.then((late) => closeChunks(late.chunks)).catch(() => undefined); // the caller has its error
       throw error;
     });
+    this.comparer?.noteBackup(snapshot.meta.last.index);
+    return snapshot;
   }
 
   compactLog(through: LogIndex): void {

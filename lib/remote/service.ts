@@ -9,6 +9,7 @@ import { Tally } from "../coordination/tally.js";
 import { reportDenial } from "../events/denials.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
 import { internalsOf } from "../events/internals.js";
+import { isBarred } from "../events/verdict.js";
 import type { Question } from "../store/queries/question.js";
 import type { ReplicatedStore } from "../store/store.js";
 import { ActionRate } from "./action-rate.js";
@@ -310,7 +311,7 @@ export class StoreService {
     const { metrics } = this.desk.node;
     const { leaderId, isOutdated, unfitReason } = metrics.value;
     if (isOutdated) return "the member needs a newer version of the application";
-    if (unfitReason === "outvoted") return "the member's state differs from the majority's";
+    if (isBarred(metrics.value)) return "the member's state differs from the majority's";
     if (unfitReason === "damaged") return "the member's database is damaged";
     if (leaderId !== null) {
       this.leaderless.to = -Infinity;

@@ -12,6 +12,7 @@ import {
 } from "rxjs";
 import { DivergedError, OverloadedError } from "../base/errors.js";
 import { NO_QUERY } from "../engine/calls/reads.js";
+import { describeDoubt, isOutvoted } from "../events/verdict.js";
 import { type Exchange, HttpProblem, problemOf } from "../ops/exchange.js";
 import type { Outgoing } from "../ops/messages.js";
 import { badLastEventId, beginEvents, endNow, StreamPool } from "../ops/stream-pool.js";
@@ -99,17 +100,26 @@ export class Watches {
       const { history } = this.machine;
       const timeoutMs = Math.max(1, Math.ceil(deadline - performance.now()));
       await node.read(NO_QUERY as never, { timeoutMs, signal: gone });
+      this.#requireTrusted();
       if (history === this.machine.history) return history;
     }
   }
 
   async #checkContact(): Promise<void> {
     const { node, limits } = this.service;
+    this.#requireTrusted();
     try {
       await node.read(NO_QUERY as never, { timeoutMs: limits.callTimeoutMs });
     } catch (error) {
       if (!(error instanceof OverloadedError)) throw error; // watchers that connect again would add to the load
     }
+  }
+
+  /** A watcher keeps what it has got. A wrong value would stay in its copy after this node has been repaired. */
+  #requireTrusted(): void {
+    const metrics = this.service.node.metrics.value;
+    if (isOutvoted(metrics))
+      throw new DivergedError(`${describeDoubt(metrics.nodeId, "outvoted")}; watch another node`);
   }
 
   #serve(watch: Watch, exchange: Exchange): void {

@@ -44,6 +44,8 @@ export interface Occasion {
 
 /** Calls a reducer with its context. */
 export class Contexts<A> {
+  /** See `Steward.timelessAt`. */
+  timelessAt: LogIndex = 0;
   private readonly codec = defaultCommandCodec<A>();
   /** `payer` is the user whose share the new timers take. Null while no reducer runs. */
   private running: { readonly occasion: Occasion; readonly index: LogIndex; readonly payer: string } | null = null;
@@ -58,8 +60,10 @@ export class Contexts<A> {
     const { random } = this;
     const { at, whenGone, cancel } = this.timerCalls;
     this.running = { occasion, index, payer };
+    const context = { now, user, client: client?.id ?? 0, random, at, whenGone, cancel };
+    if (now === 0) Object.defineProperty(context, "now", { get: () => this.noteTimeless(index) });
     try {
-      return this.timers.attempt(() => work({ now, user, client: client?.id ?? 0, random, at, whenGone, cancel }));
+      return this.timers.attempt(() => work(context));
     } finally {
       this.running = null;
     }
@@ -72,6 +76,11 @@ export class Contexts<A> {
   /** Call it before a replay. */
   reset(): void {
     this.drawn = { index: 0, count: 0 };
+  }
+
+  private noteTimeless(index: LogIndex): 0 {
+    this.timelessAt = index;
+    return 0;
   }
 
   private readonly random = (): number => {

@@ -2,11 +2,15 @@ import type { Observable } from "rxjs";
 import { diagnoseMetrics } from "../events/diagnosis.js";
 import { internalsOf } from "../events/internals.js";
 import type { RaftMetrics } from "../events/metrics.js";
+import { describeDoubt, isBarred } from "../events/verdict.js";
 import type { Connection } from "./interface.js";
 
 /** The `connection` of a member's store. */
-export function connectionOf(metrics: Pick<RaftMetrics, "runningState" | "leaderId" | "isOutdated">): Connection {
-  return metrics.runningState === "running" && metrics.leaderId !== null && !metrics.isOutdated ? "live" : "stale";
+export function connectionOf(
+  metrics: Pick<RaftMetrics, "runningState" | "leaderId" | "isOutdated" | "nodeId" | "comparison" | "unfitReason">,
+): Connection {
+  const { runningState, leaderId, isOutdated } = metrics;
+  return runningState === "running" && leaderId !== null && !isOutdated && !isBarred(metrics) ? "live" : "stale";
 }
 
 /** Publishes `ConnectionChanged` after each turn that changes it, until the node ends. */
@@ -20,7 +24,10 @@ export function reportConnection(metrics: Observable<unknown>): void {
     if (connection === fold.current.application.connection) return;
     const { nodeId, isOutdated } = fold.current;
     const member = connection === "live" ? nodeId : null;
-    const problem = (): string => (isOutdated ? "the node needs a newer version" : diagnoseMetrics(fold.snapshot()));
+    const problem = (): string => {
+      if (isOutdated) return "the node needs a newer version";
+      return isBarred(fold.current) ? describeDoubt(nodeId, "outvoted") : diagnoseMetrics(fold.snapshot());
+    };
     const reason = member !== null ? null : isClosing ? "the node has ended" : problem();
     stream.tell([{ type: "ConnectionChanged", connection, member, reason }]);
   };

@@ -6,7 +6,7 @@ import { limitsOf } from "../base/limits.js";
 import { type Clock, type Codec, systemClock } from "../base/ports.js";
 import { requireDesk } from "../coordination/desk.js";
 import type { Lock, LockOptions } from "../coordination/lock.js";
-import { Locker } from "../coordination/locker.js";
+import type { Locker } from "../coordination/locker.js";
 import { secureRandom, type Surroundings } from "../coordination/surroundings.js";
 import { membersOf } from "../core/configuration.js";
 import type { LogIndex, Term } from "../core/entry.js";
@@ -19,6 +19,7 @@ import type { RaftNode } from "../node/raft-node.js";
 import type { Shown } from "./evolution/shown-state.js";
 import type { Connection, Dispatched, DispatchOptions, Store, StoreMetrics } from "./interface.js";
 import { connectionOf, reportConnection } from "./member-connection.js";
+import { MemberLocker } from "./member-locker.js";
 import type { AnswerOf, ArgumentOf, LiveAnswer, NoQueries, Queries, Querying } from "./queries/interface.js";
 import { MemberQueries } from "./queries/member-queries.js";
 import { QueryRunner } from "./queries/runner.js";
@@ -287,7 +288,14 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     const desk = requireDesk(this.metrics);
     const coordinator = desk.coordinatorOf({ user: "", owner: this.node.id });
     const { failures, stream } = internalsOf(this.metrics) ?? {};
-    const locker = new Locker(() => coordinator, { clock, random }, requestTimeoutMs, failures, stream?.outbox);
+    const locker = new MemberLocker(
+      stream,
+      () => coordinator,
+      { clock, random },
+      requestTimeoutMs,
+      failures,
+      stream?.outbox,
+    );
     desk.lifetime.add(() => void locker.stop(new StoppedError("stopped"), false));
     return (this.madeLocker = locker);
   }

@@ -98,6 +98,10 @@ export function inputText(input: Input): string {
       return `${input.from} has committed entry ${input.committed.index} of term ${input.committed.term}`;
     case "foreignPeer":
       return `${input.peer} answers from another history`;
+    case "replaceState":
+      return `replace the state of ${input.peer}`;
+    case "wantsState":
+      return input.isWanted ? "wants the leader's state" : "keeps its state";
     case "emptyPeers":
       return `empty peers get ${input.needSnapshots ? "a snapshot" : "the log"}`;
     case "halt":

@@ -1,3 +1,6 @@
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import type { Committed } from "../../lib/base/ports.js";
 import type { Compared } from "../../lib/events/internals.js";
 import { waitFor } from "../../lib/index.js";
@@ -52,6 +55,23 @@ describe("the key-value service with 2,500 keys, which are several pages", () =>
     const { index } = await propose(put("K3400", KEPT));
     const { comparison } = await waitFor(cluster.server("c").node, (m) => (m.comparison?.equalIndex ?? 0) >= index);
     expect(comparison).toMatchObject({ verdict: "equal", difference: null, outvoted: [] });
+  });
+
+  it("takes the backup of an outvoted leader from another member, and refuses watches there", async () => {
+    await propose(put("K1000", CHANGED));
+    const { node } = cluster.server("c");
+    await compare();
+    await waitFor(node, (m) => m.comparison?.outvoted.length === 1);
+    if (node.metrics.value.leaderId !== "c") await node.transferLeadership("c");
+    await waitFor(node, (m) => m.leadership?.established === true);
+    const folder = await mkdtemp(join(tmpdir(), "rxraft-backup-"));
+    const { code, out } = await command
+      .run("backup", [join(folder, "x.backup")], [cluster.url("c")], { json: true })
+      .finally(() => rm(folder, { recursive: true }));
+    expect([code, JSON.parse(out)]).toMatchObject([0, { node: expect.stringMatching(/^[ab]$/) }]);
+    const watch = await fetch(`${cluster.url("c")}/kv?watch`);
+    expect([watch.status, await watch.text()]).toEqual([503, expect.stringContaining("diverged")]);
+    await propose(put("K1000", KEPT));
   });
 
   it("shows a value that is text as text", async () => {

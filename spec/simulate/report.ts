@@ -118,6 +118,7 @@ export function coverageOf(counts: SimulationCounts): Coverage {
     // Simulated disks rot only while their node is down, and have no size. spec/engine/snapshots/repairs.spec.ts and
     // spec/node/disk-use.spec.ts cover the rest.
     // `InitialIgnored` would be a false alarm, which fails the run. spec/store/evolution covers it, and `TimersNotMigrated`.
+    // Simulated states can be compared, have their times, and get no backup while in doubt. See spec/comparison.
     // Simulated clients have the rights that they need, and no schedule rests for a minute. spec/events covers both.
     // Only `plan.endsWithMistake` restores a node, or is sure to delay an election. spec/testing/mistakes.spec.ts sets it.
     // No simulated node saves a backup to a file. spec/cli/backup.spec.ts covers that.
@@ -134,6 +135,9 @@ export function coverageOf(counts: SimulationCounts): Coverage {
           "HistoryConflictChanged",
           "InitialIgnored",
           "TimersNotMigrated",
+          "StateNotCompared",
+          "BackupInDoubt",
+          "ActionLacksTime",
           "ChangeoverDelayed",
           "ChangedOver",
           "TransactionDiverged",

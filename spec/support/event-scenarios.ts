@@ -1,4 +1,5 @@
 import type { ReducerContext } from "../../lib/store/context.js";
+import { closeChunks } from "../../lib/base/chunks.js";
 import { OutdatedError } from "../../lib/base/errors.js";
 import { configurationOf, encodeConfiguration } from "../../lib/core/configuration.js";
 import type { RaftEvent } from "../../lib/core/events.js";
@@ -320,6 +321,21 @@ export const EVENT_SCENARIOS = {
     await cluster.settle();
     await cluster.start("c", { initial: 0, reducer: (sum: number, n: number) => sum + 2 * n });
     await cluster.dispatch(1);
+    await cluster.settle();
+    return cluster.stopAndCollect();
+  },
+
+  "a reducer gets the context too late, a backup is taken, and `comparable` throws": async () => {
+    const cluster = await RolloutCluster.started({ initial: 1, reducer: (n: number) => n }, {}, ["a"]);
+    await cluster.dispatch(1);
+    await cluster.settle();
+    const reducer = (_n: number, _action: number, context?: { now: number }) => context?.now;
+    const { node } = await cluster.start("a", { initial: 1, context: true, reducer });
+    await closeChunks((await cluster.run(node.exportSnapshot())).chunks);
+    const comparable = () => {
+      throw new Error("no page");
+    };
+    await cluster.start("a", { initial: 1, reducer: (n: number) => n, comparable });
     await cluster.settle();
     return cluster.stopAndCollect();
   },

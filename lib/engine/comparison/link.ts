@@ -9,7 +9,7 @@ import type { SnapshotKeeper } from "../snapshots/keeper.js";
 import type { TurnLoop } from "../turn-loop.js";
 import { type Note, noteText } from "./note.js";
 import type { ComparisonOrder, Inspector, Standing } from "./port.js";
-import type { SnapshotSources } from "./sources.js";
+import { NO_STANDING, type SnapshotSources } from "./sources.js";
 
 /**
  * A message travels as a forwarded `admin` call, which every transport carries. All have this id, which no call has. So
@@ -30,7 +30,7 @@ export function isAboutComparison(message: ForwardRequest | ForwardReply): boole
 interface LinkParts {
   /** Null if the state machine can't be compared. */
   readonly inspector: Inspector | null;
-  readonly loop: Pick<TurnLoop, "finish" | "report">;
+  readonly loop: Pick<TurnLoop, "enqueue" | "finish" | "report">;
   readonly applier: Applier;
   readonly calls: ClientCalls;
   readonly keeper: Pick<SnapshotKeeper, "applied">;
@@ -51,6 +51,9 @@ export class ComparisonLink {
   /** `note` as storage keeps it. */
   noteText: string | undefined;
   private isDamaged = false;
+  /** True until a node that has started without data gets its first entries. */
+  private isEmpty: boolean;
+  private wantsState = false;
   private hold: { readonly term: Term; readonly cancel: () => void } | null = null;
 
   constructor(
@@ -59,7 +62,8 @@ export class ComparisonLink {
     private note: Note,
   ) {
     this.noteText = noteText(note);
-    parts.sources.follow({ isOutvoted: note.isOutvoted, majority: [], doStatesDiffer: false, needsSnapshot: false });
+    this.isEmpty = parts.inspector !== null && node.core.lastIndex === 0;
+    parts.sources.follow({ ...NO_STANDING, isOutvoted: note.isOutvoted });
     this.refuseCallsIfUnfit();
   }
 
@@ -86,6 +90,12 @@ export class ComparisonLink {
         return this.remember({ ...this.note, digest: order.digest });
       case "standing":
         return this.follow(order.standing);
+      case "newState":
+        return order.isConfirmed ? this.endNewness() : this.wantState(this.note.isNew);
+      case "replaceState":
+        return this.parts.sources.replaceState(order.peer);
+      case "handOver":
+        return this.parts.sources.handOver(order.to);
       case "damage":
         this.isDamaged = order.isDamaged;
         return this.parts.onNote();
@@ -111,6 +121,16 @@ export class ComparisonLink {
   settle(): void {
     const { core } = this.node;
     if (this.hold !== null && !(core.isLeader && core.term === this.hold.term)) this.release(null);
+    if (!this.isEmpty || core.lastIndex === 0) return;
+    this.isEmpty = false;
+    // Only a founder has a vote from its first entry on.
+    if (!core.hasVote && core.snapshot === null) this.remember({ ...this.note, isNew: true });
+  }
+
+  /** Called when this member has the state of another one, or the same. */
+  endNewness(): void {
+    this.wantState(false);
+    this.remember({ ...this.note, isNew: false });
   }
 
   /** Lets the commands that are held back go on. */
@@ -124,6 +144,11 @@ export class ComparisonLink {
   /** Called when the node ends. Its calls end with it. */
   close(): void {
     this.hold?.cancel();
+  }
+
+  private wantState(isWanted: boolean): void {
+    if (isWanted !== this.wantsState) this.parts.loop.enqueue({ type: "wantsState", isWanted });
+    this.wantsState = isWanted;
   }
 
   private beginHold(ms: number): void {
@@ -149,7 +174,10 @@ export class ComparisonLink {
 
   private deliver(from: NodeId, index: LogIndex, payload: Uint8Array): void {
     const { applier, inspector, keeper } = this.parts;
-    const deliver = (at: LogIndex | null): void => inspector?.deliver({ from, payload, index: at });
+    const deliver = (at: LogIndex | null): void => {
+      const { isNew, differedThrough } = this.note;
+      inspector?.deliver({ from, payload, index: at, past: { isNew, differedThrough } });
+    };
     if (index === 0 || inspector === null) return deliver(null);
     const applied = keeper.applied.index;
     if (this.node.core.restoring !== null || index < Math.max(applied, applier.begunThrough)) deliver(null);
@@ -158,8 +186,9 @@ export class ComparisonLink {
   }
 
   private follow(standing: Standing): void {
-    this.parts.sources.follow(standing);
-    this.remember({ ...this.note, isOutvoted: standing.isOutvoted });
+    const differedThrough = Math.max(standing.differedThrough, this.note.differedThrough);
+    this.parts.sources.follow({ ...standing, differedThrough });
+    this.remember({ ...this.note, isOutvoted: standing.isOutvoted, differedThrough });
   }
 
   private remember(note: Note): void {

@@ -12,20 +12,33 @@ export interface SharedDigest {
 export interface Note {
   readonly digest: SharedDigest | null;
   readonly isOutvoted: boolean;
+  /** True if this member has joined a running cluster, and no check has confirmed the state that its replay gave. */
+  readonly isNew: boolean;
+  /** Members have differed, so a replay of the entries through this one may differ again; 0 if they never have. */
+  readonly differedThrough: LogIndex;
 }
 
-const VERSION = "1";
-const TEXT = new RegExp(`^${VERSION} ([01])(?: (\\d{1,16}) ([\\da-f]{16}) ([\\da-f]{16}))?$`);
+export const NO_NOTE: Note = Object.freeze({ digest: null, isOutvoted: false, isNew: false, differedThrough: 0 });
+
+/** Version 2 has `isNew` and `differedThrough` in front. A note that needs neither keeps version 1, which 0.2.0 reads. */
+const TEXT = /^(?:1|2 ([01]) (\d{1,16})) ([01])(?: (\d{1,16}) ([\da-f]{16}) ([\da-f]{16}))?$/;
 
 /** Returns undefined if there is nothing to remember. */
-export function noteText({ digest, isOutvoted }: Note): string | undefined {
-  if (digest === null) return isOutvoted ? `${VERSION} 1` : undefined;
-  return [VERSION, Number(isOutvoted), digest.index, digest.digest, digest.rules].join(" ");
+export function noteText({ digest, isOutvoted, isNew, differedThrough }: Note): string | undefined {
+  const head = isNew || differedThrough > 0 ? [2, Number(isNew), differedThrough] : [1];
+  if (digest === null && !isOutvoted && head.length === 1) return undefined;
+  const tail = digest === null ? [] : [digest.index, digest.digest, digest.rules];
+  return [...head, Number(isOutvoted), ...tail].join(" ");
 }
 
 /** Returns null for a missing note, and for one of a newer rxraft. The next check writes another. */
 export function parseNote(text: string | undefined): Note | null {
-  const [, outvoted, index, digest = "", rules = ""] = TEXT.exec(text ?? "") ?? [];
+  const [, isNew, differedThrough = "0", outvoted, index, digest = "", rules = ""] = TEXT.exec(text ?? "") ?? [];
   if (outvoted === undefined) return null;
-  return { isOutvoted: outvoted === "1", digest: index === undefined ? null : { index: Number(index), digest, rules } };
+  return {
+    digest: index === undefined ? null : { index: Number(index), digest, rules },
+    isOutvoted: outvoted === "1",
+    isNew: isNew === "1",
+    differedThrough: Number(differedThrough),
+  };
 }

@@ -23,11 +23,16 @@ export interface Delivery {
   readonly payload: Uint8Array;
   /** The index of a check, at which the state machine stands during the call. Null if it has missed it, or for no check. */
   readonly index: LogIndex | null;
+  /** What the engine remembers of this node. */
+  readonly past: Pick<Note, "isNew" | "differedThrough">;
 }
 
 type ReportedKind =
   | "ComparisonChanged"
   | "StatesDiffer"
+  | "StateNotCompared"
+  | "BackupInDoubt"
+  | "ActionLacksTime"
   | "StateMigrated"
   | "MigrationFailed"
   | "TimersNotMigrated"
@@ -52,6 +57,11 @@ export type ComparisonOrder =
   | { readonly type: "renewals"; readonly patterns: readonly CommandPattern[] }
   | { readonly type: "remember"; readonly digest: SharedDigest | null }
   | { readonly type: "standing"; readonly standing: Standing }
+  /** A check has confirmed the state of this new member, or has found that it needs the leader's. */
+  | { readonly type: "newState"; readonly isConfirmed: boolean }
+  /** Makes this leader send its state to a new member that has asked for it. */
+  | { readonly type: "replaceState"; readonly peer: NodeId }
+  | { readonly type: "handOver"; readonly to: NodeId }
   /** The state machine has met damage in its database, or has got a new one. */
   | { readonly type: "damage"; readonly isDamaged: boolean }
   | { readonly type: "report"; readonly event: Report };
@@ -61,7 +71,12 @@ export interface Standing {
   readonly isOutvoted: boolean;
   /** The members that have outvoted this one. */
   readonly majority: readonly NodeId[];
+  readonly isReplayChanged: boolean;
+  /** True if this member's state may be wrong, for whichever reason. */
+  readonly isInDoubt: boolean;
   readonly doStatesDiffer: boolean;
+  /** See `Note.differedThrough`; 0 if no verdict of this run has told of a difference. */
+  readonly differedThrough: LogIndex;
   /** True if `initial` is not in the log, so that only snapshots keep it from mattering. */
   readonly needsSnapshot: boolean;
 }

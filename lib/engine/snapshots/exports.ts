@@ -40,7 +40,8 @@ export async function openExport(ask: (step: ExportStep) => Promise<unknown>): P
 
 /**
  * Serves `exportSnapshot`. An export is read from a new snapshot on the disk, so that a slow reader holds no memory. If
- * that snapshot doesn't fit, the export comes straight from the state machine.
+ * that snapshot doesn't fit, the export comes straight from the state machine. So does a state that is in doubt: after
+ * a snapshot, a restart with the right code would no longer repair it.
  */
 export class SnapshotExports {
   private readonly opened = new Map<number, AsyncIterator<Uint8Array>>();
@@ -51,6 +52,7 @@ export class SnapshotExports {
     private readonly keeper: SnapshotKeeper,
     private readonly repairs: Repairs,
     private readonly copies: Copies | null,
+    private readonly isInDoubt: () => boolean,
   ) {}
 
   take(step: ExportStep): Promise<unknown> {
@@ -83,10 +85,10 @@ export class SnapshotExports {
     return null;
   }
 
-  /** Returns null if the disk has no space for a snapshot. */
+  /** Returns null if no snapshot can or may be stored. A database is never replayed, so its copy changes nothing. */
   private async fromDisk(): Promise<ExportedSnapshot | null> {
     const { core, storage } = this.node;
-    if (core.isStorageFull) return null;
+    if (core.isStorageFull || (this.copies === null && this.isInDoubt())) return null;
     const needed = this.keeper.applied.index;
     try {
       if (this.copies !== null) return await this.copies.export();
@@ -168,6 +170,6 @@ async function* exactly(bytes: number, chunks: AsyncIterable<Uint8Array>): Async
   if (left === 0) return;
   throw new StorageError(
     "exportSnapshot",
-    "the data disk is full, and two snapshots of the same state differ in length, so the state can't be streamed; free space on the data disk, or use another node",
+    "the data disk is full or the state is in doubt, and two snapshots of the same state differ in length, so the state can't be streamed; free space on the data disk, or use another node",
   );
 }

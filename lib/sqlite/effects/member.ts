@@ -15,6 +15,7 @@ import type { Delay } from "../../comparison/messages.js";
 import { requireDesk } from "../../coordination/desk.js";
 import type { LogIndex } from "../../core/entry.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
+import { isOutvoted } from "../../events/verdict.js";
 import { estimateBytes } from "../../store/pending-bytes.js";
 import { type Basis, isStale } from "../../store/sessions/basis.js";
 import { type Call, transactionIn } from "../entries.js";
@@ -216,7 +217,7 @@ export class DatabaseMember extends Member {
   /** A member with wrong rows would log wrong values. */
   private requireTrusted(): void {
     const { id } = this.parts.host.node;
-    if (this.internals.stream.fold.current.comparison?.outvoted.includes(id) !== true) return;
+    if (!isOutvoted(this.internals.stream.fold.current)) return;
     throw new DivergedError(
       `a majority has other rows than ${id}, so it runs no transaction; use another member, and replace this one`,
     );
