@@ -97,7 +97,7 @@ export class Witness {
       return { kind: "threw", reason: shortened(messageOf(error)) };
     }
     if (resolved.compare === null) return { kind: "incomparable", reason: "compare is false" };
-    return this.takeSample(comparable, request, index, effort);
+    return this.takeSample(comparable, request, index, effort, this.onIncomparable);
   }
 
   /** Takes the sample at once. Resolves with null if it is dropped before its digest is known. */
@@ -106,6 +106,7 @@ export class Witness {
     { from, ignore }: { readonly from: unknown; readonly ignore: readonly string[] },
     index: LogIndex,
     effort: Effort,
+    onIncomparable?: (reason: string) => void,
   ): Promise<CheckAnswer["page"] | null> {
     const { clock, codec, resolved, steward } = this.context;
     const startedAt = clock.now();
@@ -125,7 +126,7 @@ export class Witness {
     } catch (error) {
       effort.workMs = Math.max(effort.workMs, Math.min(clock.now() - startedAt, BUSY_NOTICE_MS));
       const reason = shortened(messageOf(error));
-      if (!(error instanceof NotYetComparable)) this.onIncomparable(reason);
+      if (!(error instanceof NotYetComparable)) onIncomparable?.(reason);
       return { kind: "incomparable", reason };
     }
   }

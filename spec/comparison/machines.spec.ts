@@ -85,7 +85,7 @@ describe.each(Object.entries(KINDS))("a state machine %s with `comparable`", (_,
       unchecked: { c: expect.stringContaining(reason) as string },
     });
     expect(await node.propose("more")).toMatchObject({ value: 6 });
-    expect(warnings).toEqual([]);
+    expect(warnings).toEqual([expect.stringContaining("c: this member's state is not compared")]);
     await cluster.stop();
   });
 });

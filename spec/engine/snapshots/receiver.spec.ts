@@ -11,7 +11,15 @@ const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resol
 
 /** A `SnapshotReceiver` with a fake core and a fake disk. The test sends the chunks in place of a leader. */
 class Bench {
-  readonly core = { lacksSnapshot(last: LogId): boolean { return last.index > this.commitIndex; }, term: 3, heardRound: 7, restoring: null as LogId | null, commitIndex: 4 };
+  readonly core = {
+    lacksSnapshot(last: LogId): boolean {
+      return last.index > this.commitIndex;
+    },
+    term: 3,
+    heardRound: 7,
+    restoring: null as LogId | null,
+    commitIndex: 4,
+  };
   readonly inputs: Input["type"][] = [];
   readonly progress: number[] = [];
   readonly faults: string[] = [];
