@@ -396,7 +396,7 @@ export class Comparer implements Inspector {
   }
 
   private reportIncomparable(reason: string): void {
-    if (this.wasIncomparable) return;
+    if (this.wasIncomparable || this.context.steward?.hasWork === true) return; // a migration may end the cause
     this.wasIncomparable = true;
     this.report({ type: "StateNotCompared", reason });
     this.warn("RXRAFT_NOT_COMPARED", `${this.context.resolved.core.id}: ${describeNotCompared(reason)}`);

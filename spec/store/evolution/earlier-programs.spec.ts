@@ -111,7 +111,8 @@ describe("a migration with a stateCodec", () => {
       await cluster.settle();
     }
     expect((cluster.states[0] as Table<number>).range()).toEqual([5, 1, 1]);
-    expect([cluster.comparisonOf("a")?.verdict, cluster.warnings]).toEqual(["equal", []]);
+    const ofTheMap = expect.stringContaining("its state is not plain data") as string;
+    expect([cluster.comparisonOf("a")?.verdict, cluster.warnings]).toEqual(["equal", [ofTheMap]]);
   });
 });
 
