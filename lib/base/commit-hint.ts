@@ -7,8 +7,14 @@ import type { ForwardReply, PeerMessage } from "./ports.js";
  */
 const HINT_ID = 3;
 
-export function commitHintOf({ index, term }: LogId): ForwardReply {
-  return { type: "forwardReply", id: HINT_ID, outcome: { ok: true, index, term, value: EMPTY_PAYLOAD } };
+export function commitHintOf({ index, term }: LogId, isAnswer = false): ForwardReply {
+  const value = isAnswer ? Uint8Array.of(1) : EMPTY_PAYLOAD;
+  return { type: "forwardReply", id: HINT_ID, outcome: { ok: true, index, term, value } };
+}
+
+/** True for a hint that answers another one. */
+export function isAnsweringHint(message: PeerMessage): boolean {
+  return message.type === "forwardReply" && message.outcome.ok && message.outcome.value.length > 0;
 }
 
 /** The committed entry that a hint names; null for any other message. */

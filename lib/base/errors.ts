@@ -118,7 +118,7 @@ export class ActionRefusedError extends RaftError {
     readonly reason: string,
     options?: ErrorOptions,
   ) {
-    super(`the action was refused: ${reason}`, options);
+    super(`the reducer refused the action: ${reason}`, options);
   }
 }
 

@@ -1,6 +1,7 @@
 import { printable } from "./printable.js";
 
-export type Warn = typeof warn;
+/** @param forEvents takes the place of a message that quotes the application's data, which events must not carry. */
+export type Warn = (code: `RXRAFT_${string}`, message: string, forEvents?: string) => void;
 
 /**
  * Tells the developer of something that must not go unseen, even if nobody listens to the events. A member reports an

@@ -155,7 +155,7 @@ class TransitionTail {
   }
 
   #noteGap({ after, through }: Gap): void {
-    this.context.notes.line(`the node doesn't have the transitions between the entries ${after} and ${through}`);
+    this.context.notes.line(`the node can't say whether the entries between ${after} and ${through} had transitions`);
   }
 }
 

@@ -23,6 +23,8 @@ type Plans = ReadonlyMap<string, (after: number) => number>;
 
 /** Events that wait until the node has published that the entry at `index` is applied. */
 interface Batch {
+  /** True if a member that catches up drops the events, because they change no table. */
+  readonly isOnlyNews?: boolean;
   readonly index: LogIndex;
   readonly events: readonly Report[];
   /** The first entry, and the sizes after the last. Only a batch that has more to tell than sizes has them. */
@@ -136,7 +138,8 @@ export class Journal {
   }
 
   /** What this member has missed is no news, so it is told like a snapshot. */
-  private newsOf({ index, events, facts }: Batch): readonly Report[] {
+  private newsOf({ index, events, facts, isOnlyNews }: Batch): readonly Report[] {
+    if (isOnlyNews === true && index <= this.catchUp.missedThrough) return [];
     if (facts === undefined || facts.first > this.catchUp.missedThrough) return events;
     return [{ type: "TablesCounted", index, isLoaded: true, ...facts.sizes }];
   }
@@ -144,7 +147,8 @@ export class Journal {
   /** The machine calls it after `noteBatch`, once it has the outcomes of that batch. */
   noteRefused(count: number): void {
     const index = this.lastIndex;
-    if (this.audience !== null) this.unpublished.push({ index, events: [{ type: "ActionsRefused", index, count }] });
+    if (this.audience !== null)
+      this.unpublished.push({ index, events: [{ type: "ActionsRefused", index, count }], isOnlyNews: true });
   }
 
   private noteFire(step: FireStep): void {

@@ -98,7 +98,7 @@ export function sentenceOf({ node, item, metrics }: Fact): string {
 
 /** Matches the fields that hold node ids. Does not apply to `RoleChanged`, whose `from` and `to` hold roles. */
 const ID_FIELD =
-  /^(nodeId|from|to|peer|member|learner|leaderId|previousLeaderId|votedFor|by|against|silent|members|disagreeing|heldBackBy|voters|votersOutgoing|learners)$/;
+  /^(nodeId|from|to|peer|member|learner|leaderId|previousLeaderId|votedFor|by|against|silent|members|disagreeing|heldBackBy|foreignPeers|voters|votersOutgoing|learners)$/;
 
 /** Returns a copy of the event with its node ids marked for highlighting (see `named`). */
 function withNamedNodes(event: RaftEvent, metrics: RaftMetrics | undefined): RaftEvent {

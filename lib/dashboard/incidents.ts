@@ -375,7 +375,7 @@ function warnings(frames: readonly Frame[], told: Told, findings: Findings): Inc
 function subjectOf(item: Item): string | undefined {
   if (item.type === "MemberLostData") return item.member;
   if (item.type === "TimersFired") return "the cluster";
-  if (item.type === "ErrorReported") return `${item.subject} ${item.reason}`;
+  if (item.type === "ErrorReported") return JSON.stringify([item.subject, item.reason]);
   if (item.type === "WarningRaised") return item.message;
   if (item.type === "SlotsOverdue") return JSON.stringify(item.slots[0]);
   return item.type === "JobEnded" ? item.name : undefined;

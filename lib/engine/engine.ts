@@ -8,7 +8,7 @@ import {
   socketAddressesOf,
   spaceOf,
 } from "../base/abilities.js";
-import { hintedCommit } from "../base/commit-hint.js";
+import { hintedCommit, isAnsweringHint } from "../base/commit-hint.js";
 import { databaseOf } from "../base/database.js";
 import { CorruptLogError, OutdatedError, StorageError } from "../base/errors.js";
 import type { Inbound, RecoveredState, Transport } from "../base/ports.js";
@@ -480,7 +480,7 @@ export class Engine {
   private receive({ from, message }: Inbound): void {
     if (message.type === "forwardRequest" || message.type === "forwardReply") {
       const hinted = hintedCommit(message);
-      if (hinted !== null) return this.hints.handle(from, message.history ?? 0, hinted);
+      if (hinted !== null) return this.hints.handle(from, message.history ?? 0, hinted, isAnsweringHint(message));
       if (isAboutVersions(message)) return this.upgrades.handle(from, message);
       if (isAboutComparison(message)) return this.comparison.handle(from, message);
       if (isAboutClocks(message)) return this.clocks.handle(from, message);

@@ -15,19 +15,20 @@ export class HintExchange {
   ) {}
 
   /** Called when the connection to `peer` has come up. */
-  tell(peer: NodeId): void {
+  tell(peer: NodeId, isAnswer = false): void {
     const { core, transport } = this.node;
-    if (core.history !== 0 && isMember(core.configuration, peer)) transport.send(peer, commitHintOf(this.ownHint()));
+    if (core.history !== 0 && isMember(core.configuration, peer))
+      transport.send(peer, commitHintOf(this.ownHint(), isAnswer));
   }
 
   /**
    * Answers a member that is behind, because it may have missed the hint of this node, whose own connection may also
-   * be down. Only one of two nodes is behind, so the exchange ends.
+   * be down. An answer gets no answer: under steady writes, every hint is behind when it arrives.
    */
-  handle(from: NodeId, history: Incarnation, committed: LogId): void {
+  handle(from: NodeId, history: Incarnation, committed: LogId, isAnswer: boolean): void {
     const { core } = this.node;
     if (history === 0 || history !== core.history || !isMember(core.configuration, from)) return;
-    if (committed.index < this.ownHint().index) return this.tell(from);
+    if (committed.index < this.ownHint().index && !isAnswer) return this.tell(from, true);
     if (committed.index <= core.commitIndex) return;
     const earlier = this.waiting.get(from);
     if (committed.index > (earlier?.index ?? 0)) this.waiting.set(from, committed);

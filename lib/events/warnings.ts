@@ -4,9 +4,9 @@ import { internalsOf } from "./internals.js";
 
 /** Returns a `warn` that also puts each warning into the stream of the node that owns `metrics`. */
 export function warnerOf(metrics: Observable<unknown>): Warn {
-  return (code, message) => {
+  return (code, message, forEvents = message) => {
     warn(code, message);
-    reportWarning(metrics, code, message);
+    reportWarning(metrics, code, forEvents);
   };
 }
 

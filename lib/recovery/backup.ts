@@ -243,7 +243,8 @@ export async function openBackup(
   signal?: CallSignal,
 ): Promise<Header & { readonly state: () => AsyncIterable<Uint8Array> }> {
   const start = await readStart(file).catch((error: unknown) => {
-    throw fileError(error, `can't read ${file}; check the path and the permissions`);
+    const advice = file === "-" ? "save the standard input to a file first" : "check the path and the permissions";
+    throw fileError(error, `can't read ${file}; ${advice}`);
   });
   const header = start.subarray(0, start.indexOf("\n") + 1);
   refuseIfRewritten(file, start, header);

@@ -61,7 +61,11 @@ export class Contexts<A> {
     const { at, whenGone, cancel } = this.timerCalls;
     this.running = { occasion, index, payer };
     const context = { now, user, client: client?.id ?? 0, random, at, whenGone, cancel };
-    if (now === 0) Object.defineProperty(context, "now", { get: () => this.noteTimeless(index) });
+    if (now === 0)
+      Object.defineProperty(context, "now", {
+        get: () => this.noteTimeless(index),
+        set: (value: unknown) => void Object.defineProperty(context, "now", { value, writable: true }),
+      });
     try {
       return this.timers.attempt(() => work(context));
     } finally {

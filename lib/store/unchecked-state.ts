@@ -27,6 +27,7 @@ export class StateGuard {
       this.warn(
         "RXRAFT_LARGE_OBJECT",
         `an action has copied all ${keys} keys of ${path}; a Table would be much faster`,
+        `an action has copied all ${keys} keys of an object, which the process warning names; a Table would be much faster`,
       );
     },
   };

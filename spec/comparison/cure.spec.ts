@@ -1,3 +1,5 @@
+import { TimerTable } from "../../lib/coordination/timer-table.js";
+import { Contexts } from "../../lib/store/context.js";
 import { DivergedError, type ReducerContext, whileHolding, whileLeader } from "rxraft";
 import { closeChunks } from "../../lib/base/chunks.js";
 import { NO_NOTE, noteText, parseNote } from "../../lib/engine/comparison/note.js";
@@ -122,6 +124,12 @@ describe("a reducer that has read the clock", () => {
     await add(cluster, ["f"], cured);
     expect(cluster.store("f").state.value).toEqual([97]);
     expect(cluster.eventsOf("ActionLacksTime")).toEqual([]);
+  });
+
+  it("may still assign to `now` for an action that has no time", () => {
+    const occasion = { now: 0, user: "", client: null };
+    const contexts = new Contexts(new TimerTable(1_000));
+    expect(contexts.run(occasion, 1, "", (context) => Object.assign(context, { now: 7 }).now)).toBe(7);
   });
 
   it("says so if it gets the context without a snapshot", async () => {

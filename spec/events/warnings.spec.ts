@@ -117,6 +117,7 @@ describe("a process warning is an event", () => {
     const cluster = await started({ initial, reducer, result: () => 0 });
     await cluster.run(cluster.member("a").store.dispatch("one"));
     expect(told("WarningRaised", "a")).toMatchObject([{ code: "RXRAFT_LARGE_OBJECT" }]);
+    expect(JSON.stringify(told("WarningRaised", "a"))).not.toContain("rows"); // a key may be a secret
   });
 
   test.each([true, false])("for a path and a secret, after NodeStarted (isolate: %p)", async (isolate) => {

@@ -1,6 +1,6 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
-import { commitHintOf } from "../../lib/base/commit-hint.js";
+import { commitHintOf, hintedCommit, isAnsweringHint } from "../../lib/base/commit-hint.js";
 import { severityOf } from "../../lib/events/text.js";
 import {
   createRaftNode,
@@ -141,6 +141,20 @@ describe("a hint of an entry that no log has", () => {
     await Promise.all([node.changeMembership({ remove: ["d"] }), cluster.advance(1_000)]);
     expect(await electsAgain()).toBe(true);
   });
+});
+
+test("a hint that is behind gets an answer, unless it is an answer itself", async () => {
+  cluster = await MemoryCluster.started({ ids: ["a", "b", "c"] });
+  await cluster.leader();
+  await cluster.advance(1_000);
+  const transport = cluster.run("a").options.transport as MemoryTransport;
+  const send = jest.spyOn(transport, "send");
+  for (const isAnswer of [false, true])
+    transport.receive("b", { ...commitHintOf({ index: 0, term: 0 }, isAnswer), history: 1 });
+  await cluster.advance(300);
+  const hints = send.mock.calls.filter(([, message]) => hintedCommit(message) !== null);
+  await cluster.stop();
+  expect(hints.map(([to, message]) => [to, isAnsweringHint(message)])).toEqual([["b", true]]);
 });
 
 describe("a sole founder", () => {

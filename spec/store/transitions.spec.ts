@@ -165,13 +165,25 @@ describe("a refused action", () => {
     const store = cluster.member("a");
     const events = recorded(store.events.pipe(ofType("ActionsRefused")), ({ count }) => count);
     await Promise.allSettled([store.dispatch(200), store.dispatch(1), store.dispatch(200, { key: "k" })]);
-    await expect(store.dispatch(200, { key: "k" })).rejects.toThrow("the action was refused: no funds");
+    await expect(store.dispatch(200, { key: "k" })).rejects.toThrow("the reducer refused the action: no funds");
     await cluster.advance(2_000);
     const counts = () => cluster.members.map(({ metrics }) => metrics.value.application?.actionsRefused);
     expect([counts(), events.notes]).toEqual([[2, 2, 2], [2]]);
     await cluster.restart("c");
     await cluster.caughtUp();
     expect(counts()).toEqual([2, 2, 0]);
+  });
+
+  test("is no news for a member that catches up", async () => {
+    await using cluster = await openTestStores(ACCOUNT);
+    await cluster.stop("c");
+    await expect(cluster.member("a").dispatch(200)).rejects.toThrow("no funds");
+    await cluster.advance(5_000);
+    const c = await cluster.restart("c");
+    await cluster.advance(5_000);
+    await expect(c.dispatch(200)).rejects.toThrow("no funds");
+    await cluster.advance(2_000);
+    expect(cluster.members.map(({ metrics }) => metrics.value.application?.actionsRefused)).toEqual([2, 2, 1]);
   });
 
   test("is marked in `actions()`, also after a replay, and an accepted one has no further field", async () => {

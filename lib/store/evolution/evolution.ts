@@ -183,7 +183,7 @@ export class Evolution<S, A> {
     if ((this.migratedResults += 1) === MANY_RESULTS)
       this.warn(
         "RXRAFT_SLOW_RESULTS",
-        `\`up\` has run for ${MANY_RESULTS} old actions; give migration ${version + 1} their \`result\``,
+        `\`up\` has run for ${MANY_RESULTS} old actions; give the migration their \`result\` (migration ${version + 1})`,
       );
     const before = this.upToDate(previous, version);
     return own(this.upToDate(state), action, before);

@@ -26,6 +26,7 @@ class Bench {
   readonly replies: [to: NodeId, reply: InstallSnapshotReply][] = [];
   /** The result of each `saveSnapshot`: the number of bytes, or the error message. */
   readonly saved: (number | string)[] = [];
+  readonly keeper = { noteRestored: () => undefined, savingIndex: null as number | null };
   isDiskStuck = false;
   private wake: () => void = () => undefined;
 
@@ -61,7 +62,7 @@ class Bench {
       fail: (operation) => void this.faults.push(operation),
     },
     { whenIdle: () => Promise.resolve() },
-    { noteRestored: () => undefined },
+    this.keeper,
   );
 
   /** Passes a chunk to the receiver. Returns three fields of the reply, or undefined without a reply. */
@@ -162,6 +163,18 @@ describe("SnapshotReceiver", () => {
     expect(bench.chunk(60, 40)).toEqual([100, false, 1]);
     expect(bench.chunk(100, 0)).toEqual([100, false, 1]);
     expect(bench.inputs).toEqual(["snapshotStaged"]);
+  });
+
+  it("completes a snapshot only after the node's own one with the same index, which would replace it", async () => {
+    bench.keeper.savingIndex = 9;
+    bench.core.restoring = { index: 9, term: 2 };
+    bench.chunk(0, 100);
+    await settled();
+    expect(bench.saved).toEqual([]);
+    bench.keeper.savingIndex = null;
+    bench.receiver.afterTurn();
+    await settled();
+    expect(bench.saved).toEqual([100]);
   });
 
   it("a last chunk that arrives too early does not complete the snapshot", () => {
