@@ -1,5 +1,5 @@
 import { TimerTable } from "../../lib/coordination/timer-table.js";
-import { Contexts } from "../../lib/store/context.js";
+import { Contexts, TIMER_BYTES } from "../../lib/store/context.js";
 import { DivergedError, type ReducerContext, whileHolding, whileLeader } from "rxraft";
 import { closeChunks } from "../../lib/base/chunks.js";
 import { NO_NOTE, noteText, parseNote } from "../../lib/engine/comparison/note.js";
@@ -127,8 +127,8 @@ describe("a reducer that has read the clock", () => {
   });
 
   it("may still assign to `now` for an action that has no time", () => {
-    const occasion = { now: 0, user: "", client: null };
-    const contexts = new Contexts(new TimerTable(1_000));
+    const occasion = { now: 0, seed: 0, user: "", client: null };
+    const contexts = new Contexts(new TimerTable(TIMER_BYTES));
     expect(contexts.run(occasion, 1, "", (context) => Object.assign(context, { now: 7 }).now)).toBe(7);
   });
 
