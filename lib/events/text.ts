@@ -58,7 +58,7 @@ function kindOf(event: RaftEvent): Kind<RaftEvent> | undefined {
   return isEventType(type) ? (KINDS[type] as Kind<RaftEvent>) : undefined;
 }
 
-const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
+const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>> } => ({
   // — The node —
   NodeStarted: [
     "info",
@@ -346,14 +346,16 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   ],
 
   ...APPLICATION_KINDS,
-};
+}))(); // the marks let a bundler drop these texts from a page, even if they share a file with code that it needs
 
 /** Every kind of event. */
-export const EVENT_TYPES: readonly EventType[] = Object.freeze(Object.keys(KINDS) as EventType[]);
+export const EVENT_TYPES: readonly EventType[] = /* @__PURE__ */ Object.freeze(
+  /* @__PURE__ */ Object.keys(KINDS) as EventType[],
+);
 
 /** The kinds whose severity is above `debug`. The `rxraft` command shows these kinds by default. */
-export const ESSENTIAL_EVENTS: readonly EventType[] = Object.freeze(
-  EVENT_TYPES.filter((type) => KINDS[type][0] !== "debug"),
+export const ESSENTIAL_EVENTS: readonly EventType[] = /* @__PURE__ */ Object.freeze(
+  /* @__PURE__ */ EVENT_TYPES.filter((type) => KINDS[type][0] !== "debug"),
 );
 
 const ROLES: Readonly<Record<Role, string>> = {
