@@ -127,7 +127,9 @@ const metrics = like(initialMetrics(), {
   exposedAddress: optional(orNull(text)),
   foreignPeers: optional(orNull(names)),
   lastQuorumAckAt: orNull(number),
-  application: optional(like(NO_APPLICATION_METRICS)),
+  application: optional(
+    like(NO_APPLICATION_METRICS, { actionsRefused: optional(number), lastBackupTime: optional(number) }),
+  ),
 });
 
 const claimant = { owner: text, user: orNull(text) };

@@ -124,6 +124,7 @@ describeWithSqlite("the orders service", () => {
     edit("schema.js", /item: text/, "note: text(), $&");
     edit("drizzle/meta/_journal.json", /\]\s*\}\s*$/, ', { "idx": 1, "tag": "0001_note" }$&');
     writeFileSync(join(folder, "drizzle/0001_note.sql"), "ALTER TABLE `orders` ADD `note` text;");
+    edit("database.js", /\borm: /, "timerMigrations: { 2: (action) => action }, $&");
     begin("edited-place");
     edit("orders.js", /placedAt: now/, "placedAt: Date.now(), note: String(Math.random())");
     begin("deleted-pay");
