@@ -122,6 +122,7 @@ export function coverageOf(counts: SimulationCounts): Coverage {
     // Simulated clients have the rights that they need, and no schedule rests for a minute. spec/events covers both.
     // Only `plan.endsWithMistake` restores a node, or is sure to delay an election. spec/testing/mistakes.spec.ts sets it.
     // No simulated node saves a backup to a file. spec/cli/backup.spec.ts covers that.
+    // The simulated programs give no cause for a process warning. spec/events/warnings.spec.ts covers `WarningRaised`.
     // No simulated node is traced. spec/telemetry covers that.
     ...EVENT_TYPES.filter(
       (type) =>
@@ -141,6 +142,7 @@ export function coverageOf(counts: SimulationCounts): Coverage {
           "ChangeoverDelayed",
           "ChangedOver",
           "TransactionDiverged",
+          "WarningRaised",
           "RequestsDenied",
           "SlotsOverdue",
           "StorageFull",
