@@ -49,20 +49,23 @@ export class DoubtWatch {
   async propose(command: unknown, options: CallOptions, timeoutMs: number): Promise<Applied<unknown>> {
     const { host, machine } = this.parts;
     const limits = limitsOf("propose", options, timeoutMs, this.internals.clock);
+    const wholeMs = Math.max(limits.timeoutMs, options.commitTimeoutMs ?? 0);
     machine.requireNoDoubt();
     const applied = await host.submit(command, options);
     const { doubtedAt } = machine;
     if (doubtedAt === null) return applied;
     const cause = doubtAbout(doubtedAt);
+    const unknown = new ProposalIndeterminateError("resultLost", { cause, diagnosis: cause.message });
+    const isOpen = (): boolean =>
+      machine.doubtedAt !== null && this.internals.stream.fold.current.comparison?.verdict !== "differ";
+    // The comparison may outlast an attempt, and the doubt would refuse the next one. So wait for the call's whole time.
+    const whole = { ...limits, timeoutMs: wholeMs, deadline: limits.deadline + wholeMs - limits.timeoutMs };
     await this.gate
-      .pass(
-        () => machine.doubtedAt !== null,
-        limits,
-        () => cause.message,
-      )
+      .pass(isOpen, whole, () => cause.message)
       .catch(() => {
-        throw new ProposalIndeterminateError("resultLost", { cause, diagnosis: cause.message });
+        throw unknown;
       });
+    if (machine.doubtedAt !== null) throw unknown;
     return applied;
   }
 }

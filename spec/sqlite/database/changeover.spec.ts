@@ -2,7 +2,8 @@ import Database from "better-sqlite3";
 import { filter, firstValueFrom, ReplaySubject } from "rxjs";
 import { DivergedError, ofType, type RaftEvent, StorageError } from "../../../lib/index.js";
 import { TransactionRefusedError } from "../../../lib/sqlite/index.js";
-import { clusters, type Context, lead, until } from "../members.js";
+import { Gate } from "../../../lib/store/evolution/gate.js";
+import { clusters, type Context, lead, PATIENT, until } from "../members.js";
 import { describeWithSqlite } from "../support.js";
 import { add, failureOf, NOTES, PROGRAM, texts } from "./support.js";
 
@@ -105,6 +106,19 @@ describeWithSqlite("a cluster of openSqlite", () => {
     const [a] = await Promise.all([members.open("a", next), members.open("b", next)]);
     await expect(a.run("execute", "INSERT INTO tags VALUES (1)")).rejects.toThrow(TransactionRefusedError);
     expect(await a.run("add", "second")).toBe(2);
+  });
+
+  it("holds a doubtful refusal for the whole time of its call, if the comparison outlasts an attempt", async () => {
+    const members = await cluster("a", "b");
+    await (await members.openAll(PROGRAM))[0].run("add", "first");
+    await members.stop("a", "b");
+    const next = { ...PROGRAM, migrations: [NOTES, "CREATE TABLE tags (name)"] };
+    const [a] = await Promise.all([members.open("a", next), members.open("b", PROGRAM)]);
+    const pass = jest.spyOn(Gate.prototype, "pass");
+    await expect(a.run("execute", "INSERT INTO tags VALUES (1)")).rejects.toThrow(TransactionRefusedError);
+    const [, limits] = pass.mock.calls.at(-1) ?? [];
+    pass.mockRestore();
+    expect(limits?.timeoutMs).toBeGreaterThan(PATIENT.timeoutMs / 2);
   });
 
   it("serves old calls during a changeover that also brings a migration, and begins that afterwards", async () => {
