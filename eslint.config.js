@@ -1,30 +1,47 @@
-import { existsSync } from "node:fs";
 import js from "@eslint/js";
 import { defineConfig, globalIgnores } from "eslint/config";
 import tseslint from "typescript-eslint";
+import { importRule } from "./scripts/import-rule.mjs";
+
+/** The folders and files directly in lib. Each imports only those before it (lib/README.md has the map). */
+const FOLDERS = [
+  "core",
+  "base",
+  "events",
+  "node",
+  "store",
+  "open",
+  "not-in-browsers",
+  "index",
+  "remote",
+  "testing",
+  "ops",
+  "cli",
+];
 
 /**
- * The parts of lib, from the bottom up. A part imports only parts before its own row (lib/README.md has the map).
- * Files inside a folder may import each other.
+ * The walls inside those folders. A file belongs to the part with the longest matching path. It imports only from its own
+ * part, and from the parts in earlier rows.
  */
 const LAYERS = [
   ["core"],
   ["base"],
-  ["codec", "events"],
-  ["engine", "storage", "transport", "table"],
-  ["comparison"],
+  ["base/codec", "events"],
+  ["node/engine", "node/storage", "node/transport", "store/table"],
+  ["node/comparison"],
   ["node"],
-  ["coordination"],
-  ["store", "isolate", "telemetry"],
-  ["migration", "recovery", "remote"],
+  ["store/coordination"],
+  ["store", "node/isolate", "ops/telemetry"],
+  ["open/directory-v2", "ops/recovery", "remote/member"],
   ["open", "not-in-browsers"],
   ["index"],
-  ["watch", "sqlite"],
-  ["client", "react"],
+  ["remote/watch", "store/sqlite"],
+  ["open/sqlite", "ops/sqlite-files"],
+  ["remote/client", "remote/react"],
   ["testing"],
-  ["dashboard"],
-  ["ops", "playground"],
-  ["server"],
+  ["ops/dashboard"],
+  ["ops/http", "ops/playground"],
+  ["cli/kv-service"],
   ["cli"],
 ];
 
@@ -32,19 +49,19 @@ const LAYERS = [
 const PACKAGES = {
   core: [],
   base: ["rxjs"],
-  codec: [],
-  table: ["sorted-btree"],
+  "base/codec": [],
   events: ["rxjs"],
-  engine: ["rxjs"],
-  comparison: ["rxjs"],
   node: ["rxjs"],
-  coordination: ["rxjs"],
+  "node/engine": ["rxjs"],
+  "node/comparison": ["rxjs"],
   store: ["rxjs", "croner"],
-  remote: ["rxjs"],
-  client: ["rxjs", "eventsource-parser"],
-  react: ["rxjs", "react"],
-  watch: ["rxjs", "eventsource-parser"],
+  "store/coordination": ["rxjs"],
+  "store/table": ["sorted-btree"],
   index: ["rxjs"],
+  "remote/member": ["rxjs"],
+  "remote/client": ["rxjs", "eventsource-parser"],
+  "remote/react": ["rxjs", "react"],
+  "remote/watch": ["rxjs", "eventsource-parser"],
 };
 
 /** Clocks, timers, I/O and chance. The core has none: time is an input, and randomness comes from a seed. */
@@ -61,29 +78,6 @@ const IMPURE_GLOBALS = [
   "queueMicrotask",
   "requestAnimationFrame",
 ];
-
-/** Forbids the imports that a part of lib may not have. */
-function importRules(part, row) {
-  const above = LAYERS.slice(row)
-    .flat()
-    .filter((other) => other !== part);
-  const patterns = [];
-  if (above.length > 0) {
-    const message = `lib/${part} stands below this part of lib`;
-    const parts = `(${above.join("|")})(/|\\.js$)`;
-    patterns.push({ regex: existsSync(`lib/${part}.ts`) ? `^\\.{1,2}/${parts}` : `^(\\.\\./)+${parts}`, message });
-  }
-  const packages = PACKAGES[part];
-  if (packages)
-    patterns.push({
-      regex: `^(?!${["\\.", ...packages].join("|")})`,
-      message: `lib/${part} may import no package but: ${packages.join(", ") || "none"}`,
-    });
-  return {
-    files: [`lib/${part}.ts`, `lib/${part}/**`],
-    rules: { "@typescript-eslint/no-restricted-imports": ["error", { patterns }] },
-  };
-}
 
 export default defineConfig(
   globalIgnores(["dist/", "coverage/", "node_modules/", ".rxraft/", ".build/", "site/", ".ci/user-project/"]),
@@ -151,11 +145,19 @@ export default defineConfig(
   },
 
   {
-    files: ["{lib,spec}/{dashboard,playground}/**/*.{ts,tsx}", "spec/browser/**", "spec/support/browser.ts"],
+    files: [
+      "{lib,spec}/ops/{dashboard,playground}/**/*.{ts,tsx}",
+      "spec/package/browser/**",
+      "spec/support/browser.ts",
+    ],
     languageOptions: { parserOptions: { projectService: false, project: "tsconfig.browser.json" } },
   },
 
-  ...LAYERS.flatMap((parts, row) => parts.map((part) => importRules(part, row))),
+  {
+    files: ["lib/**/*.{ts,tsx}"],
+    plugins: { rxraft: { rules: { imports: importRule({ folders: FOLDERS, layers: LAYERS, packages: PACKAGES }) } } },
+    rules: { "rxraft/imports": "error" },
+  },
   {
     files: ["lib/core/**"],
     rules: {
@@ -177,29 +179,29 @@ export default defineConfig(
     // These files accept, export or test deprecated names.
     files: [
       "lib/core/leader.ts",
-      "lib/storage/file.ts",
-      "lib/sqlite/index.ts",
+      "lib/node/storage/file.ts",
+      "lib/open/sqlite/index.ts",
       "lib/testing/index.ts",
-      "lib/transport/memory.ts",
-      "spec/sqlite/*.ts",
+      "lib/node/transport/memory.ts",
+      "spec/store/sqlite/*.ts",
     ],
     rules: { "@typescript-eslint/no-deprecated": "off" },
   },
 
   // Programs print.
-  { files: ["lib/cli/**", "lib/server/**", "spec/**"], rules: { "no-console": "off" } },
+  { files: ["lib/cli/**", "spec/**"], rules: { "no-console": "off" } },
   { files: ["examples/**"], rules: { "no-console": "off" } },
   { files: ["examples/**/*.cjs"], languageOptions: { globals: { __dirname: "readonly" } } },
   // A statement such as sql`DELETE …` has an effect.
   {
-    files: ["lib/sqlite/**"],
+    files: ["lib/store/sqlite/**", "lib/ops/sqlite-files/**"],
     rules: { "@typescript-eslint/no-unused-expressions": ["error", { allowTaggedTemplates: true }] },
   },
   // Nest declares its options as a class, and tests pass doubles.
   { files: ["examples/**", "spec/**"], rules: { "@typescript-eslint/no-unsafe-class-instance-assignment": "off" } },
   {
     // With a union in place of the overloads for `context: true`, a reducer's parameters would lose their inferred types.
-    files: ["lib/open.ts", "lib/testing/test-cluster.ts"],
+    files: ["lib/open/open.ts", "lib/testing/test-cluster.ts"],
     rules: { "@typescript-eslint/unified-signatures": "off" },
   },
   {

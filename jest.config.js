@@ -6,7 +6,7 @@ delete process.env.NODE_EXTRA_CA_CERTS;
 
 /**
  * `npm test` runs every `*.spec.ts` but the `*.long.spec.ts`: long random runs, mutants and chaos, which `npm run test:all` adds.
- * Tests run as CommonJS through ts-jest, which doesn't check types. `spec/types/project.spec.ts` checks them once for all files.
+ * Tests run as CommonJS through ts-jest, which doesn't check types. `spec/package/types/project.spec.ts` checks them once for all files.
  */
 export default {
   testEnvironment: "<rootDir>/spec/support/environment.ts",
@@ -24,9 +24,13 @@ export default {
     "^rxjs$": "<rootDir>/node_modules/rxjs/dist/bundles/rxjs.umd.js",
     "^rxjs/testing$": "<rootDir>/spec/support/rxjs-testing.ts",
     "^rxraft$": "<rootDir>/lib/index.ts",
-    "^rxraft/(storage|transport)/(.*)$": "<rootDir>/lib/$1/$2.ts",
-    "^rxraft/(client|core|ops|react|recovery|sqlite|testing)$": "<rootDir>/lib/$1/index.ts",
-    "^rxraft/(prometheus|opentelemetry)$": "<rootDir>/lib/telemetry/$1.ts",
+    "^rxraft/(storage|transport)/(.*)$": "<rootDir>/lib/node/$1/$2.ts",
+    "^rxraft/(core|testing)$": "<rootDir>/lib/$1/index.ts",
+    "^rxraft/(client|react)$": "<rootDir>/lib/remote/$1/index.ts",
+    "^rxraft/sqlite$": "<rootDir>/lib/open/sqlite/index.ts",
+    "^rxraft/ops$": "<rootDir>/lib/ops/http/index.ts",
+    "^rxraft/recovery$": "<rootDir>/lib/ops/recovery/index.ts",
+    "^rxraft/(prometheus|opentelemetry)$": "<rootDir>/lib/ops/telemetry/$1.ts",
     // A worker thread needs JavaScript, and the file that says where it is needs `import.meta`.
     "^\\./worker-code\\.js$": "<rootDir>/spec/support/worker-code.ts",
     "^(\\.{1,2}/.*)\\.js$": "$1",

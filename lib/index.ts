@@ -12,13 +12,13 @@
 // Each line that begins with "// #" opens a group of the API reference (scripts/typedoc-groups.mjs).
 
 // # Start here
-export { openReplicated } from "./open.js";
+export { openReplicated } from "./open/open.js";
 export type { Store } from "./store/interface.js";
 export { ReplicatedStore } from "./store/store.js";
 export type { ReducerContext } from "./store/context.js";
-export type { Reducer } from "./store/replicated-machine.js";
-export { Table } from "./table/table.js";
-export type { Lock } from "./coordination/lock.js";
+export type { Reducer } from "./store/reducer/replicated-machine.js";
+export { Table } from "./store/table/table.js";
+export type { Lock } from "./store/coordination/lock.js";
 export { whileLeader } from "./store/jobs/while-leader.js";
 export { whileHolding } from "./store/jobs/while-holding.js";
 export { onSchedule } from "./store/jobs/on-schedule.js";
@@ -26,14 +26,14 @@ export { ofType } from "./events/operators.js";
 export { RaftError } from "./base/errors.js";
 
 // # Stores
-export type { OpenReplicatedOptions } from "./open.js";
+export type { OpenReplicatedOptions } from "./open/open.js";
 export type { Connection, Dispatched, DispatchOptions, RemoteStore, StoreOf } from "./store/interface.js";
 export type { ActionsOptions, CommittedAction, ReplicatedNode } from "./store/store.js";
 export type { Transition } from "./store/transitions.js";
 export { proposeTo, type Proposed, type Proposer, type ProposeToOptions } from "./store/propose-to.js";
 
 // # Locks, jobs and schedules
-export type { LockOptions } from "./coordination/lock.js";
+export type { LockOptions } from "./store/coordination/lock.js";
 export type { Job } from "./store/jobs/job-runner.js";
 export type { JobOptions } from "./store/jobs/job-settings.js";
 export type { JobContext } from "./store/jobs/while-leader.js";
@@ -80,7 +80,7 @@ export {
 export { recent, type RecentEvents, type RecentOptions } from "./events/recent.js";
 export type { Reporter } from "./events/reporter.js";
 export { nullReporter, type RaftReporter } from "./base/ports.js";
-export type { ObservedTurn, TurnObserver } from "./engine/turn-loop.js";
+export type { ObservedTurn, TurnObserver } from "./node/engine/turn-loop.js";
 
 // # Metrics
 export {
@@ -131,9 +131,9 @@ export {
 } from "./base/errors.js";
 
 // # Nodes
-export { createRaftNode, type OpenNodeOptions, openRaftNode, type RaftNodeOptions } from "./open.js";
+export { createRaftNode, type OpenNodeOptions, openRaftNode, type RaftNodeOptions } from "./open/open.js";
 export type { RaftNode } from "./node/raft-node.js";
-export type { NodeOptions } from "./engine/options.js";
+export type { NodeOptions } from "./node/engine/options.js";
 export type { CoreOptions } from "./core/options.js";
 export type { Applied, CallOptions, MembershipOptions, ReadOptions, CommittedOptions } from "./base/call.js";
 export type { CallSignal } from "./base/ports.js";
@@ -142,9 +142,9 @@ export { type EntryKind, type LogId, type LogIndex, type NodeId, ORIGIN, type Te
 
 // # State machines and sessions
 export type { StateMachine, Committed } from "./base/ports.js";
-export { onDisk } from "./engine/databases/on-disk.js";
+export { onDisk } from "./node/engine/databases/on-disk.js";
 export type { DiskMachine } from "./base/disk-machine.js";
-export { type Reduced, replicatedMachine, type ReplicatedMachine } from "./store/replicated-machine.js";
+export { type Reduced, replicatedMachine, type ReplicatedMachine } from "./store/reducer/replicated-machine.js";
 export {
   ClientSession,
   openSession,
@@ -155,10 +155,10 @@ export { sessionCodec } from "./store/sessions/session-codec.js";
 export type { SessionCommand, SessionId, SessionRefusal, SessionResult } from "./store/sessions/session-command.js";
 export { type SessionMachine, type SessionMachineOptions, withSessions } from "./store/sessions/session-machine.js";
 export { DEFAULT_SESSION_LIMITS, type SessionLimits } from "./store/sessions/session-limits.js";
-export type { ScheduleCommand, ScheduleProgress } from "./coordination/schedule-table.js";
+export type { ScheduleCommand, ScheduleProgress } from "./store/coordination/schedule-table.js";
 
 // # Codecs, clocks, storages and transports
-export { msgpackCodec } from "./codec/index.js";
+export { msgpackCodec } from "./base/codec/index.js";
 export {
   type ExportedSnapshot,
   bytesCodec,
@@ -176,6 +176,6 @@ export {
   type Transport,
   type TransportIdentity,
 } from "./base/ports.js";
-export { MemoryDisk } from "./storage/memory-disk.js";
-export { MemoryStorage } from "./storage/memory.js";
-export { MemoryNetwork, MemoryTransport } from "./transport/memory.js";
+export { MemoryDisk } from "./node/storage/memory-disk.js";
+export { MemoryStorage } from "./node/storage/memory.js";
+export { MemoryNetwork, MemoryTransport } from "./node/transport/memory.js";

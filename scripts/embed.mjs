@@ -2,6 +2,7 @@
 // Usage: node scripts/embed.mjs <directory of the build>
 import { writeFileSync } from "node:fs";
 import { embeddedModules } from "./embedded-modules.mjs";
+import { sourceOf } from "./sources.mjs";
 
 for (const { file, name, text } of await embeddedModules())
-  writeFileSync(`${process.argv[2]}/${file}`, `export const ${name} = ${JSON.stringify(text)};\n`);
+  writeFileSync(`${process.argv[2]}/${sourceOf(file)}`, `export const ${name} = ${JSON.stringify(text)};\n`);

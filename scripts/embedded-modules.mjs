@@ -6,13 +6,17 @@ import { bundlePage } from "./page.mjs";
 export async function embeddedModules() {
   return [
     { file: "isolate/worker-code.js", name: "workerCode", text: await bundleWorker() },
-    { file: "dashboard/html.js", name: "dashboardHtml", text: await bundlePage("rxraft", ["lib/dashboard/main.ts"]) },
+    {
+      file: "dashboard/html.js",
+      name: "dashboardHtml",
+      text: await bundlePage("rxraft", ["lib/ops/dashboard/main.ts"]),
+    },
   ];
 }
 
 export async function bundleWorker() {
   const build = await rolldown({
-    input: "lib/isolate/worker.ts",
+    input: "lib/node/isolate/worker.ts",
     platform: "node",
     tsconfig: "tsconfig.json",
     // Only the ES modules of RxJS let the bundler leave out the operators that are not used.

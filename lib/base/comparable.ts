@@ -1,4 +1,4 @@
-/** How a state machine shows its state, so that the members can compare it (`lib/comparison`). */
+/** How a state machine shows its state, so that the members can compare it (`lib/node/comparison`). */
 import { hasMethod } from "./abilities.js";
 
 /** What `StateMachine.comparable` returns. */

@@ -1,6 +1,6 @@
 import { type Address, addressFault, formatAddress, parseAddress as splitAddress } from "../base/address.js";
 import { isValidId } from "../core/entry.js";
-import { isHostPattern } from "../ops/access.js";
+import { isHostPattern } from "../ops/http/access.js";
 
 // Addresses, ids and numbers in command-line arguments. Each parser throws an `Error` whose message the user sees.
 

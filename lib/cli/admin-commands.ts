@@ -2,7 +2,7 @@ import type { Subscription } from "rxjs";
 import { printable } from "../base/printable.js";
 import { unlessAborted } from "../base/waits.js";
 import type { EventOf } from "../core/events.js";
-import type { ConfigurationReport, MembersReport } from "../ops/member-report.js";
+import type { ConfigurationReport, MembersReport } from "../ops/http/member-report.js";
 import { parseId, parseKnownAddress } from "./addresses.js";
 import { type Cell, type ClientCommand, type ClientContext, print, table } from "./client-command.js";
 import { unknownAddress } from "./cluster-client.js";

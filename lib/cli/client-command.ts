@@ -1,7 +1,7 @@
 import { printable } from "../base/printable.js";
-import { TTL_MS } from "../coordination/claim.js";
+import { TTL_MS } from "../store/coordination/claim.js";
 import { isEventType } from "../events/text.js";
-import { KV_LIMITS } from "../server/kv-machine.js";
+import { KV_LIMITS } from "./kv-service/kv-machine.js";
 import { endpointUrl, parseEndpoint, parseEndpoints, parseId, parseInteger } from "./addresses.js";
 import type { ClusterClient } from "./cluster-client.js";
 import type { ClientCredentials } from "./http-client.js";

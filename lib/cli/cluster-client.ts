@@ -1,8 +1,8 @@
 import { systemClock } from "../base/ports.js";
 import { printable, shellWord } from "../base/printable.js";
 import { pause } from "../base/waits.js";
-import { isOwnMachine } from "../dashboard/origins.js";
-import type { LeaderReport, MembersReport } from "../ops/member-report.js";
+import { isOwnMachine } from "../ops/dashboard/origins.js";
+import type { LeaderReport, MembersReport } from "../ops/http/member-report.js";
 import { endpointUrl } from "./addresses.js";
 import { type HttpCall, type HttpClient, type HttpReply, UnsentError } from "./http-client.js";
 import { LearnedAddresses } from "./learned-addresses.js";

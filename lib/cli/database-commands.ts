@@ -1,7 +1,7 @@
 /** `rxraft import` and `rxraft export`, which turn SQLite files into backups and back. */
 import { printable } from "../base/printable.js";
-import { exportDatabase } from "../sqlite/transfer/export.js";
-import { importDatabase } from "../sqlite/transfer/import.js";
+import { exportDatabase } from "../ops/sqlite-files/export.js";
+import { importDatabase } from "../ops/sqlite-files/import.js";
 import type { ProcessContext } from "./client-command.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
 import { pathOf } from "./text-file.js";

@@ -1,7 +1,7 @@
 import { defer, mergeMap, type Observable, retry, tap, throwError, timeout } from "rxjs";
 import type { RaftEvent } from "../core/events.js";
 import type { EventsMissed } from "../events/buffer.js";
-import { type Batch, NodeClient } from "../watch/node-client.js";
+import { type Batch, NodeClient } from "../remote/watch/node-client.js";
 import { type ClientCredentials, fetchWith } from "./http-client.js";
 
 /** An item of a stream without `?metrics=true`. */

@@ -8,7 +8,7 @@ import http, {
 import https from "node:https";
 import { Readable } from "node:stream";
 import { TLSSocket } from "node:tls";
-import { mayCarryToken } from "../watch/privacy.js";
+import { mayCarryToken } from "../remote/watch/privacy.js";
 import { messageOf } from "./terminal.js";
 
 /** The limit for a response that is read into memory. rxraft's own responses are shorter. */

@@ -1,7 +1,13 @@
 /** The commands that show the data of a store whose `opsHandler` has `inspect: true`. */
 import { printable } from "../base/printable.js";
-import { causeOf, detailsOf, MAX_PAGE_ITEMS, type TransitionSummary, type ValuePage } from "../watch/inspection.js";
-import { SseParser } from "../watch/sse-parser.js";
+import {
+  causeOf,
+  detailsOf,
+  MAX_PAGE_ITEMS,
+  type TransitionSummary,
+  type ValuePage,
+} from "../remote/watch/inspection.js";
+import { SseParser } from "../remote/watch/sse-parser.js";
 import { type ClientCommand, type ClientContext, print, table } from "./client-command.js";
 import { jsonOf, refusalError, refusalOf } from "./cluster-client.js";
 import { SILENCE_MS } from "./event-tail.js";

@@ -1,7 +1,7 @@
 import { ofNode } from "../core/entry.js";
 import type { StreamItem } from "../events/buffer.js";
 import type { RaftMetrics } from "../events/metrics.js";
-import { SseParser } from "../watch/sse-parser.js";
+import { SseParser } from "../remote/watch/sse-parser.js";
 import type { ClusterClient } from "./cluster-client.js";
 
 /** Asks the leader why the new member `id` makes no progress. Returns null if the leader knows no reason. */

@@ -1,5 +1,5 @@
 import { printableLines, shellWord } from "../base/printable.js";
-import { KV_LIMITS } from "../server/kv-machine.js";
+import { KV_LIMITS } from "./kv-service/kv-machine.js";
 import {
   type ClientCommand,
   type ClientContext,

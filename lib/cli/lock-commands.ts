@@ -2,12 +2,12 @@ import { filter, firstValueFrom, fromEvent, map, merge, type Observable, of, sha
 import { AccessError, RaftError } from "../base/errors.js";
 import { judge } from "../base/judgement.js";
 import { printable } from "../base/printable.js";
-import { TTL_MS } from "../coordination/claim.js";
+import { TTL_MS } from "../store/coordination/claim.js";
 import { claimantText } from "../events/words.js";
-import { isName, MAX_NAME } from "../coordination/fields.js";
-import { type Lock, TRUSTED_SHARE } from "../coordination/lock.js";
-import type { ApplicationOverview, Excerpt, LockOverview } from "../coordination/overview.js";
-import { STORE_PATH } from "../server/lock-service.js";
+import { isName, MAX_NAME } from "../store/coordination/fields.js";
+import { type Lock, TRUSTED_SHARE } from "../store/coordination/lock.js";
+import type { ApplicationOverview, Excerpt, LockOverview } from "../store/coordination/overview.js";
+import { STORE_PATH } from "./kv-service/lock-service.js";
 import type { Store } from "../store/interface.js";
 import { type ClientCommand, type ClientContext, print, table } from "./client-command.js";
 import { accessError, type ClusterClient, jsonOf } from "./cluster-client.js";

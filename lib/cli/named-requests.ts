@@ -1,6 +1,12 @@
 import { firstValueFrom } from "rxjs";
-import type { MembersReport } from "../ops/member-report.js";
-import { addressedTo, Balancers, MAX_MISSES_AT_ONE_NODE, olderNodeBehind, WrongNodeError } from "../watch/balancers.js";
+import type { MembersReport } from "../ops/http/member-report.js";
+import {
+  addressedTo,
+  Balancers,
+  MAX_MISSES_AT_ONE_NODE,
+  olderNodeBehind,
+  WrongNodeError,
+} from "../remote/watch/balancers.js";
 import { jsonOf, refusalOf } from "./cluster-client.js";
 import { type HttpCall, type HttpReply, UnsentError } from "./http-client.js";
 

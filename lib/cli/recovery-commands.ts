@@ -1,7 +1,7 @@
 import { existsSync, statSync } from "node:fs";
 import { ConfigError } from "../base/errors.js";
-import { type BackupInfo, relayBackup, writeBackup } from "../recovery/backup.js";
-import { recoverAddresses, recoverLostMajority, type RecoveryOptions, restoreBackup } from "../recovery/offline.js";
+import { type BackupInfo, relayBackup, writeBackup } from "../ops/recovery/backup.js";
+import { recoverAddresses, recoverLostMajority, type RecoveryOptions, restoreBackup } from "../ops/recovery/offline.js";
 import type { Peer } from "./addresses.js";
 import { backupSource } from "./backup-source.js";
 import { type ClientCommand, type ClientContext, print, type ProcessContext } from "./client-command.js";

@@ -1,6 +1,6 @@
 import { count, filter, groupBy, map, merge, mergeMap, type Observable, skip, take, timer } from "rxjs";
-import type { AccessRecord } from "../ops/access-trace.js";
-import type { OpsRequest } from "../ops/exchange.js";
+import type { AccessRecord } from "../ops/http/access-trace.js";
+import type { OpsRequest } from "../ops/http/exchange.js";
 
 const WINDOW_MS = 60_000;
 const LINES_PER_WINDOW = 10;

@@ -10,11 +10,11 @@ import {
   TOKEN_PATTERN,
   TOKEN_RULE,
   tokenHashOf,
-} from "../ops/access.js";
-import type { OpsRequest } from "../ops/exchange.js";
-import type { KeyPair } from "../server/http.js";
-import { parseSecrets, SECRET_RULE } from "../transport/tcp/secret.js";
-import { checkKeyOf, checkNodeTls, type TlsOptions } from "../transport/tcp/tls.js";
+} from "../ops/http/access.js";
+import type { OpsRequest } from "../ops/http/exchange.js";
+import type { KeyPair } from "./kv-service/http.js";
+import { parseSecrets, SECRET_RULE } from "../node/transport/tcp/secret.js";
+import { checkKeyOf, checkNodeTls, type TlsOptions } from "../node/transport/tcp/tls.js";
 import type { Log } from "./serve-log.js";
 import type { ServeFlags } from "./serve.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";

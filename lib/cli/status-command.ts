@@ -1,10 +1,10 @@
 import type { Configuration } from "../core/configuration.js";
 import { ofNode } from "../core/entry.js";
 import type { Comparison, UnfitReason } from "../core/events.js";
-import { verdictAmong, verdictLine } from "../dashboard/verdict.js";
+import { verdictAmong, verdictLine } from "../ops/dashboard/verdict.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { describeUnfit, EXPOSURE_ADVICE } from "../events/text.js";
-import { httpOf } from "../ops/member-report.js";
+import { httpOf } from "../ops/http/member-report.js";
 import {
   type Cell,
   type ClientCommand,

@@ -1,7 +1,7 @@
 import { createReadStream } from "node:fs";
 import { buffer } from "node:stream/consumers";
 import { decodeText } from "../base/text.js";
-import { userPath } from "../storage/user-path.js";
+import { userPath } from "../node/storage/user-path.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
 
 /** Far more than any list of tokens or certificates needs. */

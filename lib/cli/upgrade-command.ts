@@ -1,6 +1,6 @@
 import type { Versions } from "../core/configuration.js";
 import type { RaftMetrics } from "../events/metrics.js";
-import { EVOLUTION_FORMAT } from "../store/evolution/changes.js";
+import { EVOLUTION_FORMAT } from "../store/reducer/changes.js";
 import { type ClientCommand, print } from "./client-command.js";
 import { EXIT } from "./terminal.js";
 

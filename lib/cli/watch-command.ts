@@ -1,7 +1,7 @@
 import { printable } from "../base/printable.js";
-import { prefixProblem } from "../server/kv-machine.js";
-import { PULSE_HEADER, PULSE_MS } from "../server/watches.js";
-import { type SseMessage, SseParser } from "../watch/sse-parser.js";
+import { prefixProblem } from "./kv-service/kv-machine.js";
+import { PULSE_HEADER, PULSE_MS } from "./kv-service/watches.js";
+import { type SseMessage, SseParser } from "../remote/watch/sse-parser.js";
 import { type ClientCommand, type ClientContext, print } from "./client-command.js";
 import { SILENCE_MS } from "./event-tail.js";
 import { CliError, EXIT, interruptedExit, messageOf, unlessInterrupted } from "./terminal.js";

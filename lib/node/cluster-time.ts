@@ -1,6 +1,6 @@
 import { BehaviorSubject, first, ignoreElements } from "rxjs";
-import type { Backend } from "../engine/backend.js";
-import { SLOWED_DIFFERENCE_MS, type TimeListener } from "../engine/clock-poll.js";
+import type { Backend } from "./engine/backend.js";
+import { SLOWED_DIFFERENCE_MS, type TimeListener } from "./engine/clock-poll.js";
 import type { ClusterTime } from "../events/internals.js";
 import type { EventStream } from "../events/stream.js";
 

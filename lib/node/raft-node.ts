@@ -6,7 +6,7 @@ import type { LogIndex, NodeId } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
 import type { MembershipChange } from "../core/membership.js";
 import type { SnapshotMeta } from "../core/messages.js";
-import type { CommittedMembership } from "../engine/calls/admin-calls.js";
+import type { CommittedMembership } from "./engine/calls/admin-calls.js";
 import type { DataMetrics, LiveValue, RaftMetrics, ReplicationMetrics, ServerMetrics } from "../events/metrics.js";
 
 /**

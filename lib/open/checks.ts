@@ -5,13 +5,13 @@
 import { collectProblems, nearestName, unknownOptions } from "../base/check.js";
 import { ConfigError, type ConfigProblem } from "../base/errors.js";
 import { isRecord } from "../core/membership.js";
-import { NODE_OPTIONS, type NodeOptions, resolveOptions } from "../engine/options.js";
+import { NODE_OPTIONS, type NodeOptions, resolveOptions } from "../node/engine/options.js";
 import { isReporter } from "../events/reporter.js";
-import type { OpenNodeOptions, OpenReplicatedOptions } from "../open.js";
-import { migrationProblems } from "../store/evolution/migrations.js";
+import type { OpenNodeOptions, OpenReplicatedOptions } from "./open.js";
+import { migrationProblems } from "../store/reducer/migrations.js";
 import { queryProblems } from "../store/queries/runner.js";
 import { DEFAULT_SESSION_LIMITS } from "../store/sessions/session-limits.js";
-import type { TcpTransportOptions } from "../transport/tcp/options.js";
+import type { TcpTransportOptions } from "../node/transport/tcp/options.js";
 
 type Unchecked = Readonly<Record<string, unknown>>;
 
@@ -121,7 +121,7 @@ export function checkStoreOptions(options: unknown): void {
 }
 
 async function networkProblems({ peers, listen, secret, tls }: Unchecked): Promise<ConfigProblem[]> {
-  const { addressProblems, tcpSettings } = await import("../transport/tcp/options.js");
+  const { addressProblems, tcpSettings } = await import("../node/transport/tcp/options.js");
   const addresses = Object.entries(isRecord(peers) ? peers : {}).flatMap(([id, peer]) => {
     const address = isRecord(peer) ? peer["address"] : peer;
     return typeof address === "string" ? [[id, address] as const] : [];

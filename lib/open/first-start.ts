@@ -1,7 +1,7 @@
 import { RaftError } from "../base/errors.js";
 import { soleListenMs } from "../core/founding.js";
 import { DEFAULT_CORE_OPTIONS } from "../core/options.js";
-import type { NodeOptions } from "../engine/options.js";
+import type { NodeOptions } from "../node/engine/options.js";
 import { type ObservedNode, waitFor } from "../events/operators.js";
 
 type Settings = Pick<NodeOptions<never, never>, "peers" | "founding" | "clock" | "electionTimeoutMaxMs">;

@@ -1,8 +1,8 @@
 import { type Observable, ReplaySubject } from "rxjs";
 import type { StorageIdentity } from "../base/ports.js";
 import type { RaftEventBody } from "../core/events.js";
-import type { NodeOptions } from "../engine/options.js";
-import type { Application } from "../migration/sessions.js";
+import type { NodeOptions } from "../node/engine/options.js";
+import type { Application } from "./directory-v2/sessions.js";
 
 type Owner = Pick<NodeOptions<unknown, unknown>, "id" | "clusterId">;
 
@@ -19,7 +19,7 @@ export function migrationFor(options: Owner & Application): Migration {
   return {
     migrated,
     async migrate(directory) {
-      const { migrateDirectory } = await import("../migration/directory.js");
+      const { migrateDirectory } = await import("./directory-v2/directory.js");
       migrated.next(await migrateDirectory(directory, identityOf(options), options));
     },
   };
@@ -30,7 +30,7 @@ export async function migrateBeforeThread(
   options: Owner & { readonly dataDir: string },
   { migrate }: Migration,
 ): Promise<void> {
-  const { openIfOld } = await import("../migration/directory.js");
+  const { openIfOld } = await import("./directory-v2/directory.js");
   await openIfOld(options.dataDir, identityOf(options), migrate);
 }
 

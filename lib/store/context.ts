@@ -1,9 +1,9 @@
 import { OverloadedError } from "../base/errors.js";
 import type { Codec } from "../base/ports.js";
-import { digestOf } from "../codec/digest.js";
-import { defaultCommandCodec } from "../codec/index.js";
-import type { Capacity } from "../coordination/tally.js";
-import type { Testator, Timer, TimerTable } from "../coordination/timer-table.js";
+import { digestOf } from "../base/codec/digest.js";
+import { defaultCommandCodec } from "../base/codec/index.js";
+import type { Capacity } from "./coordination/tally.js";
+import type { Testator, Timer, TimerTable } from "./coordination/timer-table.js";
 import type { LogIndex } from "../core/entry.js";
 
 /**

@@ -1,6 +1,6 @@
 import type { Observable } from "rxjs";
 import { type Applied, CALL_OPTIONS, type CallOptions } from "../base/call.js";
-import type { Lock, LockOptions } from "../coordination/lock.js";
+import type { Lock, LockOptions } from "./coordination/lock.js";
 import type { RaftEvent } from "../core/events.js";
 import type { LiveValue, RaftCounters, RaftMetrics } from "../events/metrics.js";
 import type { OwnMetrics } from "../events/own-metrics.js";

@@ -1,6 +1,6 @@
 import { DivergedError } from "../base/errors.js";
-import type { HeldLock } from "../coordination/lock.js";
-import { type LockCall, Locker } from "../coordination/locker.js";
+import type { HeldLock } from "./coordination/lock.js";
+import { type LockCall, Locker } from "./coordination/locker.js";
 import type { EventStream } from "../events/stream.js";
 import { describeDoubt, isBarred } from "../events/verdict.js";
 

@@ -1,5 +1,5 @@
 import { OverloadedError } from "../base/errors.js";
-import { DEFAULT_LIMITS } from "../engine/options.js";
+import { DEFAULT_LIMITS } from "../node/engine/options.js";
 
 /**
  * Limits the total size of the commands that wait in a client session or in `proposeTo`. A single command may exceed

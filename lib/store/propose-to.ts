@@ -3,7 +3,7 @@ import type { Applied, CallOptions } from "../base/call.js";
 import { anything, checked, nodeOf, oneOf, type Rule, rule, whole } from "../base/check.js";
 import { OverloadedError } from "../base/errors.js";
 import { Queue } from "../core/queue.js";
-import { DEFAULT_LIMITS } from "../engine/options.js";
+import { DEFAULT_LIMITS } from "../node/engine/options.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { estimateBytes, PendingBytes } from "./pending-bytes.js";
 

@@ -1,7 +1,7 @@
 import { ConfigError, NotLeaderError, OverloadedError, StoppedError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
 import type { Clock } from "../base/ports.js";
-import type { NodeLimits } from "../engine/options.js";
+import type { NodeLimits } from "../node/engine/options.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { type RetriedNode, Retrier } from "./retry.js";
 

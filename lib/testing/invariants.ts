@@ -15,10 +15,10 @@ import type { SnapshotMeta } from "../core/messages.js";
 import { Queue } from "../core/queue.js";
 import type { CoreStatus } from "../core/state.js";
 import type { HardState } from "../core/turn.js";
-import type { ObservedTurn } from "../engine/turn-loop.js";
+import type { ObservedTurn } from "../node/engine/turn-loop.js";
 import { MetricsFold } from "../events/metrics-fold.js";
 import { initialMetrics, type RaftMetrics } from "../events/metrics.js";
-import type { ImageEntries } from "../storage/image-entries.js";
+import type { ImageEntries } from "../node/storage/image-entries.js";
 import { AgreedLog, isSame, nameOf } from "./invariants/agreed-log.js";
 import {
   eventsAreGapless,

@@ -1,5 +1,5 @@
 import { UNJUMPED_MS } from "../base/calendar.js";
-import { deskOf } from "../coordination/desk.js";
+import { deskOf } from "../store/coordination/desk.js";
 import type { LogIndex } from "../core/entry.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";

@@ -1,12 +1,12 @@
 import { Observable } from "rxjs";
 import { Interruption } from "../base/call.js";
 import type { CallSignal } from "../base/ports.js";
-import { UnsentError } from "../client/links.js";
-import { msgpackCodec } from "../codec/index.js";
-import type { Answer, Call, Caller, Following, Link } from "../remote/protocol.js";
-import type { Rights } from "../remote/rights.js";
-import type { OpenStream, StoreService } from "../remote/service.js";
-import { fromWire } from "../remote/wire-errors.js";
+import { UnsentError } from "../remote/client/links.js";
+import { msgpackCodec } from "../base/codec/index.js";
+import type { Answer, Call, Caller, Following, Link } from "../remote/member/protocol.js";
+import type { Rights } from "../remote/member/rights.js";
+import type { OpenStream, StoreService } from "../remote/member/service.js";
+import { fromWire } from "../remote/member/wire-errors.js";
 import { TransportError } from "../base/errors.js";
 
 /** The network between a client and one member. */

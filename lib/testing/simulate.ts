@@ -2,7 +2,7 @@ import { unknownOptions } from "../base/check.js";
 import { outOfRange } from "../base/deprecated.js";
 import { type ConfigProblem, messageOf, RaftError } from "../base/errors.js";
 import { isJoint, majorityOf } from "../core/configuration.js";
-import { type CompareOptions, compareOptionsOf } from "../engine/comparison/options.js";
+import { type CompareOptions, compareOptionsOf } from "../node/engine/comparison/options.js";
 import { SimulatedCluster } from "./simulated-cluster.js";
 import { FAULT_NAMES } from "./simulation/faults.js";
 import { LAST_MISTAKES, makeLastMistake } from "./simulation/last-mistake.js";

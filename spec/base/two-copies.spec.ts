@@ -1,7 +1,7 @@
 import { Registry } from "prom-client";
 import { onSchedule } from "../../lib/store/jobs/on-schedule.js";
-import { traceProposals } from "../../lib/telemetry/opentelemetry.js";
-import { registerMetrics } from "../../lib/telemetry/prometheus.js";
+import { traceProposals } from "../../lib/ops/telemetry/opentelemetry.js";
+import { registerMetrics } from "../../lib/ops/telemetry/prometheus.js";
 import { openTestStores } from "../../lib/testing/index.js";
 import * as errors from "../../lib/base/errors.js";
 
@@ -45,13 +45,13 @@ describe("a node of another copy of the package", () => {
   afterAll(() => cluster.close());
 
   test("answers a read without a query, as the readiness check makes it", async () => {
-    const { NO_QUERY } = copyOf("engine/calls/reads") as { NO_QUERY: never };
+    const { NO_QUERY } = copyOf("node/engine/calls/reads") as { NO_QUERY: never };
     await expect((await cluster.leader()).node.read(NO_QUERY)).resolves.toBeUndefined();
   });
 
   test("shares a Prometheus registry", async () => {
     const registry = new Registry();
-    const other = copyOf("telemetry/prometheus") as { registerMetrics: typeof registerMetrics };
+    const other = copyOf("ops/telemetry/prometheus") as { registerMetrics: typeof registerMetrics };
     registerMetrics(cluster.member("a").node, { registry });
     other.registerMetrics(cluster.member("b").node, { registry });
     expect(await registry.getSingleMetricAsString("rxraft_running")).toMatch(/node_id="a".*node_id="b"/s);
@@ -66,7 +66,7 @@ describe("a node of another copy of the package", () => {
 
   test("is not traced twice", () => {
     const { node } = cluster.member("a");
-    const other = copyOf("telemetry/opentelemetry") as { traceProposals: typeof traceProposals };
+    const other = copyOf("ops/telemetry/opentelemetry") as { traceProposals: typeof traceProposals };
     traceProposals(node);
     expect(() => other.traceProposals(node)).toThrow("not traced yet");
   });

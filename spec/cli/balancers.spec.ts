@@ -2,7 +2,7 @@ import { rmSync } from "node:fs";
 import type { RequestListener } from "node:http";
 import { join } from "node:path";
 import { distinct, lastValueFrom, map, take, toArray } from "rxjs";
-import { watchCluster } from "../../lib/client/index.js";
+import { watchCluster } from "../../lib/remote/client/index.js";
 import { balancedCluster } from "../support/balanced-cluster.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { defined } from "../support/defined.js";

@@ -6,7 +6,7 @@ import { type Cell, table } from "../../lib/cli/client-command.js";
 import { progressLine } from "../../lib/cli/admin-commands.js";
 import { colourStyle } from "../../lib/cli/terminal.js";
 import { HttpClient } from "../../lib/cli/http-client.js";
-import { HttpService } from "../../lib/server/http.js";
+import { HttpService } from "../../lib/cli/kv-service/http.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { FakeKvNode } from "../support/fake-kv-node.js";
 import { eventually } from "../support/http-fixture.js";

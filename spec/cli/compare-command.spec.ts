@@ -1,6 +1,6 @@
 import type { ClientFlags } from "../../lib/cli/client-command.js";
-import { opsHandler } from "../../lib/ops/index.js";
-import { NOTES, ServedCluster, SHOUTED_NOTES } from "../ops/served-cluster.js";
+import { opsHandler } from "../../lib/ops/http/index.js";
+import { NOTES, ServedCluster, SHOUTED_NOTES } from "../ops/http/served-cluster.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { FakeKvNode } from "../support/fake-kv-node.js";
 import { MemoryCluster } from "../support/memory-cluster.js";

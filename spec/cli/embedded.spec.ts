@@ -8,7 +8,7 @@ import { parseEndpoint, parsePeers } from "../../lib/cli/addresses.js";
 import { type ClientFlags, credentialsOf } from "../../lib/cli/client-command.js";
 import { HttpClient, UnsentError } from "../../lib/cli/http-client.js";
 import { createRaftNode, MemoryNetwork, MemoryStorage, replicatedMachine } from "../../lib/index.js";
-import { bearerTokens, opsHandler } from "../../lib/ops/index.js";
+import { bearerTokens, opsHandler } from "../../lib/ops/http/index.js";
 import { Authority } from "../support/certificates.js";
 import { ClientFixture, type CommandResult } from "../support/client-fixture.js";
 import { ManualClock } from "../support/manual-clock.js";

@@ -1,6 +1,6 @@
 import { firstValueFrom } from "rxjs";
 import { eventsOf, tailEvents } from "../../lib/cli/event-tail.js";
-import { HttpService } from "../../lib/server/http.js";
+import { HttpService } from "../../lib/cli/kv-service/http.js";
 import { FakeKvNode } from "../support/fake-kv-node.js";
 import { eventually } from "../support/http-fixture.js";
 

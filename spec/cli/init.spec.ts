@@ -1,7 +1,7 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { findFree } from "../../lib/cli/cluster.js";
-import { openKvServer } from "../../lib/server/kv-server.js";
+import { openKvServer } from "../../lib/cli/kv-service/kv-server.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { RxraftCommand } from "../support/rxraft-command.js";

@@ -1,5 +1,5 @@
 import type { ClientFlags } from "../../lib/cli/client-command.js";
-import { NOTES, ServedCluster } from "../ops/served-cluster.js";
+import { NOTES, ServedCluster } from "../ops/http/served-cluster.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import type { Program } from "../support/rollout-cluster.js";
 

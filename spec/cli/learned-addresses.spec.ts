@@ -1,7 +1,7 @@
 import { filter, firstValueFrom, Subscription } from "rxjs";
 import { LearnedAddresses } from "../../lib/cli/learned-addresses.js";
 import { connectTo } from "../../lib/cli/store-client.js";
-import { watchCluster } from "../../lib/watch/watch-cluster.js";
+import { watchCluster } from "../../lib/remote/watch/watch-cluster.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { defined } from "../support/defined.js";
 import { type Site, TwoClusters } from "../support/two-clusters.js";

@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { bearerTokens } from "../../lib/ops/index.js";
+import { bearerTokens } from "../../lib/ops/http/index.js";
 import { Authority } from "../support/certificates.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { eventually } from "../support/http-fixture.js";

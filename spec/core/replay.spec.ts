@@ -1,11 +1,11 @@
 import { deserialize, serialize } from "node:v8";
-import { msgpackCodec } from "../../lib/codec/index.js";
+import { msgpackCodec } from "../../lib/base/codec/index.js";
 import { RaftCore } from "../../lib/core/raft.js";
 import type { Restored } from "../../lib/core/state.js";
 import type { Input } from "../../lib/core/turn.js";
-import { resolveOptions } from "../../lib/engine/options.js";
-import type { ObservedTurn } from "../../lib/engine/turn-loop.js";
-import { MemoryStorage } from "../../lib/storage/memory.js";
+import { resolveOptions } from "../../lib/node/engine/options.js";
+import type { ObservedTurn } from "../../lib/node/engine/turn-loop.js";
+import { MemoryStorage } from "../../lib/node/storage/memory.js";
 import { defined } from "../support/defined.js";
 import { MemoryCluster } from "../support/memory-cluster.js";
 import { runWithFaults } from "../support/run-with-faults.js";

@@ -2,7 +2,7 @@
 import { rmSync } from "node:fs";
 import { firstValueFrom, mergeMap, take, toArray } from "rxjs";
 import { findFree } from "../../lib/cli/cluster.js";
-import { connect, watchCluster } from "../../lib/client/index.js";
+import { connect, watchCluster } from "../../lib/remote/client/index.js";
 import { ofType, openReplicated, type RaftEvent, waitFor, whileLeader } from "../../lib/index.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { KvCluster } from "../support/kv-cluster.js";

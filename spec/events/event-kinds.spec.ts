@@ -3,13 +3,13 @@ import type { EventType, RaftEvent } from "../../lib/core/events.js";
 import { EVENT_SCENARIOS, type EventScenario } from "../support/event-scenarios.js";
 import { EVENT_TYPES } from "../support/events.js";
 
-/** These need files, so spec/migration/directories.spec.ts and spec/node/disk-use.spec.ts check them. */
+/** These need files, so spec/open/directory-v2/directories.spec.ts and spec/node/disk-use.spec.ts check them. */
 type OnFiles = "DataMigrated" | "StorageMeasured";
-/** Needs a port, so spec/scenarios/secret.spec.ts checks it. */
+/** Needs a port, so spec/system/scenarios/secret.spec.ts checks it. */
 type OnTcp = "ExposureChanged";
-/** Needs a wrong clock, so spec/time/context.spec.ts checks it. */
+/** Needs a wrong clock, so spec/store/time/context.spec.ts checks it. */
 type OfClocks = "ClockDiffers";
-/** These need SQLite, so the tests in spec/sqlite check them. */
+/** These need SQLite, so the tests in spec/store/sqlite check them. */
 type OfSqlite = "ChangeoverDelayed" | "ChangedOver" | "TransactionDiverged";
 
 /** The scenario in which a real node publishes each kind of event. The compiler asks for an entry for each new kind. */

@@ -1,7 +1,7 @@
 /** Errors and process warnings are events too, and alerts are true. */
 import { mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { opsHandler, storeHandler } from "../../lib/ops/index.js";
+import { opsHandler, storeHandler } from "../../lib/ops/http/index.js";
 import {
   describeEvent,
   type EventOf,
@@ -12,7 +12,7 @@ import {
   whileHolding,
   whileLeader,
 } from "../../lib/index.js";
-import { MemoryStorage } from "../../lib/storage/memory.js";
+import { MemoryStorage } from "../../lib/node/storage/memory.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { StoreCluster } from "../support/store-cluster.js";
 

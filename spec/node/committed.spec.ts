@@ -4,9 +4,9 @@ import { bytesCodec, type Clock, type Committed } from "../../lib/base/ports.js"
 import type { Entry } from "../../lib/core/entry.js";
 import { type AppliedLog, committedEntries } from "../../lib/events/committed.js";
 import { waitFor } from "../../lib/events/operators.js";
-import { createRaftNode } from "../../lib/open.js";
-import { MemoryStorage } from "../../lib/storage/memory.js";
-import { MemoryNetwork } from "../../lib/transport/memory.js";
+import { createRaftNode } from "../../lib/open/open.js";
+import { MemoryStorage } from "../../lib/node/storage/memory.js";
+import { MemoryNetwork } from "../../lib/node/transport/memory.js";
 import { ListMachine } from "../support/list-machine.js";
 import { type ListNode, MemoryCluster } from "../support/memory-cluster.js";
 import { recorded } from "../support/recorded.js";

@@ -1,8 +1,8 @@
 import { config, finalize } from "rxjs";
 import { nullReporter } from "../../lib/base/ports.js";
 import type { RaftEvent } from "../../lib/core/events.js";
-import { createRaftNode } from "../../lib/open.js";
-import { MemoryStorage } from "../../lib/storage/memory.js";
+import { createRaftNode } from "../../lib/open/open.js";
+import { MemoryStorage } from "../../lib/node/storage/memory.js";
 import { MemoryCluster, outcomeOf } from "../support/memory-cluster.js";
 import { recorded } from "../support/recorded.js";
 import { rejectionsReported } from "../support/unhandled.js";

@@ -1,8 +1,8 @@
 import { existsSync, promises, readdirSync, rmSync, statfsSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createRaftNode, MemoryNetwork, MemoryStorage, waitFor } from "../../lib/index.js";
-import { FileStorage } from "../../lib/storage/file.js";
-import { prometheusName, prometheusSeries, READINGS } from "../../lib/telemetry/instruments.js";
+import { FileStorage } from "../../lib/node/storage/file.js";
+import { prometheusName, prometheusSeries, READINGS } from "../../lib/ops/telemetry/instruments.js";
 import { metaOf } from "../../lib/testing/storage-fixture.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { ListMachine } from "../support/list-machine.js";

@@ -1,6 +1,6 @@
 /* eslint-disable @typescript-eslint/no-deprecated -- the subject of these tests */
 import { firstValueFrom, take, toArray } from "rxjs";
-import { resolveOptions } from "../../lib/engine/options.js";
+import { resolveOptions } from "../../lib/node/engine/options.js";
 import {
   ConfigError,
   createRaftNode,

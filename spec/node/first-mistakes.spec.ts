@@ -23,13 +23,13 @@ import {
   waitFor,
   whileLeader,
 } from "../../lib/index.js";
-import { opsHandler } from "../../lib/ops/index.js";
-import { checkBackup, saveBackup } from "../../lib/recovery/index.js";
-import { FileStorage } from "../../lib/storage/file.js";
-import { recordMetrics, traceProposals } from "../../lib/telemetry/opentelemetry.js";
-import { registerMetrics } from "../../lib/telemetry/prometheus.js";
+import { opsHandler } from "../../lib/ops/http/index.js";
+import { checkBackup, saveBackup } from "../../lib/ops/recovery/index.js";
+import { FileStorage } from "../../lib/node/storage/file.js";
+import { recordMetrics, traceProposals } from "../../lib/ops/telemetry/opentelemetry.js";
+import { registerMetrics } from "../../lib/ops/telemetry/prometheus.js";
 import { openTestStores } from "../../lib/testing/index.js";
-import { TcpTransport } from "../../lib/transport/tcp.js";
+import { TcpTransport } from "../../lib/node/transport/tcp.js";
 
 let directory: string;
 beforeEach(() => (directory = mkdtempSync(join(tmpdir(), "rxraft-"))));

@@ -1,7 +1,7 @@
 import type { Committed } from "../../lib/base/ports.js";
-import { Engine } from "../../lib/engine/engine.js";
+import { Engine } from "../../lib/node/engine/engine.js";
 import { MemoryDisk, MemoryStorage, openReplicated, StorageError } from "../../lib/index.js";
-import { problemOf } from "../../lib/ops/exchange.js";
+import { problemOf } from "../../lib/ops/http/exchange.js";
 import { defined } from "../support/defined.js";
 import { ListMachine } from "../support/list-machine.js";
 import { MemoryCluster, type MemoryClusterOptions, type NodeRun, outcomeOf } from "../support/memory-cluster.js";

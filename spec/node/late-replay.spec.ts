@@ -15,7 +15,7 @@ import { temporaryDirectory } from "../support/file-fixture.js";
 import { ListMachine } from "../support/list-machine.js";
 import { MemoryCluster, outcomeOf } from "../support/memory-cluster.js";
 // Compiles the code of the worker thread now, and not during the first test.
-import "../isolate/fixture.js";
+import "./isolate/fixture.js";
 
 const PATIENT = { timeoutMs: 600_000 };
 /** More than the first slice of a replay has. */

@@ -10,7 +10,7 @@ import {
   waitFor,
   withSessions,
 } from "../../lib/index.js";
-import { FileStorage } from "../../lib/storage/file.js";
+import { FileStorage } from "../../lib/node/storage/file.js";
 import { commands } from "../../lib/testing/storage-fixture.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { ListMachine } from "../support/list-machine.js";

@@ -1,4 +1,4 @@
-import { MemoryDisk } from "../../lib/storage/memory.js";
+import { MemoryDisk } from "../../lib/node/storage/memory.js";
 import { MemoryCluster } from "../support/memory-cluster.js";
 
 describe("the first start and the restarts of a cluster", () => {

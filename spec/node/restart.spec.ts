@@ -9,12 +9,12 @@ import {
   type RaftNode,
   waitFor,
 } from "../../lib/index.js";
-import { recoverLostMajority, saveBackup } from "../../lib/recovery/index.js";
+import { recoverLostMajority, saveBackup } from "../../lib/ops/recovery/index.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { ListMachine } from "../support/list-machine.js";
 import { MemoryCluster, outcomeOf } from "../support/memory-cluster.js";
 // Compiles the code of the worker thread now, and not during the first test.
-import "../isolate/fixture.js";
+import "./isolate/fixture.js";
 
 const COUNTER = { reducer: (sum: number, by: number) => sum + by, initial: 0 };
 

@@ -1,8 +1,8 @@
 import type { NodeId } from "../../lib/core/entry.js";
-import { openReplicated } from "../../lib/open.js";
-import { MemoryDisk, MemoryStorage } from "../../lib/storage/memory.js";
+import { openReplicated } from "../../lib/open/open.js";
+import { MemoryDisk, MemoryStorage } from "../../lib/node/storage/memory.js";
 import type { ReplicatedStore } from "../../lib/store/store.js";
-import { MemoryNetwork } from "../../lib/transport/memory.js";
+import { MemoryNetwork } from "../../lib/node/transport/memory.js";
 import { defined } from "../support/defined.js";
 import { ManualClock, ProcessClock } from "../support/manual-clock.js";
 import { outcomeOf } from "../support/memory-cluster.js";

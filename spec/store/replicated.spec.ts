@@ -1,10 +1,10 @@
-import { msgpackCodec } from "../../lib/codec/index.js";
+import { msgpackCodec } from "../../lib/base/codec/index.js";
 import type { NodeId } from "../../lib/core/entry.js";
-import { openReplicated } from "../../lib/open.js";
-import { MemoryDisk, MemoryStorage } from "../../lib/storage/memory.js";
-import { replicatedMachine } from "../../lib/store/replicated-machine.js";
+import { openReplicated } from "../../lib/open/open.js";
+import { MemoryDisk, MemoryStorage } from "../../lib/node/storage/memory.js";
+import { replicatedMachine } from "../../lib/store/reducer/replicated-machine.js";
 import type { ReplicatedStore } from "../../lib/store/store.js";
-import { MemoryNetwork } from "../../lib/transport/memory.js";
+import { MemoryNetwork } from "../../lib/node/transport/memory.js";
 import { defined } from "../support/defined.js";
 import { ManualClock } from "../support/manual-clock.js";
 import { outcomeOf } from "../support/memory-cluster.js";

@@ -8,7 +8,7 @@ import {
   type ReplicatedStore,
   ResultLostError,
 } from "../../lib/index.js";
-import { storeMachine } from "../../lib/store/replicated-machine.js";
+import { storeMachine } from "../../lib/store/reducer/replicated-machine.js";
 import { openTestStores, type TestCluster } from "../../lib/testing/index.js";
 import { defined } from "../support/defined.js";
 import { outcomeOf } from "../support/memory-cluster.js";

@@ -1,10 +1,10 @@
 import { expectTypeOf } from "expect-type";
 import { firstValueFrom, type Observable, of } from "rxjs";
 import { leaderChanges, ofType, openSession, proposeTo, recent, waitFor } from "../../lib/index.js";
-import { opsHandler } from "../../lib/ops/index.js";
-import { saveBackup } from "../../lib/recovery/index.js";
-import { recordMetrics, traceProposals } from "../../lib/telemetry/opentelemetry.js";
-import { registerMetrics } from "../../lib/telemetry/prometheus.js";
+import { opsHandler } from "../../lib/ops/http/index.js";
+import { saveBackup } from "../../lib/ops/recovery/index.js";
+import { recordMetrics, traceProposals } from "../../lib/ops/telemetry/opentelemetry.js";
+import { registerMetrics } from "../../lib/ops/telemetry/prometheus.js";
 import { openTestStores } from "../../lib/testing/index.js";
 
 function add(sum: number, by: number): number {

@@ -1,6 +1,6 @@
 import type { Committed } from "../../lib/base/ports.js";
 import { msgpackCodec, sessionCodec, type SessionCommand, withSessions } from "../../lib/index.js";
-import { type Reduced, type ReplicatedMachine, storeMachine } from "../../lib/store/replicated-machine.js";
+import { type Reduced, type ReplicatedMachine, storeMachine } from "../../lib/store/reducer/replicated-machine.js";
 
 interface State {
   readonly list: unknown[];

@@ -1,5 +1,5 @@
 import type { RequestListener } from "node:http";
-import { opsHandler } from "../../lib/ops/index.js";
+import { opsHandler } from "../../lib/ops/http/index.js";
 import { defined } from "./defined.js";
 import { ServedList } from "./served-store.js";
 

@@ -6,7 +6,7 @@ import type { Versions } from "../../lib/core/configuration.js";
 import type { EventBodies, EventType, RaftEvent } from "../../lib/core/events.js";
 import type { MembershipChange } from "../../lib/core/membership.js";
 import type { SnapshotMeta } from "../../lib/core/messages.js";
-import type { CommittedMembership } from "../../lib/engine/calls/admin-calls.js";
+import type { CommittedMembership } from "../../lib/node/engine/calls/admin-calls.js";
 import {
   type DataMetrics,
   initialMetrics,
@@ -14,8 +14,14 @@ import {
   type ReplicationMetrics,
   type ServerMetrics,
 } from "../../lib/events/metrics.js";
-import { type KvAnswer, type KvCommand, KvMachine, type KvQuery, type KvResult } from "../../lib/server/kv-machine.js";
-import type { KvNode } from "../../lib/server/kv-server.js";
+import {
+  type KvAnswer,
+  type KvCommand,
+  KvMachine,
+  type KvQuery,
+  type KvResult,
+} from "../../lib/cli/kv-service/kv-machine.js";
+import type { KvNode } from "../../lib/cli/kv-service/kv-server.js";
 
 /** A node without consensus. It applies commands at once. Calls can be made to fail or to hang. */
 export class FakeKvNode implements KvNode {

@@ -1,8 +1,8 @@
 import { connect } from "node:net";
 import { firstValueFrom } from "rxjs";
 import { msgpackCodec, ofType, openRaftNode, OutdatedError, type RaftEvent, waitFor } from "../../lib/index.js";
-import { oldDirectory } from "../migration/old-directory.js";
-import { started } from "../time/support.js";
+import { oldDirectory } from "../open/directory-v2/old-directory.js";
+import { started } from "../store/time/support.js";
 import { defined } from "./defined.js";
 import { stopAndCollect } from "./event-scenarios.js";
 import { ListMachine } from "./list-machine.js";

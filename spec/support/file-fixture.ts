@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { FileStorage } from "../../lib/storage/file.js";
+import { FileStorage } from "../../lib/node/storage/file.js";
 import type { StorageFixture } from "../../lib/testing/storage-suite.js";
 
 /** Makes a new directory inside the system's temporary directory. */

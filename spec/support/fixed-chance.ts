@@ -3,7 +3,7 @@ import { createHash } from "node:crypto";
 import { basename } from "node:path";
 import type FastCheck from "fast-check";
 import type * as Cluster from "../../lib/cli/cluster.js";
-import { numbers } from "../storage/children/random.js";
+import { numbers } from "../node/storage/children/random.js";
 import { releasePorts, reservePorts } from "./ports.js";
 import { SEED } from "./seed.js";
 

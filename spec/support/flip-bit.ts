@@ -1,5 +1,5 @@
 import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
-import type { MemoryDisk } from "../../lib/storage/memory.js";
+import type { MemoryDisk } from "../../lib/node/storage/memory.js";
 
 /** Flips one bit of a file, as a faulty disk might. A second call with the same offset restores the file. */
 export function flipBit(file: string, offset: number): void {

@@ -1,7 +1,7 @@
 import { connect, type Socket } from "node:net";
 import { type HttpCall, HttpClient, type HttpReply } from "../../lib/cli/http-client.js";
-import { type HttpLimits, HttpService } from "../../lib/server/http.js";
-import { Quota } from "../../lib/server/quota.js";
+import { type HttpLimits, HttpService } from "../../lib/cli/kv-service/http.js";
+import { Quota } from "../../lib/cli/kv-service/quota.js";
 import { FakeKvNode } from "./fake-kv-node.js";
 
 /** The HTTP service with a fake node, on a free port, and clients for it. */

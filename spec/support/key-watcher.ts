@@ -1,5 +1,5 @@
 import type { IncomingMessage } from "node:http";
-import { type SseMessage, SseParser } from "../../lib/watch/sse-parser.js";
+import { type SseMessage, SseParser } from "../../lib/remote/watch/sse-parser.js";
 import { eventually } from "./http-fixture.js";
 import { ask, begin } from "./http-request.js";
 

@@ -1,13 +1,13 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { findFree } from "../../lib/cli/cluster.js";
-import { connect, type ConnectOptions } from "../../lib/client/connect.js";
-import { requireDesk } from "../../lib/coordination/desk.js";
+import { connect, type ConnectOptions } from "../../lib/remote/client/connect.js";
+import { requireDesk } from "../../lib/store/coordination/desk.js";
 import { isJoint } from "../../lib/core/configuration.js";
 import type { RaftMetrics } from "../../lib/events/metrics.js";
-import { recoverLostMajority, restoreBackup } from "../../lib/recovery/index.js";
-import type { HttpServiceOptions } from "../../lib/server/http.js";
-import { type KvServer, openKvServer } from "../../lib/server/kv-server.js";
+import { recoverLostMajority, restoreBackup } from "../../lib/ops/recovery/index.js";
+import type { HttpServiceOptions } from "../../lib/cli/kv-service/http.js";
+import { type KvServer, openKvServer } from "../../lib/cli/kv-service/kv-server.js";
 import type { Store } from "../../lib/store/interface.js";
 import { defined } from "./defined.js";
 import { temporaryDirectory } from "./file-fixture.js";

@@ -1,12 +1,12 @@
 import { BehaviorSubject, type Subscription } from "rxjs";
-import { msgpackCodec } from "../../lib/codec/index.js";
+import { msgpackCodec } from "../../lib/base/codec/index.js";
 import { configurationOf, decodeConfiguration, encodeConfiguration } from "../../lib/core/configuration.js";
 import type { Entry, LogIndex, NodeId } from "../../lib/core/entry.js";
 import type { EventOf, EventType, RaftEvent } from "../../lib/core/events.js";
 import type { RaftNode } from "../../lib/node/raft-node.js";
-import { createRaftNode, type RaftNodeOptions } from "../../lib/open.js";
-import { MemoryDisk, MemoryStorage } from "../../lib/storage/memory.js";
-import { MemoryNetwork } from "../../lib/transport/memory.js";
+import { createRaftNode, type RaftNodeOptions } from "../../lib/open/open.js";
+import { MemoryDisk, MemoryStorage } from "../../lib/node/storage/memory.js";
+import { MemoryNetwork } from "../../lib/node/transport/memory.js";
 import { defined } from "./defined.js";
 import { ListMachine } from "./list-machine.js";
 import { ManualClock, ProcessClock } from "./manual-clock.js";

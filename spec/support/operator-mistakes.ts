@@ -1,6 +1,6 @@
 import { configurationOf, encodeConfiguration } from "../../lib/core/configuration.js";
 import type { Entry, NodeId } from "../../lib/core/entry.js";
-import { MemoryDisk } from "../../lib/storage/memory.js";
+import { MemoryDisk } from "../../lib/node/storage/memory.js";
 import { MemoryCluster } from "./memory-cluster.js";
 
 /** A stopped cluster that has acknowledged "first" and "second". The disks of `old` are copies from before "second". */

@@ -2,8 +2,14 @@ import Sequencer from "@jest/test-sequencer";
 
 /** The test files that take longest, mostly because they wait for other processes and real timers. */
 const SLOWEST = [
-  ...["docs/examples", "scenarios/ways-back", "cli/cluster", "testing/simulation", "scenarios/isolated"],
-  ...["mutants/mutants.long", "tla/mistakes.long", "testing/simulation.long", "testing/churn.long"],
+  ...[
+    "package/docs/examples",
+    "system/scenarios/ways-back",
+    "cli/cluster",
+    "testing/simulation",
+    "system/scenarios/isolated",
+  ],
+  ...["system/mutants/mutants.long", "system/tla/mistakes.long", "testing/simulation.long", "testing/churn.long"],
 ];
 
 /**

@@ -2,9 +2,9 @@ import { once } from "node:events";
 import { createServer, type RequestListener, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { filter, firstValueFrom, type Observable } from "rxjs";
-import { connect, type ConnectOptions, type Store } from "../../lib/client/index.js";
+import { connect, type ConnectOptions, type Store } from "../../lib/remote/client/index.js";
 import type { ReplicatedStore } from "../../lib/index.js";
-import { bearerTokens, storeHandler, type StoreHandlerOptions } from "../../lib/ops/index.js";
+import { bearerTokens, storeHandler, type StoreHandlerOptions } from "../../lib/ops/http/index.js";
 import { openTestStores, type TestStores } from "../../lib/testing/index.js";
 
 export const TOKENS = { read: "read-0123456789abcdef", write: "write-0123456789abcdef" } as const;

@@ -1,12 +1,12 @@
-import { msgpackCodec } from "../../lib/codec/index.js";
+import { msgpackCodec } from "../../lib/base/codec/index.js";
 import type { NodeId } from "../../lib/core/entry.js";
 import type { RaftEvent } from "../../lib/core/events.js";
 import type { RaftNode } from "../../lib/node/raft-node.js";
-import type { RaftNodeOptions } from "../../lib/open.js";
-import type { MemoryDisk } from "../../lib/storage/memory.js";
+import type { RaftNodeOptions } from "../../lib/open/open.js";
+import type { MemoryDisk } from "../../lib/node/storage/memory.js";
 import { type ClientSession, openSession, type OpenSessionOptions } from "../../lib/store/sessions/client-session.js";
 import { type SessionMachineOptions, withSessions } from "../../lib/store/sessions/session-machine.js";
-import type { MemoryNetwork } from "../../lib/transport/memory.js";
+import type { MemoryNetwork } from "../../lib/node/transport/memory.js";
 import { defined } from "./defined.js";
 import type { ListMachine } from "./list-machine.js";
 import type { ManualClock, ProcessClock } from "./manual-clock.js";

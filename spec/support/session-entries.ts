@@ -1,5 +1,5 @@
 import type { Committed, MachineNotice } from "../../lib/base/ports.js";
-import { msgpackCodec } from "../../lib/codec/index.js";
+import { msgpackCodec } from "../../lib/base/codec/index.js";
 import type { SessionCommand, SessionResult } from "../../lib/store/sessions/session-command.js";
 import {
   type SessionMachine,

@@ -1,5 +1,5 @@
 import type { InstallSnapshot, InstallSnapshotReply } from "../../lib/core/messages.js";
-import type { Interception, Intercept } from "../../lib/transport/memory.js";
+import type { Interception, Intercept } from "../../lib/node/transport/memory.js";
 import { MemoryCluster, type NodeRun, type NodeSettings } from "./memory-cluster.js";
 
 export const CHUNK = 256 * 1024;

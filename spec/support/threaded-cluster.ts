@@ -1,17 +1,17 @@
 import type { Clock, Transport } from "../../lib/base/ports.js";
-import { msgpackCodec } from "../../lib/codec/index.js";
+import { msgpackCodec } from "../../lib/base/codec/index.js";
 import type { RaftEvent } from "../../lib/core/events.js";
 import { Queue } from "../../lib/core/queue.js";
-import { type NodeOptions, resolveOptions } from "../../lib/engine/options.js";
-import type { FramePort } from "../../lib/isolate/channel.js";
-import { type BacklogBounds, backlogBounds } from "../../lib/isolate/messages.js";
-import { createThreadedNode, type NodeThread } from "../../lib/isolate/thread-backend.js";
-import { WorkerNode } from "../../lib/isolate/worker-node.js";
+import { type NodeOptions, resolveOptions } from "../../lib/node/engine/options.js";
+import type { FramePort } from "../../lib/node/isolate/channel.js";
+import { type BacklogBounds, backlogBounds } from "../../lib/node/isolate/messages.js";
+import { createThreadedNode, type NodeThread } from "../../lib/node/isolate/thread-backend.js";
+import { WorkerNode } from "../../lib/node/isolate/worker-node.js";
 import { createNode } from "../../lib/node/node.js";
 import type { RaftNode } from "../../lib/node/raft-node.js";
-import { MemoryStorage } from "../../lib/storage/memory.js";
+import { MemoryStorage } from "../../lib/node/storage/memory.js";
 import { settled, VirtualClock } from "../../lib/testing/virtual-clock.js";
-import { MemoryNetwork } from "../../lib/transport/memory.js";
+import { MemoryNetwork } from "../../lib/node/transport/memory.js";
 import { ListMachine } from "./list-machine.js";
 import { outcomeOf } from "./memory-cluster.js";
 

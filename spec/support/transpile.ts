@@ -19,7 +19,7 @@ const CACHE = join(ROOT, "node_modules/.cache/rxraft-spec");
 
 /** JavaScript that a child process or a worker thread can run, made from TypeScript sources. */
 export interface Transpiled {
-  /** Returns the JavaScript of `source`, a path from the repository's root such as `lib/storage/file.ts`. */
+  /** Returns the JavaScript of `source`, a path from the repository's root such as `lib/node/storage/file.ts`. */
   file(source: string): string;
   /** Returns a copy of all files in which `source` has the content `text`. */
   variant(source: string, text: string): Transpiled;
@@ -32,8 +32,8 @@ export interface Transpiled {
  * A file is transpiled again only when its source has changed.
  *
  * ```ts
- * const scripts = transpile(['spec/storage/append-forever.ts']);
- * spawn(process.execPath, [scripts.file('spec/storage/append-forever.ts')]);
+ * const scripts = transpile(['spec/node/storage/append-forever.ts']);
+ * spawn(process.execPath, [scripts.file('spec/node/storage/append-forever.ts')]);
  * ```
  */
 export function transpile(entries: readonly string[]): Transpiled {

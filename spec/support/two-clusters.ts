@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { createServer, type RequestListener, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { MemoryNetwork, MemoryStorage, openReplicated, type ReplicatedStore, waitFor } from "../../lib/index.js";
-import { opsHandler, storeHandler } from "../../lib/ops/index.js";
+import { opsHandler, storeHandler } from "../../lib/ops/http/index.js";
 import { defined } from "./defined.js";
 
 const IDS = ["a", "b", "c"];

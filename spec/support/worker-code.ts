@@ -4,7 +4,7 @@ import { resolve } from "node:path";
 const PRINT_BUNDLE =
   'import("./scripts/embedded-modules.mjs").then(({ bundleWorker }) => bundleWorker()).then(console.log)';
 
-/** Replaces `lib/isolate/worker-code.ts` in tests. The node's thread runs the same bundle as in the package. */
+/** Replaces `lib/node/isolate/worker-code.ts` in tests. The node's thread runs the same bundle as in the package. */
 export const workerCode = execFileSync(process.execPath, ["--eval", PRINT_BUNDLE], {
   cwd: resolve(__dirname, "../.."),
   encoding: "utf8",

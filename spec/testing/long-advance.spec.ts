@@ -14,7 +14,7 @@ import {
 } from "../../lib/index.js";
 import { openTestNodes, openTestStores } from "../../lib/testing/index.js";
 import { defined } from "../support/defined.js";
-import { SCRIPTED, timer } from "../time/support.js";
+import { SCRIPTED, timer } from "../store/time/support.js";
 import { Adder } from "./adder.js";
 
 const MINUTE = 60_000;

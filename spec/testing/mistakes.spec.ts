@@ -1,5 +1,5 @@
 import { simulate } from "../../lib/testing/simulate.js";
-import { endingWith } from "../mutants/mistake-mutants.js";
+import { endingWith } from "../system/mutants/mistake-mutants.js";
 
 describe.each(["old disks", "emptied founder", "restored node"] as const)("a run that ends with: %s", (mistake) => {
   test.each([3, 4, 5])("keeps every acknowledged write, and goes on (seed %d)", async (seed) => {

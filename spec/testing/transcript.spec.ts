@@ -1,4 +1,4 @@
-import type { ObservedTurn } from "../../lib/engine/turn-loop.js";
+import type { ObservedTurn } from "../../lib/node/engine/turn-loop.js";
 import { Transcript } from "../../lib/testing/simulation/transcript.js";
 
 function digestOf(output: unknown): string {

@@ -1,6 +1,6 @@
 import { transportSuite } from "../../lib/testing/transport-suite.js";
-import { MemoryNetwork } from "../../lib/transport/memory.js";
-import { TcpTransport } from "../../lib/transport/tcp.js";
+import { MemoryNetwork } from "../../lib/node/transport/memory.js";
+import { TcpTransport } from "../../lib/node/transport/tcp.js";
 
 describe("memory transport", () => {
   const cases = transportSuite(() => {

@@ -1,4 +1,4 @@
-import type { MembersReport } from "../../ops/member-report.js";
+import type { MembersReport } from "../../ops/http/member-report.js";
 import { ClusterClient } from "../cluster-client.js";
 import { exitText, leaderOf, metricsOf, type NodePlan, type NodeProcess, poll } from "../cluster.js";
 import type { HttpClient } from "../http-client.js";

@@ -1,6 +1,6 @@
 import { ConfigError } from "../../base/errors.js";
-import { lockerOf } from "../../coordination/locker.js";
-import { isScheduleName, MAX_NAME_LENGTH } from "../../coordination/schedule-table.js";
+import { lockerOf } from "../coordination/locker.js";
+import { isScheduleName, MAX_NAME_LENGTH } from "../coordination/schedule-table.js";
 import { futureProgressError } from "./schedule.js";
 import type { LockingStore } from "./while-holding.js";
 

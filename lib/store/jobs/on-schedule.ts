@@ -14,14 +14,14 @@ import {
 import { ConfigError, type ConfigProblem, JobError } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
-import { deskOf } from "../../coordination/desk.js";
-import { type Locker, lockerOf, TTL_OPTION } from "../../coordination/locker.js";
+import { deskOf } from "../coordination/desk.js";
+import { type Locker, lockerOf, TTL_OPTION } from "../coordination/locker.js";
 import {
   isScheduleName,
   lockOfSchedule,
   MAX_NAME_LENGTH,
   type ScheduleCommand,
-} from "../../coordination/schedule-table.js";
+} from "../coordination/schedule-table.js";
 import { internalsOf, outboxOf } from "../../events/internals.js";
 import { checkLease } from "../../events/leadership.js";
 import type { ServerMetrics } from "../../events/metrics.js";

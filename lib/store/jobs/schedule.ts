@@ -2,7 +2,7 @@ import { concat, isObservable, Observable, Subscription } from "rxjs";
 import { canJump } from "../../base/calendar.js";
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { JobError } from "../../base/errors.js";
-import type { ScheduleCommand, ScheduleProgress } from "../../coordination/schedule-table.js";
+import type { ScheduleCommand, ScheduleProgress } from "../coordination/schedule-table.js";
 import { aborted } from "../../events/operators.js";
 import type { Outbox } from "../../events/outbox.js";
 import { timeText } from "../../events/words.js";

@@ -1,7 +1,7 @@
 import type { Observable, ObservableInput, TeardownLogic } from "rxjs";
 import { checked, collectProblems, nodeOf, type NodeOrStore, rule } from "../../base/check.js";
 import type { ConfigProblem } from "../../base/errors.js";
-import { isName, MAX_NAME } from "../../coordination/fields.js";
+import { isName, MAX_NAME } from "../coordination/fields.js";
 import { guardedJob } from "../../events/guard.js";
 import { internalsOf, outboxOf } from "../../events/internals.js";
 import { type ActiveLeadership, activeLeadership, checkLease } from "../../events/leadership.js";

@@ -1,5 +1,5 @@
 import { Observable, Subject } from "rxjs";
-import { patchBetween, patched } from "../../codec/patch.js";
+import { patchBetween, patched } from "../../base/codec/patch.js";
 import type { ListenerFailures } from "../../events/failures.js";
 import { CurrentValue } from "../../events/guard.js";
 import type { LiveAnswer } from "./interface.js";

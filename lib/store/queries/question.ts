@@ -1,7 +1,7 @@
 import { ConfigError, EncodingError, OutdatedError } from "../../base/errors.js";
 import { toBase64 } from "../../base/base64.js";
-import { defaultCommandCodec } from "../../codec/index.js";
-import { isName, MAX_NAME } from "../../coordination/fields.js";
+import { defaultCommandCodec } from "../../base/codec/index.js";
+import { isName, MAX_NAME } from "../coordination/fields.js";
 
 /** The name of a query, and its argument as MessagePack. */
 export interface Question {

@@ -1,10 +1,10 @@
 import type { ConfigProblem } from "../../base/errors.js";
 import type { Clock } from "../../base/ports.js";
 import type { Warn } from "../../base/warning.js";
-import { msgpackCodec } from "../../codec/index.js";
-import { isName } from "../../coordination/fields.js";
+import { msgpackCodec } from "../../base/codec/index.js";
+import { isName } from "../coordination/fields.js";
 import { isRecord } from "../../core/membership.js";
-import { synchronous } from "../checked-state.js";
+import { synchronous } from "../reducer/checked-state.js";
 import type { Queries } from "./interface.js";
 import { type Question, unknownQuery } from "./question.js";
 

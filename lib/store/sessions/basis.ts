@@ -1,4 +1,4 @@
-import { fieldsOf } from "../../coordination/fields.js";
+import { fieldsOf } from "../coordination/fields.js";
 
 /** The format of rxraft that has commands with a `Basis`. */
 export const BASIS_FORMAT = 4;

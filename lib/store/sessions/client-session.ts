@@ -11,10 +11,10 @@ import {
 } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { type Clock, systemClock } from "../../base/ports.js";
-import { PROTOTYPE_FORMAT } from "../../codec/prototypes.js";
-import { deskOf } from "../../coordination/desk.js";
-import { COORDINATION_FORMAT } from "../../coordination/fields.js";
-import { DEFAULT_LIMITS } from "../../engine/options.js";
+import { PROTOTYPE_FORMAT } from "../../base/codec/prototypes.js";
+import { deskOf } from "../coordination/desk.js";
+import { COORDINATION_FORMAT } from "../coordination/fields.js";
+import { DEFAULT_LIMITS } from "../../node/engine/options.js";
 import { internalsOf } from "../../events/internals.js";
 import type { ObservedNode } from "../../events/operators.js";
 import type { RaftNode } from "../../node/raft-node.js";

@@ -1,8 +1,8 @@
 import { filter, map, type Observable } from "rxjs";
 import type { Committed } from "../../base/ports.js";
-import { fieldsOf } from "../../coordination/fields.js";
-import { isStamped } from "../../coordination/stamps.js";
-import { isStateChange } from "../evolution/changes.js";
+import { fieldsOf } from "../coordination/fields.js";
+import { isStamped } from "../coordination/stamps.js";
+import { isStateChange } from "../reducer/changes.js";
 import { isSessionCommand } from "./session-command.js";
 
 /** Hides from `committed()` what rxraft adds to the log unasked: expiries, timers, changes of a store's state, and stamps. */

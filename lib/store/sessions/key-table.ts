@@ -1,5 +1,5 @@
-import type { Lapsing } from "../../coordination/countdown.js";
-import { type Capacity, Tally } from "../../coordination/tally.js";
+import type { Lapsing } from "../coordination/countdown.js";
+import { type Capacity, Tally } from "../coordination/tally.js";
 import { invariant } from "../../core/invariant.js";
 import { ResultBudget } from "./result-budget.js";
 import type { CachedResult } from "./session-table.js";

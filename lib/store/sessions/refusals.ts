@@ -1,7 +1,7 @@
 import { textOf } from "../../base/errors.js";
 import type { Committed } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
-import type { Reduced } from "../replicated-machine.js";
+import type { Reduced } from "../reducer/replicated-machine.js";
 
 const MAX_BYTES = 8 << 20;
 /** The memory of a refusal beside its message. */

@@ -1,4 +1,4 @@
-import { type Capacity, Tally } from "../../coordination/tally.js";
+import { type Capacity, Tally } from "../coordination/tally.js";
 import { invariant } from "../../core/invariant.js";
 import type { CachedResult } from "./session-table.js";
 

@@ -1,5 +1,5 @@
 import { type Codec, encodeToBytes } from "../../base/ports.js";
-import { kindOf } from "../../codec/plain-data.js";
+import { kindOf } from "../../base/codec/plain-data.js";
 
 /**
  * Encodes the results that the session table stores. Many state machines give nearly every command the same result, such

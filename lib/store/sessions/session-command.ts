@@ -1,11 +1,11 @@
-import { PROTOTYPE_FORMAT } from "../../codec/prototypes.js";
-import { COORDINATION_FORMAT, fieldsOf, isCount, isOptionalCount, isSecret } from "../../coordination/fields.js";
-import { isScheduleStep, type ScheduleCommand, type ScheduleProgress } from "../../coordination/schedule-table.js";
-import { TIME_FORMAT } from "../../coordination/stamps.js";
-import { type CoordinationCommand, type CoordinationResult, isCoordinationCommand } from "../../coordination/tables.js";
-import { type FireCommand, isFireCommand } from "../../coordination/timer-table.js";
+import { PROTOTYPE_FORMAT } from "../../base/codec/prototypes.js";
+import { COORDINATION_FORMAT, fieldsOf, isCount, isOptionalCount, isSecret } from "../coordination/fields.js";
+import { isScheduleStep, type ScheduleCommand, type ScheduleProgress } from "../coordination/schedule-table.js";
+import { TIME_FORMAT } from "../coordination/stamps.js";
+import { type CoordinationCommand, type CoordinationResult, isCoordinationCommand } from "../coordination/tables.js";
+import { type FireCommand, isFireCommand } from "../coordination/timer-table.js";
 import type { LogIndex, Term } from "../../core/entry.js";
-import { EVOLUTION_FORMAT, isStateChange, type StateChange } from "../evolution/changes.js";
+import { EVOLUTION_FORMAT, isStateChange, type StateChange } from "../reducer/changes.js";
 import { LIMITS, type SessionLimits } from "./session-limits.js";
 import { isTerms, type Terms, type TermsRefusal } from "./terms.js";
 

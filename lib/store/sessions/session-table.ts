@@ -1,9 +1,9 @@
 import type { MachineNotice } from "../../base/ports.js";
-import type { Lapsing } from "../../coordination/countdown.js";
-import { COORDINATION_FORMAT } from "../../coordination/fields.js";
-import type { OtherSizes } from "../../coordination/journal.js";
-import { CoordinationTables, type CoordinationView } from "../../coordination/tables.js";
-import { type Capacity, Tally } from "../../coordination/tally.js";
+import type { Lapsing } from "../coordination/countdown.js";
+import { COORDINATION_FORMAT } from "../coordination/fields.js";
+import type { OtherSizes } from "../coordination/journal.js";
+import { CoordinationTables, type CoordinationView } from "../coordination/tables.js";
+import { type Capacity, Tally } from "../coordination/tally.js";
 import type { LogIndex, Term } from "../../core/entry.js";
 import { invariant } from "../../core/invariant.js";
 import { NO_HEAD } from "./basis.js";

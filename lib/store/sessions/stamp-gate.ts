@@ -1,5 +1,5 @@
 import type { CommandGate } from "../../base/companion.js";
-import type { Stamps } from "../../coordination/stamps.js";
+import type { Stamps } from "../coordination/stamps.js";
 import { isSessionCommand } from "./session-command.js";
 
 /**

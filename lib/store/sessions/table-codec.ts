@@ -1,11 +1,11 @@
 import type { ByteReader } from "../../base/chunks.js";
 import { EncodingError, OutdatedError } from "../../base/errors.js";
-import { COORDINATION_FORMAT } from "../../coordination/fields.js";
-import type { ScheduleProgress } from "../../coordination/schedule-table.js";
-import { decodeSection, encodeSection } from "../../coordination/section.js";
-import type { CoordinationView } from "../../coordination/tables.js";
+import { COORDINATION_FORMAT } from "../coordination/fields.js";
+import type { ScheduleProgress } from "../coordination/schedule-table.js";
+import { decodeSection, encodeSection } from "../coordination/section.js";
+import type { CoordinationView } from "../coordination/tables.js";
 import type { LogIndex } from "../../core/entry.js";
-import { EVOLUTION_FORMAT } from "../evolution/changes.js";
+import { EVOLUTION_FORMAT } from "../reducer/changes.js";
 import type { KeysView } from "./key-table.js";
 import type { CachedResult, Session, TableView } from "./session-table.js";
 import { TERMS_REFUSALS } from "./terms.js";

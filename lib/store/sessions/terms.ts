@@ -7,10 +7,10 @@ import {
   type RaftError,
   ResultLostError,
 } from "../../base/errors.js";
-import { isLockProof, type LockProof } from "../../coordination/claim.js";
-import { fieldsOf, isCount, isName, isSecret, isUser, MAX_NAME } from "../../coordination/fields.js";
-import type { HeldLock } from "../../coordination/lock.js";
-import type { Capacity } from "../../coordination/tally.js";
+import { isLockProof, type LockProof } from "../coordination/claim.js";
+import { fieldsOf, isCount, isName, isSecret, isUser, MAX_NAME } from "../coordination/fields.js";
+import type { HeldLock } from "../coordination/lock.js";
+import type { Capacity } from "../coordination/tally.js";
 import type { DispatchOptions } from "../interface.js";
 import type { LoggedResult } from "./session-command.js";
 

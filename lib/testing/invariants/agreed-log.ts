@@ -9,7 +9,7 @@ import {
 } from "../../core/configuration.js";
 import { type Entry, type LogId, type LogIndex, type NodeId, ofNode, type Term } from "../../core/entry.js";
 import { type MembershipChange, planChange } from "../../core/membership.js";
-import type { CommittedMembership } from "../../engine/calls/admin-calls.js";
+import type { CommittedMembership } from "../../node/engine/calls/admin-calls.js";
 import { must } from "../invariants.js";
 
 interface Known {

@@ -1,6 +1,6 @@
 import type { Observable } from "rxjs";
-import { requireDesk } from "../../coordination/desk.js";
-import type { CoordinationTables } from "../../coordination/tables.js";
+import { requireDesk } from "../../store/coordination/desk.js";
+import type { CoordinationTables } from "../../store/coordination/tables.js";
 import type { LockChange, SlotChange, SlotProgress } from "../../core/application-events.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { EventOf, RaftEvent } from "../../core/events.js";

@@ -1,9 +1,9 @@
 import type { Clock } from "../../base/ports.js";
-import type { ClaimState, LockProof } from "../../coordination/claim.js";
-import { TIDY_FORMAT } from "../../coordination/fields.js";
-import type { LockStep } from "../../coordination/lock-table.js";
-import type { HeldLock } from "../../coordination/lock.js";
-import type { CoordinationCommand } from "../../coordination/tables.js";
+import type { ClaimState, LockProof } from "../../store/coordination/claim.js";
+import { TIDY_FORMAT } from "../../store/coordination/fields.js";
+import type { LockStep } from "../../store/coordination/lock-table.js";
+import type { HeldLock } from "../../store/coordination/lock.js";
+import type { CoordinationCommand } from "../../store/coordination/tables.js";
 import type { LogIndex } from "../../core/entry.js";
 import { must } from "../invariants.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";

@@ -4,7 +4,7 @@ import type { RaftEventBody } from "../../core/events.js";
 import type { RaftMessage } from "../../core/messages.js";
 import type { CoreStatus } from "../../core/state.js";
 import type { TurnOutput } from "../../core/turn.js";
-import type { ObservedTurn } from "../../engine/turn-loop.js";
+import type { ObservedTurn } from "../../node/engine/turn-loop.js";
 import { must, type RunRecord, type ServerRecord, type ShadowLog } from "../invariants.js";
 import {
   type AgreedLog,

@@ -1,7 +1,7 @@
 import { concatBytes } from "../../base/chunks.js";
-import type { LockProof } from "../../coordination/claim.js";
+import type { LockProof } from "../../store/coordination/claim.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
-import type { StateChange } from "../../store/evolution/changes.js";
+import type { StateChange } from "../../store/reducer/changes.js";
 import { must } from "../invariants.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import type { TaggedCommand } from "../simulation/machines.js";

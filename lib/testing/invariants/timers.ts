@@ -1,4 +1,4 @@
-import { isStamped } from "../../coordination/stamps.js";
+import { isStamped } from "../../store/coordination/stamps.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import type { LoggedCommand, LoggedResult } from "../../store/sessions/session-command.js";
 import { must } from "../invariants.js";

@@ -2,11 +2,11 @@ import type { Comparable } from "../../base/comparable.js";
 import { DivergedError, messageOf } from "../../base/errors.js";
 import type { Committed } from "../../base/ports.js";
 import { warn } from "../../base/warning.js";
-import { parsePattern } from "../../codec/path.js";
-import { shortened } from "../../comparison/messages.js";
-import { preview } from "../../comparison/preview.js";
+import { parsePattern } from "../../base/codec/path.js";
+import { shortened } from "../../node/comparison/messages.js";
+import { preview } from "../../node/comparison/preview.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
-import type { CompareOptions } from "../../engine/comparison/options.js";
+import type { CompareOptions } from "../../node/engine/comparison/options.js";
 import { shiftOf, withShiftedDate } from "./shifted-date.js";
 import { type Sighting, Sightings } from "./sightings.js";
 

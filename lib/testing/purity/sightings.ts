@@ -1,8 +1,8 @@
 import type { Comparable, StablePage } from "../../base/comparable.js";
-import { type DigestCache, digestOf } from "../../codec/digest.js";
-import { type Pattern, pathText } from "../../codec/path.js";
-import { Sample, stablePage } from "../../comparison/sample.js";
-import { finished, searchPath } from "../../comparison/search.js";
+import { type DigestCache, digestOf } from "../../base/codec/digest.js";
+import { type Pattern, pathText } from "../../base/codec/path.js";
+import { Sample, stablePage } from "../../node/comparison/sample.js";
+import { finished, searchPath } from "../../node/comparison/search.js";
 import type { LogIndex } from "../../core/entry.js";
 import { Queue } from "../../core/queue.js";
 

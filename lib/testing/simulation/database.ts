@@ -3,7 +3,7 @@ import { type Comparable, comparableOf } from "../../base/comparable.js";
 import type { DiskMachine } from "../../base/disk-machine.js";
 import type { Committed, StateMachine } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
-import { decodeMark } from "../../engine/databases/mark.js";
+import { decodeMark } from "../../node/engine/databases/mark.js";
 import { must } from "../invariants.js";
 
 export type Transaction<C> =

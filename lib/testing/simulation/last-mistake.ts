@@ -3,12 +3,12 @@
  * prevent that, so such a mistake comes at the end of a run.
  */
 import type { StateMachine } from "../../base/ports.js";
-import { msgpackCodec } from "../../codec/index.js";
+import { msgpackCodec } from "../../base/codec/index.js";
 import { encodeConfiguration, majorityOf } from "../../core/configuration.js";
 import type { Entry, NodeId } from "../../core/entry.js";
 import { createNode } from "../../node/node.js";
-import { MemoryDisk, MemoryStorage } from "../../storage/memory.js";
-import { replicatedMachine } from "../../store/replicated-machine.js";
+import { MemoryDisk, MemoryStorage } from "../../node/storage/memory.js";
+import { replicatedMachine } from "../../store/reducer/replicated-machine.js";
 import { must } from "../invariants.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import { canSpareAServer } from "./mistakes.js";

@@ -11,9 +11,9 @@ import {
   type StateMachine,
   type Versioning,
 } from "../../base/ports.js";
-import { msgpackCodec } from "../../codec/index.js";
+import { msgpackCodec } from "../../base/codec/index.js";
 import type { LogIndex } from "../../core/entry.js";
-import type { NodeOptions } from "../../engine/options.js";
+import type { NodeOptions } from "../../node/engine/options.js";
 import { sessionCodec } from "../../store/sessions/session-codec.js";
 import type { SessionCommand } from "../../store/sessions/session-command.js";
 import { withSessions } from "../../store/sessions/session-machine.js";

@@ -3,13 +3,13 @@
  * return false if the fault is not possible in the cluster's current state.
  */
 import type { StateMachine } from "../../base/ports.js";
-import { msgpackCodec } from "../../codec/index.js";
+import { msgpackCodec } from "../../base/codec/index.js";
 import { incarnationOf } from "../../core/configuration.js";
 import type { NodeId } from "../../core/entry.js";
 import { createNode } from "../../node/node.js";
-import { MemoryDisk, MemoryStorage } from "../../storage/memory.js";
-import { replicatedMachine } from "../../store/replicated-machine.js";
-import { MemoryNetwork, type MemoryTransport } from "../../transport/memory.js";
+import { MemoryDisk, MemoryStorage } from "../../node/storage/memory.js";
+import { replicatedMachine } from "../../store/reducer/replicated-machine.js";
+import { MemoryNetwork, type MemoryTransport } from "../../node/transport/memory.js";
 import { must } from "../invariants.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import type { Dice } from "./plan.js";

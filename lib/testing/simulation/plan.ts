@@ -1,8 +1,8 @@
 import { outOfRange } from "../../base/deprecated.js";
 import { Random } from "../../core/random.js";
-import type { NodeOptions, SnapshotPolicy } from "../../engine/options.js";
+import type { NodeOptions, SnapshotPolicy } from "../../node/engine/options.js";
 import type { SessionLimits } from "../../store/sessions/session-limits.js";
-import type { LinkFaults } from "../../transport/memory.js";
+import type { LinkFaults } from "../../node/transport/memory.js";
 import { FAULT_NAMES, type FaultName } from "./faults.js";
 import { changesMembers, OPERATION_NAMES, type OperationName } from "./operators.js";
 

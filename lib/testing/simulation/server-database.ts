@@ -1,7 +1,7 @@
 import { CHECKPOINT_HEADER } from "../../base/checkpoint.js";
 import type { Clock, StateMachine } from "../../base/ports.js";
-import { decodeMark, encodeMark } from "../../engine/databases/mark.js";
-import { onDisk } from "../../engine/databases/on-disk.js";
+import { decodeMark, encodeMark } from "../../node/engine/databases/mark.js";
+import { onDisk } from "../../node/engine/databases/on-disk.js";
 import { must } from "../invariants.js";
 import { DatabaseMachine, SimulatedDatabase } from "./database.js";
 import { Dice } from "./plan.js";

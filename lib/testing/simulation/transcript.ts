@@ -1,7 +1,7 @@
 import type { RaftEventBody } from "../../core/events.js";
 import type { RaftMessage } from "../../core/messages.js";
 import type { Input } from "../../core/turn.js";
-import type { ObservedTurn } from "../../engine/turn-loop.js";
+import type { ObservedTurn } from "../../node/engine/turn-loop.js";
 
 interface TurnLine {
   readonly at: number;

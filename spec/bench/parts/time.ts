@@ -1,7 +1,7 @@
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
-import { WILL_MS } from "../../../lib/coordination/coordinator.js";
+import { WILL_MS } from "../../../lib/store/coordination/coordinator.js";
 import type * as Library from "../../../lib/index.js";
 import type * as Testing from "../../../lib/testing/index.js";
 import { addressOf, Cluster, IDS, peersAt } from "../cluster.js";

@@ -1,5 +1,5 @@
 // Three stores in this process, with memory storage and transport. Each caller takes and releases a lock of its own.
-import { requireDesk } from "../../../lib/coordination/desk.js";
+import { requireDesk } from "../../../lib/store/coordination/desk.js";
 import { internalsOf } from "../../../lib/events/internals.js";
 import type * as Library from "../../../lib/index.js";
 import { closedLoop, type LoadOrder } from "../load.js";

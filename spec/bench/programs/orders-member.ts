@@ -1,5 +1,5 @@
 // A member whose callers place orders in SQLite: two updates and an insert. The callers are in the same process.
-import type * as Sqlite from "../../../lib/sqlite/index.js";
+import type * as Sqlite from "../../../lib/open/sqlite/index.js";
 import { closedLoop, KEYS, type LoadOrder } from "../load.js";
 import { obey } from "../orders.js";
 

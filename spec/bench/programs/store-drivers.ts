@@ -1,5 +1,5 @@
 import { createRequire } from "node:module";
-import type * as Client from "../../../lib/client/index.js";
+import type * as Client from "../../../lib/remote/client/index.js";
 
 export type DriverTask =
   | { readonly type: "rxraft"; readonly build: string; readonly token: string; readonly hasState: boolean }

@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import type * as Library from "../../../lib/index.js";
-import type * as Ops from "../../../lib/ops/index.js";
+import type * as Ops from "../../../lib/ops/http/index.js";
 import { closedLoop, type LoadOrder, PAYLOAD_BYTES } from "../load.js";
 import { obey } from "../orders.js";
 import type { NodeOptions } from "./applications.js";

@@ -2,9 +2,9 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
-import type * as Client from "../../../lib/client/index.js";
+import type * as Client from "../../../lib/remote/client/index.js";
 import type * as Library from "../../../lib/index.js";
-import type * as Ops from "../../../lib/ops/index.js";
+import type * as Ops from "../../../lib/ops/http/index.js";
 import { closedLoop, type LoadOrder, PAYLOAD_BYTES } from "../load.js";
 import { obey } from "../orders.js";
 import type { StoreMemberTask } from "./store-member.js";

@@ -11,7 +11,7 @@ import {
   StorageFullError,
 } from "../../../lib/index.js";
 import { Slots } from "../../../lib/store/jobs/slots.js";
-import { CoordinationTables } from "../../../lib/coordination/tables.js";
+import { CoordinationTables } from "../../../lib/store/coordination/tables.js";
 import { MemoryCluster } from "../../support/memory-cluster.js";
 import { SessionCluster, type SessionRun } from "../../support/session-cluster.js";
 

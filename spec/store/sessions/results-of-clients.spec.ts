@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto";
 import fc from "fast-check";
 import { msgpackCodec, withSessions } from "../../../lib/index.js";
-import { storeMachine } from "../../../lib/store/replicated-machine.js";
+import { storeMachine } from "../../../lib/store/reducer/replicated-machine.js";
 import { collect, streamOf } from "../../support/session-entries.js";
 import { StoreCluster } from "../../support/store-cluster.js";
 

@@ -1,5 +1,5 @@
 import fc from "fast-check";
-import { msgpackCodec } from "../../../lib/codec/index.js";
+import { msgpackCodec } from "../../../lib/base/codec/index.js";
 import { sessionCodec } from "../../../lib/store/sessions/session-codec.js";
 import { isSessionCommand, type SessionCommand } from "../../../lib/store/sessions/session-command.js";
 

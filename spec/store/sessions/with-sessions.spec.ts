@@ -1,5 +1,5 @@
 import type { Committed } from "../../../lib/base/ports.js";
-import { msgpackCodec } from "../../../lib/codec/index.js";
+import { msgpackCodec } from "../../../lib/base/codec/index.js";
 import type { SessionCommand } from "../../../lib/store/sessions/session-command.js";
 import { withSessions } from "../../../lib/store/sessions/session-machine.js";
 import { stateMachineSuite } from "../../../lib/testing/state-machine-suite.js";

@@ -1,7 +1,7 @@
 import { type Configuration, configurationOf, encodeConfiguration } from "../../../lib/core/configuration.js";
 import { type Entry, type NodeId, ORIGIN } from "../../../lib/core/entry.js";
 import type { RaftEventBody } from "../../../lib/core/events.js";
-import { ImageEntries } from "../../../lib/storage/image-entries.js";
+import { ImageEntries } from "../../../lib/node/storage/image-entries.js";
 import { ServerRecord, ShadowLog } from "../../../lib/testing/invariants.js";
 import { AgreedLog, decisionsOverlap, isQuorum } from "../../../lib/testing/invariants/agreed-log.js";
 import { Quorums } from "../../../lib/testing/invariants/protocol.js";

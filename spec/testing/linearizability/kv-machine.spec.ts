@@ -1,5 +1,5 @@
 import fc from "fast-check";
-import { type KvAnswer, type KvCommand, KvMachine, type KvResult } from "../../../lib/server/kv-machine.js";
+import { type KvAnswer, type KvCommand, KvMachine, type KvResult } from "../../../lib/cli/kv-service/kv-machine.js";
 import {
   checkLinearizable,
   History,

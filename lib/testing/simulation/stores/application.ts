@@ -10,7 +10,7 @@ import {
   ProposalIndeterminateError,
 } from "../../../base/errors.js";
 import { pause } from "../../../base/waits.js";
-import { HeldLock, type Lock } from "../../../coordination/lock.js";
+import { HeldLock, type Lock } from "../../../store/coordination/lock.js";
 import type { Store } from "../../../store/interface.js";
 import type { Job } from "../../../store/jobs/job-runner.js";
 import { type HoldingSlotContext, onSchedule } from "../../../store/jobs/on-schedule.js";

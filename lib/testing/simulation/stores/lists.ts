@@ -1,6 +1,6 @@
 /** The reducer of the `store` workload. It changes objects and arrays in many ways, so that views get many kinds of patches. */
 import type { ReducerContext } from "../../../store/context.js";
-import { type Reduced, storeMachine } from "../../../store/replicated-machine.js";
+import { type Reduced, storeMachine } from "../../../store/reducer/replicated-machine.js";
 import type { SimulatedMachine, TaggedCommand } from "../machines.js";
 import type { Dice } from "../plan.js";
 

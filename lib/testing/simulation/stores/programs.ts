@@ -1,8 +1,8 @@
 import type { Committed } from "../../../base/ports.js";
 import type { NodeId } from "../../../core/entry.js";
 import type { ReducerContext } from "../../../store/context.js";
-import type { Migration } from "../../../store/evolution/migrations.js";
-import { type Evolving, storeMachine } from "../../../store/replicated-machine.js";
+import type { Migration } from "../../../store/reducer/migrations.js";
+import { type Evolving, storeMachine } from "../../../store/reducer/replicated-machine.js";
 import type { SimulatedCluster } from "../../simulated-cluster.js";
 import { isRefusal } from "../clients.js";
 import type { TaggedCommand, TaggedMachine } from "../machines.js";

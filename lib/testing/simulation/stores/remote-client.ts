@@ -1,8 +1,8 @@
 import { BehaviorSubject } from "rxjs";
 import { AccessError, TimeoutError, TransportError } from "../../../base/errors.js";
-import { openRemoteStore } from "../../../client/remote-store.js";
-import { newSecret } from "../../../coordination/surroundings.js";
-import { type Rights, rightsOf } from "../../../remote/rights.js";
+import { openRemoteStore } from "../../../remote/client/remote-store.js";
+import { newSecret } from "../../../store/coordination/surroundings.js";
+import { type Rights, rightsOf } from "../../../remote/member/rights.js";
 import type { SimulatedCluster } from "../../simulated-cluster.js";
 import type { TaggedCommand } from "../machines.js";
 import { Dice, FAIR_CLOCK_RATES, type Range } from "../plan.js";

@@ -1,9 +1,9 @@
 import { BehaviorSubject, switchMap, tap } from "rxjs";
 import { AccessError, TimeoutError } from "../../../base/errors.js";
 import { pause } from "../../../base/waits.js";
-import { openRemoteStore, type RemoteSettings } from "../../../client/remote-store.js";
-import type { Link } from "../../../remote/protocol.js";
-import { type Rights, rightsOf } from "../../../remote/rights.js";
+import { openRemoteStore, type RemoteSettings } from "../../../remote/client/remote-store.js";
+import type { Link } from "../../../remote/member/protocol.js";
+import { type Rights, rightsOf } from "../../../remote/member/rights.js";
 import type { RemoteStore } from "../../../store/interface.js";
 import { must } from "../../invariants.js";
 import type { SimulatedCluster } from "../../simulated-cluster.js";

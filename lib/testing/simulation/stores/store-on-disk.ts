@@ -1,5 +1,5 @@
 import type { Committed } from "../../../base/ports.js";
-import type { StoreEntry } from "../../../store/replicated-machine.js";
+import type { StoreEntry } from "../../../store/reducer/replicated-machine.js";
 import type { TaggedCommand, TaggedMachine } from "../machines.js";
 import type { ListsMachine } from "./programs.js";
 

@@ -1,8 +1,8 @@
 import type { Committed } from "../../../base/ports.js";
-import { requireDesk } from "../../../coordination/desk.js";
+import { requireDesk } from "../../../store/coordination/desk.js";
 import type { LogIndex, NodeId } from "../../../core/entry.js";
-import { DEFAULT_LIMITS } from "../../../engine/options.js";
-import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../../../remote/service.js";
+import { DEFAULT_LIMITS } from "../../../node/engine/options.js";
+import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../../../remote/member/service.js";
 import type { LoggedCommand, LoggedResult } from "../../../store/sessions/session-command.js";
 import { ReplicatedStore } from "../../../store/store.js";
 import type { Transition } from "../../../store/transitions.js";

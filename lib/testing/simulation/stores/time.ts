@@ -1,4 +1,4 @@
-import { newSecret } from "../../../coordination/surroundings.js";
+import { newSecret } from "../../../store/coordination/surroundings.js";
 import type { NodeId } from "../../../core/entry.js";
 import { must } from "../../invariants.js";
 import type { LockInvariants } from "../../invariants/locks.js";

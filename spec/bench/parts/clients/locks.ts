@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { TTL_MS } from "../../../../lib/coordination/claim.js";
-import { RENEWAL_SHARE } from "../../../../lib/coordination/lock.js";
+import { TTL_MS } from "../../../../lib/store/coordination/claim.js";
+import { RENEWAL_SHARE } from "../../../../lib/store/coordination/lock.js";
 import { keyNames, loadOf, timeOf } from "../../load.js";
 import type { Stage } from "../../stage.js";
 import { BASELINE } from "../../tools.js";

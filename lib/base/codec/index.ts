@@ -1,0 +1,151 @@
+import { CommandTooLargeError } from "../errors.js";
+import { bytesCodec, type Codec, encodeToBytes } from "../ports.js";
+import { Decoder } from "./decoder.js";
+import { Encoder } from "./encoder.js";
+import { type Grammar, isSet, type kindOf, kindOfCopied, MAX_DEPTH, STRICT } from "./plain-data.js";
+import type { RowsBuilder } from "./rows.js";
+
+/** The most values and keys that a command may have. */
+const MAX_COMMAND_VALUES = 1_000_000;
+
+/** A view may wrap the deepest state, and may use any text of the state as a key. */
+const OF_VIEWS: Grammar = { maxDepth: 2 * MAX_DEPTH, hasProtoKey: true };
+
+/** `encodeInSlices` starts a new slice once the current one reaches this size. */
+const SLICE_BYTES = 32 << 10;
+
+/**
+ * The default codec of commands and results: MessagePack. The same bytes give the same value on every node.
+ *
+ * It preserves null, `undefined`, booleans, all numbers, all strings, 64-bit `bigint`, `Date`, `Uint8Array`, arrays and
+ * plain objects. Only the enumerable string keys of an object are encoded, as in JSON. A `Buffer` arrives as a
+ * `Uint8Array`, and an object without a prototype arrives as a plain object.
+ *
+ * `encode` throws an `EncodingError` for any other value, such as a `Map`, a function or an instance of your own class.
+ * It also throws for a `__proto__` key, more than 64 levels of nesting, or more than a million values and keys.
+ *
+ * Decoding untrusted bytes is safe. `decode` returns a value or throws an `Error`, and uses memory in proportion to the
+ * number of bytes. The value shares no memory with the bytes.
+ *
+ * Small results of `encode` share an 8 KiB `ArrayBuffer`, which stays in memory as long as any of them is in use. If
+ * you encode many values but keep only a few results, copy those results.
+ *
+ * @example
+ * const codec = msgpackCodec<{ add: number }>();
+ * codec.decode(codec.encode({ add: 1 })); // { add: 1 }
+ */
+export function msgpackCodec<T>(): Codec<T> {
+  return codecOf(kindOfCopied);
+}
+
+/**
+ * The codec of a node without a `commandCodec`. Unlike `msgpackCodec`, it takes an instance of the application's own
+ * class as its fields, and a `Set` as an array. That is safe for a command, because every node applies the decoded copy, even the proposer.
+ */
+export function defaultCommandCodec<T>(): Codec<T> {
+  return codecOf((value) => kindOfCopied(value) ?? (hasOnlyFields(value) ? "object" : isSet(value) ? "array" : null));
+}
+
+/** Like `msgpackCodec`, for what a member shows to its clients. The caller limits the bytes; nothing limits the values. */
+export function viewCodec<T>(): Codec<T> {
+  return codecOf(kindOfCopied, Infinity, OF_VIEWS);
+}
+
+/** False for a `Map`, an `Error` and the like, and for an instance whose content is all private. */
+function hasOnlyFields(value: unknown): boolean {
+  return Object.prototype.toString.call(value) === "[object Object]" && Object.keys(value as object).length > 0;
+}
+
+function codecOf<T>(kindOfValue: typeof kindOf, maxValues = MAX_COMMAND_VALUES, grammar = STRICT): Codec<T> {
+  const decoder = new Decoder(maxValues, "copies", undefined, grammar);
+  let idle: Encoder | null = null;
+  const encode = boundedEncode((value: T, headBytes, maxBytes) => {
+    // A getter in `value` may call `encode` again. That nested call must not reuse the busy encoder.
+    const encoder = idle ?? new Encoder(maxValues, kindOfValue, grammar);
+    idle = null;
+    const bytes = encoder.encode(value, headBytes, maxBytes);
+    idle = encoder;
+    return bytes;
+  });
+  return ownCodec({ encode, decode: (bytes: Uint8Array) => decoder.decode(bytes) as T });
+}
+
+const DECODE = Symbol("decode");
+
+/** Marks a codec of rxraft. The mark ties its two functions together, so replacing either removes it. */
+export function ownCodec<T>(codec: { encode: Codec<T>["encode"]; decode: Codec<T>["decode"] }): Codec<T> {
+  Object.assign(codec.encode, { [DECODE]: codec.decode });
+  return codec;
+}
+
+/** False for a codec of the application, which may know only the commands that the application sends. */
+export function isOwnCodec(codec: { readonly encode: object; readonly decode: object }): boolean {
+  return DECODE in codec.encode && codec.encode[DECODE] === codec.decode;
+}
+
+/** Encodes a value after `headBytes` free bytes. May throw a `CommandTooLargeError` once the result exceeds `maxBytes`. */
+type BoundedEncode<T> = (value: T, headBytes: number, maxBytes: number) => Uint8Array;
+
+const BOUNDED = Symbol.for("rxraft.boundedEncode");
+
+/**
+ * Makes the `encode` of a codec that `encodeCommand` can stop early. The ability belongs to the function and not to the
+ * codec, so that `{ ...codec, encode }` does not inherit it.
+ */
+export function boundedEncode<T>(encode: BoundedEncode<T>): Codec<T>["encode"] {
+  return Object.assign((value: T) => encode(value, 0, Infinity), { [BOUNDED]: encode });
+}
+
+/**
+ * Encodes a command with any codec. The codecs of rxraft give up on a command that is too long before it is encoded
+ * whole.
+ * @param headBytes leaves this many bytes at the beginning of the result, for the caller to fill.
+ * @throws {CommandTooLargeError} if the result would be longer than `maxBytes`.
+ */
+export function encodeCommand<T>(codec: Codec<T>, command: T, maxBytes: number, headBytes = 0): Uint8Array {
+  const bounded = (codec as { readonly encode: { readonly [BOUNDED]?: BoundedEncode<T> } }).encode[BOUNDED];
+  const bytes = bounded?.(command, headBytes, maxBytes) ?? encodeAndCopy(codec, command, headBytes);
+  if (bytes.length > maxBytes) throw new CommandTooLargeError(bytes.length, maxBytes);
+  return bytes;
+}
+
+/**
+ * A command waits for the rest of its batch. If a codec reused its buffer meanwhile, the log would get other bytes than
+ * the proposer has decoded, and the replicas would differ without any error.
+ */
+function encodeAndCopy<T>(codec: Codec<T>, command: T, headBytes: number): Uint8Array {
+  const body = encodeToBytes(codec, command);
+  // A `Buffer` stays one, but its own `slice` would not copy.
+  if (headBytes === 0) return codec === bytesCodec ? body : Uint8Array.prototype.slice.call(body);
+  const bytes = new Uint8Array(headBytes + body.length);
+  bytes.set(body, headBytes);
+  return bytes;
+}
+
+/**
+ * Like `msgpackCodec().encode`, but yields the bytes in slices and does not limit the size of `value`. Slices are
+ * encoded on demand, so `value` must not change until the iteration ends. A single string or `Uint8Array` is never
+ * split.
+ * @param isState takes tables, and makes `decodeFrozen` return a `Buffer` as a `Buffer`.
+ */
+export function encodeInSlices(value: unknown, isState = false): Iterable<Uint8Array> {
+  return new Encoder(Infinity).slices(value, SLICE_BYTES, isState);
+}
+
+/** Like `viewCodec().decode`, but deeply freezes the value. */
+export function frozenDecoder(): (bytes: Uint8Array) => unknown {
+  const decoder = new Decoder(Infinity, "frozen", undefined, OF_VIEWS);
+  return (bytes) => decoder.decode(bytes);
+}
+
+/** Decodes one value from a stream, chunk by chunk, and deeply freezes the value. A chunk may end at any byte. */
+export async function decodeFrozen(chunks: AsyncIterable<Uint8Array>, newTable?: () => RowsBuilder): Promise<unknown> {
+  const decoder = new Decoder(Infinity, "frozen", newTable);
+  for await (const chunk of chunks) decoder.push(chunk);
+  return decoder.end();
+}
+
+/** Like `decodeFrozen`, for bytes that are at hand. */
+export function decodeFrozenAtOnce(bytes: Uint8Array, newTable?: () => RowsBuilder): unknown {
+  return new Decoder(Infinity, "frozen", newTable).decode(bytes);
+}

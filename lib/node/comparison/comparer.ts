@@ -1,0 +1,420 @@
+import { PendingCall } from "../../base/call.js";
+import { DivergedError, OverloadedError, StoppedError } from "../../base/errors.js";
+import type { Limits } from "../../base/limits.js";
+import { within } from "../../base/waits.js";
+import type { warn as warnProcess } from "../../base/warning.js";
+import { digestOf } from "../../base/codec/digest.js";
+import { type Versions, voteResult } from "../../core/configuration.js";
+import type { LogIndex, NodeId } from "../../core/entry.js";
+import type { Comparison, Difference, EventBodies } from "../../core/events.js";
+import type { Note } from "../engine/comparison/note.js";
+import type { Delivery, Inspector, Report, Standing } from "../engine/comparison/port.js";
+import { describeDifference, describeLackOfTime, describeNotCompared } from "../../events/comparison-text.js";
+import { diagnoseMetrics } from "../../events/diagnosis.js";
+import type { Compared } from "../../events/internals.js";
+import type { EventStream } from "../../events/stream.js";
+import { describeDoubtedBackup, type Doubt, doubtOf } from "../../events/verdict.js";
+import type { Context, Steward } from "./context.js";
+import { Examiner } from "./examiner.js";
+import { type Delay, MessageCodec, type Numbered, type Verdict } from "./messages.js";
+import { NOT_COMPARED } from "./pass.js";
+import { Witness } from "./witness.js";
+
+/** A follower whose state no verdict covers asks for a check if the leader says nothing for this long. It doubles. */
+const FIRST_ASK_MS = 2_000;
+const MAX_ASK_MS = 60_000;
+const MAX_REPORTED_PATHS = 100;
+const MAX_WAITING_CALLS = 100;
+
+/**
+ * Compares this node's state with those of the other members. It runs in the thread of the state machine.
+ *
+ *     leader: Examiner ── checks, surveys ──► every member: Witness ── digests ──► Examiner ── verdict ──► Comparer
+ *
+ * This class takes the verdicts: it reports them, and tells the engine where the node stands. It also asks for a check
+ * when this member has missed one, and checks the replay at the start.
+ */
+export class Comparer implements Inspector {
+  /** The latest index at which a majority has had this member's state, and nobody has differed. */
+  confirmedAt: LogIndex = 0;
+  private readonly context: Context;
+  private readonly witness: Witness;
+  private examiner: Examiner | null = null;
+  private known: Pick<Verdict, "comparison" | "delay"> = { comparison: NOT_COMPARED, delay: null };
+  /** The latest request or verdict. An earlier one comes late or twice. */
+  private latest: Numbered = { term: 0, id: 0 };
+  /** The index at which the latest pass with this member has begun. */
+  private checkedAt: LogIndex = -1;
+  private leaderId: NodeId | null = null;
+  private askMs = FIRST_ASK_MS;
+  private cancelAsk: (() => void) | null = null;
+  private isOutvoted = false;
+  /** The index at which the replay has missed the stored digest; null if it has not, or if a snapshot covers it. */
+  private changedAt: LogIndex | null = null;
+  /** The replay has led to the stored digest at this index. Infinity once `ActionLacksTime` is reported. */
+  private harmlessThrough: LogIndex = 0;
+  private past: Delivery["past"] = { isNew: false, differedThrough: 0 };
+  private differedThrough: LogIndex = 0;
+  /** How many snapshots this member had installed when it asked for the leader's state; null unless it waits for that. */
+  private installsBefore: number | null = null;
+  private wasIncomparable = false;
+  private standing: Standing | null = null;
+  private renewals: Steward["renewals"];
+  private readonly reportedPaths = new Set<string>();
+  private readonly earlyReports: Report[] = [];
+  /** The callers of `compareNow`, by ticket. */
+  private readonly callers = new Map<number, PendingCall<Compared>>();
+  private lastTicket = 0;
+
+  constructor(
+    parts: Pick<Context, "resolved" | "clock" | "comparable" | "order">,
+    private readonly stream: Pick<EventStream, "fold" | "folds" | "failures">,
+    readonly warn: typeof warnProcess,
+  ) {
+    const { fold, folds, failures } = stream;
+    const run = digestOf([parts.resolved.runId, parts.clock.wallTime()]).text;
+    this.context = { ...parts, run, fold, codec: new MessageCodec(), onError: failures.ofListener(), steward: null };
+    this.witness = new Witness(
+      this.context,
+      () => ({ ...this.past, isOutvoted: this.isOutvoted, isReplayChanged: this.changedAt !== null }),
+      (reason) => this.reportIncomparable(reason),
+    );
+    folds.subscribe({
+      next: () => this.noteTurn(),
+      error: () => this.end("failed"),
+      complete: () => this.end("stopped"),
+    });
+  }
+
+  /** Why a migration waits, as far as this member knows. */
+  get delay(): Delay | null {
+    return this.known.delay;
+  }
+
+  get isRunning(): boolean {
+    return this.standing !== null;
+  }
+
+  /** True once the leader has checked this member since its start. */
+  get wasChecked(): boolean {
+    return this.checkedAt >= 0;
+  }
+
+  /** The versions of the cluster. Unlike the metrics, this is cheap enough for every turn. */
+  get agreed(): Versions {
+    return this.context.fold.current.versions.agreed;
+  }
+
+  /** True if this node compares its state, and no verdict covers all that it has applied. */
+  get isBehind(): boolean {
+    return this.context.resolved.compare !== null && this.context.fold.current.applied.index > this.checkedAt;
+  }
+
+  employ(steward: Steward): void {
+    this.context.steward = steward;
+  }
+
+  /** Call it when the state has been logged. A replay may then take another way to it. */
+  forgetDigest(): void {
+    this.witness.digest = null;
+    this.context.order({ type: "remember", digest: null });
+  }
+
+  /** Makes the running node unfit, or fit again. */
+  noteDamage(isDamaged: boolean): void {
+    if (this.isRunning) this.context.order({ type: "damage", isDamaged });
+  }
+
+  /** An event of the replay follows `NodeStarted`. */
+  report(event: Report): void {
+    if (this.isRunning) this.context.order({ type: "report", event });
+    else this.earlyReports.push(event);
+  }
+
+  /** Warns if the state of a backup may be wrong. */
+  noteBackup(index: LogIndex): void {
+    const { doubt } = this;
+    if (doubt === null) return;
+    const message = describeDoubtedBackup(this.context.resolved.core.id, doubt);
+    this.report({ type: "BackupInDoubt", index, message });
+    this.warn("RXRAFT_BACKUP_IN_DOUBT", message);
+  }
+
+  /**
+   * Lets the leader check all pages without a rest.
+   * @throws {TimeoutError | OverloadedError | StoppedError} or the signal's reason.
+   */
+  async compareNow(limits: Limits): Promise<Compared> {
+    const { clock, fold } = this.context;
+    if (fold.current.runningState !== "running") throw new StoppedError(fold.current.runningState);
+    if (this.callers.size >= MAX_WAITING_CALLS)
+      throw new OverloadedError("comparisons", MAX_WAITING_CALLS, "retry later");
+    const ticket = (this.lastTicket += 1);
+    const call = new PendingCall<Compared>(clock.now(), limits.timeoutMs);
+    this.callers.set(ticket, call);
+    this.ask();
+    return within(call.promise, limits, clock, () => this.diagnose()).finally(() => this.callers.delete(ticket));
+  }
+
+  deliver({ from, payload, index, past }: Delivery): void {
+    this.past = past;
+    const message = this.context.codec.decode(payload);
+    if (message === null) return;
+    if (message.type === "ask") return this.examiner?.noteAsk(from, message.runId, message.ticket);
+    if (message.type === "askState") return this.examiner?.noteAskState(from);
+    if (message.type === "answer" || message.type === "busy") return this.examiner?.inquiry.handle(from, message);
+    const { term, id } = message;
+    if (term < this.latest.term || (term === this.latest.term && id <= this.latest.id)) return;
+    this.latest = { term, id };
+    if (message.type !== "verdict") return this.witness.handle(from, message, index);
+    this.take(message.verdict);
+    this.takeAsNewcomer(from, message.verdict);
+  }
+
+  async resume({ digest, isOutvoted }: Note): Promise<void> {
+    const { core, compare } = this.context.resolved;
+    this.isOutvoted = isOutvoted && compare !== null;
+    if (digest !== null) {
+      const replayed = await this.witness.recompute(digest);
+      if (replayed === digest.digest) this.harmlessThrough = digest.index;
+      else if (replayed !== null) this.changedAt = digest.index;
+      return;
+    }
+    if (this.isReplayCovered) this.changedAt = null;
+    if (this.changedAt === null || compare?.strict !== true) return;
+    const problem = describeDifference(this.changedReplay(this.changedAt), core.id);
+    throw new DivergedError(`${problem}. With \`compare: { strict: true }\`, the node does not start before that`);
+  }
+
+  /** Runs after every turn, so it only compares a few numbers unless something has changed. */
+  private noteTurn(): void {
+    const { runningState, leadership, leaderId, counters } = this.context.fold.current;
+    if (runningState !== "running") return;
+    if (this.standing === null) this.begin();
+    if (this.context.steward?.renewals !== this.renewals) this.tellRenewals();
+    const term = leadership?.established === true ? leadership.term : undefined;
+    if (term !== this.examiner?.term) {
+      this.examiner?.end();
+      this.examiner = term === undefined ? null : new Examiner(this.context, term, this.known);
+      if (this.callers.size > 0) this.ask();
+    }
+    this.examiner?.noteTurn();
+    if (this.isReplayCovered) this.acceptReplay();
+    if (counters.snapshotsReceived > (this.installsBefore ?? Infinity)) this.checkAnew();
+    if ((this.context.steward?.timelessAt ?? 0) > this.harmlessThrough) this.reportLackOfTime();
+    if (this.needsSnapshot !== this.standing?.needsSnapshot) this.tellStanding();
+    if (leaderId !== this.leaderId) this.followLeader(leaderId);
+    if (this.cancelAsk === null && this.examiner === null && leaderId !== null && this.wantsCheck) this.askLater();
+  }
+
+  private begin(): void {
+    const { id } = this.context.resolved.core;
+    this.adopt({ ...NOT_COMPARED, outvoted: this.isOutvoted ? [id] : [] });
+    for (const event of this.earlyReports.splice(0)) this.report(event);
+    if (this.changedAt !== null) this.reportDifference(this.changedReplay(this.changedAt));
+  }
+
+  private end(state: "stopped" | "failed"): void {
+    this.examiner?.end();
+    this.cancelAsk?.();
+    this.witness.dropSample();
+    for (const call of this.callers.values()) call.reject(new StoppedError(state));
+  }
+
+  private get wantsCheck(): boolean {
+    return this.isBehind || this.callers.size > 0 || (this.checkedAt < 0 && this.context.steward?.hasWork === true);
+  }
+
+  /** True if a changed replay no longer counts, because a snapshot or an entry has taken its place. */
+  private get isReplayCovered(): boolean {
+    const { fold, steward } = this.context;
+    return this.changedAt !== null && Math.max(fold.current.snapshot.index, steward?.replacedAt ?? 0) >= this.changedAt;
+  }
+
+  /** What this member knows of itself counts, even if the leader has not heard of it. */
+  private get doubt(): Doubt | null {
+    const { core, compare } = this.context.resolved;
+    if (this.isOutvoted) return "outvoted";
+    if (this.changedAt !== null) return "changedReplay";
+    const { comparison } = this.known;
+    const changedReplays = comparison.changedReplays.filter((id) => id !== core.id);
+    return compare === null ? null : doubtOf(core.id, { ...comparison, changedReplays });
+  }
+
+  /** A snapshot would keep the state of a changed replay for good. */
+  private get needsSnapshot(): boolean {
+    return this.changedAt === null && this.context.steward?.needsSnapshot === true;
+  }
+
+  private followLeader(leaderId: NodeId | null): void {
+    this.leaderId = leaderId;
+    this.askMs = FIRST_ASK_MS;
+    this.witness.dropSample();
+    // A new leader checks by itself. But one that has led for long doesn't know that this member has started.
+    if (leaderId !== null && (this.checkedAt < 0 || this.callers.size > 0) && this.wantsCheck) this.ask();
+  }
+
+  private acceptReplay(): void {
+    this.changedAt = null;
+    this.tellStanding();
+    this.checkAnew();
+  }
+
+  private checkAnew(): void {
+    this.installsBefore = null;
+    this.checkedAt = -1;
+    this.ask();
+  }
+
+  private ask(): void {
+    const { codec, fold, order, run } = this.context;
+    const { leaderId } = fold.current;
+    const ticket = this.callers.size > 0 ? this.lastTicket : 0;
+    if (leaderId !== null)
+      order({ type: "send", to: [leaderId], payload: codec.encode({ type: "ask", runId: run, ticket }) });
+  }
+
+  private askLater(): void {
+    const { latest } = this;
+    this.cancelAsk = this.context.clock.schedule(this.callers.size > 0 ? FIRST_ASK_MS : this.askMs, () => {
+      this.cancelAsk = null;
+      if (this.examiner !== null || !this.wantsCheck) return;
+      if (this.latest === latest || this.callers.size > 0) this.ask();
+      if (this.latest === latest) this.askMs = Math.min(2 * this.askMs, MAX_ASK_MS);
+      this.askLater();
+    });
+  }
+
+  private take({ comparison, heard, majority, tickets, values, delay, differedThrough = 0 }: Verdict): void {
+    const { order, resolved } = this.context;
+    const { id } = resolved.core;
+    const { digest } = this.witness;
+    this.witness.dropSample();
+    this.known = { comparison, delay };
+    this.differedThrough = Math.max(this.differedThrough, differedThrough, comparison.difference?.index ?? 0);
+    if (heard.members.includes(id)) {
+      this.checkedAt = heard.index;
+      this.askMs = FIRST_ASK_MS;
+    }
+    const isEqual = (member: NodeId): boolean =>
+      comparison.difference === null && heard.members.includes(member) && !Object.hasOwn(comparison.unchecked, member);
+    if (isEqual(id) && voteResult(this.context.fold.current.membership.effective, isEqual) === "won")
+      this.confirmedAt = heard.index;
+    if (majority.includes(id) && digest?.index === heard.index && this.changedAt === null)
+      order({ type: "remember", digest });
+    // A leader that has not heard this member doesn't know what it remembers.
+    if (heard.members.includes(id) || comparison.outvoted.includes(id))
+      this.isOutvoted = comparison.outvoted.includes(id) && resolved.compare !== null;
+    const adopted = this.adopt(comparison);
+    const { difference, equalIndex } = comparison;
+    if (difference === null) this.reportedPaths.clear();
+    else if (this.isNews(difference, comparison.unchecked)) {
+      this.reportedPaths.add(difference.path);
+      this.reportDifference({ ...difference, equalIndex, isReplay: false });
+    }
+    for (const [ticket, call] of this.callers)
+      if (Object.hasOwn(tickets, id) && ticket <= (tickets[id] ?? 0)) call.resolve({ comparison: adopted, values });
+  }
+
+  /** The leader sends its state only when asked, because the engine must be ready for it first. */
+  private takeAsNewcomer(leader: NodeId, { heard, confirmed = [], strays = [] }: Verdict): void {
+    const { codec, fold, order, resolved } = this.context;
+    const { id } = resolved.core;
+    if (!this.past.isNew || !heard.members.includes(id)) return;
+    if (confirmed.includes(id)) order({ type: "newState", isConfirmed: true });
+    if (!strays.includes(id)) return;
+    this.installsBefore ??= fold.current.counters.snapshotsReceived;
+    order({ type: "newState", isConfirmed: false });
+    order({ type: "send", to: [leader], payload: codec.encode({ type: "askState" }) });
+  }
+
+  /**
+   * A difference stands while one of its members is unchecked. If it names this member, it may then be about a state from
+   * before this start, which a replay or a snapshot has repaired. The next check of them all finds it again, or ends it.
+   */
+  private isNews({ path, groups, index }: Difference, unchecked: Comparison["unchecked"]): boolean {
+    if (this.reportedPaths.has(path) || this.reportedPaths.size >= MAX_REPORTED_PATHS) return false;
+    const named = groups.flat();
+    if (!named.includes(this.context.resolved.core.id)) return true;
+    return index >= this.witness.firstIndex && !named.some((id) => Object.hasOwn(unchecked, id));
+  }
+
+  /** Adds what this member knows of itself, and passes the result on to the metrics and the engine. */
+  private adopt(found: Verdict["comparison"]): Comparison {
+    const { clock, resolved } = this.context;
+    const withSelf = (ids: readonly NodeId[], isIn: boolean): readonly NodeId[] =>
+      isIn && !ids.includes(resolved.core.id) ? [...ids, resolved.core.id].sort() : ids;
+    const comparison: Comparison = {
+      verdict: this.changedAt === null ? found.verdict : "differ",
+      time: clock.wallTime(),
+      equalIndex: found.equalIndex,
+      difference: found.difference,
+      outvoted: withSelf(found.outvoted, this.isOutvoted),
+      changedReplays: withSelf(found.changedReplays, this.changedAt !== null),
+      unchecked: found.unchecked,
+      ...(resolved.compare?.strict === true && { isStrict: true }),
+    };
+    this.tellStanding();
+    if (resolved.compare !== null) this.report({ type: "ComparisonChanged", comparison });
+    return comparison;
+  }
+
+  private tellStanding(): void {
+    const { fold, order } = this.context;
+    const { difference, outvoted, changedReplays } = this.known.comparison;
+    const { isOutvoted, needsSnapshot, differedThrough } = this;
+    const { voters } = fold.current.membership.effective;
+    const majority = isOutvoted ? voters.filter((id) => !outvoted.includes(id) && !changedReplays.includes(id)) : [];
+    const standing = {
+      isOutvoted,
+      majority,
+      isReplayChanged: this.changedAt !== null,
+      isInDoubt: this.doubt !== null,
+      doStatesDiffer: difference !== null,
+      differedThrough,
+      needsSnapshot,
+    };
+    const isNews = digestOf(standing).text !== digestOf(this.standing).text;
+    this.standing = standing;
+    if (isNews) order({ type: "standing", standing });
+  }
+
+  private tellRenewals(): void {
+    this.renewals = this.context.steward?.renewals;
+    this.context.order({ type: "renewals", patterns: this.renewals ?? [] });
+  }
+
+  private changedReplay(index: LogIndex): EventBodies["StatesDiffer"] {
+    return { index, path: "state", groups: [[this.context.resolved.core.id]], equalIndex: 0, isReplay: true };
+  }
+
+  private reportDifference(difference: EventBodies["StatesDiffer"]): void {
+    const { core, compare } = this.context.resolved;
+    if (compare === null) return;
+    this.report({ type: "StatesDiffer", ...difference });
+    this.warn("RXRAFT_STATES_DIFFER", `${core.id}: ${describeDifference(difference, core.id)}`);
+  }
+
+  private reportIncomparable(reason: string): void {
+    if (this.wasIncomparable || this.context.steward?.hasWork === true) return; // a migration may end the cause
+    this.wasIncomparable = true;
+    this.report({ type: "StateNotCompared", reason });
+    this.warn("RXRAFT_NOT_COMPARED", `${this.context.resolved.core.id}: ${describeNotCompared(reason)}`);
+  }
+
+  private reportLackOfTime(): void {
+    const { resolved, steward } = this.context;
+    const index = steward?.timelessAt ?? 0;
+    this.harmlessThrough = Infinity;
+    this.report({ type: "ActionLacksTime", index });
+    this.warn("RXRAFT_ACTION_LACKS_TIME", `${resolved.core.id}: ${describeLackOfTime(index)}`);
+  }
+
+  private diagnose(): string {
+    const metrics = this.stream.fold.snapshot();
+    if (metrics.leaderId === null) return diagnoseMetrics(metrics);
+    return this.latest.term === metrics.term
+      ? "the members are still comparing; allow more time"
+      : `the leader ${metrics.leaderId} compares nothing; upgrade its rxraft, or check the connection`;
+  }
+}

@@ -1,0 +1,186 @@
+import { scheduleLimit } from "../../../base/calendar.js";
+import { PendingCall } from "../../../base/call.js";
+import { OverloadedError, StoppedError, TimeoutError } from "../../../base/errors.js";
+import type { CallSignal, ForwardReply, ForwardRequest } from "../../../base/ports.js";
+import { isMember, isVersions, type Versions } from "../../../core/configuration.js";
+import { isValidId, type NodeId } from "../../../core/entry.js";
+import type { TurnOutput } from "../../../core/turn.js";
+import { covers, NO_VERSIONS, REPORT_INTERVAL_MS, versionsOf } from "../../../core/versions.js";
+import type { NodeContext } from "../context.js";
+
+/** Asks the cluster to agree on at least these versions. */
+export interface UpgradeRequest {
+  readonly type: "upgrade";
+  readonly needed: Versions;
+  /** The name of the waiting call, for its error. */
+  readonly operation: string;
+  readonly timeoutMs: number;
+}
+
+/**
+ * A report travels as a forwarded `admin` call, which every transport carries. All reports have this id, which no call
+ * has. So an older leader refuses the first, and drops the others as duplicates.
+ */
+const REPORT_ID = 0;
+const MAX_REPORT_BYTES = 64 << 10;
+
+/** True for a report of versions, and for its answer. */
+export function isAboutVersions(message: ForwardRequest | ForwardReply): boolean {
+  return message.id === REPORT_ID && (message.type === "forwardReply" || message.operation === "admin");
+}
+
+/**
+ * Tells the leader which versions this node reads, and which ones its callers wait for. The leader's core decides
+ * (`core/versions.ts`). If callers wait, the leader answers with the members that hold them back.
+ */
+export class Upgrades {
+  private readonly waiting = new Map<PendingCall<Versions>, Versions>();
+  /** The versions that this node asks for; null if they must be worked out anew. */
+  private wanted: Versions | null = NO_VERSIONS;
+  private agreed = NO_VERSIONS;
+  private last: { readonly to: NodeId; readonly at: number; readonly wanted: Versions } | null = null;
+  /** The current leader's latest answer. */
+  private heldBackBy: readonly NodeId[] | null = null;
+
+  constructor(
+    private readonly node: Pick<NodeContext, "clock" | "core" | "limits" | "loop" | "transport">,
+    private readonly own: Versions,
+    private readonly diagnoseCluster: () => string,
+  ) {}
+
+  /** Resolves with the agreed versions, once they include the needed ones. */
+  async agreeOn({ needed, operation, timeoutMs }: UpgradeRequest, signal: CallSignal | undefined): Promise<Versions> {
+    const { clock, limits } = this.node;
+    if (covers(this.agreed, needed)) return this.agreed;
+    if (this.waiting.size >= limits.maxPendingProposals)
+      throw new OverloadedError("maxPendingProposals", limits.maxPendingProposals);
+    const call = new PendingCall<Versions>(clock.now(), timeoutMs);
+    const { promise } = call;
+    const cancelTimer = scheduleLimit(clock, timeoutMs, () =>
+      call.reject(new TimeoutError(operation, timeoutMs, { diagnosis: this.diagnose(needed) })),
+    );
+    this.waiting.set(call, needed);
+    call.whenDone(() => {
+      cancelTimer();
+      this.waiting.delete(call);
+      this.wanted = null;
+      // If nobody waits, nothing may rise any more. So withdraw the wish at once.
+      if (this.waiting.size === 0) this.reportIfDue(clock.now());
+    });
+    if (signal !== undefined) call.watch(signal, () => call.reject(signal.reason));
+    this.wanted = null;
+    if (this.waiting.size === 1) this.reportIfDue(clock.now());
+    return promise;
+  }
+
+  /** Called in each turn before its messages are sent, so that a report arrives before the answer that it belongs to. */
+  settle({ messages }: TurnOutput, now: number): void {
+    const { core } = this.node;
+    const agreed = versionsOf(core.committedMembership.configuration);
+    if (agreed !== this.agreed) {
+      this.agreed = agreed;
+      this.wanted = null;
+      for (const [call, needed] of this.waiting) if (covers(agreed, needed)) call.resolve(agreed);
+    }
+    // The founder whose id sorts first writes the first configuration.
+    const founder = core.founding?.configuration.voters[0];
+    if (founder !== undefined && messages.some(({ to, message }) => to === founder && message.type === "introduction"))
+      this.send(founder, NO_VERSIONS);
+    this.reportIfDue(now);
+  }
+
+  /** Takes a report, or the leader's answer. Ignores what it can't read: silence raises no version. */
+  handle(from: NodeId, message: ForwardRequest | ForwardReply): void {
+    const { core, loop, transport } = this.node;
+    if (core.isForeign(message)) return;
+    if (message.type === "forwardReply") {
+      const { heldBackBy } = message.outcome.ok ? fromJson(message.outcome.value) : {};
+      if (from === core.leaderId && isIdList(heldBackBy)) this.heldBackBy = heldBackBy;
+      return;
+    }
+    if (!isMember(core.founding?.configuration ?? core.configuration, from)) return;
+    const { type, own, wanted } = fromJson(message.payload);
+    if (type !== "versions" || !isVersions(own) || !isVersions(wanted))
+      return loop.report({ type: "MessageRejected", term: core.term, from, reason: "a malformed report of versions" });
+    loop.enqueue({ type: "versionReport", from, own, wanted });
+    if (!core.isLeader || covers(NO_VERSIONS, wanted)) return;
+    // The core has not seen this report yet. Its sender reads what it asks for.
+    const value = toJson({ heldBackBy: core.membersBelow(wanted).filter((id) => id !== from) });
+    transport.send(from, {
+      type: "forwardReply",
+      id: REPORT_ID,
+      outcome: { ok: true, index: 0, term: core.term, value },
+    });
+  }
+
+  end(state: "stopped" | "failed"): void {
+    for (const call of this.waiting.keys()) call.reject(new StoppedError(state));
+  }
+
+  private reportIfDue(now: number): void {
+    const { core, loop } = this.node;
+    const { leaderId } = core;
+    if (leaderId !== this.last?.to) this.last = this.heldBackBy = null;
+    if (leaderId === null) return;
+    const wanted = (this.wanted ??= this.nextWanted());
+    const lastWanted = this.last?.wanted ?? NO_VERSIONS;
+    if (covers(wanted, lastWanted) && covers(lastWanted, wanted)) {
+      const hasWish = !covers(NO_VERSIONS, wanted);
+      if (now < (this.last?.at ?? -Infinity) + (hasWish ? REPORT_INTERVAL_MS / 4 : REPORT_INTERVAL_MS)) return;
+      if (!hasWish && (core.isLeader || !core.isReportNeeded)) return;
+    }
+    this.last = { to: leaderId, at: now, wanted };
+    if (core.isLeader) loop.enqueue({ type: "versionReport", from: core.id, own: this.own, wanted });
+    else this.send(leaderId, wanted);
+  }
+
+  /** The next step for each number, so that a call which needs a high version does not hold up the others. */
+  private nextWanted(): Versions {
+    const next = (kind: keyof Versions): number => {
+      let lowest = Infinity;
+      for (const needed of this.waiting.values())
+        if (needed[kind] > this.agreed[kind]) lowest = Math.min(lowest, needed[kind]);
+      return lowest === Infinity ? 0 : lowest;
+    };
+    return { machine: next("machine"), format: next("format") };
+  }
+
+  private send(to: NodeId, wanted: Versions): void {
+    const payload = toJson({ type: "versions", own: this.own, wanted });
+    const timeoutMs = REPORT_INTERVAL_MS;
+    this.node.transport.send(to, { type: "forwardRequest", id: REPORT_ID, operation: "admin", payload, timeoutMs });
+  }
+
+  private diagnose(needed: Versions): string {
+    const { core } = this.node;
+    const what =
+      needed.machine > this.agreed.machine
+        ? `version ${needed.machine} of the application`
+        : `format ${needed.format} of rxraft`;
+    const need = `the call needs ${what} on every member`;
+    if (core.leaderId === null) return `${need}; ${this.diagnoseCluster()}`;
+    const members = core.isLeader ? core.membersBelow(needed) : this.heldBackBy;
+    if (members === null)
+      return `${need}, but the leader ${core.leaderId} does not answer; upgrade its rxraft, or check the connection`;
+    if (members.length === 0) return `${need}; ${this.diagnoseCluster()}`;
+    return `${need}, but ${members.join(", ")} did not report it; upgrade or start each of them, or remove a member that is gone for good`;
+  }
+}
+
+function isIdList(value: unknown): value is NodeId[] {
+  return Array.isArray(value) && value.every((id) => typeof id === "string" && isValidId(id));
+}
+
+function toJson(value: unknown): Uint8Array {
+  return new TextEncoder().encode(JSON.stringify(value));
+}
+
+/** Returns no fields for bytes that are too long or no JSON, so that the caller's checks fail. */
+function fromJson(bytes: Uint8Array): Record<string, unknown> {
+  if (bytes.length > MAX_REPORT_BYTES) return {};
+  try {
+    return { ...(JSON.parse(new TextDecoder().decode(bytes)) as object) };
+  } catch {
+    return {};
+  }
+}

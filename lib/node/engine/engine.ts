@@ -1,0 +1,584 @@
+import { type Observable, skipWhile, Subject, Subscription } from "rxjs";
+import {
+  exposureOf,
+  fullOf,
+  hasOnlyInbound,
+  maxPayloadBytesOf,
+  savesCommit,
+  socketAddressesOf,
+  spaceOf,
+} from "../../base/abilities.js";
+import { hintedCommit, isAnsweringHint } from "../../base/commit-hint.js";
+import { databaseOf } from "../../base/database.js";
+import { CorruptLogError, OutdatedError, StorageError } from "../../base/errors.js";
+import type { Inbound, RecoveredState, Transport } from "../../base/ports.js";
+import { type Configuration, membersOf, NO_CONFIGURATION } from "../../core/configuration.js";
+import { entriesOf } from "../../core/entries.js";
+import type { Entry, LogIndex, NodeId } from "../../core/entry.js";
+import type { RaftEventBody } from "../../core/events.js";
+import type { RaftCore } from "../../core/raft.js";
+import type { DurableWrite, HealthInput, Input, LogRead, TurnOutput } from "../../core/turn.js";
+import { NO_VERSIONS } from "../../core/versions.js";
+import type { LogReader } from "../../events/log-readers.js";
+import type { Turn } from "../../events/stream.js";
+import { Applier, readEntries } from "./applier.js";
+import type { AdminCalls } from "./calls/admin-calls.js";
+import { ClientCalls } from "./calls/client-calls.js";
+import { FoundCalls } from "./calls/found-calls.js";
+import type { AppliedRange } from "./calls/proposals.js";
+import { isAboutVersions, Upgrades } from "./calls/upgrades.js";
+import { ClockPoll, isAboutClocks } from "./clock-poll.js";
+import { ComparisonLink, isAboutComparison } from "./comparison/link.js";
+import type { Note } from "./comparison/note.js";
+import type { Inspector } from "./comparison/port.js";
+import { SnapshotSources } from "./comparison/sources.js";
+import type { NodeContext } from "./context.js";
+import { Checkpoints } from "./databases/checkpoints.js";
+import { Copies } from "./databases/copies.js";
+import type { Base } from "./databases/start.js";
+import { HintExchange } from "./hint-exchange.js";
+import type { ResolvedOptions } from "./options.js";
+import type { Replay } from "./replay.js";
+import { SnapshotExports } from "./snapshots/exports.js";
+import { SnapshotKeeper } from "./snapshots/keeper.js";
+import { SnapshotReceiver } from "./snapshots/receiver.js";
+import { Repairs } from "./snapshots/repairs.js";
+import { SnapshotSender } from "./snapshots/sender.js";
+import { TurnLoop, type TurnObserver } from "./turn-loop.js";
+import { WriteWatch } from "./write-watch.js";
+
+/**
+ * If receiving and installing a snapshot takes longer than this, the node starts to refuse proposals and reads, so that
+ * the callers can try another node. It serves `stale` reads until it begins to restore the snapshot.
+ */
+const PATIENCE_MS = 100;
+
+/**
+ * How the application's thread is doing, as seen from the node's thread. `hung`: it has stopped answering. `behind`: so
+ * much waits for it that the node takes no more entries.
+ */
+export type ApplicationState = "well" | "hung" | "behind";
+
+const APPLICATION_TROUBLES = { well: null, hung: "applicationHung", behind: "applicationBehind" } as const;
+
+interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "transport"> {
+  readonly transport: Transport;
+  /**
+   * A new cluster's initial members, used only if this node has no data. Null if the option `peers` is missing: a node
+   * without data then waits to be added to an existing cluster.
+   */
+  readonly founders: Configuration | null;
+  /** What kind of snapshot the storage holds. Matters only if the state is in a database. */
+  readonly base: Base;
+  readonly inspector?: Inspector | null | undefined;
+  /** What the previous run remembers of its checks. */
+  readonly note: Note;
+  readonly publish: (turn: Turn) => void;
+  readonly turnObserver?: TurnObserver | undefined;
+  readonly resolved: ResolvedOptions;
+  /** Called once after a fatal error, and never during a turn. */
+  readonly onFault: (operation: string, error: unknown) => void;
+}
+
+/**
+ * A running node: the Raft core, the loop that runs its turns, and the parts that carry out the output of a turn.
+ * `LocalBackend` starts the engine with `begin` and ends it with `end`.
+ *
+ * The path of a proposal: `ClientCalls.propose` queues it → `TurnLoop` hands its commands to the core → `carryOut` writes
+ * and sends the entries → a later turn commits them → `Applier` applies them → the next turn answers the callers.
+ */
+export class Engine {
+  readonly core: RaftCore;
+  readonly calls: ClientCalls;
+  readonly admin: AdminCalls;
+  readonly upgrades: Upgrades;
+  readonly foundCalls: FoundCalls;
+  readonly repairs: Repairs;
+  readonly exports: SnapshotExports;
+  readonly comparison: ComparisonLink;
+  readonly clocks: ClockPoll;
+  /** Null unless the state is in a database. */
+  readonly copies: Copies | null;
+  /**
+   * Emits after applied entries, the core's decisions about proposals, forwarded requests and replies, and connection
+   * changes, because each of these may end pending calls. Timeouts and aborts go to `calls.interrupted` instead. Also
+   * emits when `core.isNeededForChange` changes. Completes when the node stops, and errors if the node fails.
+   */
+  readonly progress: Observable<void>;
+  /** True once the node has stopped or failed. */
+  hasEnded = false;
+
+  private readonly progressed = new Subject<void>();
+  private readonly loop: TurnLoop;
+  private readonly applier: Applier;
+  private readonly hints: HintExchange;
+  private readonly writes: WriteWatch;
+  private readonly snapshots: SnapshotKeeper;
+  private readonly sender: SnapshotSender;
+  private readonly sources: SnapshotSources;
+  private readonly receiver: SnapshotReceiver;
+  private readonly subscriptions = new Subscription();
+  private knownConfiguration = NO_CONFIGURATION;
+  /** The addresses that were last passed to `transport.setPeers`. */
+  private peers = new Map<NodeId, string>();
+  private cancelDisconnect = (): void => undefined;
+  private knownApplied: LogIndex = 0;
+  /** The commit index that storage was last told of. */
+  private savedCommit: LogIndex;
+  private wasNeededForChange = false;
+  /**
+   * Applied entries whose callers have no results yet. The next turn tells the core that these entries are applied,
+   * then gives the callers their results.
+   */
+  private appliedRanges: AppliedRange[] = [];
+  private queuedMessages = 0;
+  private droppedMessages = 0;
+  /** True once the node has met an entry or a snapshot that its version of the state machine is too old for. */
+  private isOutdated = false;
+  private application: ApplicationState = "well";
+  /** The trouble that the core was last told of. */
+  private trouble: HealthInput["trouble"] = null;
+
+  constructor(private readonly options: EngineOptions) {
+    const { core, clock, resolved } = options;
+    const { limits } = resolved;
+    const fail = (operation: string, error: unknown): void =>
+      error instanceof OutdatedError ? this.stopApplying(error) : this.fail(operation, error);
+    this.core = core;
+    this.savedCommit = core.commitIndex;
+    this.progress = this.progressed.asObservable();
+    this.writes = new WriteWatch(limits.storageStallMs);
+    this.loop = new TurnLoop({
+      core,
+      clock,
+      publish: options.publish,
+      observer: options.turnObserver,
+      stallThresholdMs: limits.stallThresholdMs,
+      carryOut: (output, now) => this.carryOut(output, now),
+      fail,
+    });
+    const { storage, stateMachine, commandCodec } = options;
+    // Every message needs a `MessageHeader`, which identifies the sender's cluster. The core adds the header to its own
+    // messages. This wrapper adds it to the shell's messages: forwarded calls, snapshot chunks and their replies.
+    const transport: NodeContext["transport"] = {
+      send: (to, message) => options.transport.send(to, core.address(to, message)),
+      maxPayloadBytes: maxPayloadBytesOf(options.transport),
+      socketAddresses: socketAddressesOf(options.transport),
+      hasOnlyInbound: (peer) => hasOnlyInbound(options.transport, peer),
+      flush: () => options.transport.flush(),
+    };
+    const { loop } = this;
+    const node = { core, clock, storage, transport, stateMachine, commandCodec, limits, loop, fail };
+    this.calls = new ClientCalls(node, resolved, this.writes);
+    this.admin = this.calls.admin;
+    this.upgrades = new Upgrades(node, resolved.core.versions ?? NO_VERSIONS, () => this.calls.diagnose());
+    this.clocks = new ClockPoll(node);
+    this.hints = new HintExchange(node, loop);
+    this.foundCalls = new FoundCalls(node, () => this.calls.diagnose());
+    this.applier = new Applier(
+      node,
+      resolved.core.maxApplyBytes,
+      (range, applyMs) => this.onApplied(range, applyMs),
+      (entries) => this.calls.runsOf(entries),
+    );
+    const { electionTimeoutMaxMs } = resolved.core;
+    const database = databaseOf(stateMachine);
+    const checkpoints = database && new Checkpoints(node, database, options.base);
+    this.snapshots = new SnapshotKeeper(node, this.applier, resolved.snapshotPolicy, checkpoints);
+    this.copies = checkpoints && new Copies(node, this.snapshots, checkpoints, 2 * electionTimeoutMaxMs);
+    this.repairs = new Repairs(node, this.snapshots);
+    this.exports = new SnapshotExports(node, this.snapshots, this.repairs, this.copies, () => this.sources.isInDoubt);
+    this.sender = new SnapshotSender(node, this.repairs, electionTimeoutMaxMs, this.copies);
+    this.receiver = new SnapshotReceiver(node, this.applier, this.snapshots, (snapshot) => {
+      this.copies?.noteReceived(snapshot);
+      this.comparison.endNewness();
+    });
+    this.sources = new SnapshotSources(node, resolved, this.snapshots, this.sender, this.admin);
+    const { applier, calls, snapshots: keeper, sources } = this;
+    const { inspector = null, note } = options;
+    const isStrict = resolved.compare?.strict === true;
+    const onNote = (): void => {
+      this.saveCommit(false);
+      this.reportHealth();
+    };
+    this.comparison = new ComparisonLink(
+      node,
+      { inspector, loop, applier, calls, keeper, sources, isStrict, onNote },
+      note,
+    );
+  }
+
+  /**
+   * Subscribes to the streams of transport, storage and state machine. Then runs the first turn, which publishes
+   * `NodeStarted`.
+   */
+  begin({ applied, bytes, outdated, damage, unfinished }: Replay, { discarded, repaired }: RecoveredState): void {
+    const { core, founders, storage, transport, stateMachine } = this.options;
+    const report = (event: RaftEventBody): void => this.loop.report(event);
+    this.subscriptions.add(transport.messages.subscribe((inbound) => this.receive(inbound)));
+    this.subscriptions.add(
+      transport.connections.subscribe((change) => {
+        if (change.up) this.hints.tell(change.peer);
+        this.calls.handleConnection(change);
+        this.sender.handleConnection(change.peer, change.up);
+        this.progressed.next();
+        this.loop.enqueue({ type: "connection", ...change });
+      }),
+    );
+    this.subscriptions.add(
+      transport.rejections.subscribe((rejection) => report({ type: "MessageRejected", term: core.term, ...rejection })),
+    );
+    this.subscriptions.add(
+      transport.drops.subscribe((count) =>
+        report({ type: "MessagesDropped", term: core.term, count, queue: "outbound" }),
+      ),
+    );
+    this.subscriptions.add(
+      exposureOf(transport)
+        ?.pipe(skipWhile((address) => address === null))
+        .subscribe((exposedAddress) => report({ type: "ExposureChanged", term: core.term, exposedAddress })),
+    );
+    this.snapshots.noteReplayed({ index: applied, term: core.termAt(applied) ?? 0 }, bytes);
+    this.snapshots.isSnapshotDamaged = damage !== null;
+    this.applier.inherited = unfinished;
+    this.subscriptions.add(fullOf(storage)?.subscribe((error) => this.handleSpace(error)));
+    this.subscriptions.add(
+      spaceOf(storage)?.usage.subscribe((usage) => report({ type: "StorageMeasured", term: core.term, ...usage })),
+    );
+    if (stateMachine.notices !== undefined)
+      this.subscriptions.add(stateMachine.notices.subscribe((notice) => report({ ...notice, term: core.term })));
+    if (founders !== null) {
+      // This input comes first, because the founding must learn of every connection.
+      this.loop.enqueue({
+        type: "found",
+        configuration: founders,
+        isManual: this.options.resolved.founding === "manual",
+        ...(transport.acceptsOtherMachines === true && storage.isInMemory !== true && { mayBeCalled: true }),
+      });
+      if (core.configuration === NO_CONFIGURATION) this.setPeers(founders);
+    }
+    if (discarded !== undefined)
+      report({ type: "CorruptionDetected", term: core.term, where: discarded, action: "discarded" });
+    if (repaired !== undefined) report({ type: "DataRepaired", term: core.term, ...repaired });
+    if (outdated !== null) this.stopApplying(outdated);
+    this.reportHealth();
+    this.loop.run();
+    this.copies?.dropSpare();
+    if (damage !== null)
+      this.repairs.repairSnapshot(damage, "log").catch((error: unknown) => this.fail("saveSnapshot", error));
+  }
+
+  /** Queues an input such as `stepDown`. The core gets it after all earlier proposals, and before all later ones. */
+  enqueue(input: Input): void {
+    if (this.isOutdated && input.type === "pauseElections" && !input.paused) return; // an outdated node stays paused
+    this.calls.sealGroup();
+    this.loop.enqueue(input);
+  }
+
+  /** Publishes an event that arose outside the engine. */
+  report(event: RaftEventBody): void {
+    this.loop.report(event);
+  }
+
+  /** The node is unfit until the application is `well` again. Repeating a state costs nothing. */
+  reportApplication(state: ApplicationState): void {
+    this.application = state;
+    this.reportHealth();
+  }
+
+  get appliedIndex(): LogIndex {
+    return this.options.core.appliedIndex;
+  }
+
+  get requiredHistory(): number {
+    return this.options.core.requiredHistory;
+  }
+
+  /** See `AppliedLog.hold`. */
+  hold(reader: LogReader): () => void {
+    this.snapshots.readers.add(reader);
+    return () => void this.snapshots.readers.delete(reader);
+  }
+
+  /** Reads applied entries from memory, or from storage if they are no longer in memory. */
+  async readApplied(from: LogIndex, maxBytes: number): Promise<readonly Entry[]> {
+    const { core, storage } = this.options;
+    if (from <= core.compactedIndex)
+      throw new StorageError(
+        "committed",
+        `entry ${from} is compacted into a snapshot; the log begins at ${core.compactedIndex + 1}`,
+      );
+    // A state machine in another thread may have applied `from` before the core knows it.
+    const to = Math.max(from, core.appliedIndex);
+    try {
+      return core.entries(from, to, maxBytes) ?? (await readEntries(storage, from, to, maxBytes));
+    } catch (error) {
+      // The caller gets the error either way, because no repair brings the entries back.
+      if (error instanceof CorruptLogError) this.repairs.repairLog(error, from).catch(() => undefined);
+      throw error;
+    }
+  }
+
+  /** @param isFinal true if the node has stopped cleanly. */
+  saveCommit(isFinal: boolean): void {
+    const { core, storage } = this.options;
+    this.savedCommit = core.commitIndex;
+    if (core.commitIndex > 0 && savesCommit(storage))
+      storage.saveCommit(core.committed, isFinal, this.comparison.noteText);
+  }
+
+  /** Runs turns until no input is queued. Called before the node stops. Returns false if the node has failed. */
+  finishTurns(): boolean {
+    this.loop.finish();
+    return !this.hasEnded;
+  }
+
+  /** Ends leadership, settles all pending calls, and publishes the last events. */
+  end(reason: "stopped" | "fatalError", cause: unknown, lastEvents: readonly RaftEventBody[]): void {
+    const { core, clock, publish } = this.options;
+    this.hasEnded = true;
+    this.loop.close();
+    this.applier.close();
+    this.subscriptions.unsubscribe();
+    this.cancelDisconnect();
+    this.sources.cancelAll();
+    this.comparison.close();
+    this.clocks.close();
+    this.sender.cancelAll();
+    const now = clock.now();
+    this.answerApplied(now);
+    const halted = [...this.loop.takeReports(), ...halt(core, now, reason)];
+    this.calls.end(reason, cause);
+    this.admin.end(reason === "stopped" ? "stopped" : "failed");
+    this.upgrades.end(reason === "stopped" ? "stopped" : "failed");
+    this.foundCalls.end(reason === "stopped" ? "stopped" : "failed");
+    this.receiver.close();
+    this.snapshots.close();
+    publish({ events: [...halted, ...this.loop.takeReports(), ...lastEvents], at: now });
+    if (reason === "fatalError") this.progressed.error(cause);
+    else this.progressed.complete();
+  }
+
+  /**
+   * Carries out the output of a turn. Starts the write before it sends the messages, so that the disk and the network
+   * work at the same time.
+   */
+  private carryOut(output: TurnOutput, now: number): void {
+    const { core, transport } = this.options;
+    this.queuedMessages = 0;
+    if (core.configuration !== this.knownConfiguration) this.followConfiguration();
+    if (output.write !== null) this.persist(output.write, now);
+    this.upgrades.settle(output, now);
+    for (const { to, message } of output.messages) transport.send(to, message);
+    this.answerApplied(now);
+    this.calls.settle(output);
+    // `calls.settle` replies to followers that have forwarded proposals. Flush after it, so that these replies go out
+    // together with the appends.
+    if (output.messages.length > 0) transport.flush();
+    if (core.commitIndex > this.savedCommit) this.saveCommit(false);
+    this.comparison.settle();
+    this.clocks.settle();
+    this.admin.settle(output);
+    this.foundCalls.settle(output);
+    for (const read of output.logReads) this.readLog(read);
+    this.transferSnapshots(output, now);
+    if (output.apply !== null) this.applier.apply(output.apply);
+    const { appliedIndex, isNeededForChange } = core;
+    if (
+      appliedIndex !== this.knownApplied ||
+      output.proposals.length > 0 ||
+      isNeededForChange !== this.wasNeededForChange
+    ) {
+      this.knownApplied = appliedIndex;
+      this.wasNeededForChange = isNeededForChange;
+      if (this.progressed.observed) this.progressed.next();
+    }
+    this.reportStalls(now);
+    if (core.isStorageFull && (this.writes.isSlow || this.receiver.isOutOfSpace)) this.calls.refuseBlockedReads();
+    else if (this.writes.isStalled) this.calls.refuseStalledReads(now);
+    this.reportHealth();
+  }
+
+  private persist(write: DurableWrite, now: number): void {
+    const { clock, core, storage } = this.options;
+    this.writes.begin(now, entriesOf(write).bytes);
+    storage.append(write).then(
+      () => {
+        this.writes.complete();
+        const input: Input = { type: "persisted", writeId: write.id, ioMs: clock.now() - now };
+        // With several voters, the leader can't commit the entries until another voter has acknowledged them. So the
+        // `persisted` input is not urgent, and can usually wait for the turn that handles that acknowledgement.
+        if (core.isLeader && core.configuration.voters.length > 1) this.loop.enqueueLazily(input);
+        else this.loop.enqueue(input);
+      },
+      (error: unknown) => this.fail("append", error),
+    );
+  }
+
+  private handleSpace(error: string | null): void {
+    this.enqueue({ type: "storageSpace", error });
+    if (error !== null) this.snapshots.freeSpace().catch(() => undefined); // `SnapshotFailed` reports the error
+  }
+
+  /** Reads old entries from storage, because the leader must send them to a peer that is behind. */
+  private readLog({ peer, from, to, maxBytes }: LogRead): void {
+    const { core, storage } = this.options;
+    readEntries(storage, from, to, maxBytes).then(
+      (entries) => this.loop.enqueue({ type: "entriesRead", peer, entries }),
+      (error: unknown) => {
+        // If the log is compacted by now, an empty result tells the core to send a snapshot instead.
+        const sendSnapshot = (): void => this.loop.enqueue({ type: "entriesRead", peer, entries: [] });
+        const fail = (): void => this.fail("read", error);
+        if (from <= core.compactedIndex) sendSnapshot();
+        else if (error instanceof CorruptLogError) this.repairs.repairLog(error, from).then(sendSnapshot, fail);
+        else fail();
+      },
+    );
+  }
+
+  private transferSnapshots(output: TurnOutput, now: number): void {
+    const { core } = this.options;
+    if (!core.isLeader) {
+      this.sources.cancelAll();
+      this.sender.cancelAll();
+    }
+    for (const { peer, atLeast } of output.snapshotSends) this.sources.send(peer, atLeast);
+    for (const chunk of output.snapshotChunks) this.receiver.handleChunk(chunk);
+    this.receiver.afterTurn();
+    this.calls.setInstalling(now - this.receiver.startedAt > PATIENCE_MS);
+    if (output.compactThrough !== null) this.snapshots.noteCompacted(output.compactThrough);
+  }
+
+  private onApplied(range: AppliedRange, applyMs: number): void {
+    const { last } = range.entries;
+    if (last === null || this.hasEnded) return;
+    const input: Input = { type: "applied", through: last.index, applyMs };
+    const isNextBatchWaiting = last.index < this.options.core.commitIndex;
+    if (this.calls.pendingCount > 0 || isNextBatchWaiting) this.loop.enqueue(input);
+    else this.loop.enqueueLazily(input);
+    this.appliedRanges.push(range);
+    this.snapshots.noteApplied(range.entries);
+  }
+
+  /**
+   * Settles the calls whose entries have now been applied. A turn calls this after the core has processed the `applied`
+   * input. So when a caller's `await` returns, the metrics and `committed()` already include the caller's entry. For
+   * callers in another thread, see `AppliedEvents`.
+   */
+  private answerApplied(now: number): void {
+    if (this.appliedRanges.length === 0) return;
+    const ranges = this.appliedRanges;
+    this.appliedRanges = [];
+    for (const range of ranges) this.calls.applied(range, now);
+  }
+
+  /**
+   * Queues a message for the next turn. Drops the message if the queue is full, which is safe because Raft resends lost
+   * messages. Forwarded calls and their replies bypass the queue and its limit, because each follower already limits
+   * how many calls it forwards.
+   */
+  private receive({ from, message }: Inbound): void {
+    if (message.type === "forwardRequest" || message.type === "forwardReply") {
+      const hinted = hintedCommit(message);
+      if (hinted !== null) return this.hints.handle(from, message.history ?? 0, hinted, isAnsweringHint(message));
+      if (isAboutVersions(message)) return this.upgrades.handle(from, message);
+      if (isAboutComparison(message)) return this.comparison.handle(from, message);
+      if (isAboutClocks(message)) return this.clocks.handle(from, message);
+      this.calls.handleForwarded(from, message);
+      this.progressed.next();
+    } else if (this.queuedMessages >= this.options.resolved.limits.maxQueuedMessages) {
+      this.droppedMessages += 1;
+    } else {
+      this.queuedMessages += 1;
+      if (message.type === "installSnapshotReply" && !this.options.core.isForeign(message))
+        this.sender.handleReply(from, message);
+      this.loop.enqueue({ type: "message", from, message });
+    }
+  }
+
+  /**
+   * Stops applying entries, because they need a newer version of the state machine. The node still votes and stores
+   * entries, so that the cluster keeps its majority during an upgrade.
+   */
+  private stopApplying(error: OutdatedError): void {
+    if (this.hasEnded || this.isOutdated) return;
+    const { version, neededVersion, index } = error;
+    this.isOutdated = true;
+    this.applier.close();
+    this.snapshots.outdated = error;
+    this.calls.refuseOutdated(error);
+    const kind = error.data === null ? {} : { isFormat: true };
+    this.loop.report({ type: "ApplyingStopped", term: this.options.core.term, version, neededVersion, index, ...kind });
+    this.enqueue({ type: "pauseElections", paused: true });
+    this.reportHealth();
+  }
+
+  /** Tells the core of the gravest trouble that it can't see itself. The core decides what follows (`fitness.ts`). */
+  private reportHealth(): void {
+    const stall = this.writes.isStalled ? "storageStalled" : null;
+    const wrongState = this.isOutdated ? "outdated" : this.comparison.trouble;
+    const trouble = wrongState ?? stall ?? APPLICATION_TROUBLES[this.application];
+    if (trouble === this.trouble || this.hasEnded) return;
+    this.trouble = trouble;
+    this.enqueue({ type: "health", trouble });
+  }
+
+  private reportStalls(now: number): void {
+    const { term } = this.options.core;
+    const stalledMs = this.writes.check(now);
+    if (stalledMs > 0) this.loop.report({ type: "StorageStalled", term, ms: stalledMs });
+    if (this.droppedMessages === 0) return;
+    this.loop.report({ type: "MessagesDropped", term, count: this.droppedMessages, queue: "inbound" });
+    this.droppedMessages = 0;
+  }
+
+  private followConfiguration(): void {
+    const { configuration } = this.options.core;
+    this.knownConfiguration = configuration;
+    this.sender.retain(membersOf(configuration));
+    this.setPeers(configuration);
+  }
+
+  /**
+   * Gives the transport the addresses of the members. Former members stay connected for two more election timeouts,
+   * because they may still be waiting for a message. For example, a follower that has asked the leader to remove it
+   * must still get the leader's reply.
+   */
+  private setPeers(configuration: Configuration): void {
+    const { clock, transport, resolved } = this.options;
+    const ids = membersOf(configuration).filter((id) => id !== resolved.core.id);
+    const members = new Map(ids.map((id) => [id, configuration.nodes[id]?.address ?? ""]));
+    this.peers = new Map([...this.peers, ...members]);
+    transport.setPeers(this.peers);
+    this.cancelDisconnect();
+    if (this.peers.size === members.size) return;
+    this.cancelDisconnect = clock.schedule(2 * resolved.core.electionTimeoutMaxMs, () => {
+      this.peers = members;
+      transport.setPeers(members);
+    });
+  }
+
+  /**
+   * Handles a fatal error. No further turn runs. `onFault` is called in a microtask, after the current turn has ended.
+   */
+  private fail(operation: string, error: unknown): void {
+    if (this.hasEnded) return;
+    this.hasEnded = true;
+    this.loop.close();
+    this.applier.close();
+    // Use a promise, because fake timers in tests would intercept `queueMicrotask`.
+    void Promise.resolve().then(() => this.options.onFault(operation, error));
+  }
+}
+
+/**
+ * Runs a last turn, in which the core ends its leadership, and returns the events of that turn. If the node has failed
+ * because the core threw, the core may throw again. In that case there are no events.
+ */
+function halt(core: RaftCore, now: number, reason: "stopped" | "fatalError"): readonly RaftEventBody[] {
+  try {
+    return core.turn(now, [{ type: "halt", reason }]).events;
+  } catch {
+    return [];
+  }
+}

@@ -1,0 +1,256 @@
+import { recoveredOf } from "../../base/abilities.js";
+import { CorruptLogError, FatalError, messageOf, StoppedError, StorageError } from "../../base/errors.js";
+import { type CallSignal, type Clock, withMigration } from "../../base/ports.js";
+import { pause } from "../../base/waits.js";
+import type { Term } from "../../core/entry.js";
+import type { EventBodies, RaftEventBody } from "../../core/events.js";
+import { RaftCore } from "../../core/raft.js";
+import type { AppliedLog } from "../../events/committed.js";
+import type { Recall } from "../../events/internals.js";
+import type { Backend, BackendRequest, Order, TurnSink } from "./backend.js";
+import type { CommandBatch } from "./calls/command-batch.js";
+import { Proposal } from "./calls/proposal.js";
+import type { PendingRead } from "./calls/reads.js";
+import type { TimeListener } from "./clock-poll.js";
+import type { ComparisonOrder, Inspector } from "./comparison/port.js";
+import type { NodeContext } from "./context.js";
+import { Engine } from "./engine.js";
+import { checkFounders, foundersOf } from "./founders.js";
+import { leave } from "./leave.js";
+import type { NodeOptions, ResolvedOptions } from "./options.js";
+import { Replay } from "./replay.js";
+import type { Starter } from "./starter.js";
+import type { TurnObserver } from "./turn-loop.js";
+
+export interface LocalBackendParts extends Pick<
+  NodeOptions<unknown, unknown, unknown, unknown>,
+  "storage" | "transport" | "commandCodec"
+> {
+  readonly stateMachine: NodeContext["stateMachine"];
+  readonly peers?: NodeOptions<unknown, unknown>["peers"];
+  readonly turnObserver?: TurnObserver | undefined;
+  /** See `withMigration`. */
+  readonly migrate?: (directory: string) => Promise<void>;
+  /** Missing if `start` must finish the replay, as for a store. */
+  readonly starter?: Starter | undefined;
+  /** Missing if the state machine can't be compared. */
+  readonly inspector?: Inspector | null;
+  readonly resolved: ResolvedOptions;
+  readonly clock: Clock;
+}
+
+/** How long a node that ends waits for the running call of its database, and for `close`. */
+const DATABASE_CLOSE_MS = 10_000;
+const LEADER_POLL_MS = 10;
+
+/** Runs the engine in this thread. Opens storage and transport before the engine begins, and closes them at its end. */
+export class LocalBackend implements Backend {
+  /** Null until storage and transport are open. */
+  engine: Engine | null = null;
+  recall: Recall = "complete";
+  private readonly replay: Replay;
+  private state: "initial" | "open" | "stopped" | "failed" = "initial";
+  /** Resolves when transport and storage are closed after a fatal error. */
+  private failing: Promise<void> = Promise.resolve();
+
+  constructor(
+    private readonly parts: LocalBackendParts,
+    private readonly sink: TurnSink,
+  ) {
+    this.replay = new Replay(parts, parts.resolved.core.maxApplyBytes, parts.starter);
+  }
+
+  async start(): Promise<void> {
+    const { parts, replay } = this;
+    const { resolved, clock, peers } = parts;
+    this.state = "open";
+    try {
+      const identity = withMigration({ clusterId: resolved.clusterId, nodeId: resolved.core.id }, parts.migrate);
+      const stored = recoveredOf(await parts.storage.open(identity));
+      const founders = peers === undefined ? null : foundersOf(peers);
+      if (founders !== null && stored.lastLog.index === 0) checkFounders(founders, parts.transport);
+      this.recall = await replay.run(stored, identity);
+      if (this.recall === "interrupted") return; // `stop` follows
+      // A jump takes a snapshot. A program that never takes one may need its whole log, and may lack a real `snapshot()`.
+      const keepsWholeLog = resolved.snapshotPolicy === null && stored.snapshot === null;
+      const state = keepsWholeLog ? stored : await replay.jumpIfDue(stored);
+      const hasData = stored.lastLog.index > 0;
+      const warnings: EventBodies["WarningRaised"][] = [];
+      const onWarning = (code: string, message: string): void => void warnings.push({ code, message });
+      const fallbackAddresses = new Map(Object.entries(founders?.nodes ?? {}).map(([id, node]) => [id, node.address]));
+      await parts.transport.start({
+        ...identity,
+        hasData,
+        fallbackAddresses,
+        history: () => this.engine?.requiredHistory ?? 0,
+        noteForeignPeer: (peer) => this.engine?.enqueue({ type: "foreignPeer", peer }),
+        onWarning,
+      });
+      this.engine = new Engine({
+        ...parts,
+        founders,
+        base: replay.base,
+        note: replay.note,
+        core: new RaftCore(resolved.core, { ...state, replayed: replay }, clock.now()),
+        publish: (turn) => this.sink.publish(turn),
+        onFault: (operation, error) => this.fail(operation, error),
+      });
+      for (const warning of warnings) this.engine.report({ type: "WarningRaised", term: this.term, ...warning });
+      this.engine.begin(replay, state);
+      if (replay.unfinished !== null) void this.resumeReplay(this.engine);
+    } catch (error) {
+      this.fail("start", error);
+      await this.failing;
+      throw error;
+    }
+  }
+
+  expectStop(): void {
+    this.replay.interrupt();
+  }
+
+  async stop(): Promise<void> {
+    const { engine, state } = this;
+    const { clock, resolved, storage, transport } = this.parts;
+    if (state === "failed") return this.failing;
+    if (engine !== null) await leave(engine, clock, resolved.limits.drainTimeoutMs);
+    if (engine?.copies && !engine.hasEnded) await engine.copies.finish();
+    // A failed engine calls `fail` in a microtask. Wait for that microtask.
+    if (engine?.finishTurns() === false) await Promise.resolve();
+    if (this.state === "failed") return this.failing;
+    this.end(null, [{ type: "NodeStopped", term: this.term, reason: "requested" }]);
+    try {
+      await transport.stop();
+    } finally {
+      engine?.saveCommit(true);
+      if (this.replay.database !== null) await this.closeDatabase().finally(() => storage.close());
+      else if (state !== "initial") await storage.close();
+    }
+  }
+
+  propose(batch: CommandBatch): void {
+    const proposal = new Proposal(batch, batch.takePayloads(), batch.startedAt, batch.timeoutMs);
+    proposal.signal = batch.signal;
+    proposal.commitTimeoutMs = batch.commitTimeoutMs;
+    proposal.traceparent = batch.traceparent;
+    // The caller may have blocked the thread, or moved a fake clock, before the batch left.
+    if (proposal.deadline <= this.parts.clock.now()) proposal.reject(proposal.errorFor("timeout"));
+    else this.submit(proposal);
+  }
+
+  /** Like `propose`, for callers in any thread. */
+  submit(proposal: Proposal): void {
+    this.running().calls.propose(proposal);
+  }
+
+  read(read: PendingRead, signal: CallSignal | undefined, maxStalenessMs: number): void {
+    const { calls } = this.running();
+    if (signal !== undefined) calls.abortOn(signal, read);
+    calls.read(read, maxStalenessMs);
+  }
+
+  ask(request: BackendRequest, signal: CallSignal | undefined): Promise<unknown> {
+    const { admin, exports, foundCalls, repairs, upgrades } = this.running();
+    if (request.type === "found") return foundCalls.found(request.timeoutMs, signal);
+    if (request.type === "snapshot") return request.step ? exports.take(request.step) : repairs.takeIntact();
+    if (request.type === "upgrade") return upgrades.agreeOn(request, signal);
+    if (request.type === "transfer") return admin.transferLeadership(request.to, request.timeoutMs, signal);
+    return admin.changeMembership(request.change, request, signal);
+  }
+
+  tell(order: Order): void {
+    this.engine?.enqueue(order);
+  }
+
+  compare(order: ComparisonOrder): void {
+    if (this.engine?.hasEnded === false) this.engine.comparison.carryOut(order);
+  }
+
+  followTime(listener: TimeListener): void {
+    if (this.engine?.hasEnded === false) this.engine.clocks.follow(listener);
+  }
+
+  shareSlowedTime(offsetMs: number): void {
+    if (this.engine?.hasEnded === false) this.engine.clocks.noteSlowed(offsetMs);
+  }
+
+  /** After the node has stopped, only entries in memory can be read. */
+  get log(): AppliedLog {
+    return this.engine ?? this.running();
+  }
+
+  get stalenessMs(): number {
+    return this.engine?.calls.stalenessMs ?? Infinity;
+  }
+
+  leaseDeadline(term: Term): number {
+    return this.engine?.core.term === term ? this.engine.core.leaseDeadline : -Infinity;
+  }
+
+  get term(): Term {
+    return this.engine?.core.term ?? 0;
+  }
+
+  /**
+   * Lets an unfinished replay go on, once the application has seen `start()` resolve. A replay that has thrown gets only
+   * one more try, so it also waits for a leader, for at most an election timeout. The application may need that time,
+   * for example to open its other nodes.
+   */
+  private async resumeReplay(engine: Engine): Promise<void> {
+    const { clock, resolved, starter } = this.parts;
+    const deadline = clock.now() + (this.replay.hasThrown ? resolved.core.electionTimeoutMaxMs : 0);
+    await starter?.whenInformed();
+    while (engine.core.leaderId === null && !engine.hasEnded && clock.now() < deadline)
+      await pause(LEADER_POLL_MS, clock);
+    this.replay.release();
+  }
+
+  /** @throws {StoppedError} if the engine has ended. A call from another thread may arrive that late. */
+  private running(): Engine {
+    if (this.state === "open" && this.engine !== null) return this.engine;
+    throw new StoppedError(this.state);
+  }
+
+  private fail(operation: string, cause: unknown): void {
+    if (this.state !== "open") return;
+    const { term } = this;
+    const events: RaftEventBody[] = [];
+    if (cause instanceof CorruptLogError) {
+      const action = operation === "start" ? "refusedToStart" : "stopped";
+      events.push({ type: "CorruptionDetected", term, where: cause.message, action });
+    }
+    events.push({ type: "FatalErrorRaised", term, operation, error: messageOf(cause) });
+    events.push({ type: "NodeStopped", term, reason: "fatalError" });
+    this.end(new FatalError(operation, { cause }), events);
+    this.failing = this.closeAdapters();
+  }
+
+  /** Rejects all pending calls, and publishes the last events. */
+  private end(fault: FatalError | null, events: readonly RaftEventBody[]): void {
+    this.state = fault === null ? "stopped" : "failed";
+    if (this.engine === null) this.sink.publish({ events, at: this.parts.clock.now() });
+    else this.engine.end(fault === null ? "stopped" : "fatalError", fault ?? undefined, events);
+    this.sink.end(fault);
+  }
+
+  /** Comes before the storage closes, because the lock of the directory also protects the database. */
+  private closeDatabase(): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const message = `the database has not closed after ${DATABASE_CLOSE_MS} ms; check the state machine and its disk, and end this process before the node starts again`;
+      const cancel = this.parts.clock.schedule(DATABASE_CLOSE_MS, () => reject(new StorageError("close", message)));
+      void Promise.resolve(this.replay.database?.close()).then(resolve, reject).finally(cancel);
+    });
+  }
+
+  private async closeAdapters(): Promise<void> {
+    const { transport, storage } = this.parts;
+    const database = this.replay.database === null ? [] : [() => this.closeDatabase()];
+    for (const close of [() => transport.stop(), ...database, () => storage.close()]) {
+      try {
+        await close();
+      } catch {
+        continue; // ignored: the error that made the node fail was already published
+      }
+    }
+  }
+}

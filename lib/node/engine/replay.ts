@@ -1,0 +1,255 @@
+import { savesCommit } from "../../base/abilities.js";
+import { isCheckpoint, watchForCheckpoint } from "../../base/checkpoint.js";
+import { closeChunks, MACHINE_PACE_BYTES, paced } from "../../base/chunks.js";
+import { type Database, databaseOf } from "../../base/database.js";
+import { CorruptLogError, OutdatedError, StorageError } from "../../base/errors.js";
+import type { RecoveredState, StorageIdentity } from "../../base/ports.js";
+import { findSnapshotDamage } from "../../base/snapshot-damage.js";
+import { holdsEntry } from "../../base/stored-commit.js";
+import { Entries } from "../../core/entries.js";
+import type { LogIndex } from "../../core/entry.js";
+import { dueJump } from "../../core/index-jump.js";
+import type { Recall } from "../../events/internals.js";
+import { Applier, type PendingSlice, restoreMachine } from "./applier.js";
+import { NO_NOTE, type Note, parseNote } from "./comparison/note.js";
+import type { Inspector } from "./comparison/port.js";
+import type { NodeContext } from "./context.js";
+import { checkpointOf, neededResultsAfter } from "./databases/checkpoints.js";
+import { type Base, judgeStart, needsDatabase, type Start } from "./databases/start.js";
+import { type Starter, watchSlice } from "./starter.js";
+
+/**
+ * Brings the state machine back to where it was before a restart: restores the snapshot, then applies the log through
+ * the stored commit index. This happens before the engine begins, so no caller sees the steps in between.
+ *
+ * A database (`onDisk`) takes the same steps, but leaves out what it has already. So only its wrappers are rebuilt.
+ *
+ * An application's `apply` may need what exists only after `start()`, such as the variable that holds the node. So if it
+ * throws or doesn't return, the replay stays `unfinished`, and the engine does the rest.
+ */
+export class Replay {
+  /** The last entry that is known to be committed. */
+  committed: LogIndex = 0;
+  /** Below `committed` only if the state machine is outdated, or if the replay was interrupted or is unfinished. */
+  applied: LogIndex = 0;
+  /** The size of the entries that were applied after the snapshot. */
+  bytes = 0;
+  /** Null unless the snapshot or an entry needs a newer version of the state machine. */
+  outdated: OutdatedError | null = null;
+
+  /** Null unless the snapshot is damaged, and the log has taken its place. */
+  damage: CorruptLogError | null = null;
+
+  /** Null unless the state is in a database, and that is open. */
+  database: Database | null = null;
+  /** What kind of snapshot the storage holds; known only if the state is in a database. */
+  base: Base = "nothing";
+
+  /** Null unless the engine must go on with the replay. Its results come only after `release`. */
+  unfinished: PendingSlice | null = null;
+  release = (): void => undefined;
+  /** True if the engine must begin the replay anew. */
+  hasThrown = false;
+
+  /** What the previous run remembers of its checks. */
+  note: Note = NO_NOTE;
+
+  /** Null until the comparison has got `note`. Rejects if it refuses the start. */
+  private resuming: Promise<void> | null = null;
+  private isInterrupted = false;
+  private endApplying = (): void => undefined;
+
+  constructor(
+    private readonly node: Pick<NodeContext, "clock" | "commandCodec" | "stateMachine" | "storage"> & {
+      readonly inspector?: Inspector | null;
+    },
+    private readonly maxApplyBytes: number,
+    private readonly starter: Starter | null = null,
+  ) {}
+
+  /** @throws {CorruptLogError} if the log lacks the stored commit. Also throws the errors of storage and machine. */
+  async run(state: RecoveredState, identity: StorageIdentity): Promise<Recall> {
+    const { stateMachine, storage } = this.node;
+    requireCommittedEntry(state);
+    this.note = parseNote(state.commit?.note) ?? this.note;
+    this.applied = Math.max(state.snapshot?.last.index ?? 0, state.compacted.index);
+    const known = dueJump(state) === null ? state.commit?.last : state.lastLog;
+    this.committed = Math.max(this.applied, known?.index ?? 0);
+    const database = databaseOf(stateMachine);
+    const isRebuilt = database !== null && (await this.openDatabase(database, state, identity)) === "log";
+    await stateMachine.reset();
+    if (state.snapshot !== null && this.damage === null && !isRebuilt) await this.restore(state);
+    if (this.outdated === null && this.applied < this.committed) {
+      // A jump and a repair take a snapshot of the whole log before the node goes on.
+      const mustFinish = database !== null || this.damage !== null || dueJump(state) !== null;
+      if (!this.isInterrupted) await (mustFinish || this.starter === null ? this.applyLog(null) : this.tryLog(state));
+      if (this.isInterrupted) return "interrupted";
+    }
+    if (this.damage !== null && this.outdated !== null) throw this.damage;
+    if (this.resuming !== null) await this.resuming;
+    if (this.resuming !== null || this.note.isOutvoted) await this.resumeComparison({ ...this.note, digest: null });
+    if (isRebuilt && state.snapshot !== null) {
+      if (this.outdated !== null) throw this.outdated;
+      await database.sync(state.snapshot.last, 0); // makes the stored checkpoint true again
+    }
+    // Entry 1 is the first configuration, which leaves the state as it is.
+    const goesOn = state.lastLog.index > Math.max(1, this.committed);
+    return goesOn && savesCommit(storage) && state.commit?.isFinal !== true ? "uncertain" : "complete";
+  }
+
+  /**
+   * Completes `rxraft recover --lost-majority` (see `core/index-jump.ts`): replaces the log, which `run` has applied
+   * whole, with a snapshot at the first index of the new history. After a crash or an error, the next start begins
+   * again. Returns `state` itself if no jump is due.
+   * @throws {OutdatedError} if the state machine is too old for the data.
+   */
+  async jumpIfDue(state: RecoveredState): Promise<RecoveredState> {
+    const { clock, stateMachine, storage } = this.node;
+    const meta = dueJump(state);
+    if (meta === null) return state;
+    if (this.outdated !== null) throw this.outdated;
+    const { database } = this;
+    const keepAfter = neededResultsAfter(state.snapshot, state.compacted.index);
+    const chunks =
+      database === null
+        ? paced(stateMachine.snapshot(), clock, MACHINE_PACE_BYTES)
+        : checkpointOf(this.node, database, () => database.sync(meta.last, keepAfter));
+    const snapshot = await storage.saveSnapshot(meta, chunks, { replaceLog: true }).finally(() => closeChunks(chunks));
+    this.applied = this.committed = meta.last.index;
+    this.bytes = 0;
+    this.base = "checkpoint";
+    return { ...state, snapshot, compacted: meta.last, lastLog: meta.last, terms: [], configurations: [] };
+  }
+
+  /** Applies no further entry, and doesn't wait for the batch that the state machine is working on. */
+  interrupt(): void {
+    this.isInterrupted = true;
+    this.endApplying();
+  }
+
+  /** @throws {StorageError} if the database doesn't belong to this log. */
+  private async openDatabase(
+    database: Database,
+    state: RecoveredState,
+    identity: StorageIdentity,
+  ): Promise<Start["needs"]> {
+    const { clock, storage } = this.node;
+    const owner = { clusterId: identity.clusterId, nodeId: identity.nodeId, incarnation: state.incarnation ?? 0 };
+    const mark = await database.open(owner);
+    this.database = database;
+    // Look for damage first, because a restore that fails half-way leaves it unknown where the database stands.
+    if (state.compacted.index === 0) this.damage = await findSnapshotDamage(storage, (chunks) => paced(chunks, clock));
+    const snapshot = this.damage === null ? await storage.readSnapshot() : null;
+    if (snapshot !== null) this.base = (await isCheckpoint(snapshot.chunks)) ? "checkpoint" : "copy";
+    const { reached, needs } = judgeStart(mark, owner, state, this.base);
+    this.committed = Math.max(this.committed, reached);
+    if (snapshot === null || needs === "log") this.applied = state.compacted.index;
+    else await database.expectRestore(needs === "copy" ? snapshot.meta.last : null);
+    return needs;
+  }
+
+  /** Restores the snapshot. If it is damaged and the log is still whole, goes back to the beginning of the log. */
+  private async restore({ compacted }: RecoveredState): Promise<void> {
+    const { clock, stateMachine, storage } = this.node;
+    const onCheckpoint = (): "strip" => {
+      this.base = "checkpoint";
+      if (this.database === null) throw needsDatabase();
+      return "strip";
+    };
+    try {
+      const snapshot = await storage.readSnapshot();
+      if (snapshot === null) return;
+      const chunks = watchForCheckpoint(snapshot.chunks, onCheckpoint);
+      this.outdated = await restoreMachine(stateMachine, paced(chunks, clock, MACHINE_PACE_BYTES));
+    } catch (error) {
+      if (this.database !== null) throw error;
+      if (this.base === "checkpoint") throw needsDatabase();
+      // The state machine may have wrapped the error of storage, so ask storage itself.
+      if (compacted.index === 0) this.damage = await findSnapshotDamage(storage, (chunks) => paced(chunks, clock));
+      if (this.damage === null) throw error;
+      this.applied = 0;
+      await stateMachine.reset();
+    }
+  }
+
+  /** Applies the log. After an exception, goes back to the snapshot, because a batch may be half applied. */
+  private async tryLog(state: RecoveredState): Promise<void> {
+    const { applied } = this;
+    try {
+      await this.applyLog(this.starter);
+    } catch (error) {
+      if (error instanceof StorageError || error instanceof CorruptLogError) throw error;
+      // If the cause stays, the second replay meets it too, and the node fails with it.
+      this.hasThrown = true;
+      this.applied = applied;
+      this.bytes = 0;
+      await this.node.stateMachine.reset();
+      if (state.snapshot !== null) await this.restore(state);
+      if (this.damage !== null) throw this.damage;
+      this.leave({ entries: Entries.NONE, results: Promise.resolve([]) });
+    }
+  }
+
+  /** @param starter null to wait for the state machine, however long it takes. */
+  private applyLog(starter: Starter | null): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const fail = (_: string, error: unknown): void => {
+        if (this.unfinished !== null) return; // the engine gets the error
+        if (error instanceof OutdatedError) this.outdated = error;
+        else reject(error as Error);
+      };
+      const applier = new Applier({ ...this.node, fail }, this.maxApplyBytes, ({ entries }) => this.count(entries));
+      // A database is not replayed, and is ahead of the entries that rebuild its wrappers.
+      if (this.note.digest !== null && this.database === null)
+        applier.stop = {
+          index: this.note.digest.index,
+          onReached: () => void (this.resuming ??= this.resumeComparison(this.note)),
+        };
+      let stopWatching = (): void => undefined;
+      this.endApplying = () => {
+        stopWatching();
+        applier.close();
+        resolve();
+      };
+      if (starter !== null)
+        applier.onPending = (slice) => {
+          stopWatching = watchSlice(slice, starter, () => {
+            this.leave(slice);
+            this.endApplying();
+          });
+        };
+      applier.apply({ from: this.applied + 1, to: this.committed, entries: null });
+      applier.whenIdle().then(resolve, reject);
+    });
+  }
+
+  private resumeComparison(note: Note): Promise<void> {
+    const resuming = this.node.inspector?.resume(note) ?? Promise.resolve();
+    resuming.catch(() => undefined); // `run` awaits it, after the rest of the log
+    return resuming;
+  }
+
+  private leave({ entries, results }: PendingSlice): void {
+    const released = new Promise<void>((resolve) => (this.release = resolve));
+    this.unfinished = { entries, results: released.then(() => results) };
+  }
+
+  private count(entries: Entries): void {
+    if (this.unfinished !== null) return; // the engine counts them
+    this.applied = entries.last?.index ?? this.applied;
+    this.bytes += entries.bytes;
+  }
+}
+
+/** The storage saves a commit index only once that entry is durable. So a log without it has lost acknowledged data. */
+function requireCommittedEntry(state: RecoveredState): void {
+  const { commit, lastLog } = state;
+  if (commit === undefined || holdsEntry(state, commit.last)) return;
+  throw new CorruptLogError(
+    "log",
+    commit.last.index,
+    `this node has stored that entry ${commit.last.index} of term ${commit.last.term} is committed, but its log lacks that entry and ends with entry ${lastLog.index} of term ${lastLog.term}, so acknowledged writes are lost here. ` +
+      "If the other voters have a leader (rxraft status), move this node's data aside, and start the node without data and without `peers`: the leader then sends it all data. " +
+      "If they have no leader, start them first; if that is impossible, see rxraft help recover",
+  );
+}

@@ -1,0 +1,155 @@
+import { Subscription } from "rxjs";
+import { paced, pacedSnapshot } from "../../base/chunks.js";
+import { type Database, databaseOf, type Mark, paceBytesOf } from "../../base/database.js";
+import { type Clock, type Codec, isPromise, type StateMachine } from "../../base/ports.js";
+import type { LogIndex } from "../../core/entry.js";
+import { Run } from "../../core/run.js";
+import type { CommandBatch } from "../engine/calls/command-batch.js";
+import { missingQueryError, NO_QUERY } from "../engine/calls/reads.js";
+import { commandsOf, type CommandRun } from "../engine/command-runs.js";
+import type { Inspector } from "../engine/comparison/port.js";
+import type { AppliedEvents } from "./applied-events.js";
+import type { ByteStreams } from "./byte-streams.js";
+import type { ErrorCodec } from "./error-codec.js";
+import type { ToApplication, ToWorker } from "./messages.js";
+import type { ThreadCalls } from "./thread-calls.js";
+
+interface MachineHostOptions {
+  readonly machine: StateMachine<unknown, unknown, unknown, unknown>;
+  readonly inspector: Inspector | null;
+  readonly clock: Clock;
+  readonly commandCodec: Codec<unknown>;
+  /** Holds the application's own batches, which an `apply` message names by their ids. */
+  readonly calls: ThreadCalls;
+  readonly applied: AppliedEvents;
+  readonly post: (message: ToWorker) => void;
+  readonly errors: ErrorCodec;
+  readonly streams: ByteStreams;
+}
+
+/** Runs the application's state machine in the application's thread, on behalf of the node. */
+export class MachineHost {
+  /** The last command that the state machine has applied. The node's thread learns of it later, or never if it stops. */
+  appliedIndex: LogIndex = 0;
+  private readonly subscription = new Subscription();
+  /** Null unless the node has opened a database, and has not begun to close it. */
+  private openDatabase: Database | null = null;
+
+  constructor(private readonly options: MachineHostOptions) {
+    const { machine, post } = options;
+    this.subscription.add(machine.notices?.subscribe((notice) => post({ type: "notice", notice })));
+  }
+
+  handle(message: Extract<ToApplication, { type: "apply" | "machine" | "database" | "deliver" | "resume" }>): void {
+    switch (message.type) {
+      case "apply":
+        return this.apply(message.runs);
+      case "machine":
+        return this.operate(message.request, message.operation);
+      case "database":
+        return this.callDatabase(message);
+      case "deliver":
+        return this.options.inspector?.deliver(message.delivery);
+      case "resume":
+        return this.answerWhenDone(message.request, async () => this.options.inspector?.resume(message.note));
+      default:
+        return message satisfies never;
+    }
+  }
+
+  query(query: unknown): unknown {
+    if (query === NO_QUERY) return undefined;
+    const { machine } = this.options;
+    if (machine.query === undefined) throw missingQueryError();
+    return machine.query(query);
+  }
+
+  /** If the node's thread has died, this closes the database in its place. */
+  close(): void {
+    this.subscription.unsubscribe();
+    this.openDatabase?.close().catch(() => undefined); // the node has failed, and has published why
+  }
+
+  private apply(named: readonly CommandRun<number>[]): void {
+    const { clock, commandCodec, machine, post } = this.options;
+    try {
+      const startedAt = clock.now();
+      const runs = named.map((run) => this.withBatch(run));
+      const entries = commandsOf(runs, commandCodec);
+      const results = machine.apply(entries);
+      const blockedMs = clock.now() - startedAt;
+      const finish = (values: readonly unknown[]): void => {
+        post({ type: "applied", count: values.length, blockedMs });
+        const last = entries.at(-1);
+        if (last === undefined || values.length !== entries.length) return; // a wrong count makes the node fail
+        this.appliedIndex = last.index;
+        if (runs.every((run) => run instanceof Run)) return; // no caller waits in this thread
+        const applyMs = isPromise(results) ? clock.now() - startedAt : blockedMs;
+        this.options.applied.report({ index: last.index, term: last.term }, applyMs);
+        this.answer(named, values);
+      };
+      if (isPromise(results)) results.then(finish).catch((error: unknown) => this.failed(0, error));
+      else finish(results);
+    } catch (error) {
+      this.failed(0, error);
+    }
+  }
+
+  private withBatch(run: CommandRun<number>): CommandRun<CommandBatch> {
+    if (run instanceof Run) return run;
+    const { index, term, position, count } = run;
+    return { index, term, batch: this.options.calls.batchOf(run.batch), position, count };
+  }
+
+  /** Resolves each local `propose` call with the result of its command. */
+  private answer(runs: readonly CommandRun<number>[], results: readonly unknown[]): void {
+    let offset = 0;
+    for (const run of runs) {
+      if (!(run instanceof Run)) this.options.calls.applied(run, results, offset);
+      offset += run.count;
+    }
+  }
+
+  private operate(request: number, operation: "reset" | "snapshot" | "restore"): void {
+    const { machine, clock, streams, errors, post } = this.options;
+    if (operation === "snapshot") {
+      try {
+        // `send` never rejects: it sends any error to the node.
+        const chunks = machine.snapshot();
+        void streams.send(request, databaseOf(machine) === null ? pacedSnapshot(chunks, clock) : paced(chunks, clock));
+      } catch (error) {
+        post({ type: "streamEnded", stream: request, error: errors.encode(error) });
+      }
+      return;
+    }
+    const begin = async (): Promise<void> =>
+      operation === "reset"
+        ? machine.reset()
+        : machine.restore(paced(streams.receive(request), clock, paceBytesOf(machine)));
+    this.answerWhenDone(request, begin);
+  }
+
+  private answerWhenDone(request: number, work: () => Promise<void>): void {
+    work().then(
+      () => this.options.post({ type: "machineDone", request, error: null }),
+      (error: unknown) => this.failed(request, error),
+    );
+  }
+
+  private callDatabase({ request, method, args }: Extract<ToApplication, { type: "database" }>): void {
+    const database = databaseOf(this.options.machine) as Database; // the node's thread calls only one that exists
+    const call = database[method].bind(database) as (...given: unknown[]) => Promise<Mark | null | undefined>;
+    if (method === "close") this.openDatabase = null;
+    call(...args).then(
+      (mark = null) => {
+        if (method === "open") this.openDatabase = database;
+        this.options.post({ type: "machineDone", request, error: null, mark });
+      },
+      (error: unknown) => this.failed(request, error),
+    );
+  }
+
+  private failed(request: number, error: unknown): void {
+    this.options.post({ type: "machineDone", request, error: this.options.errors.encode(error) });
+  }
+}

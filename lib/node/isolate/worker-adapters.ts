@@ -1,0 +1,240 @@
+import { type Observable, Subject, Subscription } from "rxjs";
+import { DATABASE, type Database, type Mark } from "../../base/database.js";
+import type {
+  ConnectionChange,
+  ForwardOutcome,
+  Inbound,
+  MachineNotice,
+  PeerMessage,
+  Rejection,
+  Transport,
+  TransportIdentity,
+} from "../../base/ports.js";
+import { entriesOf } from "../../core/entries.js";
+import type { NodeId } from "../../core/entry.js";
+import { SeenRequests } from "../engine/calls/forwarded-requests.js";
+import { hasCommands } from "../engine/calls/joined-commands.js";
+import type { CommandRun } from "../engine/command-runs.js";
+import type { Note } from "../engine/comparison/note.js";
+import type { Delivery, Inspector } from "../engine/comparison/port.js";
+import { APPLY_RUNS, type RemoteMachine } from "../engine/context.js";
+import type { ByteStreams } from "./byte-streams.js";
+import type { ErrorCodec } from "./error-codec.js";
+import type { ToApplication, ToWorker } from "./messages.js";
+
+interface MachineProxyOptions {
+  readonly post: (message: ToApplication) => void;
+  readonly errors: ErrorCodec;
+  readonly streams: ByteStreams;
+  /** Sends a batch of commands to the application. */
+  readonly postBatch: (runs: readonly CommandRun[]) => void;
+  readonly isStateOnDisk: boolean;
+}
+
+interface PendingRequest {
+  readonly resolve: (mark: Mark | null) => void;
+  readonly reject: (error: unknown) => void;
+}
+
+/**
+ * Represents the application's state machine in the node's thread. Sends commands to the application's thread, one
+ * batch at a time, and passes snapshots in both directions. It has no `query`: once the node allows a read, the
+ * application's thread queries the state machine itself. The results of commands stay in the application's thread, too.
+ */
+export class MachineProxy implements RemoteMachine, Inspector {
+  blockedMs = 0;
+  readonly #noticed = new Subject<MachineNotice>();
+  readonly notices = this.#noticed.asObservable();
+  readonly #waiting = new Map<number, PendingRequest>();
+  #applying: {
+    readonly resolve: (results: readonly undefined[]) => void;
+    readonly reject: (error: unknown) => void;
+  } | null = null;
+  #nextRequest = 1;
+
+  readonly [DATABASE]: Database | undefined;
+
+  constructor(private readonly options: MachineProxyOptions) {
+    this[DATABASE] = options.isStateOnDisk ? this.#remoteDatabase() : undefined;
+  }
+
+  [APPLY_RUNS](runs: readonly CommandRun[]): Promise<readonly undefined[]> {
+    this.options.postBatch(runs);
+    return new Promise((resolve, reject) => (this.#applying = { resolve, reject }));
+  }
+
+  snapshot(): AsyncIterable<Uint8Array> {
+    const request = this.#nextRequest++;
+    const chunks = this.options.streams.receive(request);
+    this.options.post({ type: "machine", request, operation: "snapshot" });
+    return chunks;
+  }
+
+  restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    return this.#ask("restore", (request) => void this.options.streams.send(request, chunks));
+  }
+
+  reset(): Promise<void> {
+    return this.#ask("reset", () => undefined);
+  }
+
+  deliver(delivery: Delivery): void {
+    this.options.post({ type: "deliver", delivery });
+  }
+
+  resume(note: Note): Promise<void> {
+    const request = this.#nextRequest++;
+    this.options.post({ type: "resume", request, note });
+    return this.#whenDone(request);
+  }
+
+  /** Handles a message from the state machine. */
+  handle(message: Extract<ToWorker, { type: "applied" | "machineDone" | "notice" }>): void {
+    if (message.type === "notice") return this.#noticed.next(message.notice);
+    if (message.type === "applied") {
+      this.blockedMs = message.blockedMs;
+      this.#applying?.resolve(new Array<undefined>(message.count)); // the node checks the number of results
+      return;
+    }
+    const { request, error } = message;
+    // Request numbers start at 1. Calls of `apply` are not numbered, so a failed `apply` is reported with the number 0.
+    if (request === 0) {
+      if (error !== null) this.#applying?.reject(this.options.errors.decode(error));
+      return;
+    }
+    const waiting = this.#waiting.get(request);
+    this.#waiting.delete(request);
+    if (error === null) waiting?.resolve(message.mark ?? null);
+    else waiting?.reject(this.options.errors.decode(error));
+  }
+
+  #ask(operation: "reset" | "restore", begin: (request: number) => void): Promise<void> {
+    const request = this.#nextRequest++;
+    this.options.post({ type: "machine", request, operation });
+    begin(request);
+    return this.#whenDone(request);
+  }
+
+  #whenDone(request: number): Promise<void> {
+    return new Promise((resolve, reject) => this.#waiting.set(request, { resolve: () => resolve(), reject }));
+  }
+
+  #remoteDatabase(): Database {
+    const call = (method: keyof Database, ...args: unknown[]): Promise<Mark | null> => {
+      const request = this.#nextRequest++;
+      this.options.post({ type: "database", request, method, args });
+      return new Promise((resolve, reject) => this.#waiting.set(request, { resolve, reject }));
+    };
+    const order = (method: keyof Database, ...args: unknown[]): Promise<void> =>
+      call(method, ...args).then(() => undefined);
+    return {
+      open: (owner) => call("open", owner),
+      expectSnapshot: (kind) => order("expectSnapshot", kind),
+      endCopy: () => order("endCopy"),
+      expectRestore: (last) => order("expectRestore", last),
+      sync: (last, keepResultsAfter) => order("sync", last, keepResultsAfter),
+      close: () => order("close"),
+    };
+  }
+}
+
+interface BackpressureTransportOptions {
+  readonly inner: Transport;
+  /** Called with the number of dropped messages, once the application has caught up. */
+  readonly onDropped: (count: number) => void;
+  /** True if the application is too far behind for the node to accept more entries and commands. */
+  readonly isBehind: () => boolean;
+  /** Resolves when the application has handled the events of the current turn, or after a timeout. */
+  readonly whenInformed: () => Promise<void>;
+}
+
+/**
+ * Wraps a transport to apply backpressure. While the application's thread is too far behind, the wrapper refuses
+ * forwarded commands and drops incoming appends that carry entries. The leader resends those entries later.
+ */
+export class BackpressureTransport implements Transport {
+  readonly messages: Observable<Inbound>;
+  readonly connections: Observable<ConnectionChange>;
+  readonly rejections: Observable<Rejection>;
+  readonly drops: Observable<number>;
+  readonly exposure: Transport["exposure"];
+
+  readonly #inbound = new Subject<Inbound>();
+  readonly #subscription = new Subscription();
+  readonly #seen = new SeenRequests();
+  #dropped = 0;
+
+  constructor(private readonly options: BackpressureTransportOptions) {
+    const { inner } = options;
+    this.messages = this.#inbound.asObservable();
+    this.connections = inner.connections;
+    this.rejections = inner.rejections;
+    this.drops = inner.drops;
+    this.exposure = inner.exposure;
+    this.#subscription.add(
+      inner.messages.subscribe({ next: (inbound) => this.#receive(inbound), complete: () => this.#inbound.complete() }),
+    );
+  }
+
+  get maxPayloadBytes(): number {
+    return this.options.inner.maxPayloadBytes ?? Infinity;
+  }
+
+  get socketAddresses(): Transport["socketAddresses"] {
+    return this.options.inner.socketAddresses;
+  }
+
+  get acceptsOtherMachines(): Transport["acceptsOtherMachines"] {
+    return this.options.inner.acceptsOtherMachines;
+  }
+
+  start(identity: TransportIdentity): Promise<void> {
+    return this.options.inner.start(identity);
+  }
+
+  setPeers(addresses: ReadonlyMap<NodeId, string>): void {
+    this.options.inner.setPeers(addresses);
+  }
+
+  send(to: NodeId, message: PeerMessage): void {
+    const { inner, whenInformed } = this.options;
+    // `timeoutNow` tells the next leader to start its election. Hold it back until the application has learned of the
+    // leadership transfer and stopped its `whileLeader` jobs. Otherwise a job could run on both nodes at once.
+    if (message.type === "timeoutNow") void whenInformed().then(() => inner.send(to, message));
+    else inner.send(to, message);
+  }
+
+  hasOnlyInbound(peer: NodeId): boolean {
+    return this.options.inner.hasOnlyInbound?.(peer) === true;
+  }
+
+  flush(): void {
+    this.options.inner.flush();
+  }
+
+  async stop(): Promise<void> {
+    await this.options.inner.stop();
+    this.#subscription.unsubscribe();
+  }
+
+  #receive(inbound: Inbound): void {
+    const { from, message } = inbound;
+    if (message.type === "forwardRequest" && hasCommands(message)) {
+      // Of a request that arrives twice, one copy must not be refused here while the other takes effect.
+      if (!this.#seen.isNew(from, message.id)) return;
+      if (this.options.isBehind()) {
+        const outcome: ForwardOutcome = { ok: false, code: "overloaded", message: "", leaderId: null };
+        return this.send(from, { type: "forwardReply", id: message.id, outcome });
+      }
+    }
+    if (message.type === "append" && this.options.isBehind() && entriesOf(message).length > 0) {
+      this.#dropped += 1;
+      return;
+    }
+    if (this.#dropped > 0 && !this.options.isBehind()) {
+      this.options.onDropped(this.#dropped);
+      this.#dropped = 0;
+    }
+    this.#inbound.next(inbound);
+  }
+}

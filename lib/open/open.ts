@@ -1,0 +1,351 @@
+import { OWN_MACHINE } from "../base/companion.js";
+import { type Clock, type Codec, type StateMachine, systemClock } from "../base/ports.js";
+import { type Warn, warn } from "../base/warning.js";
+import { defaultCommandCodec, msgpackCodec } from "../base/codec/index.js";
+import { secureRandom } from "../store/coordination/surroundings.js";
+import type { NodeId } from "../core/entry.js";
+import type { NewNode } from "../core/membership.js";
+import { DEFAULT_LIMITS, memoryShares, type NodeOptions } from "../node/engine/options.js";
+import { localStarter } from "../node/engine/starter.js";
+import { internalsOf } from "../events/internals.js";
+import type { ObservedNode } from "../events/operators.js";
+import { reportWarning } from "../events/warnings.js";
+import { createNode, type ReadWrapper } from "../node/node.js";
+import type { RaftNode } from "../node/raft-node.js";
+import { checkCreateOptions, checkOnCreated, checkOpenOptions, checkStoreOptions } from "./checks.js";
+import { awaitSoleFounding } from "./first-start.js";
+import { migrateBeforeThread, migrationFor } from "./migration.js";
+import { catchUp } from "../store/catch-up.js";
+import type { ReducerContext } from "../store/context.js";
+import type { LastMigration, Migrations } from "../store/reducer/migrations.js";
+import type { NoQueries, Queries } from "../store/queries/interface.js";
+import { type Probe, type Reduced, type Reducer, storeMachine } from "../store/reducer/replicated-machine.js";
+import type { Hosting } from "../store/sessions/hosting.js";
+import { sessionCodec } from "../store/sessions/session-codec.js";
+import type { SessionCommand, SessionResult } from "../store/sessions/session-command.js";
+import { type SessionMachineOptions, withSessions } from "../store/sessions/session-machine.js";
+import type { SessionLimits } from "../store/sessions/session-limits.js";
+import { type ReplicatedNode, ReplicatedStore, type ReplicatedStoreParts } from "../store/store.js";
+import { waitingRead } from "../store/waiting-read.js";
+import type { SecretSource, TlsSource } from "../node/transport/tcp.js";
+
+/** The options of a node. The default codec is MessagePack. */
+export type RaftNodeOptions<C, R, Q = never, A = never> = Omit<NodeOptions<C, R, Q, A>, "commandCodec"> &
+  Partial<Pick<NodeOptions<C, R, Q, A>, "commandCodec">>;
+
+/**
+ * Creates a node with the given storage and transport. The node does nothing before `start()`.
+ * @throws {ConfigError} that lists every wrong option.
+ * @example
+ * const node = createRaftNode({ id: 'a', peers: { a: '' }, storage: new MemoryStorage(), transport, stateMachine });
+ * node.events.pipe(ofType('NewLeader')).subscribe({ next: console.log, error: console.error });
+ * await node.start();
+ */
+export function createRaftNode<C, R, Q = never, A = never>(options: RaftNodeOptions<C, R, Q, A>): RaftNode<C, R, Q, A> {
+  return nodeOnAdapters(options);
+}
+
+/** Like `createRaftNode`. A test cluster passes an `engineMachine`. */
+export function nodeOnAdapters<C, R, Q, A>(
+  options: RaftNodeOptions<C, R, Q, A>,
+  wrapRead?: ReadWrapper<C, R, Q, A>,
+  engineMachine?: RaftNodeOptions<C, R, Q, A>["stateMachine"],
+): RaftNode<C, R, Q, A> {
+  checkCreateOptions(options);
+  const complete = { ...options, commandCodec: options.commandCodec ?? defaultCommandCodec<C>() };
+  const starter = mayReplayLater(options) ? localStarter(systemClock) : undefined;
+  return createNode({ ...complete, ...migrationFor(complete), wrapRead, starter }, engineMachine);
+}
+
+/** See `Replay`. A store must have its whole state when it opens. */
+function mayReplayLater({ stateMachine }: { readonly stateMachine: object }): boolean {
+  return !(OWN_MACHINE in stateMachine);
+}
+
+/** The options of a node that stores its data in files and communicates over TCP. */
+export interface OpenNodeOptions<C, R, Q = never, A = never> extends Omit<
+  RaftNodeOptions<C, R, Q, A>,
+  "storage" | "transport" | "peers"
+> {
+  /**
+   * The nodes of a new cluster, including this node. Maps each id to an address (`host:port`), or to an object with an
+   * address and settings. Without `peers`, a new node waits until an existing cluster adds it.
+   */
+  readonly peers?: Readonly<Record<NodeId, NewNode>>;
+  /** The address to listen on, `host:port`. Required without `peers`. Default: this node's address in `peers`. */
+  readonly listen?: string;
+  /**
+   * Encrypts and authenticates the connections between nodes, with a text that all nodes share. Without `secret` or
+   * `tls`, anybody who can reach the node's port can read and change all data.
+   */
+  readonly secret?: SecretSource | undefined;
+  /** Like `secret`, but with a certificate for each node. Use this option on all nodes or on none. */
+  readonly tls?: TlsSource;
+  /**
+   * The directory for the node's log, hard state and snapshots. No other node may use it. Created if it does not exist.
+   * A leading `~` means the home directory.
+   */
+  readonly dataDir: string;
+  /**
+   * Runs protocol, storage and network in a worker thread, so that the node does not lose leadership while the
+   * application is busy. State machine, codecs, reporter and subscribers stay in the application's thread. Can't be
+   * combined with `clock` or `turnObserver`. Default: true, unless `clock` or `turnObserver` is given.
+   *
+   * With `false`, calls are faster, but a leader loses its leadership if the application blocks the thread for an
+   * election timeout.
+   */
+  readonly isolate?: boolean;
+}
+
+/**
+ * Creates and starts a node that stores its data in files and communicates over TCP.
+ * @param onCreated receives the node before it starts. Subscribe in this callback to get every event.
+ * @throws {ConfigError} if an option is wrong. Also throws the errors of `start()`. After an error, nothing stays open.
+ */
+export async function openRaftNode<C, R, Q = never, A = never>(
+  options: OpenNodeOptions<C, R, Q, A>,
+  onCreated?: (node: RaftNode<C, R, Q, A>) => void,
+): Promise<RaftNode<C, R, Q, A>> {
+  checkOnCreated(onCreated);
+  return started(await durableNode(options), onCreated, (node) => awaitSoleFounding(node, options));
+}
+
+/** Starts a node. If that fails, throws only after the node has released its thread, its directory and its port. */
+async function started<C, R, Q, A>(
+  node: RaftNode<C, R, Q, A>,
+  onCreated?: (node: RaftNode<C, R, Q, A>) => void,
+  afterStart?: (node: RaftNode<C, R, Q, A>) => Promise<void>,
+): Promise<RaftNode<C, R, Q, A>> {
+  try {
+    onCreated?.(node);
+    await node.start();
+    await afterStart?.(node);
+    return node;
+  } catch (error) {
+    await node.stop().catch(() => undefined); // a second error must not hide the first
+    throw error;
+  }
+}
+
+/** Loads files, TCP and threads only now, so that the rest of the package works in browsers. */
+async function durableNode<C, R, Q, A>(
+  options: OpenNodeOptions<C, R, Q, A>,
+  wrapRead?: ReadWrapper<C, R, Q, A>,
+): Promise<RaftNode<C, R, Q, A>> {
+  await checkOpenOptions(options);
+  const { userPath } = await import("../node/storage/user-path.js");
+  const warnings: Parameters<Warn>[] = [];
+  const dataDir = userPath("dataDir", options.dataDir, (code, message) => {
+    warn(code, message);
+    warnings.push([code, message]);
+  });
+  const node = await nodeIn(dataDir, options, wrapRead);
+  for (const [code, message] of warnings) reportWarning(node.metrics, code, message);
+  return node;
+}
+
+async function nodeIn<C, R, Q, A>(
+  dataDir: string,
+  options: OpenNodeOptions<C, R, Q, A>,
+  wrapRead?: ReadWrapper<C, R, Q, A>,
+): Promise<RaftNode<C, R, Q, A>> {
+  const { isolate = options.clock === undefined && options.turnObserver === undefined, tls } = options;
+  const { commandCodec = defaultCommandCodec<C>(), listen = addressOf(options.peers?.[options.id]) } = options;
+  const migration = migrationFor({ ...options, commandCodec });
+  if (isolate) {
+    const { createIsolatedNode } = await import("../node/isolate/node-thread.js");
+    await migrateBeforeThread({ ...options, dataDir }, migration);
+    const own = { commandCodec, dataDir, listen, wrapRead, mayReplayLater: mayReplayLater(options) };
+    return createIsolatedNode({ ...options, ...migration, ...own });
+  }
+  const [{ FileStorage }, { TcpTransport }, { realClock }] = await Promise.all([
+    import("../node/storage/file.js"),
+    import("../node/transport/tcp.js"),
+    import("../node/isolate/real-clock.js"),
+  ]);
+  const storage = new FileStorage({ path: dataDir });
+  const transport = new TcpTransport({ listen, secret: options.secret, ...(tls === undefined ? {} : { tls }) });
+  const clock = options.clock ?? realClock;
+  const starter = mayReplayLater(options) ? localStarter(realClock) : undefined;
+  return createNode({ ...options, ...migration, clock, commandCodec, storage, transport, wrapRead, starter });
+}
+
+function addressOf(node: NewNode | undefined): string {
+  return typeof node === "string" ? node : (node?.address ?? "");
+}
+
+/**
+ * The node options of a replicated store. `stateMachine` is omitted, because the store supplies its own. `commandCodec`
+ * encodes actions.
+ */
+type StoreNodeOptions<S, A> =
+  | Omit<OpenNodeOptions<A, Reduced, void, S>, "stateMachine">
+  | Omit<RaftNodeOptions<A, Reduced, void, S>, "stateMachine">;
+
+export interface OpenReplicatedOptions<S, A, R = never, Q = NoQueries> {
+  readonly node: StoreNodeOptions<S, A>;
+  readonly reducer: Reducer<S, A>;
+  /** The state before the first action. The cluster logs it once; later, only `migrations` change it. */
+  readonly initial: S;
+  /**
+   * Gives the reducer a `ReducerContext` as its third argument: the time, the user, random numbers, timers and wills. The
+   * first action raises the cluster to format 3 of rxraft. Default false.
+   */
+  readonly context?: boolean | undefined;
+  /**
+   * Computes the `value` that `dispatch` resolves with, from the state right after the action, the action, and the
+   * state before it. Runs on every node, unless the reducer has refused the action. Like the reducer, it must be
+   * deterministic. Return a small piece of plain data, because the cluster stores it in case the action is retried.
+   */
+  readonly result?: (state: S, action: A, previous: S) => R;
+  /**
+   * The version of the reducer, a whole number. Raise it when the reducer learns a new action. When a node reaches an
+   * action with a higher version than its own, it stops applying entries. The node still votes, and resumes applying
+   * once it is upgraded. Default 0.
+   */
+  readonly version?: number;
+  /**
+   * Returns the lowest `version` whose reducer handles an action correctly. `dispatch` waits until every member has that
+   * version, so nodes can be upgraded and rolled back one by one. Without this function, every action gets the `version`
+   * of the node that dispatches it, so the first action of an upgraded node stops all older nodes.
+   */
+  readonly versionOf?: (action: A) => number;
+  /**
+   * Questions about the state that `query` and `follow` ask by name, on members and on remote stores. `user` is that of
+   * the client's grant, and empty for a role or a member. The argument may be any plain data from the network.
+   */
+  readonly queries?: Q & Queries<{ readonly state: S; readonly user: string }>;
+  /**
+   * Changes the shape of the state, by the `version` that each change leads to: `{ 1: { before: oldReducer, up } }`. Once
+   * all members have a migration, they try it; if their results are equal, all apply it at the same entry. Until then,
+   * `before` applies the actions, and the actions of the new version wait. Your other code sees only `up(state)`.
+   */
+  readonly migrations?: Migrations;
+  /**
+   * Shows the state to the other members as plain data, a page at a time, like `StateMachine.comparable`. Needed only
+   * with a `stateCodec`, if the state is not plain data or has more than 4 MiB.
+   */
+  readonly comparable?: (state: S, from?: unknown) => { readonly data: unknown; readonly next?: unknown };
+  /**
+   * Encodes the state for snapshots. Needed only if the state is not plain data. This codec blocks the thread until the
+   * whole state is encoded. Without a `stateCodec`, the store freezes the state deeply with `Object.freeze`. It can
+   * then encode the state as MessagePack a slice at a time, and apply new actions between the slices.
+   */
+  readonly stateCodec?: Codec<S>;
+  /**
+   * The limits of the client sessions that `dispatch` uses on this node. Default `DEFAULT_SESSION_LIMITS`.
+   */
+  readonly sessions?: Partial<SessionLimits>;
+  /** Receives the node before it starts. Subscribe in this callback to get every event. */
+  readonly onCreated?: (node: ReplicatedNode<S, A>) => void;
+}
+
+/**
+ * Options whose reducer takes a context.
+ * @hidden
+ */
+export type WithContext<Options, S, A> = Omit<Options, "context" | "reducer"> & {
+  readonly context: true;
+  readonly reducer: (state: S, action: A, context: ReducerContext<A>) => S;
+};
+
+/** With `context: true`, the reducer has a third parameter. */
+export function openReplicated<S, A, R = never, Q = NoQueries, V extends number = number>(
+  options: WithContext<OpenReplicatedOptions<S, A, R, Q>, S, A> & LastMigration<S, V>,
+  onCreated?: (node: ReplicatedNode<S, A>) => void,
+): Promise<ReplicatedStore<S, A, R, Q>>;
+/**
+ * Creates and starts one node of a replicated store. If `node` has a `dataDir`, the node uses files and TCP; otherwise
+ * it uses the given `storage` and `transport`. Resolves once the node runs, with the state that it had before a
+ * restart. After a crash, this may take up to two election timeouts. The state lacks what the cluster has done
+ * meanwhile, until the node has applied the newest entries.
+ * @param onCreated an alternative to `options.onCreated`, for symmetry with `openRaftNode`.
+ * @throws {EncodingError} if there is no `stateCodec` and `initial` is not plain data.
+ * @throws {ConfigError} if an option is wrong, or a migration is missing or fails. Also throws the errors of `start()`.
+ */
+export function openReplicated<S, A, R = never, Q = NoQueries, V extends number = number>(
+  options: OpenReplicatedOptions<S, A, R, Q> & LastMigration<S, V>,
+  onCreated?: (node: ReplicatedNode<S, A>) => void,
+): Promise<ReplicatedStore<S, A, R, Q>>;
+export function openReplicated<S, A, R, Q>(
+  options: OpenReplicatedOptions<S, A, R, Q> | WithContext<OpenReplicatedOptions<S, A, R, Q>, S, A>,
+  onCreated?: (node: ReplicatedNode<S, A>) => void,
+): Promise<ReplicatedStore<S, A, R, Q>> {
+  return openStore(options as OpenReplicatedOptions<S, A, R, Q>, onCreated);
+}
+
+/** Like `openReplicated`. A test cluster passes a probe, and a simulation its own chance. */
+export async function openStore<S, A, R, Q>(
+  options: OpenReplicatedOptions<S, A, R, Q>,
+  onCreated?: (node: ReplicatedNode<S, A>) => void,
+  probe?: Probe,
+  random = secureRandom,
+): Promise<ReplicatedStore<S, A, R, Q>> {
+  checkStoreOptions(options);
+  const { version = 0, versionOf } = options;
+  const reduced = storeMachine({ ...options, logsInitial: true, probe });
+  const { commandCodec = defaultCommandCodec<A>() } = options.node;
+  const node = { ...options.node, commandCodec: sessionCodec(commandCodec, version) };
+  const parts = await assembleStore<S, A>({ ...options, node }, onCreated, {
+    machine: reduced,
+    version,
+    versionOf,
+    resultCodec: msgpackCodec<Reduced>(),
+    check: () => reduced.evolution.upToDate(reduced.stored().state), // throws if a migration is missing or fails
+  });
+  return new ReplicatedStore({ ...parts, reduced, actionCodec: commandCodec, hasSessionCodec: true, random });
+}
+
+/** The options that every kind of store has. */
+interface CommonStoreOptions<S, A> extends Pick<OpenReplicatedOptions<S, A>, "sessions" | "onCreated"> {
+  readonly node: StoreNodeOptions<S, SessionCommand<A>>;
+  readonly queries?: Queries | undefined;
+}
+
+/** What makes one kind of store. */
+interface StoreKind<S, A> extends Omit<SessionMachineOptions<Reduced, A>, keyof SessionLimits> {
+  readonly machine: StateMachine<A, Reduced, void, S> & { readonly hosting: Hosting<Reduced> };
+  /** Runs once the node has the state of its previous run. If it throws, the node stops. */
+  readonly check: () => void;
+}
+
+/** Gives the machine of a store its sessions, and starts its node. Returns what all kinds of store are made of. */
+export async function assembleStore<S, A>(
+  options: CommonStoreOptions<S, A>,
+  onCreated: CommonStoreOptions<S, A>["onCreated"],
+  { machine: inner, check, ...versioning }: StoreKind<S, A>,
+): Promise<AssembledStore<S, A>> {
+  checkOnCreated(onCreated);
+  const machine = Object.assign(withSessions(inner, { ...options.sessions, ...versioning }), { [OWN_MACHINE]: true });
+  const given = { ...options.node, stateMachine: machine } as OptionsOfStoreNode<S, A>;
+  const { requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs, maxPendingReads = DEFAULT_LIMITS.maxPendingReads } =
+    given;
+  const hasAdapters = ("storage" in given || "transport" in given) && !("dataDir" in given);
+  const wrapRead: ReadWrapper<SessionCommand<A>, SessionResult<Reduced>, void, S> = (node, read) =>
+    waitingRead(node, read, { clock: clockOf(node), requestTimeoutMs, maxPendingReads });
+  const node = hasAdapters ? nodeOnAdapters(given, wrapRead) : await durableNode(given, wrapRead);
+  const announce = (): void => {
+    options.onCreated?.(node);
+    onCreated?.(node);
+  };
+  await started(node, announce, async () => {
+    if (!hasAdapters) await awaitSoleFounding(node, given);
+    await catchUp(node).then(check);
+  });
+  const { maxPendingBytes } = memoryShares(given);
+  const limits = { requestTimeoutMs, maxPendingBytes, maxPendingProposals: given.maxPendingProposals };
+  return { node, machine, queries: options.queries, clock: clockOf(node), doesNodeWait: true, ...limits };
+}
+
+type OptionsOfStoreNode<S, A> =
+  | OpenNodeOptions<SessionCommand<A>, SessionResult<Reduced>, void, S>
+  | RaftNodeOptions<SessionCommand<A>, SessionResult<Reduced>, void, S>;
+
+type AssembledStore<S, A> = Omit<ReplicatedStoreParts<S, A>, "reduced" | "actionCodec"> & {
+  readonly clock: Clock;
+  readonly requestTimeoutMs: number;
+};
+
+function clockOf({ metrics }: Pick<ObservedNode, "metrics">): Clock {
+  return internalsOf(metrics)?.clock ?? systemClock;
+}

@@ -1,0 +1,87 @@
+import { join } from "node:path";
+import { systemClock } from "../../base/ports.js";
+import { onDiskInParts } from "../../node/engine/databases/on-disk.js";
+import { memoryShares } from "../../node/engine/options.js";
+import { assembleStore } from "../open.js";
+import { userPath } from "../../node/storage/user-path.js";
+import type { Queries } from "../../store/queries/interface.js";
+import { type Reduced, shortenedForKey } from "../../store/reducer/replicated-machine.js";
+import type { Hosting } from "../../store/sessions/hosting.js";
+import { Refusals } from "../../store/sessions/refusals.js";
+import { loadDriver } from "../../store/sqlite/driver.js";
+import { isEffectEntry } from "../../store/sqlite/effects/entries.js";
+import { actionCodec, callOf, isMigration, outcomeCodec, valueCodec, versionOf } from "../../store/sqlite/entries.js";
+import { SqliteMachine } from "../../store/sqlite/machine.js";
+import type { Member, MemberParts } from "../../store/sqlite/member.js";
+import type { CommonOptions, OnCreated } from "./options.js";
+import type { MemberProgram, SqliteState } from "../../store/sqlite/program.js";
+import { SqliteStore } from "../../store/sqlite/store.js";
+import { actionIn } from "../../store/sqlite/transitions.js";
+
+/** What `openDatabase` and `openSqlite` differ in. */
+interface Kind {
+  readonly program: MemberProgram;
+  readonly memberOf: (parts: MemberParts) => Member;
+  /** Where the database is. Default: `state` in the node's `dataDir`. */
+  readonly directory?: string | undefined;
+}
+
+/** Creates and starts the store of a member. The options must have been checked. */
+export async function openMember(
+  options: CommonOptions & { readonly queries?: Queries },
+  onCreated: OnCreated | undefined,
+  { program, memberOf, directory = join(userPath("dataDir", options.node.dataDir), "state") }: Kind,
+): Promise<SqliteStore> {
+  const { node } = options;
+  const wallTime = (): number => (node.clock ?? systemClock).wallTime();
+  const machine = new SqliteMachine({
+    driver: loadDriver(),
+    directory,
+    program,
+    wallTime,
+    compares: node.compare !== false,
+  });
+  let member!: Member; // exists as soon as the node does
+  const hosting: Hosting<Reduced> = {
+    timers: machine.timers,
+    refusals: new Refusals((command) => actionIn(command) !== null),
+    evolves: false,
+    // A stamp needs format 3, which a member that runs the example may never reach.
+    needsStamp: (command) => machine.rules !== "example" || isMigration(command) || isEffectEntry(command),
+    shortened: shortenedForKey,
+    gateFor(host) {
+      const { maxPendingBytes } = memoryShares(node);
+      return (member = memberOf({
+        host,
+        machine,
+        program,
+        maxPendingBytes,
+        hasSnapshotPolicy: node.snapshotPolicy !== null,
+      }));
+    },
+    fireDue: async (limit, limits) => member.fireDue?.(limit, limits) ?? null,
+    noteBasis: (basis, isStale) => member.noteBasis?.(basis, isStale),
+  };
+  // The store proposes actions, and the machine makes entries of them.
+  const parts = await assembleStore<SqliteState, never>(options as never, onCreated, {
+    machine: Object.assign(onDiskInParts(machine, machine), { hosting }) as never,
+    resultCodec: outcomeCodec,
+    version: program.migrations.length,
+    // After the changeover, no entry stops an older program.
+    versionOf: (command) => (machine.logsEffects ? 0 : versionOf(program, command)),
+    check: () => member.start?.(),
+  });
+  const { current, exceptions, transitions, sql, access } = machine;
+  const hasContext = program.logsEffects === true;
+  return new SqliteStore(
+    {
+      ...parts,
+      reduced: { current, exceptions, transitions, hosting, resultCodec: valueCodec, isFrozen: true, hasContext },
+      actionCodec: actionCodec as never,
+      commandOf: (action, user) => callOf(program, action, user),
+      queryContext: (user) => (hasContext ? { sql, orm: access.orm, user } : { sql, user }),
+      answersVersion: () => Math.min(machine.version, program.migrations.length),
+    },
+    { program, machine, member, clock: parts.clock, requestTimeoutMs: parts.requestTimeoutMs },
+  );
+}

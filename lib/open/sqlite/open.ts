@@ -1,0 +1,77 @@
+import type { NoQueries, Queries } from "../../store/queries/interface.js";
+import { openMember } from "./assemble.js";
+import { DatabaseMember } from "../../store/sqlite/effects/member.js";
+import { checkOptions, type CommonOptions, type OnCreated } from "./options.js";
+import type { DatabaseTransactions, QueryContext } from "../../store/sqlite/program.js";
+import type { DatabaseStore } from "../../store/sqlite/store.js";
+
+/** `T` is the type of the transactions, `Q` of the queries, and `Orm` of what the option `orm` returns. */
+export interface DatabaseOptions<T = DatabaseTransactions, Q = NoQueries, Orm = never> extends CommonOptions {
+  /** The SQL that leads to version 1, 2, 3 … Add to the end. The first member that has a migration applies it for all. */
+  readonly migrations: readonly string[];
+  /**
+   * By the number of a migration: returns the new action of each timer and will that waits, or null to drop it. Only the
+   * member that logs the migration runs it. Without it, the actions stay as they are, and that member warns if any wait.
+   * @example
+   * timerMigrations: { 2: ([name, dollars]: [string, number]) => ['chargeCents', 100 * dollars] }
+   */
+  readonly timerMigrations?: Readonly<Record<number, (action: never, name: string) => readonly unknown[] | null>>;
+  /**
+   * Makes the `orm` of transactions and queries, once. `connection` has `prepare` and `transaction` of better-sqlite3.
+   * Its type fits any parameter, so that rxraft needs none of the driver's types.
+   * @example
+   * orm: (connection) => drizzle(connection, { schema })
+   */
+  readonly orm?: (connection: never) => Orm;
+  /**
+   * Synchronous functions, by name. One that throws has no effect. Arguments and results are plain data. A transaction
+   * may run several times, and one run counts, so it must have no effect outside the database.
+   */
+  readonly transactions: T & DatabaseTransactions<NoInfer<Orm>>;
+  /** What `query` and `follow` may ask, also from clients. They only read. */
+  readonly queries?: Q & Queries<QueryContext<NoInfer<Orm>>>;
+  /** The option of `openSqlite`. It counts only until such a cluster has changed over. */
+  readonly since?: Readonly<Record<string, number | undefined>>;
+}
+
+/**
+ * Creates and starts one member of a replicated SQLite database. A transaction runs on the member that is called, and
+ * the log holds what it wrote. Needs the package better-sqlite3, version 12 or 13.
+ *
+ * @param onCreated an alternative to `options.onCreated`.
+ * @throws {ConfigError} if an option is wrong, or a migration that the database has had was moved or edited.
+ * @throws {StorageError} if better-sqlite3 does not load. Also throws the errors of `start()`.
+ * @example
+ * const db = await openDatabase({
+ *   node: { id: 'a', peers, dataDir: './data' },
+ *   migrations: ['CREATE TABLE todos (id INTEGER PRIMARY KEY, title TEXT)'],
+ *   transactions: { add: ({ sql }, title: string) => sql`INSERT INTO todos (title) VALUES (${title})` },
+ * });
+ * await db.run('add', 'buy milk');
+ * console.log(await db.read((sql) => sql`SELECT * FROM todos`));
+ */
+export function openDatabase<
+  T extends DatabaseTransactions<Orm>,
+  Q = NoQueries,
+  // The compiler checks the transactions once before it has looked at `orm`. Only `never` fits them all.
+  Orm = never,
+>(options: DatabaseOptions<T, Q, Orm>, onCreated?: OnCreated): Promise<DatabaseStore<T, Q>> {
+  return openDatabaseIn(undefined, options, onCreated);
+}
+
+/** Like `openDatabase`. A test cluster passes the directory of the database, and adapters in `node`. */
+export async function openDatabaseIn<T extends DatabaseTransactions<Orm>, Q, Orm>(
+  directory: string | undefined,
+  options: DatabaseOptions<T, Q, Orm>,
+  onCreated?: OnCreated,
+): Promise<DatabaseStore<T, Q>> {
+  checkOptions(options, "openDatabase");
+  const { transactions, since = {}, orm, timerMigrations = {} } = options;
+  const program = { migrations: [...options.migrations], transactions, since, orm, timerMigrations, logsEffects: true };
+  const store = await openMember(options, onCreated, {
+    program,
+    directory,
+    memberOf: (parts) => new DatabaseMember(parts),
+  });
+  return store as unknown as DatabaseStore<T, Q>;
+}

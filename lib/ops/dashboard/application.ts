@@ -1,0 +1,61 @@
+import type { Sources } from "../../store/coordination/overview.js";
+import type { TableSizes } from "../../core/application-events.js";
+import type { NodeId, RaftMetrics } from "../../index.js";
+import type { ClusterView } from "./cluster.js";
+import type { Moment } from "./facts.js";
+import type { History } from "./history.js";
+
+/** What the page shows at one moment. */
+export interface Scene {
+  readonly history: History;
+  readonly moment: Moment;
+  readonly cluster: ClusterView;
+  readonly metrics: ReadonlyMap<NodeId, RaftMetrics>;
+}
+
+/** The locks, schedules and clients of the whole cluster at one moment. */
+export interface Application {
+  /** Undefined if no member's tables are known. The next call of `applicationAt` changes its mirrors. */
+  readonly sources: Sources | undefined;
+  /** Differs whenever the content of `sources` does. */
+  readonly version: string;
+  readonly sizes: TableSizes | undefined;
+  /** True if the tables come from a member that the page no longer hears. */
+  readonly isStale: boolean;
+  /** The members that may have streams which the page doesn't know. */
+  readonly unknown: readonly NodeId[];
+  /** For each reason, the members whose tables the page can't get. */
+  readonly failures: ReadonlyMap<string, readonly NodeId[]>;
+}
+
+/** Null if no member has ever had tables. */
+export function applicationAt({ history, moment, cluster, metrics }: Scene): Application | null {
+  const ledgers = history.nodes.map((node) => ({ node, ledger: history.ledgerOf(node) }));
+  if (ledgers.every(({ ledger }) => ledger?.isBlank !== false)) return null;
+  const known = ledgers.flatMap(({ node, ledger }) => {
+    const view = ledger?.at(moment);
+    return view ? { ...view, node, isHeard: cluster.nodes.get(node)?.isWitness === true } : [];
+  });
+  // All members have the same locks and schedules, so they come from the one that is furthest.
+  const [newest] = known.toSorted((a, b) => b.index - a.index || Number(b.isHeard) - Number(a.isHeard));
+  const heard = known.filter(({ isHeard }) => isHeard);
+  const mirrors = new Map(heard.map(({ node, mirror }) => [node, mirror]));
+  const members = [...cluster.nodes.keys()];
+
+  const failures = new Map<string, NodeId[]>();
+  const unknown: NodeId[] = [];
+  for (const [node, { status }] of cluster.nodes) {
+    if (mirrors.has(node) || status === "down" || status === "removed") continue;
+    const failure = ledgers.find((each) => each.node === node)?.ledger?.failure ?? null;
+    if (failure === null) unknown.push(node);
+    else failures.set(failure, [...(failures.get(failure) ?? []), node]);
+  }
+  return {
+    sources: newest && { tables: newest.mirror, mirrors, members },
+    version: JSON.stringify([members, known.map(({ node, version, isHeard }) => [node, version, isHeard])]),
+    sizes: newest && metrics.get(newest.node)?.application,
+    isStale: heard.length === 0,
+    unknown,
+    failures,
+  };
+}

@@ -1,0 +1,64 @@
+import {
+  asyncScheduler,
+  catchError,
+  defer,
+  EMPTY,
+  groupBy,
+  map,
+  mergeMap,
+  type Observable,
+  of,
+  retry,
+  switchMap,
+  throttleTime,
+  throwError,
+  timer,
+} from "rxjs";
+import type { NodeId } from "../../index.js";
+import type { NodeClient } from "../../remote/watch/node-client.js";
+import { Refusal } from "../../remote/watch/refusal.js";
+import type { Tables } from "./ledger.js";
+import { isName, isObject, isRows } from "./shapes.js";
+import type { Update } from "./source.js";
+
+/** The least time between two requests to one node. The first items of a node have a gap in every second of its past. */
+const PAUSE_MS = 1000;
+
+/**
+ * Fetches the tables of each node that `needs` names. Tries again until the node gives them, or can never do so.
+ * @param clientOf returns null while the page has no connection to the node.
+ */
+export function fetchTables(
+  needs: Observable<NodeId>,
+  clientOf: (node: NodeId) => Pick<NodeClient, "get"> | null,
+): Observable<Update> {
+  const fetchFrom = (node: NodeId): Observable<Update> =>
+    defer(() => clientOf(node)?.get("/application.json?all=true") ?? EMPTY).pipe(
+      map((body) => tablesIn(body, node)),
+      catchError((error: unknown) => {
+        const failure = error instanceof Refusal ? finalFailure(error) : null;
+        return failure === null ? throwError(() => error) : of<Tables>({ type: "failed", failure });
+      }),
+      retry({ delay: () => timer(PAUSE_MS) }),
+      map((tables) => ({ type: "tables", node, tables })),
+    );
+  return needs.pipe(
+    groupBy((node) => node),
+    mergeMap((ofOne) =>
+      ofOne.pipe(throttleTime(PAUSE_MS, asyncScheduler, { leading: true, trailing: true }), switchMap(fetchFrom)),
+    ),
+  );
+}
+
+function tablesIn(body: unknown, node: NodeId): Tables {
+  const { node: sender, runId, seq, tables } = isObject(body) ? body : {};
+  if (sender === node && tables === null) return { type: "none" };
+  if (sender === node && isName(runId) && typeof seq === "number" && isRows(tables))
+    return { type: "rows", runId, seq, rows: tables };
+  return { type: "failed", failure: "the answer is not valid" };
+}
+
+function finalFailure({ status }: Refusal): string | null {
+  if (status === 413) return "they are too large";
+  return status === 400 || status === 404 ? "the rxraft there is too old" : null;
+}

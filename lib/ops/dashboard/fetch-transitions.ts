@@ -1,0 +1,32 @@
+import { map, type Observable, throwError } from "rxjs";
+import type { NodeId } from "../../index.js";
+import type { TransitionPage } from "../../remote/watch/inspection.js";
+import type { Discovery, NodeClient } from "../../remote/watch/node-client.js";
+import { isObject } from "./shapes.js";
+import type { TransitionsWanted } from "./source.js";
+
+/**
+ * All members apply the same transitions, but a restarted one has only the latest. So this asks the member whose
+ * history reaches back furthest, unless it has lost its leader and may lack the newest.
+ * @param clientOf returns null while the page has no connection to the node.
+ */
+export function fetchTransitions(
+  { match, through }: TransitionsWanted,
+  answers: readonly Discovery[],
+  clientOf: (node: NodeId) => Pick<NodeClient, "get"> | null,
+): Observable<TransitionPage> {
+  const [best] = answers
+    .flatMap(({ node, leader, transitionsAfter }) => {
+      const client = clientOf(node);
+      return client && transitionsAfter !== undefined ? { client, isLost: leader === null, transitionsAfter } : [];
+    })
+    .sort((a, b) => Number(a.isLost) - Number(b.isLost) || a.transitionsAfter - b.transitionsAfter);
+  if (best === undefined) return throwError(() => new Error("no member that keeps them is connected"));
+  const query = new URLSearchParams({ match, through: String(through) });
+  return best.client.get(`/transitions.json?${query.toString()}`).pipe(
+    map((body) => {
+      if (isObject(body) && Array.isArray(body["transitions"])) return body as unknown as TransitionPage;
+      throw new Error("the answer is not valid");
+    }),
+  );
+}

@@ -1,0 +1,415 @@
+/**
+ * Builds the dashboard's list of incidents, such as elections and failures, and says what caused them. Every cause
+ * comes from an event; nothing is guessed. The input is a list of frames. A frame holds one notable event (`fact`) and
+ * the state of the cluster after that event.
+ */
+import type { EventOf, EventType, MembershipMetrics, NodeId } from "../../index.js";
+import { type Frame, hasWitness, spareVoters, type Tone } from "./cluster.js";
+import { compare, countThrough, endOf, type Item, type Moment, sentenceOf } from "./facts.js";
+import { deadHolders } from "./lock-incidents.js";
+import { capitalized, duration, list, named, plainError } from "./words.js";
+
+export interface Incident extends Moment {
+  readonly tone: Tone;
+  readonly text: string;
+}
+
+/** A period during which one node led without interruption. */
+export interface Reign {
+  readonly leader: NodeId;
+  readonly start: Frame;
+  /** False if the node resumes leading in the same term, or was already the leader when the history began. */
+  readonly isElected: boolean;
+  end?: Frame;
+}
+
+/**
+ * Maps each frame that is the cause of an incident to the time of that incident. The incident already describes the
+ * frame, so the frame gets no incident of its own.
+ */
+type Told = Map<Frame, number>;
+
+/** Events count as evidence of the same cause if they are at most this far apart. */
+const NEAR_MS = 2000;
+/** A warning that recurs within this time belongs to the same incident. */
+const REPEAT_MS = 30_000;
+/** An event loop stall shorter than this is reported only if it costs a node its leadership. */
+const MIN_STALL_MS = 1000;
+/** The search for a cause examines at most this many frames in each direction. */
+const MAX_EVIDENCE = 300;
+
+/**
+ * The incident that describes the end of a reign. The frames in `causes` show why the reign ended, and get no incidents
+ * of their own.
+ */
+interface Succession {
+  readonly incident: Incident;
+  readonly causes: readonly Frame[];
+}
+
+/**
+ * Caches a result for each frame. A result may depend on later frames; `last` is the latest of them. Checking `last` is
+ * enough to detect any change: when `framesOf` (cluster.ts) recomputes a frame, it also recomputes all later frames, so
+ * `last` becomes a new object.
+ */
+class Memo<T> {
+  readonly #results = new WeakMap<Frame, { last: Frame | undefined; value: T }>();
+
+  get(frame: Frame, last: Frame | undefined, compute: () => T): T {
+    const known = this.#results.get(frame);
+    if (known !== undefined && known.last === last) return known.value;
+    const value = compute();
+    this.#results.set(frame, { last, value });
+    return value;
+  }
+}
+
+/** Caches the expensive results of `incidentsOf` between calls. */
+export class Findings {
+  readonly successions = new Memo<Succession>();
+  readonly isLinkFault = new Memo<boolean>();
+  readonly warnings = new Memo<Incident>();
+}
+
+/**
+ * Returns the incidents, oldest first. Pass the same `findings` to each call, so that only new frames are searched for
+ * causes.
+ */
+export function incidentsOf(frames: readonly Frame[], findings = new Findings()): Incident[] {
+  const reigns = reignsOf(frames);
+  const told: Told = new Map();
+  const [first] = reigns;
+  const incidents = first?.isElected === true ? [incident(first.start, "good", `${victory(first)}.`)] : [];
+  for (const [i, reign] of reigns.entries()) {
+    const { end } = reign;
+    if (end === undefined) continue;
+    const next = reigns[i + 1];
+    const last = (next && frames[countThrough(frames, next.start) + MAX_EVIDENCE]) ?? frames.at(-1);
+    const found = findings.successions.get(end, last, () => succession(frames, { ...reign, end }, next));
+    incidents.push(found.incident);
+    for (const frame of found.causes) told.set(frame, end.timeMs);
+  }
+  return [
+    ...incidents,
+    ...absences(frames, told),
+    ...memberChanges(frames),
+    ...stateChanges(frames),
+    ...deadHolders(frames),
+    ...warnings(frames, told, findings),
+  ].sort(compare);
+}
+
+export function reignsOf(frames: readonly Frame[]): Reign[] {
+  const reigns: Reign[] = [];
+  for (const frame of frames) {
+    const { leader, term, fact } = frame;
+    const last = reigns.at(-1);
+    if (last !== undefined && last.end === undefined) {
+      if (last.leader === leader && last.start.term === term) continue;
+      // Don't end the reign just because the page has lost contact with all members.
+      if (!hasWitness(frame) && frame.nodes.get(last.leader)?.absence === null) continue;
+      last.end = frame;
+    }
+    const isElected = last === undefined ? fact.item.type !== "CurrentState" : term > last.start.term;
+    if (leader !== null) reigns.push({ leader, start: frame, isElected });
+  }
+  return reigns;
+}
+
+function succession(frames: readonly Frame[], reign: Required<Reign>, next: Reign | undefined): Succession {
+  const { leader, start, end } = reign;
+  const at = countThrough(frames, end);
+  const from = Math.max(
+    countThrough(frames, start),
+    countThrough(frames, endOf(end.timeMs - NEAR_MS)),
+    at - MAX_EVIDENCE,
+  );
+  const evidence = frames.slice(from, at + MAX_EVIDENCE);
+  const gapMs = (next?.start.timeMs ?? Infinity) - end.timeMs;
+  const near = evidence.filter(({ timeMs }) => timeMs <= end.timeMs + Math.min(gapMs, NEAR_MS));
+
+  if (next !== undefined && next.leader !== leader) {
+    const { term } = next.start;
+    const election = find(evidence, "ElectionStarted", (e) => e.nodeId === next.leader && e.term === term);
+    const isPlanned =
+      election === undefined
+        ? find(near, "LeadershipTransferStarted", (e) => e.to === next.leader) !== undefined
+        : election.trigger === "transfer";
+    const text = `${named(leader)} handed the leadership to ${named(next.leader)}, as planned. Term ${term} began${outage(gapMs)}.`;
+    if (isPlanned) return { incident: incident(next.start, "info", text), causes: [] };
+  }
+
+  const loss = find(near, "LeadershipLost", (e) => e.nodeId === leader && e.term >= start.term)?.reason;
+  const fatal = find(near, "FatalErrorRaised", (e) => e.nodeId === leader);
+  // Events of different nodes with the same timestamp are in arbitrary order, so the leader's absence may show up just
+  // after `end`. Also look at the last frame with the timestamp of `end`.
+  const instant = near.findLast(({ timeMs }) => timeMs === end.timeMs);
+  const absence = end.nodes.get(leader)?.absence ?? instant?.nodes.get(leader)?.absence ?? "";
+  const stall = stallAt(evidence, leader, end.timeMs);
+  const timeout = find(near, "RoleChanged", (e) => e.reason === "electionTimeout");
+  const intent = INTENDED_LOSSES.get(loss ?? "");
+  let cause = UNKNOWN_CAUSE;
+  if (fatal !== undefined) cause = `failed (${plainError(fatal.error)})`;
+  else if (stall?.fact.item.type === "EventLoopStalled")
+    cause = `was blocked or paused for ${duration(stall.fact.item.stalledMs)}`;
+  else if (absence.startsWith("unreachable")) cause = `became ${absence}`;
+  else if (intent !== undefined) cause = intent;
+  else if (loss === "quorumLost") cause = "stepped down, because a majority had stopped answering";
+  else if (loss === "transferFailed") cause = "stepped down, because its handover failed";
+  else if (timeout !== undefined) cause = `fell silent: ${named(timeout.nodeId)} heard no more heartbeats`;
+  else if (loss === "higherTerm") cause = "stepped down, because another node had begun a newer election";
+
+  // Find the frame that shows the old leader's final status. Search well past `end`, because the peers may need several
+  // seconds to report a silent leader as unreachable.
+  const later = frames.slice(at - 1, at + MAX_EVIDENCE).filter(({ timeMs }) => timeMs <= end.timeMs + 5 * NEAR_MS);
+  const fate = later.find(
+    ({ nodes }) => nodes.get(leader)?.absence !== null || nodes.get(leader)?.status === "follower",
+  );
+  // If the leader reported a fatal error or a deliberate step-down, the outage began at `end`. In all other cases it
+  // began earlier, when the leader fell silent. `silentMs` is the part of the outage before `end`.
+  const isAnnounced = fatal !== undefined || cause === intent;
+  const silentMs = isAnnounced ? 0 : silenceBefore(reign, near, stall);
+  let gap = outage(gapMs + (silentMs ?? 0));
+  if (silentMs === null && (absence === "" || loss === "quorumLost"))
+    gap = gapMs > NEAR_MS ? outage(gapMs, "at least ") : "";
+
+  const sentences = [`${named(leader)}, the leader, ${cause}.`];
+  if (loss !== "quorumLost" && spareVoters(end.configuration, (id) => end.nodes.get(id)?.status !== "down") < 0)
+    sentences.push("Too few voters were left for a majority.");
+  if (next === undefined) sentences.push("No new leader is known.");
+  else sentences.push(next.isElected ? `${victory(next)}${gap}.` : `${named(next.leader)} then went on leading.`);
+  const isHarmless = (cause === intent || cause === UNKNOWN_CAUSE) && next !== undefined;
+  return {
+    incident: incident(end, isHarmless ? "info" : "error", sentences.join(" ")),
+    causes: cause === UNKNOWN_CAUSE ? [] : [fate, stall].filter((frame) => frame !== undefined),
+  };
+}
+
+/** If the node's event loop was stalled at `atMs`, returns the frame in which the node reports that stall. */
+function stallAt(frames: readonly Frame[], id: NodeId, atMs: number): Frame | undefined {
+  return frames.find(
+    ({ timeMs, fact: { node, item } }) =>
+      node === id && item.type === "EventLoopStalled" && timeMs - item.stalledMs <= atMs && timeMs >= atMs,
+  );
+}
+
+/** How long the leader had been silent when its reign ended, in ms; null if the events don't show this. */
+function silenceBefore(
+  { start, end }: Required<Reign>,
+  near: readonly Frame[],
+  stall: Frame | undefined,
+): number | null {
+  const lastSignsMs = near.flatMap(({ timeMs, fact: { item } }) =>
+    item.type === "ElectionTimeoutElapsed" && item.term === start.term ? timeMs - item.timeoutMs : [],
+  );
+  let sinceMs = Math.max(...lastSignsMs);
+  if (stall?.fact.item.type === "EventLoopStalled") {
+    const pausedAtMs = stall.timeMs - stall.fact.item.stalledMs;
+    sinceMs = lastSignsMs.length > 0 ? Math.min(sinceMs, pausedAtMs) : pausedAtMs;
+  } else if (lastSignsMs.length === 0) return null;
+  return Math.max(0, end.timeMs - Math.max(start.timeMs, sinceMs));
+}
+
+function outage(ms: number, qualifier = ""): string {
+  return ms >= 1 ? ` after ${qualifier}${duration(ms)} without a leader` : "";
+}
+
+const UNKNOWN_CAUSE = "stopped leading; the events that say why are missing";
+const INTENDED_LOSSES: ReadonlyMap<string, string> = new Map([
+  ["requested", "was asked to step down"],
+  ["stopped", "was shut down"],
+  ["removed", "was removed from the voters"],
+  ["transferred", "began to hand over"],
+]);
+
+function victory({ leader, start }: Reign): string {
+  return `${named(leader)} won the election for term ${start.term}`;
+}
+
+/** Yields an incident when a member goes away or comes back. */
+function* absences(frames: readonly Frame[], told: Told): Iterable<Incident> {
+  const away = new Map<NodeId, { sinceMs: number | null; hasRestarted: boolean }>();
+  for (const [i, frame] of frames.entries()) {
+    const { node, item } = frame.fact;
+    for (const [id, { absence, status }] of frame.nodes) {
+      if (status === "removed") continue;
+      const gone = away.get(id);
+      if (gone !== undefined && id === node && item.type === "NodeStarted") gone.hasRestarted = true;
+      if (gone === undefined && absence !== null) {
+        // Don't report a node that may simply not have started yet. Also don't report an absence that comes from a
+        // `CurrentState` (a copy of a node's metrics), because the metrics don't say when the absence began.
+        const isNews =
+          frame.term > 0 && item.type !== "CurrentState" && !(item.type === "PeerUnreachable" && item.atStart);
+        away.set(id, { sinceMs: isNews ? (told.get(frame) ?? frame.timeMs) : null, hasRestarted: false });
+        if (!isNews || told.has(frame)) continue;
+        const stall = stallAt(frames.slice(i, i + MAX_EVIDENCE), id, frame.timeMs);
+        if (stall?.fact.item.type === "EventLoopStalled") {
+          const { stalledMs } = stall.fact.item;
+          told.set(stall, frame.timeMs);
+          away.set(id, { sinceMs: stall.timeMs - stalledMs, hasRestarted: false });
+          const cause = `it was blocked or paused for ${duration(stalledMs)}`;
+          yield incident(frame, "warn", `${named(id)} became unreachable, because ${cause}.`);
+        } else if (absence === "stopped") yield incident(frame, "info", `${named(id)} was shut down.`);
+        else
+          yield incident(
+            frame,
+            "warn",
+            `${named(id)} ${absence.startsWith("unreachable") ? "became" : "was"} ${absence}.`,
+          );
+      } else if (gone !== undefined && absence === null) {
+        away.delete(id);
+        if (gone.sinceMs === null) continue;
+        yield incident(
+          frame,
+          "good",
+          `${named(id)} ${gone.hasRestarted ? "restarted and is back" : "is reachable again"} after ${duration(frame.timeMs - gone.sinceMs)}.`,
+        );
+      }
+    }
+  }
+}
+
+function* memberChanges(frames: readonly Frame[]): Iterable<Incident> {
+  /** Only configurations with a higher index than `known.committedIndex` are reported. */
+  let known: MembershipMetrics | undefined;
+  for (const frame of frames) {
+    const membership = frame.fact.metrics?.membership;
+    if (membership === undefined || membership.committedIndex <= (known?.committedIndex ?? -1)) continue;
+    const after = membership.committed;
+    if (after.voters.length === 0 || after.votersOutgoing.length > 0) continue;
+    const before = known?.committed ?? after;
+    // A restarted node commits the old configurations in its log again, and these must not be reported as changes. So
+    // the first time, take the latest configuration in the node's log (`effective`), even if it is not committed yet.
+    known =
+      known === undefined
+        ? { ...membership, committed: membership.effective, committedIndex: membership.effectiveIndex }
+        : membership;
+    const sentences = [
+      ...after.voters.filter((id) => !before.voters.includes(id)).map((id) => `${named(id)} became a voter`),
+      ...after.learners
+        .filter((id) => !before.learners.includes(id))
+        .map((id) => `${named(id)} ${before.voters.includes(id) ? "became" : "joined as"} a learner`),
+      ...Object.keys(before.nodes)
+        .filter((id) => !Object.hasOwn(after.nodes, id))
+        .map((id) => `${named(id)} was removed from the cluster`),
+    ];
+    if (sentences.length > 0) yield incident(frame, "info", `${list(sentences)}.`);
+  }
+}
+
+/** Every member reports a difference and a migration, and does so again after a restart. Each is one incident. */
+function* stateChanges(frames: readonly Frame[]): Iterable<Incident> {
+  const differences = new Set<string>();
+  let foundAt = 0;
+  let migratedAt = 0;
+  for (const frame of frames) {
+    const { node, item } = frame.fact;
+    if (item.type === "StatesDiffer") {
+      const key = item.isReplay ? `replay of ${node}` : item.path;
+      if (!differences.has(key)) yield warning(frame, frame.timeMs);
+      differences.add(key);
+      foundAt = item.index;
+    } else if (item.type === "ComparisonChanged" && item.comparison.verdict === "equal" && differences.size > 0) {
+      if (item.comparison.equalIndex < foundAt) continue;
+      differences.clear();
+      yield incident(frame, "good", `The states are equal again at entry ${item.comparison.equalIndex}.`);
+    } else if (item.type === "StateMigrated" && item.index > migratedAt) {
+      migratedAt = item.index;
+      yield incident(frame, "info", `The state was migrated to version ${item.version} at entry ${item.index}.`);
+    }
+  }
+}
+
+const TOLD_ELSEWHERE: ReadonlySet<string> = new Set([
+  "StatesDiffer",
+  "LockExpired",
+  "LeadershipLost",
+  "NodeStopped",
+  "FatalErrorRaised",
+  "RemovedFromCluster",
+]);
+const WORTH_TELLING: ReadonlySet<string> = new Set([
+  "NodeUnfit",
+  "NodeFit",
+  "StorageFreed",
+  "ElectionsPaused",
+  "ElectionsResumed",
+  "SnapshotInstalled",
+]);
+
+/**
+ * Returns incidents for the warnings and errors that no other incident covers, and for the events in `WORTH_TELLING`.
+ */
+function warnings(frames: readonly Frame[], told: Told, findings: Findings): Incident[] {
+  const groups: { first: Frame; last: Frame }[] = [];
+  const latest = new Map<string, (typeof groups)[number]>();
+  for (const [i, frame] of frames.entries()) {
+    const { node, item, severity } = frame.fact;
+    if (told.has(frame) || (item.type === "EventLoopStalled" && item.stalledMs < MIN_STALL_MS)) continue;
+    const isWrong = severity === "warn" || severity === "error";
+    if (isWrong ? TOLD_ELSEWHERE.has(item.type) : !WORTH_TELLING.has(item.type)) continue;
+    const ends = item.type === "PeerUnreachable" ? [node, item.peer].sort() : [node];
+    if (item.type === "PeerUnreachable" || item.type === "Disconnected") {
+      // Report a lost connection only if the nodes involved stay up and remain members. If one of them fails or is
+      // removed, that is reported instead.
+      const isLinkFault = findings.isLinkFault.get(frame, frames[i + MAX_EVIDENCE] ?? frames.at(-1), () =>
+        [frame, ...around(frames, i)].every(({ nodes }) =>
+          ends.every((id) => nodes.get(id)?.absence === null && nodes.get(id)?.status !== "removed"),
+        ),
+      );
+      if (!isLinkFault) continue;
+    }
+    const key = `${item.type} ${subjectOf(item) ?? ends.join(" ")}`;
+    let group = latest.get(key);
+    if (group === undefined || !isWrong || frame.timeMs - group.last.timeMs > REPEAT_MS) {
+      group = { first: frame, last: frame };
+      groups.push(group);
+      latest.set(key, group);
+    }
+    group.last = frame;
+  }
+  return groups.map(({ first, last }) => findings.warnings.get(first, last, () => warning(first, last.timeMs)));
+}
+
+/** What a warning is about, if that is not the node that reports it. */
+function subjectOf(item: Item): string | undefined {
+  if (item.type === "MemberLostData") return item.member;
+  if (item.type === "TimersFired") return "the cluster";
+  if (item.type === "ErrorReported") return JSON.stringify([item.subject, item.reason]);
+  if (item.type === "WarningRaised") return item.message;
+  if (item.type === "SlotsOverdue") return JSON.stringify(item.slots[0]);
+  return item.type === "JobEnded" ? item.name : undefined;
+}
+
+function warning(first: Frame, lastMs: number): Incident {
+  const { node, item, severity } = first.fact;
+  const sentence =
+    item.type === "PeerUnreachable"
+      ? `${named(node)} can't reach ${named(item.peer)} (${plainError(item.error)})`
+      : sentenceOf(first.fact)
+          .replace(/^(the|migration|entry) /, capitalized)
+          .replace(/\.$/, "");
+  const again = lastMs - first.timeMs >= 1000 ? ` This recurred for ${duration(lastMs - first.timeMs)}.` : "";
+  return incident(first, severity === "debug" ? "info" : severity, `${sentence}.${again}`);
+}
+
+/** The frames near the frame at `index`. */
+function around(frames: readonly Frame[], index: number): Frame[] {
+  const timeMs = frames[index]?.timeMs ?? 0;
+  return frames
+    .slice(Math.max(0, index - MAX_EVIDENCE), index + MAX_EVIDENCE)
+    .filter((frame) => frame.term > 0 && Math.abs(frame.timeMs - timeMs) <= NEAR_MS);
+}
+
+function find<K extends EventType>(
+  frames: readonly Frame[],
+  type: K,
+  fits: (event: EventOf<K>) => boolean,
+): EventOf<K> | undefined {
+  const frame = frames.find(({ fact: { item } }) => item.type === type && fits(item as EventOf<K>));
+  return frame?.fact.item as EventOf<K> | undefined;
+}
+
+function incident({ timeMs, order }: Moment, tone: Tone, text: string): Incident {
+  return { timeMs, order, tone, text };
+}

@@ -1,0 +1,136 @@
+import type { ComponentChildren, VNode } from "preact";
+import type { Comparison } from "../../core/events.js";
+import { describeUnfit } from "../../events/text.js";
+import type { NodeId, RaftMetrics } from "../../index.js";
+import { Sentence, STATUS_LABELS } from "./badges.js";
+import { type ClusterView, type NodeView, ofNode } from "./cluster.js";
+import { count, duration, GLOSSARY, list, named } from "./words.js";
+
+interface NodeCardProps {
+  readonly id: NodeId;
+  readonly node: NodeView;
+  readonly cluster: ClusterView;
+  readonly metrics: ReadonlyMap<NodeId, RaftMetrics>;
+  readonly children: ComponentChildren;
+}
+
+export function NodeCard({ id, node, cluster, metrics, children }: NodeCardProps): VNode {
+  const own = metrics.get(id);
+  const leader = cluster.leader === null ? undefined : metrics.get(cluster.leader);
+  const peer = ofNode(leader?.replication, id);
+  const onTheWay = peer?.state === "replicate" ? Math.max(0, peer.next - 1 - peer.matched) : 0;
+  // A new leader reports `matched` as 0 until the peer answers. Use the peer's own commit index meanwhile.
+  const matched = peer?.matched === 0 ? own?.committed.index : peer?.matched;
+  const rttMs = node.absence === null ? (peer?.rttMs ?? null) : null;
+  const notes = [...notesOf(id, node, cluster, own), ...(peer?.state === "snapshot" ? ["Receiving a snapshot."] : [])];
+  const endIndex = Math.max(...[...metrics.values()].map(({ lastLog }) => lastLog.index));
+  return (
+    <article class="panel node" data-node={id} data-status={node.status} aria-label={`Node ${id}`}>
+      <header class="row">
+        <h3>{id}</h3>
+        <span class="badge" data-role={node.status}>
+          {STATUS_LABELS[node.status]}
+        </span>
+        <span class="muted address">{ofNode(cluster.configuration.nodes, id)?.address}</span>
+        {children}
+      </header>
+      <p class="muted">
+        <Sentence text={notes.join(" ")} />
+      </p>
+      {own && (
+        <div class={node.isWitness ? "numbers" : "numbers stale"}>
+          <p class="log-title muted">
+            <span title={GLOSSARY.Log}>End of the log</span>
+            {peer && <span title={GLOSSARY["On the way"]}>{count(onTheWay)} on the way</span>}
+          </p>
+          <LogPicture own={own} endIndex={endIndex} sentIndex={(peer?.matched ?? 0) + onTheWay} />
+          <dl>
+            <Figure name="First" value={own.lastLog.index > own.compacted.index ? own.compacted.index + 1 : null} />
+            <Figure name="Applied" value={own.applied.index} />
+            <Figure name="Committed" value={own.committed.index} />
+            <Figure name="Last" value={own.lastLog.index} />
+            <Figure name="Term" value={own.term} />
+            {own.role === "leader" && node.isWitness ? (
+              <Figure
+                name="Lease"
+                value={own.leadership?.leaseValid === true && own.term >= cluster.term ? "valid" : "none"}
+              />
+            ) : (
+              <Figure
+                name="Lag"
+                value={leader && matched !== undefined ? Math.max(0, leader.lastLog.index - matched) : null}
+              />
+            )}
+            <Figure name="Disk" value={own.latencies.append.count > 0 ? duration(own.latencies.append.lastMs) : null} />
+            <Figure name="Network" value={rttMs === null ? null : duration(rttMs)} />
+          </dl>
+        </div>
+      )}
+    </article>
+  );
+}
+
+function* notesOf(id: NodeId, node: NodeView, cluster: ClusterView, own: RaftMetrics | undefined): Iterable<string> {
+  if (node.absence !== null) yield `${named(id)} is ${node.absence}.`;
+  else if (node.isLost) yield "The page can't reach this node.";
+  if (own === undefined || !node.isWitness) {
+    yield own === undefined ? "No events from this node for the time shown." : "These are its last known numbers.";
+    return;
+  }
+  if (node.status === "waiting") yield "Has no data. Waits for the other founders, or for a leader.";
+  else if (node.status === "removed") yield "Is no longer a member.";
+  else if (node.status === "unknown") yield "Its events don't reveal its role.";
+  else if (own.role === "leader") yield cluster.leader === id ? "Orders all writes." : "Last reported that it leads.";
+  else if (own.role === "candidate" || own.role === "preCandidate") yield "Hears no leader, and asks for votes.";
+  else yield own.leaderId === null ? "Knows no leader." : `Follows ${named(own.leaderId)}.`;
+  if (node.status === "outOfTouch") yield "May be paused, overloaded or cut off.";
+  const unreachable = Object.keys(own.unreachable);
+  if (unreachable.length > 0) yield `Can't reach ${list(unreachable.map(named))}.`;
+  if (own.electionsPaused) yield "Its elections are paused.";
+  const { unfitReason = null } = own;
+  if (unfitReason !== null) yield `Is ${describeUnfit(unfitReason)}.`;
+  // A sole voter is never unfit, and an older version does not say.
+  if (own.isStorageFull && unfitReason !== "storageFull") yield "Its disk is full.";
+  if (own.isOutdated && unfitReason !== "outdated") yield "Needs a newer version.";
+  if (own.comparison && unfitReason !== "outvoted") yield* notesOnState(id, own.comparison);
+}
+
+function* notesOnState(id: NodeId, { difference, outvoted, changedReplays }: Comparison): Iterable<string> {
+  const { groups = [] } = difference ?? {};
+  const others = groups.filter((group) => !group.includes(id));
+  if (outvoted.includes(id)) yield "Is outvoted: a majority has another state.";
+  else if (others.length < groups.length) yield `Has another state than ${list(others.flat().map(named))}.`;
+  if (changedReplays.includes(id)) yield "Its log has led to another state than before its restart.";
+}
+
+function Figure({ name, value }: { name: keyof typeof GLOSSARY; value: string | number | null }): VNode {
+  const text = typeof value === "number" ? count(value) : (value ?? "–");
+  // After a recovery, an index has 15 digits. They don't fit, and only the last ones differ between the nodes.
+  const isLong = typeof value === "number" && value >= 1e10;
+  return (
+    <div title={GLOSSARY[name]}>
+      <dt>{name}</dt>
+      <dd title={isLong ? text : undefined}>{isLong ? `…${text.slice(-7)}` : text}</dd>
+    </div>
+  );
+}
+
+const CELLS = 24;
+export const CELL_KINDS = ["in a snapshot", "applied", "committed", "not committed", "on the way"] as const;
+
+/**
+ * Draws one cell per log entry. So that the logs can be compared, all cards show the same range of indexes. The range
+ * includes the cluster's newest entry.
+ */
+function LogPicture({ own, endIndex, sentIndex }: { own: RaftMetrics; endIndex: number; sentIndex: number }): VNode {
+  const first = Math.max(1, endIndex - CELLS + 1);
+  const ends = [own.compacted.index, own.applied.index, own.committed.index, own.lastLog.index, sentIndex];
+  return (
+    <div class="log" aria-hidden="true">
+      {Array.from({ length: CELLS }, (_, i) => {
+        const kind = CELL_KINDS[ends.findIndex((end) => first + i <= end)] ?? "missing";
+        return <i class="cell" data-kind={kind} title={`Entry ${first + i}: ${kind}`} />;
+      })}
+    </div>
+  );
+}

@@ -1,0 +1,386 @@
+import { pipeline } from "node:stream/promises";
+import { addressFault } from "../../base/address.js";
+import {
+  ConfigError,
+  MembershipChangeError,
+  messageOf,
+  NotLeaderError,
+  TimeoutError,
+  TransferError,
+} from "../../base/errors.js";
+import { limitsOf } from "../../base/limits.js";
+import { encodingOf } from "../../base/text.js";
+import { isScheduleName } from "../../store/coordination/schedule-table.js";
+import type { NodeInfo } from "../../core/configuration.js";
+import { isValidId } from "../../core/entry.js";
+import type { MembershipChange } from "../../core/membership.js";
+import { REMOVED } from "../../events/diagnosis.js";
+import { internalsOf } from "../../events/internals.js";
+import { reportBackup } from "../recovery/backup-report.js";
+import { encodeBackup } from "../recovery/backup.js";
+import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf } from "./exchange.js";
+import type { Handler, ServedNode, OpsService, Routes } from "./handler.js";
+import { configurationReport, httpOf, leaderReport, membersReport } from "./member-report.js";
+import { resetSchedule } from "./schedule-reset.js";
+
+const COMPARE_TIMEOUT_MS = 300_000;
+const MAX_TIMEOUT_MS = 86_400_000;
+
+/**
+ * The routes that administer the cluster. Only the leader can change members, transfer leadership or step down, so a
+ * follower answers these requests with 421 and the leader's HTTP address. There is one exception: if that address is
+ * unknown, the follower forwards a membership change or a transfer to the leader over the Raft connection.
+ */
+export const ADMIN_ROUTES: Routes = {
+  "/members": {
+    help: 'GET: the members of the cluster; POST: changes the members. The body gives either changes (add, promote, demote, remove, setAddress), such as {"add":{"d":{"address":"host:port"}}}, or the complete lists of voters and learners. "expected": <index> refuses the change unless the current configuration has this index. "force": true begins the change even if too few of the new voters are up. A follower answers 421 if it knows the leader\'s HTTP address, and otherwise forwards the change',
+    GET: (exchange, { node }) => {
+      paramsOf(exchange.query, []);
+      exchange.json(membersReport(node.metrics.value));
+    },
+    POST: command(async (body, exchange, { node, limits }) => {
+      const { expected, force = false, ...change } = membershipChangeOf(body);
+      referToLeader(node);
+      // If too few of the new voters are up, the leader waits for them until the timeout, and then refuses the change.
+      // Use half of `callTimeoutMs`, so that the refusal arrives before the client gives up.
+      const options = { timeoutMs: limits.callTimeoutMs / 2, signal: exchange.gone, force };
+      const committed = await node.changeMembership(
+        change,
+        expected === undefined ? options : { ...options, expected },
+      );
+      exchange.json(configurationReport(committed.index, committed.configuration));
+    }),
+  },
+  "/init": {
+    help: "POST: this node founds the cluster of its peers, if the founding is manual; only the peer whose id sorts first can",
+    POST: command(async (body, exchange, { node, limits }) => {
+      checked(body, {});
+      if (node.found === undefined) throw lacking("found");
+      // Use half of `callTimeoutMs`, so that the reason for a delay arrives before the client gives up.
+      const options = { timeoutMs: limits.callTimeoutMs / 2, signal: exchange.gone };
+      const founded = await node.found(options).catch((error: unknown) => {
+        throw foundingProblemOf(error, node);
+      });
+      exchange.json({ node: node.id, founded });
+    }),
+  },
+  "/transfer": {
+    help: 'POST: the leader transfers leadership; {"to":"b"} names the new leader; without a body, the most up-to-date voter takes over',
+    POST: command(async (body, exchange, { node }) => {
+      const { to = null } = checked(body, { to: nodeId }) as { to?: string };
+      const from = referToLeader(node);
+      const startedAt = performance.now();
+      const leader = await node.transferLeadership(to, { signal: exchange.gone });
+      exchange.json({ from, to: leader, ms: Math.round(performance.now() - startedAt) });
+    }),
+  },
+  "/upgrade": {
+    help: "POST: the cluster begins to use the newest format of rxraft, if every member reads it. After that, no node can go back to an older rxraft",
+    POST: command(async (body, exchange, { node, limits }) => {
+      checked(body, {});
+      if (node.upgrade === undefined) throw lacking("upgrade");
+      try {
+        // Use half of `callTimeoutMs`, so that the names of the older members arrive before the client gives up.
+        exchange.json(await node.upgrade({ timeoutMs: limits.callTimeoutMs / 2, signal: exchange.gone }));
+      } catch (error) {
+        throw error instanceof TimeoutError ? new HttpProblem(409, "upgrade_held_back", error.message) : error;
+      }
+    }),
+  },
+  "/compare": {
+    help: `POST: the members compare their states now; the answer has the verdict, and the values at the first difference. {"timeoutMs":${COMPARE_TIMEOUT_MS}} is the time limit`,
+    POST: command(async (body, exchange, { node, limits }) => {
+      const { timeoutMs } = checked(body, { timeoutMs: timeLimit }) as { timeoutMs?: number };
+      const internals = internalsOf(node.metrics);
+      if (internals?.compareNow === undefined) throw notComparable(node, internals !== undefined);
+      const call = limitsOf("compare", { signal: exchange.gone }, timeoutMs ?? COMPARE_TIMEOUT_MS, internals.clock);
+      const compared = await exchange.keepAliveDuring(internals.compareNow(call), limits.heartbeatMs);
+      exchange.json({ node: node.id, ...compared });
+    }),
+  },
+  "/reset-schedule": {
+    help: 'POST: {"name":"report"} lets that schedule go on as if it was created now, such as after a wrong clock',
+    POST: command(async (body, exchange, service) => {
+      const { name } = checked(body, { name: scheduleName }, "name is missing") as { name: string };
+      exchange.json({ name, resetAt: await resetSchedule(name, service, exchange.gone) });
+    }),
+  },
+  "/step-down": {
+    help: "POST: the leader steps down",
+    POST: command((body, exchange, { node }) => {
+      checked(body, {});
+      requireLeader(node);
+      node.stepDown();
+      exchange.json({ node: node.id, term: node.metrics.value.term }, 202);
+    }),
+  },
+  "/campaign": {
+    help: "POST: this node starts an election, unless it hears from a leader",
+    POST: command((body, exchange, { node }) => {
+      checked(body, {});
+      const { role, term } = node.metrics.value;
+      if (role === "leader") throw cannotCampaign(`node ${node.id} is already the leader`);
+      if (role === "learner") throw cannotCampaign(`node ${node.id} is a learner; promote it to a voter first`);
+      node.campaign();
+      exchange.json({ node: node.id, term }, 202);
+    }),
+  },
+  "/elections": {
+    help: 'POST: {"paused":true} makes this node leave elections to the other voters, {"paused":false} ends the pause',
+    POST: command((body, exchange, { node }) => {
+      const missing = "paused is missing; allowed: true or false";
+      const { paused } = checked(body, { paused: flag }, missing) as { paused: boolean };
+      if (paused) node.pauseElections();
+      else node.resumeElections();
+      exchange.json({ node: node.id, paused });
+    }),
+  },
+  "/snapshot": {
+    help: 'POST: this node takes a snapshot; {"compact":true} also deletes the log entries that the snapshot covers',
+    POST: command(async (body, exchange, { node }) => {
+      const { compact = false } = checked(body, { compact: flag }) as { compact?: boolean };
+      requireApplied(node);
+      // Turns off the idle timeout, which could close the connection while a large snapshot is taken.
+      exchange.outgoing.socket?.setTimeout(0);
+      const { snapshot, compacted } = node.metrics.value;
+      // On a full disk, this makes room for the new snapshot.
+      if (compact && snapshot.index > compacted.index) node.compactLog(snapshot.index);
+      const { last, bytes } = await node.takeSnapshot();
+      if (compact) node.compactLog(last.index);
+      exchange.json({ node: node.id, last, bytes });
+    }),
+  },
+  "/backup": {
+    help: "POST: this node takes a snapshot with every acknowledged write, and sends it as a file for `rxraft restore`; ?consistency=stale works without a leader, but may lack writes",
+    POST: (exchange, service) =>
+      service.backups.admit(0, async () => {
+        const { node, limits } = service;
+        const { outgoing } = exchange;
+        const options = readOptionsOf(paramsOf(exchange.query, READ_PARAMS), "linearizable", limits.callTimeoutMs);
+        if (options.consistency === "stale") requireApplied(node);
+        outgoing.socket?.setTimeout(0); // a large snapshot may take longer than the idle timeout
+        const snapshot = await node.exportSnapshot({ ...options, signal: exchange.gone });
+        outgoing.socket?.setTimeout(limits.streamStallMs);
+        const time = Date.now();
+        await pipeline(encodeBackup(snapshot), outgoing.writeHead(200, { "Content-Type": "application/octet-stream" }));
+        reportBackup(node, snapshot.meta, time);
+      }),
+  },
+};
+
+function lacking(method: string): HttpProblem {
+  return new HttpProblem(404, "not_found", `the node of this handler has no method ${method}; pass a node of rxraft`);
+}
+
+function notComparable(node: ServedNode, isOfRxraft: boolean): HttpProblem {
+  const reason = isOfRxraft ? "its state machine has no method comparable()" : "it is no node of rxraft";
+  return new HttpProblem(409, "not_comparable", `node ${node.id} compares nothing, because ${reason}`);
+}
+
+function foundingProblemOf(error: unknown, node: ServedNode): unknown {
+  if (error instanceof TimeoutError) return new HttpProblem(503, "founding_delayed", error.message);
+  if (!(error instanceof ConfigError)) return error;
+  const needs = error.problems.map(({ option, allowed }) => `${option} must be ${allowed}`).join("; ");
+  return new HttpProblem(421, "not_founder", `node ${node.id} can't found a cluster: ${needs}`);
+}
+
+function requireApplied(node: ServedNode): void {
+  if (node.metrics.value.applied.index > 0) return;
+  throw new HttpProblem(
+    409,
+    "nothing_applied",
+    `node ${node.id} has applied no log entry yet, so there is nothing to take a snapshot of; retry when it has a leader`,
+  );
+}
+
+/** Makes a handler that parses the JSON body of the request and passes it to `run`. */
+function command(run: (body: Fields, exchange: Exchange, service: OpsService) => Promise<void> | void): Handler {
+  return (exchange, service) => {
+    const { admission, limits, node } = service;
+    return admission.admit(exchange.declaredLength(limits.maxAdminBodyBytes), async (growTo) => {
+      paramsOf(exchange.query, []);
+      const body = parseBody(await exchange.readBody(limits.maxAdminBodyBytes, limits.bodyTimeoutMs, growTo));
+      try {
+        await run(body, exchange, service);
+      } catch (error) {
+        throw adminProblemOf(error, node);
+      }
+    });
+  };
+}
+
+/**
+ * On a follower, throws a 421 that points the client to the leader's HTTP address. If that address is unknown, lets the
+ * request proceed, so that the node forwards it to the leader.
+ * @returns the leader's id.
+ * @throws {HttpProblem} 421, or 503 if no leader is known.
+ */
+function referToLeader(node: ServedNode): string {
+  const { leaderId, membership } = node.metrics.value;
+  if (leaderId !== null && httpOf(membership.effective.nodes[leaderId]) === null) return leaderId;
+  requireLeader(node);
+  return node.id;
+}
+
+/**
+ * Guards calls that only a leader can carry out. Without this check, a follower would silently ignore `stepDown()`.
+ * @throws {HttpProblem} when this node is not the leader.
+ */
+function requireLeader(node: ServedNode): void {
+  const { role, leaderId } = node.metrics.value;
+  if (role !== "leader") throw notLeader(node, leaderId);
+}
+
+function adminProblemOf(error: unknown, node: ServedNode): unknown {
+  if (error instanceof NotLeaderError) return notLeader(node, error.leaderId);
+  if (error instanceof TransferError) {
+    const { outcome, reason } = error;
+    return new HttpProblem(409, "transfer_failed", error.message, {}, { outcome, reason });
+  }
+  if (error instanceof MembershipChangeError) {
+    const { outcome, reason } = error;
+    const current = configurationReport(node.metrics.value.membership.effectiveIndex, error.current);
+    return outcome === "refused"
+      ? new HttpProblem(409, "membership_change_refused", error.message, {}, { reason, outcome, current })
+      : new HttpProblem(504, "indeterminate", error.message, {}, { reason, outcome, current });
+  }
+  return error;
+}
+
+function notLeader(node: ServedNode, leaderId: string | null): HttpProblem {
+  if (leaderId === null || leaderId === node.id)
+    return new HttpProblem(
+      503,
+      "no_leader",
+      node.metrics.value.isRemoved === true ? REMOVED : "no leader is known at the moment; retry later",
+      { "Retry-After": "1" },
+      { leader: null },
+    );
+  const leader = leaderReport(leaderId, node.metrics.value.membership.effective);
+  const place = leader.http === null ? "" : ` at ${leader.http}`;
+  return new HttpProblem(
+    421,
+    "not_leader",
+    `node ${node.id} is not the leader; ask ${leaderId}${place}`,
+    {},
+    { leader },
+  );
+}
+
+function cannotCampaign(message: string): HttpProblem {
+  return new HttpProblem(409, "cannot_campaign", message);
+}
+
+type Fields = Readonly<Record<string, unknown>>;
+
+/** Parses a JSON object. An empty body means an empty object. @throws {HttpProblem} 400 */
+function parseBody(bytes: Uint8Array): Fields {
+  if (bytes.length === 0) return {};
+  let value: unknown;
+  try {
+    value = JSON.parse(new TextDecoder(encodingOf(bytes), { fatal: true }).decode(bytes));
+  } catch (error) {
+    const reason = messageOf(error);
+    throw new HttpProblem(400, "invalid_json", `the body is not JSON: ${reason}`);
+  }
+  if (!isFields(value)) throw new HttpProblem(400, "bad_request", `the body is ${show(value)}; send a JSON object`);
+  return value;
+}
+
+/** @throws {HttpProblem} 400 */
+function membershipChangeOf(body: Fields): MembershipChange & { readonly expected?: number; readonly force?: boolean } {
+  const conditions = { expected: logIndex, force: flag };
+  if ("voters" in body) return checked(body, { voters: idList, learners: idList, nodes: nodeTable, ...conditions });
+  return checked(
+    body,
+    { add: nodeTable, promote: idList, demote: idList, remove: idList, setAddress: addressTable, ...conditions },
+    "no change is given; use add, promote, demote, remove or setAddress, or give all voters (with learners and nodes)",
+  );
+}
+
+/** Adds a sentence to `problems` for each mistake in `value`. `at` is the path of the value in the body. */
+type Check = (at: string, value: unknown, problems: string[]) => void;
+
+/**
+ * Checks every field of a body, and returns the body.
+ * @param whenEmpty if given, an empty body is refused with this message. A body with only `expected` or `force` counts
+ * as empty.
+ * @throws {HttpProblem} 400 with a list of all mistakes.
+ */
+function checked(body: Fields, checks: Readonly<Record<string, Check>>, whenEmpty?: string): Fields {
+  const problems: string[] = [];
+  checkFields("", body, checks, problems);
+  if (whenEmpty !== undefined && Object.keys(body).every((name) => name === "expected" || name === "force"))
+    problems.push(whenEmpty);
+  if (problems.length > 0) throw new HttpProblem(400, "bad_request", problems.join("; "), {}, { problems });
+  return body;
+}
+
+function checkFields(at: string, value: Fields, checks: Readonly<Record<string, Check>>, problems: string[]): void {
+  for (const [name, field] of Object.entries(value)) {
+    const check = Object.hasOwn(checks, name) ? checks[name] : undefined;
+    if (check !== undefined) check(`${at}${name}`, field, problems);
+    else problems.push(`${at}${name} is unknown; allowed: ${Object.keys(checks).join(", ") || "no fields"}`);
+  }
+}
+
+function nodeTable(at: string, value: unknown, problems: string[]): void {
+  checkTable(at, value, problems, (path, node) => {
+    if (!isFields(node)) return address(path, node, problems);
+    if (node["address"] === undefined) problems.push(`${path}.address is missing`);
+    const checks: Record<keyof NodeInfo, Check> = { address, metadata: labels, autoPromote: flag, priority: finite };
+    checkFields(`${path}.`, node, checks, problems);
+  });
+}
+
+function addressTable(at: string, value: unknown, problems: string[]): void {
+  checkTable(at, value, problems, address);
+}
+
+function checkTable(at: string, value: unknown, problems: string[], check: Check): void {
+  if (!isFields(value))
+    return void problems.push(`${at} is ${show(value)}; allowed: an object with a field for each node`);
+  for (const [id, entry] of Object.entries(value)) {
+    nodeId(`the name ${JSON.stringify(id)} in ${at}`, id, problems);
+    check(`${at}.${id}`, entry, problems);
+  }
+}
+
+function idList(at: string, value: unknown, problems: string[]): void {
+  if (!Array.isArray(value)) return void problems.push(`${at} is ${show(value)}; allowed: a list of node ids`);
+  value.forEach((id, i) => nodeId(`${at}[${i}]`, id, problems));
+}
+
+/** Makes a check. `allowed` describes the values for which `isAllowed` returns true. */
+function allow(allowed: string, isAllowed: (value: unknown) => boolean): Check {
+  return (at, value, problems) => {
+    if (!isAllowed(value)) problems.push(`${at} is ${show(value)}; allowed: ${allowed}`);
+  };
+}
+
+const nodeId = allow("a node id", (value) => typeof value === "string" && isValidId(value));
+const scheduleName = allow("the name of a schedule", isScheduleName);
+const flag = allow("true or false", (value) => typeof value === "boolean");
+const finite = allow("a number", (value) => typeof value === "number");
+const logIndex = allow("the index of a configuration", (value) => Number.isSafeInteger(value) && Number(value) >= 0);
+const timeLimit = allow(
+  `an integer from 1 to ${MAX_TIMEOUT_MS}`,
+  (value) => Number.isInteger(value) && Number(value) >= 1 && Number(value) <= MAX_TIMEOUT_MS,
+);
+const address = allow("host:port", (value) => typeof value === "string" && addressFault(value) === null);
+const labels = allow(
+  "an object whose values are strings",
+  (value) =>
+    isFields(value) && Object.entries(value).every(([name, text]) => name !== "__proto__" && typeof text === "string"),
+);
+
+function isFields(value: unknown): value is Fields {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+function show(value: unknown): string {
+  // No more values than this can be seen, and a deeply nested body would overflow the stack.
+  let values = 60;
+  const text = JSON.stringify(value, (_, each: unknown) => (values-- > 0 ? each : null)) ?? "nothing";
+  return text.length > 60 ? `${text.slice(0, 57)}…` : text;
+}

@@ -1,0 +1,371 @@
+import { collectProblems, isStore, nodeOf, type NodeOrStore, unknownOptions } from "../../base/check.js";
+import { ConfigError } from "../../base/errors.js";
+import { reportDenial } from "../../events/denials.js";
+import { internalsOf } from "../../events/internals.js";
+import type { ObservedNode } from "../../events/operators.js";
+import type { RaftNode } from "../../node/raft-node.js";
+import type { ReportError } from "../../remote/member/rights.js";
+import type { Reading } from "../telemetry/instruments.js";
+import { METRICS_CONTENT_TYPE, metricsText } from "../telemetry/metrics-text.js";
+import { Access, type AccessRole, type Authorize, isHostPattern } from "./access.js";
+import { type AccessRecord, AccessTrace } from "./access-trace.js";
+import { ADMIN_ROUTES } from "./admin-routes.js";
+import { Connections } from "./connections.js";
+import { Dashboard, DASHBOARD_IS_OFF } from "./dashboard.js";
+import { errorReporter, requestNameOf, warn } from "./errors.js";
+import { EventStreams } from "./event-streams.js";
+import { Exchange, HttpProblem, isBasePath, type OpsRequest, type OpsResponse, problemOf } from "./exchange.js";
+import { type FetchHandler, fetchOf, outgoingOf } from "./fetch/serve.js";
+import { type InspectedStore, Inspector } from "./inspect/inspector.js";
+import { inspectRoutes } from "./inspect/routes.js";
+import { AdmissionControl, DEFAULT_OPS_LIMITS, type OpsLimits, resolveLimits } from "./limits.js";
+import type { Outgoing } from "./messages.js";
+import { Readiness, STATUS_ROUTES } from "./status-routes.js";
+
+/** Any node, whatever its commands and queries are. */
+export type OpsNode = Omit<RaftNode<never, unknown, never, unknown>, "propose" | "proposeBatch" | "committed">;
+
+/** What the handler needs of a node. A test's double may lack what only a few routes use. */
+export type ServedNode = Omit<OpsNode, "metrics" | "found" | "upgrade"> &
+  Pick<ObservedNode, "metrics"> &
+  Partial<Pick<OpsNode, "found" | "upgrade">>;
+
+export interface OpsOptions<Request extends OpsRequest = OpsRequest> {
+  /**
+   * Returns the role of the client. Not called for the public resources: `/healthz`, `/readyz`, `/metrics` and the
+   * dashboard's HTML. Without this option, the handler serves only health checks and metrics, and records no events.
+   */
+  readonly authorize?: Authorize<Request>;
+  /**
+   * The host names that clients may use to reach this node, such as `raft.example.com`, `*.svc.cluster.local`, or `*`
+   * for any name. IP addresses, `localhost` and the members' host names are always allowed. Refusing all other names
+   * prevents DNS rebinding, in which attackers point their own domain at your node. Health checks and `/metrics` accept
+   * any host name.
+   */
+  readonly allowedHosts?: readonly string[];
+  /**
+   * The path at which the handler is mounted, such as `/raft`. Not needed if the framework strips this prefix from the
+   * URL, as Express's `app.use` does.
+   */
+  readonly basePath?: string;
+  /**
+   * Lets the role `admin` see the application's data: the latest transitions, the state, and the answers of queries.
+   * Needs a store and `authorize`. Default false.
+   */
+  readonly inspect?: boolean;
+  /** The registry that `/metrics` serves, such as a `Registry` of prom-client. Default: the metrics of this node. */
+  readonly registry?: MetricsRegistry;
+  readonly limits?: Partial<OpsLimits>;
+  /** Called with every unexpected error. The client gets status 500 without the reason. Default: a process warning. */
+  readonly onError?: (error: unknown) => void;
+  /**
+   * Called for each request that gets status 401 or 403, and before each request that needs the role `admin`, such as a
+   * backup. Anybody can cause denials, so limit the rate at which you log them. Exceptions go to `onError`.
+   */
+  readonly onAccess?: (record: AccessRecord<Request>) => void;
+}
+
+/** The source of the text of `/metrics`. */
+export interface MetricsRegistry {
+  readonly contentType: string;
+  metrics(): string | Promise<string>;
+}
+
+export interface OpsHandler<Request extends OpsRequest = OpsRequest> {
+  /** Answers a request. Never throws: the client gets every error as a response. */
+  (request: Request, response: OpsResponse): void;
+  /**
+   * Makes `/readyz` fail, stops recording events, and ends the event streams within a second. Other requests are still
+   * answered. If you don't call `close()`, the streams end when the node stops or the HTTP server closes.
+   */
+  close(): void;
+}
+
+/**
+ * Creates an HTTP/1.1 handler for the health checks, metrics, events and administration of a node. The handler works
+ * with `node:http`, Express, Fastify and Nest, and serves the API that the `rxraft` command uses. The handler neither
+ * starts nor stops the node. It records events for `/events` from the moment it is created. Browsers get the cluster's
+ * dashboard at `/`. Its `fetch` serves the same for Hono, Bun, Deno and Next.js.
+ *
+ * @throws {ConfigError} if an option is wrong or unknown.
+ * @example
+ * const ops = opsHandler(node, { authorize: bearerTokens({ admin: process.env.RXRAFT_TOKEN }) });
+ * createServer(ops).listen(8101);
+ */
+export function opsHandler<Request extends OpsRequest = OpsRequest>(
+  node: NodeOrStore<ServedNode>,
+  options: OpsOptions<Request> = {},
+): OpsHandler<Request> & FetchHandler {
+  checkOptions(node, options);
+  const limits = resolveLimits(DEFAULT_OPS_LIMITS, options.limits);
+  const inspected = options.inspect === true ? (node as unknown as InspectedStore) : undefined;
+  // The callbacks get the `Request` objects that are passed to the handler below; from `fetch`, only an `OpsRequest`.
+  const service = new OpsService(nodeOf(node, "takeSnapshot"), limits, options as OpsOptions, {}, [], inspected);
+  const serve = (request: Request, response: OpsResponse): void =>
+    service.serve(request, outgoingOf(request, response));
+  return Object.assign(serve, {
+    fetch: fetchOf((request, outgoing) => service.serve(request, outgoing)),
+    close: () => service.close(),
+  });
+}
+
+function checkOptions(node: NodeOrStore<ServedNode>, options: unknown): void {
+  const problems = unknownOptions(options, [
+    "authorize",
+    "allowedHosts",
+    "basePath",
+    "inspect",
+    "registry",
+    "limits",
+    "onError",
+    "onAccess",
+  ]);
+  collectProblems(problems, () => nodeOf(node, "takeSnapshot"));
+  const check = (option: keyof OpsOptions, allowed: string, isAllowed: (value: unknown) => boolean): void => {
+    const value = (options as OpsOptions | null)?.[option];
+    if (value !== undefined && !isAllowed(value)) problems.push({ option, value, allowed });
+  };
+  const isFunction = (value: unknown): boolean => typeof value === "function";
+  const authorize = (options as OpsOptions | null)?.authorize;
+  if (authorize !== undefined && !isFunction(authorize))
+    problems.push({
+      option: "authorize",
+      value: "(hidden)",
+      allowed: "a function, such as bearerTokens({ admin: token })",
+    });
+  check("onError", "a function", isFunction);
+  check("onAccess", "a function", isFunction);
+  check(
+    "allowedHosts",
+    "a list of host names without ports",
+    (list) => Array.isArray(list) && list.every(isHostPattern),
+  );
+  check("basePath", "a path such as /raft", isBasePath);
+  check("inspect", "true or false", (value) => typeof value === "boolean");
+  check("inspect", "false without the option `authorize`", (value) => value !== true || authorize !== undefined);
+  check(
+    "inspect",
+    "false for a node; to see the data of a store, pass the store itself",
+    (value) => value !== true || (isStore(node) && "transitions" in node),
+  );
+  check("registry", "a Registry of prom-client", (value) => {
+    const registry = value as Partial<MetricsRegistry> | null;
+    return typeof registry?.metrics === "function" && typeof registry.contentType === "string";
+  });
+  if (problems.length > 0) throw new ConfigError(problems);
+}
+
+/** The resources by path. `<key>` is a wildcard: `/kv/<key>` matches every path below `/kv/`. */
+export type Routes = Readonly<Record<string, Resource>>;
+
+/** A resource has a handler for each method that it takes. The GET handler also answers HEAD, except for streams. */
+interface Resource extends Readonly<Partial<Record<(typeof METHODS)[number], Handler>>> {
+  /** The description in the response to `GET /`. */
+  readonly help: string;
+  /**
+   * True if every client may use the resource: neither the client's role nor the Host header is checked. For all other
+   * resources, the client needs a role.
+   */
+  readonly isPublic?: true;
+  /** The role required for GET. Default `read`. */
+  readonly readBy?: AccessRole;
+  /** The role required for PUT, POST and DELETE. Default `admin`. */
+  readonly changedBy?: AccessRole;
+}
+
+/**
+ * Responds to a request. If the handler throws or rejects, the client gets an error response.
+ * @param role the client's role; null for a public resource.
+ */
+export type Handler = (exchange: Exchange, service: OpsService, role: AccessRole | null) => Promise<void> | void;
+
+const METHODS = ["GET", "PUT", "POST", "DELETE"] as const;
+
+const ROUTES: Routes = {
+  "/events": {
+    help: "GET: the node's events as server-sent events; ?type=NewLeader,… selects kinds, ?since=start includes past events, ?metrics=true adds snapshots of the metrics; the header Last-Event-ID resumes a stream",
+    GET: (exchange, { eventStreams }) => eventStreams?.open(exchange),
+  },
+  ...ADMIN_ROUTES,
+  ...STATUS_ROUTES,
+  "/discovery.json": {
+    help: "GET: the URLs of the members, the identity of the cluster, the node's clock and the client's role",
+    GET: (exchange, { node, access, inspector }, role) => {
+      const { seq, term, leaderId: leader, membership } = node.metrics.value;
+      exchange.set("Cache-Control", "no-store");
+      exchange.json({
+        node: node.id,
+        clusterId: internalsOf(node.metrics)?.clusterId,
+        history: membership.effective.identity?.history ?? 0,
+        access: role,
+        wallTime: Date.now(),
+        seq,
+        term,
+        leader,
+        membershipIndex: membership.effectiveIndex,
+        members: access.memberUrls(exchange),
+        transitionsAfter: role === "admin" ? inspector?.keptAfter : undefined,
+      });
+    },
+  },
+  "/": {
+    help: "GET: this list; a browser gets the dashboard",
+    GET: (exchange, { node, routes }) => {
+      const resources = Object.fromEntries(Object.entries(routes).map(([path, { help }]) => [path, help]));
+      exchange.json({ node: node.id, resources });
+    },
+  },
+};
+
+/** The state behind an `opsHandler`. The key-value service adds its own routes. */
+export class OpsService {
+  readonly routes: Routes;
+  readonly access: Access;
+  readonly connections: Connections;
+  readonly admission: AdmissionControl;
+  /** Limits the number of concurrent backups, because each backup keeps a snapshot file on the disk. */
+  readonly backups = new AdmissionControl(2, 1);
+  /** Null without `authorize`, because no client may read the events then. */
+  readonly eventStreams: EventStreams | null;
+  /** Null without `inspect`. */
+  readonly inspector: Inspector | null;
+  readonly readiness: Readiness;
+  readonly registry: MetricsRegistry;
+  readonly onError: ReportError;
+  readonly #trace: AccessTrace;
+  readonly #dashboard = new Dashboard();
+  readonly #basePath: string;
+  readonly #closed = new AbortController();
+
+  constructor(
+    readonly node: ServedNode,
+    readonly limits: OpsLimits,
+    { authorize, allowedHosts = [], basePath = "", registry, onError = warn, onAccess }: Omit<OpsOptions, "limits">,
+    moreRoutes: Routes = {},
+    moreReadings: readonly Reading[] = [],
+    inspected?: InspectedStore,
+  ) {
+    this.access = new Access(node, authorize, allowedHosts);
+    this.connections = new Connections(limits.maxUnreadBytes);
+    this.admission = new AdmissionControl(limits.maxInFlight, limits.maxBufferedBytes);
+    this.readiness = new Readiness(node, limits.readyTimeoutMs);
+    this.onError = errorReporter(node.metrics, "opsHandler", onError);
+    this.inspector = inspected === undefined ? null : new Inspector(inspected, this);
+    const dataRoutes = this.inspector === null ? {} : inspectRoutes(this.inspector);
+    this.routes = { ...moreRoutes, ...dataRoutes, ...ROUTES };
+    this.#trace = new AccessTrace(
+      Object.keys({ ...ADMIN_ROUTES, ...dataRoutes }),
+      (record) =>
+        void new Promise((resolve) => resolve(onAccess?.(record))).catch((error: unknown) =>
+          this.onError(error, "onAccess"),
+        ),
+    );
+    this.registry = registry ?? this.#ownRegistry(authorize !== undefined, [...this.#trace.readings, ...moreReadings]);
+    this.eventStreams = authorize === undefined ? null : new EventStreams(this);
+    this.#basePath = basePath.replace(/\/$/, "");
+  }
+
+  serve(request: OpsRequest, outgoing: Outgoing): void {
+    this.connections.schedule(outgoing, (gone) => {
+      const exchange = new Exchange(request, outgoing, gone, this.#basePath);
+      this.#answer(exchange).catch((error: unknown) => this.onError(error, requestNameOf(exchange)));
+    });
+  }
+
+  close(): void {
+    this.readiness.shutDown();
+    this.eventStreams?.end();
+    this.inspector?.close();
+    this.#closed.abort();
+  }
+
+  /**
+   * Creates the default source of `/metrics`. Its histograms need the node's events, and a node builds event objects
+   * only while it has a subscriber or a reporter. If the service already subscribes for `/events` (`keepsEvents`), the
+   * histograms subscribe at once. If not, they subscribe at the first request for `/metrics`, so that the cost is paid
+   * only if the metrics are used.
+   */
+  #ownRegistry(keepsEvents: boolean, readings: readonly Reading[]): MetricsRegistry {
+    const start = (): (() => string) => metricsText(this.node, this.#closed.signal, readings);
+    let write = keepsEvents ? start() : null;
+    return { contentType: METRICS_CONTENT_TYPE, metrics: () => (write ??= start())() };
+  }
+
+  async #answer(exchange: Exchange): Promise<void> {
+    const { incoming, outgoing, isRead } = exchange;
+    const route = routeOf(exchange.path);
+    try {
+      if ((incoming.url ?? "").length > this.limits.maxUrlBytes)
+        throw new HttpProblem(414, "uri_too_long", `path and query are longer than ${this.limits.maxUrlBytes} bytes`);
+      if (this.access.shareWithMembers(exchange)) return;
+      if (isRead && exchange.path === "/" && exchange.header("accept")?.includes("text/html") === true)
+        return this.#sendDashboard(exchange);
+      const resource = this.#resourceAt(route, exchange.path);
+      const handler = handlerOf(resource, exchange);
+      const needed = isRead ? (resource.readBy ?? "read") : (resource.changedBy ?? "admin");
+      const role = resource.isPublic === true ? null : await this.access.require(needed, exchange);
+      // Keeps a foreign page from loading the response as a script or an image.
+      if (isRead) exchange.set("Cross-Origin-Resource-Policy", "same-origin");
+      // The application may have responded while `authorize` ran, for example after a timeout of its own.
+      if (exchange.gone.aborted || outgoing.headersSent) return;
+      if (role !== null) this.#refuseIfForOtherNode(exchange);
+      if (needed === "admin") this.#trace.granted(route, exchange.request);
+      await handler(exchange, this, role);
+    } catch (error) {
+      const problem = problemOf(error);
+      this.#trace.refused(route, exchange.request, problem);
+      reportDenial(this.node.metrics, problem.code);
+      exchange.refuse(problem);
+      // After the client has closed the connection, errors are expected.
+      if (problem.status === 500 && !exchange.gone.aborted) this.onError(error, requestNameOf(exchange));
+    } finally {
+      this.connections.countUnread(exchange);
+    }
+  }
+
+  /** With `?node=`, a client behind a load balancer repeats its request until it meets that node. */
+  #refuseIfForOtherNode(exchange: Exchange): void {
+    const { id } = this.node;
+    const wanted = exchange.takeParam("node") ?? id;
+    if (wanted === id) return;
+    exchange.outgoing.shouldKeepAlive = false; // a TCP balancer chooses again only for a new connection
+    const message = `the request for ${JSON.stringify(wanted)} has reached another node; check that the node runs, and that this address leads to it`;
+    // Not 421, at which a browser repeats the request by itself, and so hides the balancer from the dashboard.
+    throw new HttpProblem(409, "wrong_node", message, {}, { node: id });
+  }
+
+  /** Serves the page without authorization, because the page itself is where the user enters the token. */
+  #sendDashboard(exchange: Exchange): void {
+    if (this.eventStreams === null) return exchange.text("text/plain; charset=utf-8", DASHBOARD_IS_OFF, 403);
+    this.access.refuseForeignHost(exchange);
+    this.#dashboard.send(exchange, this.access.memberOrigins(exchange));
+  }
+
+  /** @throws {HttpProblem} 404 */
+  #resourceAt(route: string, path: string): Resource {
+    const resource = Object.hasOwn(this.routes, route) ? this.routes[route] : undefined;
+    if (resource !== undefined) return resource;
+    const lastSlash = path.lastIndexOf("/");
+    const advice =
+      lastSlash < path.length - 1 && Object.hasOwn(this.routes, path.slice(lastSlash))
+        ? `if the handler is mounted at ${path.slice(0, lastSlash)}, give this path to opsHandler as basePath`
+        : `GET ${this.#basePath}/ lists the resources`;
+    throw new HttpProblem(404, "no_such_resource", `there is no resource ${path}; ${advice}`);
+  }
+}
+
+/** The name that a path would have in `Routes`. */
+function routeOf(path: string): string {
+  const slash = path.indexOf("/", 1);
+  return slash > 0 && slash < path.length - 1 ? `${path.slice(0, slash)}/<key>` : path;
+}
+
+/** @throws {HttpProblem} 405 */
+function handlerOf(resource: Resource, { path, incoming: { method = "" } }: Exchange): Handler {
+  const hasHead = path !== "/events" && path !== "/transitions"; // a stream never ends, so HEAD makes no sense
+  const handler = resource[(method === "HEAD" && hasHead ? "GET" : method) as (typeof METHODS)[number]];
+  if (handler !== undefined) return handler;
+  const methods = METHODS.filter((name) => name in resource);
+  const allowed = methods.join(", ").replace("GET", hasHead ? "GET, HEAD" : "GET");
+  throw new HttpProblem(405, "method_not_allowed", `${path} takes ${allowed}, not ${method}`, { Allow: allowed });
+}

@@ -1,0 +1,13 @@
+/**
+ * HTTP handlers: health checks, metrics, events and administration of a node, and a store for clients.
+ * @module rxraft/ops
+ */
+export { type AccessRole, type Authorize, bearerTokens } from "./access.js";
+export type { AccessRecord } from "./access-trace.js";
+export type { OpsRequest, OpsResponse } from "./exchange.js";
+export type { FetchHandler } from "./fetch/serve.js";
+export { type MetricsRegistry, type OpsHandler, opsHandler, type OpsNode, type OpsOptions } from "./handler.js";
+export type { OpsLimits } from "./limits.js";
+export type { Grant } from "../../remote/member/rights.js";
+export { type StoreHandler, storeHandler, type StoreHandlerOptions } from "./store/handler.js";
+export type { StoreLimits } from "./store/routes.js";

@@ -1,0 +1,372 @@
+import type { Subscription } from "rxjs";
+import { isRemoteStore, nodeOf, type NodeOrStore } from "../../base/check.js";
+import type { StorageUsage } from "../../base/ports.js";
+import { membersOf, type Versions } from "../../core/configuration.js";
+import type { Comparison, EventOf, EventType, RaftEvent, Role } from "../../core/events.js";
+import { NO_VERSIONS } from "../../core/versions.js";
+import type { ApplicationMetrics } from "../../events/application-metrics.js";
+import type { ObservableValue, PeerMetrics, RaftCounters, RaftMetrics } from "../../events/metrics.js";
+import type { ObservedNode } from "../../events/operators.js";
+import { NO_OWN_METRICS, type OwnMetrics } from "../../events/own-metrics.js";
+import type { RaftNode } from "../../node/raft-node.js";
+
+/** The parts of a node that the metrics need. You can pass any `RaftNode`. */
+export type MeasuredNode = Pick<RaftNode<unknown, unknown, unknown, unknown>, "id" | "events" | "metrics">;
+
+/** What the instruments read. A test's double may have a plain `ObservableValue` as its `metrics`. */
+export type ReadNode = Pick<MeasuredNode, "id"> & ObservedNode;
+
+/** A node, the store of a member, or a remote store. */
+export type Measured =
+  | NodeOrStore<ReadNode>
+  | (Pick<ObservedNode, "events"> & { readonly metrics: ObservableValue<{ readonly application: OwnMetrics }> });
+
+export type Instrument = Reading | Histogram;
+
+interface Named {
+  /** The OpenTelemetry name, without the prefix `rxraft.`. `prometheusName` converts it. */
+  readonly name: string;
+  /** The unit in UCUM notation: `s` for seconds, `By` for bytes, `1` for a share, or a count such as `{entry}`. Empty for flags, terms and indexes. */
+  readonly unit: string;
+  readonly help: string;
+}
+
+/**
+ * A gauge or counter. Its value is read from the node's metrics at each scrape, so it costs nothing between scrapes.
+ */
+export interface Reading extends Named {
+  readonly type: "gauge" | "counter";
+  /**
+   * The name of the label, if a node has several series of this instrument. For example, the label `peer` gives one
+   * series per peer.
+   */
+  readonly label?: string;
+  readonly read: (metrics: RaftMetrics) => readonly Sample[];
+  /** True if a remote store has it too. `read` then uses only what its metrics have. */
+  readonly isOwn?: boolean;
+}
+
+type Sample = readonly [value: number, labelValue?: string];
+
+/** A histogram of durations. Each event of type `kind` contributes a measurement. */
+export interface Histogram extends Named {
+  readonly type: "histogram";
+  readonly kind: EventType;
+  readonly measure: (event: RaftEvent) => Measurement;
+}
+
+/** A duration, and the number of operations that took this long. */
+type Measurement = readonly [ms: number, count: number];
+
+const ROLES: readonly Role[] = ["leader", "follower", "preCandidate", "candidate", "learner"];
+
+/** The gauges and counters of `/metrics`, `rxraft/prometheus` and `rxraft/opentelemetry`. */
+export const READINGS: readonly Reading[] = [
+  gauge("running", "", "1 while the node runs.", (m) => m.runningState === "running"),
+  gauge("outdated", "", "1 if the node needs a newer version of the state machine.", (m) => m.isOutdated),
+  gaugeBy("kind", "own_version", "", "The highest version that the node reads.", (m) => byKind(m.versions?.own)),
+  gaugeBy("kind", "agreed_version", "", "The version that the cluster has agreed on.", (m) =>
+    byKind(m.versions?.agreed),
+  ),
+  gauge("storage_full", "", "1 while the disk is full.", (m) => m.isStorageFull),
+  gauge("unfit", "", "1 while the node is unfit to lead and to serve.", (m) => (m.unfitReason ?? null) !== null),
+  gauge(
+    "port_exposed",
+    "",
+    "1 while the Raft port is open to other machines without a secret or certificates.",
+    (m) => (m.exposedAddress ?? null) !== null,
+  ),
+  compared(
+    "differs",
+    "",
+    "1 while members have different states, or a replay has changed.",
+    (c) => c.verdict === "differ",
+  ),
+  compared("outvoted", "", "1 while a majority has another state than this node.", (c, id) => c.outvoted.includes(id)),
+  compared(
+    "equal_index",
+    "",
+    "The last entry at which all members were equal; 0 if none is known.",
+    (c) => c.equalIndex,
+  ),
+  compared(
+    "unchecked_members",
+    "{node}",
+    "Members that the latest check has not covered.",
+    (c) => Object.keys(c.unchecked).length,
+  ),
+  gauge("has_leader", "", "1 if the node knows a leader.", (m) => m.leaderId !== null),
+  gauge("is_leader", "", "1 if the node is the leader.", (m) => m.leadership !== null),
+  gaugeBy("role", "role", "", "1 for the node's role, 0 for the other roles.", (m) =>
+    ROLES.map((role) => [Number(m.role === role), role]),
+  ),
+  gauge("term", "", "The current term. Each election raises it.", (m) => m.term),
+  gauge("voters", "{node}", "Members that vote.", (m) => m.membership.effective.voters.length),
+  gauge("learners", "{node}", "Members that don't vote.", (m) => m.membership.effective.learners.length),
+  gauge("log.last_index", "", "The last entry in the log.", (m) => m.lastLog.index),
+  gauge("log.persisted_index", "", "The last entry on the node's disk.", (m) => m.persisted.index),
+  gauge("log.commit_index", "", "The last entry known to be committed.", (m) => m.committed.index),
+  gauge("log.applied_index", "", "The last entry that the state machine has applied.", (m) => m.applied.index),
+  gauge("log.snapshot_index", "", "The last entry in the latest snapshot.", (m) => m.snapshot.index),
+  gauge("log.entries", "{entry}", "Entries that the log keeps.", (m) => m.lastLog.index - m.compacted.index),
+  size("log.size", "The files of the log.", "logBytes"),
+  size("snapshot.size", "The latest snapshot, and a new one while it is saved.", "snapshotBytes"),
+  size("state.size", "The encoded state, as of the latest snapshot.", "stateBytes"),
+  gauge(
+    "backup.last_timestamp",
+    "s",
+    "When the node gave out its latest whole backup, in Unix time; 0 if it has given none since its start.",
+    (m) => (m.application?.lastBackupTime ?? 0) / 1000,
+  ),
+  gauge("proposals.pending", "{proposal}", "Accepted proposals without a result yet.", (m) => m.pendingProposals),
+  gaugeBy("peer", "peer.unreachable", "", "1 if the connection to the peer has failed.", (m) =>
+    membersOf(m.membership.effective)
+      .filter((id) => id !== m.nodeId)
+      .map((id) => [Number(Object.hasOwn(m.unreachable, id)), id]),
+  ),
+  gaugeBy(
+    "peer",
+    "peer.lag_entries",
+    "{entry}",
+    "Entries that the peer lacks. On the leader only, and only for peers that have answered.",
+    (m) =>
+      // A new leader does not know a peer's log until the peer has answered.
+      byPeer(m, ({ matched, lastContactAt }) =>
+        matched === 0 && lastContactAt === null ? null : m.lastLog.index - matched,
+      ),
+  ),
+  gaugeBy("peer", "peer.round_trip", "s", "The latest round trip of a heartbeat. On the leader only.", (m) =>
+    byPeer(m, ({ rttMs }) => (rttMs === null ? null : rttMs / 1000)),
+  ),
+  ...counters({
+    electionsStarted: ["elections.started", "{election}", "Elections that the node has started."],
+    electionsWon: ["elections.won", "{election}", "Elections that the node has won."],
+    electionsLost: ["elections.lost", "{election}", "Elections that the node has lost."],
+    proposalsAccepted: ["proposals.accepted", "{proposal}", "Proposals of this node that entered the leader's log."],
+    proposalsForwarded: ["proposals.forwarded", "{proposal}", "Proposals that the node has sent to the leader."],
+    proposalsRejected: [
+      "proposals.rejected",
+      "{proposal}",
+      "Queued proposals that the node neither appended nor forwarded.",
+    ],
+    proposalsDropped: ["proposals.dropped", "{proposal}", "Accepted proposals that ended without a result."],
+    proposalsCommitted: ["proposals.committed", "{proposal}", "Proposals of this node that got their result."],
+    readsServed: ["reads.served", "{read}", "Reads that the node has answered."],
+    sessionsOpened: ["sessions.opened", "{session}", "Client sessions that were opened."],
+    sessionsExpired: ["sessions.expired", "{session}", "Client sessions that were idle for too long, or evicted."],
+    snapshotsSent: ["snapshots.sent", "{snapshot}", "Snapshots that peers have received from this node."],
+    snapshotsReceived: ["snapshots.received", "{snapshot}", "Snapshots that the node has received from a leader."],
+    messagesRejected: ["messages.rejected", "{message}", "Messages and connections that the node has refused."],
+    messagesDropped: ["messages.dropped", "{message}", "Messages that did not fit into a queue."],
+    subscriberErrors: ["subscriber.errors", "{error}", "Exceptions that the reporter and the subscribers have thrown."],
+    entriesTruncated: ["log.truncated_entries", "{entry}", "Uncommitted entries that a leader has replaced."],
+    storageStalls: ["storage.stalls", "{stall}", "Disk writes that stalled."],
+  }),
+  ofApplication("gauge", "table.locks", "{lock}", "Locks that somebody holds.", "locks"),
+  ofApplication("gauge", "table.claims", "{claim}", "Holders of locks, and callers that wait for one.", "claims"),
+  ofApplication("gauge", "table.schedules", "{schedule}", "Schedules that the cluster knows.", "schedules"),
+  ofApplication("gauge", "table.sessions", "{session}", "Open sessions of members and clients.", "sessions"),
+  ofApplication("gauge", "table.keys", "{key}", "Remembered keys of dispatch.", "keys"),
+  ofApplication("gauge", "table.timers", "{timer}", "Timers and wills that have not fired yet.", "timers"),
+  ofApplication("gauge", "table.fullness", "1", "How near the fullest table is to its limit, from 0 to 1.", "fullness"),
+  ofApplication("counter", "locks.granted", "{lock}", "Locks that the cluster has granted.", "locksGranted"),
+  ofApplication("counter", "locks.expired", "{lock}", "Locks whose holder has stopped renewing them.", "locksExpired"),
+  ofApplication("counter", "actions.refused", "{action}", "Dispatched actions that were refused.", "actionsRefused"),
+  ofApplication("counter", "timers.fired", "{timer}", "Timers and wills that have fired.", "timersFired"),
+  ofApplication(
+    "counter",
+    "timers.failed",
+    "{timer}",
+    "Fired timers and wills that the reducer has refused.",
+    "timersFailed",
+  ),
+  ofApplication(
+    "gauge",
+    "slots.overdue",
+    "{slot}",
+    "Slots that have not started a minute after their time.",
+    "overdueSlots",
+  ),
+  ofApplication("gauge", "streams", "{stream}", "Remote stores that follow the state of this member.", "streams"),
+  {
+    type: "counter",
+    name: "requests.denied",
+    unit: "{request}",
+    help: "Requests and calls that the handlers of this member have denied.",
+    label: "reason",
+    read: ({ application }) =>
+      Object.entries(application?.requestsDenied ?? {}).map(([reason, count]) => [count, reason]),
+  },
+  ofApplication("gauge", "store.live", "", "1 while the store of this process is live.", "connection"),
+  ofApplication("gauge", "locks.held", "{lock}", "Locks that this store holds.", "locksHeld"),
+  ofApplication("counter", "locks.lost", "{lock}", "Locks that this store has lost.", "locksLost"),
+  ofApplication("counter", "jobs.started", "{run}", "Runs of jobs that have started in this process.", "jobsStarted"),
+  ofApplication("counter", "jobs.finished", "{run}", "Runs that have finished.", "jobsFinished"),
+  ofApplication("counter", "jobs.failed", "{run}", "Runs that have thrown.", "jobsFailed"),
+];
+
+export const HISTOGRAMS: readonly Histogram[] = [
+  histogram(
+    "proposal.duration",
+    "Time from a proposal to its result. Proposals that finish together are all recorded with the time of the slowest.",
+    "ProposalsCommitted",
+    (e) => [e.commitMs, e.count],
+  ),
+  histogram(
+    "proposal.forward.duration",
+    "Time for which a forwarded proposal waited for the leader's answer.",
+    "ProposalForwarded",
+    (e) => [e.ms, 1],
+  ),
+  histogram("storage.write.duration", "Time to make a batch durable.", "EntriesPersisted", (e) => [e.ioMs, 1]),
+  histogram("apply.duration", "Time to apply a batch.", "EntriesApplied", (e) => [e.applyMs, 1]),
+  histogram("snapshot.save.duration", "Time to save a snapshot.", "SnapshotSaved", (e) => [e.ms, 1]),
+  histogram("election.duration", "Time to win an election.", "ElectionWon", (e) => [e.durationMs, 1]),
+  histogram(
+    "event_loop.stall.duration",
+    "Time for which the node's thread was blocked or paused.",
+    "EventLoopStalled",
+    (e) => [e.stalledMs, 1],
+  ),
+];
+
+/** The upper bounds of the histogram buckets. They cover everything from a fast disk write to a large snapshot. */
+export const BUCKET_SECONDS: readonly number[] = [
+  0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60,
+];
+
+/** A remote store passes for a node whose id is its name. `samplesOf` and `recordDurations` leave out what it lacks. */
+export function measuredNode(source: Measured): ReadNode {
+  if (!isRemoteStore(source)) return nodeOf(source as NodeOrStore<ReadNode>, "events");
+  const { events, metrics } = source as ObservedNode;
+  return { id: metrics.value.nodeId, events, metrics };
+}
+
+/** The current values of a gauge or counter. */
+export function samplesOf({ read, isOwn = false }: Reading, metrics: RaftMetrics): readonly Sample[] {
+  return isOwn || isOfNode(metrics) ? read(metrics) : [];
+}
+
+function isOfNode(metrics: object): boolean {
+  return "runningState" in metrics;
+}
+
+/**
+ * Feeds the histograms from the node's events, until the node ends or the caller unsubscribes.
+ * @param recorderOf called once for each histogram. Returns the function that records one duration.
+ */
+export function recordDurations(
+  node: ReadNode,
+  recorderOf: (histogram: Histogram) => (seconds: number) => void,
+): Subscription {
+  const histograms = isOfNode(node.metrics.value) ? HISTOGRAMS : [];
+  const byKind = new Map(histograms.map((each) => [each.kind, { measure: each.measure, record: recorderOf(each) }]));
+  return node.events.subscribe({
+    next(event) {
+      const target = byKind.get(event.type);
+      if (target === undefined) return;
+      const [ms, count] = target.measure(event);
+      for (let done = 0; done < count; done += 1) target.record(ms / 1000);
+    },
+    error: () => undefined, // the gauge `running` reports that the node has failed
+  });
+}
+
+/** The instrument's name by the conventions of Prometheus. */
+export function prometheusName({ name, unit, type }: Instrument): string {
+  const suffix = { s: "_seconds", By: "_bytes" }[unit] ?? "";
+  return `rxraft_${name.replaceAll(".", "_")}${suffix}${type === "counter" ? "_total" : ""}`;
+}
+
+/** Returns the Prometheus labels and the current value for each series of a gauge or counter. */
+export function prometheusSeries(reading: Reading, node: ReadNode): [Record<string, string>, number][] {
+  const { label } = reading;
+  return samplesOf(reading, node.metrics.value).map(([value, labelValue = ""]) => [
+    label === undefined ? { node_id: node.id } : { node_id: node.id, [label]: labelValue },
+    value,
+  ]);
+}
+
+function gauge(name: string, unit: string, help: string, read: (metrics: RaftMetrics) => number | boolean): Reading {
+  return { type: "gauge", name, unit, help, read: (metrics) => [[Number(read(metrics))]] };
+}
+
+/** A gauge without a value, unless the node has a data directory. */
+function size(name: string, help: string, field: keyof StorageUsage): Reading {
+  return { type: "gauge", name, unit: "By", help, read: ({ storage }) => (storage ? [[storage[field]]] : []) };
+}
+
+/** A gauge without a value, unless the node compares its state. */
+function compared(
+  name: string,
+  unit: string,
+  help: string,
+  of: (comparison: Comparison, id: string) => number | boolean,
+): Reading {
+  const read: Reading["read"] = ({ comparison, nodeId }) => (comparison ? [[Number(of(comparison, nodeId))]] : []);
+  return { type: "gauge", name: `comparison.${name}`, unit, help, read };
+}
+
+/** Has no value for a test's double, whose metrics may lack `application`. */
+function ofApplication(
+  type: Reading["type"],
+  name: string,
+  unit: string,
+  help: string,
+  field: Exclude<keyof ApplicationMetrics, "requestsDenied">,
+): Reading {
+  const read: Reading["read"] = ({ application }) => {
+    const value = application?.[field];
+    return value === undefined ? [] : [[typeof value === "number" ? value : Number(value === "live")]];
+  };
+  return { type, name, unit, help, read, isOwn: field in NO_OWN_METRICS };
+}
+
+function gaugeBy(label: string, name: string, unit: string, help: string, read: Reading["read"]): Reading {
+  return { type: "gauge", name, unit, help, label, read };
+}
+
+function byKind({ machine, format }: Versions = NO_VERSIONS): Sample[] {
+  return [
+    [machine, "machine"],
+    [format, "format"],
+  ];
+}
+
+function byPeer({ replication }: RaftMetrics, read: (peer: PeerMetrics) => number | null): Sample[] {
+  return Object.entries(replication).flatMap(([id, peer]): Sample[] => {
+    const value = read(peer);
+    return value === null ? [] : [[value, id]];
+  });
+}
+
+/** Builds one counter for each field of `RaftCounters`. The compiler checks that `rows` has every field. */
+function counters(rows: Record<keyof RaftCounters, [name: string, unit: string, help: string]>): Reading[] {
+  return (Object.keys(rows) as (keyof RaftCounters)[]).map((field) => {
+    const [name, unit, help] = rows[field];
+    return {
+      type: "counter",
+      name,
+      unit,
+      help,
+      read: (metrics) => [[metrics.counters[field]]],
+      isOwn: field === "subscriberErrors",
+    };
+  });
+}
+
+function histogram<K extends EventType>(
+  name: string,
+  help: string,
+  kind: K,
+  measure: (event: EventOf<K>) => Measurement,
+): Histogram {
+  return {
+    type: "histogram",
+    name,
+    unit: "s",
+    help,
+    kind,
+    measure: (event) => measure(event as unknown as EventOf<K>),
+  };
+}

@@ -1,0 +1,149 @@
+/**
+ * Adds node metrics to a `prom-client` registry. You must install `prom-client` yourself.
+ *
+ * @module rxraft/prometheus
+ */
+import { Counter, Gauge, Histogram, register, type Registry, type RegistryContentType } from "prom-client";
+import { Subscription } from "rxjs";
+import { refuseUnknownOptions, refuseWithout } from "../../base/check.js";
+import { ConfigError } from "../../base/errors.js";
+import {
+  BUCKET_SECONDS,
+  HISTOGRAMS,
+  type Measured,
+  type MeasuredNode,
+  measuredNode,
+  type ReadNode,
+  prometheusName,
+  prometheusSeries,
+  type Reading,
+  READINGS,
+  recordDurations,
+} from "./instruments.js";
+
+export type { MeasuredNode };
+
+export interface PrometheusOptions {
+  /** Default: the global registry of `prom-client`. */
+  readonly registry?: Registry<RegistryContentType>;
+  /**
+   * More labels for the node's series, for example to distinguish two clusters in one process. All nodes of a registry
+   * need the same label names. Default: none.
+   */
+  readonly labels?: Readonly<Record<string, string>>;
+}
+
+/**
+ * Adds a node's metrics to a registry, with the label `node_id`. Several nodes can share a registry. Gauges and
+ * counters are read at each scrape. Histograms start recording with this call. A stopped or failed node shows
+ * `rxraft_running 0` until you unsubscribe, or register a new node with the same id and labels. A remote store has
+ * the series of its connection, its own locks and its jobs, with its name as `node_id`.
+ *
+ * @returns a subscription that removes the node's series when you unsubscribe.
+ * @throws {ConfigError} if an option is wrong, or if the registry already has a live node with the same id and labels.
+ * @example
+ * registerMetrics(store, { registry });
+ */
+export function registerMetrics(source: Measured, options: PrometheusOptions = {}): Subscription {
+  const node = measuredNode(source);
+  if ("registerMetric" in Object(options)) refuse("options", "a registry", "an object such as { registry }");
+  refuseUnknownOptions(options, ["registry", "labels"]);
+  const { registry = register, labels = {} } = options;
+  refuseWithout("getSingleMetric", "registry", registry, "a Registry of prom-client");
+  const names = Object.keys(labels).sort();
+  if (names.some((name) => !/^[a-z]\w*$/i.test(name) || OWN_LABELS.includes(name)))
+    refuse("labels", labels, `names of letters, digits and "_", other than ${OWN_LABELS.join(", ")}`);
+  const known = registry.getSingleMetric("rxraft_running") as { [OWNER]?: SharedMetrics } | undefined;
+  const shared = known?.[OWNER] ?? new SharedMetrics(registry, names);
+  if (names.join() !== shared.extraLabels.join())
+    refuse("labels", labels, `the same names as the registry's other nodes: [${shared.extraLabels.join(", ")}]`);
+  return shared.add(node, { node_id: node.id, ...labels });
+}
+
+const OWN_LABELS = ["node_id", "peer", "role", "le"];
+
+/**
+ * Each registered metric stores its `SharedMetrics` under this key. `registerMetrics` finds a registry's
+ * `SharedMetrics` through the metric `rxraft_running`. A separate map from registry to `SharedMetrics` would go stale
+ * after `registry.clear()`.
+ */
+const OWNER = Symbol.for("rxraft.sharedMetrics");
+
+interface Member {
+  readonly node: ReadNode;
+  readonly labels: Record<string, string>;
+  /** Closes when the events end. */
+  readonly recording: Subscription;
+}
+
+/** The metric objects of one registry. All nodes share them, because a metric name can be registered only once. */
+class SharedMetrics {
+  /** The nodes, by the values of their labels. */
+  private readonly members = new Map<string, Member>();
+  private readonly metrics = new Map<string, Gauge | Counter | Histogram>();
+  private readonly labelNames: readonly string[];
+
+  constructor(
+    private readonly registry: Registry<RegistryContentType>,
+    readonly extraLabels: readonly string[],
+  ) {
+    const labelNames = ["node_id", ...extraLabels];
+    this.labelNames = labelNames;
+    for (const reading of READINGS) this.metrics.set(prometheusName(reading), this.metricOf(reading));
+    for (const each of HISTOGRAMS) {
+      const name = prometheusName(each);
+      this.metrics.set(
+        name,
+        new Histogram({ name, help: each.help, labelNames, buckets: [...BUCKET_SECONDS], registers: [] }),
+      );
+    }
+    for (const metric of this.metrics.values()) registry.registerMetric(Object.assign(metric, { [OWNER]: this }));
+  }
+
+  add(node: ReadNode, labels: Record<string, string>): Subscription {
+    const key = JSON.stringify(this.labelNames.map((name) => labels[name]));
+    const other = this.members.get(key);
+    const state: string | undefined = other?.node.metrics.value.runningState; // a remote store has none
+    if (state === undefined ? other?.recording.closed === false : state === "initial" || state === "running")
+      refuse("node", node.id, "a node that the registry doesn't have yet; unsubscribe first, or give other `labels`");
+    const recording = recordDurations(node, (instrument) => {
+      const histogram = this.metrics.get(prometheusName(instrument)) as Histogram;
+      histogram.zero(labels); // otherwise `rate()` would miss the first duration
+      return (seconds) => histogram.observe(labels, seconds);
+    });
+    const member = { node, labels, recording };
+    this.members.set(key, member);
+    const subscription = new Subscription(() => this.remove(key, member));
+    subscription.add(recording);
+    return subscription;
+  }
+
+  private remove(key: string, member: Member): void {
+    if (this.members.get(key) !== member) return; // a new node has taken over the series
+    this.members.delete(key);
+    for (const [name, metric] of this.metrics) {
+      if (metric instanceof Histogram) metric.remove(member.labels);
+      if (this.members.size === 0 && this.registry.getSingleMetric(name) === metric)
+        this.registry.removeSingleMetric(name);
+    }
+  }
+
+  private metricOf(reading: Reading): Gauge | Counter {
+    const metric: Gauge | Counter = new (reading.type === "gauge" ? Gauge : Counter)({
+      name: prometheusName(reading),
+      help: reading.help,
+      labelNames: [...new Set(this.labelNames.concat(reading.label ?? []))],
+      registers: [],
+      collect: () => {
+        metric.reset(); // drops the series of removed nodes and peers
+        for (const { node, labels } of this.members.values())
+          for (const [own, value] of prometheusSeries(reading, node)) metric.inc({ ...own, ...labels }, value);
+      },
+    });
+    return metric;
+  }
+}
+
+function refuse(option: string, value: unknown, allowed: string): never {
+  throw new ConfigError([{ option, value, allowed }]);
+}

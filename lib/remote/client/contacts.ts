@@ -1,0 +1,123 @@
+import {
+  catchError,
+  combineLatest,
+  defer,
+  distinctUntilChanged,
+  EMPTY,
+  finalize,
+  from,
+  ignoreElements,
+  map,
+  merge,
+  type Observable,
+  of,
+  repeat,
+  retry,
+  startWith,
+  switchMap,
+  tap,
+  throwError,
+} from "rxjs";
+import { Interruption } from "../../base/call.js";
+import { OutdatedError } from "../../base/errors.js";
+import type { Clock } from "../../base/ports.js";
+import { after } from "../../base/waits.js";
+import type { Surroundings } from "../../store/coordination/surroundings.js";
+import type { Link } from "../member/protocol.js";
+import { type Feed, MissingQueryError } from "./feed.js";
+import type { Links } from "./links.js";
+import type { Replica } from "./replica.js";
+import { StreamRetries } from "./stream-retries.js";
+
+/** The link that keeps a store live, or why there is none. */
+export type Contact = Link | string;
+
+export interface ContactSettings extends Surroundings {
+  readonly hasState: boolean;
+  readonly requestTimeoutMs: number;
+  /** Emits false while the page is hidden, and true otherwise. Default: always true. */
+  readonly isShown?: Observable<boolean>;
+  /** Its timers don't keep the process alive. Default: `clock`. */
+  readonly backgroundClock?: Pick<Clock, "schedule">;
+}
+
+interface ContactParts extends ContactSettings {
+  readonly links: Links;
+  readonly replica: Replica;
+  readonly feed: Feed;
+}
+
+const PROBE_MS = { firstPause: 1_000, maxPause: 5_000, attempt: 2_000 };
+
+/**
+ * The loop of a remote store. While it is subscribed, it gets what the replica wants from one member after another, and
+ * emits where that has come from. Errors if the members refuse the state for good.
+ */
+export function contacts(parts: ContactParts): Observable<Contact> {
+  const { replica, links, isShown = of(true) } = parts;
+  const sources = {
+    calls: ofCalls(parts),
+    // A browser has only six connections to a server, for all its tabs.
+    hidden: of("the page is hidden"),
+    feed: defer(() => ofFeed(parts)),
+  };
+  return combineLatest([isShown, merge(replica.shown, replica.queries.changes, links.logins.changes)]).pipe(
+    map(([isVisible]) => (!replica.isWanted ? "calls" : isVisible || !replica.isComplete ? "feed" : "hidden")),
+    distinctUntilChanged(),
+    switchMap((source) => sources[source]),
+  );
+}
+
+/** A store that follows nothing is live while its calls are answered. Once they are not, it probes until a member is back. */
+function ofCalls({ links, clock, random, backgroundClock = clock }: ContactParts): Observable<Contact> {
+  const pause = (failures: number): Observable<void> =>
+    after(Math.min(PROBE_MS.maxPause, PROBE_MS.firstPause * 2 ** failures) * (0.5 + random() / 2), backgroundClock);
+  const probe = defer(() => {
+    const signal = new Interruption();
+    const answer = links.call("hello", { needsLeader: true }, { timeoutMs: PROBE_MS.attempt, signal });
+    return from(answer).pipe(finalize(() => signal.abort(null)));
+  }).pipe(retry({ delay: (_, failures) => pause(failures) }));
+  return links.answering.pipe(
+    distinctUntilChanged(),
+    switchMap((link) =>
+      link
+        ? of(link)
+        : pause(0).pipe(
+            switchMap(() => probe),
+            ignoreElements(),
+            startWith(links.diagnose()),
+          ),
+    ),
+  );
+}
+
+function ofFeed(parts: ContactParts): Observable<Contact> {
+  const { links, replica, feed } = parts;
+  const { queries } = replica;
+  const retries = new StreamRetries(links.count, parts);
+  const failOver = (link: Link, error: unknown): Observable<Contact> => {
+    // A member that knows no queries may still show the view.
+    if (error instanceof OutdatedError && queries.followed.size > 0)
+      return queries.show(() => ({ error })) ? failOver(link, new MissingQueryError(error.message)) : EMPTY;
+    links.noteFailure(link, error);
+    // A program that follows only while it is live would begin its search for the query anew, without end.
+    if (error instanceof MissingQueryError)
+      return after(retries.after(error, 0) ?? 0, parts.clock).pipe(ignoreElements());
+    links.answering.next(null);
+    // `connect` tells at once that its token or its URL is wrong.
+    const pauseMs = retries.after(error, replica.shown.value === null ? 0 : parts.requestTimeoutMs);
+    if (pauseMs === null && parts.hasState) return throwError(() => error);
+    if (pauseMs === null) queries.followed.show(() => ({ error })); // the store's calls may still work
+    return after(pauseMs ?? 0, parts.clock).pipe(ignoreElements(), startWith(links.diagnose()));
+  };
+  return defer(() => {
+    const link = links.current;
+    return feed.through(link).pipe(
+      tap(() => {
+        retries.noteSuccess();
+        links.noteSuccess(link);
+      }),
+      catchError((error: unknown) => failOver(link, links.meaningOf(error))),
+    );
+  }).pipe(repeat());
+}

@@ -1,0 +1,150 @@
+import {
+  connect,
+  defer,
+  EMPTY,
+  filter,
+  finalize,
+  map,
+  merge,
+  type Observable,
+  of,
+  repeat,
+  scan,
+  startWith,
+  switchMap,
+  take,
+  takeUntil,
+  tap,
+  throwError,
+} from "rxjs";
+import { TransportError } from "../../base/errors.js";
+import type { Clock } from "../../base/ports.js";
+import { after } from "../../base/waits.js";
+import type { LogIndex } from "../../core/entry.js";
+import { isOnlyView, type Link } from "../member/protocol.js";
+import { withoutQueries } from "../../store/queries/question.js";
+import type { Received } from "./frames.js";
+import type { Links } from "./links.js";
+import type { Login } from "./logins.js";
+import type { Replica } from "./replica.js";
+import { failedRenewals, missedLists } from "./stream-upkeep.js";
+
+/** A link that is silent for this long has failed. */
+const SILENCE_MS = 5_000;
+/** If a stream brings no byte for this long before its first view is whole, a proxy may be holding it back. */
+const BUFFERED_MS = 2_000;
+const POLL_MS = 1_000;
+
+/** The member works, but another may have a query that this one lacks. */
+export class MissingQueryError extends TransportError {}
+
+/** Keeps a replica up to date through one link: by a stream if possible, and otherwise by polling. */
+export class Feed {
+  /** `receiving`: a frame has arrived in part. `none`: the views come by polling, or not at all. */
+  stream: "none" | "waiting" | "receiving" = "none";
+
+  constructor(
+    private readonly replica: Replica,
+    private readonly links: Links,
+    private readonly clock: Clock,
+  ) {}
+
+  /** Emits whenever a member confirms the view. Errors when the link fails or falls silent, and never completes. */
+  through(link: Link): Observable<Link> {
+    const silence = after(SILENCE_MS, this.clock).pipe(
+      switchMap(() => throwError(() => new TransportError(`no sign of life for ${SILENCE_MS} ms`))),
+    );
+    return (link.mayStream ?? of(true)).pipe(
+      switchMap((mayStream) => (mayStream ? defer(() => this.streamed(link)).pipe(repeat()) : this.polled(link, 0))),
+      startWith(false),
+      switchMap((isConfirmed) => (isConfirmed ? silence.pipe(startWith(link)) : silence)),
+    );
+  }
+
+  /**
+   * Opens a stream for what is wanted now. Emits at each sign of life, with true once a view has arrived. Completes when
+   * the stream no longer brings what is wanted.
+   */
+  private streamed(link: Link): Observable<boolean> {
+    const { replica, links, clock } = this;
+    const { logins } = links;
+    const { body, reader, floor } = replica.request();
+    const { edition } = replica.queries.list;
+    const parts = { links, link, clock, idOf: () => reader.greeting?.stream };
+    let login = logins.current;
+    let last: Received | null = null;
+    const arrivals = link.frames(body.following).pipe(
+      tap((bytes) => (this.stream = bytes === null ? "receiving" : "waiting")),
+      finalize(() => (this.stream = "none")),
+      scan((before: Received | null, bytes) => (bytes ? replica.sharing(reader.after(before, bytes)) : before), null),
+      tap((received) => {
+        if (received === null || received === last) return;
+        if (last === null) login = logins.note(reader.greeting?.user, login);
+        this.show(received, last === null ? floor : 0, login);
+        last = received;
+      }),
+      map((received) => received !== null),
+    );
+    const otherLogins = logins.changes.pipe(
+      startWith(null),
+      filter(() => login !== logins.current),
+    );
+    return arrivals.pipe(
+      connect((signs) => {
+        // On a slow link, a new stream would begin the frame that is arriving all over again.
+        const betweenFrames = signs.pipe(
+          startWith(null),
+          filter(() => this.stream !== "receiving"),
+          take(1),
+        );
+        const onceBegun = (source: Observable<unknown>): Observable<unknown> =>
+          signs.pipe(
+            filter(Boolean),
+            take(1),
+            switchMap(() => source),
+          );
+        const misses = merge(
+          failedRenewals(parts),
+          onceBegun(missedLists(replica.queries, edition, betweenFrames, parts)),
+        );
+        const polls = signs.pipe(
+          startWith(false),
+          switchMap((hasBegun) => (hasBegun ? EMPTY : this.polled(link, BUFFERED_MS))),
+        );
+        return merge(signs, polls).pipe(
+          takeUntil(merge(misses.pipe(switchMap(() => betweenFrames)), onceBegun(otherLogins))),
+        );
+      }),
+    );
+  }
+
+  /** Fetches the view again and again. Emits false while one arrives, and then true. */
+  private polled(link: Link, delayMs: number): Observable<boolean> {
+    const { replica, clock } = this;
+    const polls = defer(() => this.poll(link)).pipe(
+      repeat({ delay: () => merge(after(POLL_MS, clock), replica.queries.changes) }),
+    );
+    return after(delayMs, clock).pipe(
+      tap(() => (this.stream = "none")),
+      switchMap(() => polls),
+    );
+  }
+
+  private poll(link: Link): Observable<boolean> {
+    const { body, reader, floor } = this.replica.conditionalRequest();
+    return this.links.ask(link, { type: "read", timeoutMs: SILENCE_MS - BUFFERED_MS, ...body }).pipe(
+      tap((reply) => {
+        if (!reply?.value) return;
+        const received = this.replica.sharing(reader.after(null, reply.value as Uint8Array));
+        if (received?.answers === null && !isOnlyView(body.following)) throw withoutQueries();
+        if (received !== null) this.show(received, floor, reply.login);
+      }),
+      map((reply) => reply !== null),
+    );
+  }
+
+  /** @throws {MissingQueryError} */
+  private show(received: Received, floor: LogIndex, login: Login): void {
+    if (this.replica.show(received, floor, login)) throw new MissingQueryError("the member lacks a query");
+  }
+}

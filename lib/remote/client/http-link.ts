@@ -1,0 +1,221 @@
+import { createParser } from "eventsource-parser";
+import { Observable, type Subscriber } from "rxjs";
+import { fromBase64, toBase64 } from "../../base/base64.js";
+import { Interruption } from "../../base/call.js";
+import { EncodingError, TransportError } from "../../base/errors.js";
+import type { CallSignal } from "../../base/ports.js";
+import { pause } from "../../base/waits.js";
+import { msgpackCodec } from "../../base/codec/index.js";
+import {
+  type Answer,
+  type Call,
+  type Caller,
+  type Following,
+  isOnlyView,
+  type Link,
+  PROTOCOL,
+} from "../member/protocol.js";
+import { Batcher } from "./batcher.js";
+import { type Credentials, headersOf } from "./credentials.js";
+import { refusalOf, transportError } from "./http-errors.js";
+import {
+  bodyOf,
+  closeIdleConnections,
+  type HttpRequest,
+  type HttpResponse,
+  MAX_BODY_BYTES,
+  type OpenRequest,
+  request,
+} from "./http.js";
+import { answerTo, UnsentError } from "./links.js";
+import { ConnectionShare } from "./page-connections.js";
+import { clientClock, foreignPageAdvice, isPage, isPageHidden } from "./page.js";
+
+/** Leaves a page connections for its locks while commits are slow. */
+const REPEATS_GAP_MS = 1_500;
+const PAGE_POLL_MS = 500;
+/** A link is taken to carry at least `bytes` in `ms`. */
+const SLOWEST_UPLOAD = { bytes: 8 << 10, ms: 1_000 };
+const HELLO = { type: "hello", timeoutMs: 1_000 } as const;
+
+/** The way to a `storeHandler`: calls are POSTs, and the stream is server-sent events. Both carry MessagePack. */
+export class HttpLink implements Link {
+  readonly mayStream: Observable<boolean>;
+  private readonly codec = msgpackCodec<unknown>();
+  /** One request at a time, so that actions keep their order. Locks don't wait for them. */
+  private readonly actions = new Batcher(1, (...batch) => this.post(...batch));
+  /** These wait for a slow commit, and must not keep new actions out of the log meanwhile. */
+  private readonly repeats = new Batcher(2, (...batch) => this.post(...batch), REPEATS_GAP_MS);
+  private readonly locks = new Batcher(2, (...batch) => this.post(...batch));
+  /** A member holds renewals back to merge them, and a release must not wait for that. A page has few connections. */
+  private readonly renewals = isPage() ? this.locks : new Batcher(2, (...batch) => this.post(...batch));
+  private readonly share: ConnectionShare;
+  /** By the path: until when the server wants no request, and why. */
+  private readonly rests = new Map<string, { readonly until: number; readonly reason: string }>();
+  /** For a page that is being left. It can't wait for the functions of `credentials`. */
+  private latestHeaders: Record<string, string> | null = null;
+  private needsNewConnection = false;
+
+  /**
+   * @param name the URL of the handler, without a slash at its end.
+   * @param open starts each request, in place of the usual way.
+   */
+  constructor(
+    readonly name: string,
+    private readonly caller: Caller,
+    private readonly credentials: Credentials = {},
+    private readonly open?: OpenRequest,
+  ) {
+    this.share = new ConnectionShare(new URL(name).origin, answerTo(HELLO, this));
+    this.mayStream = this.share.mayStream;
+  }
+
+  call(call: Call, signal: CallSignal, onLife?: () => void): Promise<Answer> {
+    if (call.type === "dispatch")
+      return (call.isRepeat === true ? this.repeats : this.actions).add(call, signal, onLife);
+    if (call.type === "stay" || (call.type === "claim" && call.token !== undefined))
+      return this.renewals.add(call, signal);
+    if (call.type === "claim" || call.type === "release") return this.locks.add(call, signal);
+    return call.type === "wait" ? this.wait(call, signal) : this.callAlone(call, signal, onLife);
+  }
+
+  frames(following?: Following): Observable<Uint8Array | null> {
+    return new Observable((subscriber) => {
+      const ended = new Interruption();
+      this.stream(subscriber, ended, following).catch((error: unknown) => subscriber.error(error));
+      return () => ended.abort(null);
+    });
+  }
+
+  reconnect(): void {
+    this.needsNewConnection = true;
+  }
+
+  private async wait(call: Call & { readonly type: "wait" }, signal: CallSignal): Promise<Answer> {
+    const waiting = isPageHidden() ? null : this.share.tryToWait(() => this.callAlone(call, signal));
+    if (waiting !== null) return waiting;
+    await pause(Math.min(PAGE_POLL_MS, call.waitMs), clientClock, signal);
+    return this.locks.add({ ...call, waitMs: 0 }, signal);
+  }
+
+  private async callAlone(call: Call, signal: CallSignal, onLife?: () => void): Promise<Answer> {
+    return (await this.post([call], signal, onLife))[0] as Answer; // `post` checks the number of answers
+  }
+
+  /** The body is text, because every framework passes text on, while Fastify refuses bytes without a parser for them. */
+  private async post(calls: readonly Call[], signal: CallSignal, onLife?: () => void): Promise<readonly Answer[]> {
+    const body = toBase64(this.codec.encode({ caller: this.caller, calls }));
+    let responding = this.request("/calls", "", "application/octet-stream", signal, body, calls[0]);
+    if (onLife !== undefined && body.length > SLOWEST_UPLOAD.bytes) {
+      const uploaded = new Interruption();
+      responding = responding.finally(() => uploaded.abort(null));
+      void this.accompanyUpload(body.length, uploaded, onLife);
+    }
+    const response = await responding;
+    try {
+      const answers = this.codec.decode(await bodyOf(response, onLife));
+      if (Array.isArray(answers) && answers.length === calls.length) return answers as Answer[];
+      throw new Error("the answers don't fit the calls");
+    } catch (error) {
+      // The calls may have taken effect, and an `EncodingError` would say that they have not.
+      throw error instanceof EncodingError
+        ? new TransportError(error.message, { cause: error })
+        : transportError(error);
+    }
+  }
+
+  /**
+   * Nothing tells a sender how far its upload has come: `fetch` doesn't say, and kernels and proxies swallow megabytes.
+   * So an upload counts as moving while the member answers short requests beside it, for as long as the slowest link
+   * would need. Each such request gets a whole limit of silence, because it may queue behind the upload.
+   */
+  private async accompanyUpload(bytes: number, uploaded: CallSignal, onLife: () => void): Promise<void> {
+    for (let left = bytes; left > 0; left -= SLOWEST_UPLOAD.bytes) {
+      await pause(SLOWEST_UPLOAD.ms, clientClock, uploaded);
+      if (uploaded.aborted) return;
+      onLife();
+      const [hello] = await Promise.allSettled([this.post([HELLO], uploaded)]);
+      // A rate limiter's refusal shows life too. Any other failure may be that of the upload.
+      if (hello.status === "rejected" && !(hello.reason instanceof UnsentError)) return;
+      onLife();
+    }
+  }
+
+  private async stream(
+    subscriber: Subscriber<Uint8Array | null>,
+    signal: CallSignal,
+    following?: Following,
+  ): Promise<never> {
+    const response = await this.requestStream(signal, following);
+    let frames = 0;
+    const parser = createParser({
+      maxBufferSize: MAX_BODY_BYTES,
+      onEvent: ({ data }) => {
+        if (++frames === 1) this.share.check();
+        subscriber.next(fromBase64(data));
+      },
+      onError: (error) => subscriber.error(transportError(error)),
+    });
+    const text = new TextDecoder();
+    try {
+      await response.read((chunk) => {
+        const [characters, before] = [text.decode(chunk), frames];
+        parser.feed(characters);
+        if (frames === before || !characters.endsWith("\n")) subscriber.next(null);
+      });
+    } catch (error) {
+      throw transportError(error);
+    }
+    throw new TransportError("the stream has ended");
+  }
+
+  private async requestStream(signal: CallSignal, following?: Following): Promise<HttpResponse> {
+    const query = `?${new URLSearchParams({ ...this.caller }).toString()}`;
+    const body = following && toBase64(this.codec.encode(following));
+    try {
+      return await this.request("/stream", query, "text/event-stream", signal, body);
+    } catch (error) {
+      if (body === undefined || !isOnlyView(following) || signal.aborted || error instanceof UnsentError) throw error;
+      // A CSRF middleware and a member of 0.1.0 refuse a POST. A GET brings the same view, although all of it.
+      return this.requestStream(signal);
+    }
+  }
+
+  /** Resolves with a successful response of the given type. */
+  private async request(
+    path: string,
+    query: string,
+    type: string,
+    signal: CallSignal,
+    body?: string,
+    call?: Call,
+  ): Promise<HttpResponse> {
+    const rest = this.rests.get(path);
+    if (rest !== undefined && clientClock.now() < rest.until) throw new UnsentError(rest.reason);
+    const response = await this.send(this.name + path + query, { signal, body }, call);
+    if (response.status === 200 && response.header("content-type").startsWith(type)) return response;
+    const { error, restMs } = await refusalOf(response, this.name, body?.length ?? 0);
+    if (restMs > 0) this.rests.set(path, { until: clientClock.now() + restMs, reason: error.message });
+    throw error;
+  }
+
+  private async send(url: string, options: Pick<HttpRequest, "signal" | "body">, call?: Call): Promise<HttpResponse> {
+    const keepalive = call?.type === "close";
+    const latest = keepalive && call.isLeaving === true ? this.latestHeaders : null;
+    this.latestHeaders = latest ?? (await headersOf(this.credentials));
+    // The header makes a browser ask the member before a foreign page may send anything.
+    const headers = { ...this.latestHeaders, "Rxraft-Protocol": String(PROTOCOL) };
+    if (this.needsNewConnection && this.open === undefined) closeIdleConnections(url);
+    this.needsNewConnection = false;
+    try {
+      return await request(
+        url,
+        { ...options, keepalive, headers, hasCookies: this.credentials.token === undefined },
+        this.open,
+      );
+    } catch (error) {
+      if (options.signal.aborted && options.body !== undefined) this.share.check(); // perhaps it has waited for a connection
+      throw transportError(error, foreignPageAdvice(this.name));
+    }
+  }
+}

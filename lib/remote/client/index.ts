@@ -1,0 +1,37 @@
+/**
+ * For processes and pages that are not members of a cluster: its store, its locks and its events, over HTTP. This entry
+ * point has no Raft node, and works in browsers.
+ *
+ * @module rxraft/client
+ */
+export {
+  AccessError,
+  ActionRefusedError,
+  CommandTooLargeError,
+  ConfigError,
+  EncodingError,
+  JobError,
+  KeyReusedError,
+  LockLostError,
+  OutdatedError,
+  OverloadedError,
+  ProposalIndeterminateError,
+  RaftError,
+  ResultLostError,
+  StoppedError,
+  StorageFullError,
+  TimeoutError,
+  TransportError,
+} from "../../base/errors.js";
+export type { Lock, LockOptions } from "../../store/coordination/lock.js";
+export type { LiveValue } from "../../events/metrics.js";
+export type { Connection, Dispatched, DispatchOptions, RemoteStore, Store, StoreOf } from "../../store/interface.js";
+export { cronCoordinator } from "../../store/jobs/cron-coordinator.js";
+export type { Job } from "../../store/jobs/job-runner.js";
+export { type HoldingSlotContext, onSchedule } from "../../store/jobs/on-schedule.js";
+export { type HoldingContext, whileHolding } from "../../store/jobs/while-holding.js";
+export { connect, type ConnectOptions } from "./connect.js";
+export type { RaftEvent } from "../../core/events.js";
+export { ofType } from "../../events/operators.js";
+export type { ClusterMetrics, WatchedMember, WatchNotice } from "../watch/cluster-fold.js";
+export { type ClusterWatch, watchCluster, type WatchOptions } from "../watch/watch-cluster.js";

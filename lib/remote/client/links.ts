@@ -1,0 +1,237 @@
+import { BehaviorSubject, defer, map, Observable } from "rxjs";
+import { Interruption, listen } from "../../base/call.js";
+import { AccessError, ConfigError, messageOf, TimeoutError, TransportError } from "../../base/errors.js";
+import { judge } from "../../base/judgement.js";
+import type { Attempt, PatientAttempt } from "../../store/coordination/coordinator.js";
+import { diagnosisOf } from "../../store/coordination/retrying.js";
+import type { Surroundings } from "../../store/coordination/surroundings.js";
+import type { Answer, Call, Calls, Link, OfUser } from "../member/protocol.js";
+import { fromWire, isSlow } from "../member/wire-errors.js";
+import { type Login, Logins } from "./logins.js";
+
+/** A link's error for a call that has certainly reached no member, such as after a refused connection. */
+export class UnsentError extends TransportError {}
+
+/** A link's error for an answer that comes from no store, such as a 404, a redirect or a page. */
+export class NoStoreError extends ConfigError {
+  constructor(
+    url: string,
+    readonly answer: string,
+    advice: string,
+  ) {
+    super([]);
+    this.message = `${url} does not serve a store (${answer}); ${advice}`;
+  }
+}
+
+/** With a `deadline`, `timeoutMs` limits only silence: an attempt goes on until then while its bytes are moving. */
+interface LinkAttempt extends Attempt {
+  readonly deadline?: number;
+}
+
+/** The value of a member's answer, and the login with which the request has arrived. */
+export interface Reply<T extends keyof Calls = keyof Calls> {
+  readonly value: Calls[T][1];
+  readonly login: Login;
+}
+
+/** A member gets this share of an attempt's time, so that its reason for a failure arrives before the attempt ends. */
+const MEMBER_SHARE = 0.8;
+
+/** A single URL may be that of a balancer. If a member behind it refuses a call, a round has so many requests. */
+const BALANCED_MEMBERS = 3;
+
+export const TOO_SLOW = "the data is still under way on a slow link; raise timeoutMs";
+
+/** The links to all members. A client uses one of them until it fails, then the next. */
+export class Links {
+  /** Emits the link that has answered the latest request; null if none could. */
+  readonly answering = new BehaviorSubject<Link | null>(null);
+  readonly logins = new Logins();
+  private position: number;
+  /** Why each link has failed last, until it works again. */
+  private readonly problems = new Map<Link, string>();
+  private hasWorked = false;
+
+  constructor(
+    private readonly links: readonly Link[],
+    private readonly surroundings: Surroundings,
+    firstLink = Math.floor(surroundings.random() * links.length), // spreads the clients over the members
+  ) {
+    this.position = firstLink;
+  }
+
+  get count(): number {
+    return this.links.length;
+  }
+
+  /** How many members may be behind the links. */
+  get memberCount(): number {
+    return this.count === 1 ? BALANCED_MEMBERS : this.count;
+  }
+
+  get current(): Link {
+    return this.links[this.position] as Link;
+  }
+
+  /**
+   * Makes one attempt at a call. If a link fails at once, the attempt goes on with the next, and so at most once around.
+   * A member that refuses the client may have other tokens or an older version than the others, so they are asked too.
+   * @param onDoubt called when the call may have reached a member that has not told its outcome. It may change
+   * `request` for the next link.
+   * @throws {TransportError | TimeoutError} if the call is worth another attempt. Otherwise a member's refusal.
+   */
+  async call<T extends keyof Calls>(
+    type: T,
+    request: Calls[T][0] & OfUser,
+    attempt: LinkAttempt,
+    onDoubt?: (error: unknown) => void,
+  ): Promise<Reply<T>> {
+    const { clock } = this.surroundings;
+    const deadline = clock.now() + attempt.timeoutMs;
+    const first = this.position;
+    const refusals: unknown[] = [];
+    let round = this.count;
+    for (let tried = 0; tried < round && (tried === 0 || clock.now() < deadline); tried += 1) {
+      const link = this.links[(first + tried) % this.count] as Link;
+      (attempt as PatientAttempt).whenSlow?.((afterMs) => this.passOver(link, afterMs));
+      const timeoutMs = tried === 0 ? attempt.timeoutMs : deadline - clock.now();
+      let answer: Answer | undefined;
+      try {
+        const call = { ...request, type, timeoutMs: Math.ceil(MEMBER_SHARE * timeoutMs) } as Call;
+        const sentAs = this.logins.current;
+        answer = await this.send(link, call, { ...attempt, timeoutMs });
+        const reply = this.replyOf<T>(answer, sentAs);
+        this.noteSuccess(link);
+        return reply;
+      } catch (thrown) {
+        const error = this.meaningOf(thrown);
+        const judgement = judge(error);
+        const isAborted = attempt.signal?.aborted === true;
+        if (isAborted || (judgement === "again" && !(error instanceof UnsentError))) onDoubt?.(error);
+        // A member's own refusal concerns one call. That of a middleware or of `authorize` shuts the client out.
+        if (answer === undefined && error instanceof AccessError) this.noteShutOut(link, error);
+        if (isAborted || judgement === "giveUp") throw error;
+        this.noteFailure(link, error);
+        if (this.count === 1) round = answer === undefined || isSlow(error) ? tried + 1 : BALANCED_MEMBERS;
+        if (judgement === "elsewhere") refusals.push(error);
+      }
+    }
+    // A member that serves no store may just be older than the others. That counts only if all members say so.
+    // But the refusal of a schedule's time must reach its caller while a member is down, too.
+    const needsAll = type === "schedule" ? NoStoreError : ConfigError;
+    const refusal = refusals.find((error) => !(error instanceof needsAll) || refusals.length === round);
+    if (refusal !== undefined) throw refusal as Error;
+    this.answering.next(null);
+    // A member whose share of the time was too short needs a longer attempt, which a `TimeoutError` brings.
+    const isTimeUp = attempt.deadline !== undefined && deadline - clock.now() < attempt.timeoutMs / 4;
+    const diagnosis = this.diagnose();
+    throw isTimeUp ? new TimeoutError(type, attempt.timeoutMs, { diagnosis }) : new TransportError(diagnosis);
+  }
+
+  /** One call on one link, without a time limit. Emits null at each sign of life, and then the reply. */
+  ask(link: Link, call: Call): Observable<Reply | null> {
+    return defer(() => {
+      const sentAs = this.logins.current;
+      return answerTo(call, link).pipe(map((answer) => answer && this.replyOf(answer, sentAs)));
+    });
+  }
+
+  /**
+   * Once a member has answered, the URLs are not wrong, and a 404 or a page comes from a proxy during a deployment. It may
+   * stand for a member that has failed in the middle of the call.
+   */
+  meaningOf(error: unknown): unknown {
+    if (!(error instanceof NoStoreError && this.hasWorked)) return error;
+    return new TransportError(`no store answers there at the moment (${error.answer})`);
+  }
+
+  noteSuccess(link: Link): void {
+    this.hasWorked = true;
+    this.problems.delete(link);
+    this.answering.next(link === this.current ? link : (this.answering.value ?? link)); // a late answer is no move;
+  }
+
+  /** Moves on to the next link, unless another failure has done that already. */
+  noteFailure(link: Link, error: unknown): void {
+    this.problems.set(link, diagnosisOf(error) ?? messageOf(error));
+    link.reconnect?.();
+    if (link === this.current) this.position = (this.position + 1) % this.count;
+  }
+
+  diagnose(): string {
+    const problems = [...this.problems].map(([{ name }, problem]) => `${name}: ${problem}`);
+    return problems.length === 0 ? `${this.current.name} has not answered yet` : problems.join("; ");
+  }
+
+  /** @throws the member's refusal. */
+  private replyOf<T extends keyof Calls>(answer: Answer, sentAs: Login): Reply<T> {
+    const login = this.logins.note(answer.user, sentAs);
+    if ("error" in answer) throw fromWire(answer.error);
+    return { value: answer.value as Calls[T][1], login };
+  }
+
+  private noteShutOut(link: Link, error: AccessError): void {
+    this.problems.set(link, error.message);
+    this.answering.next(null);
+  }
+
+  /** Moves on from a link whose answer may still come, and says what is known of all links. */
+  private passOver(link: Link, afterMs: number): string {
+    this.noteFailure(link, this.problems.get(link) ?? `no answer within ${afterMs} ms`);
+    this.answering.next(null);
+    return this.diagnose();
+  }
+
+  private send(link: Link, call: Call, { timeoutMs, signal, deadline = -Infinity }: LinkAttempt): Promise<Answer> {
+    const { clock } = this.surroundings;
+    const ended = new Interruption();
+    return new Promise<Answer>((resolve, reject) => {
+      const end = (reason: unknown): void => {
+        release();
+        ended.abort(reason);
+        reject(reason as Error);
+      };
+      const release = (): void => {
+        cancelTimer();
+        stopListening();
+      };
+      let movedAt = -Infinity;
+      const watch = (ms: number, since: number): (() => void) =>
+        clock.schedule(ms, () => {
+          const now = clock.now();
+          const leftMs = Math.min(movedAt + timeoutMs, deadline) - now;
+          if (movedAt > since && leftMs > 0) return void (cancelTimer = watch(leftMs, movedAt));
+          const isSlow = now >= deadline && now < movedAt + timeoutMs;
+          const diagnosis = isSlow ? TOO_SLOW : `no answer within ${Math.ceil(timeoutMs)} ms`;
+          end(new TimeoutError(call.type, timeoutMs, { diagnosis }));
+        });
+      let cancelTimer = watch(timeoutMs, movedAt);
+      const stopListening = listen(signal, () => end(signal?.reason));
+      if (signal?.aborted === true) return end(signal.reason);
+      link
+        .call(call, ended, () => (movedAt = clock.now()))
+        .then((answer) => {
+          release();
+          resolve(answer);
+        }, end);
+    });
+  }
+}
+
+/** One call without a time limit. Emits null at each sign of life, and then the answer. Unsubscribing cancels it. */
+export function answerTo(call: Call, link: Link): Observable<Answer | null> {
+  return new Observable((subscriber) => {
+    const ended = new Interruption();
+    link
+      .call(call, ended, () => subscriber.next(null))
+      .then(
+        (answer) => {
+          subscriber.next(answer);
+          subscriber.complete();
+        },
+        (error: unknown) => subscriber.error(error),
+      );
+    return () => ended.abort(null);
+  });
+}

@@ -1,0 +1,69 @@
+import { debounce, from, type Observable, share } from "rxjs";
+import { OutdatedError, OverloadedError } from "../../base/errors.js";
+import type { ListenerFailures } from "../../events/failures.js";
+import type { QueryList } from "../member/protocol.js";
+import { FollowedQueries, type Outcome } from "../../store/queries/followed.js";
+import { bytesOf, MAX_FOLLOWED, type Question } from "../../store/queries/question.js";
+
+/** The queries that a remote store follows. */
+export class RemoteQueries {
+  readonly followed: FollowedQueries;
+  /** Emits once for all changes of the list that are made together, as by a `switchMap`. */
+  readonly changes: Observable<void>;
+  private edition = 0;
+  /** How many members have lacked each query. */
+  private readonly misses = new WeakMap<object, number>();
+
+  constructor(
+    private readonly memberCount: number,
+    parts: { readonly ended: Observable<never>; readonly failures: ListenerFailures },
+  ) {
+    this.followed = new FollowedQueries({ ...parts, admit: (question) => this.admit(question) });
+    this.followed.changed.subscribe(() => (this.edition += 1));
+    this.changes = this.followed.changed.pipe(
+      debounce(() => from(Promise.resolve())),
+      share(),
+    );
+  }
+
+  get list(): QueryList {
+    const queries = this.followed.all.map(({ id, name, argument }) => ({ id, name, argument }));
+    return { edition: this.edition, queries };
+  }
+
+  get hasUnanswered(): boolean {
+    return this.followed.all.some(({ answer }) => answer === undefined);
+  }
+
+  /** True if these answers were requested before a query that has its first answer by now. */
+  wouldLeaveBehind(answers: ReadonlyMap<number, unknown> | null): boolean {
+    return this.followed.all.some(({ id, answer }) => answer !== undefined && answers?.has(id) !== true);
+  }
+
+  /**
+   * Like `FollowedQueries.show`. A query ends with an `OutdatedError` only once every member has lacked it.
+   * @returns true if the next member should be tried.
+   */
+  show(outcomeOf: (id: number) => Outcome | undefined, between?: () => void): boolean {
+    let isMissed = false;
+    this.followed.show((query) => {
+      const outcome = outcomeOf(query.id);
+      if (outcome === undefined) return outcome;
+      const misses =
+        "error" in outcome && outcome.error instanceof OutdatedError ? (this.misses.get(query) ?? 0) + 1 : 0;
+      this.misses.set(query, misses);
+      if (misses === 0 || misses >= this.memberCount) return outcome;
+      isMissed = true;
+      return undefined;
+    }, between);
+    return isMissed;
+  }
+
+  private admit(question: Question): void {
+    const all = [...this.followed.all, question];
+    const advice = "follow fewer queries, or let one query answer more";
+    if (all.length > MAX_FOLLOWED.queries) throw new OverloadedError("followed queries", MAX_FOLLOWED.queries, advice);
+    if (bytesOf(all) > MAX_FOLLOWED.bytes)
+      throw new OverloadedError("bytes of the arguments of followed queries", MAX_FOLLOWED.bytes, advice);
+  }
+}

@@ -1,0 +1,226 @@
+import { defer, distinctUntilChanged, endWith, firstValueFrom, map, NEVER, type Observable, takeUntil } from "rxjs";
+import { type CallOptions, Interruption, listen } from "../../base/call.js";
+import { rule } from "../../base/check.js";
+import { StoppedError } from "../../base/errors.js";
+import { type Limits, limitsOf } from "../../base/limits.js";
+import { within } from "../../base/waits.js";
+import type { Lock, LockOptions } from "../../store/coordination/lock.js";
+import { Locker } from "../../store/coordination/locker.js";
+import { persist } from "../../store/coordination/retrying.js";
+import { newSecret, secureRandom } from "../../store/coordination/surroundings.js";
+import type { RaftEvent } from "../../core/events.js";
+import type { LiveValue } from "../../events/metrics.js";
+import { isReporter, type Reporter } from "../../events/reporter.js";
+import { EventStream } from "../../events/stream.js";
+import type { Link } from "../member/protocol.js";
+import { misconfigured } from "../member/wire-errors.js";
+import {
+  type Connection,
+  DISPATCH_OPTIONS,
+  type Dispatched,
+  type DispatchOptions,
+  type RemoteMetrics,
+  type RemoteStore,
+} from "../../store/interface.js";
+import type { LiveAnswer, UnknownQueries } from "../../store/queries/interface.js";
+import { questionOf } from "../../store/queries/question.js";
+import { conditionsOf } from "../../store/sessions/terms.js";
+import { storeStreams } from "../../store/streams.js";
+import type { ContactSettings } from "./contacts.js";
+import { Links } from "./links.js";
+import { pageHides } from "./page.js";
+import { Presence } from "./presence.js";
+import { remoteCoordinator } from "./remote-coordinator.js";
+import { RemoteFold } from "./remote-fold.js";
+import { RemoteSession } from "./remote-session.js";
+import { RemoteState } from "./remote-state.js";
+
+export interface RemoteSettings extends ContactSettings {
+  readonly version: number;
+  readonly presence?: unknown;
+  /** The `nodeId` of the events. Default: `client`. */
+  readonly name?: string;
+  readonly reporter?: Reporter | undefined;
+  readonly onUnhandledError?: ((error: unknown) => void) | undefined;
+  /** The position of the link to begin with. Default: a random one. */
+  readonly firstLink?: number;
+}
+
+/** The options that a remote store has in common with a node. */
+export const LISTENER_OPTIONS = {
+  reporter: rule<Reporter | undefined>("an Observer, a function or a RaftReporter", isReporter, undefined),
+  onUnhandledError: rule<RemoteSettings["onUnhandledError"]>(
+    "a function",
+    (value) => typeof value === "function",
+    undefined,
+  ),
+};
+
+/** Opens a store on links of any kind. Resolves once a member has accepted the client, and has sent the view. */
+export async function openRemoteStore<S, A, R = never, Q = UnknownQueries>(
+  links: readonly Link[],
+  settings: RemoteSettings,
+  options: CallOptions = {},
+): Promise<RemoteStore<S, A, R, Q>> {
+  const limits = limitsOf("connect", options, settings.requestTimeoutMs, settings.clock);
+  const store = new StoreOnLinks<S, A, R>(new Links(links, settings, settings.firstLink), settings);
+  try {
+    await store.open(limits);
+    return store;
+  } catch (error) {
+    await store.stop();
+    throw error;
+  }
+}
+
+/** The store of a process that is not a member. */
+class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
+  /** Vue wraps no object with a tag in its proxies. The parts of a store compare each other by identity. */
+  readonly [Symbol.toStringTag] = "RemoteStore";
+  readonly state: LiveValue<S>;
+  readonly connection: LiveValue<Connection>;
+  readonly events: Observable<RaftEvent>;
+  readonly metrics: LiveValue<RemoteMetrics>;
+  readonly locker: Locker;
+  private readonly stream: EventStream<RemoteFold>;
+  private readonly remoteState: RemoteState;
+  private readonly session: RemoteSession;
+  /** Aborts once the jobs have ended, so that they can still dispatch while they stop. */
+  private readonly stopped = new AbortController();
+  private stopping: Promise<void> | null = null;
+  private readonly presence: Presence;
+
+  constructor(
+    private readonly links: Links,
+    private readonly settings: RemoteSettings,
+  ) {
+    const { clock, random, hasState, requestTimeoutMs, name: nodeId = "client" } = settings;
+    const runId = `${nodeId}-${newSecret(secureRandom).slice(0, 8)}`;
+    const stream = (this.stream = new EventStream(new RemoteFold(nodeId, runId), { ...settings, nodeId, runId }));
+    const { failures, metrics } = stream;
+    const remoteState = (this.remoteState = new RemoteState(links, settings, stream));
+    this.locker = new Locker(
+      () => remoteCoordinator(links),
+      { clock, random },
+      requestTimeoutMs,
+      failures,
+      stream.outbox,
+    );
+    const parts = {
+      ...settings,
+      links,
+      locker: this.locker,
+      stopped: this.stopped.signal,
+      isLive: () => this.connection.value === "live",
+      onLoss: (error: unknown) => failures.ofListener()(error),
+      onAnswer: () => void this.presence.restore(),
+    };
+    this.session = new RemoteSession(parts);
+    this.presence = new Presence(settings.presence, this.session, parts);
+    const leave = pageHides().subscribe(() => this.session.hasWills && void this.session.close({ isLeaving: true }));
+    listen(this.stopped.signal, () => leave.unsubscribe());
+    const views = remoteState.replica.shown.pipe(
+      map((shown) => shown?.view as S),
+      distinctUntilChanged(),
+    );
+    const connection = (): Connection => metrics.value.application.connection;
+    const connections = metrics.pipe(map(connection), takeUntil(remoteState.ended.pipe(endWith(null))));
+    const streams = storeStreams({
+      state: hasState
+        ? { values: views, current: () => remoteState.replica.shown.value?.view as S }
+        : { values: NEVER, current: throwNoState },
+      connection: { values: connections, current: connection },
+      ended: hasState ? remoteState.ended : defer(throwNoState),
+      failures,
+    });
+    this.state = streams.state;
+    this.connection = streams.connection;
+    this.events = stream.events;
+    this.metrics = metrics;
+  }
+
+  async open(limits: Limits): Promise<void> {
+    const { links, remoteState, settings } = this;
+    const { hasState } = settings;
+    if (!hasState) await persist((attempt) => links.call("hello", {}, attempt), limits, settings, { attemptMs: 2_000 });
+    remoteState.follow();
+    if (hasState)
+      await within(firstValueFrom(remoteState.reaching(0)), limits, settings.clock, () => remoteState.diagnose());
+    if (settings.presence === undefined) return;
+    const options = { signal: limits.signal, timeoutMs: limits.timeoutMs } as CallOptions;
+    await this.limited("dispatch", options, undefined, async (own) =>
+      remoteState.include(await this.presence.announce(own), own),
+    );
+  }
+
+  dispatch(action: A, options: DispatchOptions = {}): Promise<Dispatched<R>> {
+    return this.limited("dispatch", options, DISPATCH_OPTIONS, async (limits) => {
+      const { dispatched } = await this.session.dispatch(action, conditionsOf(options) ?? {}, limits);
+      await this.remoteState.include(dispatched.index, limits);
+      return dispatched as Dispatched<R>;
+    });
+  }
+
+  read(options: CallOptions = {}): Promise<S> {
+    return this.limited("read", options, undefined, (limits) => this.remoteState.read(limits) as Promise<S>);
+  }
+
+  query(name: string, ...[argument, options = {}]: readonly unknown[]): Promise<never> {
+    const ask = (limits: Limits): Promise<unknown> => this.remoteState.query(questionOf(name, argument), limits);
+    return this.limited("read", options as CallOptions, undefined, ask) as Promise<never>;
+  }
+
+  follow(name: string, ...[argument]: readonly unknown[]): LiveAnswer<never> {
+    return this.remoteState.replica.queries.followed.follow(name, argument);
+  }
+
+  lock(name: string, options?: LockOptions): Promise<Lock> {
+    return this.locker.lock(name, options);
+  }
+
+  tryLock(name: string, options?: LockOptions): Promise<Lock | null> {
+    return this.locker.tryLock(name, options);
+  }
+
+  stop(): Promise<void> {
+    return (this.stopping ??= this.finish());
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop();
+  }
+
+  /** Runs a call that ends at its time limit, by its signal, or when the store stops. */
+  private async limited<T>(
+    operation: Limits["operation"],
+    options: CallOptions,
+    knownNames: readonly string[] | undefined,
+    call: (limits: Limits) => Promise<T>,
+  ): Promise<T> {
+    const limits = limitsOf(operation, options, this.settings.requestTimeoutMs, this.settings.clock, knownNames);
+    const { signal: stopped } = this.stopped;
+    stopped.throwIfAborted();
+    const signal = new Interruption();
+    const listeners = [limits.signal, stopped].map((source) => listen(source, () => signal.abort(source?.reason)));
+    try {
+      return await call({ ...limits, signal });
+    } finally {
+      for (const stopListening of listeners) stopListening();
+    }
+  }
+
+  private async finish(): Promise<void> {
+    const reason = new StoppedError("stopped", "the store is stopped; connect again");
+    await this.locker.stop(reason, true);
+    const closing = this.session.close();
+    this.stopped.abort(reason);
+    this.remoteState.end();
+    await closing;
+    this.stream.outbox.flush();
+    this.stream.end(null);
+  }
+}
+
+function throwNoState(): never {
+  throw misconfigured("this store was connected with `state: false`; leave that option out, or call read()");
+}

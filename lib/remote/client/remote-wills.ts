@@ -1,0 +1,152 @@
+import { filter, firstValueFrom, type Observable, of } from "rxjs";
+import { Interruption, listen } from "../../base/call.js";
+import { AccessError, EncodingError, TransportError } from "../../base/errors.js";
+import { judge } from "../../base/judgement.js";
+import type { Limits } from "../../base/limits.js";
+import type { CallSignal } from "../../base/ports.js";
+import { type Attempt, WILL_MS, type WillStanding } from "../../store/coordination/coordinator.js";
+import { type Confirmation, hedged } from "../../store/coordination/hedging.js";
+import type { Renewable } from "../../store/coordination/keeper.js";
+import { attemptMsOf, type Moment, momentOf, msSince } from "../../store/coordination/lock.js";
+import type { Locker } from "../../store/coordination/locker.js";
+import { diagnosisOf } from "../../store/coordination/retrying.js";
+import type { Surroundings } from "../../store/coordination/surroundings.js";
+import type { LogIndex } from "../../core/entry.js";
+import { isLoginChanged } from "../member/wire-errors.js";
+import type { Links } from "./links.js";
+import type { Login } from "./logins.js";
+
+/** A session in the cluster. It belongs to one login. */
+export interface SessionHandle {
+  readonly session: number;
+  readonly secret: string;
+  readonly login: Login;
+  /** When the last request that the cluster has confirmed was sent. */
+  usedAt: Moment;
+}
+
+export interface WillsParts extends Surroundings {
+  readonly links: Links;
+  readonly locker: Locker;
+  readonly stopped: CallSignal;
+  readonly isShown?: Observable<boolean>;
+  readonly isLive: () => boolean;
+  /** Called when `haveFiredAfter` may have changed. */
+  readonly onAnswer: () => void;
+  /** Gets the reason why wills could not be renewed in time, once for each such loss. */
+  readonly onLoss: (error: unknown) => void;
+}
+
+/** The wills of one session. The store's keeper renews them until there are none, or another user has logged in. */
+export class RemoteWills {
+  /** See `WillStanding`. */
+  private lapsedAt: LogIndex = 0;
+  /** Ends the renewals; null while there are none. */
+  private renewals: Interruption | null = null;
+  /** True if an action may have made a will since the latest renewal began. */
+  private mayBeNew = false;
+  /** True from the cluster's word that there are wills until their end or their loss. */
+  private areConfirmed = false;
+  /** True if the store was stale at a failure since the latest answer. */
+  private wasStale = false;
+
+  constructor(
+    private readonly handle: SessionHandle,
+    private readonly parts: WillsParts,
+  ) {}
+
+  get mayExist(): boolean {
+    return this.renewals !== null;
+  }
+
+  haveFiredAfter(index: LogIndex): boolean {
+    return this.lapsedAt > index || !this.isOfCurrentLogin;
+  }
+
+  /** Call it when an action has made a will, or may have. The next renewal finds out. */
+  keep(certainty: "made" | "mayBeMade"): void {
+    const { locker, stopped, clock } = this.parts;
+    this.mayBeNew = true;
+    this.areConfirmed ||= certainty === "made";
+    if (this.mayExist || stopped.aborted) return;
+    this.renewals = new Interruption();
+    const stopListening = listen(stopped, () => this.end());
+    void locker.keeper.keep(this.renewable(this.renewals), momentOf(clock)).finally(stopListening);
+  }
+
+  /** True if the session still has wills. Asks the cluster, unless it is known to have none. */
+  async confirm(limits: Limits, onRetry: () => void): Promise<boolean> {
+    const patience = { attemptMs: attemptMsOf(WILL_MS.silence), onDoubt: onRetry };
+    return this.mayExist && this.note(await hedged((attempt) => this.stay(attempt), limits, this.parts, patience));
+  }
+
+  private get isOfCurrentLogin(): boolean {
+    return this.handle.login === this.parts.links.logins.current;
+  }
+
+  private renewable(signal: CallSignal): Renewable<WillStanding> {
+    return {
+      ttlMs: WILL_MS.silence,
+      periodMs: WILL_MS.renewal,
+      signal,
+      whenReady: () => {
+        this.mayBeNew = false;
+        // A browser slows the timers of a hidden page down to one a minute, so its wills would fire again and again.
+        return this.parts.locker.hasClaims ? undefined : whenShown(this.parts);
+      },
+      request: (attempt) => this.stay(attempt),
+      onAnswer: (confirmation) => {
+        if (!this.note(confirmation) && !this.mayBeNew) this.end();
+      },
+      onFailure: (error) => this.noteFailure(error),
+    };
+  }
+
+  private async stay(attempt: Attempt): Promise<WillStanding> {
+    const { session, secret, login } = this.handle;
+    if (!this.isOfCurrentLogin) return [false, 0];
+    try {
+      return (await this.parts.links.call("stay", { session, secret, user: login.user }, attempt)).value;
+    } catch (error) {
+      // A member of 0.1.0 doesn't know the call, and has no wills.
+      if (error instanceof EncodingError || isLoginChanged(error)) return [false, 0];
+      throw error;
+    }
+  }
+
+  private note({ answer: [hasWills, lapsedAt], sent }: Confirmation<WillStanding>): boolean {
+    if (hasWills) this.handle.usedAt = sent;
+    this.areConfirmed = hasWills || (this.areConfirmed && this.mayBeNew);
+    this.wasStale = false;
+    this.lapsedAt = Math.max(this.lapsedAt, lapsedAt);
+    this.parts.onAnswer();
+    return hasWills;
+  }
+
+  private noteFailure(error: unknown): "soon" | "nextPeriod" {
+    const { clock, isLive, onLoss } = this.parts;
+    this.wasStale ||= !isLive();
+    if (msSince(this.handle.usedAt, clock) < WILL_MS.silence) return "soon";
+    const isRefusal = judge(error) !== "again";
+    // `connection` reports an outage. The wills may outlast it, because time without a leader doesn't count.
+    if (this.areConfirmed && (isRefusal || !this.wasStale)) {
+      this.areConfirmed = false;
+      const message = `this client could not renew its wills, so it counts as gone: ${diagnosisOf(error)}`;
+      onLoss(
+        error instanceof AccessError
+          ? new AccessError(error.reason, message)
+          : new TransportError(message, { cause: error }),
+      );
+    }
+    return isRefusal ? "nextPeriod" : "soon";
+  }
+
+  private end(): void {
+    this.renewals?.abort(null);
+    this.renewals = null;
+  }
+}
+
+export function whenShown({ isShown = of(true) }: Pick<WillsParts, "isShown">): Promise<unknown> {
+  return firstValueFrom(isShown.pipe(filter(Boolean)));
+}

@@ -1,0 +1,120 @@
+import { BehaviorSubject } from "rxjs";
+import { Baseline } from "../../base/codec/delta.js";
+import { viewCodec } from "../../base/codec/index.js";
+import { patchBetween, patched } from "../../base/codec/patch.js";
+import type { Surroundings } from "../../store/coordination/surroundings.js";
+import type { LogIndex } from "../../core/entry.js";
+import { type Calls, RENEWAL_MS } from "../member/protocol.js";
+import { FrameReader, type Received } from "./frames.js";
+import type { Login, Logins } from "./logins.js";
+import type { RemoteQueries } from "./remote-queries.js";
+
+/** A view, the index of the last action in its state, and whose view it is. */
+export interface Shown {
+  readonly index: LogIndex;
+  readonly view: unknown;
+  readonly login: Login;
+}
+
+/** A request for a stream or a read, which any member can answer. */
+export interface ViewRequest {
+  readonly body: Calls["read"][0];
+  /** Reads the frames that answer it. */
+  readonly reader: FrameReader;
+  /** The index that was shown when the request was made. */
+  readonly floor: LogIndex;
+}
+
+/** A smaller value is simply downloaded again. */
+const MIN_BASELINE_BYTES = 512;
+
+/** The view and the answers that a remote store wants, and those that it has. It makes no request itself. */
+export class Replica {
+  /** Null before the first view. It never ends. */
+  readonly shown = new BehaviorSubject<Shown | null>(null);
+  private readonly codec = viewCodec<unknown>();
+  /** When the view was last requested whatever its index. */
+  private wholeAt: number;
+  /** Saves a client that polls from encoding the same values every second. */
+  private cached: { readonly of: Shown; readonly baseline: Baseline } | null = null;
+
+  constructor(
+    readonly queries: RemoteQueries,
+    private readonly logins: Logins,
+    private readonly settings: Surroundings & { readonly hasState: boolean },
+  ) {
+    this.wholeAt = settings.clock.now();
+  }
+
+  get isWanted(): boolean {
+    return this.settings.hasState || this.queries.followed.size > 0;
+  }
+
+  /** True if everything that is wanted has a value, however old, for the current user. */
+  get isComplete(): boolean {
+    return this.includes(0) && !this.queries.hasUnanswered;
+  }
+
+  /** True if the current user's view is shown, and includes the action at `index`. */
+  includes(index: LogIndex): boolean {
+    const { value } = this.shown;
+    return value?.login === this.logins.current && value.index >= index;
+  }
+
+  /** Asks for all that is wanted, and says which bytes of it are here already. */
+  request(hasView = this.settings.hasState): ViewRequest {
+    const { followed, list } = this.queries;
+    const baseline = this.baseline();
+    const has = baseline.signature.hashes.length > 0 && { has: baseline.signature };
+    return {
+      body: hasView && followed.size === 0 && !has ? {} : { following: { ...list, hasView, ...has } },
+      reader: new FrameReader((id) => followed.all.some((query) => query.id === id), baseline),
+      floor: this.shown.value?.index ?? 0,
+    };
+  }
+
+  /** Like `request`, but the member sends nothing if the state has not changed. */
+  conditionalRequest(): ViewRequest {
+    const request = this.request();
+    const now = this.settings.clock.now();
+    // The client's rights may have changed, and with them its view.
+    if (this.isComplete && now < this.wholeAt + RENEWAL_MS)
+      return { ...request, body: { ...request.body, known: request.floor } };
+    this.wholeAt = now;
+    return request;
+  }
+
+  /** Reuses the unchanged parts of the shown view in a whole new one, so that a reconnection changes no reference. */
+  sharing(received: Received | null): Received | null {
+    if (received?.isWhole !== true) return received;
+    const old = this.shown.value?.view;
+    return { ...received, view: patched(old, patchBetween(old, received.view)), isWhole: false };
+  }
+
+  /**
+   * Shows a view and its answers, unless newer ones are shown. Returns true if the member lacks a query.
+   * @param floor that of the request. The member has made a linearizable read since, so a lower index means that the
+   * cluster was founded anew.
+   */
+  show({ index, view, answers }: Received, floor: LogIndex, login: Login): boolean {
+    if (index < (this.shown.value?.index ?? 0) && index >= floor) return false;
+    if (login !== this.logins.current || this.queries.wouldLeaveBehind(answers)) return false;
+    return this.queries.show(
+      (id) => answers?.get(id),
+      () => this.shown.next({ index, view, login }),
+    );
+  }
+
+  private baseline(): Baseline {
+    const shown = this.shown.value;
+    // Members that name no user send no deltas either.
+    if (shown?.login.user === undefined) return new Baseline([], 0);
+    if (this.cached?.of !== shown) {
+      const values = [shown.view, ...this.queries.followed.all.map(({ answer }) => answer)]
+        .map((value) => this.codec.encode(value ?? null))
+        .filter(({ length }) => length >= MIN_BASELINE_BYTES);
+      this.cached = { of: shown, baseline: new Baseline(values, Math.floor(this.settings.random() * 2 ** 31)) };
+    }
+    return this.cached.baseline;
+  }
+}

@@ -1,0 +1,98 @@
+/**
+ * Keeps an open stream fit: renews its rights, and gives it each new list of queries. These calls are only a shortcut,
+ * because a balancer may lead them to a member without the stream. If they fail, a new stream does the same job.
+ */
+import {
+  catchError,
+  defer,
+  EMPTY,
+  filter,
+  first,
+  map,
+  merge,
+  type Observable,
+  of,
+  race,
+  repeat,
+  startWith,
+  switchMap,
+} from "rxjs";
+import { EncodingError, TransportError } from "../../base/errors.js";
+import { judge } from "../../base/judgement.js";
+import type { Clock } from "../../base/ports.js";
+import { after } from "../../base/waits.js";
+import { type Call, type Link, RENEWAL_MS } from "../member/protocol.js";
+import type { Links } from "./links.js";
+import type { RemoteQueries } from "./remote-queries.js";
+
+export interface UpkeepParts {
+  readonly links: Links;
+  readonly link: Link;
+  readonly clock: Clock;
+  /** The id in the stream's greeting. Members before 0.3.0 send none. */
+  readonly idOf: () => string | undefined;
+}
+
+const CALL_MS = 2_000;
+/** For how long a renewal is tried. The member ends the stream a whole `RENEWAL_MS` after the first try. */
+const RENEWING_MS = (2 / 3) * RENEWAL_MS;
+const PAUSE_MS = { afterMiss: 500, afterFailure: 3_000 };
+
+/** Renews a stream again and again. Emits if that fails. */
+export function failedRenewals(parts: UpkeepParts): Observable<unknown> {
+  const { clock, idOf } = parts;
+  const againIn = (ms: number): Observable<boolean> => after(ms, clock).pipe(switchMap(() => isRenewed));
+  const isRenewed: Observable<boolean> = defer(() =>
+    isTaken({ type: "renew", timeoutMs: 2 * CALL_MS, stream: idOf() }, parts),
+  ).pipe(
+    switchMap((taken) => (taken ? of(true) : againIn(PAUSE_MS.afterMiss))),
+    catchError((error: unknown) => {
+      if (judge(error) === "again") return againIn(PAUSE_MS.afterFailure);
+      return of(error instanceof EncodingError && idOf() === undefined); // a member of 0.1.0 needs no renewals
+    }),
+  );
+  return after(RENEWAL_MS, clock).pipe(
+    switchMap(() => race(isRenewed, after(RENEWING_MS, clock))),
+    repeat(),
+    filter((renewed) => renewed !== true),
+  );
+}
+
+/**
+ * Tells the member of each list of queries after `edition`. Emits if a list has not reached the stream.
+ * @param betweenFrames emits once no frame has arrived in part.
+ */
+export function missedLists(
+  queries: RemoteQueries,
+  edition: number,
+  betweenFrames: Observable<unknown>,
+  parts: UpkeepParts,
+): Observable<unknown> {
+  // A member before 0.3.0 may give the list to a stream that this client has left.
+  const unanswered = after(CALL_MS, parts.clock).pipe(
+    switchMap(() => betweenFrames),
+    filter(() => queries.hasUnanswered),
+  );
+  return queries.changes.pipe(
+    startWith(null),
+    map(() => queries.list),
+    switchMap((list) => {
+      if (list.edition === edition) return EMPTY;
+      return isTaken({ type: "follow", timeoutMs: CALL_MS, stream: parts.idOf(), ...list }, parts).pipe(
+        catchError(() => of(false)), // the new stream reports a failure that lasts
+        switchMap((taken) => (taken ? unanswered : of(null))),
+      );
+    }),
+  );
+}
+
+/** Emits whether the call has met the stream's member. */
+function isTaken(call: Call, { links, link, clock }: UpkeepParts): Observable<boolean> {
+  return merge(links.ask(link, call), after(call.timeoutMs, clock)).pipe(
+    first((reply) => reply !== null),
+    map((reply) => {
+      if (reply === undefined) throw new TransportError(`no answer within ${call.timeoutMs} ms`);
+      return reply.value === true;
+    }),
+  );
+}

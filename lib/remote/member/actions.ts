@@ -1,0 +1,158 @@
+import { AccessError, EncodingError, messageOf, OutdatedError, OverloadedError, RaftError } from "../../base/errors.js";
+import type { Limits } from "../../base/limits.js";
+import { isPromise } from "../../base/ports.js";
+import { within } from "../../base/waits.js";
+import { encodeCommand, msgpackCodec } from "../../base/codec/index.js";
+import { PROTOTYPE_FORMAT } from "../../base/codec/prototypes.js";
+import type { SessionResults } from "../../store/coordination/coordinator.js";
+import type { Desk } from "../../store/coordination/desk.js";
+import { COORDINATION_FORMAT } from "../../store/coordination/fields.js";
+import type { Reduced } from "../../store/reducer/replicated-machine.js";
+import type { LoggedResult, SessionCommand } from "../../store/sessions/session-command.js";
+import { hashed } from "../../store/sessions/terms.js";
+import type { Served } from "../../store/store.js";
+import type { ActionRate } from "./action-rate.js";
+import type { Calls, DispatchRequest } from "./protocol.js";
+import { earlierOutcome } from "./repeats.js";
+import type { ReportError, Rights } from "./rights.js";
+
+type Allow = NonNullable<Rights["allow"]>;
+type Verdict = boolean | Promise<boolean>;
+
+/** Turns the calls of remote sessions into commands. A client never supplies a command, only its action. */
+export class Actions {
+  private readonly codec = msgpackCodec<unknown>();
+  /** By the secret of a session: the verdict on its latest action, until that is known. */
+  private readonly awaited = new Map<string, Promise<boolean>>();
+
+  /** @param onError gets the exceptions of the application's code. */
+  constructor(
+    private readonly desk: Desk,
+    private readonly served: Served<unknown, unknown>,
+    private readonly rate: ActionRate | null,
+    private readonly onError: ReportError,
+  ) {}
+
+  async open({ secret, isRepeat }: Calls["open"][0], rights: Rights, limits: Limits): Promise<LoggedResult<Reduced>> {
+    allowOf(rights);
+    const earlier =
+      isRepeat === true ? await this.recall((results) => results.ofOpening(secret, rights.user), limits) : null;
+    return earlier ?? this.propose({ type: "openSession", terms: { secret, user: rights.user } }, limits);
+  }
+
+  async stay({ session, secret }: Calls["stay"][0], rights: Rights, limits: Limits): Promise<Calls["stay"][1]> {
+    const { wills } = this.desk;
+    allowOf(rights);
+    // A store that has never had a will must not write an entry of their format.
+    return wills !== null && (this.served.hasContext || wills.has(session))
+      ? wills.renew(session, secret, limits)
+      : [false, 0];
+  }
+
+  async close({ session, secret }: Calls["close"][0], rights: Rights, limits: Limits): Promise<null> {
+    allowOf(rights);
+    await this.propose({ type: "closeSession", session, terms: { secret } }, limits);
+    return null;
+  }
+
+  async dispatch(call: DispatchRequest, rights: Rights, limits: Limits): Promise<Calls["dispatch"][1]> {
+    const { version, hasResult } = this.served;
+    const allow = allowOf(rights);
+    if (call.version > version) throw tooOld(version, call.version);
+    if (rights.user !== "") this.rate?.count(rights.user, call);
+    const action = this.decode(call.action);
+    const verdict = this.inOrder(call.secret, this.ask(allow, action, limits));
+    if (!(isPromise(verdict) ? await verdict : verdict))
+      throw new AccessError("forbidden", "this client may not dispatch this action");
+    try {
+      const { session, secret, sequence, isRepeat } = call;
+      const earlier =
+        isRepeat === true ? await this.recall((results) => results.ofCommand(session, secret, sequence), limits) : null;
+      const result = earlier ?? (await this.propose(this.commandOf(call, action, rights.user), limits));
+      // The action had no effect, and will find room once its client has the answers to the earlier ones.
+      if (result.type === "refused" && result.reason === "beyondWindow")
+        throw new OverloadedError("the table of results", Infinity);
+      return { ...result, hasResult, ...(this.desk.wills?.has(call.session) === true && { hasWills: true }) };
+    } catch (error) {
+      if (error instanceof RaftError) throw error;
+      // The application's codec or its `versionOf` has thrown before the action reached the log, and would do so again.
+      this.onError(error, "commandCodec or versionOf");
+      throw new EncodingError("the member can't encode the action, or tell its version; its log has the reason");
+    }
+  }
+
+  private recall(
+    find: (results: SessionResults) => unknown,
+    limits: Limits,
+  ): Promise<LoggedResult<Reduced> | undefined> {
+    const { results } = this.desk;
+    return earlierOutcome(() => results && (find(results) as LoggedResult<Reduced> | undefined), this.desk, limits);
+  }
+
+  private decode(bytes: Uint8Array): unknown {
+    try {
+      return this.codec.decode(bytes);
+    } catch (error) {
+      throw new EncodingError(`the action is not plain data: ${messageOf(error)}`);
+    }
+  }
+
+  /** Only `true` allows an action. The verdict rejects if `allow` has not answered within the limits. */
+  private ask(allow: Allow, action: unknown, limits: Limits): Verdict {
+    const refuse = (error: unknown): false => {
+      this.onError(error, "allow");
+      return false;
+    };
+    try {
+      const answer = allow(action);
+      if (!isPromise(answer)) return answer === true;
+      const verdict = answer.then((late) => late === true, refuse);
+      return within(verdict, limits, this.desk.clock, () => "`allow` has not answered");
+    } catch (error) {
+      return refuse(error);
+    }
+  }
+
+  /** Holds a verdict back until the session's earlier ones are known, so that its actions reach the log in order. */
+  private inOrder(secret: string, verdict: Verdict): Verdict {
+    const earlier = this.awaited.get(secret);
+    if (earlier === undefined && !isPromise(verdict)) return verdict;
+    const own = Promise.allSettled([earlier, verdict]).then(() => verdict);
+    const forget = (): boolean => this.awaited.get(secret) === own && this.awaited.delete(secret);
+    this.awaited.set(secret, own);
+    own.then(forget, forget);
+    return own;
+  }
+
+  private commandOf(call: DispatchRequest, action: unknown, user: string): Partial<SessionCommand<unknown>> {
+    const { session, secret, sequence, ackedThrough, key } = call;
+    // Members hash what their own codec writes, so that a key means the same to them.
+    const bytes = key === undefined ? call.action : encodeCommand(this.served.actionCodec, action, Infinity);
+    const { hasContext } = this.served;
+    const sender = {
+      ...((hasContext || key !== undefined) && { user }),
+      ...(hasContext && call.isRenewing === true && { isRenewing: true as const }),
+    };
+    const terms = { secret, ...sender, ...hashed(call, bytes) };
+    return { type: "command", session, sequence, ackedThrough, command: this.served.commandOf(action, user), terms };
+  }
+
+  private async propose(command: Partial<SessionCommand<unknown>>, limits: Limits): Promise<LoggedResult<Reduced>> {
+    const agreed = this.desk.node.metrics.value.versions?.agreed.format ?? 0;
+    const isNewest = command.type === "command" && agreed >= PROTOTYPE_FORMAT;
+    const format = isNewest ? PROTOTYPE_FORMAT : COORDINATION_FORMAT;
+    const stamped = { ...command, wallTime: this.desk.clock.wallTime(), format };
+    return (await this.desk.propose<LoggedResult<Reduced>>(stamped, limits)).value;
+  }
+}
+
+/** @throws {AccessError} if the client may dispatch nothing. */
+function allowOf({ allow }: Rights): Allow {
+  if (allow !== null) return allow;
+  throw new AccessError("forbidden", "this client may not dispatch; it needs the role write, or a grant with `allow`");
+}
+
+export function tooOld(version: number, needed: number): OutdatedError {
+  const message = `the client has version ${needed} of the application, but the member has only version ${version}; upgrade the members first`;
+  return Object.assign(new OutdatedError(version, needed, null), { message });
+}

@@ -1,0 +1,211 @@
+import { AccessError, EncodingError, OverloadedError } from "../../base/errors.js";
+import { judge } from "../../base/judgement.js";
+import type { Clock } from "../../base/ports.js";
+import { unsharedBytes } from "../../base/codec/weight.js";
+import type { Tally } from "../../store/coordination/tally.js";
+import { keyOfQuestion, type Question } from "../../store/queries/question.js";
+import type { QueryRunner } from "../../store/queries/runner.js";
+import type { AskedQuery, Frame, QueryList } from "./protocol.js";
+import type { ReportError, Rights } from "./rights.js";
+import { type SentView, TooLargeError, type Update, type Views } from "./views.js";
+import { toWire, type WireError } from "./wire-errors.js";
+
+type News = Extract<Frame, { type: "answers" }>["answers"][number];
+
+/**
+ * A client's queries run without a pause, so that they are of one index. Those beyond this time are ended. One query
+ * counts for a part of it at most, because a pause of the process may have hit it.
+ */
+const UPDATE_MS = { all: 500, ofOne: 100 };
+
+export interface AnswersParts {
+  readonly runner: QueryRunner;
+  readonly views: Views;
+  readonly clock: Pick<Clock, "now">;
+  /** The memory of the views and answers that all streams remember. */
+  readonly kept: Tally;
+  readonly limits: { readonly maxViewBytes: number; readonly maxKeptBytes: number };
+  readonly onError: ReportError;
+}
+
+/** What the view takes of `maxViewBytes`. `exactly` encodes it, and is called only near that limit. */
+interface ViewBytes {
+  readonly atMost: number;
+  readonly exactly: () => number;
+}
+
+interface Asked extends AskedQuery {
+  readonly key: string;
+  /** Null before the first answer. */
+  sent: SentView | null;
+  /** The length of the whole answer when it was last encoded. Patches make `sent.maxBytes` grow beyond it. */
+  measuredBytes: number;
+  /** What `sent` counts in `kept`. */
+  keptBytes: number;
+}
+
+/** The queries that one client follows, and the answers that it has been sent. A query that fails is dropped. */
+export class Answers {
+  private edition = -1;
+  private readonly asked = new Map<number, Asked>();
+  /** The failures that the client has not been told yet. */
+  private readonly failures = new Map<number, WireError>();
+  private bytes = 0;
+
+  constructor(
+    private readonly parts: AnswersParts,
+    private readonly user: string,
+  ) {}
+
+  /** True if the client must be sent something, even if the state has not changed. */
+  get isOwed(): boolean {
+    return this.failures.size > 0 || [...this.asked.values()].some(({ sent }) => sent === null);
+  }
+
+  /** Takes the client's whole list, unless it has sent a later one. */
+  replace({ edition, queries }: QueryList, rights: Rights): void {
+    if (edition <= this.edition) return;
+    this.edition = edition;
+    const ids = new Set(queries.map(({ id }) => id));
+    for (const query of this.asked.values()) if (!ids.has(query.id)) this.drop(query);
+    for (const id of this.failures.keys()) if (!ids.has(id)) this.failures.delete(id);
+    for (const { id, name, argument } of queries) {
+      if (this.asked.has(id)) continue;
+      const query = {
+        id,
+        name,
+        argument,
+        key: keyOfQuestion({ name, argument }),
+        sent: null,
+        measuredBytes: 0,
+        keptBytes: 0,
+      };
+      this.asked.set(id, query);
+      this.checkRight(query, rights);
+    }
+  }
+
+  checkRights(rights: Rights): void {
+    for (const query of this.asked.values()) this.checkRight(query, rights);
+  }
+
+  /**
+   * Runs all queries, and returns what has changed.
+   * @throws an error that passes, if the state can't be read at the moment.
+   */
+  update(viewBytes: ViewBytes): News[] {
+    const frames = new Map<number, Uint8Array>();
+    const done: Asked[] = [];
+    let spentMs = 0;
+    for (const query of this.asked.values()) {
+      if (spentMs > UPDATE_MS.all) {
+        const advice = "follow fewer queries, or let them read fewer rows";
+        this.fail(query, new OverloadedError("ms for the queries of one client", UPDATE_MS.all, advice, "cluster"));
+        continue;
+      }
+      const startedAt = this.parts.clock.now();
+      try {
+        const update = this.run(query, query.sent ?? undefined);
+        this.keep(query, update);
+        if (!update.isEmpty) frames.set(query.id, update.frame);
+        done.push(query);
+        this.makeRoom(done, viewBytes);
+      } catch (error) {
+        this.fail(query, failureOf(query.name, error, this.parts));
+      }
+      spentMs += Math.min(UPDATE_MS.ofOne, this.parts.clock.now() - startedAt);
+    }
+    const news = [...new Map<number, News[1]>([...frames, ...this.failures])];
+    this.failures.clear();
+    return news;
+  }
+
+  close(): void {
+    for (const query of this.asked.values()) this.drop(query);
+  }
+
+  private checkRight(query: Asked, rights: Rights): void {
+    try {
+      requireQuery(query, rights, this.parts.runner);
+    } catch (error) {
+      this.fail(query, error);
+    }
+  }
+
+  private run(query: Asked, previous?: SentView): Update {
+    const { runner, views } = this.parts;
+    return views.update(() => runner.run(query, this.user), previous, `${this.user.length} ${this.user}${query.key}`);
+  }
+
+  private keep(query: Asked, { value, maxBytes }: SentView): void {
+    if (query.sent === null) query.measuredBytes = maxBytes;
+    if (maxBytes > 2 * query.measuredBytes) this.measure(query);
+    else this.count(query, { value, maxBytes });
+  }
+
+  /** Ends the largest queries while a limit is exceeded. @param done those that have run at the current index. */
+  private makeRoom(done: readonly Asked[], view: ViewBytes): void {
+    const { kept, limits } = this.parts;
+    const isFull = (viewBytes: number): boolean => viewBytes + this.bytes > limits.maxViewBytes;
+    const isOverloaded = (): boolean => kept.exceeded(this.user, 0) !== null;
+    if (!isFull(view.atMost) && !isOverloaded()) return;
+    for (const query of done) if ((query.sent?.maxBytes ?? 0) > query.measuredBytes) this.measure(query);
+    const bySize = [...this.asked.values()].sort((a, b) => (b.sent?.maxBytes ?? 0) - (a.sent?.maxBytes ?? 0));
+    const advice = "follow less; one user gets an eighth";
+    for (const query of bySize.filter(({ sent }) => sent !== null))
+      if (isFull(view.exactly())) this.fail(query, failureOf(query.name, new TooLargeError(""), this.parts));
+      else if (isOverloaded())
+        this.fail(query, new OverloadedError("maxKeptBytes", limits.maxKeptBytes, advice, "cluster"));
+  }
+
+  private measure(query: Asked): void {
+    const { value, maxBytes } = this.run(query);
+    query.measuredBytes = maxBytes;
+    this.count(query, { value, maxBytes });
+  }
+
+  private count(query: Asked, sent: SentView | null): void {
+    const keptBytes =
+      sent === null ? 0 : sent.value === query.sent?.value ? query.keptBytes : unsharedBytes(sent.value);
+    this.bytes += (sent?.maxBytes ?? 0) - (query.sent?.maxBytes ?? 0);
+    this.parts.kept.add(this.user, keptBytes);
+    this.parts.kept.remove(this.user, query.keptBytes);
+    [query.sent, query.keptBytes] = [sent, keptBytes];
+  }
+
+  private fail(query: Asked, error: unknown): void {
+    this.drop(query);
+    this.failures.set(query.id, toWire(error) as WireError); // each of these errors has a form for the wire
+  }
+
+  private drop(query: Asked): void {
+    this.count(query, null);
+    this.asked.delete(query.id);
+  }
+}
+
+/** The right comes first, so that a stranger learns no names. @throws {AccessError | EncodingError | OutdatedError} */
+export function requireQuery(question: Question, { mayQuery }: Rights, runner: QueryRunner): void {
+  if (mayQuery?.(question.name, runner.argumentOf(question)) !== true)
+    throw new AccessError("forbidden", `this client may not run the query ${JSON.stringify(question.name)}`);
+  runner.require(question.name);
+}
+
+/** Reports why a query has failed, and returns what its client is told. @throws the error, if it passes. */
+export function failureOf(
+  name: string,
+  error: unknown,
+  parts: Pick<AnswersParts, "limits" | "onError">,
+): EncodingError {
+  if (judge(error) === "again") throw error;
+  const query = `the query ${JSON.stringify(name)}`;
+  if (error instanceof TooLargeError)
+    return new EncodingError(
+      `with ${query}, the client's view and answers have more than ${parts.limits.maxViewBytes} bytes; ask for fewer rows, or raise limits.maxViewBytes`,
+    );
+  parts.onError(
+    new Error(`${query} has failed: ${error instanceof Error ? error.message : "it has thrown"}`, { cause: error }),
+    `query ${name}`,
+  );
+  return new EncodingError(`${query} has failed; the member's log has the reason`);
+}

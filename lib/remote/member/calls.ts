@@ -1,0 +1,78 @@
+import { isClaimId, isClaimRequest, isLockProof } from "../../store/coordination/claim.js";
+import { fieldsOf, isCount, isName, isOptionalCount, isSecret } from "../../store/coordination/fields.js";
+import { isScheduleRequest } from "../../store/coordination/tables.js";
+import { MAX_WAIT_MS } from "../../store/coordination/await-grant.js";
+import { CHUNK_BITS, MAX_HASHES } from "../../base/codec/delta.js";
+import { kindOf } from "../../base/codec/plain-data.js";
+import { bytesOf, MAX_FOLLOWED, type Question } from "../../store/queries/question.js";
+import type { Call, Caller, Following } from "./protocol.js";
+
+/** Checks what a client has sent. Nothing behind this function checks it again. */
+export function isCall(value: unknown): value is Call {
+  const call = fieldsOf(value);
+  const { session, secret, sequence, key, lock, waitMs } = call;
+  if (!isCount(call["timeoutMs"]) || call["timeoutMs"] === 0) return false;
+  switch (call["type"] as Call["type"]) {
+    case "hello":
+    case "renew":
+      return true;
+    case "claim":
+      return isClaimRequest(call);
+    case "wait":
+      return isCount(call["index"]) && isCount(waitMs) && waitMs <= MAX_WAIT_MS && isClaimId(call);
+    case "release":
+      return isClaimId(call);
+    case "schedule":
+      return isScheduleRequest(call);
+    case "open":
+      return isSecret(secret);
+    case "stay":
+    case "close":
+      return isCount(session) && isSecret(secret);
+    case "dispatch":
+      return (
+        [session, sequence, call["ackedThrough"], call["version"]].every(isCount) &&
+        sequence !== 0 &&
+        isSecret(secret) &&
+        kindOf(call["action"]) === "bytes" &&
+        (key === undefined || isName(key)) &&
+        (lock === undefined || isLockProof(lock))
+      );
+    case "read":
+      return isOptionalCount(call["known"]) && (call["following"] === undefined || isFollowing(call["following"]));
+    case "query":
+      return isQuestion(call) && bytesOf([call]) <= MAX_FOLLOWED.bytes;
+    case "follow":
+      return isQueryList(call);
+    default:
+      return false;
+  }
+}
+
+export function isCaller(value: unknown): value is Caller {
+  const { id, owner } = fieldsOf(value);
+  return isSecret(id) && isName(owner);
+}
+
+export function isFollowing(value: unknown): value is Following {
+  const { hasView, has } = fieldsOf(value);
+  return typeof hasView === "boolean" && isQueryList(value) && (has === undefined || isSignature(has));
+}
+
+function isSignature(value: unknown): boolean {
+  const { bits, seed, hashes } = fieldsOf(value);
+  const areHashes = Array.isArray(hashes) && hashes.length <= MAX_HASHES && hashes.every(isCount);
+  return areHashes && isCount(seed) && isCount(bits) && bits >= CHUNK_BITS.min && bits <= CHUNK_BITS.max;
+}
+
+function isQueryList(value: unknown): boolean {
+  const { edition, queries } = fieldsOf(value);
+  if (!isCount(edition) || !Array.isArray(queries) || queries.length > MAX_FOLLOWED.queries) return false;
+  const isAsked = (query: unknown): query is Question => isCount(fieldsOf(query)["id"]) && isQuestion(query);
+  return queries.every(isAsked) && bytesOf(queries) <= MAX_FOLLOWED.bytes;
+}
+
+function isQuestion(value: unknown): value is Question {
+  const { name, argument } = fieldsOf(value);
+  return isName(name) && kindOf(argument) === "bytes";
+}

@@ -1,0 +1,349 @@
+import { AccessError, EncodingError, OverloadedError, StoppedError, TransportError } from "../../base/errors.js";
+import { judge } from "../../base/judgement.js";
+import type { CallSignal } from "../../base/ports.js";
+import { type ClaimId, MAX_CLAIMS } from "../../store/coordination/claim.js";
+import type { Attempt, Coordinator, WaitRequest } from "../../store/coordination/coordinator.js";
+import type { Desk } from "../../store/coordination/desk.js";
+import { lockOfSchedule } from "../../store/coordination/schedule-table.js";
+import { Tally } from "../../store/coordination/tally.js";
+import { reportDenial } from "../../events/denials.js";
+import { diagnoseMetrics } from "../../events/diagnosis.js";
+import { internalsOf } from "../../events/internals.js";
+import { isBarred } from "../../events/verdict.js";
+import type { Question } from "../../store/queries/question.js";
+import type { ReplicatedStore } from "../../store/store.js";
+import { ActionRate } from "./action-rate.js";
+import { Actions, tooOld } from "./actions.js";
+import { type AnswersParts, failureOf, requireQuery } from "./answers.js";
+import { USER_SHARE } from "./backlog.js";
+import { isCall } from "./calls.js";
+import { Picture } from "./picture.js";
+import {
+  type Answer,
+  type Call,
+  type Caller,
+  type Calls,
+  type Following,
+  isOnlyView,
+  versionOfCaller,
+} from "./protocol.js";
+import { type ReportError, requireSight, type Rights, viewOf } from "./rights.js";
+import { type FrameSink, type StreamLimits, Streams, tooManyStreams } from "./streams.js";
+import { Turns } from "./turns.js";
+import { Views } from "./views.js";
+import { fromWire, loginChanged, misconfigured, toWire, unavailable, type WireError } from "./wire-errors.js";
+
+export interface ServiceLimits extends StreamLimits {
+  /** The largest view of the state together with the answers of a client's queries, encoded. Default 4 MiB. */
+  readonly maxViewBytes: number;
+  /** The memory for views and answers, as far as they are no parts of the state. One user gets an eighth. Default 128 MiB. */
+  readonly maxKeptBytes: number;
+  /**
+   * The actions that one user may dispatch through this member in a minute, or at once after an idle minute. A further
+   * one gets an `OverloadedError` with `retryAfterMs`. Clients with a role don't count as a user. Default: no limit.
+   */
+  readonly maxActionsPerMinute?: number | undefined;
+}
+
+export const DEFAULT_SERVICE_LIMITS: Omit<ServiceLimits, "maxActionsPerMinute"> = {
+  maxViewBytes: 4 << 20,
+  maxKeptBytes: 128 << 20,
+  maxStreams: 10_000,
+  maxStreamsPerUser: 32,
+  maxUnreadBytes: 64 << 20,
+};
+
+export type ServedStore = Pick<ReplicatedStore<unknown, unknown>, "served" | "read">;
+
+interface ServiceParts {
+  readonly desk: Desk;
+  /** Null for the key-value service, which has only locks and schedules. */
+  readonly store: ServedStore | null;
+  readonly limits: ServiceLimits;
+  readonly onError: ReportError;
+}
+
+/** A stream as its connection controls it. */
+export interface OpenStream {
+  /** @param error what the client is told. Without it, the client has gone. */
+  end(error?: unknown): void;
+}
+
+/** What only a store has. */
+interface StateParts {
+  readonly store: ServedStore;
+  readonly actions: Actions;
+  readonly answering: AnswersParts;
+  readonly turns: Turns;
+  readonly streams: Streams;
+}
+
+const MAX_CALLS = { all: 50_000, ofUser: 1_024 };
+/** Anybody may wait for a claim that this member does not know yet, so the claims don't limit the waits. */
+const MAX_WAITS = { all: MAX_CLAIMS.all, ofUser: 2 * MAX_CLAIMS.ofUser };
+const MAX_CALL_MS = 30_000;
+const FIRST_READ_MS = 4_000;
+
+/**
+ * Serves the clients of one member. It knows nothing of HTTP, so that simulations run it too. Clients are not trusted:
+ * the service builds every command itself.
+ */
+export class StoreService {
+  readonly desk: Desk;
+  private readonly calls = new Tally(MAX_CALLS);
+  private readonly waits = new Tally(MAX_WAITS);
+  /** Like a new stream, a read is answered with a whole view. So it has the same limits. */
+  private readonly reads: Tally;
+  private readonly state: StateParts | null;
+  /** The first and the latest time at which the member was seen without a leader, without a break. */
+  private leaderless = { from: 0, to: -Infinity };
+  private isClosed = false;
+
+  constructor(private readonly parts: ServiceParts) {
+    const { desk, store, limits } = parts;
+    this.desk = desk;
+    this.reads = new Tally({ all: limits.maxStreams, ofUser: limits.maxStreamsPerUser });
+    this.state = store && this.partsOf(store);
+    desk.lifetime.add(() => this.close());
+  }
+
+  /** Never rejects. @param gone aborts when nobody waits for the answer any more. */
+  async answer(call: unknown, caller: Caller, rights: Rights, gone?: CallSignal): Promise<Answer> {
+    const { user } = rights;
+    const exceeded = this.calls.exceeded(user);
+    if (exceeded !== null)
+      return { error: unavailable(new OverloadedError("calls", MAX_CALLS[exceeded], "retry later").message) };
+    this.calls.add(user);
+    try {
+      if (!isCall(call)) throw new EncodingError("the member does not understand the call; upgrade its rxraft");
+      if (this.isClosed) throw new StoppedError("stopping");
+      if ((call.user ?? user) !== user) return { error: this.failure(loginChanged()), user };
+      return { value: await this.execute(call, caller, rights, gone), user };
+    } catch (error) {
+      if (error instanceof AccessError) reportDenial(this.desk.node.metrics, error.reason);
+      return { error: this.failure(error, isCall(call) ? call.type : "call"), user };
+    } finally {
+      this.calls.remove(user);
+    }
+  }
+
+  /** Sends the view after a linearizable read, then its changes. @throws what `toWire` knows. */
+  openStream(caller: Caller, rights: Rights, sink: FrameSink, following?: Following): OpenStream {
+    const { store, streams, answering } = this.requireState();
+    if (this.isClosed) throw new StoppedError("stopping");
+    const stream = streams.add(caller, rights.user, new Picture(answering, rights, following), sink);
+    const end = (error?: unknown): void => streams.end(stream, error === undefined ? null : this.failure(error));
+    const begin = (): void => {
+      if (!isOnlyView(following)) this.requireVersion(caller);
+      streams.begin(stream);
+    };
+    store.read({ timeoutMs: FIRST_READ_MS }).then(begin).catch(end);
+    return { end };
+  }
+
+  /** The calls of a client for one lock. @throws {AccessError} */
+  coordinatorFor(name: string, { owner }: Pick<Caller, "owner">, { user, mayLock }: Rights): Coordinator {
+    if (mayLock(name)) return this.desk.coordinatorOf({ user, owner });
+    throw new AccessError("forbidden", `this client may not take the lock ${JSON.stringify(name)}`);
+  }
+
+  /** Ends the streams and refuses new calls, so that the clients move to another member. */
+  close(): void {
+    this.isClosed = true;
+    this.state?.streams.endAll("the member is stopping");
+  }
+
+  /** Returns what a client is told of an error. */
+  failure(error: unknown, subject = "stream"): WireError {
+    const known = toWire(error);
+    if (known === null) this.parts.onError(error, subject);
+    return known ?? unavailable("the member has failed to answer; its log has the reason");
+  }
+
+  private partsOf(store: ServedStore): StateParts {
+    const { desk, limits, onError } = this.parts;
+    const views = new Views(store.served, limits.maxViewBytes);
+    const kept = new Tally({ all: limits.maxKeptBytes, ofUser: USER_SHARE * limits.maxKeptBytes });
+    const answering = { runner: store.served.queries, views, kept, limits, onError, clock: desk.clock };
+    const turns = new Turns(desk.clock);
+    const streams = new Streams({
+      runId: desk.node.metrics.value.runId,
+      clock: desk.clock,
+      shown: store.served.shown,
+      views,
+      turns,
+      list: desk.streams,
+      limits,
+      problem: () => this.problem(),
+      failureOf: (error) => this.viewFailure(error),
+    });
+    const { maxActionsPerMinute } = limits;
+    const rate = maxActionsPerMinute === undefined ? null : new ActionRate(maxActionsPerMinute, desk.clock);
+    return { store, actions: new Actions(desk, store.served, rate, onError), answering, turns, streams };
+  }
+
+  private async execute(call: Call, caller: Caller, rights: Rights, gone?: CallSignal): Promise<Calls[keyof Calls][1]> {
+    const attempt = { timeoutMs: Math.min(call.timeoutMs, MAX_CALL_MS), signal: undefined };
+    switch (call.type) {
+      case "hello":
+        if (call.needsLeader !== true) return null;
+        this.requireLeader();
+        await this.state?.store.read({ timeoutMs: attempt.timeoutMs }); // the leader may have lost its majority
+        return null;
+      case "claim":
+        return this.coordinatorFor(call.name, caller, rights).claim(call, attempt);
+      case "wait":
+        return this.wait(call, caller, rights, { ...attempt, signal: gone });
+      case "release":
+        await this.coordinatorFor(call.name, caller, this.toRelease(call, rights)).release(call, attempt);
+        return null;
+      case "schedule":
+        return this.coordinatorFor(lockOfSchedule(call.step.name), caller, rights).schedule(call, attempt);
+      case "open":
+        return this.requireState().actions.open(call, rights, this.desk.limitsOf("openSession", attempt));
+      case "stay":
+        return this.requireState().actions.stay(call, rights, this.desk.limitsOf("keepAlive", attempt));
+      case "close":
+        return this.requireState().actions.close(call, rights, this.desk.limitsOf("close", attempt));
+      case "dispatch": {
+        const { actions, streams } = this.requireState();
+        const result = await actions.dispatch(call, rights, this.desk.limitsOf("dispatch", attempt));
+        if (result.type === "applied" || result.type === "forgotten") streams.flush(caller, rights.user);
+        return result;
+      }
+      case "read":
+        if (!isOnlyView(call.following)) this.requireVersion(caller);
+        return this.read(call, rights, attempt);
+      case "query":
+        this.requireVersion(caller);
+        return this.query(call, rights, attempt);
+      case "follow": {
+        const { streams } = this.requireState();
+        requireSight(rights);
+        this.requireVersion(caller);
+        if (streams.find(caller, rights.user, call.stream) === undefined) return false;
+        return this.afterRead(rights.user, attempt, () => streams.follow(caller, rights, call));
+      }
+      case "renew": {
+        const isRenewed = this.requireState().streams.renew(caller, rights, call.stream); // also takes away what the client has lost
+        requireSight(rights);
+        return isRenewed;
+      }
+    }
+  }
+
+  private wait(request: WaitRequest, caller: Caller, rights: Rights, attempt: Attempt): Promise<number | null> {
+    const coordinator = this.coordinatorFor(request.name, caller, rights);
+    this.requireLeader();
+    const exceeded = this.waits.exceeded(rights.user);
+    if (exceeded !== null) throw new OverloadedError("waits for locks", MAX_WAITS[exceeded], "retry later");
+    this.waits.add(rights.user);
+    return coordinator.wait(request, attempt).finally(() => this.waits.remove(rights.user));
+  }
+
+  /**
+   * The right to a lock may have been taken away since its claim was made. Its user may still end that claim. All roles
+   * share the user "", so that proves nothing.
+   */
+  private toRelease(claim: ClaimId, rights: Rights): Rights {
+    const isOwn = rights.user !== "" && this.desk.tables.locks.find(claim)?.user === rights.user;
+    return isOwn ? { ...rights, mayLock: () => true } : rights;
+  }
+
+  private read({ known, following }: Calls["read"][0], rights: Rights, attempt: Attempt): Promise<Uint8Array | null> {
+    const { answering } = this.requireState();
+    if (following?.hasView !== false) viewOf(rights, "use a query in place of `state` and `read()`");
+    const picture = new Picture(answering, rights, following);
+    return this.afterRead(rights.user, attempt, () => {
+      if (answering.views.currentIndex === known) return null;
+      try {
+        return picture.update().frame;
+      } catch (error) {
+        throw fromWire(this.viewFailure(error));
+      } finally {
+        picture.close();
+      }
+    });
+  }
+
+  private query(question: Question, rights: Rights, attempt: Attempt): Promise<Uint8Array> {
+    const { answering } = this.requireState();
+    const { runner, views } = answering;
+    requireQuery(question, rights, runner);
+    return this.afterRead(rights.user, attempt, () => {
+      try {
+        return views.update(() => runner.run(question, rights.user)).frame;
+      } catch (error) {
+        throw failureOf(question.name, error, answering);
+      }
+    });
+  }
+
+  /** Runs `work` after a linearizable read, in the user's turn. */
+  private async afterRead<T>(user: string, { timeoutMs }: Attempt, work: () => T): Promise<T> {
+    const { store, turns, answering, streams } = this.requireState();
+    const exceeded = this.reads.exceeded(user);
+    if (exceeded !== null) throw tooManyStreams(exceeded, this.parts.limits);
+    this.reads.add(user);
+    const limits = this.desk.limitsOf("read", { timeoutMs, signal: undefined });
+    try {
+      await store.read({ timeoutMs });
+      return await turns.result(user, limits, work);
+    } finally {
+      this.reads.remove(user);
+      if (streams.isEmpty) answering.views.forget(); // otherwise the streams do that
+    }
+  }
+
+  /** A view that fails on one member fails on all, so the client must not try again. */
+  private viewFailure(error: unknown): WireError {
+    if (judge(error) === "again") return this.failure(error);
+    this.parts.onError(error, "view");
+    const own =
+      error instanceof EncodingError
+        ? error
+        : new EncodingError("the view has failed; the member's log has the reason");
+    return toWire(own) as WireError; // every EncodingError has a form for the wire
+  }
+
+  /** A member that is cut off doesn't know how old its state is. Its clients should try another one. */
+  private problem(): string | null {
+    const { metrics } = this.desk.node;
+    const { leaderId, isOutdated, unfitReason } = metrics.value;
+    if (isOutdated) return "the member needs a newer version of the application";
+    if (isBarred(metrics.value)) return "the member's state differs from the majority's";
+    if (unfitReason === "damaged") return "the member's database is damaged";
+    if (leaderId !== null) {
+      this.leaderless.to = -Infinity;
+      return null;
+    }
+    const now = this.desk.clock.now();
+    this.leaderless = { from: now - this.leaderless.to < 1_000 ? this.leaderless.from : now, to: now };
+    const limitMs = 3 * (internalsOf(metrics)?.restart().electionTimeoutMaxMs ?? 1_000);
+    return now - this.leaderless.from >= limitMs ? diagnoseMetrics(metrics.value) : null;
+  }
+
+  /** A member that is cut off would never hear that a claim has got its lock. */
+  private requireLeader(): void {
+    const { value: metrics } = this.desk.node.metrics;
+    if (metrics.leaderId === null || metrics.isOutdated) throw new TransportError(diagnoseMetrics(metrics));
+  }
+
+  /**
+   * A newer client may expect another shape of the answers. A rollout ends that trouble, and a balancer may lead the next
+   * attempt to an upgraded member, so the client gets an error that passes. Without queries it gets the view, because
+   * programs for 0.1.0 may rely on that.
+   */
+  private requireVersion(caller: Caller): void {
+    const version = this.requireState().store.served.answersVersion();
+    const needed = versionOfCaller(caller);
+    if (needed > version) throw new TransportError(tooOld(version, needed).message);
+  }
+
+  private requireState(): StateParts {
+    if (this.state !== null) return this.state;
+    throw misconfigured(
+      "the key-value service has locks and schedules, but no state and no actions; connect with `state: false`",
+    );
+  }
+}

@@ -1,0 +1,141 @@
+import { CommandTooLargeError, EncodingError } from "../../base/errors.js";
+import { deltaOf, type Signature } from "../../base/codec/delta.js";
+import { encodeCommand, viewCodec } from "../../base/codec/index.js";
+import type { LogIndex } from "../../core/entry.js";
+import { synchronous } from "../../store/reducer/checked-state.js";
+import type { Served } from "../../store/store.js";
+import { type KnownChanges, patchBetween } from "../../base/codec/patch.js";
+import type { Frame } from "./protocol.js";
+import type { Rights } from "./rights.js";
+
+/** A view that a client has been sent. */
+export interface SentView {
+  readonly value: unknown;
+  /** The encoded view has at most this length. */
+  readonly maxBytes: number;
+}
+
+/** Brings a client up to date. */
+export interface Update extends SentView {
+  readonly index: LogIndex;
+  readonly frame: Uint8Array;
+  readonly isEmpty: boolean;
+}
+
+type View = NonNullable<Rights["view"]>;
+
+const NOTHING: SentView = { value: Symbol("no view yet"), maxBytes: 0 };
+/** The frames that are kept for other clients have about this many times `maxViewBytes`. */
+const KEPT_VIEWS = 4;
+
+/** A view or an answer has more than `maxViewBytes`. */
+export class TooLargeError extends EncodingError {}
+
+/** Encodes the views of the current state, and the answers of queries. Clients with the same view and the same previous view share the bytes. */
+export class Views {
+  private readonly codec = viewCodec<unknown>();
+  private index: LogIndex = -1;
+  private values = new Map<View | string, { readonly value: unknown }>();
+  private known: KnownChanges = new Map();
+  /** By the new value, then by the previous one. */
+  private updates = new Map<unknown, Map<unknown, Update>>();
+  private keptBytes = 0;
+
+  constructor(
+    private readonly served: Pick<Served<unknown, unknown>, "shown" | "isMutable">,
+    private readonly maxViewBytes: number,
+  ) {}
+
+  /**
+   * @param key is the same for views that return the same.
+   * @throws {EncodingError} if the view is too large or not plain data. Also throws the exception of `view`.
+   */
+  update(view: View, previous: SentView = NOTHING, key: View | string = view): Update {
+    const { state, index } = this.served.shown.value;
+    if (index !== this.index || this.keptBytes > KEPT_VIEWS * this.maxViewBytes) this.forget(index);
+    const { value } = this.values.get(key) ?? { value: this.compute(view, state) };
+    const update = this.updateTo(value, previous);
+    this.values.set(key, { value }); // only now, because `keptBytes` has no value that was too large
+    return update;
+  }
+
+  get currentIndex(): LogIndex {
+    return this.served.shown.value.index;
+  }
+
+  /** Encodes a frame whose parts have met the limit. */
+  encodeFrame(frame: Frame): Uint8Array {
+    return this.codec.encode(frame);
+  }
+
+  /** Leaves out of a `view` frame of the current index what the client has already. */
+  shorten(frame: Uint8Array, has: Signature): Uint8Array {
+    const { index } = this;
+    // The view is the frame's last field, and null takes one byte. This saves encoding the view a second time.
+    const headBytes = this.encodeFrame({ type: "view", index, view: null }).length - 1;
+    const shortened = this.encodeFrame({ type: "delta", index, delta: deltaOf(frame.subarray(headBytes), has) });
+    return shortened.length < frame.length ? shortened : frame;
+  }
+
+  /** Drops the shared bytes. Without this call, they pile up while the state stays the same. */
+  forget(index = this.index): void {
+    this.index = index;
+    this.values = new Map();
+    this.known = new Map();
+    this.updates = new Map();
+    this.keptBytes = 0;
+  }
+
+  private updateTo(value: unknown, previous: SentView): Update {
+    const known = this.updates.get(value)?.get(previous.value);
+    if (known !== undefined) return known;
+    const update = this.encodeUpdate(value, previous);
+    this.updates.set(value, (this.updates.get(value) ?? new Map<unknown, Update>()).set(previous.value, update));
+    this.keptBytes += Math.max(update.frame.length, Object.isFrozen(value) ? 0 : update.maxBytes);
+    return update;
+  }
+
+  /** A state that can change in place must be copied, or the next comparison would find no change. */
+  private compute(view: View, state: unknown): unknown {
+    const value = synchronous(view(state), "a grant's `view`");
+    return this.served.isMutable ? this.codec.decode(this.encode(value)) : value;
+  }
+
+  private encodeUpdate(value: unknown, previous: SentView): Update {
+    const { index } = this;
+    if (previous === NOTHING) {
+      const frame = this.encode({ type: "view", index, view: value } satisfies Frame);
+      return { index, value, frame, maxBytes: frame.length, isEmpty: false };
+    }
+    const patch = patchBetween(previous.value, value, this.known);
+    const frame = this.tryEncode({ type: "patch", index, patch });
+    if (frame === null) return this.updateTo(value, NOTHING);
+    const maxBytes = previous.maxBytes + (patch.length === 0 ? 0 : frame.length);
+    const update = { index, value, frame, maxBytes, isEmpty: patch.length === 0 };
+    if (update.isEmpty || (maxBytes <= this.maxViewBytes && frame.length < previous.maxBytes / 2)) return update;
+    // The view may be smaller than its patch, or may have outgrown its limit. Only encoding it can tell.
+    const whole = this.updateTo(value, NOTHING);
+    return whole.frame.length < frame.length ? whole : { ...update, maxBytes: whole.maxBytes };
+  }
+
+  /** If a patch can't be encoded, the whole view may still fit, or gives the better error. */
+  private tryEncode(frame: Frame): Uint8Array | null {
+    try {
+      return this.encode(frame);
+    } catch (error) {
+      if (error instanceof EncodingError) return null;
+      throw error;
+    }
+  }
+
+  private encode(value: unknown): Uint8Array {
+    try {
+      return encodeCommand(this.codec, value, this.maxViewBytes);
+    } catch (error) {
+      if (!(error instanceof CommandTooLargeError)) throw error;
+      throw new TooLargeError(
+        `the view has more than ${this.maxViewBytes} bytes; give the user a smaller \`view\`, or raise limits.maxViewBytes`,
+      );
+    }
+  }
+}

@@ -1,0 +1,213 @@
+import { catchError, defer, map, Observable, of, switchMap, take, throwError, timeout } from "rxjs";
+import type { NodeId } from "../../core/entry.js";
+import type { StreamItem } from "../../events/buffer.js";
+import type { RaftMetrics } from "../../events/metrics.js";
+import { addressedTo, Balancers, olderNodeBehind, WrongNodeError } from "./balancers.js";
+import { historyIn, type Identity } from "./identity.js";
+import { Refusal } from "./refusal.js";
+import { MAX_MESSAGE_CHARACTERS, SseParser } from "./sse-parser.js";
+
+/** The response to `GET /discovery.json`. */
+export interface Discovery extends Identity {
+  readonly node: NodeId;
+  readonly access: "read" | "write" | "admin";
+  readonly wallTime: number;
+  /** The number of the node's last event. */
+  readonly seq: number;
+  readonly term: number;
+  readonly leader: NodeId | null;
+  readonly membershipIndex: number;
+  /** The URL of each member; null if the member has no valid HTTP address. */
+  readonly members: Readonly<Record<NodeId, string | null>>;
+  /** Present if the client may see the node's transitions. The node has all of them after this index. */
+  readonly transitionsAfter?: number;
+}
+
+/** The items that have arrived together; may be empty. A later stream can resume after `id`. */
+export interface Batch {
+  readonly items: readonly StreamItem[];
+  readonly id: string;
+}
+
+/** A node that sends nothing for this long counts as disconnected. */
+export const SILENCE_MS = 5000;
+const COMMAND_TIMEOUT_MS = 60_000;
+
+export interface NodeClientOptions {
+  /** The node that the requests are meant for. Default: whichever answers. */
+  readonly node?: NodeId | undefined;
+  readonly balancers?: Balancers;
+  /** Called for each request. */
+  readonly token?: () => string | null | Promise<string>;
+  /** Default: the global `fetch`. */
+  readonly fetch?: (url: string, call: Call & { readonly signal: AbortSignal }) => Promise<Response>;
+}
+
+interface Call {
+  readonly method?: string;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: string;
+}
+
+/** Sends requests to the `opsHandler` of one node. Unsubscribing aborts a request. */
+export class NodeClient {
+  constructor(
+    readonly url: string,
+    private readonly options: NodeClientOptions = {},
+  ) {}
+
+  discover(): Observable<Discovery> {
+    return this.#json("/discovery.json", {}, SILENCE_MS).pipe(
+      map((body) => {
+        if (isDiscovery(body)) return body;
+        throw new Error(`the server at ${this.url} is not an rxraft node`);
+      }),
+      // Earlier releases name their history only in the metrics.
+      switchMap((discovery) =>
+        discovery.history !== undefined
+          ? of(discovery)
+          : this.get("/metrics.json").pipe(map((body) => ({ ...discovery, history: historyIn(body as RaftMetrics) }))),
+      ),
+    );
+  }
+
+  get(path: string): Observable<unknown> {
+    return this.#json(path, {}, SILENCE_MS);
+  }
+
+  post(path: string, body: object): Observable<unknown> {
+    const call = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) };
+    return this.#json(path, call, COMMAND_TIMEOUT_MS);
+  }
+
+  /**
+   * Emits the items of `GET /events?<query>` after `lastEventId`, and fails when the stream ends. Uses `fetch`, because
+   * `EventSource` can't send a token.
+   */
+  events(query: string, lastEventId: string): Observable<Batch> {
+    const headers = { Accept: "text/event-stream", ...(lastEventId !== "" && { "Last-Event-ID": lastEventId }) };
+    return this.#send(`/events?${query}`, { headers }).pipe(
+      switchMap((response) => this.#batchesOf(response, new SseParser(lastEventId))),
+    );
+  }
+
+  async *#batchesOf(response: Response, parser: SseParser): AsyncGenerator<Batch> {
+    for await (const text of this.#textOf(response)) {
+      const items = parser.push(text).map(({ data }) => JSON.parse(data) as StreamItem);
+      yield { items, id: parser.lastEventId };
+    }
+    throw new Error(`${this.url} has ended its event stream`);
+  }
+
+  #json(path: string, call: Call, timeoutMs: number): Observable<unknown> {
+    const silence = (): Error => new Error(`${this.url} did not answer within ${timeoutMs / 1000} s`);
+    return this.#send(path, call).pipe(
+      switchMap((response) => this.#jsonOf(response)),
+      timeout({ first: timeoutMs, with: () => throwError(silence) }),
+      take(1),
+    );
+  }
+
+  /** A node of an earlier release can't check a name. It gets reads without one, because their answers name the sender. */
+  #send(path: string, call: Call): Observable<Response> {
+    const { node, balancers = new Balancers() } = this.options;
+    if (node === undefined) return this.#sendOnce(path, call);
+    return balancers
+      .reach(this.url, () => this.#sendOnce(addressedTo(node, path), call))
+      .pipe(
+        catchError((error: unknown) => {
+          if (!(error instanceof BadParameter)) throw error;
+          if (call.method === "POST" && balancers.has(this.url))
+            throw new Refusal(olderNodeBehind(this.url, node), 400);
+          return this.#sendOnce(path, call);
+        }),
+      );
+  }
+
+  /**
+   * Emits a successful response. Does not complete, because completing would abort the request before the caller has
+   * read the body. The request is aborted when the caller unsubscribes.
+   */
+  #sendOnce(path: string, call: Call): Observable<Response> {
+    return new Observable((subscriber) => {
+      const request = new AbortController();
+      defer(() => this.#fetch(path, call, request.signal)).subscribe({
+        next: (response) => subscriber.next(response),
+        error: (error: unknown) => subscriber.error(error instanceof Error ? error : new Error(String(error))),
+      });
+      return () => request.abort();
+    });
+  }
+
+  async #fetch(path: string, call: Call, signal: AbortSignal): Promise<Response> {
+    const token = (await this.options.token?.()) ?? null;
+    const headers = { ...call.headers, ...(token !== null && { Authorization: `Bearer ${token}` }) };
+    const request = { ...call, headers, signal, credentials: "include", redirect: "error" } as const;
+    const response = await (this.options.fetch ?? fetch)(this.url + path, request).catch((cause: unknown) => {
+      // Node.js names the reason in a further `cause`. Browsers don't tell a script why a request has failed.
+      const { message = "", code = "" } = ((cause as Error).cause ?? {}) as { message?: string; code?: string };
+      const reason = message || code;
+      throw new Error(reason ? `can't reach ${this.url} (${reason})` : `this browser can't reach ${this.url}`, {
+        cause,
+      });
+    });
+    if (response.ok) return response;
+    const body = (await this.#jsonOf(response).catch(() => null)) as ErrorBody;
+    throw errorOf(this.url + path, call, response.status, body);
+  }
+
+  /** @throws {Error} if the body is not JSON, or is too long. */
+  async #jsonOf(response: Response): Promise<unknown> {
+    let body = "";
+    for await (const text of this.#textOf(response))
+      if ((body += text).length > MAX_MESSAGE_CHARACTERS)
+        throw new Refusal(`the answer of ${this.url} has more than ${MAX_MESSAGE_CHARACTERS >> 20} MiB`, 413);
+    try {
+      return JSON.parse(body);
+    } catch (cause) {
+      throw new Error(`the server at ${this.url} is not an rxraft node`, { cause });
+    }
+  }
+
+  /** Uses a reader, because Safari can't iterate over a stream. */
+  async *#textOf({ body }: Response): AsyncGenerator<string> {
+    const reader = body?.getReader();
+    const decoder = new TextDecoder();
+    for (;;) {
+      const chunk = await reader?.read().catch((cause: unknown) => {
+        throw new Error(`the connection to ${this.url} was lost`, { cause });
+      });
+      if (chunk === undefined || chunk.done) return;
+      yield decoder.decode(chunk.value as Uint8Array, { stream: true });
+    }
+  }
+}
+
+function isDiscovery(body: unknown): body is Discovery {
+  const { node, wallTime, members } = (body ?? {}) as Partial<Discovery>;
+  if (typeof node !== "string" || typeof wallTime !== "number" || !members) return false;
+  return Object.values(members).every((url) => url === null || /^https?:\/\//.test(url));
+}
+
+/** The response may come from a proxy, so its body may have any form. */
+type ErrorBody = {
+  readonly error?: {
+    readonly code?: string;
+    readonly message?: string;
+    readonly node?: NodeId;
+    readonly leader?: { readonly id: NodeId } | null;
+  };
+} | null;
+
+class BadParameter extends Refusal {}
+
+function errorOf(url: string, { method = "GET" }: Call, status: number, body: ErrorBody): Error {
+  const message = body?.error?.message ?? `${url} answered with status ${status}`;
+  const { code, node = null } = body?.error ?? {};
+  const isFromProxy = status > 500 && body?.error?.message === undefined;
+  if (code === "wrong_node" || (isFromProxy && method === "GET")) return new WrongNodeError(message, node);
+  if (code === "bad_parameter") return new BadParameter(message, status);
+  // The node may have acted before it failed, or before a proxy gave up.
+  const isOutcomeUnknown = status === 500 || isFromProxy;
+  return isOutcomeUnknown ? new Error(message) : new Refusal(message, status, body?.error?.leader?.id);
+}

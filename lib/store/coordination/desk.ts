@@ -1,0 +1,292 @@
+import { type Observable, Subscription } from "rxjs";
+import { type Applied, type CallOptions, listen } from "../../base/call.js";
+import {
+  ConfigError,
+  EncodingError,
+  messageOf,
+  OverloadedError,
+  ProposalRejectedError,
+  StoppedError,
+} from "../../base/errors.js";
+import { type Limits, limitsOf } from "../../base/limits.js";
+import { type Clock, systemClock } from "../../base/ports.js";
+import { within } from "../../base/waits.js";
+import type { LogIndex } from "../../core/entry.js";
+import { diagnoseMetrics } from "../../events/diagnosis.js";
+import { internalsOf } from "../../events/internals.js";
+import type { LiveValue, ObservableValue, RaftMetrics, ServerMetrics } from "../../events/metrics.js";
+import { type ClaimState, MAX_CLAIMS } from "./claim.js";
+import type { Attempt, ClientWills, Coordinator, SessionResults, WaitRequest } from "./coordinator.js";
+import { Countdown, type CountdownRule, type Lapsing } from "./countdown.js";
+import { COORDINATION_FORMAT, type CoordinationFormat, TIDY_FORMAT } from "./fields.js";
+import { Gatherer, type GathererParts, MERGE_MS } from "./gatherer.js";
+import { HistoryWait } from "./history-wait.js";
+import type { Journal } from "./journal.js";
+import type { Claim, Claimant, LockStep } from "./lock-table.js";
+import { OpenStreams } from "./open-streams.js";
+import { watchOverdueSlots } from "./overdue-slots.js";
+import { recordStep } from "./schedule-calls.js";
+import type { CoordinationCommand, CoordinationResult, CoordinationTables } from "./tables.js";
+
+/** A node whose state machine applies `CoordinationCommand`s. */
+export interface DeskNode {
+  readonly metrics: LiveValue<RaftMetrics>;
+  readonly serverMetrics: Observable<ServerMetrics>;
+  propose(command: never, options?: CallOptions): Promise<Applied<unknown>>;
+}
+
+/** A state machine that has locks and schedules. */
+export interface CoordinatedMachine {
+  /** A restore may replace the object. */
+  readonly coordination: CoordinationTables;
+  /** Emits after a batch that has changed the locks, and after a restore. */
+  readonly locksChanged: Observable<void>;
+  readonly journal: Journal;
+  /** Missing without sessions. */
+  readonly results?: SessionResults;
+}
+
+const DESK = Symbol.for("rxraft.desk");
+const TICK_MS = 100;
+/** The time limit of an entry. Each of its callers has a limit of its own, too. */
+const ENTRY_MS = 5_000;
+const MAX_WAITS = 2 * MAX_CLAIMS.all;
+
+/** Returns the desk of the node that has these metrics; undefined if its state machine has no locks. */
+export function deskOf(metrics: Observable<unknown>): Desk | undefined {
+  return (metrics as { readonly [DESK]?: Desk })[DESK];
+}
+
+/** @throws {ConfigError} if the node has no desk. */
+export function requireDesk(metrics: ObservableValue<RaftMetrics>): Desk {
+  const desk = deskOf(metrics);
+  if (desk !== undefined) return desk;
+  const allowed = "a node whose state machine was created with withSessions; a wrapper must pass on its `notices`";
+  throw new ConfigError([{ option: "node", value: metrics.value.nodeId, allowed }]);
+}
+
+/**
+ * Serves the locks and schedules on one member, for its own callers and for its clients. It proposes their requests,
+ * tells waiting claims of their turn, and ends what has lapsed. It lives as long as its node.
+ */
+export class Desk {
+  readonly clock: Clock;
+  /** Closes when the node ends. */
+  readonly lifetime = new Subscription();
+  /** For each schedule that runs on this member: returns its first slot after a time. */
+  readonly plans = new Map<string, (after: number) => number>();
+  readonly streams: OpenStreams;
+  /** Null unless the node runs a store. */
+  wills: ClientWills | null = null;
+  /** Says why the store takes no calls, although its node does; null if it takes them. Anybody may read the text. */
+  unreadyReason = (): string | null => null;
+  private readonly entries: Gatherer<LockStep, ClaimState>;
+  private readonly historyWait: HistoryWait;
+  /** The callers of `wait`, by the name of the lock and the id of the claim. */
+  private readonly waits = new Map<string, Map<string, () => void>>();
+  private waitCount = 0;
+  private readonly countdowns: Pick<Countdown<Lapsing>, "isAllRenewedAfter">[] = [];
+  private readonly report: ((error: unknown) => void) | undefined;
+
+  constructor(
+    readonly node: DeskNode,
+    private readonly machine: CoordinatedMachine,
+    /** True if the application's own wrapper or codec sees the commands. It must meet none that it hasn't asked for. */
+    readonly isWrapped = false,
+  ) {
+    const internals = internalsOf(node.metrics);
+    Object.defineProperty(node.metrics, DESK, { value: this });
+    this.clock = internals?.clock ?? systemClock;
+    this.report = internals?.failures.ofListener();
+    this.entries = this.gatherer({
+      resource: "calls for locks",
+      bytesOf,
+      propose: (steps) => this.proposeSteps(steps),
+    });
+    this.historyWait = new HistoryWait(node.metrics, () => this.tables.locks, this.clock);
+    this.lifetime.add(this.historyWait.subscription);
+    const end = (): void => this.lifetime.unsubscribe();
+    internals?.ended?.subscribe({ error: end, complete: end });
+    this.lifetime.add(machine.locksChanged.subscribe(() => this.tellHolders()));
+    this.lifetime.add(() => this.endWaits());
+    const stream = internals?.stream;
+    this.streams = new OpenStreams(stream?.outbox);
+    this.lifetime.add(stream && machine.journal.publishIn(stream, this.plans));
+    this.lifetime.add(stream && watchOverdueSlots(this, stream, machine.journal.catchUp));
+    this.countDown<Claim>(machine.locksChanged, {
+      maxTickMs: TICK_MS,
+      items: () => this.historyWait.lapsing(),
+      expire: (due) => this.expire(due),
+    });
+  }
+
+  /** The tables as this member has applied them. */
+  get tables(): CoordinationTables {
+    return this.machine.coordination;
+  }
+
+  /** `tables` include the entries up to this one, and no later one. */
+  get index(): LogIndex {
+    return Math.max(this.node.metrics.value.applied.index, this.machine.journal.lastIndex);
+  }
+
+  get results(): SessionResults | undefined {
+    return this.machine.results;
+  }
+
+  /** See `Journal.untold`. */
+  get untold(): Journal["untold"] {
+    return this.machine.journal.untold;
+  }
+
+  /** The format of the next entry for the tables. */
+  get format(): CoordinationFormat {
+    return this.agreedFormat >= TIDY_FORMAT ? TIDY_FORMAT : COORDINATION_FORMAT;
+  }
+
+  /** Ends the items of `rule` after their TTL. @param changes emits when an item may have been added. */
+  countDown<T extends Lapsing>(changes: Observable<unknown>, rule: CountdownRule<T>): Countdown<T> {
+    const countdown = new Countdown(rule, this.node.metrics.getValue, this.clock, (cause) => this.reportRefusal(cause));
+    this.lifetime.add(changes.subscribe(() => countdown.wake()));
+    this.lifetime.add(() => countdown.stop());
+    this.countdowns.push(countdown);
+    return countdown;
+  }
+
+  /** True if each claim, will and session has been made or renewed after the entry at `index`. */
+  isAllRenewedAfter(index: LogIndex): boolean {
+    return this.countdowns.every((countdown) => countdown.isAllRenewedAfter(index));
+  }
+
+  /** Merges steps into entries that this node can take. */
+  gatherer<Step, Answer>(rule: Omit<GathererParts<Step, Answer>, "clock" | "maxCommandBytes">): Gatherer<Step, Answer> {
+    const maxCommandBytes = internalsOf(this.node.metrics)?.encoded?.maxCommandBytes ?? Infinity;
+    const gatherer = new Gatherer({ ...rule, clock: this.clock, maxCommandBytes });
+    this.lifetime.add(() => gatherer.finish());
+    return gatherer;
+  }
+
+  /** Takes the exception that the application's own code has thrown at a command which nobody waits for. */
+  reportRefusal(cause: unknown): void {
+    const message = `nothing can expire, because commandCodec or prepare refuses a command of withSessions (${messageOf(cause)}); pass unknown commands on, or use sessionCodec`;
+    this.report?.(new EncodingError(message, { cause }));
+  }
+
+  /** The calls of one claimant. Their requests must be valid. */
+  coordinatorOf({ user, owner }: Claimant): Coordinator {
+    return {
+      claim: ({ name, id, ttlMs, token, isTry, slowMs = Infinity }, { timeoutMs, signal, whenSlow }) => {
+        const { metrics } = this.node;
+        whenSlow?.(() => diagnoseMetrics(metrics.value));
+        const canPropose = metrics.value.leaderId !== null && this.agreedFormat >= COORDINATION_FORMAT;
+        const attempt = { timeoutMs: canPropose ? timeoutMs : Math.max(1, Math.min(timeoutMs, slowMs)), signal };
+        const kind = token !== undefined ? { token } : isTry === true ? { isTry } : {};
+        const isRenewal = token !== undefined || this.tables.locks.find({ name, id }) !== undefined;
+        return this.take({ type: "claim", name, id, user, owner, ttlMs, ...kind }, !isRenewal, attempt);
+      },
+      wait: (request, attempt) => this.wait(request, user, attempt),
+      release: async ({ name, id, isInDoubt }, attempt) => {
+        await this.take({ type: "release", name, id, user, ...(isInDoubt === true && { isInDoubt }) }, true, attempt);
+      },
+      schedule: (request, attempt) => recordStep(this, request, user, this.limitsOf("schedule", attempt)),
+    };
+  }
+
+  /** Waits until every member can apply the commands of locks, keys and clients. Returns null if they can already. */
+  whenReady(limits: Limits): Promise<unknown> | null {
+    return internalsOf(this.node.metrics)?.whenFormat?.(COORDINATION_FORMAT, limits) ?? null;
+  }
+
+  /** Proposes a command of `COORDINATION_FORMAT`, once the cluster has agreed on that format. */
+  async propose<R>(command: object, limits: Limits): Promise<Applied<R>> {
+    const agreeing = this.whenReady(limits);
+    if (agreeing !== null) await agreeing;
+    const { deadline, signal } = limits;
+    const options = { timeoutMs: Math.max(1, Math.round(deadline - this.clock.now())), traceparent: null };
+    return this.node.propose(command as never, signal ? { ...options, signal } : options) as Promise<Applied<R>>;
+  }
+
+  /** Like `propose`, for a command of the tables. */
+  async apply<C extends CoordinationCommand>(
+    command: C,
+    limits: Limits,
+  ): Promise<Extract<CoordinationResult, { type: C["type"] }>> {
+    const { value } = await this.propose<CoordinationResult | undefined>(command, limits);
+    if (value?.type === command.type) return value as Extract<CoordinationResult, { type: C["type"] }>;
+    const allowed = "a state machine that passes the commands and results of withSessions on unchanged";
+    throw new ConfigError([{ option: "stateMachine", value: this.machine, allowed }]);
+  }
+
+  limitsOf(operation: Limits["operation"], { timeoutMs, signal }: Attempt): Limits {
+    return limitsOf(operation, signal === undefined ? {} : { signal }, timeoutMs, this.clock);
+  }
+
+  private get agreedFormat(): number {
+    return this.node.metrics.value.versions?.agreed.format ?? 0;
+  }
+
+  private async take(step: LockStep, isUrgent: boolean, attempt: Attempt): Promise<ClaimState> {
+    const limits = this.limitsOf(step.type === "release" ? "release" : "lock", attempt);
+    // A caller whose claim has failed for lack of the format releases it. That must not raise the format afterwards.
+    // A restored cluster has claims before it has the format.
+    if (step.type === "release" && this.agreedFormat < COORDINATION_FORMAT && !this.tables.locks.find(step))
+      throw new ProposalRejectedError("this member knows of no locks yet");
+    const agreeing = this.whenReady(limits);
+    if (agreeing !== null) await agreeing;
+    if (this.lifetime.closed) throw new StoppedError(this.node.metrics.value.runningState);
+    return within(this.enter(step, isUrgent), limits, this.clock, () => diagnoseMetrics(this.node.metrics.value));
+  }
+
+  private enter(step: LockStep, isUrgent: boolean): Promise<ClaimState> {
+    return this.entries.add([...this.historyWait.stepsBefore(step), step], isUrgent ? 0 : MERGE_MS);
+  }
+
+  private async proposeSteps(steps: readonly LockStep[]): Promise<readonly ClaimState[]> {
+    const limits = limitsOf("lock", {}, ENTRY_MS, this.clock);
+    return (await this.apply({ type: "locks", format: this.format, steps }, limits)).states;
+  }
+
+  private expire(due: readonly Claim[]): Promise<unknown> {
+    const ending = due.filter((claim) => !this.historyWait.keeps(claim));
+    return Promise.all(ending.map(({ name, id, index }) => this.enter({ type: "expire", name, id, index }, true)));
+  }
+
+  private wait({ name, id, index, waitMs }: WaitRequest, user: string, { signal }: Attempt): Promise<number | null> {
+    const token = (): number | null => {
+      const claim = this.tables.locks.find({ name, id });
+      return claim?.user === user && claim.index >= index ? claim.token : null;
+    };
+    this.waits.get(name)?.get(id)?.(); // an earlier wait has lost its caller
+    if (token() !== null || waitMs <= 0 || signal?.aborted === true) return Promise.resolve(token());
+    if (this.lifetime.closed) return Promise.reject(new StoppedError(this.node.metrics.value.runningState));
+    if (this.waitCount >= MAX_WAITS) return Promise.reject(new OverloadedError("waits", MAX_WAITS, "retry later"));
+    return new Promise((resolve) => {
+      const waits = this.waits.get(name) ?? new Map<string, () => void>();
+      const answer = (): void => {
+        cancelTimer();
+        stopListening();
+        waits.delete(id);
+        this.waitCount -= 1;
+        if (waits.size === 0) this.waits.delete(name);
+        resolve(token());
+      };
+      const cancelTimer = this.clock.schedule(waitMs, answer);
+      const stopListening = listen(signal, answer);
+      this.waits.set(name, waits.set(id, answer));
+      this.waitCount += 1;
+    });
+  }
+
+  private tellHolders(): void {
+    for (const [name, waits] of this.waits) waits.get(this.tables.locks.holderOf(name)?.id ?? "")?.();
+  }
+
+  private endWaits(): void {
+    for (const waits of this.waits.values()) for (const answer of waits.values()) answer();
+  }
+}
+
+function bytesOf(step: LockStep): number {
+  const { user = "", owner = "" } = step as { readonly user?: string; readonly owner?: string };
+  return 128 + step.id.length + 3 * (step.name.length + user.length + owner.length);
+}

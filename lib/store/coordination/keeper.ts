@@ -1,0 +1,49 @@
+import type { Limits } from "../../base/limits.js";
+import type { CallSignal } from "../../base/ports.js";
+import type { Beat } from "./beat.js";
+import { type Confirmation, hedged, type HedgedRequest } from "./hedging.js";
+import { attemptMsOf, type Moment, msSince } from "./lock.js";
+import type { Surroundings } from "./surroundings.js";
+
+/** What the cluster ends unless it is renewed within `ttlMs`: a lock, or the wills of a session. */
+export interface Renewable<T> {
+  readonly ttlMs: number;
+  readonly periodMs: number;
+  /** Only this ends the renewals. No failure does, because even a refusal may pass. */
+  readonly signal: CallSignal;
+  readonly request: HedgedRequest<T>;
+  /** Called when a renewal is due, which waits for it. */
+  whenReady(): Promise<unknown> | void;
+  onAnswer(confirmation: Confirmation<T>): void;
+  /** Gets the error of each attempt, and says when to make the next. */
+  onFailure(error: unknown): "soon" | "nextPeriod";
+}
+
+/** Renews all locks and wills of a store. */
+export class Keeper {
+  constructor(
+    private readonly surroundings: Surroundings,
+    private readonly beat: Beat,
+  ) {}
+
+  /** Resolves when the signal has aborted. @param since when the first period has begun. */
+  async keep<T>(kept: Renewable<T>, since: Moment): Promise<void> {
+    const { periodMs, signal } = kept;
+    const { clock } = this.surroundings;
+    const limits: Limits = { operation: "keepAlive", deadline: Infinity, timeoutMs: Infinity, signal };
+    const patience = {
+      attemptMs: attemptMsOf(kept.ttlMs),
+      steadyAttempts: Infinity, // after a long outage, a renewal has no more time left than before
+      isTemporary: (error: unknown) => kept.onFailure(error) === "soon",
+    };
+    let ageMs = msSince(since, clock);
+    while (!signal.aborted) {
+      await this.beat.next(periodMs - ageMs, periodMs, clock, signal);
+      await kept.whenReady();
+      // `onFailure` has had the error.
+      const confirmation = await hedged(kept.request, limits, this.surroundings, patience).catch(() => null);
+      if (confirmation !== null) kept.onAnswer(confirmation);
+      ageMs = confirmation === null ? 0 : msSince(confirmation.sent, clock);
+    }
+  }
+}

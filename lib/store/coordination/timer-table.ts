@@ -1,0 +1,303 @@
+import { Subject } from "rxjs";
+import { digestOf } from "../../base/codec/digest.js";
+import type { Hash } from "../../base/codec/rows.js";
+import type { LogIndex } from "../../core/entry.js";
+import { invariant } from "../../core/invariant.js";
+import { BTree } from "../table/tree.js";
+import { fieldsOf, isCount } from "./fields.js";
+import { isStamped, type Stamp, TIME_FORMAT } from "./stamps.js";
+import { type Capacity, Tally } from "./tally.js";
+
+/** The most timers that one entry fires. */
+export const MAX_FIRED = 1_000;
+
+/**
+ * What a timer counts for beside its name, its user and its payload. It takes about twice as much memory. But this number
+ * decides what fits, so it is part of the format.
+ */
+const ROW_BYTES = 384;
+
+/** Fires up to `limit` timers that are due. It names none, so no timer fires twice, and no cancelled one fires. */
+export interface FireCommand extends Stamp {
+  readonly type: "fire";
+  readonly format: typeof TIME_FORMAT;
+  readonly limit: number;
+}
+
+export function isFireCommand(value: unknown): value is FireCommand {
+  const { type, format, limit } = fieldsOf(value);
+  return type === "fire" && format === TIME_FORMAT && isCount(limit) && limit <= MAX_FIRED && isStamped(value);
+}
+
+/** Plain data that never changes, so a snapshot can share it. */
+export interface Timer {
+  readonly name: string;
+  /** In ms since 1970. Infinity for a will, until its client is gone. */
+  readonly time: number;
+  /** Whose share of the table it takes. */
+  readonly user: string;
+  /** What the state machine needs when the timer fires. */
+  readonly payload: Uint8Array | null;
+  /** Only a will has it. */
+  readonly client?: Testator;
+  /** Marks a will whose client is gone. No digest includes it, because members of earlier releases don't set it. */
+  readonly wasWill?: true;
+}
+
+/** Gives a timer a new payload, or drops it. */
+export type TimerEdit = readonly [name: string, payload: Uint8Array | null];
+
+/** The session that has made a will. */
+export interface Testator {
+  readonly id: LogIndex;
+  /** False for a client of an earlier release. Its wills last as long as its session. */
+  readonly isRenewing: boolean;
+}
+
+interface Row {
+  readonly timer: Timer;
+  /** Rises with each timer that is set. */
+  readonly order: number;
+  readonly hash: Hash;
+}
+
+type Replaced = readonly [name: string, row: Row | undefined];
+
+/** A timer whose action was refused. */
+export interface TimerFailure {
+  readonly name: string;
+  readonly error: unknown;
+}
+
+/** Says that a `FireCommand` begins, or how it has ended. */
+export type FireStep =
+  | { readonly type: "begun" }
+  | {
+      readonly type: "ended";
+      readonly index: LogIndex;
+      /** The clients whose wills have become due. */
+      readonly gone: readonly LogIndex[];
+      readonly count: number;
+      readonly failures: readonly TimerFailure[];
+      /** True if the `limit` was reached. */
+      readonly isFull: boolean;
+    };
+
+/**
+ * Timers by name, as part of the replicated state. The table knows no clock: a timer fires only when an entry says so.
+ * A state machine keeps one table for its whole life, and calls `publish` after each batch.
+ */
+export class TimerTable {
+  /** Emits after a batch or a `restore` that has changed the table. */
+  readonly changes = new Subject<void>();
+  readonly fires = new Subject<FireStep>();
+  private readonly rows = new Map<string, Row>();
+  /** The rows in the order of firing. */
+  private readonly queue = new BTree<Row, undefined>(undefined, compareRows);
+  /** The wills by the id of their client. */
+  private readonly wills = new Map<LogIndex, Set<Row>>();
+  private readonly bytes: Tally;
+  private sum: Hash = { high: 0, low: 0 };
+  private nextOrder = 0;
+  /** What the running `attempt` has replaced; null outside of one. */
+  private replaced: Replaced[] | null = null;
+  private hasChanged = false;
+
+  /** @param capacity in bytes. */
+  constructor(private readonly capacity: Capacity) {
+    this.bytes = new Tally(capacity);
+  }
+
+  get size(): number {
+    return this.rows.size;
+  }
+
+  /** From 0 to 1. */
+  get fullness(): number {
+    return this.bytes.size / this.capacity.all;
+  }
+
+  get hasWills(): boolean {
+    return this.wills.size > 0;
+  }
+
+  /** When the next timer is due; Infinity if none ever is. */
+  get nextTime(): number {
+    return this.queue.minKey()?.timer.time ?? Infinity;
+  }
+
+  /** Stands for all timers, in a comparison of states; undefined if there are none. */
+  get digest(): string | undefined {
+    return this.rows.size === 0 ? undefined : `${this.sum.high} ${this.sum.low}`;
+  }
+
+  get(name: string): Timer | undefined {
+    return this.rows.get(name)?.timer;
+  }
+
+  /** Sets or replaces a timer, or names the limit that it would exceed. */
+  set(timer: Timer): keyof Capacity | null {
+    const old = this.rows.get(timer.name);
+    this.put(timer.name, undefined);
+    const exceeded = this.bytes.exceeded(timer.user, bytesOf(timer));
+    this.put(timer.name, exceeded === null ? this.rowOf(timer) : old);
+    return exceeded;
+  }
+
+  /** Names the limit that so many more bytes of this user would exceed. */
+  exceededBy(user: string, bytes: number): keyof Capacity | null {
+    return this.bytes.exceeded(user, bytes);
+  }
+
+  /** Like `set`, for a timer that has been admitted already. */
+  load(timer: Timer): void {
+    this.put(timer.name, this.rowOf(timer));
+  }
+
+  /** The names of the first timers that are due at `now`. */
+  dueNames(now: number, limit: number): string[] {
+    return this.dueRows(now, limit).map(({ timer }) => timer.name);
+  }
+
+  cancel(name: string): void {
+    this.put(name, undefined);
+  }
+
+  /** The timers must exist, and the result must fit. Each keeps its place in the order of firing. */
+  edit(edits: readonly TimerEdit[]): void {
+    for (const [name, payload] of edits) {
+      const { timer, order } = this.rows.get(name) as Row;
+      this.put(name, payload === null ? undefined : this.rowOf({ ...timer, payload }, order));
+    }
+  }
+
+  /** Runs `work`, and undoes its changes of the table if it throws. */
+  attempt<T>(work: () => T): T {
+    invariant(this.replaced === null, () => "an attempt has begun inside another");
+    const replaced: Replaced[] = (this.replaced = []);
+    try {
+      return work();
+    } catch (error) {
+      this.replaced = null;
+      for (const [name, row] of replaced.toReversed()) this.put(name, row);
+      throw error;
+    } finally {
+      this.replaced = null;
+    }
+  }
+
+  /**
+   * Applies the `FireCommand` at `index`: removes the due timers one by one, by time and then in the order of setting, and
+   * calls `run` for each. A timer that `run` sets waits for the next entry. If `run` throws, the timer is dropped.
+   * @param silent the wills of these clients first become timers for `now`.
+   */
+  fire(
+    { limit, silent = [] }: { readonly limit: number; readonly silent?: readonly LogIndex[] },
+    index: LogIndex,
+    now: number,
+    run: (timer: Timer) => void,
+  ): void {
+    this.fires.next({ type: "begun" });
+    const gone = silent.filter((id) => this.wills.has(id));
+    for (const id of gone) this.makeDue(id, now);
+    const due = this.dueRows(now, limit);
+    const failures: TimerFailure[] = [];
+    let count = 0;
+    for (const row of due) {
+      if (this.rows.get(row.timer.name) !== row) continue;
+      this.put(row.timer.name, undefined);
+      count += 1;
+      try {
+        run(row.timer);
+      } catch (error) {
+        failures.push({ name: row.timer.name, error });
+      }
+    }
+    this.fires.next({ type: "ended", index, gone, count, failures, isFull: due.length === limit });
+  }
+
+  /** Each client that has wills. */
+  *testators(): IterableIterator<Testator> {
+    for (const id of this.wills.keys()) yield this.testator(id) as Testator;
+  }
+
+  /** Undefined if this client has no wills. */
+  testator(id: LogIndex): Testator | undefined {
+    return this.wills.get(id)?.values().next().value?.timer.client;
+  }
+
+  /** All timers, in the order of firing. */
+  view(): Timer[] {
+    return this.queue.keysArray().map(({ timer }) => timer);
+  }
+
+  restore(timers: readonly Timer[]): void {
+    for (const name of this.rows.keys()) this.put(name, undefined);
+    for (const timer of timers) this.load(timer);
+    this.publish();
+  }
+
+  publish(): void {
+    if (!this.hasChanged) return;
+    this.hasChanged = false;
+    this.changes.next();
+  }
+
+  private dueRows(now: number, limit: number): Row[] {
+    const due: Row[] = [];
+    for (const row of this.queue.keys()) {
+      if (due.length === limit || row.timer.time > now) break;
+      due.push(row);
+    }
+    return due;
+  }
+
+  private makeDue(client: LogIndex, time: number): void {
+    for (const { timer } of [...(this.wills.get(client) ?? [])].sort(compareRows)) {
+      const { name, user, payload } = timer;
+      this.put(name, this.rowOf({ name, time, user, payload, wasWill: true }));
+    }
+  }
+
+  private rowOf(timer: Timer, order = this.nextOrder++): Row {
+    const { high, low } = digestOf([timer.name, timer.time, timer.user, timer.payload, timer.client?.id]);
+    return { timer, order, hash: { high, low } };
+  }
+
+  private put(name: string, row: Row | undefined): void {
+    const old = this.rows.get(name);
+    if (old === row) return;
+    this.replaced?.push([name, old]);
+    this.hasChanged = true;
+    if (old !== undefined) this.remove(old);
+    if (row !== undefined) this.add(row);
+  }
+
+  private add(row: Row): void {
+    const { name, user, client } = row.timer;
+    this.rows.set(name, row);
+    this.queue.set(row, undefined);
+    this.bytes.add(user, bytesOf(row.timer));
+    this.sum = { high: (this.sum.high + row.hash.high) | 0, low: (this.sum.low + row.hash.low) | 0 };
+    if (client !== undefined) this.wills.set(client.id, (this.wills.get(client.id) ?? new Set<Row>()).add(row));
+  }
+
+  private remove(row: Row): void {
+    const { name, user, client } = row.timer;
+    this.rows.delete(name);
+    invariant(this.queue.delete(row), () => `the timer ${JSON.stringify(name)} is not in the queue`);
+    this.bytes.remove(user, bytesOf(row.timer));
+    this.sum = { high: (this.sum.high - row.hash.high) | 0, low: (this.sum.low - row.hash.low) | 0 };
+    if (client === undefined) return;
+    const wills = this.wills.get(client.id);
+    if (wills?.delete(row) === true && wills.size === 0) this.wills.delete(client.id);
+  }
+}
+
+function compareRows(a: Row, b: Row): number {
+  return a.timer.time === b.timer.time ? a.order - b.order : a.timer.time < b.timer.time ? -1 : 1;
+}
+
+export function bytesOf({ name, user, payload }: Timer): number {
+  return ROW_BYTES + 2 * (name.length + user.length) + (payload?.length ?? 0);
+}

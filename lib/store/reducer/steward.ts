@@ -1,0 +1,343 @@
+import { take } from "rxjs";
+import type { CommandGate } from "../../base/companion.js";
+import type { Comparable } from "../../base/comparable.js";
+import { messageOf, RaftError } from "../../base/errors.js";
+import { type Limits, limitsOf } from "../../base/limits.js";
+import type { Codec } from "../../base/ports.js";
+import { encodeCommand } from "../../base/codec/index.js";
+import type { Comparer } from "../../node/comparison/comparer.js";
+import type { Lead, Steward, TrialFailure } from "../../node/comparison/context.js";
+import type { Delay } from "../../node/comparison/messages.js";
+import type { Timer } from "../coordination/timer-table.js";
+import type { LogIndex } from "../../core/entry.js";
+import { NO_QUERY } from "../../node/engine/calls/reads.js";
+import { diagnoseMetrics } from "../../events/diagnosis.js";
+import { internalsOf, type NodeInternals } from "../../events/internals.js";
+import type { RaftNode } from "../../node/raft-node.js";
+import type { Evolving } from "./replicated-machine.js";
+import { renewalPatterns } from "../sessions/session-codec.js";
+import { isSessionCommand } from "../sessions/session-command.js";
+import { Beginning } from "./beginning.js";
+import { EVOLUTION_FORMAT, MAX_WHOLE_STATE_BYTES, type StateChange, TIMER_EDITS_FORMAT } from "./changes.js";
+import type { Origin } from "./evolution.js";
+import { Gate } from "./gate.js";
+import { formOf } from "./state-form.js";
+import { timersNotMigrated } from "./timer-edits.js";
+
+/** More than the fields of a `StateChange` take beside its state. */
+const FIELD_BYTES = 160;
+const CALL_MS = 3_000;
+
+/** The node of a store. Its state machine has `comparable`, so it has a comparer. */
+export type StewardedNode = Pick<RaftNode<never, unknown, unknown, unknown>, "metrics" | "read"> & {
+  readonly comparer: Comparer;
+};
+
+type Contents = Pick<StateChange & { readonly type: "initial" }, "state" | "timers">;
+
+interface StewardParts {
+  readonly node: StewardedNode;
+  readonly internals: Required<NodeInternals>;
+  readonly comparer: Comparer;
+  readonly machine: Evolving;
+  readonly codec: Codec<unknown>;
+}
+
+/**
+ * Writes the entries that change a store's state other than by actions, and holds back the actions that must follow them.
+ * A migration is logged only after all members have tried it on the very state that it will change, with equal results.
+ * So the log never has one that throws or differs, and a corrected `up` has no past to contradict.
+ */
+export class StoreSteward implements Steward {
+  replacedAt = 0;
+  private readonly parts: StewardParts;
+  private readonly beginning: Beginning;
+  private readonly gate: Gate;
+  private readonly patterns = renewalPatterns();
+  /** The version of the state; null before its first change. Unlike the machine's, it outlasts a `reset`. */
+  private version: number | null = null;
+  private judged: Origin | null = null;
+  private hasWarned = false;
+  /** The latest migration of whose timers this member has warned. */
+  private warnedOfTimers = 0;
+  /** The entry that had changed the state last when this leader's trial began. */
+  private triedAt: LogIndex | null = null;
+
+  constructor(node: StewardedNode, machine: Evolving, codec: Codec<unknown>) {
+    const { comparer } = node;
+    const internals = internalsOf(node.metrics) as Required<NodeInternals>;
+    this.parts = { node, internals, comparer, machine, codec };
+    const { clock, failures, ended, maxPendingProposals } = internals;
+    this.gate = new Gate(clock, maxPendingProposals);
+    this.beginning = new Beginning({
+      metrics: node.metrics,
+      clock,
+      isRequired: this.newestMigration > 0,
+      propose: (limits, isLeader) => this.proposeInitial(limits, isLeader),
+      onChange: () => this.gate.review(),
+      onError: failures.ofListener(),
+    });
+    const lifetime = machine.current.subscribe(({ index }) => index > 0 && this.noteState());
+    lifetime.add(
+      machine.evolution.changes.subscribe(({ change, index }) => {
+        const { type, version } = change;
+        if (change.type === "initial" && change.state !== null) this.replacedAt = index;
+        if (!comparer.isRunning) return;
+        if (type === "migrate") comparer.report({ type: "StateMigrated", version, index });
+        else comparer.forgetDigest();
+      }),
+    );
+    lifetime.add(machine.evolution.failures.pipe(take(1)).subscribe((error) => this.reportStaleState(error)));
+    lifetime.add(() => this.gate.close(node.metrics.value.runningState));
+    ended.subscribe({ error: () => lifetime.unsubscribe(), complete: () => lifetime.unsubscribe() });
+    comparer.employ(this);
+  }
+
+  get newestMigration(): number {
+    return this.parts.machine.evolution.newest;
+  }
+
+  get timelessAt(): LogIndex {
+    return this.parts.machine.timelessAt();
+  }
+
+  get hasWork(): boolean {
+    const { origin, pending, newest } = this.parts.machine.evolution;
+    const { machine, format } = this.parts.comparer.agreed;
+    return (
+      this.version !== null && (pending !== null || machine < newest || (origin === null && format >= EVOLUTION_FORMAT))
+    );
+  }
+
+  get renewals(): Steward["renewals"] {
+    return this.hasWork ? this.patterns : undefined;
+  }
+
+  get needsSnapshot(): boolean {
+    return this.judged?.hasState === false || this.parts.machine.evolution.lacksFirstMigration;
+  }
+
+  /** False once no command can be held back any more. */
+  get mayHold(): boolean {
+    return this.version === null || this.version < this.newestMigration;
+  }
+
+  /** Sessions wait for `initial` too, so that their actions keep their order. */
+  asGate(versionOf: (action: never) => number): CommandGate {
+    const neededBy = (command: unknown): number | null => {
+      if (!isSessionCommand(command)) return null;
+      if (!("command" in command)) return command.type === "openSession" ? 0 : null;
+      return versionOf(command.command as never);
+    };
+    return {
+      holds: (command) => {
+        const version = this.mayHold ? neededBy(command) : null;
+        return version !== null && this.holds(version);
+      },
+      whenOpen: (command, limits) => this.whenAllowed(neededBy(command) ?? 0, limits),
+      afterUpgrade: (limits) => this.whenLogged(limits),
+    };
+  }
+
+  /** True if a command of this version must wait for `initial` or for a migration. */
+  holds(commandVersion: number): boolean {
+    if (this.parts.node.metrics.value.isOutdated) return false; // the node refuses it
+    if (this.version === null) return this.beginning.holdsActions;
+    return this.version < Math.min(commandVersion, this.newestMigration);
+  }
+
+  async whenAllowed(commandVersion: number, limits: Limits): Promise<void> {
+    this.parts.machine.evolution.requireRightBeginning();
+    return this.gate.pass(
+      () => this.holds(commandVersion),
+      limits,
+      () => this.diagnose(),
+    );
+  }
+
+  /** Resolves once the state no longer depends on the option `initial`, or if members differ, which prevents that. */
+  async whenLogged(limits: Limits): Promise<void> {
+    const { machine, node } = this.parts;
+    const isHeld = (): boolean =>
+      machine.evolution.origin === null && node.metrics.value.comparison?.verdict !== "differ";
+    const diagnose = (): string =>
+      `the format is raised, but the state is not logged yet; all members must be up for that`;
+    if (isHeld()) await this.gate.pass(isHeld, limits, diagnose);
+  }
+
+  comparableAfter(migration: number | null): Comparable {
+    const { machine } = this.parts;
+    machine.evolution.requireRightBeginning();
+    if (migration === null) return machine.comparable;
+    this.triedAt ??= machine.stored().index;
+    return machine.comparableAfter(migration);
+  }
+
+  async act(lead: Lead): Promise<Delay | null> {
+    const { comparer, internals, machine } = this.parts;
+    const { origin, pending, newest, migratesTimers } = machine.evolution;
+    const format = migratesTimers ? TIMER_EDITS_FORMAT : EVOLUTION_FORMAT;
+    this.warnOfTimers();
+    if (lead.delay?.runs === lead.runs) return lead.delay;
+    const waitFor = (reason: string | null): Delay | null =>
+      pending === null || reason === null ? null : { reason, runs: null };
+    const lacking = [...lead.migrations].flatMap(([id, known]) => (known < (pending ?? 0) ? [id] : []));
+    const limits = limitsOf("upgrade", {}, CALL_MS, internals.clock);
+    const obstacle = obstacleIn(lead);
+    this.triedAt = null;
+    if (obstacle !== null) return waitFor(obstacle);
+    try {
+      if (origin === null && comparer.agreed.format >= EVOLUTION_FORMAT) await this.logState(lead, limits);
+      else if (pending === null) await internals.whenVersion(newest, limits);
+      else if (lacking.length > 0) return waitFor(`${lacking.join(", ")} did not report it; upgrade each of them`);
+      else if (comparer.agreed.format < format) await internals.whenFormat(format, limits);
+      else return await this.migrate(lead, pending);
+      return null;
+    } catch (error) {
+      if (!(error instanceof RaftError)) throw error;
+      lead.checkAgain();
+      return waitFor(error.message);
+    }
+  }
+
+  private noteState(): void {
+    const { evolution } = this.parts.machine;
+    if (evolution.version === this.version && evolution.origin === this.judged) return;
+    this.version = evolution.version;
+    this.judged = evolution.origin;
+    this.beginning.end();
+    this.gate.review();
+    if (evolution.pending === null && evolution.hasOtherInitial) this.warnOfInitial();
+  }
+
+  private warnOfInitial(): void {
+    if (this.hasWarned) return;
+    this.hasWarned = true;
+    const { comparer, machine, node } = this.parts;
+    const problem = machine.evolution.usesInitial
+      ? "has replayed its log from another `initial` than the cluster began with, because it has no snapshot; put the old one back"
+      : "ignores its option `initial`, because the cluster began with another";
+    const message = `${node.metrics.value.nodeId} ${problem}. To change the shape of the state, raise \`version\` above ${this.version ?? 0}, and add a migration`;
+    comparer.report({ type: "InitialIgnored", message });
+    comparer.warn("RXRAFT_INITIAL_IGNORED", message);
+  }
+
+  /** Warns while the migration still waits for other members, because it can be corrected until then. */
+  private warnOfTimers(): void {
+    const { comparer, machine } = this.parts;
+    const { pending, migratesTimers } = machine.evolution;
+    if (pending === null || pending === this.warnedOfTimers || migratesTimers || machine.timers.size === 0) return;
+    this.warnedOfTimers = pending;
+    const event = timersNotMigrated(pending, machine.timers.size, `\`migrations.${pending}.timers\``);
+    comparer.report(event);
+    comparer.warn("RXRAFT_TIMERS_NOT_MIGRATED", event.message);
+  }
+
+  /** Only a member of the lowest version gets past the wait for its version, so every member can use its `initial`. */
+  private async proposeInitial(limits: Limits, isLeader: boolean): Promise<void> {
+    const { internals, machine, node } = this.parts;
+    const { program, newest } = machine.evolution;
+    const { version: stateVersion = 0 } = program;
+    machine.evolution.requireRightBeginning();
+    if (!isLeader) await node.read(NO_QUERY, { timeoutMs: limits.timeoutMs });
+    if (this.version === null) await internals.whenFormat(EVOLUTION_FORMAT, limits);
+    if (this.version === null) await internals.whenVersion(stateVersion, limits);
+    if (this.version !== null) return;
+    const { state } = this.encoded(program.initial, []);
+    await this.propose({ ...this.fieldsOf(newest, 0), type: "initial", stateVersion, state }, limits);
+  }
+
+  /** Logs the state of a cluster whose log doesn't begin with `initial`. */
+  private async logState(lead: Lead, limits: Limits): Promise<void> {
+    const { codec, machine } = this.parts;
+    const changeOf = (contents: Contents): StateChange => {
+      const stateVersion = machine.evolution.version;
+      const fields = this.fieldsOf(0, contents.state === null ? null : this.triedAt, stateVersion);
+      return { ...fields, type: "initial", stateVersion, ...contents };
+    };
+    const encodedState = (): Contents => this.encoded(machine.stored().state, machine.timers.view());
+    if (lead.isIncomparable || encodedState().state === null) return this.propose(changeOf({ state: null }), limits);
+    if (lead.comparison.verdict === "equal") await lead.tryAndAppend(0, () => codec.encode(changeOf(encodedState())));
+  }
+
+  private async migrate(lead: Lead, version: number): Promise<Delay | null> {
+    const { codec, internals, machine } = this.parts;
+    const { evolution, timers } = machine;
+    const commandOf = (): Uint8Array => {
+      this.warnOfTimers(); // the first one may have been set just before the trial
+      // The trial can't tell a function that changes nothing from a missing one.
+      const hasEdits = evolution.migratesTimers && evolution.tryTimers(timers, machine.stored().index).length > 0;
+      const format = hasEdits ? TIMER_EDITS_FORMAT : EVOLUTION_FORMAT;
+      return codec.encode({ ...this.fieldsOf(version, this.triedAt), format, type: "migrate" });
+    };
+    const failure = await lead.tryAndAppend(version, commandOf);
+    if (failure === null) {
+      await internals.whenVersion(version, limitsOf("upgrade", {}, CALL_MS, internals.clock));
+      return null;
+    }
+    const { reason, detail } = failure;
+    const next =
+      reason === "timedOut"
+        ? "It will be tried again; if `up` is slow, raise requestTimeoutMs"
+        : "Correct it and restart the members, or go back";
+    const message = `migration ${version} has changed nothing: ${detail}. ${next}`;
+    this.reportFailure(version, reason, message);
+    return { reason: message, runs: reason === "timedOut" ? null : lead.runs };
+  }
+
+  private reportStaleState(error: unknown): void {
+    const { machine, node } = this.parts;
+    const message = `${node.metrics.value.nodeId} shows an old \`state\`, because ${messageOf(error)}. Correct it and restart the members, or go back`;
+    this.reportFailure(machine.evolution.pending ?? this.newestMigration, "threw", message);
+  }
+
+  private reportFailure(version: number, reason: TrialFailure["reason"], message: string): void {
+    const { comparer } = this.parts;
+    comparer.report({ type: "MigrationFailed", version, reason, message });
+    comparer.warn("RXRAFT_MIGRATION_FAILED", message);
+  }
+
+  /** A program with a later migration has the `initial` of a later shape, by which no member should judge its own. */
+  private fieldsOf(version: number, after: number | null, stateVersion = version): Omit<StateChange, "type"> {
+    const { initial, newest } = this.parts.machine.evolution;
+    return { format: EVOLUTION_FORMAT, version, after, initial: stateVersion < newest ? "" : initial };
+  }
+
+  /** Has no state if that doesn't fit into an entry, or can't be encoded. A snapshot then fails too, and says why. */
+  private encoded(state: unknown, rows: readonly Timer[]): Contents {
+    const { internals, machine } = this.parts;
+    const maxBytes = Math.min(MAX_WHOLE_STATE_BYTES, internals.encoded.maxCommandBytes - FIELD_BYTES);
+    try {
+      const timers = rows.length === 0 ? undefined : formOf(null).encode(rows, maxBytes);
+      const bytes = timers === null ? null : machine.evolution.formOf().encode(state, maxBytes - (timers?.length ?? 0));
+      return bytes !== null && timers ? { state: bytes, timers } : { state: bytes };
+    } catch {
+      return { state: null };
+    }
+  }
+
+  /** Bypasses `node.propose`, which the application may have wrapped. */
+  private propose(change: StateChange, { timeoutMs }: Limits): Promise<void> {
+    const { codec, internals } = this.parts;
+    return new Promise((resolve, reject) => {
+      const payload = encodeCommand(codec, change, internals.encoded.maxCommandBytes);
+      internals.encoded.propose(payload, change, timeoutMs, undefined, { resolve: () => resolve(), reject });
+    });
+  }
+
+  private diagnose(): string {
+    const { comparer, node } = this.parts;
+    const metrics = node.metrics.value;
+    if (this.version === null) return `the cluster has not logged \`initial\` yet; ${diagnoseMetrics(metrics)}`;
+    const need = `the call needs migration ${this.version + 1}`;
+    if (metrics.leaderId === null) return `${need}; ${diagnoseMetrics(metrics)}`;
+    return `${need}, but ${comparer.delay?.reason ?? `the leader ${metrics.leaderId} has not logged it; it must have the migration, too`}`;
+  }
+}
+
+function obstacleIn({ comparison, silent, problem }: Lead): string | null {
+  if (problem !== null) return problem;
+  if (comparison.verdict === "differ") return "the members' states differ; see `rxraft compare`";
+  if (silent.length === 0) return null;
+  return `${silent.join(", ")} did not report it; upgrade or start each of them, or remove a member that is gone for good`;
+}

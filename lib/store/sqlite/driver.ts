@@ -1,0 +1,85 @@
+import type BetterSqlite3 from "better-sqlite3";
+import { messageOf, StorageError } from "../../base/errors.js";
+
+export type Database = BetterSqlite3.Database;
+
+export interface Driver {
+  readonly Database: typeof BetterSqlite3;
+  /** The file from which another process can load the same driver. */
+  readonly path: string;
+}
+
+const NAME = "better-sqlite3";
+
+/** For each version that works: the oldest Node.js for it. Version 13 would crash Node.js 20 as it loads. */
+const OLDEST_NODE: Readonly<Record<number, number>> = { 12: 20, 13: 22 };
+
+/**
+ * Loads better-sqlite3. It is an optional peer of any version, so that no installation of rxraft fails or compiles.
+ * @throws {StorageError} if it is missing, of the wrong version, or not built.
+ */
+export function loadDriver(): Driver {
+  const load = loaderOfDriver();
+  const { version } = load(`${NAME}/package.json`) as { readonly version: string };
+  const oldestNode = OLDEST_NODE[parseInt(version)];
+  if (oldestNode === undefined) throw unusable(`it has version ${version}, and only 12 and 13 work; ${howToInstall()}`);
+  if (parseInt(process.versions.node) < oldestNode)
+    throw unusable(`version ${version} needs Node.js ${oldestNode}; upgrade Node.js, or ${howToInstall()}`);
+  try {
+    const Database = load(NAME) as typeof BetterSqlite3;
+    new Database(":memory:").close(); // loads the native part
+    return { Database, path: load.resolve(NAME) };
+  } catch (cause) {
+    const [problem] = messageOf(cause).split("\n");
+    throw unusable(`it does not load (${problem}); allow its install script, and run \`npm rebuild ${NAME}\``, cause);
+  }
+}
+
+/** Bundlers can't hold a native module, so they must not see this `require`. In an ES bundle, the program's own is used. */
+function loaderOfDriver(): NodeJS.Require {
+  const modules = process.getBuiltinModule("node:module");
+  const paths = process.getBuiltinModule("node:path");
+  const searched = new Set<string>();
+  let cause: unknown;
+  for (const from of [typeof __filename === "string" ? __filename : undefined, process.argv[1], "index.js"]) {
+    if (from === undefined) continue;
+    try {
+      const load = modules.createRequire(paths.resolve(from));
+      load.resolve(`${NAME}/package.json`);
+      return load;
+    } catch (error) {
+      searched.add(paths.dirname(paths.resolve(from)));
+      if (cause === undefined || isNotFound(cause)) cause = error;
+    }
+  }
+  if (!isNotFound(cause)) throw unusable(`the search for it has failed: ${messageOf(cause)}`, cause);
+  const bundled = `If it is installed, a build such as the standalone output of Next.js has left it out; add \`import "${NAME}"\` to your program`;
+  throw unusable(
+    `it is in no node_modules at or above ${[...searched].join(" or ")}; ${howToInstall()}. ${bundled}`,
+    cause,
+  );
+}
+
+function isNotFound(error: unknown): boolean {
+  return (error as NodeJS.ErrnoException).code === "MODULE_NOT_FOUND";
+}
+
+function howToInstall(): string {
+  const fitting = Object.entries(OLDEST_NODE).findLast(([, node]) => node <= parseInt(process.versions.node));
+  return `run \`npm install ${NAME}@${fitting?.[0] ?? 12}\``;
+}
+
+function unusable(problem: string, cause?: unknown): StorageError {
+  return new StorageError("open", `rxraft/sqlite needs the package ${NAME}, but ${problem}`, cause ? { cause } : {});
+}
+
+/** The code of an error of SQLite, such as `SQLITE_FULL`; "" for any other error. */
+export function codeOf(error: unknown): string {
+  const code = (error as { readonly code?: unknown } | null | undefined)?.code;
+  return typeof code === "string" && code.startsWith("SQLITE_") ? code : "";
+}
+
+/** Like `messageOf`. In Jest, an error of SQLite may be of the realm of an earlier test file, and then passes for no error. */
+export function reasonOf(error: unknown): string {
+  return codeOf(error) === "" ? messageOf(error) : (error as Error).message;
+}

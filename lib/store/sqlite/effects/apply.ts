@@ -1,0 +1,159 @@
+/** Repeats what transactions and migrations have written in their trials. */
+import type { Statement } from "better-sqlite3";
+import type { LogIndex } from "../../../core/entry.js";
+import type { Reduced, StoreEntry } from "../../reducer/replicated-machine.js";
+import { commitBatch, rollBack } from "../batch.js";
+import { codeOf, reasonOf } from "../driver.js";
+import { accepted } from "../entries.js";
+import type { OwnTables } from "../own-tables.js";
+import type { MemberProgram, Sql } from "../program.js";
+import type { Access } from "./access.js";
+import { type Circumstances, type Effect, isKind, type TriedMigration, type WriteOutcome } from "./entries.js";
+import { changesOf, failureOf, OF_THE_DATA } from "./recording.js";
+import type { TimerRows } from "./timer-rows.js";
+import type { Writer } from "./writer.js";
+
+export interface Workplace {
+  readonly program: MemberProgram;
+  readonly access: Access;
+  readonly writer: Writer;
+  readonly tables: OwnTables;
+  readonly timers: TimerRows;
+  /** For rxraft's own statements. */
+  readonly sql: Sql;
+  /** Hears of an entry that this member has rolled back, because it had another outcome than in its trial. */
+  readonly onDiverged: (index: LogIndex, difference: string) => void;
+}
+
+/** The clients that an entry has found silent, with the names of their wills. */
+type DueWills = readonly { readonly client: LogIndex; readonly names: readonly string[] }[];
+
+const DONE = accepted(undefined);
+const DIVERGED: Reduced = { ok: false, message: "the members have different rows; run `rxraft compare`" };
+const RAW = { isRaw: true };
+
+/** The database stores a result only if it is not this one. */
+export function loggedOutcomeOf(command: unknown): Reduced {
+  return isKind("effect", command) ? command.outcome : DONE;
+}
+
+/**
+ * A migration must come in a batch of its own.
+ * @param wills gets the index of each entry that fires a will.
+ */
+export function applyEffects(
+  place: Workplace,
+  batch: readonly StoreEntry<unknown>[],
+  mark: string,
+  wills: Set<LogIndex> | null,
+): Reduced[] {
+  const { writer, tables, timers } = place;
+  const last = batch.at(-1) as StoreEntry<unknown>;
+  const schema = tables.version;
+  const differences = new Map<LogIndex, string>();
+  const dueWills = new Map<LogIndex, DueWills>();
+  const run = ({ index, command, firing, occasion }: StoreEntry<unknown>): Reduced => {
+    if (firing !== undefined)
+      dueWills.set(
+        index,
+        firing.silent.map((client) => ({ client, names: timers.makeDue(client, occasion?.now ?? 0) })),
+      );
+    if (wills !== null && isKind("effect", command) && command.timer !== undefined && timers.wasWill(command.timer))
+      wills.add(index);
+    const isTried = isKind("effect", command) || isKind("migration", command);
+    const difference = isTried ? repeat(place, command, index, schema) : null;
+    if (difference === null) return loggedOutcomeOf(command);
+    // The proposer may be the wrong one, and must not stop a healthy majority.
+    differences.set(index, difference);
+    rollBack(writer.db);
+    return DIVERGED;
+  };
+  const commit = (): Reduced[] =>
+    commitBatch(writer.db, batch, {
+      run,
+      record({ index }, outcome) {
+        if (outcome === DIVERGED) tables.addResult(index, outcome);
+      },
+      finish: () => tables.advance(mark, last.index),
+    });
+  const outcomes = isKind("migration", last.command) ? writer.migrating(commit) : commit();
+  for (const entry of batch) mirrorTimers(timers, entry, dueWills.get(entry.index));
+  timers.mirror.publish();
+  for (const [index, difference] of differences) place.onDiverged(index, difference);
+  return outcomes;
+}
+
+/** Says how the outcome differs from that of the trial; null if it doesn't. @throws if this member can't go on. */
+function repeat(place: Workplace, entry: Effect | TriedMigration, index: LogIndex, schema: number): string | null {
+  if (entry.schema !== schema) return `it was tried after migration ${entry.schema}, but this member has had ${schema}`;
+  try {
+    return entry.kind === "effect" ? repeatWrites(place, entry) : repeatMigration(place, entry);
+  } catch (cause) {
+    if (!OF_THE_DATA.test(codeOf(cause))) throw cause;
+    throw new Error(
+      `entry ${index} has worked with SQLite ${entry.sqlite}, but fails with this member's SQLite ${place.writer.sqliteVersion} (${reasonOf(cause)}); install the same better-sqlite3 as on the other members, or replace this member`,
+      { cause },
+    );
+  }
+}
+
+function repeatWrites({ writer, timers }: Workplace, effect: Effect): string | null {
+  for (const [position, [text, values, logged]] of effect.writes.entries()) {
+    const statement = text < 0 ? timers.statementOf(text) : writer.prepare(effect.texts[text] as string).statement;
+    const outcome = outcomeOf(writer, statement, values, effect, position);
+    if (outcome !== logged || !writer.db.inTransaction)
+      return `its write ${position + 1} ${described(outcome)} here, but ${described(logged)} in its trial`;
+  }
+  return null;
+}
+
+function outcomeOf(
+  writer: Writer,
+  statement: Statement,
+  values: readonly unknown[],
+  entry: Circumstances,
+  position: number,
+): WriteOutcome {
+  try {
+    return changesOf(statement, writer.run(statement, values, entry, position, RAW));
+  } catch (error) {
+    const failure = failureOf(error);
+    if (failure === null) throw error;
+    return failure;
+  }
+}
+
+function repeatMigration({ writer, tables, timers }: Workplace, entry: TriedMigration): string | null {
+  try {
+    writer.runScript(entry.text, entry);
+  } catch (error) {
+    if (/^(SQLITE_CONSTRAINT|REFUSED)/.test(failureOf(error) ?? ""))
+      return `its migration fails here (${reasonOf(error)})`;
+    throw error;
+  }
+  timers.edit(entry.timers ?? []);
+  tables.addMigration({ migration: entry.schema + 1, text: entry.text }, DONE);
+  return null;
+}
+
+function described(outcome: WriteOutcome): string {
+  return typeof outcome === "string" ? `failed with ${outcome}` : `changed ${outcome} row${outcome === 1 ? "" : "s"}`;
+}
+
+/** Brings the mirror up to a committed entry, and tells the store of what has fired. */
+function mirrorTimers(timers: TimerRows, { index, command }: StoreEntry<unknown>, due?: DueWills): void {
+  const { mirror } = timers;
+  if (due !== undefined) {
+    const gone = due.flatMap(({ client, names }) => (names.length > 0 ? [client] : []));
+    mirror.fires.next({ type: "begun" });
+    for (const name of due.flatMap(({ names }) => names)) timers.refresh(name);
+    mirror.fires.next({ type: "ended", index, gone, count: 0, failures: [], isFull: gone.length > 0 });
+  }
+  if (isKind("migration", command) && command.timers !== undefined) timers.refreshAll();
+  if (!isKind("effect", command)) return;
+  for (const [text, [name]] of command.writes) if (text < 0) timers.refresh(name as string);
+  if (command.timer === undefined) return;
+  const failures = command.outcome.ok ? [] : [{ name: command.timer, error: command.outcome.message }];
+  mirror.fires.next({ type: "begun" });
+  mirror.fires.next({ type: "ended", index, gone: [], count: 1, failures, isFull: mirror.nextTime < command.now });
+}

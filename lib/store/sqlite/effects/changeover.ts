@@ -1,0 +1,35 @@
+/** When and how a cluster changes from the rules of `openSqlite` to those of `openDatabase`. */
+import { limitsOf } from "../../../base/limits.js";
+import type { Lead } from "../../../node/comparison/context.js";
+import type { NodeInternals } from "../../../events/internals.js";
+import { BASIS_FORMAT, NO_HEAD } from "../../sessions/basis.js";
+import type { Host } from "../../sessions/hosting.js";
+import type { SqliteMachine } from "../machine.js";
+import type { Changeover } from "./entries.js";
+
+/** The head of a database that has just changed over, or was imported. */
+export const FIRST_HEAD = "@0";
+
+const CALL_MS = 3_000;
+
+/** Says why the leader must not log the changeover yet; null if it may. */
+export function obstacleToChangeover(lead: Lead, machine: SqliteMachine): string | null {
+  const awaited = [...new Set([...lead.silent, ...lead.migrations.keys()])].filter(
+    (id) => !lead.loggingEffects.includes(id),
+  );
+  if (awaited.length > 0)
+    return `it waits for ${awaited.sort().join(", ")}; start each of them with openDatabase, or remove a member that is gone for good`;
+  if (lead.comparison.verdict === "differ")
+    return "the members differ; run `rxraft compare`, and replace the wrong member";
+  // Afterwards, every member with that text would refuse all calls.
+  if (machine.refusal !== null) return `migration ${machine.version + 1} was refused; correct or remove it`;
+  return machine.hasTimersTable ? "rxraft needs the name raft_timers; rename that table with openSqlite" : null;
+}
+
+/** An older rxraft stops at this entry, and so never meets one with a basis. A second changeover is stale. */
+export async function logChangeover(host: Host, { whenFormat, clock }: Required<NodeInternals>): Promise<void> {
+  await whenFormat(BASIS_FORMAT, limitsOf("upgrade", {}, CALL_MS, clock));
+  const command: Changeover = { kind: "changeover" };
+  const basis = { after: NO_HEAD, head: FIRST_HEAD };
+  await host.submit({ type: "plain", format: BASIS_FORMAT, command, basis }, { timeoutMs: CALL_MS, traceparent: null });
+}

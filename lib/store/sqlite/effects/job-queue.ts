@@ -1,0 +1,143 @@
+import { type Applied, Deadlines, listen } from "../../../base/call.js";
+import { OverloadedError, ProposalIndeterminateError, TimeoutError } from "../../../base/errors.js";
+import type { Limits } from "../../../base/limits.js";
+import type { Clock } from "../../../base/ports.js";
+import { PendingBytes } from "../../pending-bytes.js";
+import type { NumberedCommand } from "../../sessions/session-command.js";
+import type { Trial, Tried } from "./trial.js";
+
+/** A call, a due timer or a migration. */
+export interface Job {
+  /** The session's command, whose `command` the trial replaces. */
+  readonly envelope: NumberedCommand<unknown> | { readonly type: "plain" };
+  readonly limits: Limits;
+  /** After this time, an entry that has not reached the log counts as lost. Default: the whole time limit. */
+  readonly attemptMs?: number;
+  readonly traceparent: string | null;
+  readonly bytes: number;
+  /** True if it must begin its trial. */
+  readonly isAlone?: boolean;
+  /** Returns null if nothing is left to do. */
+  run(trial: Trial): Tried | null;
+}
+
+export interface Pending {
+  readonly job: Job;
+  resolve(applied: Applied<unknown> | null): void;
+  reject(error: unknown): void;
+}
+
+export interface QueueBounds {
+  readonly maxPendingProposals: number;
+  readonly maxPendingBytes: number;
+}
+
+interface QueueParts extends QueueBounds {
+  readonly clock: Clock;
+  /** True if the member has been working through its jobs since that time. */
+  readonly isBusySince: (time: number) => boolean;
+  readonly diagnose: () => string;
+}
+
+/** How long a job outlasts its caller's time limit, if it keeps its place. */
+const LINGER_MS = 10_000;
+
+interface Limit {
+  deadline: number;
+  /** Ends the caller's wait, but not the job. Null once it has. */
+  release: ((error: Error) => void) | null;
+}
+
+/**
+ * The jobs that wait for a round, and the time limits of all jobs.
+ *
+ * A client gives each attempt only a part of its call's time. If a job that merely waits behind others ended with its
+ * attempt, the next attempt would line up behind later calls. So such a job keeps its place, like a proposal that has
+ * reached the log, and its caller hears that the outcome is unknown.
+ */
+export class JobQueue {
+  private waiting = new Set<Pending>();
+  /** Also of the jobs in a round. */
+  private readonly limits = new Map<Pending, Limit>();
+  private readonly bytes: PendingBytes;
+  private readonly deadlines: Deadlines;
+
+  constructor(private readonly parts: QueueParts) {
+    this.bytes = new PendingBytes(parts.maxPendingBytes);
+    this.deadlines = new Deadlines(parts.clock, (now) => this.expire(now));
+  }
+
+  get first(): Pending | undefined {
+    return this.waiting.values().next().value;
+  }
+
+  add(job: Job): Promise<Applied<unknown> | null> {
+    return new Promise((resolve, reject) => {
+      const { maxPendingProposals } = this.parts;
+      if (this.limits.size >= maxPendingProposals)
+        throw new OverloadedError("maxPendingProposals", maxPendingProposals);
+      const { signal, deadline } = job.limits;
+      signal?.throwIfAborted();
+      this.bytes.add(job.bytes);
+      const stopListening = listen(signal, () => this.waiting.has(pending) && pending.reject(signal?.reason));
+      const ending =
+        <T>(settle: (value: T) => void) =>
+        (value: T): void => {
+          stopListening();
+          this.waiting.delete(pending);
+          if (this.limits.delete(pending)) this.bytes.remove(job.bytes);
+          settle(value);
+        };
+      const pending: Pending = { job, resolve: ending(resolve), reject: ending(reject) };
+      this.waiting.add(pending);
+      this.limits.set(pending, { deadline, release: reject });
+      this.deadlines.watch(deadline);
+    });
+  }
+
+  /** From now on, the caller must settle the job, or put it back. */
+  take(pending: Pending): void {
+    this.waiting.delete(pending);
+  }
+
+  /** They keep their place before all later jobs. */
+  putBack(jobs: readonly Pending[]): void {
+    if (jobs.length === 0) return;
+    this.waiting = new Set([...jobs, ...this.waiting]);
+    for (const pending of jobs) {
+      const { signal } = pending.job.limits;
+      if (signal?.aborted === true) pending.reject(signal.reason);
+    }
+    this.deadlines.watch(this.expire(this.parts.clock.now()));
+  }
+
+  /** Call it only while no entry of a job is under way. */
+  rejectAll(error: unknown): void {
+    for (const pending of this.limits.keys()) pending.reject(error);
+  }
+
+  close(): void {
+    this.deadlines.close();
+  }
+
+  /** Returns the next deadline. */
+  private expire(now: number): number {
+    let next = Infinity;
+    let diagnosis: string | undefined;
+    for (const [pending, limit] of this.limits) {
+      if (now >= limit.deadline) this.timeOut(pending, limit, now, (diagnosis ??= this.parts.diagnose()));
+      if (now < limit.deadline) next = Math.min(next, limit.deadline);
+    }
+    return next;
+  }
+
+  private timeOut(pending: Pending, limit: Limit, now: number, diagnosis: string): void {
+    const { operation, deadline, timeoutMs } = pending.job.limits;
+    const isWaiting = this.waiting.has(pending);
+    if (limit.release !== null && (!isWaiting || this.parts.isBusySince(deadline - timeoutMs))) {
+      limit.release(new ProposalIndeterminateError("timeout", { diagnosis }));
+      limit.release = null;
+      limit.deadline = now + LINGER_MS;
+    } else if (isWaiting) pending.reject(new TimeoutError(operation, timeoutMs, { diagnosis }));
+  }
+}

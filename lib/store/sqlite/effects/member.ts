@@ -1,0 +1,284 @@
+import { distinctUntilChanged, exhaustMap, filter, map, takeWhile } from "rxjs";
+import type { Applied, CallOptions } from "../../../base/call.js";
+import {
+  ActionRefusedError,
+  CommandTooLargeError,
+  ConfigError,
+  DivergedError,
+  EncodingError,
+  StoppedError,
+} from "../../../base/errors.js";
+import { type Limits, limitsOf } from "../../../base/limits.js";
+import { warn } from "../../../base/warning.js";
+import type { Lead } from "../../../node/comparison/context.js";
+import type { Delay } from "../../../node/comparison/messages.js";
+import { requireDesk } from "../../coordination/desk.js";
+import type { LogIndex } from "../../../core/entry.js";
+import { diagnoseMetrics } from "../../../events/diagnosis.js";
+import { isOutvoted } from "../../../events/verdict.js";
+import { estimateBytes } from "../../pending-bytes.js";
+import { type Basis, isStale } from "../../sessions/basis.js";
+import { type Call, transactionIn } from "../entries.js";
+import type { Divergence } from "../machine.js";
+import { Member, type MemberParts } from "../member.js";
+import { logChangeover, obstacleToChangeover } from "./changeover.js";
+import type { Job } from "./job-queue.js";
+import { Migrator } from "./migrator.js";
+import { Rounds } from "./rounds.js";
+import type { Caller, Trial, Tried } from "./trial.js";
+
+/** Calls wait behind the timers that fire at once. */
+const MAX_FIRED = 128;
+const COMPARE_MS = 60_000;
+
+/** A member of `openDatabase`: it runs its own calls, its migrations and the due timers, and logs what they write. */
+export class DatabaseMember extends Member {
+  readonly logsEffects = true;
+  private readonly rounds: Rounds;
+  private readonly migrator: Migrator;
+
+  constructor(parts: MemberParts) {
+    super(parts);
+    const { host, machine, program, maxPendingBytes } = parts;
+    const { internals, lifetime } = this;
+    const { clock, maxPendingProposals } = internals;
+    const bounds = { maxPendingBytes, maxPendingProposals, maxCommandBytes: internals.encoded.maxCommandBytes };
+    const hasLeader = (): boolean => internals.stream.fold.current.leaderId !== null;
+    const rounds = (this.rounds = new Rounds(host, machine, clock, hasLeader, bounds));
+    const hooks = { requireTrusted: () => this.requireTrusted(), onFailure: () => this.review() };
+    this.migrator = new Migrator({ host, machine, program, internals, lifetime, rounds, ...hooks });
+    lifetime.add(() => rounds.end(new StoppedError(host.node.metrics.value.runningState)));
+    lifetime.add(machine.changedOver.subscribe((index) => this.noteChangeover(index)));
+    lifetime.add(machine.diverged.subscribe((divergence) => this.reportDivergence(divergence)));
+    lifetime.add(machine.diverged.pipe(exhaustMap((divergence) => this.compareAfter(divergence))).subscribe());
+    requireDesk(host.node.metrics).unreadyReason = () => this.unreadyReason;
+  }
+
+  /** Until the changeover, no leader may begin a migration. */
+  get newestMigration(): number {
+    return this.parts.machine.version;
+  }
+
+  get hasWork(): boolean {
+    return !this.parts.machine.logsEffects && !this.isNewCluster;
+  }
+
+  /** Until the changeover, only the calls that need a migration wait for it, as with `openSqlite`. */
+  get isWaiting(): boolean {
+    return this.isMigrating && !this.hasWork;
+  }
+
+  override start(): void {
+    const { machine } = this.parts;
+    this.requireFittingMigrations();
+    const wake = (): void => {
+      this.migrator.wake();
+      this.rounds.wake();
+    };
+    this.lifetime.add(machine.current.subscribe(wake));
+    this.reportDelays();
+  }
+
+  override check(): void {
+    super.check();
+    this.requireFittingMigrations();
+  }
+
+  act(lead: Lead): Promise<Delay | null> {
+    const obstacle = obstacleToChangeover(lead, this.parts.machine);
+    return this.delayOf(
+      lead,
+      obstacle === null ? logChangeover(this.parts.host, this.internals).then(() => null) : Promise.resolve(obstacle),
+    );
+  }
+
+  holds(command: unknown): boolean {
+    const call = this.isMigrating ? transactionIn(this.parts.program, command) : null;
+    return call !== null && (this.isWaiting || call.version > this.parts.machine.version);
+  }
+
+  whenOpen(command: unknown, limits: Limits): Promise<void> {
+    return this.waitWhile(() => this.holds(command), limits);
+  }
+
+  intercept(command: unknown, options: CallOptions, timeoutMs: number): Promise<Applied<unknown>> | null {
+    const call = transactionIn(this.parts.program, command);
+    if (call === null) return null;
+    const limits = limitsOf("propose", options, timeoutMs, this.internals.clock);
+    return this.take(command as Job["envelope"], call, limits, options);
+  }
+
+  async migrate(version: number, limits: Limits): Promise<void> {
+    const { machine } = this.parts;
+    if (machine.version < version) this.migrator.tryAgain();
+    await this.waitWhile(() => machine.version < version && this.isMigrating, limits);
+    if (machine.version < version) throw new ActionRefusedError(this.problem ?? machine.refusal ?? "");
+  }
+
+  override noteBasis(basis: Basis, wasStale: boolean): void {
+    if (this.parts.host.node.comparer.isRunning) this.rounds.noteBasis(basis, wasStale); // a replayed line is long gone
+  }
+
+  override async fireDue(limit: number, limits: Limits): Promise<LogIndex | null> {
+    const { host, machine } = this.parts;
+    await this.whenMigrated(limits);
+    this.check();
+    this.requireTrusted();
+    const fire = (name: string, failure?: Error): Promise<Applied<unknown> | null> =>
+      this.rounds.add({
+        envelope: { type: "plain" },
+        limits,
+        traceparent: null,
+        bytes: 0,
+        run: (trial) => trial.fire(name, failure),
+      });
+    const fireOrDrop = (name: string): Promise<Applied<unknown> | null> =>
+      fire(name).catch((error: unknown) => {
+        if (error instanceof CommandTooLargeError || error instanceof EncodingError) return fire(name, error);
+        throw error;
+      });
+    const due = machine.timers.dueNames(host.stamps.next().clusterTime, Math.min(limit, MAX_FIRED));
+    return (await Promise.all(due.map(fireOrDrop))).findLast((applied) => applied !== null)?.index ?? null;
+  }
+
+  protected diagnose(): string {
+    const { host, machine } = this.parts;
+    const metrics = host.node.metrics.value;
+    const need = `the call needs migration ${machine.version + 1}`;
+    if (metrics.leaderId === null) return `${need}; ${diagnoseMetrics(metrics)}`;
+    if (this.hasWork)
+      return `${need}, which begins once the cluster has changed over to openDatabase; ${this.delay ?? "that is under way"}`;
+    return `${need}; ${this.migrator.obstacle ?? "it is under way, so allow more time"}`;
+  }
+
+  private async take(
+    envelope: Job["envelope"],
+    call: Call,
+    limits: Limits,
+    options: CallOptions,
+  ): Promise<Applied<unknown>> {
+    const { host, machine } = this.parts;
+    if (this.holds(envelope)) await this.whenOpen(envelope, limits);
+    this.check();
+    if (!machine.logsEffects) {
+      if (call.version > machine.version) throw new ActionRefusedError(machine.refusal ?? "");
+      const timeoutMs = Math.max(1, Math.ceil(limits.deadline - this.internals.clock.now()));
+      const applied = await this.doubts.propose(envelope, { ...options, timeoutMs }, timeoutMs);
+      return isStale(applied.value) ? this.take(envelope, call, limits, options) : applied;
+    }
+    if (!host.stamps.isReady) await host.stamps.whenReady(limits);
+    const action = [call.name, ...call.args];
+    const run = (trial: Trial): Tried => {
+      this.requireTrusted();
+      return trial.call(action, callerOf(envelope, call));
+    };
+    // A call that waits in this member can't be lost, so it gets its whole time, like one in the leader's log.
+    const { timeoutMs: attemptMs, operation, deadline, signal } = limits;
+    const timeoutMs = Math.max(attemptMs, options.commitTimeoutMs ?? 0);
+    const whole = { operation, deadline: deadline + timeoutMs - attemptMs, timeoutMs, signal };
+    const job = {
+      envelope,
+      limits: whole,
+      attemptMs,
+      traceparent: options.traceparent ?? null,
+      bytes: estimateBytes(action),
+      run,
+    };
+    return (await this.rounds.add(job)) as Applied<unknown>; // a call always has an entry
+  }
+
+  private get isMigrating(): boolean {
+    return (this.parts.machine.pending !== null || this.isNewCluster) && this.problem === null;
+  }
+
+  private get isNewCluster(): boolean {
+    return !this.parts.machine.logsEffects && this.parts.machine.version === 0;
+  }
+
+  /** Why this member's code doesn't fit the database; null if it does, or will. */
+  private get problem(): string | null {
+    return this.parts.machine.conflict?.message ?? this.migrator.failure;
+  }
+
+  /** A migration that waits for other members must not hold up their rollout. One that has failed should. */
+  private get unreadyReason(): string | null {
+    if (this.problem !== null) return "a migration of this node has failed, or is not the cluster's; see its log";
+    return this.isWaiting ? "the node has not applied its migrations yet" : null;
+  }
+
+  /** A client tries another member after this error, which may still run the previous release. */
+  private requireFittingMigrations(): void {
+    const { problem } = this;
+    if (problem === null) return;
+    const allowed = `a list that the database can follow, but ${problem}`;
+    throw new ConfigError([{ option: "migrations", value: this.parts.program.migrations, allowed }]);
+  }
+
+  /** A member with wrong rows would log wrong values. */
+  private requireTrusted(): void {
+    const { id } = this.parts.host.node;
+    if (!isOutvoted(this.internals.stream.fold.current)) return;
+    throw new DivergedError(
+      `a majority has other rows than ${id}, so it runs no transaction; use another member, and replace this one`,
+    );
+  }
+
+  /** Why the changeover waits. A leader that runs `openSqlite` doesn't say. */
+  private get delay(): string | null {
+    const { comparer, id } = this.parts.host.node;
+    const { leaderId } = this.internals.stream.fold.current;
+    if (!this.hasWork || leaderId === null || !comparer.wasChecked) return null;
+    return (
+      comparer.delay?.reason ??
+      (leaderId === id ? null : `it waits for the leader ${leaderId}; start it with openDatabase`)
+    );
+  }
+
+  private reportDelays(): void {
+    const { machine, host } = this.parts;
+    const messages = this.internals.stream.published.pipe(
+      takeWhile(() => !machine.logsEffects),
+      map(() => this.delay),
+      distinctUntilChanged(),
+      filter((reason) => reason !== null),
+      map((reason) => `the cluster has not changed over to openDatabase, because ${reason}`),
+    );
+    this.lifetime.add(
+      messages.subscribe((message) => host.node.comparer.report({ type: "ChangeoverDelayed", message })),
+    );
+  }
+
+  /** After the checkpoint, no start replays a call of `openSqlite`, whose code may now be deleted. */
+  private noteChangeover(index: LogIndex): void {
+    const { host, machine } = this.parts;
+    if (machine.version === 0 || !host.node.comparer.isRunning) return;
+    host.node.comparer.report({ type: "ChangedOver", index });
+    this.internals.clock.yield(() => void host.node.takeSnapshot().catch(() => undefined)); // `SnapshotFailed` reports it
+  }
+
+  private reportDivergence(divergence: Divergence): void {
+    const { node } = this.parts.host;
+    node.comparer.report({
+      type: "TransactionDiverged",
+      index: divergence.index,
+      message: describe(node.id, divergence),
+    });
+  }
+
+  private async compareAfter(divergence: Divergence): Promise<void> {
+    const { compareNow, clock } = this.internals;
+    warn("RXRAFT_STATES_DIFFER", describe(this.parts.host.node.id, divergence));
+    // The verdict comes as an event. Without a leader, the next one compares by itself.
+    await compareNow?.(limitsOf("compare", {}, COMPARE_MS, clock)).catch(() => undefined);
+  }
+}
+
+function callerOf(envelope: Job["envelope"], { user = "" }: Call): Caller {
+  if (envelope.type !== "command") return { user, payer: user, client: null };
+  const isRenewing = envelope.terms?.secret === undefined || envelope.terms.isRenewing === true;
+  return { user, payer: user, client: { id: envelope.session, isRenewing } };
+}
+
+function describe(id: string, { index, difference }: Divergence): string {
+  return `${id} has rolled back entry ${index}, which may have been acknowledged: ${difference}. So the members differ; run \`rxraft compare\``;
+}

@@ -1,0 +1,104 @@
+import type { Statement } from "better-sqlite3";
+import { CommandTooLargeError } from "../../../base/errors.js";
+import { codeOf } from "../driver.js";
+import { ImpureCallError } from "../functions.js";
+import type { Circumstances, Write } from "./entries.js";
+import type { Execute, Executed, Shape } from "./statements.js";
+import type { Writer } from "./writer.js";
+
+/** SQLite's errors that follow from the statement and the rows. Every member gets them alike. */
+export const OF_THE_DATA = /^SQLITE_(ERROR|CONSTRAINT|MISMATCH|RANGE|TOOBIG|CORRUPT_VTAB|LOCKED)/;
+
+const MIN_WRITE_BYTES = 4;
+
+/** Runs the statements of one transaction in a trial, and notes those that every member must repeat. */
+export class Recording {
+  readonly writes: Write[] = [];
+  /** An error that ends the transaction, even if its code catches it. */
+  fatal: Error | null = null;
+  private readonly positions = new Map<string, number>();
+  /** The entry will have at least this size. */
+  private bytes = 0;
+  private hasEnded = false;
+
+  constructor(
+    private readonly writer: Writer,
+    readonly entry: Circumstances,
+    private readonly maxBytes: number,
+  ) {}
+
+  get texts(): string[] {
+    return [...this.positions.keys()];
+  }
+
+  readonly execute: Execute = (text, values, shape) =>
+    this.watched(() => {
+      const { writer } = this;
+      const prepared = writer.prepare(text);
+      if (prepared.kind === "read") return writer.run(prepared.statement, values, this.entry, null, shape);
+      if (!this.positions.has(text)) this.positions.set(text, this.positions.size);
+      const position = this.positions.get(text) as number;
+      if (prepared.kind === "savepoint") return this.write(position, prepared.statement, values);
+      const check = (prepared.check ??= writer.guard.admit(text, values));
+      try {
+        return this.write(position, prepared.statement, values, shape);
+      } catch (error) {
+        // The code may catch the error, and `OR FAIL` keeps the rows before it.
+        const failure = failureOf(error);
+        if (failure !== null) this.writes.push([position, values, failure]);
+        throw error;
+      } finally {
+        this.insistOn(check);
+      }
+    });
+
+  /** @param write one of `TIMER_WRITES`. */
+  writeTimer(write: number, statement: Statement, values: readonly unknown[]): void {
+    this.watched(() => this.write(write, statement, values));
+  }
+
+  end(): void {
+    this.hasEnded = true;
+  }
+
+  watched<T>(step: () => T): T {
+    if (this.hasEnded) throw new Error("the transaction has returned, so its `sql` no longer works");
+    if (this.fatal !== null) throw this.fatal; // outside the trial's transaction, a statement would be committed
+    try {
+      return step();
+    } catch (error) {
+      const code = codeOf(error);
+      if (!this.writer.db.inTransaction || (code !== "" && !OF_THE_DATA.test(code))) this.fatal = error as Error;
+      throw error;
+    }
+  }
+
+  private write(text: number, statement: Statement, values: readonly unknown[], shape?: Shape): Executed {
+    for (const value of values)
+      this.bytes += typeof value === "string" || value instanceof Uint8Array ? value.length : 1;
+    this.bytes += MIN_WRITE_BYTES;
+    if (this.bytes > this.maxBytes) throw (this.fatal = new CommandTooLargeError(this.bytes, this.maxBytes));
+    const executed = this.writer.run(statement, values, this.entry, this.writes.length, shape);
+    this.writes.push([text, values, changesOf(statement, executed)]);
+    return executed;
+  }
+
+  private insistOn(check: () => void): void {
+    try {
+      check();
+    } catch (error) {
+      this.fatal = error as Error;
+    }
+  }
+}
+
+/** At a savepoint, a full-text index stores what it has buffered, which depends on the batch. */
+export function changesOf(statement: Statement, { changes }: Executed): number {
+  return statement.readonly ? 0 : changes;
+}
+
+/** The outcome of a statement that has begun to run, and fails alike on every member; null after any other error. */
+export function failureOf(error: unknown): string | null {
+  if (error instanceof ImpureCallError) return "REFUSED_FUNCTION";
+  return OF_THE_DATA.test(codeOf(error)) ? codeOf(error) : null;
+}

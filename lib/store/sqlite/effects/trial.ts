@@ -1,0 +1,244 @@
+import { randomUUID } from "node:crypto";
+import { statfsSync } from "node:fs";
+import {
+  ActionRefusedError,
+  CommandTooLargeError,
+  messageOf,
+  StorageError,
+  StorageFullError,
+} from "../../../base/errors.js";
+import { bytesOf, type Testator, type Timer, type TimerEdit } from "../../coordination/timer-table.js";
+import { HEADROOM_BYTES } from "../../../node/engine/databases/checkpoints.js";
+import { timerCalls, type TimerScope } from "../../context.js";
+import { timerEdits } from "../../reducer/timer-edits.js";
+import type { Reduced } from "../../reducer/replicated-machine.js";
+import { rollBack } from "../batch.js";
+import { codeOf, reasonOf } from "../driver.js";
+import { accepted, actionCodec, callOf } from "../entries.js";
+import { invoke } from "../invoke.js";
+import { problemIn } from "../migration-check.js";
+import type { AnyTransactions, TransactionContext } from "../program.js";
+import { definitionsOf } from "../schema.js";
+import type { Workplace } from "./apply.js";
+import { type Circumstances, type Effect, TIMER_WRITES, type TriedMigration } from "./entries.js";
+import { requireFinished } from "./orm-connection.js";
+import { Recording } from "./recording.js";
+import { actionOf, valuesOf } from "./timer-rows.js";
+import { WriteGuard } from "./write-guard.js";
+
+/** These errors say nothing about the call, so another member may succeed. */
+const OF_THIS_MEMBER = /^SQLITE_(IOERR|CORRUPT(?!_VTAB)|NOTADB|NOMEM|CANTOPEN|READONLY|BUSY|PROTOCOL|PERM)/;
+
+export interface Caller {
+  readonly user: string;
+  readonly client: Testator | null;
+  /** The user whose share the new timers take. */
+  readonly payer: string;
+}
+
+export interface Tried {
+  readonly entry: Effect | TriedMigration;
+  /** What the transaction has thrown. */
+  readonly error?: unknown;
+}
+
+/**
+ * Runs the application's code inside a transaction that is rolled back. Each call sees the writes of the earlier ones.
+ * A trial is synchronous, so no query sees them. A method that throws has written nothing.
+ */
+export class Trial {
+  private readonly schema: number;
+  /** By how much the timers have grown in this trial. */
+  private timerBytes = 0;
+
+  constructor(
+    private readonly place: Workplace,
+    readonly now: number,
+    private readonly maxEntryBytes: number,
+  ) {
+    this.schema = place.tables.version;
+    place.sql`BEGIN`;
+  }
+
+  /** False once the transaction is gone, as after `OR ROLLBACK`. The entries so far stay valid. */
+  get isOpen(): boolean {
+    return this.place.writer.db.inTransaction;
+  }
+
+  end(): void {
+    if (this.isOpen) this.place.sql`ROLLBACK`;
+  }
+
+  /** @throws {StorageError | StorageFullError | CommandTooLargeError} */
+  call(action: readonly unknown[], caller: Caller): Tried {
+    return this.record(action, (recording) => this.run(recording, action, caller));
+  }
+
+  /**
+   * Runs the transaction of a timer, and deletes the timer even if that throws. Returns null unless it is still due.
+   * @param failure drops the timer with this error, without running it.
+   */
+  fire(name: string, failure?: Error): Tried | null {
+    const { timers } = this.place;
+    const timer = timers.get(name);
+    if (timer === undefined || timer.time > this.now) return null;
+    const action = actionOf(timer);
+    const { entry } = this.record(failure ? action.slice(0, 1) : action, (recording) => {
+      if (failure !== undefined) throw failure;
+      this.timersOf(recording).cancel(name);
+      this.run(recording, action, { user: "", client: null, payer: timer.user }); // nobody gets the result
+    });
+    if (entry.outcome.ok) return { entry: { ...entry, timer: name } };
+    // Newer code may have set the timer, and a timer has no caller who could try another member.
+    if (this.place.program.migrations.length < this.schema) {
+      timers.leaveToOthers(timer);
+      return null;
+    }
+    if (this.isOpen) timers.statementOf(TIMER_WRITES.remove).run(name);
+    return { entry: { ...entry, timer: name, writes: [[TIMER_WRITES.remove, [name], 1]] } };
+  }
+
+  /**
+   * Must be the first step of a trial, and ends it.
+   * @throws {ActionRefusedError} if the migration fails. Also throws like `call`.
+   */
+  migrate(text: string): Tried {
+    const { writer, sql } = this.place;
+    const entry = { kind: "migration", text, ...this.circumstances() } as const;
+    this.end();
+    return writer.migrating(() => {
+      try {
+        sql`BEGIN`;
+        this.runMigration(entry);
+        const timers = this.timerEdits();
+        return { entry: timers.length === 0 ? entry : { ...entry, timers } };
+      } catch (error) {
+        this.throwIfLocal(error);
+        throw new ActionRefusedError(reasonOf(error), { cause: error });
+      } finally {
+        this.end();
+      }
+    });
+  }
+
+  private record(action: readonly unknown[], code: (recording: Recording) => unknown): Tried & { entry: Effect } {
+    const { writer, sql } = this.place;
+    const { timerBytes } = this;
+    const recording = new Recording(writer, this.circumstances(), this.maxEntryBytes);
+    const { now, seed, schema, sqlite } = recording.entry;
+    const effect = ({ texts, writes }: Pick<Effect, "texts" | "writes">, outcome: Reduced): Effect => {
+      return { kind: "effect", action, now, seed, schema, sqlite, texts, writes, outcome };
+    };
+    try {
+      recording.watched(() => sql`SAVEPOINT raft_call`);
+      const outcome = accepted(code(recording));
+      recording.watched(() => sql`RELEASE raft_call`);
+      return { entry: effect(recording, outcome) };
+    } catch (thrown) {
+      const error = recording.fatal ?? thrown;
+      this.timerBytes = timerBytes;
+      if (recording.fatal === null) writer.db.exec("ROLLBACK TO raft_call; RELEASE raft_call");
+      else rollBack(writer.db);
+      this.throwIfLocal(recording.fatal);
+      return { entry: effect({ texts: [], writes: [] }, { ok: false, message: reasonOf(error) }), error };
+    } finally {
+      recording.end();
+    }
+  }
+
+  private run(recording: Recording, [name, ...args]: readonly unknown[], { user, client, payer }: Caller): unknown {
+    const { program, access } = this.place;
+    const encode = (action: unknown): Uint8Array => {
+      callOf(program, action);
+      return actionCodec.encode(action);
+    };
+    const { at, whenGone, cancel } = timerCalls(() => ({ client, payer, timers: this.timersOf(recording) }), {
+      encode,
+    });
+    const { now, seed } = recording.entry;
+    return access.inTransaction(recording.execute, (sql, orm) => {
+      const context: TransactionContext = {
+        sql,
+        orm,
+        now,
+        seed,
+        user,
+        client: client?.id ?? 0,
+        at,
+        whenGone,
+        cancel,
+      };
+      return requireFinished(invoke(program.transactions[name as string] as AnyTransactions[string], context, args));
+    });
+  }
+
+  private timersOf(recording: Recording): TimerScope["timers"] {
+    const { timers } = this.place;
+    const write = (kind: number, values: readonly unknown[]): void => {
+      // The row would get another name than the mirror.
+      if (/\p{Surrogate}/u.test(values[0] as string))
+        throw new TypeError("the name of the timer has half a surrogate pair");
+      recording.writeTimer(kind, timers.statementOf(kind), values);
+    };
+    return {
+      cancel: (name) => write(TIMER_WRITES.remove, [name]),
+      set: (timer: Timer) => {
+        const old = timers.mirror.get(timer.name);
+        const growth = Math.max(0, bytesOf(timer) - (old?.user === timer.user ? bytesOf(old) : 0));
+        const exceeded = growth === 0 ? null : timers.mirror.exceededBy(timer.user, this.timerBytes + growth);
+        if (exceeded !== null) return exceeded;
+        write(TIMER_WRITES.set, valuesOf(timer));
+        this.timerBytes += growth;
+        return null;
+      },
+    };
+  }
+
+  private runMigration(entry: TriedMigration): void {
+    const { writer, tables } = this.place;
+    const { db } = writer;
+    const [before, ownDefinitions] = [definitionsOf(db), tables.definitions];
+    writer.runScript(entry.text, entry, (statement) => {
+      if (/\b(raft|dbstat)/i.test(statement)) new WriteGuard(db).admitInMigration(statement);
+    });
+    if (tables.definitions !== ownDefinitions) throw new Error("it changes a table of rxraft");
+    new WriteGuard(db).rowidCheckOf()();
+    const problem = problemIn(db, { text: entry.text, before });
+    if (problem !== null) throw new Error(problem);
+  }
+
+  private timerEdits(): TimerEdit[] {
+    const { program, timers } = this.place;
+    const rewrite = program.timerMigrations?.[this.schema + 1];
+    if (rewrite === undefined) return [];
+    const waiting = timers.all();
+    try {
+      return timerEdits(waiting, rewrite, actionCodec, (action) => callOf(program, action));
+    } catch (cause) {
+      throw new Error(`timerMigrations.${this.schema + 1} has failed: ${messageOf(cause)}`, { cause });
+    }
+  }
+
+  private circumstances(): Circumstances {
+    return { now: this.now, seed: randomUUID(), schema: this.schema, sqlite: this.place.writer.sqliteVersion };
+  }
+
+  /** A refusal would be logged, and an idempotency key would remember it. */
+  private throwIfLocal(cause: unknown): void {
+    if (cause instanceof CommandTooLargeError) throw cause;
+    const code = codeOf(cause);
+    if (code === "SQLITE_FULL" && !this.hasRunOutOfIds())
+      throw new StorageFullError("the database has no room for the transaction", { cause });
+    if (OF_THIS_MEMBER.test(code))
+      throw new StorageError("transaction", `this member's database has failed (${reasonOf(cause)}); check its disk`, {
+        cause,
+      });
+  }
+
+  /** A table with AUTOINCREMENT says "full" after the largest id. */
+  private hasRunOutOfIds(): boolean {
+    const { db } = this.place.writer;
+    const { bavail, bsize } = statfsSync(db.name);
+    return bavail * bsize > HEADROOM_BYTES && definitionsOf(db).some(({ name }) => name === "sqlite_sequence");
+  }
+}

@@ -1,0 +1,59 @@
+import type { Clock } from "../../../base/ports.js";
+import { isCount } from "../../coordination/fields.js";
+import type { NodeId } from "../../../core/entry.js";
+
+/**
+ * What the last entry of a round says of its member: how long the others should wait for its next round, and when it
+ * wants one.
+ */
+export type Turn = readonly [member: NodeId, patienceMs: number, wanted: "always" | "ifStale" | "never"];
+
+/**
+ * The line of the members that want to write. Of two rounds that are tried at once, one is stale, so a slow member would
+ * never succeed without it. Every member reads the line from the log. Only speed depends on it.
+ */
+export class Turns {
+  /** In their order, with the patience that each has asked for. */
+  private readonly line = new Map<NodeId, number>();
+  private firstSince = 0;
+
+  constructor(
+    private readonly self: NodeId,
+    private readonly clock: Pick<Clock, "now">,
+  ) {}
+
+  get isInLine(): boolean {
+    return this.line.has(this.self);
+  }
+
+  get areOthersInLine(): boolean {
+    return this.line.size > Number(this.isInLine);
+  }
+
+  /** Takes the `turn` of an applied entry. */
+  note(turn: unknown, isStale: boolean): void {
+    if (!Array.isArray(turn) || !isCount(turn[1])) return;
+    const [member, patienceMs, wanted] = turn as unknown as Turn;
+    const [first = member] = this.line.keys();
+    if (first === member) this.firstSince = this.clock.now();
+    this.line.delete(member);
+    if (wanted === "always" || (wanted === "ifStale" && isStale)) this.line.set(member, patienceMs);
+  }
+
+  /** Leaves the line as this member sees it. */
+  leave(): void {
+    this.note([this.self, 0, "never"], false);
+  }
+
+  /** Until when this member should wait for the first in the line; null if it may write. Drops members that are late. */
+  waitsUntil(): number | null {
+    const now = this.clock.now();
+    for (const [member, patienceMs] of this.line) {
+      if (member === this.self) break;
+      if (now < this.firstSince + patienceMs) return this.firstSince + patienceMs;
+      this.line.delete(member);
+      this.firstSince = now;
+    }
+    return null;
+  }
+}

@@ -1,0 +1,62 @@
+/** Tells what the entries of a SQLite store mean to the application. */
+import type { Reduced, StoreEntry } from "../reducer/replicated-machine.js";
+import { attribute, type Draft, type Transition } from "../transitions.js";
+import { type Effect, isKind } from "./effects/entries.js";
+import { isCall, isMigration } from "./entries.js";
+import type { SqliteState } from "./program.js";
+
+/** What the machine knew when it applied an entry. */
+interface Standing {
+  /** The number of migrations before the entry. */
+  readonly version: number;
+  /** True under the rules of the example, which gave a call the clock of its proposer. */
+  readonly usesOwnClock: boolean;
+  /** True if the entry has fired a will. */
+  readonly isWill: boolean;
+}
+
+/** The name of the transaction and its arguments; null unless somebody has dispatched the entry. */
+export function actionIn(entry: unknown): readonly unknown[] | null {
+  if (isKind("effect", entry)) return entry.timer === undefined ? entry.action : null;
+  return isCall(entry) && entry.name !== null ? [entry.name, ...entry.args] : null;
+}
+
+/** Null for an entry that is rxraft's own business. */
+export function transitionOf(
+  entry: StoreEntry<unknown>,
+  outcome: Reduced,
+  standing: Standing,
+): Transition<SqliteState> | null {
+  const transition = draftOf(entry, standing);
+  if (transition === null || outcome.ok) return transition;
+  transition.refusal = outcome.message;
+  if (transition.statements !== undefined) transition.statements = [];
+  return transition;
+}
+
+function draftOf(
+  { index, command, occasion }: StoreEntry<unknown>,
+  { version, usesOwnClock, isWill }: Standing,
+): Draft<SqliteState, unknown> | null {
+  if (isKind("effect", command)) {
+    const { action, timer, now } = command;
+    const statements = statementsOf(command);
+    if (timer === undefined) return attribute({ index, origin: "dispatch", action, statements }, occasion?.user, now);
+    return { index, origin: isWill ? "will" : "timer", action, timer, now, statements };
+  }
+  if (isKind("migration", command) || (isMigration(command) && command.migration === version + 1))
+    return { index, origin: "migration", statements: [{ text: command.text, values: [] }] };
+  if (!isCall(command) || command.name === null) return null;
+  const now = usesOwnClock ? command.now : occasion?.now;
+  return attribute({ index, origin: "dispatch", action: actionIn(command) }, command.user, now);
+}
+
+/** Leaves out the writes to rxraft's table of timers. */
+function statementsOf({ texts, writes }: Effect): NonNullable<Transition["statements"]> {
+  return writes
+    .filter(([position]) => position >= 0)
+    .map(([position, values, outcome]) => {
+      const text = texts[position] as string;
+      return typeof outcome === "string" ? { text, values, error: outcome } : { text, values, changes: outcome };
+    });
+}

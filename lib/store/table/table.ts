@@ -1,0 +1,161 @@
+import { digestOfRow } from "../../base/codec/digest.js";
+import { isBuffer, type Tolerance } from "../../base/codec/plain-data.js";
+import { freezeWithPrototypes } from "../../base/codec/prototypes.js";
+import { type Hash, type Key, Rows, type RowsBuilder } from "../../base/codec/rows.js";
+import { type Bound, boundsOf, checkedKey, compareKeys, keptKey, type Range } from "./keys.js";
+import { BTree } from "./tree.js";
+
+type Tree<V> = InstanceType<typeof BTree<Bound, V>>;
+
+const ROW: Tolerance = { has: isBuffer, name: "row" };
+
+/** Hands a table its rows without another check. */
+class Contents<V> {
+  constructor(
+    readonly tree: Tree<V> = new BTree<Bound, V>(undefined, compareKeys),
+    public sum: Hash = { high: 0, low: 0 },
+  ) {}
+
+  /** Changes the tree, so no table may have it yet. */
+  set(key: Key, row: V | undefined, old = this.tree.get(key)): this {
+    if (old !== undefined) this.add(digestOfRow(key, old), -1);
+    if (row === undefined) return (this.tree.delete(key), this);
+    this.tree.set(key, row);
+    return this.add(digestOfRow(key, row), 1);
+  }
+
+  private add({ high, low }: Hash, sign: 1 | -1): this {
+    this.sum = { high: (this.sum.high + sign * high) | 0, low: (this.sum.low + sign * low) | 0 };
+    return this;
+  }
+}
+
+/**
+ * An immutable table for a reducer's state, ordered by its keys. A change returns a new table that shares all other rows
+ * with the old one, so an action costs little more with a million rows than with ten.
+ *
+ * A key is a finite number, a string, or a flat array of them. Numbers sort before strings, and strings before arrays.
+ * A row is plain data without tables. `with` freezes it. For an index, keep a second table.
+ *
+ * @example
+ * const reducer = (todos: Table<Todo>, todo: Todo) => todos.with([todo.user, todo.id], todo);
+ * const store = await openReplicated({ node, reducer, initial: new Table<Todo>() });
+ * store.state.value.range({ prefix: ['ann'], limit: 20 });
+ */
+export class Table<V, K extends Key = Key> extends Rows implements Iterable<[K, V]> {
+  readonly size: number;
+  /** @internal */
+  readonly sum: Hash;
+  private readonly tree!: Tree<V>;
+
+  /** @throws like `with`. */
+  constructor(entries: Iterable<readonly [K, V]> = []) {
+    super();
+    if (new.target !== Table) throw new TypeError("a Table has no subclasses, because a snapshot would lose them");
+    const contents = entries instanceof Contents ? (entries as Contents<V>) : contentsOf(entries);
+    this.size = contents.tree.size;
+    this.sum = contents.sum;
+    // Not enumerable, because equal tables may have differently shaped trees. Not `#tree`, because a proxy hides that.
+    Object.defineProperty(this, "tree", { value: contents.tree });
+    Object.freeze(this);
+  }
+
+  get(key: K): V | undefined {
+    return this.tree.get(checkedKey(key));
+  }
+
+  has(key: K): boolean {
+    return this.get(key) !== undefined;
+  }
+
+  /**
+   * Returns a table in which the key has this row.
+   * @throws {TypeError | EncodingError} if the key is no key, or the row is undefined or no plain data.
+   */
+  with(key: K, row: V): Table<V, K> {
+    const old = this.get(key);
+    return row === old && row !== undefined && row !== 0 ? this : this.changed(key, checkedRow(row, old), old);
+  }
+
+  /** Returns a table without this key. */
+  without(key: K): Table<V, K> {
+    const old = this.get(key);
+    return old === undefined ? this : this.changed(key, undefined, old);
+  }
+
+  /** Returns the rows of a range, in the order of their keys. */
+  range(range: Range = {}): V[] {
+    return Array.from(this.entries(range), ([, row]) => row);
+  }
+
+  /** Like `range`, but with the keys, and one row at a time. */
+  *entries(range: Range = {}): IterableIterator<[K, V]> {
+    const { low, high } = boundsOf(range);
+    const { reverse = false, limit = Infinity } = range;
+    const entries = reverse ? this.tree.entriesReversed(high, undefined, true) : this.tree.entries(low);
+    const end = reverse ? low : high;
+    let left = limit;
+    for (const entry of entries) {
+      if (left === 0 || (end !== undefined && compareKeys(entry[0], end) < 0 === reverse)) return;
+      left -= 1;
+      yield entry as [K, V];
+    }
+  }
+
+  [Symbol.iterator](): IterableIterator<[K, V]> {
+    return this.tree.entries() as IterableIterator<[K, V]>;
+  }
+
+  /** All keys with their rows, as the constructor takes them. */
+  toJSON(): [K, V][] {
+    return [...this];
+  }
+
+  /** @internal */
+  // eslint-disable-next-line @typescript-eslint/class-literal-property-style -- a field would be in every table
+  get [Symbol.toStringTag](): string {
+    return "Table";
+  }
+
+  /** @internal */
+  [Symbol.for("nodejs.util.inspect.custom")](
+    depth: number,
+    options: object,
+    inspect: (value: unknown, options: object) => string,
+  ): string {
+    const first = new Map(this.entries({ limit: 100 }));
+    const rows = inspect(first, { ...options, depth }).replace(/^Map\(\d+\)/, "");
+    return `Table(${this.size})${depth < 0 ? "" : rows}${this.size > first.size ? " …" : ""}`;
+  }
+
+  private changed(key: K, row: V | undefined, old: V | undefined): Table<V, K> {
+    return tableOf(new Contents(this.tree.clone(), this.sum).set(keptKey(key), row, old));
+  }
+}
+
+/** Builds a table from the rows of a snapshot, which the decoder has checked and frozen. */
+export function tableBuilder(): RowsBuilder {
+  const contents = new Contents<unknown>();
+  return {
+    add: (key, row) => void contents.set(checkedKey(key), row),
+    finish: () => tableOf(contents),
+  };
+}
+
+function tableOf<V, K extends Key>(contents: Contents<V>): Table<V, K> {
+  return new Table(contents as never);
+}
+
+function contentsOf<V>(entries: Iterable<readonly [Key, V]>): Contents<V> {
+  const contents = new Contents<V>();
+  for (const entry of entries) {
+    if (!Array.isArray(entry)) throw new TypeError("a Table is made of pairs [key, row], as from Object.entries()");
+    contents.set(keptKey(checkedKey(entry[0])), checkedRow(entry[1], undefined));
+  }
+  return contents;
+}
+
+function checkedRow<V>(row: V, old: V | undefined): V {
+  if (row === undefined) throw new TypeError("a row of a Table must not be undefined; call without() to remove one");
+  return freezeWithPrototypes(row, old, ROW);
+}

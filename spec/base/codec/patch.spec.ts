@@ -1,0 +1,116 @@
+import fc from "fast-check";
+import { msgpackCodec } from "../../../lib/base/codec/index.js";
+import { freezeState } from "../../../lib/base/codec/plain-data.js";
+import { type Patch, patchBetween, patched } from "../../../lib/base/codec/patch.js";
+
+const codec = msgpackCodec<unknown>();
+const bytesOf = (value: unknown): string => Buffer.from(codec.encode(value)).toString("hex");
+
+/** Equal bytes also mean an equal order of keys. */
+function expectRoundTrip(before: unknown, after: unknown): void {
+  const patch = codec.decode(codec.encode(patchBetween(before, after))) as Patch;
+  const base = freezeState(codec.decode(codec.encode(before)));
+  expect(bytesOf(patched(base, patch))).toBe(bytesOf(after));
+}
+
+const key = fc.constantFrom("a", "b", "c", "0", "7", "length", "constructor", "");
+const leaf = fc.oneof(
+  fc.constantFrom(null, undefined, true, 0, -0, NaN, 1, 2, "a", "", 5n),
+  fc.integer({ min: 0, max: 2 }).map((time) => new Date(time)),
+  fc.uint8Array({ maxLength: 2, max: 1 }),
+);
+const { value } = fc.letrec((tie) => ({
+  value: fc.oneof(
+    { maxDepth: 3 },
+    leaf,
+    fc.array(tie("value"), { maxLength: 6 }),
+    fc.array(fc.tuple(key, tie("value")), { maxLength: 5 }).map((entries) => Object.fromEntries(entries)),
+  ),
+}));
+
+test("a patch turns any value into any other", () => {
+  fc.assert(fc.property(value, value, expectRoundTrip), { numRuns: 1_000 });
+});
+
+test("a patch follows any selection, order and repetition of shared items", () => {
+  const picks = fc.array(fc.nat(7), { maxLength: 10 });
+  fc.assert(
+    fc.property(fc.array(value, { minLength: 8, maxLength: 8 }), picks, picks, (items, before, after) =>
+      expectRoundTrip({ list: before.map((i) => items[i]) }, { list: after.map((i) => items[i]) }),
+    ),
+    { numRuns: 500 },
+  );
+});
+
+const rows = Array.from({ length: 1_000 }, (_, id) => ({ id, text: `row ${id}`, done: false }));
+const row = { id: -1, text: "new", done: false };
+const byId = Object.fromEntries(rows.map((each) => [`id${each.id}`, each]));
+const { id500: _removed, ...without } = byId;
+
+test.each([
+  ["a changed field", rows, rows.map((each) => (each.id === 500 ? { ...each, done: true } : each))],
+  ["an appended row", rows, [...rows, row]],
+  ["a prepended row", rows, [row, ...rows]],
+  ["two removed rows", rows, rows.filter(({ id }) => id !== 3 && id !== 900)],
+  ["a window that slides", rows, [...rows.slice(1), row]],
+  ["a row that moves to the front", rows, [...rows.slice(-1), ...rows.slice(0, -1)]],
+  ["a row among copied ones", rows, [...rows.slice(0, 9), row, ...rows.slice(9)].map((each) => ({ ...each }))],
+  ["a new key", byId, { ...byId, row }],
+  ["a removed key", byId, without],
+])("%s gives a small patch", (_, before, after) => {
+  expect(codec.encode(patchBetween(before, after)).length).toBeLessThan(80);
+  expectRoundTrip(before, after);
+});
+
+test("a third of 600,000 rows is removed, while another third changes, in one pass", () => {
+  // With a copy of the array for each removal, this would take hours.
+  const before = Array.from({ length: 600_000 }, (_, id) => ({ id }));
+  const patch = before.flatMap(({ id }): Patch => {
+    const at = 2 * Math.floor(id / 3);
+    if (id % 3 === 2) return [];
+    return [id % 3 === 0 ? ["splice", [], at, 1, []] : ["set", [at, "id"], -id]];
+  });
+  const after = before.flatMap(({ id }) => (id % 3 === 0 ? [] : { id: id % 3 === 1 ? -id : id }));
+  expect(JSON.stringify(patched(before, patch)) === JSON.stringify(after)).toBe(true);
+});
+
+test("splices apply in any order", () => {
+  const splices = fc.array(fc.tuple(fc.nat(8), fc.nat(3), fc.array(fc.nat(), { maxLength: 3 })));
+  fc.assert(
+    fc.property(fc.array(fc.nat()), splices, (before, changes) => {
+      const expected = [...before];
+      for (const [at, removed, inserted] of changes) expected.splice(at, removed, ...inserted);
+      expect(
+        patched(
+          before,
+          changes.map((change) => ["splice", [], ...change]),
+        ),
+      ).toEqual(expected);
+    }),
+  );
+});
+
+test("a patched value is frozen, and shares what has not changed", () => {
+  const before = freezeState({ left: { n: 1 }, right: { n: 2 } });
+  const after = patched(before, patchBetween(before, { ...before, right: { n: 3 } })) as typeof before;
+  expect(after.left).toBe(before.left);
+  expect([Object.isFrozen(after), Object.isFrozen(after.right), before.right.n]).toEqual([true, true, 2]);
+});
+
+test("a patch can't reach a prototype", () => {
+  expect(() => patched({}, [["set", ["__proto__", "polluted"], 1]])).toThrow("__proto__");
+  patched({}, [["set", ["constructor", "prototype", "polluted"], 1]]);
+  expect("polluted" in {}).toBe(false);
+});
+
+test("the work for a patch does not multiply with each level of nested arrays", () => {
+  let visits = 0;
+  const nested = (depth: number, ...more: number[]): unknown =>
+    depth === 0
+      ? new Proxy({ more }, { ownKeys: () => (++visits > 0 ? ["more"] : []) })
+      : [nested(depth - 1, ...more), ...more];
+  const [before, after] = [nested(14), nested(14, 1)];
+  patchBetween(before, after);
+  expect(visits).toBeLessThan(100);
+  expectRoundTrip(before, after);
+});

@@ -1,0 +1,122 @@
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import type { Committed } from "../../../lib/base/ports.js";
+import type { Compared } from "../../../lib/events/internals.js";
+import { waitFor } from "../../../lib/index.js";
+import { type KvCommand, KvMachine } from "../../../lib/cli/kv-service/kv-machine.js";
+import { openKvServer } from "../../../lib/cli/kv-service/kv-server.js";
+import { ClientFixture } from "../../support/client-fixture.js";
+import { KvCluster } from "../../support/kv-cluster.js";
+
+/** What c makes of a put, by the first byte of its value. */
+const [KEPT, CHANGED, LOST] = [1, 2, 3];
+
+class FaultyMachine extends KvMachine {
+  override apply(batch: readonly Committed<never>[]): never[] {
+    const distort = (command: KvCommand): KvCommand => {
+      if (command.type !== "put" || command.value[0] === KEPT) return command;
+      return command.value[0] === LOST ? { type: "delete", key: command.key } : { ...command, value: Uint8Array.of(9) };
+    };
+    return super.apply(batch.map((entry) => ({ ...entry, command: distort(entry.command) }))) as never[];
+  }
+}
+
+describe("the key-value service with 2,500 keys, which are several pages", () => {
+  const command = new ClientFixture();
+  let cluster: KvCluster;
+  const put = (key: string, byte: number): KvCommand => ({ type: "put", key, value: Uint8Array.of(byte) });
+  const propose = (each: KvCommand) => cluster.server("a").node.propose(each);
+  const compare = async () => {
+    const { code, out } = await command.run("compare", [], [cluster.url("c")], { json: true });
+    return { code, ...(JSON.parse(out) as Compared) };
+  };
+
+  beforeAll(async () => {
+    jest.spyOn(process, "emitWarning").mockImplementation(() => undefined);
+    const c: typeof openKvServer = (options, http) =>
+      openKvServer({ ...options, stateMachine: new FaultyMachine() }, http);
+    cluster = await KvCluster.open("abc", {}, { c });
+    for (let start = 1000; start < 3500; start += 500)
+      await cluster.server("a").node.proposeBatch(Array.from({ length: 500 }, (_, i) => put(`K${start + i}`, KEPT)));
+  });
+  afterAll(async () => {
+    command.close();
+    await cluster.close();
+    jest.restoreAllMocks();
+  });
+
+  it("finds a difference on the last page by itself, and sees it go", async () => {
+    await propose(put("K3400", CHANGED));
+    for (const id of "abc") {
+      const { comparison } = await waitFor(cluster.server(id).node, (m) => m.comparison?.outvoted.length === 1);
+      expect(comparison).toMatchObject({ difference: { path: "state.K3400.value" }, outvoted: ["c"] });
+    }
+    const { index } = await propose(put("K3400", KEPT));
+    const { comparison } = await waitFor(cluster.server("c").node, (m) => (m.comparison?.equalIndex ?? 0) >= index);
+    expect(comparison).toMatchObject({ verdict: "equal", difference: null, outvoted: [] });
+  });
+
+  it("takes the backup of an outvoted leader from another member, and refuses watches there", async () => {
+    await propose(put("K1000", CHANGED));
+    const { node } = cluster.server("c");
+    await compare();
+    await waitFor(node, (m) => m.comparison?.outvoted.length === 1);
+    if (node.metrics.value.leaderId !== "c") await node.transferLeadership("c");
+    await waitFor(node, (m) => m.leadership?.established === true);
+    const folder = await mkdtemp(join(tmpdir(), "rxraft-backup-"));
+    const { code, out } = await command
+      .run("backup", [join(folder, "x.backup")], [cluster.url("c")], { json: true })
+      .finally(() => rm(folder, { recursive: true }));
+    expect([code, JSON.parse(out)]).toMatchObject([0, { node: expect.stringMatching(/^[ab]$/) }]);
+    const watch = await fetch(`${cluster.url("c")}/kv?watch`);
+    expect([watch.status, await watch.text()]).toEqual([503, expect.stringContaining("diverged")]);
+    await propose(put("K1000", KEPT));
+  });
+
+  it("shows a value that is text as text", async () => {
+    await propose({ type: "put", key: "K1000", value: new TextEncoder().encode("grün") });
+    expect((await compare()).values).toEqual({ a: 'bytes "grün"', c: "bytes 09" });
+    await propose(put("K1000", KEPT));
+  });
+
+  it.each([
+    ["K1000", "state.K1000"],
+    ["K1999", "state.K1999"],
+    ["K2000", "state.K2000"],
+    ["K3499", "state.K3499"],
+    ["__proto__", "state.__proto__"],
+    ["constructor", "state.constructor"],
+    ["a.b", 'state["a.b"]'],
+    ["7", "state.7"],
+    ["schlüssel/🔑", 'state["schlüssel/🔑"]'],
+  ])("names the key %s, if its value differs or a member lacks it", async (key, path) => {
+    const groups = [["a", "b"], ["c"]];
+    await propose(put(key, CHANGED));
+    expect(await compare()).toMatchObject({
+      code: 5,
+      comparison: { difference: { path: `${path}.value`, groups } },
+      values: { a: "bytes 02", c: "bytes 09" },
+    });
+    await propose(put(key, LOST));
+    expect(await compare()).toMatchObject({
+      code: 5,
+      comparison: { difference: { path, groups } },
+      values: { a: expect.stringContaining("bytes 03"), c: "undefined" },
+    });
+    await propose(key.startsWith("K") ? put(key, KEPT) : { type: "delete", key });
+    expect(await compare()).toMatchObject({ code: 0, comparison: { verdict: "equal" } });
+  });
+
+  it("names the key that a member lacks, even among keys with the same beginning", async () => {
+    const keys = Array.from({ length: 1500 }, (_, i) => `A/${1000 + i}`);
+    await cluster.server("a").node.proposeBatch(keys.map((key) => put(key, KEPT)));
+    const paths = [];
+    for (const key of keys.slice(0, 8)) {
+      await propose(put(key, LOST));
+      paths.push((await compare()).comparison.difference?.path);
+      await propose(put(key, KEPT));
+    }
+    expect(paths).toEqual(keys.slice(0, 8).map((key) => `state.${key}`));
+  });
+});

@@ -1,0 +1,151 @@
+import type { Page } from "playwright-core";
+import { bundlePage, describeInBrowser } from "../../support/browser.js";
+import { FAILOVER, ScriptedCluster } from "./scripted-cluster.js";
+
+describeInBrowser("the page", (openTab) => {
+  let html: string;
+  beforeAll(() => {
+    html = bundlePage("test", ["spec/ops/dashboard/scripted-page.ts"]);
+  });
+
+  async function visit(script = ""): Promise<Page> {
+    const page = await openTab();
+    await page.route("http://localhost/", (route) => route.fulfill({ contentType: "text/html", body: html }));
+    await page.goto(`http://localhost/#${script}`);
+    await (script === "locked" ? page.getByLabel("Token").waitFor() : sees(page, ".headline", "b leads"));
+    return page;
+  }
+  const sees = (page: Page, selector: string, hasText: string): Promise<void> =>
+    page.locator(selector, { hasText }).waitFor();
+  const press = (page: Page, name: string): Promise<void> =>
+    page.getByRole("button", { name, exact: true }).press("Enter");
+  const open = (page: Page, text: string): Promise<void> =>
+    page.setInputFiles("input[type=file]", { name: "sent.jsonl", mimeType: "text/plain", buffer: Buffer.from(text) });
+
+  it("travels through time by keyboard", async () => {
+    const page = await visit();
+    await page.getByRole("slider").press("Home");
+    await sees(page, ".headline", "No leader");
+    for (let i = 0; i < 10; i++) await page.keyboard.press("ArrowRight");
+    await sees(page, ".headline", "Healthy: node a leads");
+    expect(await page.getByRole("button", { name: "Add member" }).isDisabled()).toBe(true);
+    await page.keyboard.press("End");
+    await press(page, "Last election");
+    await sees(page, ".event-detail", "b leads");
+    await press(page, "Previous event");
+    await sees(page, ".event-detail", "b is now the leader");
+    await page.getByRole("listbox").press("ArrowDown");
+    await sees(page, ".event-detail", "c can't reach a");
+    await press(page, "Next event");
+    await sees(page, ".event-detail", "b is now the leader");
+  });
+
+  it("filters the timeline, and draws only the visible rows", async () => {
+    const page = await visit();
+    await page.getByLabel("Severity").selectOption("Everything");
+    await page.getByRole("listbox").press("End");
+    await sees(page, ".event", "a started");
+    expect(await page.locator(".event").count()).toBeLessThanOrEqual(30);
+    await page.getByLabel("Kind").selectOption("PeerUnreachable");
+    await page.getByLabel("Node", { exact: true }).selectOption("c");
+    expect(await page.locator(".event .sentence").allTextContents()).toEqual(["c can't reach a: connect ECONNREFUSED"]);
+  });
+
+  it("saves a recording, which opens at the sender's moment without access to a cluster", async () => {
+    const sender = await visit();
+    await sender.getByText(FAILOVER).click();
+    const [download] = await Promise.all([sender.waitForEvent("download"), press(sender, "Save recording")]);
+    const page = await visit("locked");
+    await page.setInputFiles("input[type=file]", await download.path());
+    await sees(page, ".incident[aria-current=true]", FAILOVER);
+    expect(await page.textContent(".headline")).toBe("No leader: writes must wait");
+  });
+
+  it("opens a dropped file of events, and returns to the cluster", async () => {
+    const page = await visit();
+    await page.evaluate((text) => {
+      const dataTransfer = new DataTransfer();
+      dataTransfer.items.add(new File([text], "events.jsonl"));
+      dispatchEvent(new DragEvent("drop", { dataTransfer }));
+    }, new ScriptedCluster().lines);
+    await sees(page, ".headline", "Healthy: node a leads");
+    expect(await page.getByText("Manage").count()).toBe(0);
+    await press(page, "Close recording");
+    await sees(page, ".headline", "b leads");
+  });
+
+  it("does not blame the network for a leader that has fallen silent", async () => {
+    const page = await visit();
+    const cluster = new ScriptedCluster();
+    cluster.timeMs += 5000;
+    cluster.elect("b", "c");
+    await open(page, cluster.lines);
+    await sees(page, "h1", "sent.jsonl");
+    expect(await page.textContent("[data-node=a] .badge")).toBe("⊘ Out of touch");
+    expect(await page.textContent("[data-node=a]")).toContain("May be paused, overloaded or cut off.");
+  });
+
+  it("names the nodes whose Raft port is open", async () => {
+    const page = await visit();
+    expect(await page.getByLabel("Open ports").count()).toBe(0);
+    const cluster = new ScriptedCluster();
+    for (const id of ["a", "b", "c"]) cluster.emit(id, "ExposureChanged", { exposedAddress: "0.0.0.0:7101" });
+    cluster.emit("b", "ExposureChanged", { exposedAddress: null });
+    await open(page, cluster.lines);
+    await sees(page, ".problem", "The Raft port is open on a and c:");
+  });
+
+  it("names broken input, and shows hostile text as text", async () => {
+    const page = await visit();
+    await open(page, "<html>");
+    await sees(page, ".notice", "Can't open sent.jsonl: it has no events");
+    const cluster = new ScriptedCluster();
+    cluster.emit("__proto__", "SnapshotFailed", { error: "<img src=x>" });
+    Object.assign(cluster.emit("a", "StorageFreed"), { type: "FromTheFuture" });
+    Object.assign(cluster.emit("b", "CommitAdvanced"), { to: null });
+    Object.assign(cluster.emit("c", "StorageFreed"), { wallTime: 9e13, at: 9e13 - 17e11 });
+    await open(page, `${cluster.lines}{"type":`);
+    await sees(page, ".problem", "Skipped 2 broken items");
+    await sees(page, ".problem", "unknown kind, such as FromTheFuture");
+    await sees(page, ".incident", "<img src=x>");
+    expect(await page.locator("img").count()).toBe(0);
+  });
+
+  it("signs in, asks before a removal, explains the refusal and gives the focus back", async () => {
+    const page = await visit("locked");
+    await page.getByLabel("Token").fill("guess");
+    await page.keyboard.press("Enter");
+    await sees(page, ".refusal", "wrong token");
+    await page.getByLabel("Token").fill("secret");
+    await page.keyboard.press("Enter");
+    await press(page, "Manage c");
+    await press(page, "Remove");
+    await sees(page, ".question", "Writes then need 2 of 2 voters, and 1 is up.");
+    await press(page, "Yes, remove");
+    await sees(page, ".refusal", "refused to remove c");
+    await page.keyboard.press("Escape");
+    expect(await page.getAttribute(":focus", "aria-label")).toBe("Manage c");
+  });
+
+  it.each([
+    [9, false],
+    [20, true],
+  ])("shows %i incidents in whole rows, and says whether the list scrolls", async (count, scrolls) => {
+    const page = await visit();
+    const cluster = new ScriptedCluster();
+    for (let i = 1; i < count; i++) cluster.emit("a", "ElectionsPaused");
+    await open(page, cluster.lines);
+    await sees(page, ".digest h2", `${count} incidents`);
+    const rows = await page
+      .locator(".digest ol")
+      .evaluate((list) => (list.children.length * list.clientHeight) / list.scrollHeight);
+    expect(Math.abs(rows - Math.min(count, 12))).toBeLessThan(0.1);
+    expect(await page.getByText("Scroll for more").isVisible()).toBe(scrolls);
+  });
+
+  it("fits a screen of 360 px", async () => {
+    const page = await visit();
+    await page.setViewportSize({ width: 360, height: 740 });
+    expect(await page.evaluate(() => document.documentElement.scrollWidth)).toBe(360);
+  });
+});

@@ -1,0 +1,99 @@
+import { execFileSync } from "node:child_process";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join, resolve } from "node:path";
+import { pathToFileURL } from "node:url";
+import { STORIES } from "../../../lib/ops/playground/stories.js";
+import { describeInBrowser } from "../../support/browser.js";
+
+describeInBrowser("the playground, opened from a file", (openTab) => {
+  let folder: string;
+  let url: string;
+  beforeAll(() => {
+    folder = mkdtempSync(join(tmpdir(), "rxraft-playground-"));
+    execFileSync(process.execPath, ["scripts/playground.mjs", "--out", folder], {
+      cwd: resolve(__dirname, "../../.."),
+    });
+    url = pathToFileURL(join(folder, "index.html")).href;
+  });
+  afterAll(() => rmSync(folder, { recursive: true }));
+
+  it("runs every story to its end, without a request", async () => {
+    const page = await openTab();
+    await page.goto(url);
+    const requests: string[] = [];
+    page.on("request", (request) => requests.push(request.url()));
+    await page.getByLabel("Speed").selectOption("real time");
+    for (const { id, title, steps } of STORIES) {
+      await page.getByRole("button", { name: title, exact: true }).press("Enter");
+      for (const [place, { text }] of steps.entries()) {
+        if (place > 0) await page.getByRole("button", { name: "Next step" }).press("Enter");
+        await page.locator(`.stage[data-place="${id}/${place + 1}"][data-waiting=true]`).waitFor();
+        expect(await page.locator(".stage-narration").textContent()).toContain(text);
+      }
+      expect(await page.evaluate(() => location.hash)).toBe(`#${id}/${steps.length}`);
+    }
+    expect(requests).toEqual([]);
+  });
+
+  it.each([360, 1440])("cuts no label and repeats no time at %i px", async (width) => {
+    const page = await openTab({ viewport: { width, height: 900 }, reducedMotion: "reduce" });
+    await page.goto(`${url}#figure-8/2`);
+    const label = page.locator(".logs-entry b", { hasText: "empty" }).first();
+    expect(await label.evaluate((element) => element.scrollWidth - element.clientWidth)).toBe(0);
+    const heading = page.getByRole("heading", { name: "Logs" });
+    expect(await heading.evaluate((element) => element.clientHeight)).toBeLessThan(30);
+    await page.getByLabel("Span").selectOption("2 seconds");
+    expect(new Set(await page.locator(".ticks span").allTextContents()).size).toBe(5);
+  });
+
+  it.each([360, 1440])("shows the pipe for the kinds that are chosen by keyboard, at %i px", async (width) => {
+    const page = await openTab({ viewport: { width, height: 900 }, reducedMotion: "reduce" });
+    await page.goto(`${url}#nodes/3`);
+    const code = page.getByRole("group", { name: "Code of the pipe" });
+    const lines = page.getByRole("group", { name: "Output of the pipe" }).getByRole("listitem");
+    const toggle = (name: string): Promise<void> => page.getByRole("checkbox", { name, exact: true }).press("Space");
+    await lines.filter({ hasText: "ProposalsCommitted" }).first().waitFor();
+    await page.getByText(/^\d+ more kinds$/).press("Enter");
+    for (const kind of ["ElectionStarted", "ProposalsCommitted", "NodeStarted"]) await toggle(kind);
+    await code.getByText('ofType("NewLeader", "NodeStarted")').waitFor();
+    expect(await lines.locator(".pipe-kind").allTextContents()).toEqual(["NewLeader", "NewLeader", "NewLeader"]);
+
+    await page.getByRole("button", { name: "Kill B" }).press("Enter");
+    await page.getByRole("button", { name: "Restart B" }).press("Enter");
+    await page.getByRole("button", { name: "Stop clock" }).press("Enter");
+    await lines.filter({ hasText: "B #1 NodeStarted" }).waitFor();
+    expect(await page.evaluate(() => document.documentElement.scrollWidth)).toBe(width);
+
+    await page.getByRole("slider", { name: "Time" }).press("Home");
+    await lines.filter({ hasText: "B #1 NodeStarted" }).waitFor({ state: "detached" });
+
+    await page.getByRole("button", { name: "Election", exact: true }).press("Enter");
+    await lines.filter({ hasText: "E #1 NodeStarted" }).waitFor();
+    expect(await code.textContent()).toContain('ofType("NewLeader", "NodeStarted")');
+  });
+
+  it("replaces a killed leader and shows it again in the past, by keyboard at 360 px", async () => {
+    const page = await openTab({ viewport: { width: 360, height: 740 } });
+    // Only the test moves the clock. Otherwise a slow test could let A's leadership drop out of the history.
+    await page.clock.install({ time: 0 });
+    await page.clock.pauseAt(1_700_000_000_000);
+    const runUntil = async (selector: string): Promise<void> => {
+      do await page.clock.runFor(200);
+      while ((await page.locator(selector).count()) === 0);
+    };
+    await page.goto(`${url}#nodes/7`);
+    await runUntil(".ring-node[data-role=leader][data-id=A]");
+    await page.getByLabel("Speed").selectOption("real time");
+    await page.getByRole("button", { name: "Kill A" }).press("Enter");
+    await runUntil(".ring-node[data-role=leader]:not([data-id=A])");
+    expect(await page.evaluate(() => document.documentElement.scrollWidth)).toBe(360);
+
+    const slider = page.getByRole("slider", { name: "Time" });
+    await slider.press("Home");
+    await page.getByText("This is the past").waitFor();
+    while (!(await page.locator(".ring-node[data-role=leader][data-id=A]").isVisible()))
+      await slider.press("ArrowRight");
+    expect(await page.getByRole("button", { name: "Kill A" }).isDisabled()).toBe(true);
+  });
+});

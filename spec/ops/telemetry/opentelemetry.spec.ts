@@ -1,0 +1,177 @@
+import { context, SpanKind, SpanStatusCode, trace } from "@opentelemetry/api";
+import { MeterProvider, MetricReader } from "@opentelemetry/sdk-metrics";
+import {
+  AlwaysOffSampler,
+  InMemorySpanExporter,
+  NodeTracerProvider,
+  type ReadableSpan,
+  SimpleSpanProcessor,
+} from "@opentelemetry/sdk-trace-node";
+import { ConfigError, MemoryNetwork, MemoryStorage, openReplicated, waitFor } from "../../../lib/index.js";
+import { recordMetrics, traceProposals } from "../../../lib/ops/telemetry/opentelemetry.js";
+import { IsolatedNodes } from "../../node/isolate/fixture.js";
+import { defined } from "../../support/defined.js";
+import { ManualClock } from "../../support/manual-clock.js";
+import { MemoryCluster, type NodeRun, outcomeOf } from "../../support/memory-cluster.js";
+import { StoreCluster } from "../../support/store-cluster.js";
+
+const exporter = new InMemorySpanExporter();
+beforeAll(() => new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register());
+afterEach(() => exporter.reset());
+afterAll(() => {
+  trace.disable();
+  context.disable();
+});
+
+const inSpan = <T>(name: string, work: () => Promise<T>): Promise<T> =>
+  trace.getTracer("test").startActiveSpan(name, (span) => work().finally(() => span.end()));
+const spanNamed = (name: string) => defined(exporter.getFinishedSpans().find((span) => span.name === name));
+
+/** The descendants of a span in its trace, each as `name@node`. */
+function below(parent: ReadableSpan): string[] {
+  const { traceId, spanId } = parent.spanContext();
+  return exporter
+    .getFinishedSpans()
+    .filter((span) => span.parentSpanContext?.spanId === spanId && span.spanContext().traceId === traceId)
+    .map((span) => [`${span.name}@${String(span.attributes["rxraft.node.id"])}`, ...below(span)].join(" > "));
+}
+const crossing = (from: string, to: string) => `rxraft.propose@${from} > rxraft.replicate@${to}`;
+
+class Reader extends MetricReader {
+  protected onShutdown = () => Promise.resolve();
+  protected onForceFlush = () => Promise.resolve();
+}
+
+it("reports the application of a member, with a fraction for the fullness, and the own locks of a remote store", async () => {
+  const stores = await StoreCluster.started();
+  const { store } = await stores.connect();
+  const reader = new Reader();
+  const meterProvider = new MeterProvider({ readers: [reader] });
+  for (const each of [stores.member("a").store, store]) recordMetrics(each, { meterProvider });
+  await stores.run(store.lock("x"));
+  await stores.clock.advance(200);
+  const { metrics } = defined((await reader.collect()).resourceMetrics.scopeMetrics[0]);
+  const valuesOf = (name: string) =>
+    defined(metrics.find(({ descriptor }) => descriptor.name === name)).dataPoints.map(({ value }) => value);
+  expect([valuesOf("rxraft.table.fullness"), valuesOf("rxraft.locks.held")]).toEqual([[0.0001], [0, 1]]);
+  expect(valuesOf("rxraft.requests.denied")).toEqual([0, 0, 0, 0]);
+});
+
+describe("OpenTelemetry in a memory cluster", () => {
+  let cluster: MemoryCluster;
+  let leader: NodeRun;
+  let follower: NodeRun;
+  beforeEach(async () => {
+    cluster = await MemoryCluster.started();
+    leader = await cluster.leader();
+    follower = defined(cluster.others(leader)[0]);
+    traceProposals(leader.node);
+    await cluster.advance(300);
+  });
+  afterEach(() => cluster.stop());
+
+  it("puts each proposal below its caller, and a forwarded proposal also on the leader until its commit", async () => {
+    traceProposals(follower.node);
+    cluster.network.setFaults({ delayMs: [4, 4] });
+    const remote = inSpan("remote", () => follower.node.propose("x"));
+    const local = inSpan("local", () => leader.node.propose("y"));
+    await cluster.advance(100);
+    const [{ index }] = await Promise.all([remote, local]);
+    expect(below(spanNamed("remote"))).toEqual([crossing(follower.id, leader.id)]);
+    expect(below(spanNamed("local"))).toEqual([`rxraft.propose@${leader.id}`]);
+    const { kind, attributes, duration } = spanNamed("rxraft.replicate");
+    expect([kind, attributes["rxraft.log.index"], duration]).toEqual([SpanKind.SERVER, index, [0, 8e6]]);
+  });
+
+  it("marks both spans as failed if the leader can't commit", async () => {
+    traceProposals(follower.node);
+    cluster.network.setFaults({ delayMs: [4, 4] });
+    const outcome = outcomeOf(follower.node.propose("x", { timeoutMs: 20 }));
+    await cluster.advance(5);
+    cluster.network.isolate(leader.id);
+    await cluster.advance(2_000);
+    expect(outcome.state).toBe("rejected");
+    expect(spanNamed("rxraft.propose").status).toEqual({ code: SpanStatusCode.ERROR, message: String(outcome.error) });
+    expect(spanNamed("rxraft.replicate").attributes["error.type"]).toBe("leadershipLost");
+  });
+
+  it("tells the leader nothing of a proposal that is not sampled, or after unsubscribing", async () => {
+    traceProposals(follower.node).unsubscribe();
+    await follower.node.propose("x");
+    traceProposals(follower.node, { tracerProvider: new NodeTracerProvider({ sampler: new AlwaysOffSampler() }) });
+    await follower.node.propose("y");
+    expect(cluster.eventsOf(leader.id, "TracedProposalAnswered")).toEqual([]);
+    expect(exporter.getFinishedSpans()).toHaveLength(0);
+    expect(() => traceProposals(follower.node)).toThrow(ConfigError);
+  });
+
+  it("reports counters, histograms and gauges, resets a removed peer, and stops when unsubscribed", async () => {
+    const reader = new Reader();
+    const meterProvider = new MeterProvider({ readers: [reader] });
+    const [first] = [leader, follower].map(({ node }) => recordMetrics(node, { meterProvider }));
+    const collect = async (name: string) =>
+      (await reader.collect()).resourceMetrics.scopeMetrics[0]?.metrics.find((each) => each.descriptor.name === name);
+    await follower.node.proposeBatch(["x", "y"]);
+    await cluster.settle();
+    const attributes = { "rxraft.node.id": follower.id };
+    expect(await collect("rxraft.proposals.forwarded")).toMatchObject({
+      isMonotonic: true,
+      dataPoints: [{ value: 0 }, { attributes, value: 2 }],
+    });
+    expect(await collect("rxraft.proposal.duration")).toMatchObject({
+      descriptor: { unit: "s" },
+      dataPoints: [{ attributes, value: { count: 2 } }],
+    });
+    const values = async (name: string) => (await collect(name))?.dataPoints.map(({ value }): unknown => value);
+    cluster.crash(follower.id);
+    await cluster.advance(100);
+    expect(await values("rxraft.peer.unreachable")).toContain(1);
+    await leader.node.changeMembership({ remove: [follower.id] });
+    await cluster.advance(1_000);
+    expect(await values("rxraft.peer.unreachable")).not.toContain(1);
+    first?.unsubscribe();
+    await leader.node.propose("z");
+    await cluster.settle();
+    expect(await values("rxraft.proposals.committed")).toEqual([0, 2]);
+  });
+});
+
+describe("a trace", () => {
+  it("follows store.dispatch, also while the action waits for its session, and leaves keep-alives out", async () => {
+    const clock = new ManualClock();
+    const network = new MemoryNetwork({ seed: 1, clock });
+    const open = (id: string) =>
+      openReplicated({
+        node: { id, peers: { a: "a", b: "b" }, clock, storage: new MemoryStorage(), transport: network.transport() },
+        reducer: (sum: number, add: number) => sum + add,
+        initial: 0,
+        sessions: { sessionTimeoutMs: 3_000 },
+      });
+    const stores = await Promise.all([open("a"), open("b")]);
+    for (const { node } of stores) traceProposals(node);
+    await clock.advance(5_000);
+    const store = defined(stores.find(({ node }) => node.metrics.value.role === "follower"));
+    const dispatched = Promise.all(["first", "second"].map((name) => inSpan(name, () => store.dispatch(1))));
+    await clock.advance(3_000);
+    await dispatched;
+    const { leaderId, counters } = store.node.metrics.value;
+    const path = crossing(store.node.id, defined(leaderId));
+    expect([below(spanNamed("first")), below(spanNamed("second"))]).toEqual([[path, path], [path]]);
+    expect(counters.proposalsForwarded).toBeGreaterThan(3);
+    expect(exporter.getFinishedSpans()).toHaveLength(8);
+    await Promise.all([...stores.map((each) => each.stop()), clock.advance(15_000)]);
+  });
+
+  it("crosses threads and TCP", async () => {
+    const nodes = new IsolatedNodes();
+    try {
+      const [leader, follower] = await nodes.three();
+      for (const { node } of nodes.all) traceProposals(node);
+      const { index } = await inSpan("caller", () => follower.node.propose("x"));
+      await waitFor(leader.node, ({ applied }) => applied.index >= index);
+      expect(below(spanNamed("caller"))).toEqual([crossing(follower.node.id, leader.node.id)]);
+    } finally {
+      await nodes.dispose();
+    }
+  });
+});

@@ -1,0 +1,280 @@
+import { spawnSync } from "node:child_process";
+import { existsSync, readFileSync } from "node:fs";
+import { Registry } from "prom-client";
+import { ConfigError, NotLeaderError, severityOf, whileHolding } from "../../../lib/index.js";
+import { HttpService } from "../../../lib/cli/kv-service/http.js";
+import { Quota } from "../../../lib/cli/kv-service/quota.js";
+import { metricsText } from "../../../lib/ops/telemetry/metrics-text.js";
+import { registerMetrics } from "../../../lib/ops/telemetry/prometheus.js";
+import { NOTES, SHOUTED_NOTES } from "../http/served-cluster.js";
+import { defined } from "../../support/defined.js";
+import { FakeKvNode } from "../../support/fake-kv-node.js";
+import { MemoryCluster, type NodeRun, outcomeOf } from "../../support/memory-cluster.js";
+import { RolloutCluster } from "../../support/rollout-cluster.js";
+import { StoreCluster } from "../../support/store-cluster.js";
+import { started as startedWithTimers } from "../../store/time/support.js";
+
+let cluster: MemoryCluster;
+let leader: NodeRun;
+let follower: NodeRun;
+let registry: Registry;
+beforeEach(async () => {
+  cluster = await MemoryCluster.started();
+  leader = await cluster.leader();
+  follower = defined(cluster.others(leader)[0]);
+  registry = new Registry();
+  await cluster.advance(300);
+});
+afterEach(() => cluster.stop());
+afterEach(() => jest.restoreAllMocks());
+
+const linesOf = (text: string): string[] => text.split("\n").filter((line) => line !== "");
+
+it("a new leader reports no lag for a peer that has not answered it", async () => {
+  cluster.network.isolate(leader.id);
+  await cluster.advance(3_000);
+  const next = defined(cluster.others(leader).find(({ node }) => node.metrics.value.role === "leader"));
+  const lags = linesOf(metricsText(next.node)()).filter((line) => line.startsWith("rxraft_peer_lag_entries"));
+  expect(lags).toEqual([expect.not.stringContaining(`peer="${leader.id}"`)]);
+});
+
+describe("the comparison of states", () => {
+  const comparisonLines = (node: Parameters<typeof metricsText>[0]): string[] =>
+    linesOf(metricsText(node)()).flatMap((line) => /^rxraft_comparison_(.*)/.exec(line)?.[1] ?? []);
+
+  it("shows a difference, the outvoted member and the last equal entry, but no path", async () => {
+    const stores = await RolloutCluster.started(NOTES, { c: SHOUTED_NOTES });
+    await stores.settle();
+    let { index } = stores.store("a").metrics.value.applied;
+    const expected = (id: string, differs: number, outvoted: number, unchecked: number) =>
+      Object.entries({ differs, outvoted, equal_index: index, unchecked_members: unchecked }).map(
+        ([name, value]) => `${name}{node_id="${id}"} ${value}`,
+      );
+    expect(comparisonLines(stores.store("c").node)).toEqual(expected("c", 0, 0, 0));
+    await stores.dispatch(["ann", "hi"]);
+    await stores.settle();
+    index += 1; // the session was opened before the action
+    expect(comparisonLines(stores.store("c").node)).toEqual(expected("c", 1, 1, 0));
+    await stores.stop("c");
+    await stores.dispatch(["bob", "hi"]);
+    await stores.settle();
+    expect(comparisonLines(stores.store("a").node)).toEqual(expected("a", 1, 0, 1));
+  });
+
+  it("has no series on a node that compares nothing, so that no alert calls it unchecked", () => {
+    expect(comparisonLines(leader.node)).toEqual([]);
+  });
+});
+
+describe("forwarded proposals", () => {
+  it("writes through a follower count as forwarded, with their latency, and not as rejected", async () => {
+    const text = metricsText(follower.node);
+    cluster.network.setFaults({ delayMs: [4, 4] });
+    const written = follower.node.proposeBatch(["x", "y", "z"]);
+    await cluster.advance(100);
+    await written;
+    const { counters, latencies } = follower.node.metrics.value;
+    expect(counters).toMatchObject({ proposalsForwarded: 3, proposalsCommitted: 3, proposalsRejected: 0 });
+    expect(latencies.forward).toEqual({ count: 3, sumMs: 24, maxMs: 8, lastMs: 8 });
+    expect(latencies.commit.maxMs).toBeGreaterThan(8);
+    const id = `node_id="${follower.id}"`;
+    expect(linesOf(text())).toEqual(
+      expect.arrayContaining([
+        `rxraft_proposals_forwarded_total{${id}} 3`,
+        `rxraft_proposal_forward_duration_seconds_bucket{le="0.005",${id}} 0`,
+        `rxraft_proposal_forward_duration_seconds_bucket{le="0.01",${id}} 3`,
+        `rxraft_proposal_duration_seconds_count{${id}} 3`,
+      ]),
+    );
+  });
+
+  it("a write that can't be forwarded counts as rejected", async () => {
+    cluster.network.isolate(follower.id);
+    await cluster.advance(2_000);
+    await expect(follower.node.propose("x")).rejects.toThrow(NotLeaderError);
+    await cluster.settle();
+    expect(follower.node.metrics.value.counters).toMatchObject({ proposalsForwarded: 0, proposalsRejected: 1 });
+  });
+
+  it("a write whose answer comes too late counts once", async () => {
+    cluster.network.setFaults({ delayMs: [4, 4] });
+    outcomeOf(follower.node.propose("x", { timeoutMs: 5 }));
+    await cluster.advance(100);
+    expect(cluster.eventsOf(follower.id, "ProposalForwarded")).toMatchObject([{ outcome: "unanswered", ms: 5 }]);
+  });
+});
+
+describe("registerMetrics", () => {
+  it("gives the same lines as /metrics, at every scrape", async () => {
+    const text = metricsText(leader.node);
+    registerMetrics(leader.node, { registry });
+    for (const word of ["x", "y"]) {
+      await leader.node.propose(word);
+      await cluster.settle();
+      expect(linesOf(await registry.metrics())).toEqual(linesOf(text()));
+    }
+  });
+
+  it("shares a registry between nodes, and removes each node's series when asked to", async () => {
+    const [a, b] = ["a", "b"].map((id) => registerMetrics(cluster.node(id), { registry }));
+    const ids = async () => [...new Set((await registry.metrics()).match(/(?<=node_id=")\w/g))];
+    expect(await ids()).toEqual(["a", "b"]);
+    a?.unsubscribe();
+    await leader.node.propose("x");
+    expect(await ids()).toEqual(["b"]);
+    b?.unsubscribe();
+    expect(registry.getMetricsAsArray()).toEqual([]);
+  });
+
+  it("drops the series of a removed peer", async () => {
+    registerMetrics(leader.node, { registry });
+    expect(await registry.metrics()).toContain(`peer="${follower.id}"`);
+    await leader.node.changeMembership({ remove: [follower.id] });
+    await cluster.advance(1_000);
+    expect(await registry.metrics()).not.toContain(`peer="${follower.id}"`);
+  });
+
+  it("shows a failed node until its successor is registered", async () => {
+    const old = registerMetrics(follower.node, { registry });
+    cluster.disk(follower.id).failNextSync();
+    await leader.node.propose("x");
+    await cluster.advance(100);
+    expect(await registry.metrics()).toContain(`rxraft_running{node_id="${follower.id}"} 0`);
+    registerMetrics((await cluster.restart(follower.id)).node, { registry });
+    old.unsubscribe();
+    expect(await registry.metrics()).toContain(`rxraft_running{node_id="${follower.id}"} 1`);
+  });
+
+  it("needs labels to tell equal ids apart, and refuses wrong options", async () => {
+    const add = (labels: Record<string, string>) => registerMetrics(cluster.node("a"), { registry, labels });
+    add({ shard: "1" });
+    add({ shard: "2" });
+    expect(await registry.metrics()).toContain('rxraft_running{node_id="a",shard="2"} 1');
+    for (const labels of [{ shard: "1" }, { zone: "1" }, { peer: "1" }]) expect(() => add(labels)).toThrow(ConfigError);
+    expect(() => registerMetrics(leader.node, registry as object)).toThrow("{ registry }");
+    registry.clear();
+    add({ zone: "1" });
+    expect(await registry.metrics()).toContain('rxraft_running{node_id="a",zone="1"} 1');
+  });
+});
+
+describe("the numbers of the application", () => {
+  const values = async (id: string): Promise<Record<string, number>> => {
+    const lines = (await registry.metrics()).matchAll(new RegExp(`^rxraft_(\\w+)\\{node_id="${id}"(.*)\\} (.+)`, "gm"));
+    return Object.fromEntries([...lines].map(([, name, labels, value]) => [`${name}${labels}`, Number(value)]));
+  };
+
+  it("show a member's tables, streams, dead holders and denied calls", async () => {
+    const stores = await StoreCluster.started();
+    registerMetrics(stores.member("a").store, { registry });
+    const [dead, reader] = [await stores.connect({ hasState: false }), await stores.connect({ grant: "read" })];
+    await stores.run(Promise.all([dead.store.lock("x"), stores.member("a").store.lock("y")]));
+    await expect(stores.run(reader.store.dispatch("word"))).rejects.toMatchObject({ reason: "forbidden" });
+    dead.clock.kill();
+    await stores.clock.advance(11_000);
+    expect(await values("a")).toMatchObject({
+      table_locks: 1,
+      table_claims: 1,
+      table_fullness: 0.0001,
+      locks_granted_total: 2,
+      locks_expired_total: 1,
+      locks_held: 1,
+      streams: 1,
+      store_live: 1,
+      'requests_denied_total,reason="forbidden"': 1,
+      'requests_denied_total,reason="unauthorized"': 0,
+    });
+  });
+
+  it("show the timers that wait, have fired and have failed", async () => {
+    const { cluster: stores, dispatch } = await startedWithTimers();
+    registerMetrics(stores.member("a").store, { registry });
+    const at = [
+      ["good", 100, {}],
+      ["bad", 100, { refuse: "on purpose" }],
+      ["late", 60_000, {}],
+    ];
+    await dispatch(stores.member("a"), { at });
+    await stores.clock.advance(2_000);
+    expect(await values("a")).toMatchObject({ table_timers: 1, timers_fired_total: 2, timers_failed_total: 1 });
+  });
+
+  it("show the jobs of a remote store, and nothing of a node", async () => {
+    const stores = await StoreCluster.started();
+    const { store } = await stores.connect();
+    registerMetrics(store, { registry });
+    whileHolding(store, "outbox", () => Promise.reject(new Error("no")), { onError: () => undefined });
+    await stores.clock.advance(4_000);
+    expect(await values(store.metrics.value.nodeId)).toEqual({
+      subscriber_errors_total: 0,
+      store_live: 1,
+      locks_held: 1,
+      locks_lost_total: 0,
+      jobs_started_total: 3,
+      jobs_finished_total: 0,
+      jobs_failed_total: 3,
+    });
+    expect(() => registerMetrics(store, { registry })).toThrow("give other `labels`");
+    await stores.run(store.stop());
+    registerMetrics(store, { registry });
+  });
+
+  it("leave an application its own label `reason`", async () => {
+    registerMetrics(leader.node, { registry, labels: { reason: "test" } });
+    expect(await values(leader.id)).toMatchObject({ 'running,reason="test"': 1 });
+  });
+});
+
+describe("the files for operators", () => {
+  /** `/metrics` of `rxraft serve`, which has every metric. */
+  async function served(): Promise<string> {
+    const node = new FakeKvNode();
+    const { ops } = new HttpService(node, { quota: new Quota(node.machine) });
+    ops.close();
+    return ops.registry.metrics();
+  }
+
+  it.each(["grafana-dashboard.json", "alerts.yml"])("%s queries only metrics that exist", async (file) => {
+    const queried = defined(readFileSync(`examples/monitoring/${file}`, "utf8").match(/rxraft_\w+/g));
+    const store = (await RolloutCluster.started(NOTES)).store("a");
+    const text = metricsText(leader.node)() + metricsText(store.node)() + (await served());
+    expect(text.match(/^\w+/gm)).toEqual(expect.arrayContaining([...queried]));
+  });
+
+  const promtool = process.env["PROMTOOL"] ?? "/usr/bin/promtool";
+  const isAbsent = process.env["PROMTOOL"] === undefined && !existsSync(promtool);
+  if (isAbsent) process.stderr.write(`skipped the alerts: ${promtool} is absent; install it, or set PROMTOOL\n`);
+
+  (isAbsent ? it.skip : it)("the alerts fire when their cases say so, and not before", () => {
+    const { status, stdout, stderr } = spawnSync(promtool, ["test", "rules", "examples/monitoring/alerts.test.yml"]);
+    expect([status, `${String(stdout)}${String(stderr)}`]).toEqual([0, expect.stringContaining("SUCCESS")]);
+  });
+
+  it("docs/monitoring.md lists every metric", async () => {
+    const listed = readFileSync("docs/monitoring.md", "utf8").match(
+      /(?<=^\| `)\w+(?=` \| (gauge|counter|histogram))/gm,
+    );
+    expect(listed).toEqual((await served()).match(/(?<=# TYPE rxraft_)\w+/g));
+  });
+});
+
+describe("the log", () => {
+  it.each([false, true])(
+    "has no warning when nodes start one by one (with data: %p), but when a peer is lost",
+    async (isFounded) => {
+      const fresh = new MemoryCluster({ isFounded });
+      const warnings = () =>
+        fresh.ids.flatMap((id) => fresh.events(id)).filter((event) => /warn|error/.test(severityOf(event)));
+      for (const id of fresh.ids) {
+        await fresh.start(id);
+        await fresh.advance(2_000);
+      }
+      const first = await fresh.leader();
+      expect(warnings()).toEqual([]);
+      fresh.crash(defined(fresh.others(first)[0]).id);
+      await fresh.advance(500);
+      expect(warnings().map(({ type }) => type)).toContain("PeerUnreachable");
+      await fresh.stop();
+    },
+  );
+});

@@ -1,0 +1,121 @@
+import { readFileSync, readdirSync } from "node:fs";
+import { join } from "node:path";
+import { defined } from "../../support/defined.js";
+import { describeOnPosix } from "../../support/platform.js";
+import { isInstalled, isSetUp, problemWith, shellCommandsOf } from "./commands.js";
+import { EXAMPLE_CLIENTS } from "./example-clients.js";
+import { followGettingStarted } from "./getting-started.js";
+import { ROOT, patternOf, programsOf, readDocuments, type Program } from "./markdown.js";
+import { Terminal } from "./terminal.js";
+import { openUserProject, type UserProject } from "./user-project.js";
+
+const documents = readDocuments().map((document) => ({
+  path: document.path,
+  programs: programsOf(document),
+  commands: shellCommandsOf(document),
+}));
+/** The commands of this page use its service, so they have a test of their own. */
+const gettingStarted = defined(documents.find(({ path }) => path === "docs/getting-started.md"));
+const service = defined(gettingStarted.programs.find(({ source }) => source.includes("NODE_ID")));
+/** `spec/store/sqlite/manual.long.spec.ts` runs the commands of the page about SQLite. */
+const otherDocuments = documents.filter((each) => each !== gettingStarted && each.path !== "docs/sqlite.md");
+const programs = [...documents.flatMap((document) => document.programs), ...readExamples()].filter(
+  (program) => program !== service,
+);
+const sessions = otherDocuments
+  .map(({ path, commands }) => ({ path, commands: commands.filter(({ line }) => !isSetUp(line)) }))
+  .filter(({ commands }) => commands.length > 0);
+/** How many programs run at a time. Most of them wait for an election, so they need little processor time. */
+const PROGRAMS_AT_ONCE = 4;
+
+/** The three nodes of `npm start`. Documents use them without starting them. */
+const PEERS = "a=127.0.0.1:7101/8101,b=127.0.0.1:7102/8102,c=127.0.0.1:7103/8103";
+const LOCAL_CLUSTER = ["a", "b", "c"].map(
+  (id, i) => `npx rxraft serve --id ${id} --peers ${PEERS} --http 127.0.0.1:${8101 + i} --data ./data/${id}`,
+);
+
+describeOnPosix("the examples of the documentation", () => {
+  let project: UserProject;
+  let outputs: ReadonlyMap<Program, Promise<readonly string[]>>;
+  beforeAll(async () => {
+    project = await openUserProject([...programs, service]);
+    outputs = startAll(programs, (program) => project.execute(program, EXAMPLE_CLIENTS[program.name]));
+  });
+  afterAll(() => project.dispose());
+
+  it("type-check against the built package", () => {
+    expect(project.compilerErrors).toEqual([]);
+  });
+
+  it.each(programs)("print the documented output: $name", async (program) => {
+    for (const printed of (await outputs.get(program)) ?? []) expect(printed).toMatch(patternOf(program.output ?? "…"));
+  });
+
+  it("lead a new user to three processes whose job survives the leader", async () => {
+    await followGettingStarted(project, service, gettingStarted.commands);
+  });
+
+  it.each(sessions.filter(({ commands }) => commands.every(isInstalled)))(
+    "run without errors as shell commands: $path",
+    async ({ commands }) => {
+      const terminal = new Terminal(project);
+      try {
+        if (commands.find(({ line }) => line.startsWith("npx rxraft"))?.line.includes(" serve ") !== true)
+          for (const server of LOCAL_CLUSTER) await terminal.run(server);
+        for (const { line, output } of commands) {
+          const printed = await terminal.run(line);
+          if (output !== null) expect(printed).toMatch(patternOf(output));
+        }
+      } finally {
+        await terminal.close();
+      }
+    },
+  );
+});
+
+describe("the set-up commands of the documentation", () => {
+  const lines = documents
+    .flatMap(({ commands }) => commands)
+    .map(({ line }) => line)
+    .filter(isSetUp);
+  it.each([...new Set(lines)])("exist: %s", async (line) => expect(await problemWith(line)).toBeNull());
+});
+
+/** The files of `examples/`. Each begins with a comment whose last part is `Prints:` and the output. */
+function readExamples(): Program[] {
+  return readdirSync(join(ROOT, "examples"))
+    .filter((name) => name.endsWith(".ts"))
+    .map((name) => {
+      const source = readFileSync(join(ROOT, "examples", name), "utf8");
+      const output = /^ \* Prints:\n((?: \*.*\n)+?) \*\/$/m.exec(source)?.[1];
+      if (output === undefined) throw new Error(`examples/${name} doesn't say what it prints`);
+      return {
+        name: `examples/${name}:1`,
+        source,
+        output: output
+          .trimEnd()
+          .split("\n")
+          .map((line) => line.replace(/^ \* {0,5}/, ""))
+          .join("\n"),
+      };
+    });
+}
+
+/** Runs all programs in order, a few at a time. Returns a promise of each program's output. */
+function startAll<T>(
+  all: readonly Program[],
+  execute: (program: Program) => Promise<T>,
+): ReadonlyMap<Program, Promise<T>> {
+  const lanes = Array.from({ length: PROGRAMS_AT_ONCE }, () => Promise.resolve());
+  return new Map(
+    all.map((program, i) => {
+      const lane = i % PROGRAMS_AT_ONCE;
+      const output = (lanes[lane] ?? Promise.resolve()).then(() => execute(program));
+      lanes[lane] = output.then(
+        () => undefined,
+        () => undefined,
+      );
+      return [program, output];
+    }),
+  );
+}

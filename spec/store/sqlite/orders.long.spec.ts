@@ -1,0 +1,215 @@
+import { once } from "node:events";
+import { cpSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { join } from "node:path";
+import Database from "better-sqlite3";
+import { BehaviorSubject, filter, firstValueFrom, skip, Subject } from "rxjs";
+import { connect } from "../../../lib/remote/client/index.js";
+import { lineOf, useCopyOf } from "../../package/examples/copy.js";
+import type { Child } from "../../support/child.js";
+import { defined } from "../../support/defined.js";
+import { type Id, IDS, type Order, PEERS, post, shutDown, URLS, whenReady } from "./orders.js";
+import { describeWithSqlite } from "./support.js";
+
+describeWithSqlite("the orders service", () => {
+  const copy = useCopyOf("orders");
+
+  it("runs alone, answers errors with statuses, and limits what a page may do", async () => {
+    const member = await start("orders", {});
+    const origin = await copy.translate(URLS.a);
+    const url = `${origin}/orders`;
+    await whenReady(origin);
+    const { order } = await post(url, { item: "teapot" }, "k");
+    expect(await post(url, { item: "teapot" }, "k")).toEqual({ status: 201, order });
+    expect(await post(url, { item: "kettle" }, "k")).toMatchObject({ status: 422 });
+    expect(await post(url, { item: "" })).toMatchObject({ status: 400 });
+    expect(await post(url, { item: "kettle" }, "")).toMatchObject({ status: 400 });
+    expect(await post(url, { item: "half a pair \ud83d" })).toMatchObject({ status: 201 });
+    expect(await post(`${url}/${order.id}/pay`, {})).toEqual({ status: 200, order: { ...order, status: "paid" } });
+    expect(await post(`${url}/${order.id}/pay`, {})).toMatchObject({ status: 409 });
+    expect((await fetch(`${url}/unknown`)).status).toBe(404);
+    await lineOf(member, new RegExp(`${order.id} is paid`));
+
+    const page = await connect(`${origin}/store`, { token: "ada", state: false });
+    for (const action of [["expire", order.id], ["place", {}], null])
+      await expect(page.dispatch(action)).rejects.toMatchObject({ name: "AccessError" });
+    await page.stop();
+    await shutDown(member);
+  });
+
+  it("cancels an unpaid order, and calls the webhook again after an error", async () => {
+    await using webhook = await openWebhook([500]);
+    const member = await start("orders", { NODE_ID: "hasty", PAY_WITHIN_MS: "1", WEBHOOK_URL: webhook.url });
+    const origin = await copy.translate(URLS.a);
+    await whenReady(origin);
+    const { order } = await post(`${origin}/orders`, { item: "teapot" });
+    expect(await webhook.until(({ length }) => length === 2)).toEqual(Array(2).fill(`${order.id}/cancelled`));
+    expect(await (await fetch(`${origin}/orders/${order.id}`)).json()).toEqual({ ...order, status: "cancelled" });
+    await shutDown(member);
+  });
+
+  it("has every acknowledged order on every member after five releases under steady orders", async () => {
+    writeReleases();
+    await using webhook = await openWebhook();
+    const env = { PEERS: await copy.translate(PEERS), WEBHOOK_URL: webhook.url };
+    const origins = { ...URLS };
+    for (const id of IDS) origins[id] = await copy.translate(URLS[id]);
+    const dataOf = (id: Id): string => join(copy.directory, `data/orders-${id}`);
+    const members = new Map<Id, Child>();
+    const launch = async (id: Id, release: string): Promise<void> => {
+      members.set(id, await start(release, { ...env, NODE_ID: id }));
+      await whenReady(origins[id]);
+    };
+    await Promise.all(IDS.map((id) => launch(id, "orders")));
+    await using customers = new Customers(Object.values(origins));
+    const rollOut = async (release: string): Promise<Order> => {
+      for (const id of IDS) {
+        await shutDown(defined(members.get(id)));
+        await launch(id, release);
+        await customers.servedBy(origins[id]);
+      }
+      return customers.servedBy(origins.a);
+    };
+
+    expect(await customers.servedBy(origins.a)).not.toHaveProperty("note");
+    expect(await rollOut("added-column")).toMatchObject({ note: null });
+    expect(await rollOut("edited-place")).toMatchObject({ note: expect.any(String) });
+    await customers.stopPaying();
+    await rollOut("deleted-pay");
+    expect(await rollOut("orders")).not.toHaveProperty("note");
+    // The new member lacks a transaction that the cluster has run many times.
+    await defined(members.get("b")).kill();
+    rmSync(dataOf("b"), { recursive: true });
+    await launch("b", "deleted-pay");
+    await customers.servedBy(origins.b);
+    await customers.leave();
+
+    const acknowledged = [...customers.orders.values()].sort((x, y) => (x.id < y.id ? -1 : 1));
+    const paid = acknowledged.flatMap(({ id, status }) => (status === "paid" ? [`${id}/paid`] : []));
+    expect(paid).not.toEqual([]);
+    expect(new Set(await webhook.until((keys) => new Set(keys).size >= paid.length))).toEqual(new Set(paid));
+    await Promise.all(Object.values(origins).map(whenReady));
+    await Promise.all([...members.values()].map(shutDown));
+    for (const id of IDS) {
+      const file = new Database(join(dataOf(id), "state/db.sqlite"));
+      const rows = file
+        .prepare("SELECT id, number, item, status, placed_at AS placedAt, note FROM orders ORDER BY id")
+        .all();
+      file.close();
+      expect(rows).toEqual(acknowledged.map((order) => ({ note: null, ...order })));
+    }
+  });
+
+  async function start(release: string, env: NodeJS.ProcessEnv): Promise<Child> {
+    const member = copy.start(`../${release}/server.js`, env);
+    await lineOf(member, /the page is at/);
+    return member;
+  }
+
+  /** Each release is an edited copy of the one before, in a folder beside it. */
+  function writeReleases(): void {
+    let folder = copy.directory;
+    const begin = (release: string): void => {
+      const next = join(folder, "..", release);
+      cpSync(folder, next, { recursive: true, filter: (path) => path !== join(folder, "data") });
+      folder = next;
+    };
+    const edit = (file: string, old: RegExp, replacement: string): void => {
+      const text = readFileSync(join(folder, file), "utf8");
+      expect(text).toMatch(old);
+      writeFileSync(join(folder, file), text.replace(old, replacement));
+    };
+    begin("added-column");
+    edit("schema.js", /item: text/, "note: text(), $&");
+    edit("drizzle/meta/_journal.json", /\]\s*\}\s*$/, ', { "idx": 1, "tag": "0001_note" }$&');
+    writeFileSync(join(folder, "drizzle/0001_note.sql"), "ALTER TABLE `orders` ADD `note` text;");
+    edit("database.js", /\borm: /, "timerMigrations: { 2: (action) => action }, $&");
+    begin("edited-place");
+    edit("orders.js", /placedAt: now/, "placedAt: Date.now(), note: String(Math.random())");
+    begin("deleted-pay");
+    edit("orders.js", /^ {2}pay\([^]*?^ {2}\},/m, "");
+  }
+});
+
+/** One customer at each member orders without pause. After a failure, it repeats its request at the next member. */
+class Customers {
+  /** As they were acknowledged. */
+  readonly orders = new Map<string, Order>();
+  private readonly served = new Subject<{ origin: string; order: Order }>();
+  private readonly payments = new Set<Promise<unknown>>();
+  private readonly shopping: Promise<unknown>;
+  private mode: "paying" | "ordering" | "leaving" = "paying";
+
+  constructor(private readonly origins: readonly string[]) {
+    this.shopping = Promise.all(origins.map((_, home) => this.shop(home)));
+    this.shopping.catch((error: unknown) => this.served.error(error));
+  }
+
+  /** Resolves with the tenth order that this member acknowledges from now on. */
+  async servedBy(member: string): Promise<Order> {
+    return (
+      await firstValueFrom(
+        this.served.pipe(
+          filter(({ origin }) => origin === member),
+          skip(9),
+        ),
+      )
+    ).order;
+  }
+
+  async stopPaying(): Promise<void> {
+    this.mode = "ordering";
+    await Promise.all(this.payments);
+  }
+
+  async leave(): Promise<void> {
+    this.mode = "leaving";
+    await this.shopping;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.leave();
+  }
+
+  private async shop(home: number): Promise<void> {
+    for (let count = 0; this.mode !== "leaving"; count += 1) {
+      const item = `item ${count} of customer ${home}`;
+      const { origin, order } = await this.send(home, "/orders", { item }, item);
+      this.orders.set(order.id, order);
+      this.served.next({ origin, order });
+      if (this.mode !== "paying" || count % 5 !== 0) continue;
+      const payment = this.send(home, `/orders/${order.id}/pay`, {}, order.id);
+      this.payments.add(payment);
+      await payment;
+      this.orders.set(order.id, { ...order, status: "paid" });
+    }
+  }
+
+  private async send(home: number, path: string, body: object, key: string) {
+    const failures: unknown[] = [];
+    while (failures.length < 3 * this.origins.length) {
+      const origin = defined(this.origins[(home + failures.length) % this.origins.length]);
+      const answer = await post(origin + path, body, key).catch(String);
+      if (typeof answer !== "string" && answer.status < 300) return { origin, order: answer.order };
+      failures.push(answer);
+      if (typeof answer !== "string" && answer.status < 503) break;
+    }
+    throw new Error(`${path} has failed: ${JSON.stringify(failures)}`);
+  }
+}
+
+/** Collects the idempotency keys of its requests. @param statuses of its first answers. */
+async function openWebhook(statuses: number[] = []) {
+  const keys = new BehaviorSubject<string[]>([]);
+  const server = createServer(({ headers }, response) => {
+    response.writeHead(statuses.shift() ?? 204).end();
+    keys.next([...keys.value, String(headers["idempotency-key"])]);
+  }).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  return {
+    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    until: (isEnough: (keys: string[]) => boolean) => firstValueFrom(keys.pipe(filter(isEnough))),
+    [Symbol.asyncDispose]: () => server[Symbol.asyncDispose](),
+  };
+}

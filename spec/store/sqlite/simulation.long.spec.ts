@@ -1,0 +1,16 @@
+import { SEED } from "../../support/seed.js";
+import { simulateDatabases } from "./simulation/simulate.js";
+import { describeWithSqlite } from "./support.js";
+
+const RUNS = 10 * Number(process.env["RXRAFT_FUZZ_FACTOR"] ?? 1);
+const SEEDS = Array.from({ length: RUNS }, (_, run) => 1_000 * SEED + run);
+
+describeWithSqlite("simulated SQLite members with different code", () => {
+  it.each(SEEDS)("stay equal and linearizable with seed %i", async (seed) => {
+    expect((await simulateDatabases(seed)).staleEntries).toBeGreaterThan(0);
+  });
+
+  it("repeat a run from its seed", async () => {
+    expect(await simulateDatabases(SEED)).toEqual(await simulateDatabases(SEED));
+  });
+});

@@ -1,0 +1,232 @@
+/**
+ * One service lives through the procedures of docs/operations.md and docs/recovery.md, while its users go on. Every wait
+ * is for a condition, so how long anything takes is left to `simulation/`.
+ */
+import { once } from "node:events";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import type { MembersReport } from "../../../lib/ops/http/member-report.js";
+import { useCopyOf } from "../../package/examples/copy.js";
+import { describeWithSqlite } from "../../store/sqlite/support.js";
+import { defined } from "../../support/defined.js";
+import { describeWith } from "../../support/programs.js";
+import { Patience } from "./patience.js";
+import type { StateKind } from "./releases.js";
+import { Service } from "./service.js";
+import type { Order } from "./table-orders.js";
+import { Users } from "./users.js";
+
+const FOUNDERS = ["a", "b", "c"];
+/** The page holds a lock with the longest TTL, for which a new history would wait. The data knows that holder. */
+const SHORT_LOCK_WAIT = ["--lock-wait-s", "1"];
+
+describeWith("HAProxy", "the life of a service", () => {
+  const copy = useCopyOf("orders");
+  const cleanUps: (() => unknown)[] = [];
+  const atEnd = (cleanUp: () => unknown): void => void cleanUps.unshift(cleanUp);
+  afterEach(async () => {
+    for (const cleanUp of cleanUps.splice(0)) await cleanUp();
+  });
+
+  it("loses nothing and keeps every feature working, on a reducer with tables", () => live("a reducer with tables"));
+  describeWithSqlite("with a database", () => {
+    it("loses nothing and keeps every feature working, on SQLite", () => live("SQLite"));
+  });
+
+  async function live(kind: StateKind): Promise<void> {
+    const patience = new Patience();
+    const { url: webhookUrl, keys } = await openWebhook(atEnd);
+    const service = await Service.open({ copy, kind, patience, webhookUrl, atEnd });
+    service.place(...FOUNDERS);
+    await service.start(...FOUNDERS);
+    await service.ready(...FOUNDERS);
+    const users = await Users.arrive(service, patience, keys);
+    atEnd(() => users.leave());
+    expect((await users.check())[0]).not.toHaveProperty("note");
+
+    const life = new Life(service, users, patience);
+    for (const step of STEPS) {
+      try {
+        await life[step]();
+        await life.check();
+      } catch (cause) {
+        throw new Error(`the life has failed at the step ${step}`, { cause });
+      }
+    }
+    await service.kill(...FOUNDERS);
+  }
+});
+
+const STEPS = [
+  "releaseWithMigration",
+  "replaceDisk",
+  "growToFive",
+  "shrinkToThree",
+  "moveOneByOne",
+  "moveAllAtOnce",
+  "backUp",
+  "restoreWithMajority",
+  "startLastMember",
+  "loseMajority",
+] as const;
+
+/** What the operator does. */
+class Life {
+  /** What was acknowledged before the backup. */
+  #backedUp: readonly Order[] = [];
+
+  constructor(
+    private readonly service: Service,
+    private readonly users: Users,
+    private readonly patience: Patience,
+  ) {}
+
+  async check(): Promise<void> {
+    const { service, users } = this;
+    expect((await users.check()).filter((order) => !("note" in order))).toEqual([]);
+    if (service.running.size < service.peers.size) return;
+    const ids = [...service.peers.keys()];
+    await this.patience.until(async () => expect(votersIn(await service.members())).toEqual(ids));
+    await service.online("compare");
+  }
+
+  async releaseWithMigration(): Promise<void> {
+    const { service } = this;
+    service.release += 1;
+    for (const id of FOUNDERS) {
+      await service.stop(id);
+      await this.#launch(id);
+    }
+  }
+
+  async replaceDisk(): Promise<void> {
+    const id = await this.patience.until(async () => defined((await this.service.members()).leader).id);
+    await this.service.kill(id);
+    this.service.moveAside(id);
+    await this.#launch(id);
+  }
+
+  async growToFive(): Promise<void> {
+    const { service } = this;
+    service.place("d", "e");
+    await service.start("d", "e");
+    for (const id of ["d", "e"])
+      await service.change(["member", "add", ...this.#addressesOf(id), "--wait"], (report) =>
+        votersIn(report).includes(id),
+      );
+  }
+
+  /** One of the two that go is the leader. */
+  async shrinkToThree(): Promise<void> {
+    const { service } = this;
+    await service.change(["transfer", "--to", "d"], ({ leader }) => leader?.id === "d");
+    for (const id of ["d", "e"]) {
+      await service.change(["member", "remove", id], (report) => memberIn(report, id) === undefined);
+      await service.stop(id);
+      service.peers.delete(id);
+    }
+  }
+
+  /** Each member returns at a new address with corrected `PEERS`. Only then does the operator tell the cluster. */
+  async moveOneByOne(): Promise<void> {
+    const { service } = this;
+    for (const id of FOUNDERS) {
+      await service.stop(id);
+      service.place(id);
+      await this.#launch(id);
+    }
+    // All but the last have an older list.
+    for (const id of FOUNDERS.slice(0, -1)) {
+      await service.stop(id);
+      await this.#launch(id);
+    }
+    for (const id of FOUNDERS)
+      await service.change(["member", "set-address", ...this.#addressesOf(id)], (report) => this.#hasMoved(report, id));
+  }
+
+  async moveAllAtOnce(): Promise<void> {
+    const { service } = this;
+    await service.kill(...FOUNDERS);
+    service.place(...FOUNDERS);
+    for (const id of FOUNDERS)
+      await service.offline("recover", "--data", service.dataOf(id), "--addresses", service.peerList);
+    await this.#launch(...FOUNDERS);
+    await this.patience.until(async () => {
+      const report = await service.members();
+      expect(FOUNDERS.filter((id) => this.#hasMoved(report, id))).toEqual(FOUNDERS);
+    });
+  }
+
+  async backUp(): Promise<void> {
+    this.#backedUp = this.users.customers.receipts;
+    await this.service.online("backup", this.service.pathOf("monday.backup"), "--yes");
+  }
+
+  async restoreWithMajority(): Promise<void> {
+    const { service, users } = this;
+    const later = await users.customers.place();
+    await service.kill(...FOUNDERS);
+    service.moveAside(...FOUNDERS);
+    const node = ["--id", "a", "--data", service.dataOf("a"), "--peers", service.peerList];
+    await service.offline("restore", service.pathOf("monday.backup"), ...node, ...SHORT_LOCK_WAIT);
+    this.#beginHistory(this.#backedUp);
+    await this.#launch("a", "b");
+    expect((await users.ordersOf("b")).map(({ id }) => id)).not.toContain(later.id);
+  }
+
+  startLastMember(): Promise<void> {
+    return this.#launch("c");
+  }
+
+  async loseMajority(): Promise<void> {
+    const { service, users } = this;
+    const { receipts } = users.customers;
+    await users.ordersOf("c"); // so all of these have reached the survivor
+    await service.kill("a", "b");
+    await service.stop("c");
+    await service.offline("recover", "--data", service.dataOf("c"), "--lost-majority", ...SHORT_LOCK_WAIT);
+    service.moveAside("a", "b");
+    this.#beginHistory(receipts);
+    await this.#launch("c", "a", "b");
+  }
+
+  async #launch(...ids: string[]): Promise<void> {
+    await this.service.start(...ids);
+    await this.service.ready(...ids);
+  }
+
+  /** It may run the slots again that it has lost. */
+  #beginHistory(kept: readonly Order[]): void {
+    this.users.customers.rewind(kept);
+    this.service.processes = [];
+  }
+
+  #addressesOf(id: string): string[] {
+    return [id, defined(this.service.peers.get(id)).raft, "--http", `${this.service.originOf(id)}/raft`];
+  }
+
+  #hasMoved(report: MembersReport, id: string): boolean {
+    const { address, http } = defined(memberIn(report, id));
+    return address === this.service.peers.get(id)?.raft && http === `${this.service.originOf(id)}/raft`;
+  }
+}
+
+function memberIn({ committed }: MembersReport, id: string) {
+  return committed.members.find((member) => member.id === id);
+}
+
+function votersIn({ committed }: MembersReport): string[] {
+  return committed.members.flatMap(({ id, role }) => (role === "voter" ? [id] : [])).sort();
+}
+
+/** Collects the idempotency keys of its requests. */
+async function openWebhook(atEnd: (cleanUp: () => unknown) => void) {
+  const keys = new Set<string>();
+  const server = createServer(({ headers }, response) => {
+    keys.add(String(headers["idempotency-key"]));
+    response.writeHead(204).end();
+  }).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  atEnd(() => server[Symbol.asyncDispose]());
+  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, keys };
+}

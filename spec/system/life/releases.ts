@@ -1,0 +1,49 @@
+/** Turns a copy of `examples/orders` into two releases of a service. The second has a migration that adds `note`. */
+import { cpSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { transformSync } from "esbuild";
+
+export type StateKind = "SQLite" | "a reducer with tables";
+
+export const PAY_WITHIN_MS = 2_000;
+
+/** @returns the server's script in each release. */
+export function writeReleases(example: string, directory: string, kind: StateKind): string[] {
+  return [0, 1].map((version) => {
+    const folder = join(directory, `release-${version}`);
+    cpSync(example, folder, { recursive: true });
+    makeObservable(folder);
+    if (kind !== "SQLite") useReducer(folder, version);
+    else if (version > 0) addColumn(folder);
+    return join(folder, "server.js");
+  });
+}
+
+/** Lets pages see all orders and take locks. The schedule runs every second, and prints its slots. */
+function makeObservable(folder: string): void {
+  edit(folder, "orders.js", /newest: /, "all: ({ orm }) => orm.select().from(orders).orderBy(orders.id).all(), $&");
+  edit(folder, "server.js", /queries: \[/, 'locks: true, $&"all", ');
+  const job = 'db.dispatch(["purge"]).then(() => console.log(`slot ${slot.getTime()} attempt ${attempt}`))';
+  edit(folder, "jobs.js", /"0 3 \* \* \*", .*"purge"\)/, `"* * * * * *", ({ slot, attempt }) => ${job}`);
+}
+
+function useReducer(folder: string, version: number): void {
+  const source = readFileSync(join(__dirname, "table-orders.ts"), "utf8").replace("../../../lib/index.js", "rxraft");
+  writeFileSync(join(folder, "orders.js"), transformSync(source, { loader: "ts", target: "node20" }).code);
+  const imports = 'import { openReplicated } from "rxraft"; import { tableOrders } from "./orders.js";';
+  edit(folder, "database.js", /import \{ drizzle \}[^]*"\.\/schema\.js";/, imports);
+  const opening = `openReplicated({ $1, ...tableOrders(${version}, ${PAY_WITHIN_MS}) });`;
+  edit(folder, "database.js", /openDatabase\(\{\s*(node: \{[^]*?\}),\s*migrations[^]*?\n\}\);/, opening);
+}
+
+function addColumn(folder: string): void {
+  edit(folder, "schema.js", /item: text/, "note: text(), $&");
+  edit(folder, "drizzle/meta/_journal.json", /\]\s*\}\s*$/, ', { "idx": 1, "tag": "0001_note" }$&');
+  writeFileSync(join(folder, "drizzle/0001_note.sql"), "ALTER TABLE `orders` ADD `note` text;");
+}
+
+function edit(folder: string, file: string, old: RegExp, replacement: string): void {
+  const text = readFileSync(join(folder, file), "utf8");
+  expect(text).toMatch(old);
+  writeFileSync(join(folder, file), text.replace(old, replacement));
+}

@@ -1,0 +1,90 @@
+/** The orders service of `examples/orders` as a reducer with tables. It has the same actions and queries. */
+import { type ReducerContext, Table } from "../../../lib/index.js";
+
+export interface Order {
+  readonly id: string;
+  readonly item: string;
+  readonly status: "unpaid" | "paid" | "cancelled";
+  readonly placedAt: number;
+  /** The migration adds it. */
+  readonly note?: null;
+}
+
+export interface Shop {
+  readonly orders: Table<Order>;
+  /** The orders that the webhook has still to hear of. */
+  readonly outbox: Table<{ readonly id: number; readonly order: Order }>;
+  readonly messagesEver: number;
+  /** The user of each open page. */
+  readonly tabs: Table<string>;
+  /** The order that the latest action has changed. */
+  readonly changed: Order | null;
+}
+
+export type Action =
+  | readonly ["place", item: string]
+  | readonly ["pay" | "expire", id: string]
+  | readonly ["delivered", id: number]
+  | readonly ["purge" | "arrive"]
+  | readonly ["leave", client: number, user: string];
+
+const initial: Shop = { orders: new Table(), outbox: new Table(), messagesEver: 0, tabs: new Table(), changed: null };
+
+export const queries = {
+  all: ({ state }: { state: Shop }) => state.orders.range(),
+  online: ({ state }: { state: Shop }) => [...new Set(state.tabs.range())].sort().map((user) => ({ user })),
+  nextMessage: ({ state }: { state: Shop }) => state.outbox.range({ limit: 1 })[0],
+};
+
+/** The options of `openReplicated` for a release. Each release after 0 has a migration. */
+export function tableOrders(version: number, payWithinMs: number) {
+  const result = ({ changed }: Shop): Order | null => changed;
+  const timers = (action: Action): Action => action;
+  const migrationFrom = (from: number) => ({ before: reducerOf(from, payWithinMs), up: withNotes, timers, result });
+  const migrations = Object.fromEntries(Array.from({ length: version }, (_, from) => [from + 1, migrationFrom(from)]));
+  const reducer = reducerOf(version, payWithinMs);
+  return { context: true as const, initial, reducer, result, queries, version, versionOf: () => 0, migrations };
+}
+
+function reducerOf(version: number, payWithinMs: number) {
+  return (shop: Shop, action: Action, context: ReducerContext<Action>): Shop => {
+    const { now, user, client, random, at, whenGone, cancel } = context;
+    switch (action[0]) {
+      case "place": {
+        const id = random().toString(36).slice(2);
+        const order: Order = { id, item: action[1], status: "unpaid", placedAt: now, ...(version > 0 && NO_NOTE) };
+        at(`expire/${id}`, now + payWithinMs, ["expire", id]);
+        return { ...shop, orders: shop.orders.with(id, order), changed: order };
+      }
+      case "pay":
+        cancel(`expire/${action[1]}`);
+        return settle(shop, action[1], "paid");
+      case "expire":
+        return settle(shop, action[1], "cancelled");
+      case "delivered":
+        return { ...shop, outbox: shop.outbox.without(action[1]) };
+      case "arrive":
+        whenGone(`tab/${client}`, ["leave", client, user]);
+        return { ...shop, tabs: shop.tabs.with(client, user) };
+      case "leave":
+        return { ...shop, tabs: shop.tabs.without(action[1]) };
+      case "purge":
+        return shop; // no order gets old enough
+    }
+  };
+}
+
+function settle(shop: Shop, id: string, status: "paid" | "cancelled"): Shop {
+  const unpaid = shop.orders.get(id);
+  if (unpaid?.status !== "unpaid") throw new Error(`there is no unpaid order ${id}`);
+  const order = { ...unpaid, status };
+  const message = { id: shop.messagesEver + 1, order };
+  const [orders, outbox] = [shop.orders.with(id, order), shop.outbox.with(message.id, message)];
+  return { ...shop, orders, outbox, messagesEver: message.id, changed: order };
+}
+
+const NO_NOTE = { note: null };
+
+function withNotes(shop: Shop): Shop {
+  return { ...shop, orders: new Table(shop.orders.range().map((order) => [order.id, { ...order, ...NO_NOTE }])) };
+}

@@ -1,0 +1,117 @@
+import { setTimeout } from "node:timers/promises";
+import { connect, type Lock, type RemoteStore } from "../../../lib/remote/client/index.js";
+import { TTL_MS } from "../../../lib/store/coordination/claim.js";
+import { contradictions, Customers } from "./customers.js";
+import type { Patience } from "./patience.js";
+import type { Service } from "./service.js";
+import type { Action, Order, queries } from "./table-orders.js";
+
+type Page = RemoteStore<undefined, Action, Order | null, typeof queries>;
+
+const ORDER_GAP_MS = 200;
+/** A call through the balancer waits as long as it takes. */
+const PATIENT = { timeoutMs: 600_000 };
+
+/** One page stays open behind the balancer for the whole life. It orders, follows two queries, and holds a lock. */
+export class Users {
+  readonly customers: Customers;
+  readonly #shopping: Promise<void>;
+  #orders: readonly Order[] = [];
+  #online: readonly string[] = [];
+  #checks = 0;
+  #greatestToken: number;
+
+  /** @param delivered the idempotency keys that the webhook has got. */
+  static async arrive(service: Service, patience: Patience, delivered: ReadonlySet<string>): Promise<Users> {
+    const page = await open(service.url, "ada", patience, { presence: ["arrive"] });
+    // With the longest TTL, no slow machine costs the lock.
+    const lock = await page.lock("stock", { ttlMs: TTL_MS.max, ...PATIENT });
+    return new Users(service, patience, delivered, page, lock);
+  }
+
+  private constructor(
+    private readonly service: Service,
+    private readonly patience: Patience,
+    private readonly delivered: ReadonlySet<string>,
+    private readonly page: Page,
+    private readonly lock: Lock,
+  ) {
+    const error = patience.fail;
+    page.follow("all").subscribe({ next: (orders) => (this.#orders = orders), error });
+    page.follow("online").subscribe({ next: (tabs) => (this.#online = tabs.map(({ user }) => user)), error });
+    this.customers = new Customers(page);
+    this.#shopping = this.customers.shop(() => setTimeout(ORDER_GAP_MS)).catch(error);
+    this.#greatestToken = lock.fencingToken;
+  }
+
+  async leave(): Promise<void> {
+    this.customers.leave();
+    await this.page.stop();
+    await this.#shopping;
+  }
+
+  /** Checks that every feature works, and that nothing acknowledged is missing. Resolves with the orders. */
+  async check(): Promise<readonly Order[]> {
+    this.#checks += 1;
+    const begunAt = Date.now();
+    const [orders] = await Promise.all([this.#checkOrders(), this.#checkVisitor()]);
+    await this.#checkSchedule(begunAt);
+    return orders;
+  }
+
+  /** The orders in the answer of a member, which has all that was acknowledged before. */
+  async ordersOf(id: string): Promise<readonly Order[]> {
+    await using direct = await open(this.service.originOf(id), "operator", this.patience);
+    return await this.patience.until(() => direct.query("all"));
+  }
+
+  async #checkOrders(): Promise<readonly Order[]> {
+    const { patience, service, customers } = this;
+    const unpaid = await customers.place();
+    const { receipts } = customers;
+    for (const id of service.running.keys()) expect(contradictions(await this.ordersOf(id), receipts)).toEqual([]);
+
+    // Timers end all unpaid orders, also those from before the step, and the live query shows that.
+    const orders = await patience.until(() => {
+      expect(this.#orders).toContainEqual(expect.objectContaining({ id: unpaid.id, status: "cancelled" }));
+      const earlier = this.#orders.filter(({ placedAt }) => placedAt <= unpaid.placedAt);
+      expect(earlier.filter(({ status }) => status === "unpaid")).toEqual([]);
+      return earlier;
+    });
+    expect(contradictions(this.#orders, receipts)).toEqual([]);
+
+    // The member that holds the lock of the outbox tells the webhook.
+    const keys = orders.map(({ id, status }) => `${id}/${status}`);
+    await patience.until(() => expect(keys.filter((key) => !this.delivered.has(key))).toEqual([]));
+    return orders;
+  }
+
+  /** Another page comes, asks for locks, and goes. */
+  async #checkVisitor(): Promise<void> {
+    const { patience, service, lock } = this;
+    {
+      await using visitor = await open(service.url, "bob", patience, { presence: ["arrive"] });
+      await patience.until(() => expect(this.#online).toEqual(["ada", "bob"]));
+
+      expect(await patience.until(() => visitor.tryLock(lock.name))).toBeNull();
+      expect(lock.held).toBe(true);
+      await patience.until(() => this.page.dispatch(["arrive"], { lock }));
+      const { fencingToken } = await patience.until(() => visitor.lock(`check ${this.#checks}`));
+      expect(fencingToken).toBeGreaterThan(this.#greatestToken);
+      this.#greatestToken = fencingToken;
+    }
+    await patience.until(() => expect(this.#online).toEqual(["ada"]));
+  }
+
+  async #checkSchedule(since: number): Promise<void> {
+    const runs = (): string[] =>
+      this.service.processes.flatMap(({ lines }) => lines.filter((line) => line.startsWith("slot ")));
+    const latestSlot = (): number => Math.max(...runs().map((line) => Number(line.split(" ")[1])));
+    await this.patience.until(() => expect(latestSlot()).toBeGreaterThan(since));
+    expect(runs()).toEqual([...new Set(runs())]);
+  }
+}
+
+function open(origin: string, user: string, patience: Patience, options: { presence?: Action } = {}): Promise<Page> {
+  return patience.until(() => connect(`${origin}/store`, { token: user, state: false, ...options }) as Promise<Page>);
+}

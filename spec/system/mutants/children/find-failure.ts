@@ -1,0 +1,30 @@
+/**
+ * Simulates one seed after the other until one breaks the expected invariant. In some seeds, a mistake breaks another
+ * invariant first. Prints the seed and its message as JSON, or null. Arguments: the number of seeds, the turns of each,
+ * the fixed part of their plans as JSON, a regular expression for the expected message, and optionally the number of
+ * nodes.
+ */
+import { simulate, SimulationError } from "../../../../lib/testing/simulate.js";
+import type { SimulationPlan } from "../../../../lib/testing/simulation/plan.js";
+
+const [seeds, turns] = process.argv.slice(2, 4).map(Number) as [number, number];
+const plan = JSON.parse(process.argv[4] ?? "{}") as Partial<SimulationPlan>;
+const expected = new RegExp(process.argv[5] ?? "");
+const NODES = process.argv[6] === undefined ? [3, 5, 4] : [Number(process.argv[6])];
+
+async function findFailure(): Promise<{ readonly seed: number; readonly said: string } | null> {
+  for (let seed = 1; seed <= seeds; seed += 1) {
+    try {
+      await simulate({ seed, turns, plan, nodes: NODES[seed % NODES.length] ?? 3 });
+    } catch (error) {
+      if (!(error instanceof SimulationError)) throw error;
+      const said = error.message.split("\n", 1)[0] ?? "";
+      if (expected.test(said)) return { seed, said };
+    }
+  }
+  return null;
+}
+
+// A mutant may leave a loop of promises that never ends, so exit explicitly.
+process.stdout.write(JSON.stringify(await findFailure()));
+process.exit(0);

@@ -1,0 +1,78 @@
+import { parentPort } from "node:worker_threads";
+import { shrink } from "../../../lib/testing/shrink.js";
+import { simulate, SimulationError, type SimulationResult } from "../../../lib/testing/simulate.js";
+import type { FaultName } from "../../../lib/testing/simulation/faults.js";
+import { count } from "../../../lib/testing/simulation/transcript.js";
+import { simulateLife } from "../life/simulation/simulate.js";
+import { SEEDS_PER_LIFE } from "./options.js";
+
+/** The options of one simulation. */
+export interface SimulationTask {
+  readonly seed: number;
+  readonly turns: number;
+  readonly nodes: number;
+  /** The faults that may occur; null to let the seed decide. */
+  readonly faults: readonly FaultName[] | null;
+  /** Faults, operations and calls to leave out. */
+  readonly skip: readonly string[];
+  /** How many runs may be used to reduce a failure to fewer steps. */
+  readonly shrinkRuns: number;
+}
+
+/** A failure, reduced to as few steps as possible. */
+export interface SimulationFailure {
+  readonly ok: false;
+  readonly task: SimulationTask;
+  /** The broken invariant, the turn, the command that repeats the failure, and the messages before the failure. */
+  readonly message: string;
+  /** The transcript of the whole run, without the messages between nodes. */
+  readonly story: readonly string[];
+  /** The smallest task that fails in the same way. */
+  readonly smallest: SimulationTask;
+}
+
+/** The worker's answer to a task. */
+export type SimulationAnswer = { readonly ok: true; readonly result: SimulationResult } | SimulationFailure;
+
+/** Runs one simulation for each message from the main thread. */
+parentPort?.on("message", (task: SimulationTask) => {
+  void answer(task).then((message) => parentPort?.postMessage(message));
+});
+
+async function answer(task: SimulationTask): Promise<SimulationAnswer> {
+  const { seed, turns, nodes, faults, skip, shrinkRuns } = task;
+  const options = { seed, turns, nodes, skip, ...(faults === null ? {} : { plan: { faults } }) };
+  try {
+    // Clients get thousands of errors in a run, and their stack traces take 5 % of its time. So only a run that has
+    // failed is repeated with stack traces.
+    Error.stackTraceLimit = 0;
+    const result = await simulate(options).catch(async (error: unknown) => {
+      Error.stackTraceLimit = 20;
+      await simulate(options);
+      throw error;
+    });
+    return await withLife(task, result);
+  } catch (error) {
+    if (!(error instanceof SimulationError))
+      return {
+        ok: false,
+        task,
+        message: error instanceof Error ? String(error.stack) : String(error),
+        story: [],
+        smallest: task,
+      };
+    const small = shrinkRuns === 0 ? null : await shrink(options, { maxRuns: shrinkRuns });
+    const { message, story } = small?.error ?? error;
+    const { nodes: fewest = nodes, turns: fewestTurns = turns, skip: all = skip } = small?.options ?? {};
+    return { ok: false, task, message, story, smallest: { ...task, nodes: fewest, turns: fewestTurns, skip: all } };
+  }
+}
+
+/** Some seeds also simulate the life of a service, unless the flags choose what happens. */
+async function withLife(task: SimulationTask, result: SimulationResult): Promise<SimulationAnswer> {
+  if (task.seed % SEEDS_PER_LIFE !== 0 || task.faults !== null || task.skip.length > 0) return { ok: true, result };
+  const { steps, story, failure } = await simulateLife(task.seed);
+  if (failure !== null) return { ok: false, task, message: failure, story, smallest: task };
+  for (const step of steps) count(result.counts, "checked", `step of a life: ${step}`, 1);
+  return { ok: true, result };
+}
