@@ -1,8 +1,36 @@
-/** What a node does with a command of a newer rxraft. `core/versions.ts` keeps such commands out of the log. */
+/**
+ * What each cluster format has added, and what a node does with a command of a newer one. `core/versions.ts` keeps such
+ * commands out of the log. An entry applies by the rules of its own format for ever, so none of these numbers may change.
+ */
 import type { LogIndex } from "../core/entry.js";
 import { FORMAT } from "../core/versions.js";
 import { EncodingError, OutdatedError } from "./errors.js";
 import type { Codec } from "./ports.js";
+
+/** The state may contain a `Buffer`. An older action that returns one stays refused. */
+export const BUFFER_FORMAT = 1;
+
+/** Locks, idempotency keys, the sessions of remote stores, and expiry by a stopwatch. */
+export const COORDINATION_FORMAT = 2;
+
+/**
+ * A released claim never returns, and a full table of schedules makes room. No lock or schedule raises the format to
+ * this one: an entry has it once the cluster has agreed on it.
+ */
+export const COORDINATION_CLEANUP_FORMAT = 3;
+/** Entries other than actions change the state of a store: `initial`, and migrations. */
+export const EVOLUTION_FORMAT = 3;
+/** Followers forward whole batches of commands. */
+export const JOINING_FORMAT = 3;
+/** A reducer may return objects without a prototype. An older action that returns one stays refused. */
+export const PROTOTYPE_FORMAT = 3;
+/** Stamps, timers and wills. */
+export const TIME_FORMAT = 3;
+
+/** Commands with a `Basis`, which are the entries of `openDatabase`. */
+export const BASIS_FORMAT = 4;
+/** A `migrate` entry also rewrites the timers. One of `EVOLUTION_FORMAT` never does. */
+export const TIMER_EDITS_FORMAT = 4;
 
 /**
  * Every command of a format above 0 has the field `format`. An unknown command without it is malformed for every build,

@@ -5,7 +5,7 @@ import { HttpLink } from "../remote/client/http-link.js";
 import type { OpenRequest } from "../remote/client/http.js";
 import { UnsentError } from "../remote/client/links.js";
 import { openRemoteStore } from "../remote/client/remote-store.js";
-import { newSecret, secureRandom } from "../store/coordination/surroundings.js";
+import { newSecret, secureRandom } from "../store/coordination/clock-and-random.js";
 import type { MembersReport } from "../ops/http/member-report.js";
 import type { Link } from "../remote/member/protocol.js";
 import { STORE_PATH } from "./kv-service/lock-service.js";

@@ -1,6 +1,6 @@
+import { EVOLUTION_FORMAT } from "../base/formats.js";
 import type { Versions } from "../core/configuration.js";
 import type { RaftMetrics } from "../events/metrics.js";
-import { EVOLUTION_FORMAT } from "../store/reducer/changes.js";
 import { type ClientCommand, print } from "./client-command.js";
 import { EXIT } from "./terminal.js";
 

@@ -10,7 +10,7 @@ import {
 } from "../base/call.js";
 import { refuseWithout } from "../base/check.js";
 import { closeChunks } from "../base/chunks.js";
-import { type CommandGate, type CommandView, companionOf } from "../base/companion.js";
+import { type CommandGate, type CommandView, nodeHookOf } from "../base/node-hook.js";
 import { comparableOf } from "../base/comparable.js";
 import { ConfigError, StoppedError } from "../base/errors.js";
 import { type Limits, limitsOf } from "../base/limits.js";
@@ -188,14 +188,14 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
 
     const read = this.readOnce.bind(this);
     this.reader = wrapRead?.(this, read) ?? read;
-    const companion = companionOf(options.stateMachine)?.(this, {
+    const hook = nodeHookOf(options.stateMachine)?.(this, {
       stateMachine: options.stateMachine,
       commandCodec: options.commandCodec,
       submit: (command, call) => this.proposeThrough(null, command as C, call),
       awaitEntries: (isWaiting) => backend.awaitEntries?.(isWaiting),
     });
-    this.commandView = (companion?.commandView ?? identity) as CommandView<C>;
-    this.gate = companion?.gate ?? null;
+    this.commandView = (hook?.commandView ?? identity) as CommandView<C>;
+    this.gate = hook?.gate ?? null;
   }
 
   start(): Promise<void> {

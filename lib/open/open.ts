@@ -1,8 +1,8 @@
-import { OWN_MACHINE } from "../base/companion.js";
+import { OWN_MACHINE } from "../base/node-hook.js";
 import { type Clock, type Codec, type StateMachine, systemClock } from "../base/ports.js";
 import { type Warn, warn } from "../base/warning.js";
 import { defaultCommandCodec, msgpackCodec } from "../base/codec/index.js";
-import { secureRandom } from "../store/coordination/surroundings.js";
+import { secureRandom } from "../store/coordination/clock-and-random.js";
 import type { NodeId } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
 import { DEFAULT_LIMITS, memoryShares, type NodeOptions } from "../node/engine/options.js";

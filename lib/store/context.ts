@@ -2,8 +2,8 @@ import { OverloadedError } from "../base/errors.js";
 import type { Codec } from "../base/ports.js";
 import { digestOf } from "../base/codec/digest.js";
 import { defaultCommandCodec } from "../base/codec/index.js";
-import type { Capacity } from "./coordination/tally.js";
-import type { Testator, Timer, TimerTable } from "./coordination/timer-table.js";
+import type { Capacity } from "./coordination/user-counts.js";
+import type { WillOwner, Timer, TimerTable } from "./coordination/timer-table.js";
 import type { LogIndex } from "../core/entry.js";
 
 /**
@@ -34,32 +34,33 @@ export interface ReducerContext<A = unknown> {
 export const TIMER_BYTES: Capacity = { all: 128 << 20, ofUser: 16 << 20 };
 
 /** What the log says of an entry, beside its action. */
-export interface Occasion {
+export interface EntryContext {
   readonly now: number;
   readonly seed: number;
   readonly user: string;
   /** Null for a timer, and for a command without a session. */
-  readonly client: Testator | null;
+  readonly client: WillOwner | null;
 }
 
 /** Calls a reducer with its context. */
 export class Contexts<A> {
-  /** See `Steward.timelessAt`. */
+  /** See `Migrator.timelessAt`. */
   timelessAt: LogIndex = 0;
   private readonly codec = defaultCommandCodec<A>();
   /** `payer` is the user whose share the new timers take. Null while no reducer runs. */
-  private running: { readonly occasion: Occasion; readonly index: LogIndex; readonly payer: string } | null = null;
+  private running: { readonly entryContext: EntryContext; readonly index: LogIndex; readonly payer: string } | null =
+    null;
   /** The timers of one entry share its random numbers. */
   private drawn = { index: 0, count: 0 };
 
   constructor(private readonly timers: TimerTable) {}
 
   /** If `work` throws, the timers stay as they were. */
-  run<T>(occasion: Occasion, index: LogIndex, payer: string, work: (context: ReducerContext<A>) => T): T {
-    const { now, user, client } = occasion;
+  run<T>(entryContext: EntryContext, index: LogIndex, payer: string, work: (context: ReducerContext<A>) => T): T {
+    const { now, user, client } = entryContext;
     const { random } = this;
     const { at, whenGone, cancel } = this.timerCalls;
-    this.running = { occasion, index, payer };
+    this.running = { entryContext, index, payer };
     const context = { now, user, client: client?.id ?? 0, random, at, whenGone, cancel };
     if (now === 0)
       Object.defineProperty(context, "now", {
@@ -88,15 +89,15 @@ export class Contexts<A> {
   }
 
   private readonly random = (): number => {
-    const { occasion, index } = this.current("random");
+    const { entryContext, index } = this.current("random");
     this.drawn = { index, count: index === this.drawn.index ? this.drawn.count + 1 : 0 };
-    const { high, low } = digestOf([occasion.seed, index, this.drawn.count]);
+    const { high, low } = digestOf([entryContext.seed, index, this.drawn.count]);
     return ((high >>> 11) * 2 ** 32 + (low >>> 0)) / 2 ** 53;
   };
 
   private readonly timerCalls = timerCalls<A>((call) => {
-    const { occasion, payer } = this.current(call);
-    return { client: occasion.client, payer, timers: this.timers };
+    const { entryContext, payer } = this.current(call);
+    return { client: entryContext.client, payer, timers: this.timers };
   }, this.codec);
 
   private current(call: string): NonNullable<Contexts<A>["running"]> {
@@ -107,7 +108,7 @@ export class Contexts<A> {
 
 /** Whose timers a running action sets, and where. */
 export interface TimerScope {
-  readonly client: Testator | null;
+  readonly client: WillOwner | null;
   readonly payer: string;
   readonly timers: Pick<TimerTable, "set" | "cancel">;
 }

@@ -4,10 +4,10 @@ import { refuseUnknownOptions } from "../base/check.js";
 import { ActionRefusedError, ResultLostError, StoppedError, StorageError } from "../base/errors.js";
 import { limitsOf } from "../base/limits.js";
 import { type Clock, type Codec, systemClock } from "../base/ports.js";
-import { requireDesk } from "./coordination/desk.js";
+import { requireCoordinationService } from "./coordination/coordination-service.js";
 import type { Lock, LockOptions } from "./coordination/lock.js";
 import type { Locker } from "./coordination/locker.js";
-import { secureRandom, type Surroundings } from "./coordination/surroundings.js";
+import { secureRandom, type ClockAndRandom } from "./coordination/clock-and-random.js";
 import { membersOf } from "../core/configuration.js";
 import type { LogIndex, Term } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
@@ -135,7 +135,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   /** @internal */
   readonly served: Served<S, A>;
 
-  private readonly surroundings: Surroundings & { readonly requestTimeoutMs: number };
+  private readonly surroundings: ClockAndRandom & { readonly requestTimeoutMs: number };
   private madeLocker: Locker | null = null;
   private readonly queries: MemberQueries;
   private readonly readState: ReplicatedNode<S, A>["read"];
@@ -285,8 +285,8 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   get locker(): Locker {
     if (this.madeLocker !== null) return this.madeLocker;
     const { clock, random, requestTimeoutMs } = this.surroundings;
-    const desk = requireDesk(this.metrics);
-    const coordinator = desk.coordinatorOf({ user: "", owner: this.node.id });
+    const coordinationService = requireCoordinationService(this.metrics);
+    const coordinator = coordinationService.coordinatorOf({ user: "", owner: this.node.id });
     const { failures, stream } = internalsOf(this.metrics) ?? {};
     const locker = new MemberLocker(
       stream,
@@ -296,7 +296,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       failures,
       stream?.outbox,
     );
-    desk.lifetime.add(() => void locker.stop(new StoppedError("stopped"), false));
+    coordinationService.lifetime.add(() => void locker.stop(new StoppedError("stopped"), false));
     return (this.madeLocker = locker);
   }
 

@@ -1,5 +1,5 @@
 import { UNJUMPED_MS } from "../base/calendar.js";
-import { deskOf } from "../store/coordination/desk.js";
+import { coordinationServiceOf } from "../store/coordination/coordination-service.js";
 import type { LogIndex } from "../core/entry.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
@@ -58,7 +58,10 @@ export function holdEnd(clock: TestClock, ms: number): () => void {
  * would look stuck after a jump.
  */
 function isIdle({ metrics }: Member, calmIndex: LogIndex): boolean {
-  const desk = deskOf(metrics);
-  if (desk === undefined) return true;
-  return desk.isAllRenewedAfter(calmIndex) && desk.tables.schedules.rows().every(([, { attempt }]) => attempt === 0);
+  const coordinationService = coordinationServiceOf(metrics);
+  if (coordinationService === undefined) return true;
+  return (
+    coordinationService.isAllRenewedAfter(calmIndex) &&
+    coordinationService.tables.schedules.rows().every(([, { attempt }]) => attempt === 0)
+  );
 }

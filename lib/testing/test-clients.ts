@@ -2,9 +2,9 @@ import { anything, checked, rule, whole } from "../base/check.js";
 import { ConfigError, messageOf } from "../base/errors.js";
 import type { Clock } from "../base/ports.js";
 import { LISTENER_OPTIONS, openRemoteStore } from "../remote/client/remote-store.js";
-import { requireDesk } from "../store/coordination/desk.js";
+import { requireCoordinationService } from "../store/coordination/coordination-service.js";
 import { isName } from "../store/coordination/fields.js";
-import { newSecret, secureRandom } from "../store/coordination/surroundings.js";
+import { newSecret, secureRandom } from "../store/coordination/clock-and-random.js";
 import type { NodeId } from "../core/entry.js";
 import { DEFAULT_LIMITS } from "../node/engine/options.js";
 import type { Reporter } from "../events/reporter.js";
@@ -119,7 +119,7 @@ export class TestClients {
     const member = this.memberOf(id);
     if (member === undefined) return null;
     const parts = {
-      desk: requireDesk(member.metrics),
+      coordinationService: requireCoordinationService(member.metrics),
       store: member as unknown as ServedStore,
       limits: DEFAULT_SERVICE_LIMITS,
     };

@@ -1,8 +1,8 @@
 import { isDate } from "node:util/types";
 import { refuseUnknownOptions, unknownOptions } from "../base/check.js";
 import { ConfigError, NotLeaderError, StoppedError, TimeoutError } from "../base/errors.js";
+import { isCount } from "../base/fields.js";
 import type { Clock, StateMachine } from "../base/ports.js";
-import { isCount } from "../store/coordination/fields.js";
 import { isMember, voteResult } from "../core/configuration.js";
 import type { NodeId } from "../core/entry.js";
 import { isRecord } from "../core/membership.js";

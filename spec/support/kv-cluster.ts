@@ -2,7 +2,7 @@ import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { findFree } from "../../lib/cli/cluster.js";
 import { connect, type ConnectOptions } from "../../lib/remote/client/connect.js";
-import { requireDesk } from "../../lib/store/coordination/desk.js";
+import { requireCoordinationService } from "../../lib/store/coordination/coordination-service.js";
 import { isJoint } from "../../lib/core/configuration.js";
 import type { RaftMetrics } from "../../lib/events/metrics.js";
 import { recoverLostMajority, restoreBackup } from "../../lib/ops/recovery/index.js";
@@ -90,7 +90,9 @@ export class KvCluster {
 
   /** The owners of all claims, as a node has applied them. */
   owners(id = "a"): string[] {
-    return [...requireDesk(this.server(id).node.metrics).tables.locks.claims()].map(({ owner }) => owner);
+    return [...requireCoordinationService(this.server(id).node.metrics).tables.locks.claims()].map(
+      ({ owner }) => owner,
+    );
   }
 
   async close(): Promise<void> {

@@ -1,9 +1,9 @@
 import { BehaviorSubject, Observable } from "rxjs";
 import { TransportError } from "../../lib/base/errors.js";
 import { openRemoteStore, type RemoteSettings } from "../../lib/remote/client/remote-store.js";
-import { requireDesk } from "../../lib/store/coordination/desk.js";
+import { requireCoordinationService } from "../../lib/store/coordination/coordination-service.js";
 import { locksOf } from "../../lib/store/coordination/overview.js";
-import { newSecret, secureRandom } from "../../lib/store/coordination/surroundings.js";
+import { newSecret, secureRandom } from "../../lib/store/coordination/clock-and-random.js";
 import { openReplicated, type OpenReplicatedOptions } from "../../lib/open/open.js";
 import type { Answer, Call, Link } from "../../lib/remote/member/protocol.js";
 import { type Grant, rightsOf } from "../../lib/remote/member/rights.js";
@@ -108,7 +108,7 @@ export class StoreCluster {
       openReplicated({ node, reducer, initial: [], result: (words) => words.length, ...options }),
     );
     const service = new StoreService({
-      desk: requireDesk(store.metrics),
+      coordinationService: requireCoordinationService(store.metrics),
       store: store as never,
       limits: { ...DEFAULT_SERVICE_LIMITS, ...limits },
       onError: (error) => this.errors.push(error),
@@ -153,7 +153,7 @@ export class StoreCluster {
 
   /** The owners of a lock's claims, the holder first, as the leader has applied them. */
   async queueOf(name: string): Promise<string[]> {
-    const lock = locksOf((await this.leader()).service.desk).find((each) => each.name === name);
+    const lock = locksOf((await this.leader()).service.coordinationService).find((each) => each.name === name);
     return lock === undefined ? [] : [lock.holder, ...lock.queue].map(({ owner }) => owner);
   }
 

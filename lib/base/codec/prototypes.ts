@@ -1,11 +1,5 @@
 import { freezeState, kindOf, MAX_DEPTH, type Tolerance } from "./plain-data.js";
 
-/**
- * From this format of rxraft on, a reducer may return objects without a prototype. An older action that returns one stays
- * refused, because its caller was told so.
- */
-export const PROTOTYPE_FORMAT = 3;
-
 function lacksPrototype(value: object): boolean {
   return Object.getPrototypeOf(value) === null;
 }

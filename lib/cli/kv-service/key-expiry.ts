@@ -1,7 +1,8 @@
 import type { Applied } from "../../base/call.js";
-import type { Desk } from "../../store/coordination/desk.js";
+import { TIME_FORMAT } from "../../base/formats.js";
+import type { CoordinationService } from "../../store/coordination/coordination-service.js";
 import { Firing } from "../../store/coordination/firing.js";
-import { Stamps, TIME_FORMAT } from "../../store/coordination/stamps.js";
+import { Stamps } from "../../store/coordination/stamps.js";
 import type { Exchange } from "../../ops/http/exchange.js";
 import type { KvCommand, KvMachine, KvResult } from "./kv-machine.js";
 
@@ -11,13 +12,13 @@ export class KeyExpiry {
   /** For each connection whose writes wait: resolves when it is the turn of the last one. */
   readonly #turns = new WeakMap<object, Promise<void>>();
 
-  /** It lives as long as the desk. */
+  /** It lives as long as the coordination service. */
   constructor(
-    private readonly desk: Desk,
+    private readonly coordinationService: CoordinationService,
     machine: KvMachine,
   ) {
-    this.#stamps = new Stamps(desk.node.metrics, () => machine.now);
-    new Firing(desk, machine.timers, this.#stamps);
+    this.#stamps = new Stamps(coordinationService.node.metrics, () => machine.now);
+    new Firing(coordinationService, machine.timers, this.#stamps);
   }
 
   /** True if a write must go through `propose`: it has a TTL, or it would overtake one of its own connection. */
@@ -33,7 +34,7 @@ export class KeyExpiry {
     timeoutMs: number,
   ): Promise<Applied<KvResult>> {
     const [stamps, turns] = [this.#stamps, this.#turns];
-    const limits = this.desk.limitsOf("propose", { timeoutMs, signal });
+    const limits = this.coordinationService.limitsOf("propose", { timeoutMs, signal });
     if (turns.has(socket) || !stamps.isReady) {
       const ready = async (): Promise<void> =>
         ttlMs === undefined || stamps.isReady ? undefined : stamps.whenReady(limits);
@@ -46,7 +47,9 @@ export class KeyExpiry {
       }
     }
     const stamped = ttlMs === undefined ? command : { ...command, format: TIME_FORMAT, ttlMs, ...stamps.next() };
-    const leftMs = Math.max(1, Math.round(limits.deadline - this.desk.clock.now()));
-    return this.desk.node.propose(stamped as never, { timeoutMs: leftMs, signal }) as Promise<Applied<KvResult>>;
+    const leftMs = Math.max(1, Math.round(limits.deadline - this.coordinationService.clock.now()));
+    return this.coordinationService.node.propose(stamped as never, { timeoutMs: leftMs, signal }) as Promise<
+      Applied<KvResult>
+    >;
   }
 }

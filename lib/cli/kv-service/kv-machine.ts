@@ -1,15 +1,15 @@
-import { OWN_MACHINE } from "../../base/companion.js";
+import { isCount } from "../../base/fields.js";
+import { checkCommandFormat, TIME_FORMAT } from "../../base/formats.js";
+import { OWN_MACHINE } from "../../base/node-hook.js";
 import { createHash } from "node:crypto";
 import { setImmediate as yieldToEventLoop } from "node:timers/promises";
 import { Subject } from "rxjs";
 import { type Page, StablePage } from "../../base/comparable.js";
-import { checkCommandFormat } from "../../base/formats.js";
 import type { Committed, StateMachine } from "../../base/ports.js";
 import { digestOf } from "../../base/codec/digest.js";
-import type { CoordinatedMachine } from "../../store/coordination/desk.js";
-import { isCount } from "../../store/coordination/fields.js";
-import { Journal } from "../../store/coordination/journal.js";
-import { isStamped, type Stamp, TIME_FORMAT } from "../../store/coordination/stamps.js";
+import type { CoordinatedMachine } from "../../store/coordination/coordination-service.js";
+import { CoordinationEvents } from "../../store/coordination/coordination-events.js";
+import { isStamped, type Stamp } from "../../store/coordination/stamps.js";
 import {
   type CoordinationCommand,
   type CoordinationResult,
@@ -148,7 +148,7 @@ const DIGEST_SLICE_BYTES = 1024 * 1024;
 export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvAnswer>, CoordinatedMachine {
   readonly [OWN_MACHINE] = true;
   readonly locksChanged = new Subject<void>();
-  readonly journal = new Journal(() => this.#coordination);
+  readonly coordinationEvents = new CoordinationEvents(() => this.#coordination);
   /** Emits after a batch that had a command for a key, and when the `history` has been replaced. */
   readonly keysChanged = new Subject<void>();
   /** The quota bounds them, because they count in `footprint`. */
@@ -162,7 +162,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
   #bytes = 0;
 
   constructor() {
-    this.journal.watchTimers(this.timers);
+    this.coordinationEvents.watchTimers(this.timers);
   }
 
   /** The greatest stamp so far; 0 until the first put with a TTL. */
@@ -216,7 +216,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
       return isFireCommand(command) ? this.#expire(index, command) : this.#execute(index, command);
     });
     this.timers.publish();
-    this.journal.noteBatch(batch);
+    this.coordinationEvents.noteBatch(batch);
     if (results.some(({ type }) => type === "locks")) this.locksChanged.next();
     if (this.#index !== indexBefore) this.keysChanged.next();
     return results;
@@ -281,7 +281,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     for (const [key, stored] of entries.entriesFrom("")) this.#bytes += sizeOf(key, stored);
     this.#now = tables?.expiry?.now ?? 0;
     this.timers.restore((tables?.expiry?.keys ?? []).map(([key, time]) => timerOf(key, time)));
-    this.journal.noteLoaded();
+    this.coordinationEvents.noteLoaded();
     this.#beginHistory();
     this.locksChanged.next();
   }
@@ -293,7 +293,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     this.#bytes = 0;
     this.#now = 0;
     this.timers.restore([]);
-    this.journal.noteLoaded();
+    this.coordinationEvents.noteLoaded();
     this.#beginHistory();
   }
 

@@ -1,6 +1,6 @@
 import { catchError, EMPTY, filter, type Observable, retry, switchMap, take, timer } from "rxjs";
 import type { StateMachine } from "../../base/ports.js";
-import { Desk } from "../../store/coordination/desk.js";
+import { CoordinationService } from "../../store/coordination/coordination-service.js";
 import type { NodeId } from "../../core/entry.js";
 import type { NewNode } from "../../core/membership.js";
 import { NO_QUERY } from "../../node/engine/calls/reads.js";
@@ -93,7 +93,7 @@ export async function openKvServer(options: KvServerOptions, httpOptions: HttpSe
         ...timing(electionTimeoutMs, electionTimeoutMaxMs),
       },
       (created) => {
-        const expiry = parts.machine && new KeyExpiry(new Desk(created, parts.machine), parts.machine);
+        const expiry = parts.machine && new KeyExpiry(new CoordinationService(created, parts.machine), parts.machine);
         services.push(new HttpService(created, { ...httpOptions, ...parts, expiry }));
         onCreated?.(created);
       },

@@ -1,8 +1,8 @@
 import { crc32 } from "node:zlib";
 import { ByteReader } from "../../base/chunks.js";
 import { OutdatedError } from "../../base/errors.js";
+import { TIME_FORMAT } from "../../base/formats.js";
 import { decodeSection, encodeSection } from "../../store/coordination/section.js";
-import { TIME_FORMAT } from "../../store/coordination/stamps.js";
 import { type CoordinationView, formatOfTables } from "../../store/coordination/tables.js";
 import { keyProblem, KV_LIMITS } from "./kv-machine.js";
 import { SortedMap, type SortedView } from "./sorted-map.js";

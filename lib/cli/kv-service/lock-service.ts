@@ -1,4 +1,4 @@
-import { deskOf } from "../../store/coordination/desk.js";
+import { coordinationServiceOf } from "../../store/coordination/coordination-service.js";
 import type { AccessRole } from "../../ops/http/access.js";
 import { type Exchange, HttpProblem } from "../../ops/http/exchange.js";
 import type { Handler, Routes } from "../../ops/http/handler.js";
@@ -25,7 +25,7 @@ export class LockService {
   readonly #socketTimeoutMs: number;
 
   constructor(node: KvNode, limits: HttpLimits, onError: ReportError) {
-    const desk = deskOf(node.metrics);
+    const coordinationService = coordinationServiceOf(node.metrics);
     const { maxInFlight, maxBufferedBytes, maxConnections, callTimeoutMs, streamStallMs } = limits;
     const parts = {
       store: null,
@@ -33,7 +33,7 @@ export class LockService {
       maxWaits: Math.ceil(WAITING_SHARE * maxConnections),
       onError,
     };
-    this.#store = desk === undefined ? null : new StoreRoutes({ desk, ...parts });
+    this.#store = coordinationService === undefined ? null : new StoreRoutes({ coordinationService, ...parts });
     this.#socketTimeoutMs = MAX_WAIT_MS + callTimeoutMs + streamStallMs;
     const answer: Handler = (exchange, _, role) => this.#answer(exchange, role);
     this.routes = {

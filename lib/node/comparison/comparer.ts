@@ -14,11 +14,11 @@ import { diagnoseMetrics } from "../../events/diagnosis.js";
 import type { Compared } from "../../events/internals.js";
 import type { EventStream } from "../../events/stream.js";
 import { describeDoubtedBackup, type Doubt, doubtOf } from "../../events/verdict.js";
-import type { Context, Steward } from "./context.js";
-import { Examiner } from "./examiner.js";
+import type { Context, Migrator } from "./context.js";
+import { ComparisonLeader } from "./comparison-leader.js";
 import { type Delay, MessageCodec, type Numbered, type Verdict } from "./messages.js";
 import { NOT_COMPARED } from "./pass.js";
-import { Witness } from "./witness.js";
+import { StateSampler } from "./state-sampler.js";
 
 /** A follower whose state no verdict covers asks for a check if the leader says nothing for this long. It doubles. */
 const FIRST_ASK_MS = 2_000;
@@ -38,8 +38,8 @@ export class Comparer implements Inspector {
   /** The latest index at which a majority has had this member's state, and nobody has differed. */
   confirmedAt: LogIndex = 0;
   private readonly context: Context;
-  private readonly witness: Witness;
-  private examiner: Examiner | null = null;
+  private readonly sampler: StateSampler;
+  private comparisonLeader: ComparisonLeader | null = null;
   private known: Pick<Verdict, "comparison" | "delay"> = { comparison: NOT_COMPARED, delay: null };
   /** The latest request or verdict. An earlier one comes late or twice. */
   private latest: Numbered = { term: 0, id: 0 };
@@ -59,7 +59,7 @@ export class Comparer implements Inspector {
   private installsBefore: number | null = null;
   private wasIncomparable = false;
   private standing: Standing | null = null;
-  private renewals: Steward["renewals"];
+  private renewals: Migrator["renewals"];
   private readonly reportedPaths = new Set<string>();
   private readonly earlyReports: Report[] = [];
   /** The callers of `compareNow`, by ticket. */
@@ -73,8 +73,8 @@ export class Comparer implements Inspector {
   ) {
     const { fold, folds, failures } = stream;
     const run = digestOf([parts.resolved.runId, parts.clock.wallTime()]).text;
-    this.context = { ...parts, run, fold, codec: new MessageCodec(), onError: failures.ofListener(), steward: null };
-    this.witness = new Witness(
+    this.context = { ...parts, run, fold, codec: new MessageCodec(), onError: failures.ofListener(), migrator: null };
+    this.sampler = new StateSampler(
       this.context,
       () => ({ ...this.past, isOutvoted: this.isOutvoted, isReplayChanged: this.changedAt !== null }),
       (reason) => this.reportIncomparable(reason),
@@ -110,13 +110,13 @@ export class Comparer implements Inspector {
     return this.context.resolved.compare !== null && this.context.fold.current.applied.index > this.checkedAt;
   }
 
-  employ(steward: Steward): void {
-    this.context.steward = steward;
+  employ(migrator: Migrator): void {
+    this.context.migrator = migrator;
   }
 
   /** Call it when the state has been logged. A replay may then take another way to it. */
   forgetDigest(): void {
-    this.witness.digest = null;
+    this.sampler.digest = null;
     this.context.order({ type: "remember", digest: null });
   }
 
@@ -160,13 +160,14 @@ export class Comparer implements Inspector {
     this.past = past;
     const message = this.context.codec.decode(payload);
     if (message === null) return;
-    if (message.type === "ask") return this.examiner?.noteAsk(from, message.runId, message.ticket);
-    if (message.type === "askState") return this.examiner?.noteAskState(from);
-    if (message.type === "answer" || message.type === "busy") return this.examiner?.inquiry.handle(from, message);
+    if (message.type === "ask") return this.comparisonLeader?.noteAsk(from, message.runId, message.ticket);
+    if (message.type === "askState") return this.comparisonLeader?.noteAskState(from);
+    if (message.type === "answer" || message.type === "busy")
+      return this.comparisonLeader?.inquiry.handle(from, message);
     const { term, id } = message;
     if (term < this.latest.term || (term === this.latest.term && id <= this.latest.id)) return;
     this.latest = { term, id };
-    if (message.type !== "verdict") return this.witness.handle(from, message, index);
+    if (message.type !== "verdict") return this.sampler.handle(from, message, index);
     this.take(message.verdict);
     this.takeAsNewcomer(from, message.verdict);
   }
@@ -175,7 +176,7 @@ export class Comparer implements Inspector {
     const { core, compare } = this.context.resolved;
     this.isOutvoted = isOutvoted && compare !== null;
     if (digest !== null) {
-      const replayed = await this.witness.recompute(digest);
+      const replayed = await this.sampler.recompute(digest);
       if (replayed === digest.digest) this.harmlessThrough = digest.index;
       else if (replayed !== null) this.changedAt = digest.index;
       return;
@@ -191,20 +192,21 @@ export class Comparer implements Inspector {
     const { runningState, leadership, leaderId, counters } = this.context.fold.current;
     if (runningState !== "running") return;
     if (this.standing === null) this.begin();
-    if (this.context.steward?.renewals !== this.renewals) this.tellRenewals();
+    if (this.context.migrator?.renewals !== this.renewals) this.tellRenewals();
     const term = leadership?.established === true ? leadership.term : undefined;
-    if (term !== this.examiner?.term) {
-      this.examiner?.end();
-      this.examiner = term === undefined ? null : new Examiner(this.context, term, this.known);
+    if (term !== this.comparisonLeader?.term) {
+      this.comparisonLeader?.end();
+      this.comparisonLeader = term === undefined ? null : new ComparisonLeader(this.context, term, this.known);
       if (this.callers.size > 0) this.ask();
     }
-    this.examiner?.noteTurn();
+    this.comparisonLeader?.noteTurn();
     if (this.isReplayCovered) this.acceptReplay();
     if (counters.snapshotsReceived > (this.installsBefore ?? Infinity)) this.checkAnew();
-    if ((this.context.steward?.timelessAt ?? 0) > this.harmlessThrough) this.reportLackOfTime();
+    if ((this.context.migrator?.timelessAt ?? 0) > this.harmlessThrough) this.reportLackOfTime();
     if (this.needsSnapshot !== this.standing?.needsSnapshot) this.tellStanding();
     if (leaderId !== this.leaderId) this.followLeader(leaderId);
-    if (this.cancelAsk === null && this.examiner === null && leaderId !== null && this.wantsCheck) this.askLater();
+    if (this.cancelAsk === null && this.comparisonLeader === null && leaderId !== null && this.wantsCheck)
+      this.askLater();
   }
 
   private begin(): void {
@@ -215,20 +217,22 @@ export class Comparer implements Inspector {
   }
 
   private end(state: "stopped" | "failed"): void {
-    this.examiner?.end();
+    this.comparisonLeader?.end();
     this.cancelAsk?.();
-    this.witness.dropSample();
+    this.sampler.dropSample();
     for (const call of this.callers.values()) call.reject(new StoppedError(state));
   }
 
   private get wantsCheck(): boolean {
-    return this.isBehind || this.callers.size > 0 || (this.checkedAt < 0 && this.context.steward?.hasWork === true);
+    return this.isBehind || this.callers.size > 0 || (this.checkedAt < 0 && this.context.migrator?.hasWork === true);
   }
 
   /** True if a changed replay no longer counts, because a snapshot or an entry has taken its place. */
   private get isReplayCovered(): boolean {
-    const { fold, steward } = this.context;
-    return this.changedAt !== null && Math.max(fold.current.snapshot.index, steward?.replacedAt ?? 0) >= this.changedAt;
+    const { fold, migrator } = this.context;
+    return (
+      this.changedAt !== null && Math.max(fold.current.snapshot.index, migrator?.replacedAt ?? 0) >= this.changedAt
+    );
   }
 
   /** What this member knows of itself counts, even if the leader has not heard of it. */
@@ -243,13 +247,13 @@ export class Comparer implements Inspector {
 
   /** A snapshot would keep the state of a changed replay for good. */
   private get needsSnapshot(): boolean {
-    return this.changedAt === null && this.context.steward?.needsSnapshot === true;
+    return this.changedAt === null && this.context.migrator?.needsSnapshot === true;
   }
 
   private followLeader(leaderId: NodeId | null): void {
     this.leaderId = leaderId;
     this.askMs = FIRST_ASK_MS;
-    this.witness.dropSample();
+    this.sampler.dropSample();
     // A new leader checks by itself. But one that has led for long doesn't know that this member has started.
     if (leaderId !== null && (this.checkedAt < 0 || this.callers.size > 0) && this.wantsCheck) this.ask();
   }
@@ -278,7 +282,7 @@ export class Comparer implements Inspector {
     const { latest } = this;
     this.cancelAsk = this.context.clock.schedule(this.callers.size > 0 ? FIRST_ASK_MS : this.askMs, () => {
       this.cancelAsk = null;
-      if (this.examiner !== null || !this.wantsCheck) return;
+      if (this.comparisonLeader !== null || !this.wantsCheck) return;
       if (this.latest === latest || this.callers.size > 0) this.ask();
       if (this.latest === latest) this.askMs = Math.min(2 * this.askMs, MAX_ASK_MS);
       this.askLater();
@@ -288,8 +292,8 @@ export class Comparer implements Inspector {
   private take({ comparison, heard, majority, tickets, values, delay, differedThrough = 0 }: Verdict): void {
     const { order, resolved } = this.context;
     const { id } = resolved.core;
-    const { digest } = this.witness;
-    this.witness.dropSample();
+    const { digest } = this.sampler;
+    this.sampler.dropSample();
     this.known = { comparison, delay };
     this.differedThrough = Math.max(this.differedThrough, differedThrough, comparison.difference?.index ?? 0);
     if (heard.members.includes(id)) {
@@ -336,7 +340,7 @@ export class Comparer implements Inspector {
     if (this.reportedPaths.has(path) || this.reportedPaths.size >= MAX_REPORTED_PATHS) return false;
     const named = groups.flat();
     if (!named.includes(this.context.resolved.core.id)) return true;
-    return index >= this.witness.firstIndex && !named.some((id) => Object.hasOwn(unchecked, id));
+    return index >= this.sampler.firstIndex && !named.some((id) => Object.hasOwn(unchecked, id));
   }
 
   /** Adds what this member knows of itself, and passes the result on to the metrics and the engine. */
@@ -380,7 +384,7 @@ export class Comparer implements Inspector {
   }
 
   private tellRenewals(): void {
-    this.renewals = this.context.steward?.renewals;
+    this.renewals = this.context.migrator?.renewals;
     this.context.order({ type: "renewals", patterns: this.renewals ?? [] });
   }
 
@@ -396,15 +400,15 @@ export class Comparer implements Inspector {
   }
 
   private reportIncomparable(reason: string): void {
-    if (this.wasIncomparable || this.context.steward?.hasWork === true) return; // a migration may end the cause
+    if (this.wasIncomparable || this.context.migrator?.hasWork === true) return; // a migration may end the cause
     this.wasIncomparable = true;
     this.report({ type: "StateNotCompared", reason });
     this.warn("RXRAFT_NOT_COMPARED", `${this.context.resolved.core.id}: ${describeNotCompared(reason)}`);
   }
 
   private reportLackOfTime(): void {
-    const { resolved, steward } = this.context;
-    const index = steward?.timelessAt ?? 0;
+    const { resolved, migrator } = this.context;
+    const index = migrator?.timelessAt ?? 0;
     this.harmlessThrough = Infinity;
     this.report({ type: "ActionLacksTime", index });
     this.warn("RXRAFT_ACTION_LACKS_TIME", `${resolved.core.id}: ${describeLackOfTime(index)}`);

@@ -21,11 +21,11 @@ export interface Context {
   /** Gets an exception that no part expects. */
   readonly onError: (error: unknown) => void;
   /** Null unless the node runs a store. */
-  steward: Steward | null;
+  migrator: Migrator | null;
 }
 
 /** Changes the state of a store other than by actions. It depends on the members being equal, so it acts after checks. */
-export interface Steward {
+export interface Migrator {
   /** See `CheckAnswer.migration`. */
   readonly newestMigration: number;
   /** See `CheckAnswer.logsEffects`. */

@@ -1,7 +1,7 @@
 import type { RaftEventBody } from "../../core/events.js";
 import type { BodyOf } from "../../events/metrics-rules.js";
 import type { Turn } from "../../events/stream.js";
-import type { Board } from "./board.js";
+import type { SharedCells } from "./shared-cells.js";
 
 /** About what an event takes in the application's thread while it waits for slow listeners. */
 const EVENT_BYTES = 128;
@@ -20,21 +20,21 @@ export class EventSender {
   #merged: MergedTurns | null = null;
 
   constructor(
-    private readonly board: Board,
+    private readonly sharedCells: SharedCells,
     private readonly holdBytes: number,
     private readonly post: (turn: Turn) => void,
   ) {}
 
   /** The memory of the events that the application's thread has not handled yet. */
   get backlogBytes(): number {
-    return EVENT_BYTES * ((this.#posted - this.board.handledEvents) | 0);
+    return EVENT_BYTES * ((this.#posted - this.sharedCells.handledEvents) | 0);
   }
 
   /** Takes every turn, even one without events. */
   send(turn: Turn): void {
-    const isUnwanted = this.backlogBytes >= MERGE_SHARE * this.holdBytes && !this.board.isHeard;
+    const isUnwanted = this.backlogBytes >= MERGE_SHARE * this.holdBytes && !this.sharedCells.isHeard;
     if (isUnwanted && turn.events.every(isMergeable)) {
-      this.board.postedEvents = (this.#posted + 1) | 0; // merged turns are under way, too
+      this.sharedCells.postedEvents = (this.#posted + 1) | 0; // merged turns are under way, too
       return (this.#merged ??= new MergedTurns()).add(turn);
     }
     this.flush();
@@ -50,8 +50,8 @@ export class EventSender {
 
   #post(turn: Turn): void {
     if (turn.events.length === 0) return;
-    if (this.backlogBytes === 0) this.board.backlogSince = turn.at;
-    this.board.postedEvents = this.#posted = (this.#posted + turn.events.length) | 0;
+    if (this.backlogBytes === 0) this.sharedCells.backlogSince = turn.at;
+    this.sharedCells.postedEvents = this.#posted = (this.#posted + turn.events.length) | 0;
     this.post(turn);
   }
 }

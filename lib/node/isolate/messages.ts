@@ -148,6 +148,6 @@ export interface WorkerSetup {
   readonly bounds: BacklogBounds;
   /** True if the state machine is the application's own; see `Replay`. */
   readonly mayReplayLater?: boolean | undefined;
-  /** The memory of the `Board`. */
+  /** The memory of the `SharedCells`. */
   readonly memory: SharedArrayBuffer;
 }

@@ -16,7 +16,7 @@ import type { EventStream } from "../../events/stream.js";
 import { type FrontOptions, Node } from "../node.js";
 import type { RaftNode } from "../raft-node.js";
 import { AppliedEvents } from "./applied-events.js";
-import { Board } from "./board.js";
+import { SharedCells } from "./shared-cells.js";
 import { ByteStreams } from "./byte-streams.js";
 import { Channel, type FramePort } from "./channel.js";
 import { type EncodedError, ErrorCodec } from "./error-codec.js";
@@ -38,7 +38,7 @@ export interface NodeThread {
 export interface ThreadParts {
   readonly resolved: ResolvedOptions;
   readonly clock: Clock;
-  /** Starts the thread. `memory` is that of the `Board`. */
+  /** Starts the thread. `memory` is that of the `SharedCells`. */
   readonly spawn: (memory: SharedArrayBuffer) => NodeThread;
   /** The time of the node's thread, if `clock` can be ahead of it. In a simulation, it is while the application works. */
   readonly threadTime?: () => number;
@@ -58,7 +58,7 @@ export function createThreadedNode<C, R, Q, A>(
 
 /** Counts the events that have come from the node's thread, and tells that thread how many of them are handled. */
 class IncomingTurns {
-  readonly board = new Board();
+  readonly sharedCells = new SharedCells();
   readonly pace: FairPace;
   private received = 0;
 
@@ -71,11 +71,11 @@ class IncomingTurns {
 
   /** No turn that is still under way is older than this. */
   readonly since = (): number =>
-    this.board.postedEvents === this.received ? this.threadTime() : this.board.backlogSince;
+    this.sharedCells.postedEvents === this.received ? this.threadTime() : this.sharedCells.backlogSince;
 
   count(events: number): void {
     this.received = (this.received + events) | 0;
-    this.board.handledEvents = this.received - this.pace.backlog;
+    this.sharedCells.handledEvents = this.received - this.pace.backlog;
   }
 }
 
@@ -92,7 +92,7 @@ class IncomingTurns {
  *   RemoteLog           ◄── entries ──────────
  * ```
  *
- * messages.ts lists the messages, and a `Channel` carries them. The lease is on the `Board`.
+ * messages.ts lists the messages, and a `Channel` carries them. The lease is on the `SharedCells`.
  */
 class ThreadBackend implements Backend {
   readonly log: RemoteLog;
@@ -144,13 +144,13 @@ class ThreadBackend implements Backend {
       streams,
     });
     this.log = new RemoteLog(stream, clock, errors, post, this.host);
-    stream.isHeard.subscribe((isHeard) => (turns.board.isHeard = isHeard));
+    stream.isHeard.subscribe((isHeard) => (turns.sharedCells.isHeard = isHeard));
   }
 
   start(): Promise<void> {
     const { promise } = this.started;
     try {
-      this.thread = this.parts.spawn(this.turns.board.memory);
+      this.thread = this.parts.spawn(this.turns.sharedCells.memory);
       this.channel = new Channel(this.thread.port, this.parts.clock, (message) => this.handle(message));
       void this.thread.exited.then((error) => this.release(error));
     } catch (cause) {
@@ -246,11 +246,11 @@ class ThreadBackend implements Backend {
   }
 
   awaitEntries(isWaiting: boolean): void {
-    this.turns.board.awaitsEntries = isWaiting;
+    this.turns.sharedCells.awaitsEntries = isWaiting;
   }
 
   leaseDeadline(term: Term): number {
-    return this.turns.board.leaseDeadline(term);
+    return this.turns.sharedCells.leaseDeadline(term);
   }
 
   private handle(message: ToApplication): void {

@@ -9,7 +9,7 @@ import { LocalBackend, type LocalBackendParts } from "../engine/local-backend.js
 import type { TurnObserver } from "../engine/turn-loop.js";
 import type { Turn } from "../../events/stream.js";
 import { ApplicationWatch } from "./application-watch.js";
-import { Board } from "./board.js";
+import { SharedCells } from "./shared-cells.js";
 import { ByteStreams } from "./byte-streams.js";
 import { Channel, type FramePort, pacedPort } from "./channel.js";
 import { ABORTED, ErrorCodec } from "./error-codec.js";
@@ -36,7 +36,7 @@ export class WorkerNode {
   readonly #streams = new ByteStreams(this.#errors, (message) => this.#post(message));
   readonly #clock: Clock;
   readonly #bounds: BacklogBounds;
-  readonly #board: Board;
+  readonly #sharedCells: SharedCells;
   readonly #events: EventSender;
   readonly #application: ApplicationWatch;
   readonly #machine: MachineProxy;
@@ -68,10 +68,13 @@ export class WorkerNode {
     const isBehind = (): boolean => this.#backlogBytes >= bounds.holdBytes;
     this.#clock = clock;
     this.#bounds = bounds;
-    this.#board = new Board(memory);
+    this.#sharedCells = new SharedCells(memory);
     this.#channel = new Channel(pacedPort(port, clock), clock, (message) => this.#handle(message));
-    this.#events = new EventSender(this.#board, bounds.holdBytes, ({ events, at, wallTime = 0 }) =>
-      this.#channel.postLazily({ type: "turn", at, wallTime, events }, !this.#board.isHeard && events.every(isRoutine)),
+    this.#events = new EventSender(this.#sharedCells, bounds.holdBytes, ({ events, at, wallTime = 0 }) =>
+      this.#channel.postLazily(
+        { type: "turn", at, wallTime, events },
+        !this.#sharedCells.isHeard && events.every(isRoutine),
+      ),
     );
     this.#application = new ApplicationWatch({
       clock,
@@ -239,7 +242,7 @@ export class WorkerNode {
 
   #publish({ events, at }: Turn): void {
     const { term } = this.#backend;
-    this.#board.setLease(term, this.#backend.leaseDeadline(term));
+    this.#sharedCells.setLease(term, this.#backend.leaseDeadline(term));
     this.#events.send({ events, at, wallTime: this.#clock.wallTime() });
     this.#releaseBatch();
   }
@@ -263,10 +266,10 @@ export class WorkerNode {
     this.#batch = null;
     const last = message.runs.at(-1);
     const isNewest = last !== undefined && last.index + last.count - 1 === this.#backend.engine?.core.commitIndex;
-    const isAwaited = this.#callers > 0 || this.#board.awaitsEntries;
+    const isAwaited = this.#callers > 0 || this.#sharedCells.awaitsEntries;
     this.#isBatchLazy = isNewest && !isAwaited && this.#machine.blockedMs < FAST_BATCH_MS;
     this.#events.flush();
-    if (this.#isBatchLazy) this.#channel.postLazily(message, !this.#board.isHeard);
+    if (this.#isBatchLazy) this.#channel.postLazily(message, !this.#sharedCells.isHeard);
     else this.#channel.post(message);
   }
 

@@ -1,7 +1,7 @@
 /** The options that `openDatabase` and `openSqlite` share, and their checks. */
 import { unknownOptions } from "../../base/check.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
-import { isCount } from "../../store/coordination/fields.js";
+import { isCount } from "../../base/fields.js";
 import { isRecord } from "../../core/membership.js";
 import type { OpenNodeOptions } from "../open.js";
 import { queryProblems } from "../../store/queries/runner.js";

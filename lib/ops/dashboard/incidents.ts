@@ -15,7 +15,7 @@ export interface Incident extends Moment {
 }
 
 /** A period during which one node led without interruption. */
-export interface Reign {
+export interface LeadershipPeriod {
   readonly leader: NodeId;
   readonly start: Frame;
   /** False if the node resumes leading in the same term, or was already the leader when the history began. */
@@ -99,8 +99,8 @@ export function incidentsOf(frames: readonly Frame[], findings = new Findings())
   ].sort(compare);
 }
 
-export function reignsOf(frames: readonly Frame[]): Reign[] {
-  const reigns: Reign[] = [];
+export function reignsOf(frames: readonly Frame[]): LeadershipPeriod[] {
+  const reigns: LeadershipPeriod[] = [];
   for (const frame of frames) {
     const { leader, term, fact } = frame;
     const last = reigns.at(-1);
@@ -116,7 +116,11 @@ export function reignsOf(frames: readonly Frame[]): Reign[] {
   return reigns;
 }
 
-function succession(frames: readonly Frame[], reign: Required<Reign>, next: Reign | undefined): Succession {
+function succession(
+  frames: readonly Frame[],
+  reign: Required<LeadershipPeriod>,
+  next: LeadershipPeriod | undefined,
+): Succession {
   const { leader, start, end } = reign;
   const at = countThrough(frames, end);
   const from = Math.max(
@@ -195,7 +199,7 @@ function stallAt(frames: readonly Frame[], id: NodeId, atMs: number): Frame | un
 
 /** How long the leader had been silent when its reign ended, in ms; null if the events don't show this. */
 function silenceBefore(
-  { start, end }: Required<Reign>,
+  { start, end }: Required<LeadershipPeriod>,
   near: readonly Frame[],
   stall: Frame | undefined,
 ): number | null {
@@ -222,7 +226,7 @@ const INTENDED_LOSSES: ReadonlyMap<string, string> = new Map([
   ["transferred", "began to hand over"],
 ]);
 
-function victory({ leader, start }: Reign): string {
+function victory({ leader, start }: LeadershipPeriod): string {
   return `${named(leader)} won the election for term ${start.term}`;
 }
 

@@ -1,6 +1,6 @@
+import { COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
 import type { CallSignal } from "../../base/ports.js";
-import { deskOf } from "../../store/coordination/desk.js";
-import { TIDY_FORMAT } from "../../store/coordination/fields.js";
+import { coordinationServiceOf } from "../../store/coordination/coordination-service.js";
 import { HttpProblem } from "./exchange.js";
 import type { OpsService } from "./handler.js";
 
@@ -15,20 +15,25 @@ export async function resetSchedule(name: string, { node, limits }: OpsService, 
     "no_schedule",
     `the cluster has no schedule ${JSON.stringify(name)}; the dashboard lists them, and a task of node-cron is called node-cron/<name>`,
   );
-  const desk = deskOf(node.metrics);
-  if (desk === undefined) throw unknown;
-  if (desk.format < TIDY_FORMAT)
-    throw refusal(`a reset needs format ${TIDY_FORMAT} of rxraft; run rxraft upgrade, or give the schedule a new name`);
+  const coordinationService = coordinationServiceOf(node.metrics);
+  if (coordinationService === undefined) throw unknown;
+  if (coordinationService.format < COORDINATION_CLEANUP_FORMAT)
+    throw refusal(
+      `a reset needs format ${COORDINATION_CLEANUP_FORMAT} of rxraft; run rxraft upgrade, or give the schedule a new name`,
+    );
   // A wrapper or a codec of the application knows the command of a reset only if a schedule has used its kind.
-  if (desk.isWrapped) {
-    const row = desk.tables.schedules.get(name);
+  if (coordinationService.isWrapped) {
+    const row = coordinationService.tables.schedules.get(name);
     if (row === undefined) throw unknown;
     if (row.user === undefined)
       throw refusal("the application's wrapper or codec may not know the command; give the schedule a new name");
   }
-  const step = { type: "resetSchedule", name, slot: Math.floor(desk.clock.wallTime()) } as const;
-  const call = desk.limitsOf("schedule", { timeoutMs: limits.callTimeoutMs, signal });
-  const { progress } = await desk.apply({ type: "slots", format: TIDY_FORMAT, step }, call);
+  const step = { type: "resetSchedule", name, slot: Math.floor(coordinationService.clock.wallTime()) } as const;
+  const call = coordinationService.limitsOf("schedule", { timeoutMs: limits.callTimeoutMs, signal });
+  const { progress } = await coordinationService.apply(
+    { type: "slots", format: COORDINATION_CLEANUP_FORMAT, step },
+    call,
+  );
   if (progress === null) throw unknown;
   return progress.slot;
 }

@@ -1,5 +1,5 @@
 import { RaftError, TimeoutError } from "../../base/errors.js";
-import { deskOf } from "../../store/coordination/desk.js";
+import { coordinationServiceOf } from "../../store/coordination/coordination-service.js";
 import { applicationOf, rowsOf } from "../../store/coordination/overview.js";
 import { isJoint, isMember } from "../../core/configuration.js";
 import { NO_QUERY } from "../../node/engine/calls/reads.js";
@@ -25,9 +25,14 @@ export const STATUS_ROUTES: Routes = {
       if (isWhole && params.has("match")) throw badParameter("all=true gives all rows; remove the parameter match");
       exchange.set("Cache-Control", "no-store");
       if (isWhole) return exchange.json(wholeTables(node));
-      const desk = deskOf(node.metrics);
-      const application = desk === undefined ? null : applicationOf(desk, params.get("match") ?? "");
-      exchange.json({ node: node.id, index: desk?.index ?? node.metrics.value.applied.index, application });
+      const coordinationService = coordinationServiceOf(node.metrics);
+      const application =
+        coordinationService === undefined ? null : applicationOf(coordinationService, params.get("match") ?? "");
+      exchange.json({
+        node: node.id,
+        index: coordinationService?.index ?? node.metrics.value.applied.index,
+        application,
+      });
     },
   },
   "/metrics": {
@@ -60,8 +65,8 @@ export const STATUS_ROUTES: Routes = {
 
 /** The tables after the event `seq`, from where the node's events lead forwards and backwards. */
 function wholeTables({ id, metrics }: ServedNode): object {
-  const desk = deskOf(metrics);
-  const tables = desk && rowsOf(desk);
+  const coordinationService = coordinationServiceOf(metrics);
+  const tables = coordinationService && rowsOf(coordinationService);
   if (tables === null)
     throw new HttpProblem(503, "unavailable", "the node has not loaded its tables; retry later", {
       "Retry-After": "1",
@@ -117,7 +122,7 @@ export class Readiness {
       await node.read(NO_QUERY as never, { timeoutMs });
       // Only now does the node know the current members.
       if (awaitsItsVote(node.metrics.value)) return "the node is not a voter yet; the leader will promote it";
-      return deskOf(node.metrics)?.unreadyReason() ?? null;
+      return coordinationServiceOf(node.metrics)?.unreadyReason() ?? null;
     } catch (error) {
       if (!(error instanceof RaftError)) throw error;
       if (!(error instanceof TimeoutError)) return `the node can't serve reads (${error.code})`;

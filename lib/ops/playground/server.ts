@@ -22,7 +22,7 @@ type Write = Keys[number];
 export type PlaygroundNode = RaftNode<Write, Reduced, never, unknown>;
 
 /** The environment shared by all servers in a cluster. */
-export interface Surroundings {
+export interface ClockAndRandom {
   readonly clock: Clock;
   readonly network: MemoryNetwork;
   readonly updates: Observer<Update>;
@@ -58,7 +58,7 @@ export class Server {
   /** Starts the node. @throws {ConfigError} if the id is not valid. */
   constructor(
     readonly id: NodeId,
-    private readonly surroundings: Surroundings,
+    private readonly surroundings: ClockAndRandom,
   ) {
     this.#disk = new MemoryDisk({
       clock: surroundings.clock,

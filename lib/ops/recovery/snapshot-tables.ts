@@ -1,9 +1,9 @@
 import { watchForCheckpoint } from "../../base/checkpoint.js";
 import { ByteReader } from "../../base/chunks.js";
 import { EncodingError, OutdatedError } from "../../base/errors.js";
+import { BASIS_FORMAT } from "../../base/formats.js";
 import { decodeSection } from "../../store/coordination/section.js";
 import type { CoordinationView } from "../../store/coordination/tables.js";
-import { BASIS_FORMAT } from "../../store/sessions/basis.js";
 import { decodeTable } from "../../store/sessions/table-codec.js";
 
 /** What a recovery learns from rxraft's own tables, with which a snapshot begins. */

@@ -1,8 +1,8 @@
 import { createReadStream, statSync } from "node:fs";
 import { concatBytes } from "../../base/chunks.js";
 import { StorageError } from "../../base/errors.js";
+import { TIME_FORMAT } from "../../base/formats.js";
 import type { ExportedSnapshot } from "../../base/ports.js";
-import { TIME_FORMAT } from "../../store/coordination/stamps.js";
 import { NO_CONFIGURATION } from "../../core/configuration.js";
 import { ORIGIN } from "../../core/entry.js";
 import { encodeBackup, writeBackup } from "../recovery/backup.js";

@@ -2,7 +2,7 @@ import type { CallOptions } from "../../base/call.js";
 import { anything, checked, positive, rule, whole } from "../../base/check.js";
 import type { ConfigProblem } from "../../base/errors.js";
 import { isName, MAX_NAME } from "../../store/coordination/fields.js";
-import { newSecret, secureRandom } from "../../store/coordination/surroundings.js";
+import { newSecret, secureRandom } from "../../store/coordination/clock-and-random.js";
 import type { Reporter } from "../../events/reporter.js";
 import { callerOf } from "../member/protocol.js";
 import type { RemoteStore, Store } from "../../store/interface.js";

@@ -22,7 +22,7 @@ import { Interruption } from "../../base/call.js";
 import { OutdatedError } from "../../base/errors.js";
 import type { Clock } from "../../base/ports.js";
 import { after } from "../../base/waits.js";
-import type { Surroundings } from "../../store/coordination/surroundings.js";
+import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
 import type { Link } from "../member/protocol.js";
 import { type Feed, MissingQueryError } from "./feed.js";
 import type { Links } from "./links.js";
@@ -32,7 +32,7 @@ import { StreamRetries } from "./stream-retries.js";
 /** The link that keeps a store live, or why there is none. */
 export type Contact = Link | string;
 
-export interface ContactSettings extends Surroundings {
+export interface ContactSettings extends ClockAndRandom {
   readonly hasState: boolean;
   readonly requestTimeoutMs: number;
   /** Emits false while the page is hidden, and true otherwise. Default: always true. */

@@ -4,7 +4,7 @@ import { AccessError, ConfigError, messageOf, TimeoutError, TransportError } fro
 import { judge } from "../../base/judgement.js";
 import type { Attempt, PatientAttempt } from "../../store/coordination/coordinator.js";
 import { diagnosisOf } from "../../store/coordination/retrying.js";
-import type { Surroundings } from "../../store/coordination/surroundings.js";
+import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
 import type { Answer, Call, Calls, Link, OfUser } from "../member/protocol.js";
 import { fromWire, isSlow } from "../member/wire-errors.js";
 import { type Login, Logins } from "./logins.js";
@@ -55,7 +55,7 @@ export class Links {
 
   constructor(
     private readonly links: readonly Link[],
-    private readonly surroundings: Surroundings,
+    private readonly surroundings: ClockAndRandom,
     firstLink = Math.floor(surroundings.random() * links.length), // spreads the clients over the members
   ) {
     this.position = firstLink;

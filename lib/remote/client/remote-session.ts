@@ -13,12 +13,12 @@ import { type Limits, limitsOf } from "../../base/limits.js";
 import { defaultCommandCodec } from "../../base/codec/index.js";
 import type { Attempt } from "../../store/coordination/coordinator.js";
 import { momentOf, msSince } from "../../store/coordination/lock.js";
-import { diagnosisOf, type Patience, persist } from "../../store/coordination/retrying.js";
-import { newSecret } from "../../store/coordination/surroundings.js";
+import { diagnosisOf, type RetryPolicy, retryUntil } from "../../store/coordination/retrying.js";
+import { newSecret } from "../../store/coordination/clock-and-random.js";
 import type { Calls } from "../member/protocol.js";
 import { isLoginChanged, isSlow, loginChanged } from "../member/wire-errors.js";
 import { SequenceWindow } from "../../store/sessions/sequence-window.js";
-import { type Conditions, errorOfTerms } from "../../store/sessions/terms.js";
+import { type Conditions, errorOfMetaRefusal } from "../../store/sessions/command-meta.js";
 import { WaitingLine } from "../../store/sessions/waiting-line.js";
 import type { Reply } from "./links.js";
 import type { Login } from "./logins.js";
@@ -46,7 +46,7 @@ interface Delivery {
 }
 
 /** A balancer may lead two attempts in a row to a frozen member, while a slow commit needs no longer attempt. */
-const PATIENCE = { attemptMs: 2_000, steadyAttempts: 2 };
+const RETRY_POLICY = { attemptMs: 2_000, steadyAttempts: 2 };
 const MIN_ATTEMPT_MS = 250;
 const MAX_PENDING = { calls: 100_000, bytes: 64 << 20 };
 const CLOSE_MS = 500;
@@ -180,7 +180,7 @@ export class RemoteSession {
       return outcome;
     };
     try {
-      const outcome = await this.persist(attemptOnce, limits, PATIENCE);
+      const outcome = await this.retryUntil(attemptOnce, limits, RETRY_POLICY);
       this.noteEnd(login);
       return outcome;
     } catch (error) {
@@ -212,11 +212,11 @@ export class RemoteSession {
     this.isOpening = true;
     if (!this.hasWills) this.current = null;
     // The first attempt ends in time for the caller to learn a member's reason, such as a member that is not upgraded.
-    const patience = { attemptMs: Math.min(PATIENCE.attemptMs, Math.max(MIN_ATTEMPT_MS, timeoutMs)) };
+    const retryPolicy = { attemptMs: Math.min(RETRY_POLICY.attemptMs, Math.max(MIN_ATTEMPT_MS, timeoutMs)) };
     while (this.waiting.length > 0) {
       try {
         const login = this.parts.links.logins.current;
-        this.current = await this.open(patience);
+        this.current = await this.open(retryPolicy);
         if (this.current.handle.login.user === login.user) this.noteEnd(login);
         this.waiting.admitAll(this.current);
       } catch (error) {
@@ -228,7 +228,7 @@ export class RemoteSession {
     this.openingProblem = undefined;
   }
 
-  private async open(patience: Patience): Promise<Session> {
+  private async open(retryPolicy: RetryPolicy): Promise<Session> {
     const { links, clock, random, requestTimeoutMs, stopped } = this.parts;
     const secret = newSecret(random);
     const limits = limitsOf("openSession", { signal: stopped }, requestTimeoutMs, clock);
@@ -245,25 +245,29 @@ export class RemoteSession {
         throw error;
       });
     };
-    const { value: opened, login } = await this.persist(attemptOnce, limits, patience);
-    if (opened.type !== "opened") throw errorOfTerms(opened, {}) ?? unexpected(opened);
+    const { value: opened, login } = await this.retryUntil(attemptOnce, limits, retryPolicy);
+    if (opened.type !== "opened") throw errorOfMetaRefusal(opened, {}) ?? unexpected(opened);
     const window = new SequenceWindow(opened.maxResultsPerSession, clock, () => links.diagnose());
     const handle = { session: opened.session, secret, login, usedAt };
     return { handle, wills: new RemoteWills(handle, this.parts), timeoutMs: opened.sessionTimeoutMs, window };
   }
 
-  private persist<T>(attemptOnce: (attempt: Attempt) => Promise<T>, limits: Limits, patience: Patience): Promise<T> {
+  private retryUntil<T>(
+    attemptOnce: (attempt: Attempt) => Promise<T>,
+    limits: Limits,
+    retryPolicy: RetryPolicy,
+  ): Promise<T> {
     const isTemporary = (error: unknown): boolean => {
       if (judge(error) !== "again") return false;
       this.retries += 1;
       return true;
     };
-    return persist(attemptOnce, limits, this.parts, { ...patience, isTemporary });
+    return retryUntil(attemptOnce, limits, this.parts, { ...retryPolicy, isTemporary });
   }
 
   private dispatched(outcome: Outcome, { key, lock }: Conditions): RemoteDispatched {
     if (outcome.type !== "applied")
-      throw errorOfTerms(outcome, { key: key === undefined ? key : { name: key }, lock }) ?? unexpected(outcome);
+      throw errorOfMetaRefusal(outcome, { key: key === undefined ? key : { name: key }, lock }) ?? unexpected(outcome);
     const { index, term, value } = outcome;
     if (!value.ok) throw new ActionRefusedError(value.message);
     if (value.result !== undefined) return { index, term, value: this.codec.decode(value.result) };

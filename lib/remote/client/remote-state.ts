@@ -4,7 +4,7 @@ import { messageOf } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
 import { pause } from "../../base/waits.js";
 import type { Attempt } from "../../store/coordination/coordinator.js";
-import { persist } from "../../store/coordination/retrying.js";
+import { retryUntil } from "../../store/coordination/retrying.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { EventStream } from "../../events/stream.js";
 import type { Calls } from "../member/protocol.js";
@@ -19,7 +19,7 @@ import { Replica } from "./replica.js";
 
 /** How long a `dispatch` waits for its stream, which may come from another member, before it fetches the view. */
 const LATE_MS = 250;
-const PATIENCE = { attemptMs: 3_000 };
+const RETRY_POLICY = { attemptMs: 3_000 };
 
 /** The reading side of a remote store: it runs the loop that feeds the replica, and makes the single reads. */
 export class RemoteState {
@@ -109,7 +109,7 @@ export class RemoteState {
   private persistently<T extends "read" | "query">(type: T, request: Calls[T][0], limits: Limits): Promise<Reply<T>> {
     const attemptOnce = (attempt: Attempt): Promise<Reply<T>> =>
       this.links.call(type, request, { ...attempt, deadline: limits.deadline });
-    return persist(attemptOnce, limits, this.settings, PATIENCE);
+    return retryUntil(attemptOnce, limits, this.settings, RETRY_POLICY);
   }
 
   private report(contact: Contact): void {

@@ -6,8 +6,8 @@ import { type Limits, limitsOf } from "../../base/limits.js";
 import { within } from "../../base/waits.js";
 import type { Lock, LockOptions } from "../../store/coordination/lock.js";
 import { Locker } from "../../store/coordination/locker.js";
-import { persist } from "../../store/coordination/retrying.js";
-import { newSecret, secureRandom } from "../../store/coordination/surroundings.js";
+import { retryUntil } from "../../store/coordination/retrying.js";
+import { newSecret, secureRandom } from "../../store/coordination/clock-and-random.js";
 import type { RaftEvent } from "../../core/events.js";
 import type { LiveValue } from "../../events/metrics.js";
 import { isReporter, type Reporter } from "../../events/reporter.js";
@@ -24,7 +24,7 @@ import {
 } from "../../store/interface.js";
 import type { LiveAnswer, UnknownQueries } from "../../store/queries/interface.js";
 import { questionOf } from "../../store/queries/question.js";
-import { conditionsOf } from "../../store/sessions/terms.js";
+import { conditionsOf } from "../../store/sessions/command-meta.js";
 import { storeStreams } from "../../store/streams.js";
 import type { ContactSettings } from "./contacts.js";
 import { Links } from "./links.js";
@@ -142,7 +142,8 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
   async open(limits: Limits): Promise<void> {
     const { links, remoteState, settings } = this;
     const { hasState } = settings;
-    if (!hasState) await persist((attempt) => links.call("hello", {}, attempt), limits, settings, { attemptMs: 2_000 });
+    if (!hasState)
+      await retryUntil((attempt) => links.call("hello", {}, attempt), limits, settings, { attemptMs: 2_000 });
     remoteState.follow();
     if (hasState)
       await within(firstValueFrom(remoteState.reaching(0)), limits, settings.clock, () => remoteState.diagnose());

@@ -6,11 +6,11 @@ import type { Limits } from "../../base/limits.js";
 import type { CallSignal } from "../../base/ports.js";
 import { type Attempt, WILL_MS, type WillStanding } from "../../store/coordination/coordinator.js";
 import { type Confirmation, hedged } from "../../store/coordination/hedging.js";
-import type { Renewable } from "../../store/coordination/keeper.js";
+import type { Renewable } from "../../store/coordination/renewer.js";
 import { attemptMsOf, type Moment, momentOf, msSince } from "../../store/coordination/lock.js";
 import type { Locker } from "../../store/coordination/locker.js";
 import { diagnosisOf } from "../../store/coordination/retrying.js";
-import type { Surroundings } from "../../store/coordination/surroundings.js";
+import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
 import type { LogIndex } from "../../core/entry.js";
 import { isLoginChanged } from "../member/wire-errors.js";
 import type { Links } from "./links.js";
@@ -25,7 +25,7 @@ export interface SessionHandle {
   usedAt: Moment;
 }
 
-export interface WillsParts extends Surroundings {
+export interface WillsParts extends ClockAndRandom {
   readonly links: Links;
   readonly locker: Locker;
   readonly stopped: CallSignal;
@@ -76,8 +76,8 @@ export class RemoteWills {
 
   /** True if the session still has wills. Asks the cluster, unless it is known to have none. */
   async confirm(limits: Limits, onRetry: () => void): Promise<boolean> {
-    const patience = { attemptMs: attemptMsOf(WILL_MS.silence), onDoubt: onRetry };
-    return this.mayExist && this.note(await hedged((attempt) => this.stay(attempt), limits, this.parts, patience));
+    const retryPolicy = { attemptMs: attemptMsOf(WILL_MS.silence), onDoubt: onRetry };
+    return this.mayExist && this.note(await hedged((attempt) => this.stay(attempt), limits, this.parts, retryPolicy));
   }
 
   private get isOfCurrentLogin(): boolean {

@@ -2,7 +2,7 @@ import { BehaviorSubject } from "rxjs";
 import { Baseline } from "../../base/codec/delta.js";
 import { viewCodec } from "../../base/codec/index.js";
 import { patchBetween, patched } from "../../base/codec/patch.js";
-import type { Surroundings } from "../../store/coordination/surroundings.js";
+import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
 import type { LogIndex } from "../../core/entry.js";
 import { type Calls, RENEWAL_MS } from "../member/protocol.js";
 import { FrameReader, type Received } from "./frames.js";
@@ -41,7 +41,7 @@ export class Replica {
   constructor(
     readonly queries: RemoteQueries,
     private readonly logins: Logins,
-    private readonly settings: Surroundings & { readonly hasState: boolean },
+    private readonly settings: ClockAndRandom & { readonly hasState: boolean },
   ) {
     this.wholeAt = settings.clock.now();
   }

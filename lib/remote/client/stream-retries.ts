@@ -1,6 +1,6 @@
 import { AccessError } from "../../base/errors.js";
 import { judge } from "../../base/judgement.js";
-import type { Surroundings } from "../../store/coordination/surroundings.js";
+import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
 
 const PAUSE_MS = { first: 50, max: 5_000 };
 
@@ -12,7 +12,7 @@ export class StreamRetries {
 
   constructor(
     private readonly linkCount: number,
-    private readonly surroundings: Surroundings,
+    private readonly surroundings: ClockAndRandom,
   ) {}
 
   noteSuccess(): void {

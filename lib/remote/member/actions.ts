@@ -1,15 +1,14 @@
 import { AccessError, EncodingError, messageOf, OutdatedError, OverloadedError, RaftError } from "../../base/errors.js";
+import { COORDINATION_FORMAT, PROTOTYPE_FORMAT } from "../../base/formats.js";
 import type { Limits } from "../../base/limits.js";
 import { isPromise } from "../../base/ports.js";
 import { within } from "../../base/waits.js";
 import { encodeCommand, msgpackCodec } from "../../base/codec/index.js";
-import { PROTOTYPE_FORMAT } from "../../base/codec/prototypes.js";
 import type { SessionResults } from "../../store/coordination/coordinator.js";
-import type { Desk } from "../../store/coordination/desk.js";
-import { COORDINATION_FORMAT } from "../../store/coordination/fields.js";
+import type { CoordinationService } from "../../store/coordination/coordination-service.js";
 import type { Reduced } from "../../store/reducer/replicated-machine.js";
 import type { LoggedResult, SessionCommand } from "../../store/sessions/session-command.js";
-import { hashed } from "../../store/sessions/terms.js";
+import { hashed } from "../../store/sessions/command-meta.js";
 import type { Served } from "../../store/store.js";
 import type { ActionRate } from "./action-rate.js";
 import type { Calls, DispatchRequest } from "./protocol.js";
@@ -27,7 +26,7 @@ export class Actions {
 
   /** @param onError gets the exceptions of the application's code. */
   constructor(
-    private readonly desk: Desk,
+    private readonly coordinationService: CoordinationService,
     private readonly served: Served<unknown, unknown>,
     private readonly rate: ActionRate | null,
     private readonly onError: ReportError,
@@ -41,7 +40,7 @@ export class Actions {
   }
 
   async stay({ session, secret }: Calls["stay"][0], rights: Rights, limits: Limits): Promise<Calls["stay"][1]> {
-    const { wills } = this.desk;
+    const { wills } = this.coordinationService;
     allowOf(rights);
     // A store that has never had a will must not write an entry of their format.
     return wills !== null && (this.served.hasContext || wills.has(session))
@@ -72,7 +71,11 @@ export class Actions {
       // The action had no effect, and will find room once its client has the answers to the earlier ones.
       if (result.type === "refused" && result.reason === "beyondWindow")
         throw new OverloadedError("the table of results", Infinity);
-      return { ...result, hasResult, ...(this.desk.wills?.has(call.session) === true && { hasWills: true }) };
+      return {
+        ...result,
+        hasResult,
+        ...(this.coordinationService.wills?.has(call.session) === true && { hasWills: true }),
+      };
     } catch (error) {
       if (error instanceof RaftError) throw error;
       // The application's codec or its `versionOf` has thrown before the action reached the log, and would do so again.
@@ -85,8 +88,12 @@ export class Actions {
     find: (results: SessionResults) => unknown,
     limits: Limits,
   ): Promise<LoggedResult<Reduced> | undefined> {
-    const { results } = this.desk;
-    return earlierOutcome(() => results && (find(results) as LoggedResult<Reduced> | undefined), this.desk, limits);
+    const { results } = this.coordinationService;
+    return earlierOutcome(
+      () => results && (find(results) as LoggedResult<Reduced> | undefined),
+      this.coordinationService,
+      limits,
+    );
   }
 
   private decode(bytes: Uint8Array): unknown {
@@ -107,7 +114,7 @@ export class Actions {
       const answer = allow(action);
       if (!isPromise(answer)) return answer === true;
       const verdict = answer.then((late) => late === true, refuse);
-      return within(verdict, limits, this.desk.clock, () => "`allow` has not answered");
+      return within(verdict, limits, this.coordinationService.clock, () => "`allow` has not answered");
     } catch (error) {
       return refuse(error);
     }
@@ -138,11 +145,11 @@ export class Actions {
   }
 
   private async propose(command: Partial<SessionCommand<unknown>>, limits: Limits): Promise<LoggedResult<Reduced>> {
-    const agreed = this.desk.node.metrics.value.versions?.agreed.format ?? 0;
+    const agreed = this.coordinationService.node.metrics.value.versions?.agreed.format ?? 0;
     const isNewest = command.type === "command" && agreed >= PROTOTYPE_FORMAT;
     const format = isNewest ? PROTOTYPE_FORMAT : COORDINATION_FORMAT;
-    const stamped = { ...command, wallTime: this.desk.clock.wallTime(), format };
-    return (await this.desk.propose<LoggedResult<Reduced>>(stamped, limits)).value;
+    const stamped = { ...command, wallTime: this.coordinationService.clock.wallTime(), format };
+    return (await this.coordinationService.propose<LoggedResult<Reduced>>(stamped, limits)).value;
   }
 }
 

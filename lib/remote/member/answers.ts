@@ -2,7 +2,7 @@ import { AccessError, EncodingError, OverloadedError } from "../../base/errors.j
 import { judge } from "../../base/judgement.js";
 import type { Clock } from "../../base/ports.js";
 import { unsharedBytes } from "../../base/codec/weight.js";
-import type { Tally } from "../../store/coordination/tally.js";
+import type { UserCounts } from "../../store/coordination/user-counts.js";
 import { keyOfQuestion, type Question } from "../../store/queries/question.js";
 import type { QueryRunner } from "../../store/queries/runner.js";
 import type { AskedQuery, Frame, QueryList } from "./protocol.js";
@@ -23,7 +23,7 @@ export interface AnswersParts {
   readonly views: Views;
   readonly clock: Pick<Clock, "now">;
   /** The memory of the views and answers that all streams remember. */
-  readonly kept: Tally;
+  readonly kept: UserCounts;
   readonly limits: { readonly maxViewBytes: number; readonly maxKeptBytes: number };
   readonly onError: ReportError;
 }

@@ -1,5 +1,6 @@
+import { fieldsOf, isCount } from "../../base/fields.js";
 import { isClaimId, isClaimRequest, isLockProof } from "../../store/coordination/claim.js";
-import { fieldsOf, isCount, isName, isOptionalCount, isSecret } from "../../store/coordination/fields.js";
+import { isName, isOptionalCount, isSecret } from "../../store/coordination/fields.js";
 import { isScheduleRequest } from "../../store/coordination/tables.js";
 import { MAX_WAIT_MS } from "../../store/coordination/await-grant.js";
 import { CHUNK_BITS, MAX_HASHES } from "../../base/codec/delta.js";

@@ -10,7 +10,7 @@ import type { LogIndex } from "../../core/entry.js";
 import type { Question } from "../../store/queries/question.js";
 import type { Reduced } from "../../store/reducer/replicated-machine.js";
 import type { LoggedResult, SessionId } from "../../store/sessions/session-command.js";
-import type { Conditions } from "../../store/sessions/terms.js";
+import type { Conditions } from "../../store/sessions/command-meta.js";
 import type { Patch } from "../../base/codec/patch.js";
 import type { WireError } from "./wire-errors.js";
 

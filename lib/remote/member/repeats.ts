@@ -1,7 +1,7 @@
 import { TimeoutError } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
 import { pause } from "../../base/waits.js";
-import type { Desk } from "../../store/coordination/desk.js";
+import type { CoordinationService } from "../../store/coordination/coordination-service.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
 
 const PAUSE_MS = { first: 2, max: 100 };
@@ -14,8 +14,12 @@ const PAUSE_MS = { first: 2, max: 100 };
  * @returns undefined if the first copy may be lost.
  * @throws {TimeoutError}
  */
-export async function earlierOutcome<T>(find: () => T | undefined, desk: Desk, limits: Limits): Promise<T | undefined> {
-  const { clock, node, lifetime } = desk;
+export async function earlierOutcome<T>(
+  find: () => T | undefined,
+  coordinationService: CoordinationService,
+  limits: Limits,
+): Promise<T | undefined> {
+  const { clock, node, lifetime } = coordinationService;
   const loggedIndex = node.metrics.value.lastLog.index;
   // A subscription to the metrics would cost time in every turn, for each of thousands of calls after a failover.
   for (let pauseMs = PAUSE_MS.first; ; pauseMs = Math.min(2 * pauseMs, PAUSE_MS.max)) {

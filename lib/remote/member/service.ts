@@ -3,9 +3,9 @@ import { judge } from "../../base/judgement.js";
 import type { CallSignal } from "../../base/ports.js";
 import { type ClaimId, MAX_CLAIMS } from "../../store/coordination/claim.js";
 import type { Attempt, Coordinator, WaitRequest } from "../../store/coordination/coordinator.js";
-import type { Desk } from "../../store/coordination/desk.js";
+import type { CoordinationService } from "../../store/coordination/coordination-service.js";
 import { lockOfSchedule } from "../../store/coordination/schedule-table.js";
-import { Tally } from "../../store/coordination/tally.js";
+import { UserCounts } from "../../store/coordination/user-counts.js";
 import { reportDenial } from "../../events/denials.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
 import { internalsOf } from "../../events/internals.js";
@@ -17,7 +17,7 @@ import { Actions, tooOld } from "./actions.js";
 import { type AnswersParts, failureOf, requireQuery } from "./answers.js";
 import { USER_SHARE } from "./backlog.js";
 import { isCall } from "./calls.js";
-import { Picture } from "./picture.js";
+import { SentState } from "./sent-state.js";
 import {
   type Answer,
   type Call,
@@ -29,7 +29,7 @@ import {
 } from "./protocol.js";
 import { type ReportError, requireSight, type Rights, viewOf } from "./rights.js";
 import { type FrameSink, type StreamLimits, Streams, tooManyStreams } from "./streams.js";
-import { Turns } from "./turns.js";
+import { FairScheduler } from "./fair-scheduler.js";
 import { Views } from "./views.js";
 import { fromWire, loginChanged, misconfigured, toWire, unavailable, type WireError } from "./wire-errors.js";
 
@@ -56,7 +56,7 @@ export const DEFAULT_SERVICE_LIMITS: Omit<ServiceLimits, "maxActionsPerMinute"> 
 export type ServedStore = Pick<ReplicatedStore<unknown, unknown>, "served" | "read">;
 
 interface ServiceParts {
-  readonly desk: Desk;
+  readonly coordinationService: CoordinationService;
   /** Null for the key-value service, which has only locks and schedules. */
   readonly store: ServedStore | null;
   readonly limits: ServiceLimits;
@@ -74,7 +74,7 @@ interface StateParts {
   readonly store: ServedStore;
   readonly actions: Actions;
   readonly answering: AnswersParts;
-  readonly turns: Turns;
+  readonly scheduler: FairScheduler;
   readonly streams: Streams;
 }
 
@@ -89,22 +89,22 @@ const FIRST_READ_MS = 4_000;
  * the service builds every command itself.
  */
 export class StoreService {
-  readonly desk: Desk;
-  private readonly calls = new Tally(MAX_CALLS);
-  private readonly waits = new Tally(MAX_WAITS);
+  readonly coordinationService: CoordinationService;
+  private readonly calls = new UserCounts(MAX_CALLS);
+  private readonly waits = new UserCounts(MAX_WAITS);
   /** Like a new stream, a read is answered with a whole view. So it has the same limits. */
-  private readonly reads: Tally;
+  private readonly reads: UserCounts;
   private readonly state: StateParts | null;
   /** The first and the latest time at which the member was seen without a leader, without a break. */
   private leaderless = { from: 0, to: -Infinity };
   private isClosed = false;
 
   constructor(private readonly parts: ServiceParts) {
-    const { desk, store, limits } = parts;
-    this.desk = desk;
-    this.reads = new Tally({ all: limits.maxStreams, ofUser: limits.maxStreamsPerUser });
+    const { coordinationService, store, limits } = parts;
+    this.coordinationService = coordinationService;
+    this.reads = new UserCounts({ all: limits.maxStreams, ofUser: limits.maxStreamsPerUser });
     this.state = store && this.partsOf(store);
-    desk.lifetime.add(() => this.close());
+    coordinationService.lifetime.add(() => this.close());
   }
 
   /** Never rejects. @param gone aborts when nobody waits for the answer any more. */
@@ -120,7 +120,7 @@ export class StoreService {
       if ((call.user ?? user) !== user) return { error: this.failure(loginChanged()), user };
       return { value: await this.execute(call, caller, rights, gone), user };
     } catch (error) {
-      if (error instanceof AccessError) reportDenial(this.desk.node.metrics, error.reason);
+      if (error instanceof AccessError) reportDenial(this.coordinationService.node.metrics, error.reason);
       return { error: this.failure(error, isCall(call) ? call.type : "call"), user };
     } finally {
       this.calls.remove(user);
@@ -131,7 +131,7 @@ export class StoreService {
   openStream(caller: Caller, rights: Rights, sink: FrameSink, following?: Following): OpenStream {
     const { store, streams, answering } = this.requireState();
     if (this.isClosed) throw new StoppedError("stopping");
-    const stream = streams.add(caller, rights.user, new Picture(answering, rights, following), sink);
+    const stream = streams.add(caller, rights.user, new SentState(answering, rights, following), sink);
     const end = (error?: unknown): void => streams.end(stream, error === undefined ? null : this.failure(error));
     const begin = (): void => {
       if (!isOnlyView(following)) this.requireVersion(caller);
@@ -143,7 +143,7 @@ export class StoreService {
 
   /** The calls of a client for one lock. @throws {AccessError} */
   coordinatorFor(name: string, { owner }: Pick<Caller, "owner">, { user, mayLock }: Rights): Coordinator {
-    if (mayLock(name)) return this.desk.coordinatorOf({ user, owner });
+    if (mayLock(name)) return this.coordinationService.coordinatorOf({ user, owner });
     throw new AccessError("forbidden", `this client may not take the lock ${JSON.stringify(name)}`);
   }
 
@@ -161,25 +161,32 @@ export class StoreService {
   }
 
   private partsOf(store: ServedStore): StateParts {
-    const { desk, limits, onError } = this.parts;
+    const { coordinationService, limits, onError } = this.parts;
     const views = new Views(store.served, limits.maxViewBytes);
-    const kept = new Tally({ all: limits.maxKeptBytes, ofUser: USER_SHARE * limits.maxKeptBytes });
-    const answering = { runner: store.served.queries, views, kept, limits, onError, clock: desk.clock };
-    const turns = new Turns(desk.clock);
+    const kept = new UserCounts({ all: limits.maxKeptBytes, ofUser: USER_SHARE * limits.maxKeptBytes });
+    const answering = { runner: store.served.queries, views, kept, limits, onError, clock: coordinationService.clock };
+    const scheduler = new FairScheduler(coordinationService.clock);
     const streams = new Streams({
-      runId: desk.node.metrics.value.runId,
-      clock: desk.clock,
+      runId: coordinationService.node.metrics.value.runId,
+      clock: coordinationService.clock,
       shown: store.served.shown,
       views,
-      turns,
-      list: desk.streams,
+      scheduler,
+      list: coordinationService.streams,
       limits,
       problem: () => this.problem(),
       failureOf: (error) => this.viewFailure(error),
     });
     const { maxActionsPerMinute } = limits;
-    const rate = maxActionsPerMinute === undefined ? null : new ActionRate(maxActionsPerMinute, desk.clock);
-    return { store, actions: new Actions(desk, store.served, rate, onError), answering, turns, streams };
+    const rate =
+      maxActionsPerMinute === undefined ? null : new ActionRate(maxActionsPerMinute, coordinationService.clock);
+    return {
+      store,
+      actions: new Actions(coordinationService, store.served, rate, onError),
+      answering,
+      scheduler,
+      streams,
+    };
   }
 
   private async execute(call: Call, caller: Caller, rights: Rights, gone?: CallSignal): Promise<Calls[keyof Calls][1]> {
@@ -200,14 +207,18 @@ export class StoreService {
       case "schedule":
         return this.coordinatorFor(lockOfSchedule(call.step.name), caller, rights).schedule(call, attempt);
       case "open":
-        return this.requireState().actions.open(call, rights, this.desk.limitsOf("openSession", attempt));
+        return this.requireState().actions.open(
+          call,
+          rights,
+          this.coordinationService.limitsOf("openSession", attempt),
+        );
       case "stay":
-        return this.requireState().actions.stay(call, rights, this.desk.limitsOf("keepAlive", attempt));
+        return this.requireState().actions.stay(call, rights, this.coordinationService.limitsOf("keepAlive", attempt));
       case "close":
-        return this.requireState().actions.close(call, rights, this.desk.limitsOf("close", attempt));
+        return this.requireState().actions.close(call, rights, this.coordinationService.limitsOf("close", attempt));
       case "dispatch": {
         const { actions, streams } = this.requireState();
-        const result = await actions.dispatch(call, rights, this.desk.limitsOf("dispatch", attempt));
+        const result = await actions.dispatch(call, rights, this.coordinationService.limitsOf("dispatch", attempt));
         if (result.type === "applied" || result.type === "forgotten") streams.flush(caller, rights.user);
         return result;
       }
@@ -246,22 +257,22 @@ export class StoreService {
    * share the user "", so that proves nothing.
    */
   private toRelease(claim: ClaimId, rights: Rights): Rights {
-    const isOwn = rights.user !== "" && this.desk.tables.locks.find(claim)?.user === rights.user;
+    const isOwn = rights.user !== "" && this.coordinationService.tables.locks.find(claim)?.user === rights.user;
     return isOwn ? { ...rights, mayLock: () => true } : rights;
   }
 
   private read({ known, following }: Calls["read"][0], rights: Rights, attempt: Attempt): Promise<Uint8Array | null> {
     const { answering } = this.requireState();
     if (following?.hasView !== false) viewOf(rights, "use a query in place of `state` and `read()`");
-    const picture = new Picture(answering, rights, following);
+    const sentState = new SentState(answering, rights, following);
     return this.afterRead(rights.user, attempt, () => {
       if (answering.views.currentIndex === known) return null;
       try {
-        return picture.update().frame;
+        return sentState.update().frame;
       } catch (error) {
         throw fromWire(this.viewFailure(error));
       } finally {
-        picture.close();
+        sentState.close();
       }
     });
   }
@@ -281,14 +292,14 @@ export class StoreService {
 
   /** Runs `work` after a linearizable read, in the user's turn. */
   private async afterRead<T>(user: string, { timeoutMs }: Attempt, work: () => T): Promise<T> {
-    const { store, turns, answering, streams } = this.requireState();
+    const { store, scheduler, answering, streams } = this.requireState();
     const exceeded = this.reads.exceeded(user);
     if (exceeded !== null) throw tooManyStreams(exceeded, this.parts.limits);
     this.reads.add(user);
-    const limits = this.desk.limitsOf("read", { timeoutMs, signal: undefined });
+    const limits = this.coordinationService.limitsOf("read", { timeoutMs, signal: undefined });
     try {
       await store.read({ timeoutMs });
-      return await turns.result(user, limits, work);
+      return await scheduler.result(user, limits, work);
     } finally {
       this.reads.remove(user);
       if (streams.isEmpty) answering.views.forget(); // otherwise the streams do that
@@ -308,7 +319,7 @@ export class StoreService {
 
   /** A member that is cut off doesn't know how old its state is. Its clients should try another one. */
   private problem(): string | null {
-    const { metrics } = this.desk.node;
+    const { metrics } = this.coordinationService.node;
     const { leaderId, isOutdated, unfitReason } = metrics.value;
     if (isOutdated) return "the member needs a newer version of the application";
     if (isBarred(metrics.value)) return "the member's state differs from the majority's";
@@ -317,7 +328,7 @@ export class StoreService {
       this.leaderless.to = -Infinity;
       return null;
     }
-    const now = this.desk.clock.now();
+    const now = this.coordinationService.clock.now();
     this.leaderless = { from: now - this.leaderless.to < 1_000 ? this.leaderless.from : now, to: now };
     const limitMs = 3 * (internalsOf(metrics)?.restart().electionTimeoutMaxMs ?? 1_000);
     return now - this.leaderless.from >= limitMs ? diagnoseMetrics(metrics.value) : null;
@@ -325,7 +336,7 @@ export class StoreService {
 
   /** A member that is cut off would never hear that a claim has got its lock. */
   private requireLeader(): void {
-    const { value: metrics } = this.desk.node.metrics;
+    const { value: metrics } = this.coordinationService.node.metrics;
     if (metrics.leaderId === null || metrics.isOutdated) throw new TransportError(diagnoseMetrics(metrics));
   }
 

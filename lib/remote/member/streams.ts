@@ -4,14 +4,14 @@ import type { Clock } from "../../base/ports.js";
 import { digestOf } from "../../base/codec/digest.js";
 import { msgpackCodec } from "../../base/codec/index.js";
 import type { OpenStreams } from "../../store/coordination/open-streams.js";
-import { type Capacity, Tally } from "../../store/coordination/tally.js";
+import { type Capacity, UserCounts } from "../../store/coordination/user-counts.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { Served } from "../../store/store.js";
 import { Backlog } from "./backlog.js";
-import type { Picture } from "./picture.js";
+import type { SentState } from "./sent-state.js";
 import { type Caller, type Calls, type Frame, HEARTBEAT_MS, RENEWAL_MS } from "./protocol.js";
 import type { Rights } from "./rights.js";
-import type { Turns } from "./turns.js";
+import type { FairScheduler } from "./fair-scheduler.js";
 import type { Views } from "./views.js";
 import { unavailable, type WireError } from "./wire-errors.js";
 
@@ -47,7 +47,7 @@ export interface Stream {
   readonly sink: FrameSink;
   readonly noteClosed: () => void;
   /** Has the rights of the request that has opened or renewed the stream last. */
-  readonly picture: Picture;
+  readonly sentState: SentState;
   /** From this time on, the rights are too old, and the stream begins no frame. */
   lapsesAt: number;
   /** True once a linearizable read has ended. */
@@ -68,7 +68,7 @@ interface StreamsParts {
   readonly clock: Clock;
   readonly shown: Served<unknown, unknown>["shown"];
   readonly views: Views;
-  readonly turns: Turns;
+  readonly scheduler: FairScheduler;
   readonly list: OpenStreams;
   readonly limits: StreamLimits;
   /** Says why this member's state is not up to date; null if it is. Called every `TICK_MS`. */
@@ -90,7 +90,7 @@ export class Streams {
   private readonly heartbeat = this.codec.encode({ type: "heartbeat" });
   /** By the user and the id of the client. */
   private readonly open = new Map<string, Stream>();
-  private readonly tally: Tally;
+  private readonly tally: UserCounts;
   /** The streams whose last frame has not left yet. They get nothing more meanwhile. */
   private readonly blocked = new Map<Stream, Uint8Array>();
   private readonly backlog: Backlog<Stream>;
@@ -104,7 +104,7 @@ export class Streams {
   private roundAt = -Infinity;
 
   constructor(private readonly parts: StreamsParts) {
-    this.tally = new Tally({ all: parts.limits.maxStreams, ofUser: parts.limits.maxStreamsPerUser });
+    this.tally = new UserCounts({ all: parts.limits.maxStreams, ofUser: parts.limits.maxStreamsPerUser });
     this.backlog = new Backlog(parts.limits.maxUnreadBytes);
   }
 
@@ -113,7 +113,7 @@ export class Streams {
   }
 
   /** Adds a stream, which sends nothing before `begin`. @throws {OverloadedError} */
-  add(caller: Caller, user: string, picture: Picture, sink: FrameSink): Stream {
+  add(caller: Caller, user: string, sentState: SentState, sink: FrameSink): Stream {
     const { clock, limits } = this.parts;
     const earlier = this.open.get(keyOf(caller, user));
     if (earlier !== undefined) this.end(earlier, unavailable("the client has opened another stream"));
@@ -124,7 +124,7 @@ export class Streams {
       id: digestOf([this.parts.runId, clock.now(), (this.added += 1)]).text,
       caller,
       user,
-      picture,
+      sentState,
       sink,
       noteClosed: this.parts.list.noteOpened(caller.id, { owner: caller.owner, user }),
       hasBegun: false,
@@ -157,9 +157,9 @@ export class Streams {
   renew(caller: Caller, rights: Rights, id?: string): boolean {
     const stream = this.find(caller, rights.user, id);
     if (stream === undefined) return false;
-    if (stream.picture.hasView && rights.view === null)
+    if (stream.sentState.hasView && rights.view === null)
       this.end(stream, unavailable("the client's rights have changed"));
-    stream.picture.renew(rights);
+    stream.sentState.renew(rights);
     stream.lapsesAt = this.parts.clock.now() + RIGHTS_MS;
     if (this.isBehind(stream)) this.scheduleRound();
     return true;
@@ -168,7 +168,7 @@ export class Streams {
   /** Replaces the queries of a client's stream. Call it after a linearizable read. Returns false if it has no stream here. */
   follow(caller: Caller, rights: Rights, list: Calls["follow"][0]): boolean {
     const stream = this.find(caller, rights.user, list.stream);
-    stream?.picture.follow(list, rights);
+    stream?.sentState.follow(list, rights);
     if (stream !== undefined && this.isBehind(stream)) this.send(stream);
     return stream !== undefined;
   }
@@ -187,7 +187,7 @@ export class Streams {
     this.open.delete(keyOf(stream.caller, stream.user));
     this.tally.remove(stream.user);
     stream.noteClosed();
-    stream.picture.close();
+    stream.sentState.close();
     const isStuck = this.blocked.has(stream);
     if (error !== null && !isStuck) stream.sink.write(this.codec.encode({ type: "end", error }), () => undefined);
     this.unblock(stream);
@@ -253,7 +253,7 @@ export class Streams {
   private send(stream: Stream, when: "run" | "add" = "run"): void {
     if (stream.isQueued) return;
     stream.isQueued = true;
-    this.parts.turns[when](stream.user, () => {
+    this.parts.scheduler[when](stream.user, () => {
       stream.isQueued = false;
       this.sendNow(stream);
     });
@@ -262,7 +262,7 @@ export class Streams {
   private sendNow(stream: Stream): void {
     if (!this.isOpen(stream) || this.blocked.has(stream) || this.parts.clock.now() >= stream.lapsesAt) return;
     try {
-      const { index, frame, isEmpty } = stream.picture.update();
+      const { index, frame, isEmpty } = stream.sentState.update();
       if (isEmpty && !stream.isOwed) return;
       stream.toldIndex = index;
       stream.isOwed = false;
@@ -304,8 +304,8 @@ export class Streams {
     this.unreadBytes -= frame.length;
   }
 
-  private isBehind({ hasBegun, picture }: Stream): boolean {
-    return hasBegun && picture.index !== this.parts.shown.value.index;
+  private isBehind({ hasBegun, sentState }: Stream): boolean {
+    return hasBegun && sentState.index !== this.parts.shown.value.index;
   }
 
   private isOpen(stream: Stream): boolean {

@@ -7,14 +7,14 @@ import { type ClaimRequest, tooManyClaims } from "./claim.js";
 import type { Coordinator } from "./coordinator.js";
 import { hedged } from "./hedging.js";
 import { attemptMsOf, type Moment, msSince, RENEWAL_SHARE } from "./lock.js";
-import type { Surroundings } from "./surroundings.js";
+import type { ClockAndRandom } from "./clock-and-random.js";
 
 /** Proxies end a request that is silent for 30 or 60 s. */
 export const MAX_WAIT_MS = 20_000;
 /** A caller gives up after this many late grants. Its requests renew the claim, so it would keep the lock from all. */
 const MAX_LATE_GRANTS = 3;
 
-interface GrantParts extends Surroundings {
+interface GrantParts extends ClockAndRandom {
   readonly coordinator: Coordinator;
   /** Called when a request has got no answer. */
   readonly onDoubt: () => void;

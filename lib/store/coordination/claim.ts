@@ -1,7 +1,8 @@
 import { OverloadedError } from "../../base/errors.js";
+import { fieldsOf, isCount } from "../../base/fields.js";
 import type { LogIndex } from "../../core/entry.js";
-import { fieldsOf, isCount, isName, isOptionalCount, isSecret } from "./fields.js";
-import type { Capacity } from "./tally.js";
+import { isName, isOptionalCount, isSecret } from "./fields.js";
+import type { Capacity } from "./user-counts.js";
 
 export const TTL_MS = { min: 1_000, default: 10_000, max: 3_600_000 } as const;
 /** A name, a user and an owner have at most 256 characters, so a claim takes less than 3 kB, and all less than 30 MB. */

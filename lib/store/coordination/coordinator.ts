@@ -27,7 +27,7 @@ export interface WaitRequest extends ClaimId {
 }
 
 /**
- * The cluster as a caller of locks and schedules sees it: the `Desk` of its own node, or the links of a client. Each
+ * The cluster as a caller of locks and schedules sees it: the `CoordinationService` of its own node, or the links of a client. Each
  * call is one attempt, and is safe to repeat.
  */
 export interface Coordinator {

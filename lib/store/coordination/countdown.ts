@@ -5,13 +5,13 @@ import type { LogIndex } from "../../core/entry.js";
 import type { RaftMetrics } from "../../events/metrics.js";
 
 /** Something in the replicated state that ends unless it is renewed: a claim, a session, or a minute. */
-export interface Lapsing {
+export interface Expirable {
   /** The entry that has renewed it last. */
   readonly index: LogIndex;
   readonly ttlMs: number;
 }
 
-export interface CountdownRule<T extends Lapsing> {
+export interface CountdownRule<T extends Expirable> {
   /** The longest time between two looks at the items. An item ends up to twice this long after its TTL. */
   readonly maxTickMs: number;
   /** True if only the leader may end the items. Default: any member does, if the leader is `TAKE_OVER_MS` late. */
@@ -35,7 +35,7 @@ const MAX_LATE_MS = 200;
  * the expiry. So an outage does not count, a new leader continues the count, and the expiry of a member that has missed a
  * renewal is void. A restarted member counts afresh: a TTL is a minimum.
  */
-export class Countdown<T extends Lapsing> {
+export class Countdown<T extends Expirable> {
   private reading = 0;
   /** For the `index` of each item, the reading at the first tick that has seen it. */
   private seenAt = new Map<LogIndex, number>();

@@ -1,27 +1,11 @@
 /** Checks of the fields of decoded commands. They are deterministic, so all nodes refuse the same commands. */
+import { isCount } from "../../base/fields.js";
+import { COORDINATION_FORMAT, COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
 
-/** The format of rxraft that has locks, keys, remote sessions, and expiry by a stopwatch. */
-export const COORDINATION_FORMAT = 2;
-
-/**
- * From this format on, a released claim never returns, and a full table of schedules makes room. No lock or schedule
- * raises the format to it: an entry has it once the cluster has agreed on it.
- */
-export const TIDY_FORMAT = 3;
-
-export type CoordinationFormat = typeof COORDINATION_FORMAT | typeof TIDY_FORMAT;
+export type CoordinationFormat = typeof COORDINATION_FORMAT | typeof COORDINATION_CLEANUP_FORMAT;
 
 /** The longest name of a lock, a key, a user or an owner. */
 export const MAX_NAME = 256;
-
-/** Returns no fields for a value that is not an object, so that the caller's checks fail. */
-export function fieldsOf(value: unknown): Readonly<Record<string, unknown>> {
-  return typeof value === "object" && value !== null ? (value as Readonly<Record<string, unknown>>) : {};
-}
-
-export function isCount(value: unknown): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 0;
-}
 
 export function isOptionalCount(value: unknown): boolean {
   return value === undefined || isCount(value);

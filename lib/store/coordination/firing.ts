@@ -1,10 +1,11 @@
 import { distinctUntilChanged, EMPTY, map, merge, startWith, switchMap } from "rxjs";
 import { RaftError } from "../../base/errors.js";
+import { TIME_FORMAT } from "../../base/formats.js";
 import type { Limits } from "../../base/limits.js";
 import type { LogIndex } from "../../core/entry.js";
 import { TAKE_OVER_MS } from "./countdown.js";
-import type { Desk } from "./desk.js";
-import { type Stamps, TIME_FORMAT } from "./stamps.js";
+import type { CoordinationService } from "./coordination-service.js";
+import type { Stamps } from "./stamps.js";
 import { type FireCommand, type FireStep, MAX_FIRED, type TimerTable } from "./timer-table.js";
 
 /** The time between two entries, unless the first was full. */
@@ -24,7 +25,7 @@ export type FireDue = (limit: number, limits: Limits) => Promise<LogIndex | null
 /**
  * Proposes a `FireCommand` when a timer is due, one at a time. That is the leader's task, but any member does it if the
  * leader is late. A command too many does no harm. Between two commands, it has one timer on the clock, and none if the
- * table has nothing to fire. It lives as long as the desk.
+ * table has nothing to fire. It lives as long as the coordination service.
  */
 export class Firing {
   private limit = FIRST_LIMIT;
@@ -37,7 +38,7 @@ export class Firing {
   private planned: { readonly at: number; readonly cancel: () => void } | null = null;
 
   constructor(
-    private readonly desk: Desk,
+    private readonly coordinationService: CoordinationService,
     private readonly timers: TimerTable,
     private readonly stamps: Stamps,
     private readonly fireDue: FireDue = (limit, limits) => this.proposeCommand(limit, limits),
@@ -47,13 +48,13 @@ export class Firing {
       startWith(null),
       map(() => timers.size > 0),
       distinctUntilChanged(),
-      switchMap((hasTimers) => (hasTimers ? desk.node.serverMetrics : EMPTY)),
+      switchMap((hasTimers) => (hasTimers ? coordinationService.node.serverMetrics : EMPTY)),
     );
-    desk.lifetime.add(timers.fires.subscribe((step) => this.note(step)));
+    coordinationService.lifetime.add(timers.fires.subscribe((step) => this.note(step)));
     // The node's events report its failure.
     const changes = merge(timers.changes, stamps.changes, leaders);
-    desk.lifetime.add(changes.subscribe({ next: () => this.plan(), error: () => undefined }));
-    desk.lifetime.add(() => this.planned?.cancel());
+    coordinationService.lifetime.add(changes.subscribe({ next: () => this.plan(), error: () => undefined }));
+    coordinationService.lifetime.add(() => this.planned?.cancel());
   }
 
   private note(step: FireStep): void {
@@ -86,10 +87,10 @@ export class Firing {
 
   /** When this member should propose next, in monotonic ms. */
   private nextAt(): number {
-    const { desk, last, stamps } = this;
+    const { coordinationService, last, stamps } = this;
     const { nextTime } = this.timers;
-    if (nextTime === Infinity || this.isProposing || desk.lifetime.closed) return Infinity;
-    const { leaderId, role, isOutdated } = desk.node.metrics.value;
+    if (nextTime === Infinity || this.isProposing || coordinationService.lifetime.closed) return Infinity;
+    const { leaderId, role, isOutdated } = coordinationService.node.metrics.value;
     if (leaderId === null || isOutdated) return Infinity;
     stamps.follow();
     if (!stamps.isKnown) return Infinity;
@@ -100,8 +101,8 @@ export class Firing {
   }
 
   private async propose(): Promise<void> {
-    const { desk, stamps } = this;
-    const limits = desk.limitsOf("propose", { timeoutMs: ENTRY_MS, signal: undefined });
+    const { coordinationService, stamps } = this;
+    const limits = coordinationService.limitsOf("propose", { timeoutMs: ENTRY_MS, signal: undefined });
     const limit = stamps.calendar.now() - this.last.endedAt > BURST_MS ? FIRST_LIMIT : this.limit;
     this.isProposing = true;
     try {
@@ -110,7 +111,7 @@ export class Firing {
     } catch (error) {
       this.failedAt = stamps.calendar.now();
       // The timers stay due, so this member or another tries again. The node's events tell what is wrong.
-      if (!(error instanceof RaftError)) desk.reportRefusal(error);
+      if (!(error instanceof RaftError)) coordinationService.reportRefusal(error);
     }
     this.isProposing = false;
     this.plan();
@@ -118,6 +119,6 @@ export class Firing {
 
   private async proposeCommand(limit: number, limits: Limits): Promise<LogIndex> {
     const command: FireCommand = { type: "fire", format: TIME_FORMAT, limit, ...this.stamps.next() };
-    return (await this.desk.propose(command, limits)).index;
+    return (await this.coordinationService.propose(command, limits)).index;
   }
 }

@@ -4,8 +4,8 @@ import { judge } from "../../base/judgement.js";
 import type { Limits } from "../../base/limits.js";
 import type { Attempt, PatientAttempt } from "./coordinator.js";
 import { type Moment, momentOf } from "./lock.js";
-import { MAX_GROWTH, type Patience, persist } from "./retrying.js";
-import type { Surroundings } from "./surroundings.js";
+import { MAX_GROWTH, type RetryPolicy, retryUntil } from "./retrying.js";
+import type { ClockAndRandom } from "./clock-and-random.js";
 
 /** Makes one attempt. A member that can't propose the request should say why after `slowMs`. */
 export type HedgedRequest<T> = (attempt: PatientAttempt, slowMs: number) => Promise<T>;
@@ -16,7 +16,7 @@ export interface Confirmation<T> {
   readonly sent: Moment;
 }
 
-interface Hedging extends Patience {
+interface Hedging extends RetryPolicy {
   /** Called when a request has got no answer, and so may reach the log at any later time. */
   readonly onDoubt?: () => void;
 }
@@ -30,12 +30,12 @@ const MEMBER_SHARE = 0.8;
  * Repeats a request until the cluster has applied it. A caller can't tell a silent member from a slow cluster, and a
  * short TTL leaves no time to find out. So the next attempt begins early, but the slow one goes on, and the first answer
  * counts.
- * @throws what `persist` throws.
+ * @throws what `retryUntil` throws.
  */
 export function hedged<T>(
   request: HedgedRequest<T>,
   limits: Limits,
-  surroundings: Surroundings,
+  surroundings: ClockAndRandom,
   hedging: Hedging,
 ): Promise<Confirmation<T>> {
   const { clock } = surroundings;
@@ -73,7 +73,7 @@ export function hedged<T>(
           },
         );
       });
-    persist(attemptOnce, { ...limits, signal }, surroundings, hedging).catch(reject);
+    retryUntil(attemptOnce, { ...limits, signal }, surroundings, hedging).catch(reject);
   }).finally(() => {
     stopListening();
     signal.abort(null);

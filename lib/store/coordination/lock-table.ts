@@ -1,3 +1,5 @@
+import { fieldsOf, isCount } from "../../base/fields.js";
+import { COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
 import type { LockChange } from "../../core/application-events.js";
 import type { LogIndex } from "../../core/entry.js";
 import { invariant } from "../../core/invariant.js";
@@ -11,9 +13,9 @@ import {
   MAX_CLAIMS,
   type ReleaseRequest,
 } from "./claim.js";
-import { type CoordinationFormat, fieldsOf, isCount, isName, isUser, TIDY_FORMAT } from "./fields.js";
+import { type CoordinationFormat, isName, isUser } from "./fields.js";
 import { ReleasedClaims, type ReleasedRow } from "./released-claims.js";
-import { Tally } from "./tally.js";
+import { UserCounts } from "./user-counts.js";
 
 /** Who makes a call. Only the same `user` can renew or release a claim. `owner` is a label for people. */
 export interface Claimant {
@@ -40,12 +42,12 @@ export type LockStep =
 export interface LocksView {
   /** Those of one lock follow each other, in the order of its queue. */
   readonly claims: readonly Claim[];
-  /** Missing until an entry of `TIDY_FORMAT` has released a claim. */
+  /** Missing until an entry of `COORDINATION_CLEANUP_FORMAT` has released a claim. */
   readonly released?: { readonly usual: readonly ReleasedRow[]; readonly doubtful: readonly ReleasedRow[] } | undefined;
 }
 
 /** Hears of each change but a renewal. `place` is that of a `LockChange`. */
-export interface LockWitness {
+export interface LockListener {
   noteLock(change: LockChange["change"], claim: Claim, place: number, index: LogIndex): void;
 }
 
@@ -60,10 +62,10 @@ export function isLockStep(value: unknown): value is LockStep {
  * The table knows no time: a claim lasts until an entry ends it.
  */
 export class LockTable {
-  witness: LockWitness | null = null;
+  listener: LockListener | null = null;
   /** For each lock its claims by id, the holder first. No queue is empty. */
   private readonly queues = new Map<string, Map<string, Claim>>();
-  private readonly tally = new Tally(MAX_CLAIMS);
+  private readonly tally = new UserCounts(MAX_CLAIMS);
   /** The releases that a late request is likely to follow have a list of their own, so that the others don't push them out. */
   private readonly released: { readonly usual: ReleasedClaims; readonly doubtful: ReleasedClaims };
 
@@ -137,11 +139,12 @@ export class LockTable {
     const { usual, doubtful } = this.released;
     if (step.type === "release") {
       if (claim !== undefined) this.remove(claim, index, "released");
-      if (format >= TIDY_FORMAT) (claim === undefined || step.isInDoubt === true ? doubtful : usual).add(step);
+      if (format >= COORDINATION_CLEANUP_FORMAT)
+        (claim === undefined || step.isInDoubt === true ? doubtful : usual).add(step);
       return null;
     }
     if (claim !== undefined) return this.renew(claim, step, index);
-    const isReleased = format >= TIDY_FORMAT && (usual.has(step) || doubtful.has(step));
+    const isReleased = format >= COORDINATION_CLEANUP_FORMAT && (usual.has(step) || doubtful.has(step));
     return isReleased ? { ...this.absent(step), isReleased } : this.enqueue(step, index);
   }
 
@@ -152,7 +155,7 @@ export class LockTable {
     const limit = this.tally.exceeded(user);
     if (limit !== null) return { type: "full", limit };
     const claim = { name, id, user, owner, ttlMs, index, token: isFree ? index : null };
-    this.witness?.noteLock(isFree ? "granted" : "queued", claim, this.lengthOf(name), index);
+    this.listener?.noteLock(isFree ? "granted" : "queued", claim, this.lengthOf(name), index);
     this.add(claim);
     return null;
   }
@@ -178,7 +181,7 @@ export class LockTable {
 
   private remove(claim: Claim, index: LogIndex, change: "released" | "expired"): void {
     const { name, id, user, token } = claim;
-    this.witness?.noteLock(change, claim, this.placeOf(claim), index);
+    this.listener?.noteLock(change, claim, this.placeOf(claim), index);
     const queue = this.queues.get(name);
     invariant(queue?.delete(id) === true, () => `the queue of ${JSON.stringify(name)} lacks a claim that has ended`);
     this.tally.remove(user);
@@ -188,7 +191,7 @@ export class LockTable {
     invariant(index >= token, () => `the token of ${JSON.stringify(name)} would fall from ${token} to ${index}`);
     const holder = { ...first, token: index };
     queue.set(first.id, holder);
-    this.witness?.noteLock("granted", holder, 1, index);
+    this.listener?.noteLock("granted", holder, 1, index);
   }
 
   private placeOf({ name, id, token }: Claim): number {

@@ -3,9 +3,9 @@ import { LockLostError } from "../../base/errors.js";
 import type { CallSignal, Clock } from "../../base/ports.js";
 import type { ClaimState, LockProof } from "./claim.js";
 import type { Coordinator } from "./coordinator.js";
-import type { Keeper, Renewable } from "./keeper.js";
+import type { Renewer, Renewable } from "./renewer.js";
 import { diagnosisOf } from "./retrying.js";
-import type { Surroundings } from "./surroundings.js";
+import type { ClockAndRandom } from "./clock-and-random.js";
 
 /** A lock that this process has taken. It is renewed until it is released or lost. A lost lock never returns. */
 export interface Lock extends AsyncDisposable {
@@ -70,9 +70,9 @@ export function attemptMsOf(ttlMs: number): number {
   return Math.min(2_000, Math.max(200, ttlMs / 8));
 }
 
-interface HeldLockParts extends Surroundings {
+interface HeldLockParts extends ClockAndRandom {
   readonly coordinator: Coordinator;
-  readonly keeper: Keeper;
+  readonly keeper: Renewer;
   readonly proof: LockProof;
   readonly ttlMs: number;
   /** Tells the cluster that the claim has ended. Never rejects. */

@@ -8,16 +8,16 @@ import type { CallSignal } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";
 import type { ListenerFailures } from "../../events/failures.js";
 import type { Outbox } from "../../events/outbox.js";
-import { Beat } from "./beat.js";
+import { RenewalSchedule } from "./renewal-schedule.js";
 import { type ClaimRequest, MAX_CLAIMS, tooManyClaims, TTL_MS } from "./claim.js";
 import type { Attempt, Coordinator } from "./coordinator.js";
 import { isName, MAX_NAME } from "./fields.js";
-import { Keeper } from "./keeper.js";
+import { Renewer } from "./renewer.js";
 import { attemptMsOf, HeldLock, type Lock, type LockOptions } from "./lock.js";
 import { OwnLocks } from "./own-locks.js";
-import { persist } from "./retrying.js";
+import { retryUntil } from "./retrying.js";
 import type { ScheduleProgress } from "./schedule-table.js";
-import { newSecret, type Surroundings } from "./surroundings.js";
+import { newSecret, type ClockAndRandom } from "./clock-and-random.js";
 import type { ScheduleRequest } from "./tables.js";
 import { awaitGrant } from "./await-grant.js";
 
@@ -60,8 +60,8 @@ export class Locker {
   readonly stopped = new Interruption();
   /** The names of the schedules that run on this store. */
   readonly scheduleNames = new Set<string>();
-  readonly beat = new Beat();
-  readonly keeper: Keeper;
+  readonly beat = new RenewalSchedule();
+  readonly keeper: Renewer;
   private readonly own: OwnLocks;
   private readonly open = new Set<OpenClaim>();
   /** Aborts when `stop` no longer waits for releases. */
@@ -70,14 +70,14 @@ export class Locker {
   constructor(
     /** Called for each claim, because a client's user may change while a claim stays with its own. */
     private readonly newCoordinator: () => Coordinator,
-    readonly surroundings: Surroundings,
+    readonly surroundings: ClockAndRandom,
     readonly requestTimeoutMs: number,
     /** Takes the exceptions of the subscribers of jobs. */
     readonly failures?: Pick<ListenerFailures, "ofListener">,
     /** Takes the events of its locks and jobs. */
     readonly outbox?: Outbox,
   ) {
-    this.keeper = new Keeper(surroundings, this.beat);
+    this.keeper = new Renewer(surroundings, this.beat);
     this.own = new OwnLocks(outbox);
   }
 
@@ -153,7 +153,7 @@ export class Locker {
       return this.newCoordinator().schedule(request, attempt);
     };
     const isTemporary = (error: unknown): boolean => !this.abandoned.aborted && judge(error) === "again";
-    return persist(attemptOnce, limits, this.surroundings, { attemptMs: SCHEDULE_ATTEMPT_MS, isTemporary });
+    return retryUntil(attemptOnce, limits, this.surroundings, { attemptMs: SCHEDULE_ATTEMPT_MS, isTemporary });
   }
 
   /**
@@ -208,7 +208,7 @@ export class Locker {
     const limits: Limits = { operation: "release", deadline, timeoutMs, signal: this.abandoned };
     const attemptOnce = (attempt: Attempt): Promise<void> =>
       this.newCoordinator().release({ name, id, isInDoubt }, attempt);
-    return persist(attemptOnce, limits, this.surroundings, { attemptMs: attemptMsOf(ttlMs) });
+    return retryUntil(attemptOnce, limits, this.surroundings, { attemptMs: attemptMsOf(ttlMs) });
   }
 }
 

@@ -15,7 +15,7 @@ import type { ScheduleSlot } from "../../core/application-events.js";
 import type { ApplicationStream } from "../../events/internals.js";
 import { MAX_CHANGES } from "../../events/outbox.js";
 import type { CatchUpWatch } from "./catch-up-watch.js";
-import type { Desk } from "./desk.js";
+import type { CoordinationService } from "./coordination-service.js";
 
 /** A slot that starts within this time is merely late, as after an election. */
 const GRACE_MS = 60_000;
@@ -23,7 +23,7 @@ const CHECK_MS = 10_000;
 
 /** Reports the slots that nobody starts. A process that has died can't say so, so every member watches for them. */
 export function watchOverdueSlots(
-  desk: Desk,
+  coordinationService: CoordinationService,
   { published, fold, outbox }: ApplicationStream,
   catchUp: CatchUpWatch,
 ): Subscription {
@@ -36,13 +36,13 @@ export function watchOverdueSlots(
     .pipe(
       filter(() => fold.current.application.schedules > 0),
       take(1),
-      switchMap(() => after(CHECK_MS, desk.clock).pipe(repeat(), startWith(null))),
+      switchMap(() => after(CHECK_MS, coordinationService.clock).pipe(repeat(), startWith(null))),
       map(() => catchUp.missedThrough),
       pairwise(),
       filter(isInformed),
     )
     .pipe(
-      map(() => overdueSlots(desk)),
+      map(() => overdueSlots(coordinationService)),
       startWith([]),
       distinctUntilChanged((a, b) => JSON.stringify(a) === JSON.stringify(b)),
       skip(1),
@@ -52,7 +52,7 @@ export function watchOverdueSlots(
     );
 }
 
-function overdueSlots({ tables, plans, clock }: Desk): ScheduleSlot[] {
+function overdueSlots({ tables, plans, clock }: CoordinationService): ScheduleSlot[] {
   const latest = clock.wallTime() - GRACE_MS;
   return tables.schedules
     .rows()

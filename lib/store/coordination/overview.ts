@@ -1,8 +1,8 @@
 import type { NodeId } from "../../core/entry.js";
 import { claimantText } from "../../events/words.js";
-import type { Desk } from "./desk.js";
+import type { CoordinationService } from "./coordination-service.js";
 import { HISTORY_LOCK, STAND_IN } from "./history-wait.js";
-import { progressOf } from "./journal.js";
+import { progressOf } from "./coordination-events.js";
 import { type ClaimRow, isTableEvent, Mirror, type Rows } from "./mirror.js";
 import type { OpenStream } from "./open-streams.js";
 import { lockOfSchedule } from "./schedule-table.js";
@@ -80,9 +80,9 @@ const MAX_QUEUE_SHOWN = 20;
 const EXCERPT = { items: 100, queue: 5 } as const;
 
 /** The overview of one member, which knows only its own streams. */
-export function applicationOf(desk: Desk, match: string): ApplicationOverview {
-  const tables = mirrorOf(desk);
-  const { nodeId, membership } = desk.node.metrics.value;
+export function applicationOf(coordinationService: CoordinationService, match: string): ApplicationOverview {
+  const tables = mirrorOf(coordinationService);
+  const { nodeId, membership } = coordinationService.node.metrics.value;
   const members = Object.keys(membership.effective.nodes);
   return overviewOf({ tables, mirrors: new Map([[nodeId, tables]]), members }, match);
 }
@@ -104,30 +104,30 @@ export function overviewOf(sources: Sources, match: string): ApplicationOverview
   };
 }
 
-export function locksOf(desk: Desk): LockOverview[] {
-  const { locks } = new Mirror().add({ claims: claimsOf(desk) });
+export function locksOf(coordinationService: CoordinationService): LockOverview[] {
+  const { locks } = new Mirror().add({ claims: claimsOf(coordinationService) });
   return [...locks.values()].flatMap((claims) => lockOf(claims, MAX_QUEUE_SHOWN)).sort(byName);
 }
 
 /** All rows as of the event `metrics.value.seq`, which is read after this call. Null while the tables are being loaded. */
-export function rowsOf(desk: Desk): Rows | null {
-  const mirror = mirrorOf(desk);
-  const { untold } = desk;
+export function rowsOf(coordinationService: CoordinationService): Rows | null {
+  const mirror = mirrorOf(coordinationService);
+  const { untold } = coordinationService;
   if (untold === null) return null;
   for (const event of untold.filter(isTableEvent).reverse()) mirror.undo(event);
   return mirror.rows();
 }
 
-function mirrorOf(desk: Desk): Mirror {
-  const streams = desk.streams.list();
-  const schedules = desk.tables.schedules.rows().map(([name, row]) => {
-    const planned = desk.plans.get(name)?.(row.slot) ?? row.next ?? Infinity;
+function mirrorOf(coordinationService: CoordinationService): Mirror {
+  const streams = coordinationService.streams.list();
+  const schedules = coordinationService.tables.schedules.rows().map(([name, row]) => {
+    const planned = coordinationService.plans.get(name)?.(row.slot) ?? row.next ?? Infinity;
     return { name, ...progressOf(row), nextSlot: planned < Infinity ? planned : null };
   });
-  return new Mirror().add({ claims: claimsOf(desk), schedules, streams });
+  return new Mirror().add({ claims: claimsOf(coordinationService), schedules, streams });
 }
 
-function claimsOf({ tables }: Desk): ClaimRow[] {
+function claimsOf({ tables }: CoordinationService): ClaimRow[] {
   return [...tables.locks.claims()]
     .filter(({ name }) => name !== HISTORY_LOCK)
     .map(({ name, owner, user, token, ttlMs }) => ({ name, owner, user: user === "" ? null : user, token, ttlMs }));

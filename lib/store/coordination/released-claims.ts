@@ -1,5 +1,5 @@
 import type { ClaimId } from "./claim.js";
-import { type Capacity, Tally } from "./tally.js";
+import { type Capacity, UserCounts } from "./user-counts.js";
 
 /** A name and a user have at most 256 characters, so a row takes less than 2 kB, and a full list less than 8 MB. */
 export const MAX_RELEASED: Capacity = { all: 4_096, ofUser: 256 };
@@ -16,7 +16,7 @@ export type ReleasedRow = readonly [claim: string, user: string];
 export class ReleasedClaims {
   /** The user of each claim, oldest first. */
   private readonly users: Map<string, string>;
-  private readonly tally = new Tally(MAX_RELEASED);
+  private readonly tally = new UserCounts(MAX_RELEASED);
 
   constructor(rows: readonly ReleasedRow[] = []) {
     this.users = new Map(rows);

@@ -3,9 +3,9 @@ import { judge } from "../../base/judgement.js";
 import type { Limits } from "../../base/limits.js";
 import { pause } from "../../base/waits.js";
 import type { Attempt } from "./coordinator.js";
-import type { Surroundings } from "./surroundings.js";
+import type { ClockAndRandom } from "./clock-and-random.js";
 
-export interface Patience {
+export interface RetryPolicy {
   /** The time limit of the first attempt. It doubles after each attempt that has reached it, up to eight times. */
   readonly attemptMs: number;
   /** So many attempts may reach that limit before it begins to double. Default 1. */
@@ -22,11 +22,11 @@ export const MAX_GROWTH = 8;
  * @throws {TimeoutError} at the deadline, with the reason why the attempts have failed.
  * @throws the signal's reason, or an error that is not temporary.
  */
-export async function persist<T>(
+export async function retryUntil<T>(
   call: (attempt: Attempt) => Promise<T>,
   { operation, deadline, timeoutMs, signal }: Limits,
-  { clock, random }: Surroundings,
-  { attemptMs, steadyAttempts = 1, isTemporary = (error) => judge(error) === "again" }: Patience,
+  { clock, random }: ClockAndRandom,
+  { attemptMs, steadyAttempts = 1, isTemporary = (error) => judge(error) === "again" }: RetryPolicy,
 ): Promise<T> {
   let cause: unknown;
   let limitMs = attemptMs;

@@ -1,37 +1,40 @@
 /** What a member does for the schedules of its callers and clients. */
 import { ConfigError, OverloadedError } from "../../base/errors.js";
+import { COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
 import type { Limits } from "../../base/limits.js";
 import { timeText } from "../../events/words.js";
-import type { Desk } from "./desk.js";
-import { TIDY_FORMAT } from "./fields.js";
+import type { CoordinationService } from "./coordination-service.js";
 import { MAX_SCHEDULES, type ScheduleProgress, type ScheduleStep } from "./schedule-table.js";
 import type { ScheduleRequest } from "./tables.js";
-import type { Capacity } from "./tally.js";
+import type { Capacity } from "./user-counts.js";
 
 /** No earlier slot runs after a recorded one. So a caller can silence a schedule for this long, and no longer. */
 const MAX_AHEAD_MS = 300_000;
 
 /** Proposes a step, which must be valid, and returns the schedule's progress. */
 export async function recordStep(
-  desk: Desk,
+  coordinationService: CoordinationService,
   { step, claim, next }: ScheduleRequest,
   user: string,
   limits: Limits,
 ): Promise<ScheduleProgress> {
-  refuseIfFarAhead(step, desk);
+  refuseIfFarAhead(step, coordinationService);
   // Copy field by field, so that nothing else from a client enters the log.
   const { type, name, slot, attempt, term } = step as typeof step & Partial<ScheduleProgress>;
   const numbers = type === "startSlot" ? { attempt, term } : type === "takeSlot" ? { term } : {};
   const known = { step: { type, name, slot, ...numbers }, ...(claim && { claim }), ...(next && { next }) };
-  const { format } = desk;
-  const stamp = format === TIDY_FORMAT ? { format, user } : { format };
-  const { progress, limit } = await desk.apply({ type: "slots", ...stamp, ...(known as ScheduleRequest) }, limits);
-  if (progress === null) throw tooManySchedules(limit ?? "all", format === TIDY_FORMAT);
+  const { format } = coordinationService;
+  const stamp = format === COORDINATION_CLEANUP_FORMAT ? { format, user } : { format };
+  const { progress, limit } = await coordinationService.apply(
+    { type: "slots", ...stamp, ...(known as ScheduleRequest) },
+    limits,
+  );
+  if (progress === null) throw tooManySchedules(limit ?? "all", format === COORDINATION_CLEANUP_FORMAT);
   return progress;
 }
 
 /** A `ConfigError` sends a client on to the other members, in case this one has the wrong clock. */
-function refuseIfFarAhead({ name, slot }: ScheduleStep, { clock, node, tables }: Desk): void {
+function refuseIfFarAhead({ name, slot }: ScheduleStep, { clock, node, tables }: CoordinationService): void {
   const now = clock.wallTime();
   if (slot <= now + MAX_AHEAD_MS || slot <= (tables.schedules.get(name)?.slot ?? 0)) return;
   const allowed = `at most ${MAX_AHEAD_MS / 60_000} minutes after ${timeText(now)}, the time of the member ${node.metrics.value.nodeId}; correct the clocks`;

@@ -1,7 +1,8 @@
+import { fieldsOf, isCount } from "../../base/fields.js";
 import type { Term } from "../../core/entry.js";
 import { invariant } from "../../core/invariant.js";
-import { fieldsOf, isCount, isName } from "./fields.js";
-import { type Capacity, Tally } from "./tally.js";
+import { isName } from "./fields.js";
+import { type Capacity, UserCounts } from "./user-counts.js";
 
 /**
  * The state of a schedule's latest slot. A slot is one scheduled run of a job, such as "today at 03:00". All earlier
@@ -40,7 +41,7 @@ export type ScheduleStep = ScheduleCommand | TakeSlot;
 export interface ScheduleRow extends ScheduleProgress {
   /** The slot after this one, for the dashboard. */
   readonly next?: number;
-  /** Whose share the row counts towards. Only an entry of `TIDY_FORMAT` says so. */
+  /** Whose share the row counts towards. Only an entry of `COORDINATION_CLEANUP_FORMAT` says so. */
   readonly user?: string;
 }
 
@@ -70,7 +71,7 @@ export class ScheduleTable {
   onChange: ((name: string, before: ScheduleRow | undefined, after: ScheduleRow | undefined) => void) | null = null;
   /** Least recently used first. */
   private readonly byName = new Map<string, ScheduleRow>();
-  private readonly tally = new Tally(MAX_SCHEDULES);
+  private readonly tally = new UserCounts(MAX_SCHEDULES);
 
   constructor(rows: Iterable<readonly [name: string, row: ScheduleRow]> = []) {
     for (const [name, row] of rows) this.set(name, row);

@@ -1,6 +1,8 @@
 import { filter, firstValueFrom, type Observable } from "rxjs";
 import { calendarOf, jumpedMs } from "../../base/calendar.js";
 import { StoppedError } from "../../base/errors.js";
+import { fieldsOf, isCount } from "../../base/fields.js";
+import { TIME_FORMAT } from "../../base/formats.js";
 import type { Limits } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
 import { within } from "../../base/waits.js";
@@ -8,10 +10,6 @@ import { SPEED_AHEAD } from "../../node/engine/clock-poll.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
 import { internalsOf, type NodeInternals } from "../../events/internals.js";
 import type { LiveValue, RaftMetrics } from "../../events/metrics.js";
-import { fieldsOf, isCount } from "./fields.js";
-
-/** The format of rxraft that has stamps, timers and wills. */
-export const TIME_FORMAT = 3;
 
 /** What the proposing member adds to a command. A state machine's `now` is the greatest `clusterTime` so far. */
 export interface Stamp {

@@ -1,15 +1,9 @@
+import { fieldsOf, isCount } from "../../base/fields.js";
+import { COORDINATION_FORMAT, COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
 import type { LogIndex, Term } from "../../core/entry.js";
 import type { ClaimState } from "./claim.js";
-import {
-  COORDINATION_FORMAT,
-  type CoordinationFormat,
-  fieldsOf,
-  isCount,
-  isOptionalCount,
-  isUser,
-  TIDY_FORMAT,
-} from "./fields.js";
-import { isLockStep, type LockStep, type LocksView, LockTable, type LockWitness } from "./lock-table.js";
+import { type CoordinationFormat, isOptionalCount, isUser } from "./fields.js";
+import { isLockStep, type LockStep, type LocksView, LockTable, type LockListener } from "./lock-table.js";
 import {
   isScheduleName,
   isScheduleStep,
@@ -20,7 +14,7 @@ import {
   type ScheduleStep,
   ScheduleTable,
 } from "./schedule-table.js";
-import type { Capacity } from "./tally.js";
+import type { Capacity } from "./user-counts.js";
 
 /** A step of a schedule that needs no leader. `next` is the slot after this one, for the dashboard. */
 export interface ScheduleRequest {
@@ -36,12 +30,15 @@ export type CoordinationCommand =
   /** An operator's step, which no client can ask for. `slot` is the time of the reset. */
   | {
       readonly type: "slots";
-      readonly format: typeof TIDY_FORMAT;
+      readonly format: typeof COORDINATION_CLEANUP_FORMAT;
       readonly step: { readonly type: "resetSchedule"; readonly name: string; readonly slot: number };
     };
 
 type SlotsCommand = { readonly type: "slots" } & ScheduleRequest &
-  ({ readonly format: typeof COORDINATION_FORMAT } | { readonly format: typeof TIDY_FORMAT; readonly user: string });
+  (
+    | { readonly format: typeof COORDINATION_FORMAT }
+    | { readonly format: typeof COORDINATION_CLEANUP_FORMAT; readonly user: string }
+  );
 
 export type CoordinationResult =
   | { readonly type: "locks"; readonly states: readonly ClaimState[] }
@@ -55,13 +52,13 @@ export interface CoordinationView extends LocksView {
 }
 
 /** Hears of the changes of both tables. A row is undefined before it is made, and after it is dropped. */
-interface TablesWitness extends LockWitness {
+interface TablesListener extends LockListener {
   noteSlot(name: string, before: ScheduleRow | undefined, after: ScheduleRow | undefined, index: LogIndex): void;
 }
 
 export function isCoordinationCommand(value: unknown): value is CoordinationCommand {
   const { format, type, steps, step, user } = fieldsOf(value);
-  if (format !== COORDINATION_FORMAT && format !== TIDY_FORMAT) return false;
+  if (format !== COORDINATION_FORMAT && format !== COORDINATION_CLEANUP_FORMAT) return false;
   if (type === "locks") return Array.isArray(steps) && steps.every(isLockStep);
   if (type !== "slots") return false;
   if (format === COORDINATION_FORMAT) return isScheduleRequest(value);
@@ -80,7 +77,9 @@ function isReset(step: unknown): boolean {
 
 /** The lowest format of rxraft whose members know all that is in these tables. */
 export function formatOfTables({ released, schedules }: CoordinationView): CoordinationFormat {
-  return released !== undefined || schedules.some(([, row]) => "user" in row) ? TIDY_FORMAT : COORDINATION_FORMAT;
+  return released !== undefined || schedules.some(([, row]) => "user" in row)
+    ? COORDINATION_CLEANUP_FORMAT
+    : COORDINATION_FORMAT;
 }
 
 /** The locks and the schedules. A store has them in its session table, and the key-value service beside its keys. */
@@ -95,9 +94,9 @@ export class CoordinationTables {
     this.schedules = new ScheduleTable(view.schedules);
   }
 
-  set witness(witness: TablesWitness | null) {
-    this.locks.witness = witness;
-    this.schedules.onChange = witness && ((name, before, after) => witness.noteSlot(name, before, after, this.index));
+  set listener(listener: TablesListener | null) {
+    this.locks.listener = listener;
+    this.schedules.onChange = listener && ((name, before, after) => listener.noteSlot(name, before, after, this.index));
   }
 
   apply(command: CoordinationCommand, index: LogIndex): CoordinationResult {
@@ -123,7 +122,7 @@ export class CoordinationTables {
   private applyRequest(command: SlotsCommand): CoordinationResult {
     const { locks, schedules } = this;
     const { step, claim, next } = command;
-    const asker = command.format === TIDY_FORMAT ? command.user : null;
+    const asker = command.format === COORDINATION_CLEANUP_FORMAT ? command.user : null;
     // In the earlier format, users have no share. So a request, which may come from a client, must not drop anything.
     // A user must not drop a schedule of the service: that of a leader holds no lock, and would miss its slot.
     const mayDrop = (name: string): boolean =>

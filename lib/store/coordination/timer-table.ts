@@ -1,12 +1,13 @@
 import { Subject } from "rxjs";
 import { digestOf } from "../../base/codec/digest.js";
 import type { Hash } from "../../base/codec/rows.js";
+import { fieldsOf, isCount } from "../../base/fields.js";
+import { TIME_FORMAT } from "../../base/formats.js";
 import type { LogIndex } from "../../core/entry.js";
 import { invariant } from "../../core/invariant.js";
 import { BTree } from "../table/tree.js";
-import { fieldsOf, isCount } from "./fields.js";
-import { isStamped, type Stamp, TIME_FORMAT } from "./stamps.js";
-import { type Capacity, Tally } from "./tally.js";
+import { isStamped, type Stamp } from "./stamps.js";
+import { type Capacity, UserCounts } from "./user-counts.js";
 
 /** The most timers that one entry fires. */
 export const MAX_FIRED = 1_000;
@@ -39,7 +40,7 @@ export interface Timer {
   /** What the state machine needs when the timer fires. */
   readonly payload: Uint8Array | null;
   /** Only a will has it. */
-  readonly client?: Testator;
+  readonly client?: WillOwner;
   /** Marks a will whose client is gone. No digest includes it, because members of earlier releases don't set it. */
   readonly wasWill?: true;
 }
@@ -48,7 +49,7 @@ export interface Timer {
 export type TimerEdit = readonly [name: string, payload: Uint8Array | null];
 
 /** The session that has made a will. */
-export interface Testator {
+export interface WillOwner {
   readonly id: LogIndex;
   /** False for a client of an earlier release. Its wills last as long as its session. */
   readonly isRenewing: boolean;
@@ -96,7 +97,7 @@ export class TimerTable {
   private readonly queue = new BTree<Row, undefined>(undefined, compareRows);
   /** The wills by the id of their client. */
   private readonly wills = new Map<LogIndex, Set<Row>>();
-  private readonly bytes: Tally;
+  private readonly bytes: UserCounts;
   private sum: Hash = { high: 0, low: 0 };
   private nextOrder = 0;
   /** What the running `attempt` has replaced; null outside of one. */
@@ -105,7 +106,7 @@ export class TimerTable {
 
   /** @param capacity in bytes. */
   constructor(private readonly capacity: Capacity) {
-    this.bytes = new Tally(capacity);
+    this.bytes = new UserCounts(capacity);
   }
 
   get size(): number {
@@ -217,12 +218,12 @@ export class TimerTable {
   }
 
   /** Each client that has wills. */
-  *testators(): IterableIterator<Testator> {
-    for (const id of this.wills.keys()) yield this.testator(id) as Testator;
+  *willOwners(): IterableIterator<WillOwner> {
+    for (const id of this.wills.keys()) yield this.willOwner(id) as WillOwner;
   }
 
   /** Undefined if this client has no wills. */
-  testator(id: LogIndex): Testator | undefined {
+  willOwner(id: LogIndex): WillOwner | undefined {
     return this.wills.get(id)?.values().next().value?.timer.client;
   }
 

@@ -30,7 +30,7 @@ export interface Job {
 }
 
 /** The right to run a job: a leadership, or a lock. `G` describes one tenure of that right. */
-export interface Mandate<G> {
+export interface RightToRun<G> {
   /**
    * Emits a tenure when it begins, and null when it ends.
    * @param runEnded resolves once no run is at work.
@@ -72,7 +72,7 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
   private running: Promise<void> | null = null;
 
   constructor(
-    private readonly mandate: Mandate<G>,
+    private readonly mandate: RightToRun<G>,
     private readonly job: (context: G & { readonly signal: AbortSignal }) => ObservableInput<T> | TeardownLogic,
     private readonly settings: JobSettings,
     /** Names the runs in events. Missing for a schedule, which reports its slots instead. */

@@ -14,7 +14,7 @@ import {
 import { ConfigError, type ConfigProblem, JobError } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
-import { deskOf } from "../coordination/desk.js";
+import { coordinationServiceOf } from "../coordination/coordination-service.js";
 import { type Locker, lockerOf, TTL_OPTION } from "../coordination/locker.js";
 import {
   isScheduleName,
@@ -28,9 +28,9 @@ import type { ServerMetrics } from "../../events/metrics.js";
 import type { ObservedNode } from "../../events/operators.js";
 import { Retrier } from "../retry.js";
 import type { SessionResult } from "../sessions/session-command.js";
-import { type Job, JobRunner, type Mandate } from "./job-runner.js";
+import { type Job, JobRunner, type RightToRun } from "./job-runner.js";
 import { functionProblems, JOB_OPTIONS, type JobOptions, jobSettings } from "./job-settings.js";
-import { type Ledger, Schedule, type ScheduleSettings, type Slot } from "./schedule.js";
+import { type SlotProgress, Schedule, type ScheduleSettings, type Slot } from "./schedule.js";
 import { Slots } from "./slots.js";
 import { type HoldingContext, type LockingStore, LockMandate } from "./while-holding.js";
 import { type JobContext, jobProblems, leadershipOf } from "./while-leader.js";
@@ -164,8 +164,8 @@ export function onSchedule(
 
 /** Who may run the slots, and how their progress is recorded. */
 interface Venue<G extends { readonly fencingToken: number }> {
-  readonly mandate: Mandate<G>;
-  readonly ledger: Ledger<G & { readonly signal: AbortSignal }>;
+  readonly mandate: RightToRun<G>;
+  readonly ledger: SlotProgress<G & { readonly signal: AbortSignal }>;
 }
 
 function runnerOf<G extends { readonly fencingToken: number }>(
@@ -181,7 +181,7 @@ function runnerOf<G extends { readonly fencingToken: number }>(
 function onLeader(node: ScheduleNode, clock: Clock): Venue<Omit<JobContext, "signal">> {
   const { metrics, serverMetrics = metrics } = node;
   const retrier = new Retrier({ metrics, serverMetrics }, clock, ATTEMPT_MS);
-  const ledger: Ledger<JobContext> = {
+  const ledger: SlotProgress<JobContext> = {
     async record(command, _leadership, signal) {
       const limits: Limits = { operation: "schedule", deadline: Infinity, timeoutMs: Infinity, signal };
       const { result } = await retrier.retry((attempt) => node.propose(command, attempt), limits);
@@ -200,7 +200,7 @@ function underLock(
   settings: ScheduleSettings & { readonly ttlMs: number },
 ): Venue<Omit<HoldingContext, "signal">> {
   const mandate = new LockMandate(locker, lockOfSchedule(settings.name), settings);
-  const ledger: Ledger<HoldingContext> = {
+  const ledger: SlotProgress<HoldingContext> = {
     record(step, _holding, signal) {
       const next = slots.after(step.type === "openSchedule" ? settings.clock.wallTime() : step.slot);
       const request = { step, claim: mandate.claimId, ...(next < Infinity && { next }) };
@@ -244,7 +244,7 @@ function reserveName(source: NodeOrStore<ScheduleNode> | LockingStore, name: str
   const names = node === null ? lockerOf(source).scheduleNames : namesOf(node);
   if (names.has(name))
     throw new ConfigError([{ option: "name", value: name, allowed: "a name that no other schedule of this node has" }]);
-  const plans = node === null ? undefined : deskOf(node.metrics)?.plans;
+  const plans = node === null ? undefined : coordinationServiceOf(node.metrics)?.plans;
   names.add(name);
   plans?.set(name, (time) => slots.after(time));
   return () => {

@@ -26,7 +26,7 @@ export interface Tenure {
 }
 
 /** Where a schedule keeps its progress. */
-export interface Ledger<G extends Tenure> {
+export interface SlotProgress<G extends Tenure> {
   /** Repeats a command until it is applied, or the signal aborts. */
   record(command: ScheduleCommand, tenure: G, signal: AbortSignal): Promise<ScheduleProgress>;
   /** Aborts the tenure's signal, if the tenure has ended. */
@@ -69,7 +69,7 @@ export class Schedule<G extends Tenure> {
   private tornDown: Promise<unknown> = Promise.resolve();
 
   constructor(
-    private readonly ledger: Ledger<G>,
+    private readonly ledger: SlotProgress<G>,
     private readonly slots: Slots,
     private readonly job: (context: G & Slot) => unknown,
     private readonly settings: ScheduleSettings,

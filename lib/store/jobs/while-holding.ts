@@ -9,7 +9,7 @@ import type { HeldLock, Lock } from "../coordination/lock.js";
 import { type Locker, lockerOf, lockNameProblems, TTL_OPTION } from "../coordination/locker.js";
 import { guardedJob } from "../../events/guard.js";
 import type { Store } from "../interface.js";
-import { type Job, JobRunner, type Mandate } from "./job-runner.js";
+import { type Job, JobRunner, type RightToRun } from "./job-runner.js";
 import { functionProblems, JOB_OPTIONS, type JobOptions, type JobSettings, jobSettings } from "./job-settings.js";
 
 /** The store of a member, or a remote store. */
@@ -64,7 +64,7 @@ export function whileHolding<T>(
 type Holding = Omit<HoldingContext, "signal">;
 
 /** A lock as the right to run a job. It is released, or claimed anew, only after the run has ended. */
-export class LockMandate implements Mandate<Holding> {
+export class LockMandate implements RightToRun<Holding> {
   private lock: HeldLock | null = null;
   /** Why the latest tenure was ended from within; null if it was not. */
   private failure: Error | null = null;

@@ -6,7 +6,7 @@ import { guardedJob } from "../../events/guard.js";
 import { internalsOf, outboxOf } from "../../events/internals.js";
 import { type ActiveLeadership, activeLeadership, checkLease } from "../../events/leadership.js";
 import type { ObservedNode } from "../../events/operators.js";
-import { type Job, JobRunner, type Mandate } from "./job-runner.js";
+import { type Job, JobRunner, type RightToRun } from "./job-runner.js";
 import { functionProblems, JOB_OPTIONS, type JobOptions, jobSettings } from "./job-settings.js";
 
 /** The argument of a job. */
@@ -76,7 +76,7 @@ export function whileLeader<T>(
 }
 
 /** The leadership of a node as the right to run a job. */
-export function leadershipOf(node: ObservedNode): Mandate<ActiveLeadership> {
+export function leadershipOf(node: ObservedNode): RightToRun<ActiveLeadership> {
   return { tenures: () => activeLeadership(node), check: () => checkLease(node), ended: () => Promise.resolve() };
 }
 

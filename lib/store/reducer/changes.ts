@@ -1,11 +1,6 @@
-import { fieldsOf, isCount } from "../coordination/fields.js";
+import { fieldsOf, isCount } from "../../base/fields.js";
+import { EVOLUTION_FORMAT, TIMER_EDITS_FORMAT } from "../../base/formats.js";
 import type { LogIndex } from "../../core/entry.js";
-
-/** The format of rxraft in which entries other than actions change the state of a store. */
-export const EVOLUTION_FORMAT = 3;
-
-/** The format of a `migrate` entry that also rewrites the timers. One of `EVOLUTION_FORMAT` never does. */
-export const TIMER_EDITS_FORMAT = 4;
 
 /** The most bytes of a state that are encoded in one step: for the log, or for a check with a `stateCodec`. */
 export const MAX_WHOLE_STATE_BYTES = 4 << 20;

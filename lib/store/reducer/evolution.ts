@@ -1,12 +1,13 @@
 import { Subject } from "rxjs";
 import { ConfigError, messageOf } from "../../base/errors.js";
+import { TIMER_EDITS_FORMAT } from "../../base/formats.js";
 import type { Codec } from "../../base/ports.js";
 import type { Warn } from "../../base/warning.js";
 import { defaultCommandCodec } from "../../base/codec/index.js";
 import type { TimerEdit, TimerTable } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
 import { checkedState } from "./checked-state.js";
-import { type StateChange, TIMER_EDITS_FORMAT } from "./changes.js";
+import type { StateChange } from "./changes.js";
 import { fillTheGap, type Migration, type Migrations } from "./migrations.js";
 import { formOf, type StateForm } from "./state-form.js";
 import { timerEdits } from "./timer-edits.js";

@@ -2,21 +2,22 @@ import type { BehaviorSubject } from "rxjs";
 import { ByteReader } from "../../base/chunks.js";
 import { type Comparable, NotYetComparable, type Page, StablePage } from "../../base/comparable.js";
 import { textOf } from "../../base/errors.js";
+import { BUFFER_FORMAT, PROTOTYPE_FORMAT } from "../../base/formats.js";
 import type { Codec, Committed, StateMachine } from "../../base/ports.js";
 import { type Warn, warn } from "../../base/warning.js";
 import { digestOf } from "../../base/codec/digest.js";
 import { decodeFrozenAtOnce, msgpackCodec } from "../../base/codec/index.js";
-import { freezeWithPrototypes, PROTOTYPE_FORMAT } from "../../base/codec/prototypes.js";
+import { freezeWithPrototypes } from "../../base/codec/prototypes.js";
 import { stablePage } from "../../node/comparison/sample.js";
 import { type Timer, TimerTable } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
 import { warnerOf } from "../../events/warnings.js";
 import { checkedState, synchronous } from "./checked-state.js";
-import { Contexts, type Occasion, type ReducerContext, TIMER_BYTES } from "../context.js";
+import { Contexts, type EntryContext, type ReducerContext, TIMER_BYTES } from "../context.js";
 import type { StateChange } from "./changes.js";
 import { Evolution, type Program } from "./evolution.js";
 import { ShownState } from "./shown-state.js";
-import { StoreSteward } from "./steward.js";
+import { ReducerMigrator } from "./migrator.js";
 import type { Hosting } from "../sessions/hosting.js";
 import { Refusals } from "../sessions/refusals.js";
 import { RecentExceptions } from "../recent-exceptions.js";
@@ -85,22 +86,22 @@ export interface StoreEntry<A> extends Committed<A> {
   /** `silent` has the sessions whose wills are due. */
   readonly firing?: { readonly limit: number; readonly silent: readonly LogIndex[] };
   /** Missing for an action if the reducer gets no context. */
-  readonly occasion?: Occasion;
-  /** Who has dispatched an action that has no `occasion`. */
+  readonly entryContext?: EntryContext;
+  /** Who has dispatched an action that has no `entryContext`. */
   readonly user?: string;
 }
 
-/** What `withSessions` and a `StoreSteward` need of the machine of a store. */
+/** What `withSessions` and a `ReducerMigrator` need of the machine of a store. */
 export interface Evolving<S = unknown, A = unknown> extends Pick<ReplicatedMachine<S, A>, "current"> {
   readonly evolution: Evolution<S, A>;
   readonly timers: TimerTable;
   readonly hasContext: boolean;
-  /** See `Steward.timelessAt`. */
+  /** See `Migrator.timelessAt`. */
   timelessAt(): LogIndex;
   /** The state in the shape that the log has given it. */
   stored(): { readonly state: S; readonly index: LogIndex };
   comparable: Comparable;
-  /** See `Steward.comparableAfter`. */
+  /** See `Migrator.comparableAfter`. */
   comparableAfter(migration: number): Comparable;
 }
 
@@ -122,9 +123,6 @@ export interface LocalOutcomes {
   readonly hosting: Hosting<Reduced>;
   readonly transitions: Pick<TransitionFeed<unknown, unknown>, "values">;
 }
-
-/** From this format on, the state may contain a `Buffer`. An older action that returns one stays refused. */
-const BUFFER_FORMAT = 1;
 
 /** One frozen object for all actions, so that the session table encodes it only once. */
 const ACCEPTED: Reduced = Object.freeze({ ok: true });
@@ -186,10 +184,10 @@ export function storeMachine<S, A>(
   /** @param payer the user whose share the action's timers take. @throws what refuses the action. */
   const nextState = (action: StoreEntry<A>, version: number, payer?: string): S => {
     const reducer = (evolution.migrationFrom(version)?.before ?? options.reducer) as AnyReducer<S, A>;
-    const { command, occasion } = action;
-    if (!hasContext || occasion === undefined) return checked(reducer(state, command), state, action);
+    const { command, entryContext } = action;
+    if (!hasContext || entryContext === undefined) return checked(reducer(state, command), state, action);
     const work = (context: ReducerContext<A>): S => checked(reducer(state, command, context), state, action);
-    return contexts.run(occasion, action.index, payer ?? occasion.user, work);
+    return contexts.run(entryContext, action.index, payer ?? entryContext.user, work);
   };
 
   const reduce = (action: StoreEntry<A>): Reduced => {
@@ -210,10 +208,10 @@ export function storeMachine<S, A>(
 
   /** Even if nothing is due, the entry counts as a change. Otherwise the index would depend on this node's `initial`. */
   const fire = (entry: Required<StoreEntry<A>>, fired: A[]): Reduced => {
-    const { term, firing, occasion } = entry;
+    const { term, firing, entryContext } = entry;
     begin(entry);
-    timers.fire(firing, index, occasion.now, (timer) => {
-      const action = { index, term, command: contexts.actionOf(timer), format: PROTOTYPE_FORMAT, occasion };
+    timers.fire(firing, index, entryContext.now, (timer) => {
+      const action = { index, term, command: contexts.actionOf(timer), format: PROTOTYPE_FORMAT, entryContext };
       fired.push(action.command);
       const transition = transitions.isObserved ? transitionOf(action, timer) : null;
       try {
@@ -228,7 +226,7 @@ export function storeMachine<S, A>(
   };
 
   /** Begins the transition of an action that is about to be applied. */
-  const transitionOf = ({ index: at, command, occasion, user }: StoreEntry<A>, timer?: Timer): Draft<S, A> => {
+  const transitionOf = ({ index: at, command, entryContext, user }: StoreEntry<A>, timer?: Timer): Draft<S, A> => {
     state = evolution.begun(state);
     const before = frozenState();
     // A state that is not frozen may take in a part of the action, and change it later.
@@ -237,7 +235,7 @@ export function storeMachine<S, A>(
       timer === undefined
         ? { index: at, origin: "dispatch", action }
         : { index: at, origin: timer.wasWill === true ? "will" : "timer", action, timer: timer.name };
-    attribute(transition, occasion?.user ?? user, occasion?.now);
+    attribute(transition, entryContext?.user ?? user, entryContext?.now);
     if (before !== undefined) transition.before = before;
     return transition;
   };
@@ -320,7 +318,9 @@ export function storeMachine<S, A>(
       shortened: shortenedForKey,
       gateFor: ({ node, commandCodec, versionOf }) => {
         warner = warnerOf(node.metrics);
-        return evolution.isLogged ? new StoreSteward(node, machine as Evolving, commandCodec).asGate(versionOf) : null;
+        return evolution.isLogged
+          ? new ReducerMigrator(node, machine as Evolving, commandCodec).asGate(versionOf)
+          : null;
       },
       beforeRestore: (neededVersion) => evolution.expectSnapshot(neededVersion),
     },

@@ -1,6 +1,6 @@
 import type { ByteReader } from "../../base/chunks.js";
 import { EncodingError } from "../../base/errors.js";
-import { fieldsOf, isCount } from "../coordination/fields.js";
+import { fieldsOf, isCount } from "../../base/fields.js";
 import { decodeSection, encodeSection } from "../coordination/section.js";
 import type { Timer } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";

@@ -1,7 +1,7 @@
 /** How a migration rewrites the timers and wills that wait, for reducers and for `openDatabase`. */
 import type { Codec } from "../../base/ports.js";
 import { bytesOf, type Timer, type TimerEdit } from "../coordination/timer-table.js";
-import { Tally } from "../coordination/tally.js";
+import { UserCounts } from "../coordination/user-counts.js";
 import type { Report } from "../../node/engine/comparison/port.js";
 import { synchronous } from "./checked-state.js";
 import { TIMER_BYTES } from "../context.js";
@@ -20,7 +20,7 @@ export function timerEdits(
   codec: Codec<unknown>,
   onChanged?: (action: unknown) => void,
 ): TimerEdit[] {
-  const bytes = new Tally(TIMER_BYTES);
+  const bytes = new UserCounts(TIMER_BYTES);
   const edits: TimerEdit[] = [];
   for (const timer of timers) {
     const old = timer.payload as Uint8Array; // `at` and `whenGone` give each timer one

@@ -1,7 +1,4 @@
-import { fieldsOf } from "../coordination/fields.js";
-
-/** The format of rxraft that has commands with a `Basis`. */
-export const BASIS_FORMAT = 4;
+import { fieldsOf } from "../../base/fields.js";
 
 /** The head of a table that has applied no command with a basis. */
 export const NO_HEAD = "";

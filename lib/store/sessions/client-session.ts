@@ -9,11 +9,10 @@ import {
   StoppedError,
   TimeoutError,
 } from "../../base/errors.js";
+import { COORDINATION_FORMAT, PROTOTYPE_FORMAT } from "../../base/formats.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { type Clock, systemClock } from "../../base/ports.js";
-import { PROTOTYPE_FORMAT } from "../../base/codec/prototypes.js";
-import { deskOf } from "../coordination/desk.js";
-import { COORDINATION_FORMAT } from "../coordination/fields.js";
+import { coordinationServiceOf } from "../coordination/coordination-service.js";
 import { DEFAULT_LIMITS } from "../../node/engine/options.js";
 import { internalsOf } from "../../events/internals.js";
 import type { ObservedNode } from "../../events/operators.js";
@@ -23,7 +22,7 @@ import { type FirstAttempt, indeterminate, type Retried, Retrier } from "../retr
 import { KeepAlive } from "./keep-alive.js";
 import { SequenceWindow } from "./sequence-window.js";
 import type { LoggedResult, NumberedCommand, SessionCommand, SessionId, SessionResult } from "./session-command.js";
-import { errorOfTerms, type Terms } from "./terms.js";
+import { errorOfMetaRefusal, type CommandMeta } from "./command-meta.js";
 
 /** The part of a `RaftNode` that a session uses. The node's state machine must be created with `withSessions`. */
 export type SessionNode<C, R> = Pick<RaftNode<SessionCommand<C>, SessionResult<R>>, "propose" | "serverMetrics"> &
@@ -130,14 +129,16 @@ export async function open<C, R>(
 
 /**
  * The first command of format 2 ends the expiry of sessions by `wallTime`. So a node stamps its commands only if it has a
- * desk, which then ends idle sessions. A wrapper of the state machine that drops its `notices` leaves it without one.
- * A wrapper of the node may change the commands on their way, which the desk's own commands would bypass. Any other
+ * coordination service, which then ends idle sessions. A wrapper of the state machine that drops its `notices` leaves it without one.
+ * A wrapper of the node may change the commands on their way, which the coordination service's own commands would bypass. Any other
  * wrapper, and a codec of the application, may know neither the stamp nor these commands.
  */
 function stampOf(node: Pick<ObservedNode, "metrics">): { readonly format?: typeof COORDINATION_FORMAT } {
   const isAgreed = (node.metrics.value.versions?.agreed.format ?? 0) >= COORDINATION_FORMAT;
-  const desk = deskOf(node.metrics);
-  return isAgreed && desk?.node === node && !desk.isWrapped ? { format: COORDINATION_FORMAT } : {};
+  const coordinationService = coordinationServiceOf(node.metrics);
+  return isAgreed && coordinationService?.node === node && !coordinationService.isWrapped
+    ? { format: COORDINATION_FORMAT }
+    : {};
 }
 
 const FIX_CODEC =
@@ -179,7 +180,7 @@ export class ClientSession<C, R> {
       send: (limits) => this.sendKeepAlive(limits),
     });
     this.pendingBytes = new PendingBytes(maxPendingBytes);
-    const ownSessions = deskOf(parts.node.metrics)?.wills?.ownSessions.add(parts.session);
+    const ownSessions = coordinationServiceOf(parts.node.metrics)?.wills?.ownSessions.add(parts.session);
     const stopFollowing = retrier.follow(() => this.handleNodeEnd());
     this.stopFollowing = () => {
       stopFollowing();
@@ -258,7 +259,7 @@ export class ClientSession<C, R> {
     commandOf: () => C,
     limits: Limits,
     first?: FirstAttempt<Applied<SessionResult<R>>>,
-    terms?: Terms,
+    terms?: CommandMeta,
   ): Promise<Applied<R>> {
     const { clock, node, retrier } = this.parts;
     let builtAt = 0;
@@ -381,10 +382,10 @@ export class ClientSession<C, R> {
   private appliedFrom(
     { result: { value }, isUncertain }: Retried<Applied<LoggedResult<R>>>,
     limits: Limits,
-    terms: Terms | undefined,
+    terms: CommandMeta | undefined,
   ): Applied<R> {
     if (value.type === "applied") return { index: value.index, term: value.term, value: value.value };
-    const unmet = terms && errorOfTerms(value, terms);
+    const unmet = terms && errorOfMetaRefusal(value, terms);
     if (unmet) throw unmet;
     if (value.type !== "refused")
       throw new ProposalRejectedError(`the command was answered with '${value.type}'`, NEEDS_SESSIONS);

@@ -1,6 +1,6 @@
 import { filter, map, type Observable } from "rxjs";
+import { fieldsOf } from "../../base/fields.js";
 import type { Committed } from "../../base/ports.js";
-import { fieldsOf } from "../coordination/fields.js";
 import { isStamped } from "../coordination/stamps.js";
 import { isStateChange } from "../reducer/changes.js";
 import { isSessionCommand } from "./session-command.js";

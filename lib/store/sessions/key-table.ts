@@ -1,9 +1,9 @@
-import type { Lapsing } from "../coordination/countdown.js";
-import { type Capacity, Tally } from "../coordination/tally.js";
+import type { Expirable } from "../coordination/countdown.js";
+import { type Capacity, UserCounts } from "../coordination/user-counts.js";
 import { invariant } from "../../core/invariant.js";
 import { ResultBudget } from "./result-budget.js";
 import type { CachedResult } from "./session-table.js";
-import { MAX_KEYS, type Terms } from "./terms.js";
+import { MAX_KEYS, type CommandMeta } from "./command-meta.js";
 
 /** A key lasts for this many whole minutes, and for the rest of the minute in which it was made. */
 const KEPT_MINUTES = 60;
@@ -36,7 +36,7 @@ export class KeyTable {
   private minute: number;
   /** Oldest first. */
   private readonly keys = new Map<string, Key>();
-  private readonly tally = new Tally(MAX_KEYS);
+  private readonly tally = new UserCounts(MAX_KEYS);
   /** For the session's record of each command that is not applied yet: the record of its key. */
   private readonly awaited = new Map<CachedResult, CachedResult>();
 
@@ -60,7 +60,7 @@ export class KeyTable {
   /** Adds the key of the command that has `record`, or names the limit that it would exceed. */
   add(
     user: string,
-    { name, hash }: NonNullable<Terms["key"]>,
+    { name, hash }: NonNullable<CommandMeta["key"]>,
     record: CachedResult,
     isBounded: boolean,
   ): keyof Capacity | null {
@@ -87,7 +87,7 @@ export class KeyTable {
   }
 
   /** The current minute, for a `Countdown`. Its number serves as the `index`. */
-  lapsing(): Lapsing[] {
+  lapsing(): Expirable[] {
     return this.keys.size === 0 ? [] : [{ index: this.minute, ttlMs: 60_000 }];
   }
 

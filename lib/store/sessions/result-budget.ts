@@ -1,4 +1,4 @@
-import { type Capacity, Tally } from "../coordination/tally.js";
+import { type Capacity, UserCounts } from "../coordination/user-counts.js";
 import { invariant } from "../../core/invariant.js";
 import type { CachedResult } from "./session-table.js";
 
@@ -14,7 +14,7 @@ const SMALL_BYTES = 256;
  * have their results.
  */
 export class ResultBudget {
-  private readonly bytes: Tally;
+  private readonly bytes: UserCounts;
   /** The records of this batch that lack their bytes, in the order of the log. `freed` came before them. */
   private readonly awaited = new Map<CachedResult, { user: string; isBounded: boolean; freed: number }>();
   /** The records that this batch has freed, in the order of the log. The first `settled` have given their room back. */
@@ -22,7 +22,7 @@ export class ResultBudget {
   private settled = 0;
 
   constructor(capacity: Capacity) {
-    this.bytes = new Tally(capacity);
+    this.bytes = new UserCounts(capacity);
   }
 
   get isSettled(): boolean {

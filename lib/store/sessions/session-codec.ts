@@ -1,12 +1,10 @@
 import { EncodingError, OutdatedError } from "../../base/errors.js";
+import { COORDINATION_FORMAT, PROTOTYPE_FORMAT, TIMER_EDITS_FORMAT } from "../../base/formats.js";
 import type { Codec } from "../../base/ports.js";
 import { boundedEncode, encodeCommand, msgpackCodec, ownCodec } from "../../base/codec/index.js";
-import { PROTOTYPE_FORMAT } from "../../base/codec/prototypes.js";
-import { COORDINATION_FORMAT } from "../coordination/fields.js";
 import { isStamped } from "../coordination/stamps.js";
 import { FORMAT } from "../../core/versions.js";
 import type { CommandPattern } from "../../node/engine/calls/hold.js";
-import { TIMER_EDITS_FORMAT } from "../reducer/changes.js";
 import { isCoordinated, isSessionCommand, type LoggedCommand, type SessionCommand } from "./session-command.js";
 import { LIMITS } from "./session-limits.js";
 

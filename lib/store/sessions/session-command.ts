@@ -1,13 +1,13 @@
-import { PROTOTYPE_FORMAT } from "../../base/codec/prototypes.js";
-import { COORDINATION_FORMAT, fieldsOf, isCount, isOptionalCount, isSecret } from "../coordination/fields.js";
+import { fieldsOf, isCount } from "../../base/fields.js";
+import { COORDINATION_FORMAT, EVOLUTION_FORMAT, PROTOTYPE_FORMAT, TIME_FORMAT } from "../../base/formats.js";
+import { isOptionalCount, isSecret } from "../coordination/fields.js";
 import { isScheduleStep, type ScheduleCommand, type ScheduleProgress } from "../coordination/schedule-table.js";
-import { TIME_FORMAT } from "../coordination/stamps.js";
 import { type CoordinationCommand, type CoordinationResult, isCoordinationCommand } from "../coordination/tables.js";
 import { type FireCommand, isFireCommand } from "../coordination/timer-table.js";
 import type { LogIndex, Term } from "../../core/entry.js";
-import { EVOLUTION_FORMAT, isStateChange, type StateChange } from "../reducer/changes.js";
+import { isStateChange, type StateChange } from "../reducer/changes.js";
 import { LIMITS, type SessionLimits } from "./session-limits.js";
-import { isTerms, type Terms, type TermsRefusal } from "./terms.js";
+import { isCommandMeta, type CommandMeta, type MetaRefusal } from "./command-meta.js";
 
 /** The log index of the entry that opened the session. It is unique in the cluster. */
 export type SessionId = LogIndex;
@@ -62,7 +62,7 @@ interface Stamped {
    * Counts only from format 2 on.
    * @internal
    */
-  readonly terms?: Terms;
+  readonly terms?: CommandMeta;
 }
 
 /** Ends idle sessions, each unless it was used after the given entry. `minute` is for the `KeyTable`. */
@@ -94,7 +94,7 @@ export type LoggedResult<R> =
   | SessionResult<R>
   | CoordinationResult
   | { readonly type: "expired" }
-  | { readonly type: "refused"; readonly reason: TermsRefusal | "stale" }
+  | { readonly type: "refused"; readonly reason: MetaRefusal | "stale" }
   /** The action of this key, or of a remote session, was applied before, but its result was too large to keep. */
   | { readonly type: "forgotten"; readonly index: LogIndex; readonly term: Term };
 
@@ -135,7 +135,7 @@ export type SessionRefusal = "noSession" | "acknowledged" | "beyondWindow" | "ma
 export function isSessionCommand(value: unknown): value is LoggedCommand<unknown> {
   const command = fieldsOf(value);
   const isCurrent = isCoordinated(command);
-  if (isCurrent && command["terms"] !== undefined && !isTerms(command["terms"])) return false;
+  if (isCurrent && command["terms"] !== undefined && !isCommandMeta(command["terms"])) return false;
   switch (command["type"] as LoggedCommand<unknown>["type"]) {
     case "openSession":
       return (
@@ -179,7 +179,7 @@ export function isSessionCommand(value: unknown): value is LoggedCommand<unknown
 }
 
 /** The terms of a valid command. */
-export function termsOf(command: Stamped): Terms | undefined {
+export function termsOf(command: Stamped): CommandMeta | undefined {
   return isCoordinated(command) ? command.terms : undefined;
 }
 

@@ -1,9 +1,9 @@
+import { COORDINATION_FORMAT } from "../../base/formats.js";
 import type { MachineNotice } from "../../base/ports.js";
-import type { Lapsing } from "../coordination/countdown.js";
-import { COORDINATION_FORMAT } from "../coordination/fields.js";
-import type { OtherSizes } from "../coordination/journal.js";
+import type { Expirable } from "../coordination/countdown.js";
+import type { OtherSizes } from "../coordination/coordination-events.js";
 import { CoordinationTables, type CoordinationView } from "../coordination/tables.js";
-import { type Capacity, Tally } from "../coordination/tally.js";
+import { type Capacity, UserCounts } from "../coordination/user-counts.js";
 import type { LogIndex, Term } from "../../core/entry.js";
 import { invariant } from "../../core/invariant.js";
 import { NO_HEAD } from "./basis.js";
@@ -12,7 +12,7 @@ import { ResultBudget } from "./result-budget.js";
 import { isBounded, type LoggedResult, type NumberedCommand, type SessionId, termsOf } from "./session-command.js";
 import type { SessionLimits } from "./session-limits.js";
 import { SkippedEntries } from "./skipped-entries.js";
-import { MAX_KEYS, MAX_REMOTE_SESSIONS, type TermsRefusal } from "./terms.js";
+import { MAX_KEYS, MAX_REMOTE_SESSIONS, type MetaRefusal } from "./command-meta.js";
 
 /** The stored result of a session's command. Retries of the command return it. */
 export interface CachedResult {
@@ -21,7 +21,7 @@ export interface CachedResult {
   /** The encoded result. Null until the command is applied. Stays null if it can't be encoded, or finds no room. */
   bytes: Uint8Array | null;
   /** Why the command had no effect. A late copy of the command must be refused too, even if the reason has gone. */
-  readonly refusal?: TermsRefusal;
+  readonly refusal?: MetaRefusal;
 }
 
 /** The client of a remote session. Only a command with the `secret` can use the session. */
@@ -51,7 +51,7 @@ export interface Session extends Omit<SessionLimits, "maxSessions"> {
   readonly generation: number;
 }
 
-export interface LapsingSession extends Lapsing {
+export interface LapsingSession extends Expirable {
   readonly id: SessionId;
   readonly isRemote: boolean;
 }
@@ -121,8 +121,8 @@ export class SessionTable {
   private time: number;
   /** Least recently used first: `touch` moves a session to the end. */
   private readonly sessions: Map<SessionId, Session>;
-  private readonly remoteSessions = new Tally(MAX_REMOTE_SESSIONS);
-  private readonly remoteResults = new Tally(REMOTE_RESULTS);
+  private readonly remoteSessions = new UserCounts(MAX_REMOTE_SESSIONS);
+  private readonly remoteResults = new UserCounts(REMOTE_RESULTS);
   /** The last of `sessions`, if `touch` has put it there. A session that is used again and again need not move. */
   private newest: Session | null = null;
   /** The number of `view` calls so far. */

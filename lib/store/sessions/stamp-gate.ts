@@ -1,4 +1,4 @@
-import type { CommandGate } from "../../base/companion.js";
+import type { CommandGate } from "../../base/node-hook.js";
 import type { Stamps } from "../coordination/stamps.js";
 import { isSessionCommand } from "./session-command.js";
 

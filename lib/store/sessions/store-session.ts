@@ -3,7 +3,7 @@ import { SessionExpiredError, TimeoutError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Clock, Codec } from "../../base/ports.js";
 import { encodeCommand } from "../../base/codec/index.js";
-import { type Desk, requireDesk } from "../coordination/desk.js";
+import { type CoordinationService, requireCoordinationService } from "../coordination/coordination-service.js";
 import { isStamped } from "../coordination/stamps.js";
 import { invariant } from "../../core/invariant.js";
 import type { NodeLimits } from "../../node/engine/options.js";
@@ -14,7 +14,7 @@ import { Retrier } from "../retry.js";
 import { type ClientSession, open, SESSION_OPTIONS, type SessionNode, type SessionSettings } from "./client-session.js";
 import { checkCommand, COMMAND_HEAD_BYTES, STAMP_BYTES, writeHead } from "./session-codec.js";
 import type { SessionCommand, SessionResult } from "./session-command.js";
-import { conditionsOf, hashed, type Terms } from "./terms.js";
+import { conditionsOf, hashed, type CommandMeta } from "./command-meta.js";
 import { WaitingLine } from "./waiting-line.js";
 
 interface StoreSessionParts<A, R, T> extends Pick<
@@ -82,11 +82,11 @@ export class StoreSession<A, R, T> {
       const limits = limitsOf("dispatch", options, requestTimeoutMs, { now: () => now }, DISPATCH_OPTIONS);
       const conditions = conditionsOf(options);
       const terms = conditions && hashed(conditions, payload.subarray(this.headBytes));
-      const desk = terms && requireDesk(this.node.metrics);
+      const coordinationService = terms && requireCoordinationService(this.node.metrics);
       this.pendingBytes.add(payload.length - this.headBytes);
       const call = { payload, copy, terms, limits, isHandedOver: false, resolve, reject };
-      if (desk === undefined) this.begin(call, now);
-      else this.beginWhenReady(call, desk);
+      if (coordinationService === undefined) this.begin(call, now);
+      else this.beginWhenReady(call, coordinationService);
     });
   }
 
@@ -99,10 +99,10 @@ export class StoreSession<A, R, T> {
   }
 
   /** Terms need a format that the cluster may not have agreed on yet. */
-  private beginWhenReady(call: Dispatch<A, T>, desk: Desk): void {
+  private beginWhenReady(call: Dispatch<A, T>, coordinationService: CoordinationService): void {
     const fail = (error: unknown): void => this.fail(call, error);
     try {
-      const agreeing = desk.whenReady(call.limits);
+      const agreeing = coordinationService.whenReady(call.limits);
       if (agreeing === null) this.begin(call);
       else agreeing.then(() => this.begin(call), fail);
     } catch (error) {
@@ -253,7 +253,7 @@ interface Dispatch<A, T> {
   readonly payload: Uint8Array;
   /** The decoded action. */
   readonly copy: A;
-  readonly terms: Terms | undefined;
+  readonly terms: CommandMeta | undefined;
   readonly limits: Limits;
   /** True once the node has got `payload` and `copy`. The log may then keep the one, and the reducer change the other. */
   isHandedOver: boolean;

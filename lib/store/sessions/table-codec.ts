@@ -1,14 +1,13 @@
 import type { ByteReader } from "../../base/chunks.js";
 import { EncodingError, OutdatedError } from "../../base/errors.js";
-import { COORDINATION_FORMAT } from "../coordination/fields.js";
+import { COORDINATION_FORMAT, EVOLUTION_FORMAT } from "../../base/formats.js";
 import type { ScheduleProgress } from "../coordination/schedule-table.js";
 import { decodeSection, encodeSection } from "../coordination/section.js";
 import type { CoordinationView } from "../coordination/tables.js";
 import type { LogIndex } from "../../core/entry.js";
-import { EVOLUTION_FORMAT } from "../reducer/changes.js";
 import type { KeysView } from "./key-table.js";
 import type { CachedResult, Session, TableView } from "./session-table.js";
-import { TERMS_REFUSALS } from "./terms.js";
+import { META_REFUSALS } from "./command-meta.js";
 
 /*
  * A session table as bytes, big-endian. All f64 values except the times are whole numbers below 2^53. A row marked
@@ -35,7 +34,7 @@ import { TERMS_REFUSALS } from "./terms.js";
  * Version 7 adds the `head` of format 4 to the section.
  *
  * In a `result` row, a length of 2^32 − 1 means that the result could not be encoded. The lengths just below it stand for
- * the `TERMS_REFUSALS`. The table has no checksum, because the storage adds one. Two nodes in the same state write the
+ * the `META_REFUSALS`. The table has no checksum, because the storage adds one. Two nodes in the same state write the
  * same bytes.
  */
 const MAGIC = 0x52585345;
@@ -97,7 +96,7 @@ export function* encodeTable({
         .f64(sequence)
         .f64(index)
         .f64(term)
-        .u32(bytes?.length ?? NO_RESULT - (refusal === undefined ? 0 : 1 + TERMS_REFUSALS.indexOf(refusal)));
+        .u32(bytes?.length ?? NO_RESULT - (refusal === undefined ? 0 : 1 + META_REFUSALS.indexOf(refusal)));
       if (isLarge) {
         yield chunk.take();
         yield bytes;
@@ -212,7 +211,7 @@ async function decodeSession(reader: ByteReader): Promise<Session> {
     const index = reader.count();
     const term = reader.count();
     const length = reader.u32();
-    const refusal = TERMS_REFUSALS[NO_RESULT - 1 - length];
+    const refusal = META_REFUSALS[NO_RESULT - 1 - length];
     const hasBytes = length !== NO_RESULT && refusal === undefined;
     if (hasBytes) await reader.need(length);
     results.set(sequence, { index, term, bytes: hasBytes ? reader.bytes(length) : null, ...(refusal && { refusal }) });

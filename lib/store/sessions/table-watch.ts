@@ -1,10 +1,14 @@
 import { Subject } from "rxjs";
+import { COORDINATION_FORMAT } from "../../base/formats.js";
 import type { SessionResults } from "../coordination/coordinator.js";
-import { type CoordinatedMachine, Desk, type DeskNode } from "../coordination/desk.js";
-import { COORDINATION_FORMAT } from "../coordination/fields.js";
+import {
+  type CoordinatedMachine,
+  CoordinationService,
+  type CoordinatedNode,
+} from "../coordination/coordination-service.js";
 import { type FireDue, Firing } from "../coordination/firing.js";
 import type { Stamps } from "../coordination/stamps.js";
-import { Journal } from "../coordination/journal.js";
+import { CoordinationEvents } from "../coordination/coordination-events.js";
 import type { CoordinationTables } from "../coordination/tables.js";
 import type { TimerTable } from "../coordination/timer-table.js";
 import type { ExpiryCommand, SessionCommand } from "./session-command.js";
@@ -19,14 +23,14 @@ const MAX_SESSIONS_PER_ENTRY = 200;
 /** Connects the session table with what happens outside the log: the waits for locks, and the timers of expiry. */
 export class TableWatch implements CoordinatedMachine {
   readonly locksChanged = new Subject<void>();
-  readonly journal = new Journal(
+  readonly coordinationEvents = new CoordinationEvents(
     () => this.coordination,
     () => this.table().sizes(),
   );
   /** The state machine sets these two during a batch. Sessions count as changed if one may have begun or ended, or a key. */
   haveLocksChanged = false;
   haveSessionsChanged = false;
-  /** See `Desk.isWrapped`. */
+  /** See `CoordinationService.isWrapped`. */
   isWrapped = false;
   private readonly sessionsChanged = new Subject<void>();
 
@@ -39,21 +43,28 @@ export class TableWatch implements CoordinatedMachine {
     return this.table().coordination;
   }
 
-  /** Gives a node its desk, which also ends idle sessions and old keys, and fires the timers and wills of a store. */
-  openDesk(
-    node: DeskNode,
+  /** Gives a node its coordination service, which also ends idle sessions and old keys, and fires the timers and wills of a store. */
+  openCoordinationService(
+    node: CoordinatedNode,
     isWrapped: boolean,
     timed: { timers: TimerTable; stamps: Stamps; fireDue?: FireDue } | null,
   ): void {
     this.isWrapped = isWrapped;
-    const desk = new Desk(node, this, isWrapped);
+    const coordinationService = new CoordinationService(node, this, isWrapped);
     if (timed !== null) {
-      new Firing(desk, timed.timers, timed.stamps, timed.fireDue);
-      desk.wills = new Wills(desk, { ...timed, table: this.table, sessionsChanged: this.sessionsChanged });
+      new Firing(coordinationService, timed.timers, timed.stamps, timed.fireDue);
+      coordinationService.wills = new Wills(coordinationService, {
+        ...timed,
+        table: this.table,
+        sessionsChanged: this.sessionsChanged,
+      });
     }
-    const isKeptByWills = ({ id }: LapsingSession): boolean => timed?.timers.testator(id)?.isRenewing === true;
+    const isKeptByWills = ({ id }: LapsingSession): boolean => timed?.timers.willOwner(id)?.isRenewing === true;
     const propose = (command: ExpiryCommand | SessionCommand<never>): Promise<unknown> =>
-      desk.propose(command, desk.limitsOf("propose", { timeoutMs: EXPIRY_TIMEOUT_MS, signal: undefined }));
+      coordinationService.propose(
+        command,
+        coordinationService.limitsOf("propose", { timeoutMs: EXPIRY_TIMEOUT_MS, signal: undefined }),
+      );
     const expire = (what: Pick<ExpiryCommand, "sessions" | "minute">): Promise<unknown> =>
       propose({ type: "expire", format: COORDINATION_FORMAT, ...what });
     // A wrapper knows `expire` only if its program has remote stores or keys. Its table may have format 2 anyway, from
@@ -62,16 +73,18 @@ export class TableWatch implements CoordinatedMachine {
     const end = (due: readonly LapsingSession[]): Promise<unknown> =>
       isWrapped && !due.some(({ isRemote }) => isRemote)
         ? Promise.all(
-            due.map(({ id }) => propose({ type: "closeSession", session: id, wallTime: desk.clock.wallTime() })),
+            due.map(({ id }) =>
+              propose({ type: "closeSession", session: id, wallTime: coordinationService.clock.wallTime() }),
+            ),
           )
         : expire({ sessions: due.map(({ id, index }) => [id, index]) });
-    desk.countDown(this.sessionsChanged, {
+    coordinationService.countDown(this.sessionsChanged, {
       maxTickMs: TICK_MS,
       isOfLeader: true, // a follower that lags would close a session that is in use
       items: () => [...this.table().lapsing()].filter((session) => !isKeptByWills(session)),
       expire: (due) => end(due.slice(0, MAX_SESSIONS_PER_ENTRY)),
     });
-    desk.countDown(this.sessionsChanged, {
+    coordinationService.countDown(this.sessionsChanged, {
       maxTickMs: TICK_MS,
       isOfLeader: true,
       isFinal: true,
@@ -91,7 +104,7 @@ export class TableWatch implements CoordinatedMachine {
 
   /** Call it after a restore. */
   publishAll(): void {
-    this.journal.noteLoaded();
+    this.coordinationEvents.noteLoaded();
     this.haveLocksChanged = this.haveSessionsChanged = true;
     this.publish();
   }

@@ -1,13 +1,14 @@
 import { filter, merge, type Observable } from "rxjs";
 import { RaftError, StorageFullError } from "../../base/errors.js";
+import { TIME_FORMAT } from "../../base/formats.js";
 import type { Limits } from "../../base/limits.js";
 import { within } from "../../base/waits.js";
 import { type ClientWills, WILL_MS, type WillStanding } from "../coordination/coordinator.js";
-import type { Countdown, Lapsing } from "../coordination/countdown.js";
-import type { Desk } from "../coordination/desk.js";
+import type { Countdown, Expirable } from "../coordination/countdown.js";
+import type { CoordinationService } from "../coordination/coordination-service.js";
 import { FIRST_LIMIT } from "../coordination/firing.js";
-import { type Gatherer, MERGE_MS } from "../coordination/gatherer.js";
-import { type Stamps, TIME_FORMAT } from "../coordination/stamps.js";
+import { type EntryBatcher, MERGE_MS } from "../coordination/entry-batcher.js";
+import type { Stamps } from "../coordination/stamps.js";
 import type { TimerTable } from "../coordination/timer-table.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
 import type { FiringCommand, SessionId, StayCommand } from "./session-command.js";
@@ -25,7 +26,7 @@ const MAX_SILENT = 200;
 
 type Renewal = StayCommand["sessions"][number];
 
-interface LapsingWills extends Lapsing {
+interface LapsingWills extends Expirable {
   readonly id: SessionId;
 }
 
@@ -46,18 +47,18 @@ interface WillsParts {
  */
 export class Wills implements ClientWills {
   readonly ownSessions = new Set<SessionId>();
-  private readonly renewals: Gatherer<Renewal, null>;
+  private readonly renewals: EntryBatcher<Renewal, null>;
   /** The sessions whose routine renewal is not applied yet. */
   private readonly gathered = new Set<SessionId>();
   private readonly countdown: Countdown<LapsingWills>;
 
   constructor(
-    private readonly desk: Desk,
+    private readonly coordinationService: CoordinationService,
     private readonly parts: WillsParts,
   ) {
     const { timers, sessionsChanged } = parts;
     const changes = merge(timers.changes, sessionsChanged).pipe(filter(() => timers.hasWills));
-    this.renewals = desk.gatherer({
+    this.renewals = coordinationService.batcher({
       resource: "renewals of wills",
       bytesOf: ([, secret]) => 48 + (secret?.length ?? 0),
       propose: async (sessions) => {
@@ -65,12 +66,12 @@ export class Wills implements ClientWills {
         return sessions.map(() => null);
       },
     });
-    this.countdown = desk.countDown(changes, {
+    this.countdown = coordinationService.countDown(changes, {
       maxTickMs: TICK_MS,
       items: () => this.lapsing(),
       expire: (due) => this.fire(due.slice(0, MAX_SILENT)),
     });
-    desk.countDown(changes, {
+    coordinationService.countDown(changes, {
       maxTickMs: TICK_MS,
       items: () => this.ownLapsing(),
       expire: (due) => Promise.all(due.map(({ id }) => this.renewals.add([[id, null]], GATHER_MS))),
@@ -78,11 +79,11 @@ export class Wills implements ClientWills {
   }
 
   has(session: SessionId): boolean {
-    return this.parts.timers.testator(session) !== undefined;
+    return this.parts.timers.willOwner(session) !== undefined;
   }
 
   async renew(id: SessionId, secret: string, limits: Limits): Promise<WillStanding> {
-    const { clock, node } = this.desk;
+    const { clock, node } = this.coordinationService;
     const session = this.parts.table().find(id, secret);
     const isRoutine = session !== undefined && this.has(id) && this.countdown.ageOf(session.activeIndex) < OVERDUE_MS;
     if (isRoutine) void this.gather(id, secret);
@@ -100,7 +101,7 @@ export class Wills implements ClientWills {
     try {
       await this.renewals.add([[id, secret]], GATHER_MS);
     } catch (error) {
-      if (!(error instanceof RaftError)) this.desk.reportRefusal(error);
+      if (!(error instanceof RaftError)) this.coordinationService.reportRefusal(error);
     }
     this.gathered.delete(id);
   }
@@ -108,7 +109,7 @@ export class Wills implements ClientWills {
   /** The wills of a session that has ended are due at once. */
   private *lapsing(): IterableIterator<LapsingWills> {
     const { table, timers } = this.parts;
-    for (const { id, isRenewing } of timers.testators()) {
+    for (const { id, isRenewing } of timers.willOwners()) {
       const index = table().activeIndexOf(id);
       if (index === 0 || isRenewing) yield { id, index, ttlMs: index === 0 ? 0 : WILL_MS.silence };
     }
@@ -133,11 +134,11 @@ export class Wills implements ClientWills {
   }
 
   private async propose(commandOf: () => FiringCommand | StayCommand): Promise<void> {
-    const { desk, parts } = this;
-    const limits = desk.limitsOf("keepAlive", { timeoutMs: ENTRY_MS, signal: undefined });
+    const { coordinationService, parts } = this;
+    const limits = coordinationService.limitsOf("keepAlive", { timeoutMs: ENTRY_MS, signal: undefined });
     if (!parts.stamps.isReady) await parts.stamps.whenReady(limits);
     try {
-      await desk.propose(commandOf(), limits);
+      await coordinationService.propose(commandOf(), limits);
     } catch (error) {
       // Only such a refusal tells a member with free space that the others have none, so that nobody can renew.
       if (error instanceof StorageFullError) this.countdown.countAfresh();

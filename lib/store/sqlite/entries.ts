@@ -6,9 +6,9 @@
  */
 import { ConfigError, EncodingError } from "../../base/errors.js";
 import { concatBytes } from "../../base/chunks.js";
+import { fieldsOf, isCount } from "../../base/fields.js";
 import type { Codec } from "../../base/ports.js";
 import { defaultCommandCodec, msgpackCodec } from "../../base/codec/index.js";
-import { fieldsOf, isCount } from "../coordination/fields.js";
 import type { Reduced } from "../reducer/replicated-machine.js";
 import { type EffectEntry, isEffectEntry } from "./effects/entries.js";
 import type { MemberProgram } from "./program.js";

@@ -16,7 +16,7 @@ import { TransitionFeed } from "../transitions.js";
 import { isDamage } from "./damage.js";
 import { codeOf, type Database, type Driver } from "./driver.js";
 import { Access } from "./effects/access.js";
-import { applyEffects, loggedOutcomeOf, type Workplace } from "./effects/apply.js";
+import { applyEffects, loggedOutcomeOf, type ApplyContext } from "./effects/apply.js";
 import { type EffectEntry, isEffectEntry, isKind } from "./effects/entries.js";
 import { type Execute, readerOf } from "./effects/statements.js";
 import { TimerRows } from "./effects/timer-rows.js";
@@ -24,7 +24,7 @@ import { Trial } from "./effects/trial.js";
 import { Writer } from "./effects/writer.js";
 import { type Entry, entryOf, isCall, isMigration, type Migration } from "./entries.js";
 import { DatabaseFile } from "./file.js";
-import { applyCalls, applyMigration, type Workplace as LegacyWorkplace } from "./legacy/apply.js";
+import { applyCalls, applyMigration, type ApplyContext as LegacyApplyContext } from "./legacy/apply.js";
 import { Connection, type Rules } from "./legacy/connection.js";
 import { doubtAbout } from "./legacy/doubt.js";
 import { hazardsIn } from "./legacy/hazards.js";
@@ -48,7 +48,7 @@ interface MachineParts {
   readonly compares?: boolean;
 }
 
-/** See `Workplace.onDiverged`. */
+/** See `ApplyContext.onDiverged`. */
 export interface Divergence {
   readonly index: LogIndex;
   readonly difference: string;
@@ -60,7 +60,7 @@ interface Files {
 }
 
 /** What exists while the database is open. */
-type Opened = Files & { readonly read: Execute } & (Workplace | LegacyWorkplace);
+type Opened = Files & { readonly read: Execute } & (ApplyContext | LegacyApplyContext);
 
 type Logged = Entry | EffectEntry;
 
@@ -98,7 +98,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     const { orm, logsEffects } = parts.program;
     this.access = new Access((text, values, shape) => this.answering(({ read }) => read(text, values, shape)), orm);
     const legacySql: Sql = (text, ...values) =>
-      this.answering((place) => (place as LegacyWorkplace).connection.querySql(text, ...values));
+      this.answering((place) => (place as LegacyApplyContext).connection.querySql(text, ...values));
     this.sql = logsEffects === true ? this.access.sql : legacySql;
   }
 
@@ -157,7 +157,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   /** Lets `work` try transactions, and rolls them back. Call it only after the changeover. */
   rehearse<T>(now: number, maxEntryBytes: number, work: (trial: Trial) => T): T {
     this.opened.file.keepRoom();
-    const trial = new Trial(this.opened as Workplace, now, maxEntryBytes);
+    const trial = new Trial(this.opened as ApplyContext, now, maxEntryBytes);
     try {
       return work(trial);
     } finally {
@@ -271,7 +271,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     return isDamage(cause) ? this.damaged(messageOf(cause), { cause }) : error;
   }
 
-  private applyLegacy(place: LegacyWorkplace, batch: readonly Committed<Logged>[], mark: string): Reduced[] {
+  private applyLegacy(place: LegacyApplyContext, batch: readonly Committed<Logged>[], mark: string): Reduced[] {
     const last = batch.at(-1) as Committed<Logged>;
     const { command } = last;
     if (isMigration(command) && command.migration === this.version + 1) return this.migrate({ ...last, command }, mark);
@@ -287,9 +287,9 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   /** The first migration already follows the strict rules. A replaced function stays so as long as its connection. */
   private migrate(entry: Committed<Migration>, mark: string): Reduced[] {
     const { file } = this.opened;
-    if (this.rules === "strict") return applyMigration(this.opened as LegacyWorkplace, entry, mark);
+    if (this.rules === "strict") return applyMigration(this.opened as LegacyApplyContext, entry, mark);
     file.reconnect();
-    const outcomes = applyMigration(this.attach(this.opened, "strict") as LegacyWorkplace, entry, mark);
+    const outcomes = applyMigration(this.attach(this.opened, "strict") as LegacyApplyContext, entry, mark);
     if (outcomes.every(({ ok }) => ok)) return outcomes;
     file.reconnect();
     this.attach(this.opened);

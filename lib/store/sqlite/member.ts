@@ -1,11 +1,11 @@
 import { distinctUntilChanged, type Observable, Subject, Subscription } from "rxjs";
 import type { Applied, CallOptions } from "../../base/call.js";
-import type { CommandGate } from "../../base/companion.js";
+import type { CommandGate } from "../../base/node-hook.js";
 import type { Comparable } from "../../base/comparable.js";
 import { RaftError } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
 import { warn } from "../../base/warning.js";
-import type { Lead, Steward } from "../../node/comparison/context.js";
+import type { Lead, Migrator } from "../../node/comparison/context.js";
 import type { Delay } from "../../node/comparison/messages.js";
 import type { FireDue } from "../coordination/firing.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -33,7 +33,7 @@ export interface MemberParts {
  * What a member with a database does outside the log. This is the part that `openDatabase` and `openSqlite` share: one
  * gate at which transactions and queries wait for migrations, the reports, and the place in the comparison of states.
  */
-export abstract class Member implements Steward, CommandGate {
+export abstract class Member implements Migrator, CommandGate {
   readonly replacedAt = 0;
   readonly actsEarly = true;
   abstract readonly newestMigration: number;

@@ -35,19 +35,20 @@ export function transitionOf(
 }
 
 function draftOf(
-  { index, command, occasion }: StoreEntry<unknown>,
+  { index, command, entryContext }: StoreEntry<unknown>,
   { version, usesOwnClock, isWill }: Standing,
 ): Draft<SqliteState, unknown> | null {
   if (isKind("effect", command)) {
     const { action, timer, now } = command;
     const statements = statementsOf(command);
-    if (timer === undefined) return attribute({ index, origin: "dispatch", action, statements }, occasion?.user, now);
+    if (timer === undefined)
+      return attribute({ index, origin: "dispatch", action, statements }, entryContext?.user, now);
     return { index, origin: isWill ? "will" : "timer", action, timer, now, statements };
   }
   if (isKind("migration", command) || (isMigration(command) && command.migration === version + 1))
     return { index, origin: "migration", statements: [{ text: command.text, values: [] }] };
   if (!isCall(command) || command.name === null) return null;
-  const now = usesOwnClock ? command.now : occasion?.now;
+  const now = usesOwnClock ? command.now : entryContext?.now;
   return attribute({ index, origin: "dispatch", action: actionIn(command) }, command.user, now);
 }
 

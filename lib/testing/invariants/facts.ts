@@ -1,5 +1,5 @@
 import type { Observable } from "rxjs";
-import { requireDesk } from "../../store/coordination/desk.js";
+import { requireCoordinationService } from "../../store/coordination/coordination-service.js";
 import type { CoordinationTables } from "../../store/coordination/tables.js";
 import type { LockChange, SlotChange, SlotProgress } from "../../core/application-events.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -89,7 +89,7 @@ class RunFacts {
   noteTables(index: LogIndex): void {
     // A replay that fails begins again.
     while ((this.#actual.at(-1)?.index ?? -1) >= index) this.#actual.pop();
-    this.#actual.push({ index, listing: listingOf(requireDesk(this.node.metrics).tables) });
+    this.#actual.push({ index, listing: listingOf(requireCoordinationService(this.node.metrics).tables) });
   }
 
   take(event: RaftEvent): void {

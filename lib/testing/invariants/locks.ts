@@ -1,6 +1,6 @@
+import { COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
 import type { Clock } from "../../base/ports.js";
 import type { ClaimState, LockProof } from "../../store/coordination/claim.js";
-import { TIDY_FORMAT } from "../../store/coordination/fields.js";
 import type { LockStep } from "../../store/coordination/lock-table.js";
 import type { HeldLock } from "../../store/coordination/lock.js";
 import type { CoordinationCommand } from "../../store/coordination/tables.js";
@@ -43,7 +43,7 @@ export class LockInvariants {
   readonly #renewals = new Map<string, LogIndex>();
   /** Every grant in the log, as the claim's id and its token. */
   readonly #grants = new Set<string>();
-  /** The ids of the claims that an entry of `TIDY_FORMAT` has released. */
+  /** The ids of the claims that an entry of `COORDINATION_CLEANUP_FORMAT` has released. */
   readonly #released = new Set<string>();
   /** For each lock, the last caller that has got it. */
   readonly #holders = new Map<string, Holder>();
@@ -77,8 +77,8 @@ export class LockInvariants {
   ): void {
     const released = new Set(steps.filter(({ type }) => type === "release").map(({ id }) => id));
     const refusals = steps.map((step, i) => {
-      if (format >= TIDY_FORMAT && this.#isLateCopy(step, states[i], index)) return true;
-      if (format >= TIDY_FORMAT && step.type === "release") this.#released.add(step.id);
+      if (format >= COORDINATION_CLEANUP_FORMAT && this.#isLateCopy(step, states[i], index)) return true;
+      if (format >= COORDINATION_CLEANUP_FORMAT && step.type === "release") this.#released.add(step.id);
       const isRefused = step.type === "claim" && !this.#accepts(step);
       if (!isRefused) this.#take(step, index, states[i]?.type === "absent" && !released.has(step.id));
       return isRefused;

@@ -1,5 +1,5 @@
 import type { Observable } from "rxjs";
-import { OWN_MACHINE } from "../../base/companion.js";
+import { OWN_MACHINE } from "../../base/node-hook.js";
 import { comparableOf, passComparable } from "../../base/comparable.js";
 import { passDatabase } from "../../base/database.js";
 import {

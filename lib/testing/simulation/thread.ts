@@ -3,7 +3,7 @@ import type { Clock } from "../../base/ports.js";
 import { Queue } from "../../core/queue.js";
 import { type NodeOptions, resolveOptions } from "../../node/engine/options.js";
 import type { TurnObserver } from "../../node/engine/turn-loop.js";
-import { Board } from "../../node/isolate/board.js";
+import { SharedCells } from "../../node/isolate/shared-cells.js";
 import type { FramePort } from "../../node/isolate/channel.js";
 import type { BacklogBounds } from "../../node/isolate/messages.js";
 import { createThreadedNode, type NodeThread } from "../../node/isolate/thread-backend.js";
@@ -147,9 +147,9 @@ export function createSimulatedThreadNode(
     const [here, there] = [new MemoryPort(), new MemoryPort()];
     here.send = inOrder(process, delayMs, (frame) => () => there.receive(frame));
     there.send = inOrder(process, delayMs, (frame) => toApplication(() => here.receive(frame)));
-    const board = new Board(memory);
+    const sharedCells = new SharedCells(memory);
     const turnObserver: TurnObserver = (turn) => {
-      if (mergesEvents) board.isHeard = false;
+      if (mergesEvents) sharedCells.isHeard = false;
       options.turnObserver?.(turn);
     };
     new WorkerNode(

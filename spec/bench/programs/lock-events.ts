@@ -1,5 +1,5 @@
 // Three stores in this process, with memory storage and transport. Each caller takes and releases a lock of its own.
-import { requireDesk } from "../../../lib/store/coordination/desk.js";
+import { requireCoordinationService } from "../../../lib/store/coordination/coordination-service.js";
 import { internalsOf } from "../../../lib/events/internals.js";
 import type * as Library from "../../../lib/index.js";
 import { closedLoop, type LoadOrder } from "../load.js";
@@ -34,15 +34,17 @@ function leader(): (typeof stores)[number] {
 
 /** The library has no such switch, so this takes the place of its parts. Returns the function that puts them back. */
 function switchOff({ metrics }: (typeof stores)[number]): () => void {
-  const desk = requireDesk(metrics);
-  const { journal } = desk["machine"];
+  const coordinationService = requireCoordinationService(metrics);
+  const { coordinationEvents } = coordinationService["machine"];
   const outbox = internalsOf(metrics)?.stream?.outbox ?? {};
-  desk.tables.witness = null;
-  Object.assign(journal, { noteBatch() {} });
+  coordinationService.tables.listener = null;
+  Object.assign(coordinationEvents, { noteBatch() {} });
   Object.assign(outbox, { gather() {} });
   return () => {
-    desk.tables.witness = journal;
-    Object.assign(journal, { noteBatch: Reflect.get(Object.getPrototypeOf(journal) as object, "noteBatch") });
+    coordinationService.tables.listener = coordinationEvents;
+    Object.assign(coordinationEvents, {
+      noteBatch: Reflect.get(Object.getPrototypeOf(coordinationEvents) as object, "noteBatch"),
+    });
     Object.assign(outbox, { gather: Reflect.get(Object.getPrototypeOf(outbox) as object, "gather") });
   };
 }

@@ -1,7 +1,7 @@
 import { msgpackCodec } from "../../../lib/base/codec/index.js";
 import { resolveOptions } from "../../../lib/node/engine/options.js";
 import { createRaftNode, MemoryDisk, waitFor } from "../../../lib/index.js";
-import { Board } from "../../../lib/node/isolate/board.js";
+import { SharedCells } from "../../../lib/node/isolate/shared-cells.js";
 import { Channel, type FramePort } from "../../../lib/node/isolate/channel.js";
 import { BatchReader } from "../../../lib/node/isolate/frames.js";
 import { backlogBounds, type Message, type ToApplication, type ToWorker } from "../../../lib/node/isolate/messages.js";
@@ -53,7 +53,7 @@ describe("the node in its thread", () => {
       resolved: resolveOptions({ ...options, ...adapters }),
       peers: options.peers,
       bounds: { holdBytes: 1000, failBytes, hungMs: 600_000 },
-      memory: new Board().memory,
+      memory: new SharedCells().memory,
     };
     new WorkerNode(there, setup, adapters).start();
     await until(() => hasStarted);
@@ -115,7 +115,7 @@ describe("the node in its thread", () => {
       resolved,
       peers: options.peers,
       bounds: backlogBounds(resolved.limits),
-      memory: new Board().memory,
+      memory: new SharedCells().memory,
     };
     new WorkerNode(there, setup, { ...adapters(), clock }).start();
     expect(await started).toBeNull();

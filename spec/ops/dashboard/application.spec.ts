@@ -29,7 +29,7 @@ function watch(cluster: StoreCluster): History {
 
 function tablesOf(cluster: StoreCluster, id: string) {
   const { service, store } = cluster.member(id);
-  const rows = defined(rowsOf(service.desk) ?? undefined);
+  const rows = defined(rowsOf(service.coordinationService) ?? undefined);
   return { type: "rows", rows, runId: store.metrics.value.runId, seq: store.metrics.value.seq } as const;
 }
 

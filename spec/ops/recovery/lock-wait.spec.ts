@@ -1,6 +1,6 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
-import { requireDesk } from "../../../lib/store/coordination/desk.js";
+import { requireCoordinationService } from "../../../lib/store/coordination/coordination-service.js";
 import { locksOf } from "../../../lib/store/coordination/overview.js";
 import {
   type Codec,
@@ -13,7 +13,7 @@ import {
   withSessions,
 } from "../../../lib/index.js";
 import { Locker } from "../../../lib/store/coordination/locker.js";
-import { secureRandom } from "../../../lib/store/coordination/surroundings.js";
+import { secureRandom } from "../../../lib/store/coordination/clock-and-random.js";
 import { recoverLostMajority, restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
 import { FileStorage } from "../../../lib/node/storage/file.js";
 import { defined } from "../../support/defined.js";
@@ -66,7 +66,7 @@ class Life {
 
   /** The calls of a holder that lives on from one history to the next. */
   calls(id = "a") {
-    return requireDesk(this.node(id).metrics).coordinatorOf({ user: "", owner: id });
+    return requireCoordinationService(this.node(id).metrics).coordinatorOf({ user: "", owner: id });
   }
 
   locker(id = "a"): Locker {
@@ -199,9 +199,9 @@ describe("during the wait", () => {
     const waits = [];
     for (const id of "cab") {
       waits.push(outcomeOf(life.locker(id).lock("x")));
-      await life.until(() => locksOf(requireDesk(life.node().metrics))[0]?.queueLength === waits.length);
+      await life.until(() => locksOf(requireCoordinationService(life.node().metrics))[0]?.queueLength === waits.length);
     }
-    expect(locksOf(requireDesk(life.node().metrics))).toMatchObject([
+    expect(locksOf(requireCoordinationService(life.node().metrics))).toMatchObject([
       { holder: { owner: "the wait after a recovery" } },
     ]);
     await life.run(life.node().transferLeadership("b"));
@@ -226,7 +226,7 @@ test("a wait that is over does not begin again with the next start, but with the
     await life.run((await taking).release());
     const idle = life.clock.now() + 15_000;
     await life.until(() => life.clock.now() > idle);
-    expect(locksOf(requireDesk(life.node().metrics))).toEqual([]);
+    expect(locksOf(requireCoordinationService(life.node().metrics))).toEqual([]);
     await life.end();
   }
   expect(seconds).toEqual([10, 0, 10, 0]);

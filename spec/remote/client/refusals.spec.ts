@@ -7,10 +7,10 @@ describe("a client whose member has a full queue", () => {
     const cluster = await StoreCluster.started();
     const { store, network } = await cluster.connect({ hasState: false });
     const lock = await cluster.run(store.lock("x"));
-    const { desk } = cluster.member("a").service;
+    const { coordinationService } = cluster.member("a").service;
     const backlog = new OverloadedError("the backlog of events", 1);
-    jest.spyOn(desk.node, "propose").mockRejectedValue(backlog);
-    jest.spyOn(desk, "propose").mockRejectedValue(backlog);
+    jest.spyOn(coordinationService.node, "propose").mockRejectedValue(backlog);
+    jest.spyOn(coordinationService, "propose").mockRejectedValue(backlog);
 
     await cluster.run(store.dispatch("one", { lock }), 100);
     await cluster.clock.advance(20_000);

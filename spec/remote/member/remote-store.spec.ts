@@ -196,7 +196,7 @@ describe("a remote state", () => {
     expect(views).toEqual([[], ["ann 1"]]);
     expect([await cluster.run(bob.store.read()), ann.store.connection.value]).toEqual([["bob 1"], "live"]);
     expect(cluster.errors.map(String)).toContainEqual(expect.stringContaining("TypeError"));
-    expect(applicationOf(cluster.member("a").service.desk, "ann").clients.items).toMatchObject([
+    expect(applicationOf(cluster.member("a").service.coordinationService, "ann").clients.items).toMatchObject([
       { user: "ann", owner: "1", hasStream: true },
     ]);
   });

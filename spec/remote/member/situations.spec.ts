@@ -78,7 +78,7 @@ test("4. a leader that stalls, is replaced and wakes up with overdue timers ends
   const holder = await cluster.connect({ members: cluster.ids.filter((id) => id !== old.id) });
   const lock = await cluster.run(holder.store.lock("x"));
   await cluster.clock.advance(500);
-  const [stale] = old.service.desk.tables.locks.claims();
+  const [stale] = old.service.coordinationService.tables.locks.claims();
   const resume = old.clock.pause();
   cluster.network.isolate(old.id);
   await cluster.clock.advance(3 * TTL_MS);

@@ -1,4 +1,4 @@
-import { requireDesk } from "../../../lib/store/coordination/desk.js";
+import { requireCoordinationService } from "../../../lib/store/coordination/coordination-service.js";
 import { LockTable } from "../../../lib/store/coordination/lock-table.js";
 import { applicationOf } from "../../../lib/store/coordination/overview.js";
 import { cronCoordinator, onSchedule, whileHolding } from "../../../lib/index.js";
@@ -136,8 +136,8 @@ describe("a lock", () => {
     );
     await expect(cluster.run(bob.store.lock("1"))).rejects.toThrow('this client may not take the lock "1"');
 
-    const [claim] = cluster.member("a").service.desk.tables.locks.claims();
-    const asBob = cluster.member("a").service.desk.coordinatorOf({ user: "bob", owner: "bob" });
+    const [claim] = cluster.member("a").service.coordinationService.tables.locks.claims();
+    const asBob = cluster.member("a").service.coordinationService.coordinatorOf({ user: "bob", owner: "bob" });
     await cluster.run(asBob.release(defined(claim), { timeoutMs: 1_000, signal: undefined }));
     expect(await cluster.run(bob.store.tryLock("0"))).toBeNull();
     expect(locks.every(({ held }) => held)).toBe(true);
@@ -153,7 +153,7 @@ describe("a lock", () => {
     const before = store.metrics.value.lastLog.index;
     await cluster.clock.advance(1_000);
     expect(store.metrics.value.lastLog.index - before).toBeLessThanOrEqual(21);
-    expect([...requireDesk(store.metrics).tables.locks.claims()]).toHaveLength(100);
+    expect([...requireCoordinationService(store.metrics).tables.locks.claims()]).toHaveLength(100);
   });
 });
 
@@ -252,7 +252,7 @@ describe("a schedule with anywhere", () => {
       "2 runs 35, attempt 1",
     ]);
     await cluster.clock.advance(200);
-    const [shown] = applicationOf(cluster.member("c").service.desk, "").schedules.items;
+    const [shown] = applicationOf(cluster.member("c").service.coordinationService, "").schedules.items;
     expect(shown).toEqual({
       name: "report",
       lastSlot: 1_700_000_015_000,
@@ -289,7 +289,9 @@ describe("a schedule with anywhere", () => {
     const errors: unknown[] = [];
     onSchedule(store, "0 3 * * *", () => undefined, { name: "s", anywhere: true, onError: (e) => errors.push(e) });
     await cluster.clock.advance(100);
-    expect(applicationOf(service.desk, "").schedules.items).toMatchObject([{ name: "s", nextSlot: null }]);
+    expect(applicationOf(service.coordinationService, "").schedules.items).toMatchObject([
+      { name: "s", nextSlot: null },
+    ]);
     expect(errors).toMatchObject([{ reason: "clock" }]);
   });
 

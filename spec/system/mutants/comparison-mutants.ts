@@ -39,7 +39,7 @@ export const COMPARISON_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "never checks again after its first verdict",
-    file: "lib/node/comparison/examiner.ts",
+    file: "lib/node/comparison/comparison-leader.ts",
     edits: [["await this.rest(PASS_REST_MS);", "await this.waits.pause(1e9);"]],
     expectedFailure: /the members reach the right verdict/,
   },

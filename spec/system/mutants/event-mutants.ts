@@ -15,7 +15,7 @@ const SHORT_LOGS: Circumstances = {
 export const EVENT_MUTANTS: readonly Mutant[] = [
   {
     name: "reports only the first expiry of a batch, so that members which cut their batches differently disagree",
-    file: "lib/store/coordination/journal.ts",
+    file: "lib/store/coordination/coordination-events.ts",
     edits: [["token !== null && !isStandIn(claim))", "token !== null && this.lockChanges.length === 1)"]],
     circumstances: SNAPSHOTS,
     expectedFailure: /the facts of the log are alike on all members/,
@@ -23,13 +23,13 @@ export const EVENT_MUTANTS: readonly Mutant[] = [
   {
     name: "does not report that a lock has passed to a waiting claim",
     file: "lib/store/coordination/lock-table.ts",
-    edits: [['this.witness?.noteLock("granted", holder, 1, index);', ""]],
+    edits: [['this.listener?.noteLock("granted", holder, 1, index);', ""]],
     circumstances: STORES,
     expectedFailure: /folding the changes gives the tables/,
   },
   {
     name: "does not say that an installed snapshot has replaced its tables",
-    file: "lib/store/coordination/journal.ts",
+    file: "lib/store/coordination/coordination-events.ts",
     edits: [
       [
         "isLoaded: true, ...this.restored.sizes",

@@ -9,6 +9,7 @@ import {
   StorageFullError,
   TimeoutError,
 } from "../../../base/errors.js";
+import { JOINING_FORMAT } from "../../../base/formats.js";
 import {
   type ConnectionChange,
   type ForwardOutcome,
@@ -26,7 +27,7 @@ import { versionsOf } from "../../../core/versions.js";
 import { diagnose, REMOVED } from "../../../events/diagnosis.js";
 import type { NodeContext } from "../context.js";
 import type { Hold } from "./hold.js";
-import { decodeLeftOut, joinCommands, joinedBytes, JOINING_FORMAT, MAX_JOINED } from "./joined-commands.js";
+import { decodeLeftOut, joinCommands, joinedBytes, MAX_JOINED } from "./joined-commands.js";
 import { Proposal } from "./proposal.js";
 import type { PendingRead } from "./reads.js";
 

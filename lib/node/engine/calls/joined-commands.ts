@@ -9,8 +9,6 @@ import { ProposalRejectedError } from "../../../base/errors.js";
 import type { ForwardRequest } from "../../../base/ports.js";
 import { EMPTY_PAYLOAD } from "../../../core/entry.js";
 
-/** Followers join commands from this format on. */
-export const JOINING_FORMAT = 3;
 /** A leader decodes the commands of a request without a pause. */
 export const MAX_JOINED = { bytes: 512 << 10, commands: 1_024 } as const;
 

@@ -13,7 +13,7 @@ const LAST_CHECKPOINT_MS = 1_000;
 const BACKOFF_FACTOR = 4;
 
 /** The stored copy, for one transfer. */
-export interface Loan {
+export interface BorrowedCopy {
   /** Like `Storage.readSnapshot`, but never a checkpoint. */
   readSnapshot(offset: number): Promise<ExportedSnapshot>;
   end(): void;
@@ -44,7 +44,7 @@ export class Copies {
     return this.checkpoints.generation;
   }
 
-  lend(): Loan {
+  lend(): BorrowedCopy {
     const { checkpoints, keeper, node } = this;
     const lent = { index: Infinity };
     this.users += 1;

@@ -1,9 +1,9 @@
 import { fromBase64 } from "../../../base/base64.js";
+import { fieldsOf } from "../../../base/fields.js";
 import { judge } from "../../../base/judgement.js";
 import { msgpackCodec } from "../../../base/codec/index.js";
 import { kindOf } from "../../../base/codec/plain-data.js";
 import { decodedBytes } from "../../../base/codec/weight.js";
-import { fieldsOf } from "../../../store/coordination/fields.js";
 import { isCaller } from "../../../remote/member/calls.js";
 import { type Answer, type Caller, MAX_BATCH, PROTOCOL } from "../../../remote/member/protocol.js";
 import type { Rights } from "../../../remote/member/rights.js";
@@ -34,7 +34,7 @@ export async function answerCalls(exchange: Exchange, routes: StoreRoutes, right
   requireProtocol(exchange);
   const { service, admission, lingering } = routes;
   const { maxBodyBytes } = routes.limits;
-  const { clock } = service.desk;
+  const { clock } = service.coordinationService;
   const startedAt = clock.now();
   const answers = await admission.admit(rights.user, exchange.declaredLength(maxBodyBytes), async (growTo) => {
     const body = await exchange.readBody(maxBodyBytes, DEFAULT_OPS_LIMITS.bodyTimeoutMs, growTo);
@@ -62,7 +62,7 @@ export async function answerCalls(exchange: Exchange, routes: StoreRoutes, right
 export function readShortRequest(exchange: Exchange, routes: StoreRoutes, { user }: Rights): Promise<unknown> {
   requireProtocol(exchange);
   return routes.admission.admit(user, MAX_QUERIES_BYTES, async (growTo) => {
-    const { clock } = routes.service.desk;
+    const { clock } = routes.service.coordinationService;
     const startedAt = clock.now();
     const body = await exchange.readBody(MAX_QUERIES_BYTES, MAX_UPLOAD_MS, growTo);
     requireFresh(clock.now() - startedAt);

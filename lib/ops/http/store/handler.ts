@@ -1,7 +1,7 @@
 import type { ServerResponse } from "node:http";
 import { anything, checked, isStore, rule } from "../../../base/check.js";
 import { ConfigError, type ConfigProblem } from "../../../base/errors.js";
-import { requireDesk } from "../../../store/coordination/desk.js";
+import { requireCoordinationService } from "../../../store/coordination/coordination-service.js";
 import { reportDenial } from "../../../events/denials.js";
 import { type Grant, type Rights, rightsOf } from "../../../remote/member/rights.js";
 import type { ServedStore } from "../../../remote/member/service.js";
@@ -106,7 +106,7 @@ export function storeHandler<
   const limits = resolveStoreLimits(given);
   const onError = errorReporter(store.metrics, "storeHandler", report);
   const routes = new StoreRoutes({
-    desk: requireDesk(store.metrics),
+    coordinationService: requireCoordinationService(store.metrics),
     store: store as unknown as ServedStore,
     limits,
     onError,
@@ -119,7 +119,7 @@ export function storeHandler<
     if (!verdict) throw unauthorized(exchange);
     return rightsOf(verdict, onError);
   };
-  const { clock } = routes.service.desk;
+  const { clock } = routes.service.coordinationService;
   const answer = async (exchange: Exchange, arrivedAt: number, sharedOrigin: unknown): Promise<void> => {
     try {
       if (clock.now() - arrivedAt > MAX_QUEUED_MS)

@@ -13,8 +13,8 @@ import type { Attempt } from "../../../store/coordination/coordinator.js";
 import { isName, isSecret, MAX_NAME, SECRET_RULE } from "../../../store/coordination/fields.js";
 import { RENEWAL_SHARE, TRUSTED_SHARE } from "../../../store/coordination/lock.js";
 import { locksOf } from "../../../store/coordination/overview.js";
-import { persist } from "../../../store/coordination/retrying.js";
-import { secureRandom } from "../../../store/coordination/surroundings.js";
+import { retryUntil } from "../../../store/coordination/retrying.js";
+import { secureRandom } from "../../../store/coordination/clock-and-random.js";
 import { claimantText } from "../../../events/words.js";
 import type { Rights } from "../../../remote/member/rights.js";
 import { badParameter, choiceParam, decodePercent, type Exchange, HttpProblem, paramsOf } from "../exchange.js";
@@ -27,7 +27,7 @@ const PATIENCE = { attemptMs: 2_000 };
 /** `GET /locks`: the locks that the client may see, as this member has applied them. */
 export function listLocks(exchange: Exchange, { service }: StoreRoutes, { maySeeLock }: Rights): void {
   paramsOf(exchange.query, []);
-  exchange.json({ locks: locksOf(service.desk).filter(({ name }) => maySeeLock(name)) });
+  exchange.json({ locks: locksOf(service.coordinationService).filter(({ name }) => maySeeLock(name)) });
 }
 
 /** `PUT /locks/<name>`. Only status 200 means that the claim holds the lock, so that `curl --fail` is a safe test. */
@@ -49,7 +49,7 @@ export async function putClaim(
   if (!isName(owner)) throw badParameter(`owner must have 1 to ${MAX_NAME} characters`);
   const coordinator = routes.service.coordinatorFor(request.name, { owner }, rights);
   if (waitMs > 0 && request.token === undefined) routes.requireRoomToWait();
-  const { clock } = routes.service.desk;
+  const { clock } = routes.service.coordinationService;
   const startedAt = clock.now();
   let renewedAt = startedAt;
   const claim = (attempt: Attempt): Promise<ClaimState> => {
@@ -93,11 +93,11 @@ export async function deleteClaim(
 
 /** Goes on through an election, because a client like curl does not. */
 function repeated<T>(call: (attempt: Attempt) => Promise<T>, routes: StoreRoutes, { user }: Rights): Promise<T> {
-  const { clock } = routes.service.desk;
+  const { clock } = routes.service.coordinationService;
   const limits = limitsOf("lock", {}, DEFAULT_OPS_LIMITS.callTimeoutMs, clock);
-  const { lifetime } = routes.service.desk;
+  const { lifetime } = routes.service.coordinationService;
   const patience = { ...PATIENCE, isTemporary: (error: unknown) => !lifetime.closed && judge(error) === "again" };
-  return routes.admission.admit(user, 0, () => persist(call, limits, { clock, random: secureRandom }, patience));
+  return routes.admission.admit(user, 0, () => retryUntil(call, limits, { clock, random: secureRandom }, patience));
 }
 
 function refusalOf(state: Exclude<ClaimState, { type: "held" }>, { name, token }: ClaimRequest): Error {

@@ -1,5 +1,5 @@
 import { ConfigError } from "../../../base/errors.js";
-import type { Desk } from "../../../store/coordination/desk.js";
+import type { CoordinationService } from "../../../store/coordination/coordination-service.js";
 import type { ReportError, Rights } from "../../../remote/member/rights.js";
 import {
   DEFAULT_SERVICE_LIMITS,
@@ -44,7 +44,7 @@ export function resolveStoreLimits(given: Partial<StoreLimits> = {}): StoreLimit
 }
 
 interface StoreRoutesParts {
-  readonly desk: Desk;
+  readonly coordinationService: CoordinationService;
   readonly store: ServedStore | null;
   readonly limits: StoreLimits & ServiceLimits;
   /** The most requests that may wait for locks at once. Default: as many as there are claims. */

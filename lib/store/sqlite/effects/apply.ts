@@ -13,7 +13,7 @@ import { changesOf, failureOf, OF_THE_DATA } from "./recording.js";
 import type { TimerRows } from "./timer-rows.js";
 import type { Writer } from "./writer.js";
 
-export interface Workplace {
+export interface ApplyContext {
   readonly program: MemberProgram;
   readonly access: Access;
   readonly writer: Writer;
@@ -42,7 +42,7 @@ export function loggedOutcomeOf(command: unknown): Reduced {
  * @param wills gets the index of each entry that fires a will.
  */
 export function applyEffects(
-  place: Workplace,
+  place: ApplyContext,
   batch: readonly StoreEntry<unknown>[],
   mark: string,
   wills: Set<LogIndex> | null,
@@ -52,11 +52,11 @@ export function applyEffects(
   const schema = tables.version;
   const differences = new Map<LogIndex, string>();
   const dueWills = new Map<LogIndex, DueWills>();
-  const run = ({ index, command, firing, occasion }: StoreEntry<unknown>): Reduced => {
+  const run = ({ index, command, firing, entryContext }: StoreEntry<unknown>): Reduced => {
     if (firing !== undefined)
       dueWills.set(
         index,
-        firing.silent.map((client) => ({ client, names: timers.makeDue(client, occasion?.now ?? 0) })),
+        firing.silent.map((client) => ({ client, names: timers.makeDue(client, entryContext?.now ?? 0) })),
       );
     if (wills !== null && isKind("effect", command) && command.timer !== undefined && timers.wasWill(command.timer))
       wills.add(index);
@@ -84,7 +84,7 @@ export function applyEffects(
 }
 
 /** Says how the outcome differs from that of the trial; null if it doesn't. @throws if this member can't go on. */
-function repeat(place: Workplace, entry: Effect | TriedMigration, index: LogIndex, schema: number): string | null {
+function repeat(place: ApplyContext, entry: Effect | TriedMigration, index: LogIndex, schema: number): string | null {
   if (entry.schema !== schema) return `it was tried after migration ${entry.schema}, but this member has had ${schema}`;
   try {
     return entry.kind === "effect" ? repeatWrites(place, entry) : repeatMigration(place, entry);
@@ -97,7 +97,7 @@ function repeat(place: Workplace, entry: Effect | TriedMigration, index: LogInde
   }
 }
 
-function repeatWrites({ writer, timers }: Workplace, effect: Effect): string | null {
+function repeatWrites({ writer, timers }: ApplyContext, effect: Effect): string | null {
   for (const [position, [text, values, logged]] of effect.writes.entries()) {
     const statement = text < 0 ? timers.statementOf(text) : writer.prepare(effect.texts[text] as string).statement;
     const outcome = outcomeOf(writer, statement, values, effect, position);
@@ -123,7 +123,7 @@ function outcomeOf(
   }
 }
 
-function repeatMigration({ writer, tables, timers }: Workplace, entry: TriedMigration): string | null {
+function repeatMigration({ writer, tables, timers }: ApplyContext, entry: TriedMigration): string | null {
   try {
     writer.runScript(entry.text, entry);
   } catch (error) {

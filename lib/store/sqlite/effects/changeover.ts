@@ -1,8 +1,9 @@
 /** When and how a cluster changes from the rules of `openSqlite` to those of `openDatabase`. */
+import { BASIS_FORMAT } from "../../../base/formats.js";
 import { limitsOf } from "../../../base/limits.js";
 import type { Lead } from "../../../node/comparison/context.js";
 import type { NodeInternals } from "../../../events/internals.js";
-import { BASIS_FORMAT, NO_HEAD } from "../../sessions/basis.js";
+import { NO_HEAD } from "../../sessions/basis.js";
 import type { Host } from "../../sessions/hosting.js";
 import type { SqliteMachine } from "../machine.js";
 import type { Changeover } from "./entries.js";

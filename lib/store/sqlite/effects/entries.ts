@@ -1,5 +1,5 @@
 /** What the log holds from the changeover on. No member runs the application's code to apply these entries. */
-import { fieldsOf } from "../../coordination/fields.js";
+import { fieldsOf } from "../../../base/fields.js";
 import type { TimerEdit } from "../../coordination/timer-table.js";
 import type { Reduced } from "../../reducer/replicated-machine.js";
 

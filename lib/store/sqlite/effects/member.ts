@@ -12,7 +12,7 @@ import { type Limits, limitsOf } from "../../../base/limits.js";
 import { warn } from "../../../base/warning.js";
 import type { Lead } from "../../../node/comparison/context.js";
 import type { Delay } from "../../../node/comparison/messages.js";
-import { requireDesk } from "../../coordination/desk.js";
+import { requireCoordinationService } from "../../coordination/coordination-service.js";
 import type { LogIndex } from "../../../core/entry.js";
 import { diagnoseMetrics } from "../../../events/diagnosis.js";
 import { isOutvoted } from "../../../events/verdict.js";
@@ -23,7 +23,7 @@ import type { Divergence } from "../machine.js";
 import { Member, type MemberParts } from "../member.js";
 import { logChangeover, obstacleToChangeover } from "./changeover.js";
 import type { Job } from "./job-queue.js";
-import { Migrator } from "./migrator.js";
+import { SqliteMigrator } from "./migrator.js";
 import { Rounds } from "./rounds.js";
 import type { Caller, Trial, Tried } from "./trial.js";
 
@@ -35,7 +35,7 @@ const COMPARE_MS = 60_000;
 export class DatabaseMember extends Member {
   readonly logsEffects = true;
   private readonly rounds: Rounds;
-  private readonly migrator: Migrator;
+  private readonly migrator: SqliteMigrator;
 
   constructor(parts: MemberParts) {
     super(parts);
@@ -46,12 +46,12 @@ export class DatabaseMember extends Member {
     const hasLeader = (): boolean => internals.stream.fold.current.leaderId !== null;
     const rounds = (this.rounds = new Rounds(host, machine, clock, hasLeader, bounds));
     const hooks = { requireTrusted: () => this.requireTrusted(), onFailure: () => this.review() };
-    this.migrator = new Migrator({ host, machine, program, internals, lifetime, rounds, ...hooks });
+    this.migrator = new SqliteMigrator({ host, machine, program, internals, lifetime, rounds, ...hooks });
     lifetime.add(() => rounds.end(new StoppedError(host.node.metrics.value.runningState)));
     lifetime.add(machine.changedOver.subscribe((index) => this.noteChangeover(index)));
     lifetime.add(machine.diverged.subscribe((divergence) => this.reportDivergence(divergence)));
     lifetime.add(machine.diverged.pipe(exhaustMap((divergence) => this.compareAfter(divergence))).subscribe());
-    requireDesk(host.node.metrics).unreadyReason = () => this.unreadyReason;
+    requireCoordinationService(host.node.metrics).unreadyReason = () => this.unreadyReason;
   }
 
   /** Until the changeover, no leader may begin a migration. */

@@ -1,10 +1,10 @@
 import type { Subscription } from "rxjs";
 import { ActionRefusedError, messageOf, StorageError } from "../../../base/errors.js";
+import { fieldsOf } from "../../../base/fields.js";
 import { judge } from "../../../base/judgement.js";
 import { limitsOf } from "../../../base/limits.js";
 import { pause } from "../../../base/waits.js";
 import { warn } from "../../../base/warning.js";
-import { fieldsOf } from "../../coordination/fields.js";
 import { NO_QUERY } from "../../../node/engine/calls/reads.js";
 import type { NodeInternals } from "../../../events/internals.js";
 import { timersNotMigrated } from "../../reducer/timer-edits.js";
@@ -26,7 +26,7 @@ interface MigratorParts extends Pick<MemberParts, "host" | "machine" | "program"
 }
 
 /** Logs this member's migrations, without waiting for other members. A migration that fails in its trial is not logged. */
-export class Migrator {
+export class SqliteMigrator {
   /** Why the latest attempt has made no progress. */
   obstacle: string | null = null;
   private failed: { readonly version: number; readonly message: string } | null = null;

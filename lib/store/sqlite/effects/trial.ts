@@ -7,7 +7,7 @@ import {
   StorageError,
   StorageFullError,
 } from "../../../base/errors.js";
-import { bytesOf, type Testator, type Timer, type TimerEdit } from "../../coordination/timer-table.js";
+import { bytesOf, type WillOwner, type Timer, type TimerEdit } from "../../coordination/timer-table.js";
 import { HEADROOM_BYTES } from "../../../node/engine/databases/checkpoints.js";
 import { timerCalls, type TimerScope } from "../../context.js";
 import { timerEdits } from "../../reducer/timer-edits.js";
@@ -19,7 +19,7 @@ import { invoke } from "../invoke.js";
 import { problemIn } from "../migration-check.js";
 import type { AnyTransactions, TransactionContext } from "../program.js";
 import { definitionsOf } from "../schema.js";
-import type { Workplace } from "./apply.js";
+import type { ApplyContext } from "./apply.js";
 import { type Circumstances, type Effect, TIMER_WRITES, type TriedMigration } from "./entries.js";
 import { requireFinished } from "./orm-connection.js";
 import { Recording } from "./recording.js";
@@ -31,7 +31,7 @@ const OF_THIS_MEMBER = /^SQLITE_(IOERR|CORRUPT(?!_VTAB)|NOTADB|NOMEM|CANTOPEN|RE
 
 export interface Caller {
   readonly user: string;
-  readonly client: Testator | null;
+  readonly client: WillOwner | null;
   /** The user whose share the new timers take. */
   readonly payer: string;
 }
@@ -52,7 +52,7 @@ export class Trial {
   private timerBytes = 0;
 
   constructor(
-    private readonly place: Workplace,
+    private readonly place: ApplyContext,
     readonly now: number,
     private readonly maxEntryBytes: number,
   ) {

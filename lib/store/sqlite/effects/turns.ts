@@ -1,5 +1,5 @@
+import { isCount } from "../../../base/fields.js";
 import type { Clock } from "../../../base/ports.js";
-import { isCount } from "../../coordination/fields.js";
 import type { NodeId } from "../../../core/entry.js";
 
 /**

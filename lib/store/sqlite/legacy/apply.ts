@@ -15,7 +15,7 @@ import { definitionsOf } from "../schema.js";
 import type { Connection } from "./connection.js";
 import { isDoubtful } from "./doubt.js";
 
-export interface Workplace {
+export interface ApplyContext {
   readonly program: MemberProgram;
   readonly connection: Connection;
   readonly tables: OwnTables;
@@ -25,7 +25,7 @@ export interface Workplace {
 
 /** @param mayDoubt true if the member has a migration that is still to come, and takes part in comparisons. */
 export function applyCalls(
-  place: Workplace,
+  place: ApplyContext,
   batch: readonly Committed<unknown>[],
   mark: string,
   mayDoubt: boolean,
@@ -45,7 +45,7 @@ export function applyCalls(
   });
 }
 
-export function applyMigration(place: Workplace, entry: Committed<Migration>, mark: string): Reduced[] {
+export function applyMigration(place: ApplyContext, entry: Committed<Migration>, mark: string): Reduced[] {
   const { connection, tables } = place;
   return withoutForeignKeys(connection.db, () =>
     commitBatch(connection.db, [entry], {
@@ -64,11 +64,11 @@ export function applyMigration(place: Workplace, entry: Committed<Migration>, ma
 }
 
 /** The cluster's time, which `withSessions` adds to each entry. */
-function stampOf({ occasion }: StoreEntry<unknown>): number {
-  return occasion?.now ?? 0;
+function stampOf({ entryContext }: StoreEntry<unknown>): number {
+  return entryContext?.now ?? 0;
 }
 
-function runCall(place: Workplace, call: Call, index: LogIndex, now: number): Reduced {
+function runCall(place: ApplyContext, call: Call, index: LogIndex, now: number): Reduced {
   const { program, connection, tables } = place;
   const { name, args, seed, user = "" } = call;
   const transaction = name === null ? () => undefined : program.transactions[name];
@@ -94,7 +94,7 @@ function withoutTimers(context: object): object {
 }
 
 /** A member that runs the example migrates with the first call that needs it, from the text in its own program. */
-function requireVersion({ program, connection, tables }: Workplace, needed: number): void {
+function requireVersion({ program, connection, tables }: ApplyContext, needed: number): void {
   const version = connection.watched(() => tables.version);
   if (version >= needed) return;
   if (connection.rules === "strict") throw new Error(`the database lacks migration ${version + 1}`);
@@ -102,7 +102,7 @@ function requireVersion({ program, connection, tables }: Workplace, needed: numb
   connection.watched(() => (tables.version = needed));
 }
 
-function runMigration({ connection, tables }: Workplace, text: string): void {
+function runMigration({ connection, tables }: ApplyContext, text: string): void {
   const ownDefinitions = connection.watched(() => tables.definitions);
   // Under the rules of the example, a program could turn foreign keys off.
   const change = connection.watched(() =>
@@ -117,7 +117,12 @@ function runMigration({ connection, tables }: Workplace, text: string): void {
   if (problem !== null) throw new Error(problem);
 }
 
-function outcomeOf({ connection, exceptions }: Workplace, index: LogIndex, now: number, code: () => unknown): Reduced {
+function outcomeOf(
+  { connection, exceptions }: ApplyContext,
+  index: LogIndex,
+  now: number,
+  code: () => unknown,
+): Reduced {
   const outcome = connection.attempt(now, () => accepted(code()));
   if ("value" in outcome) return outcome.value;
   exceptions.set(index, outcome.error);

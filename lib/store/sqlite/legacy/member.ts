@@ -1,14 +1,14 @@
 import { filter, merge, switchMap, take } from "rxjs";
 import type { Applied, CallOptions } from "../../../base/call.js";
 import { ActionRefusedError } from "../../../base/errors.js";
+import { fieldsOf } from "../../../base/fields.js";
+import { EVOLUTION_FORMAT } from "../../../base/formats.js";
 import { judge } from "../../../base/judgement.js";
 import { type Limits, limitsOf } from "../../../base/limits.js";
 import { after, pause } from "../../../base/waits.js";
 import type { Lead } from "../../../node/comparison/context.js";
 import type { Delay } from "../../../node/comparison/messages.js";
-import { fieldsOf } from "../../coordination/fields.js";
 import { diagnoseMetrics } from "../../../events/diagnosis.js";
-import { EVOLUTION_FORMAT } from "../../reducer/changes.js";
 import { emptyCall, type Entry, transactionIn, versionOf } from "../entries.js";
 import { Member, type MemberParts, refusalOf } from "../member.js";
 

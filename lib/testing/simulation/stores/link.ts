@@ -15,7 +15,7 @@ import type { Process } from "../process.js";
 import type { ServerRun } from "../run.js";
 
 /** The state of one client's network. Faults replace it for a while. */
-export interface Weather {
+export interface NetworkConditions {
   /** The share of calls and answers that vanish. A stream that loses a frame stays silent. */
   readonly lossRate: number;
   /** The share of calls that arrive twice, as when a proxy repeats them. */
@@ -52,7 +52,7 @@ export interface LinkParts {
   readonly guardsReads: boolean;
   /** True if a proxy holds back all frames. */
   readonly isBuffered: boolean;
-  readonly weather: () => Weather;
+  readonly weather: () => NetworkConditions;
   /** The member that the link's address leads to now; null if nothing listens there. */
   readonly member: () => LinkEnd | null;
 }

@@ -122,12 +122,12 @@ export class Programs {
       logsInitial: this.#logsInitial,
       context: this.stores.time !== null,
       probe: (entry, apply) => {
-        const { index, command, firing, occasion } = entry;
+        const { index, command, firing, entryContext } = entry;
         if (firing === undefined) onAction?.(entry);
         const outcome = apply();
         const rings = firing === undefined ? [] : (command as TaggedCommand[]).map((tagged) => tagged.command as Ring);
-        if (occasion !== undefined)
-          this.cluster.guard(() => this.stores.time?.timers.reduced(id, index, { now: occasion.now, rings }));
+        if (entryContext !== undefined)
+          this.cluster.guard(() => this.stores.time?.timers.reduced(id, index, { now: entryContext.now, rings }));
         return outcome;
       },
     });

@@ -1,21 +1,21 @@
 import { BehaviorSubject } from "rxjs";
 import { AccessError, TimeoutError, TransportError } from "../../../base/errors.js";
 import { openRemoteStore } from "../../../remote/client/remote-store.js";
-import { newSecret } from "../../../store/coordination/surroundings.js";
+import { newSecret } from "../../../store/coordination/clock-and-random.js";
 import { type Rights, rightsOf } from "../../../remote/member/rights.js";
 import type { SimulatedCluster } from "../../simulated-cluster.js";
 import type { TaggedCommand } from "../machines.js";
 import { Dice, FAIR_CLOCK_RATES, type Range } from "../plan.js";
 import { Process } from "../process.js";
 import { Application } from "./application.js";
-import { type LinkParts, type ServingMember, SimulatedLink, type Weather } from "./link.js";
+import { type LinkParts, type ServingMember, SimulatedLink, type NetworkConditions } from "./link.js";
 import { type Counted, type Counts, type ListAction, type Lists, type User, USERS, viewOf } from "./lists.js";
 import { SearchPage } from "./search-page.js";
 import type { Stores } from "./stores.js";
 
 type Access = Pick<LinkParts, "rights" | "guardsReads">;
 
-const CALM: Weather = {
+const CALM: NetworkConditions = {
   lossRate: 0,
   duplicateRate: 0,
   resetRate: 0,
@@ -38,7 +38,7 @@ export class RemoteClient {
   readonly maySleep: boolean;
   #isShown = new BehaviorSubject(true);
   readonly #dice: Dice;
-  #weather: Weather;
+  #weather: NetworkConditions;
   #resumedAt = -Infinity;
   #runs = 0;
 
@@ -52,7 +52,7 @@ export class RemoteClient {
     this.#weather = this.#usualWeather;
   }
 
-  get #usualWeather(): Weather {
+  get #usualWeather(): NetworkConditions {
     const { lossRate, duplicateRate, delayMs } = this.cluster.plan.link;
     return { ...CALM, lossRate, duplicateRate, callDelayMs: delayMs, answerDelayMs: delayMs };
   }
@@ -92,7 +92,7 @@ export class RemoteClient {
   }
 
   /** Changes the network for a time from `durationMs`. */
-  suffer(change: Partial<Weather>, durationMs: Range): void {
+  suffer(change: Partial<NetworkConditions>, durationMs: Range): void {
     const weather = { ...this.#usualWeather, ...change };
     this.#weather = weather;
     this.cluster.faults.later(this.#dice.between(durationMs), () => {

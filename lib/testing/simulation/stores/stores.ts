@@ -1,5 +1,5 @@
 import type { Committed } from "../../../base/ports.js";
-import { requireDesk } from "../../../store/coordination/desk.js";
+import { requireCoordinationService } from "../../../store/coordination/coordination-service.js";
 import type { LogIndex, NodeId } from "../../../core/entry.js";
 import { DEFAULT_LIMITS } from "../../../node/engine/options.js";
 import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../../../remote/member/service.js";
@@ -151,7 +151,7 @@ export class Stores {
       error: () => undefined, // `SimulatedServer` handles the error of a failed node
     });
     const service = new StoreService({
-      desk: requireDesk(store.metrics),
+      coordinationService: requireCoordinationService(store.metrics),
       store: store as ServedStore,
       limits: { ...DEFAULT_SERVICE_LIMITS, ...(dice.chance(0.2) && { maxUnreadBytes: 300 }) },
       onError: (error) => cluster.fail(error),

@@ -1,4 +1,4 @@
-import { newSecret } from "../../../store/coordination/surroundings.js";
+import { newSecret } from "../../../store/coordination/clock-and-random.js";
 import type { NodeId } from "../../../core/entry.js";
 import { must } from "../../invariants.js";
 import type { LockInvariants } from "../../invariants/locks.js";
@@ -81,7 +81,7 @@ export class Time {
     const other = members.find(({ run }) => run !== leader);
     if (!leader?.thread || other === undefined) return;
     const claim = { name: "abandoned", id: newSecret(() => this.#dice.between([0, 1])), ttlMs: 1000 };
-    const coordinator = other.service.desk.coordinatorOf({ user: "", owner: other.run.id });
+    const coordinator = other.service.coordinationService.coordinatorOf({ user: "", owner: other.run.id });
     other.run.inApplication(() => {
       other.application.setTimer({ name: "busy", when: 1000, repeats: 0 });
       coordinator.claim(claim, { timeoutMs: 5000, signal: undefined }).catch((error: unknown) => {

@@ -163,7 +163,7 @@ function expectCurrent(sight: Sight | undefined, { cluster, conditions }: World)
 
 function expectHeld(lock: Lock | undefined, { cluster, conditions }: World): void {
   const { held, name, fencingToken: token } = defined(lock);
-  expect([held, cluster.member("a").service.desk.tables.locks.holderOf(name)]).toMatchObject([
+  expect([held, cluster.member("a").service.coordinationService.tables.locks.holderOf(name)]).toMatchObject([
     true,
     { token, user: conditions.user },
   ]);

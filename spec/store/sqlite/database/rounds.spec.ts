@@ -11,7 +11,7 @@ import {
 import { saveBackup } from "../../../../lib/ops/recovery/index.js";
 import { Turns } from "../../../../lib/store/sqlite/effects/turns.js";
 import { type TransactionContext, TransactionRefusedError } from "../../../../lib/open/sqlite/index.js";
-import { MAX_KEYS } from "../../../../lib/store/sessions/terms.js";
+import { MAX_KEYS } from "../../../../lib/store/sessions/command-meta.js";
 import { openTestDatabases, type TestCluster } from "../../../../lib/testing/index.js";
 import { defined } from "../../../support/defined.js";
 import { recorded } from "../../../support/recorded.js";

@@ -1,5 +1,5 @@
 import { filter, firstValueFrom, fromEvent, takeUntil } from "rxjs";
-import { requireDesk } from "../../../../lib/store/coordination/desk.js";
+import { requireCoordinationService } from "../../../../lib/store/coordination/coordination-service.js";
 import { isJoint, isVoter } from "../../../../lib/core/configuration.js";
 import { MemoryDisk, MemoryStorage, onSchedule, RaftError, whileHolding } from "../../../../lib/index.js";
 import { type OpenReplicatedOptions, openStore } from "../../../../lib/open/open.js";
@@ -83,7 +83,10 @@ export class Server {
       () => dice.between([0, 1]),
     );
     const store = await world.finish(`${id} has started`, opening);
-    const parts = { desk: requireDesk(store.metrics), store: store as unknown as ServedStore };
+    const parts = {
+      coordinationService: requireCoordinationService(store.metrics),
+      store: store as unknown as ServedStore,
+    };
     const service = new StoreService({ ...parts, limits: DEFAULT_SERVICE_LIMITS, onError: fail });
     this.member = { store, service, run: { process, inApplication: (callback) => process.run(callback) } };
     this.#startJobs(store, process);

@@ -1,10 +1,10 @@
 import { openRemoteStore } from "../../../../lib/remote/client/remote-store.js";
-import { newSecret } from "../../../../lib/store/coordination/surroundings.js";
+import { newSecret } from "../../../../lib/store/coordination/clock-and-random.js";
 import type { RemoteStore } from "../../../../lib/index.js";
 import { rightsOf } from "../../../../lib/remote/member/rights.js";
 import { must } from "../../../../lib/testing/invariants.js";
 import { Process, wait } from "../../../../lib/testing/simulation/process.js";
-import { type LinkEnd, SimulatedLink, type Weather } from "../../../../lib/testing/simulation/stores/link.js";
+import { type LinkEnd, SimulatedLink, type NetworkConditions } from "../../../../lib/testing/simulation/stores/link.js";
 import { contradictions, Customers } from "../customers.js";
 import type { Action, Order, queries } from "../table-orders.js";
 import { type LifeInvariants, RESIDENTS } from "./invariants.js";
@@ -15,7 +15,7 @@ type Page = RemoteStore<undefined, Action, Order | null, typeof queries>;
 
 /** Longer than the silence after which a will fires. */
 const IN_TOUCH_MS = 12_000;
-const WEATHER: Weather = {
+const WEATHER: NetworkConditions = {
   lossRate: 0,
   duplicateRate: 0,
   resetRate: 0,

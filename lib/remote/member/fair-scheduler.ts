@@ -20,7 +20,7 @@ const CHEAP_CREDIT_MS = 1_000;
  * Runs the views and queries of clients so that they starve neither the member nor each other. The user who has cost
  * least goes first. Its callers bound the number of waiting jobs.
  */
-export class Turns {
+export class FairScheduler {
   private readonly waiting = new Map<string, Queue<() => void>>();
   private readonly costs = new Map<string, number>();
   private creditMs = MAX_CREDIT_MS;

@@ -35,7 +35,7 @@ interface Batch {
  * Turns what the log does to the tables into events. They follow the `EntriesApplied` of their batch, so that a listener
  * finds the state of that batch. The changes are noted even if nobody listens, because a listener may come in between.
  */
-export class Journal {
+export class CoordinationEvents {
   /** The last entry that the tables have got; 0 after a restore. `metrics.applied` may be a turn behind. */
   lastIndex: LogIndex = 0;
   readonly catchUp = new CatchUpWatch();
@@ -83,7 +83,7 @@ export class Journal {
       if (due > 0) stream.tell(this.unpublished.splice(0, due).flatMap((batch) => this.newsOf(batch)));
     });
     subscription.add(() => {
-      this.audience = this.restored = this.tables().witness = null;
+      this.audience = this.restored = this.tables().listener = null;
       this.unpublished.length = 0;
     });
     return subscription;
@@ -163,7 +163,7 @@ export class Journal {
 
   private watchTables(): void {
     if (this.audience === null) return;
-    this.tables().witness = this;
+    this.tables().listener = this;
     this.counted = this.sizes();
     const { snapshotsReceived } = this.audience.stream.fold.current.counters;
     this.restored = { sizes: this.counted, snapshotsReceived };

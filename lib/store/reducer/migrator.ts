@@ -1,12 +1,13 @@
 import { take } from "rxjs";
-import type { CommandGate } from "../../base/companion.js";
+import { EVOLUTION_FORMAT, TIMER_EDITS_FORMAT } from "../../base/formats.js";
+import type { CommandGate } from "../../base/node-hook.js";
 import type { Comparable } from "../../base/comparable.js";
 import { messageOf, RaftError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Codec } from "../../base/ports.js";
 import { encodeCommand } from "../../base/codec/index.js";
 import type { Comparer } from "../../node/comparison/comparer.js";
-import type { Lead, Steward, TrialFailure } from "../../node/comparison/context.js";
+import type { Lead, Migrator, TrialFailure } from "../../node/comparison/context.js";
 import type { Delay } from "../../node/comparison/messages.js";
 import type { Timer } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -17,8 +18,8 @@ import type { RaftNode } from "../../node/raft-node.js";
 import type { Evolving } from "./replicated-machine.js";
 import { renewalPatterns } from "../sessions/session-codec.js";
 import { isSessionCommand } from "../sessions/session-command.js";
-import { Beginning } from "./beginning.js";
-import { EVOLUTION_FORMAT, MAX_WHOLE_STATE_BYTES, type StateChange, TIMER_EDITS_FORMAT } from "./changes.js";
+import { InitialStateWriter } from "./initial-state-writer.js";
+import { MAX_WHOLE_STATE_BYTES, type StateChange } from "./changes.js";
 import type { Origin } from "./evolution.js";
 import { Gate } from "./gate.js";
 import { formOf } from "./state-form.js";
@@ -29,14 +30,14 @@ const FIELD_BYTES = 160;
 const CALL_MS = 3_000;
 
 /** The node of a store. Its state machine has `comparable`, so it has a comparer. */
-export type StewardedNode = Pick<RaftNode<never, unknown, unknown, unknown>, "metrics" | "read"> & {
+export type MigratedNode = Pick<RaftNode<never, unknown, unknown, unknown>, "metrics" | "read"> & {
   readonly comparer: Comparer;
 };
 
 type Contents = Pick<StateChange & { readonly type: "initial" }, "state" | "timers">;
 
-interface StewardParts {
-  readonly node: StewardedNode;
+interface MigratorParts {
+  readonly node: MigratedNode;
   readonly internals: Required<NodeInternals>;
   readonly comparer: Comparer;
   readonly machine: Evolving;
@@ -48,10 +49,10 @@ interface StewardParts {
  * A migration is logged only after all members have tried it on the very state that it will change, with equal results.
  * So the log never has one that throws or differs, and a corrected `up` has no past to contradict.
  */
-export class StoreSteward implements Steward {
+export class ReducerMigrator implements Migrator {
   replacedAt = 0;
-  private readonly parts: StewardParts;
-  private readonly beginning: Beginning;
+  private readonly parts: MigratorParts;
+  private readonly initialStateWriter: InitialStateWriter;
   private readonly gate: Gate;
   private readonly patterns = renewalPatterns();
   /** The version of the state; null before its first change. Unlike the machine's, it outlasts a `reset`. */
@@ -63,13 +64,13 @@ export class StoreSteward implements Steward {
   /** The entry that had changed the state last when this leader's trial began. */
   private triedAt: LogIndex | null = null;
 
-  constructor(node: StewardedNode, machine: Evolving, codec: Codec<unknown>) {
+  constructor(node: MigratedNode, machine: Evolving, codec: Codec<unknown>) {
     const { comparer } = node;
     const internals = internalsOf(node.metrics) as Required<NodeInternals>;
     this.parts = { node, internals, comparer, machine, codec };
     const { clock, failures, ended, maxPendingProposals } = internals;
     this.gate = new Gate(clock, maxPendingProposals);
-    this.beginning = new Beginning({
+    this.initialStateWriter = new InitialStateWriter({
       metrics: node.metrics,
       clock,
       isRequired: this.newestMigration > 0,
@@ -109,7 +110,7 @@ export class StoreSteward implements Steward {
     );
   }
 
-  get renewals(): Steward["renewals"] {
+  get renewals(): Migrator["renewals"] {
     return this.hasWork ? this.patterns : undefined;
   }
 
@@ -142,7 +143,7 @@ export class StoreSteward implements Steward {
   /** True if a command of this version must wait for `initial` or for a migration. */
   holds(commandVersion: number): boolean {
     if (this.parts.node.metrics.value.isOutdated) return false; // the node refuses it
-    if (this.version === null) return this.beginning.holdsActions;
+    if (this.version === null) return this.initialStateWriter.holdsActions;
     return this.version < Math.min(commandVersion, this.newestMigration);
   }
 
@@ -205,7 +206,7 @@ export class StoreSteward implements Steward {
     if (evolution.version === this.version && evolution.origin === this.judged) return;
     this.version = evolution.version;
     this.judged = evolution.origin;
-    this.beginning.end();
+    this.initialStateWriter.end();
     this.gate.review();
     if (evolution.pending === null && evolution.hasOtherInitial) this.warnOfInitial();
   }

@@ -8,7 +8,7 @@ import { requireSight, type Rights, viewOf } from "./rights.js";
 import type { SentView } from "./views.js";
 
 /** What one client has been sent: its view and its answers, all of one index. */
-export class Picture {
+export class SentState {
   /** Null before the first frame; -1 if the next frame is due at any index. */
   index: LogIndex | null = null;
   readonly hasView: boolean;

@@ -1,16 +1,16 @@
 import { distinctUntilChanged, map, takeWhile, tap } from "rxjs";
 import { RaftError } from "../../base/errors.js";
+import { EVOLUTION_FORMAT } from "../../base/formats.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
 import { versionsOf } from "../../core/versions.js";
 import type { LiveValue, RaftMetrics } from "../../events/metrics.js";
-import { EVOLUTION_FORMAT } from "./changes.js";
 
 /** A follower logs its `initial` if the leader has not done so within this time. The leader may have a higher version. */
 const FOLLOWER_WAIT_MS = 1_000;
 const ATTEMPT_MS = 3_000;
 
-interface BeginningParts {
+interface InitialStateWriterParts {
   readonly metrics: LiveValue<RaftMetrics>;
   readonly clock: Clock;
   /** True if no action may come before `initial`, because the state's version would be unknown. */
@@ -26,14 +26,14 @@ interface BeginningParts {
  * Gets `initial` into the log of a new cluster, before its first action. If that fails, the actions go first, and the
  * cluster logs its state later, as an older one does.
  */
-export class Beginning {
+export class InitialStateWriter {
   /** Aborts once an action or `initial` has been applied, or the node has ended. No attempt may raise a version then. */
   private readonly over = new AbortController();
   private hasFailed = false;
   private isAttempting = false;
   private cancelTimer = (): void => undefined;
 
-  constructor(private readonly parts: BeginningParts) {
+  constructor(private readonly parts: InitialStateWriterParts) {
     parts.metrics
       .pipe(
         takeWhile(() => !this.isOver),

@@ -3,7 +3,7 @@ import type { CallSignal, Clock } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";
 
 /** Lets a store renew all its locks and wills at the same moment, so that one request carries them. */
-export class Beat {
+export class RenewalSchedule {
   /** When each waiter is due. */
   private readonly waiters = new Map<Interruption, number>();
 

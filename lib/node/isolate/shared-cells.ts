@@ -15,7 +15,7 @@ const FOREVER = 2 ** 62;
  * The memory that both threads share. It holds what one thread must know of the other as it is now, whereas a message
  * tells how it was. Each cell has one writer.
  */
-export class Board {
+export class SharedCells {
   readonly #longs: BigInt64Array;
   readonly #ints: Int32Array;
   #term: Term = 0;

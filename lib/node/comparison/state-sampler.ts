@@ -20,7 +20,7 @@ interface Effort {
 }
 
 /** Shows this member's state to the leader: takes a sample at a check, and answers the requests about it. */
-export class Witness {
+export class StateSampler {
   /** This member's digest at the latest check of a whole state; null if that check has given none. */
   digest: SharedDigest | null = null;
   /** The index of the first check that this member has answered since its start. */
@@ -70,7 +70,7 @@ export class Witness {
   }
 
   private async answer(request: Request, index: LogIndex | null, effort: Effort): Promise<unknown> {
-    const { run, steward } = this.context;
+    const { run, migrator } = this.context;
     const { sample } = this;
     if (request.type === "show") return sample?.show() ?? null;
     if (request.type === "survey") return sample && this.work(sample, sample.survey(request), effort);
@@ -78,8 +78,8 @@ export class Witness {
     const page = index === null ? null : await this.pageOf(request, index, effort);
     if (index === null || page === null) return null;
     this.firstIndex = Math.min(this.firstIndex, index);
-    const migration = steward?.newestMigration ?? 0;
-    const abilities = { migration, ...(steward?.logsEffects === true && { logsEffects: true }) };
+    const migration = migrator?.newestMigration ?? 0;
+    const abilities = { migration, ...(migrator?.logsEffects === true && { logsEffects: true }) };
     return { index, runId: run, ...abilities, ...this.standing(), page } satisfies CheckAnswer;
   }
 
@@ -88,11 +88,11 @@ export class Witness {
     index: LogIndex,
     effort: Effort,
   ): Promise<CheckAnswer["page"] | null> {
-    const { resolved, steward } = this.context;
+    const { resolved, migrator } = this.context;
     let { comparable } = this.context;
     try {
-      if (request.trial !== null && steward === null) throw new Error("it is no store of openReplicated");
-      if (steward !== null) comparable = steward.comparableAfter(request.trial);
+      if (request.trial !== null && migrator === null) throw new Error("it is no store of openReplicated");
+      if (migrator !== null) comparable = migrator.comparableAfter(request.trial);
     } catch (error) {
       return { kind: "threw", reason: shortened(messageOf(error)) };
     }
@@ -108,7 +108,7 @@ export class Witness {
     effort: Effort,
     onIncomparable?: (reason: string) => void,
   ): Promise<CheckAnswer["page"] | null> {
-    const { clock, codec, resolved, steward } = this.context;
+    const { clock, codec, resolved, migrator } = this.context;
     const startedAt = clock.now();
     try {
       const ignored = ignore.map((path) => parsePattern(path) ?? []);
@@ -119,7 +119,7 @@ export class Witness {
         throw new RangeError(`comparable() returned a \`next\` of more than ${MAX_NEXT_BYTES} bytes`);
       const digest = await this.work(sample, sample.digest(), effort);
       if (digest === null) return null;
-      const scope = isOfAnyVersion ? "" : `version ${steward?.pageVersion ?? resolved.core.versions?.machine ?? 0}`;
+      const scope = isOfAnyVersion ? "" : `version ${migrator?.pageVersion ?? resolved.core.versions?.machine ?? 0}`;
       const rules = digestOf([scope, ignore.toSorted()]).text;
       if (from === undefined && next === undefined) this.digest = { index, digest, rules };
       return { kind: "digest", digest, scope, next };

@@ -1,9 +1,9 @@
 import type { Limits } from "../../base/limits.js";
 import type { CallSignal } from "../../base/ports.js";
-import type { Beat } from "./beat.js";
+import type { RenewalSchedule } from "./renewal-schedule.js";
 import { type Confirmation, hedged, type HedgedRequest } from "./hedging.js";
 import { attemptMsOf, type Moment, msSince } from "./lock.js";
-import type { Surroundings } from "./surroundings.js";
+import type { ClockAndRandom } from "./clock-and-random.js";
 
 /** What the cluster ends unless it is renewed within `ttlMs`: a lock, or the wills of a session. */
 export interface Renewable<T> {
@@ -20,10 +20,10 @@ export interface Renewable<T> {
 }
 
 /** Renews all locks and wills of a store. */
-export class Keeper {
+export class Renewer {
   constructor(
-    private readonly surroundings: Surroundings,
-    private readonly beat: Beat,
+    private readonly surroundings: ClockAndRandom,
+    private readonly beat: RenewalSchedule,
   ) {}
 
   /** Resolves when the signal has aborted. @param since when the first period has begun. */
@@ -31,7 +31,7 @@ export class Keeper {
     const { periodMs, signal } = kept;
     const { clock } = this.surroundings;
     const limits: Limits = { operation: "keepAlive", deadline: Infinity, timeoutMs: Infinity, signal };
-    const patience = {
+    const retryPolicy = {
       attemptMs: attemptMsOf(kept.ttlMs),
       steadyAttempts: Infinity, // after a long outage, a renewal has no more time left than before
       isTemporary: (error: unknown) => kept.onFailure(error) === "soon",
@@ -41,7 +41,7 @@ export class Keeper {
       await this.beat.next(periodMs - ageMs, periodMs, clock, signal);
       await kept.whenReady();
       // `onFailure` has had the error.
-      const confirmation = await hedged(kept.request, limits, this.surroundings, patience).catch(() => null);
+      const confirmation = await hedged(kept.request, limits, this.surroundings, retryPolicy).catch(() => null);
       if (confirmation !== null) kept.onAnswer(confirmation);
       ageMs = confirmation === null ? 0 : msSince(confirmation.sent, clock);
     }

@@ -7,7 +7,7 @@ export const MERGE_MS = 50;
 const MAX_ENTRY_BYTES = 64 << 10;
 const MAX_PENDING_CALLS = 2 * MAX_CLAIMS.all;
 
-export interface GathererParts<Step, Answer> {
+export interface EntryBatcherParts<Step, Answer> {
   readonly clock: Clock;
   readonly maxCommandBytes: number;
   /** Names the calls in an `OverloadedError`. */
@@ -26,14 +26,14 @@ interface PendingCall<Step, Answer> {
 }
 
 /** Merges the steps of a member's callers into few entries, in the order of the calls. */
-export class Gatherer<Step, Answer> {
+export class EntryBatcher<Step, Answer> {
   private waiting: PendingCall<Step, Answer>[] = [];
   /** The calls that wait or are proposed. */
   private pending = 0;
   private due: { readonly gapMs: number; cancel(): void } | null = null;
   private flushedAt = -Infinity;
 
-  constructor(private readonly parts: GathererParts<Step, Answer>) {}
+  constructor(private readonly parts: EntryBatcherParts<Step, Answer>) {}
 
   /** @param gapMs the steps may wait for others until this long after the previous entry. */
   add(steps: readonly Step[], gapMs: number): Promise<Answer> {

@@ -7,10 +7,11 @@ import {
   type RaftError,
   ResultLostError,
 } from "../../base/errors.js";
+import { fieldsOf, isCount } from "../../base/fields.js";
 import { isLockProof, type LockProof } from "../coordination/claim.js";
-import { fieldsOf, isCount, isName, isSecret, isUser, MAX_NAME } from "../coordination/fields.js";
+import { isName, isSecret, isUser, MAX_NAME } from "../coordination/fields.js";
 import type { HeldLock } from "../coordination/lock.js";
-import type { Capacity } from "../coordination/tally.js";
+import type { Capacity } from "../coordination/user-counts.js";
 import type { DispatchOptions } from "../interface.js";
 import type { LoggedResult } from "./session-command.js";
 
@@ -18,12 +19,12 @@ export const MAX_REMOTE_SESSIONS: Capacity = { all: 10_000, ofUser: 200 };
 export const MAX_KEYS: Capacity = { all: 100_000, ofUser: 5_000 };
 
 /** What a command of a session needs in order to take effect. */
-export interface Terms {
+export interface CommandMeta {
   /** The secret of a remote session. */
   readonly secret?: string;
   /** Whose session, key or action this is. Default "". */
   readonly user?: string;
-  /** See `Testator`. */
+  /** See `WillOwner`. */
   readonly isRenewing?: true;
   /** The command takes effect only if the key is new. `hash` tells a repeated action from a different one. */
   readonly key?: { readonly name: string; readonly hash: number };
@@ -37,8 +38,8 @@ export interface Conditions {
 }
 
 /** Why the terms of a command are not met. The last four name a full table. Snapshots store the position in this list. */
-export const TERMS_REFUSALS = ["lockLost", "keyReused", "keys", "keysOfUser", "sessions", "sessionsOfUser"] as const;
-export type TermsRefusal = (typeof TERMS_REFUSALS)[number];
+export const META_REFUSALS = ["lockLost", "keyReused", "keys", "keysOfUser", "sessions", "sessionsOfUser"] as const;
+export type MetaRefusal = (typeof META_REFUSALS)[number];
 
 /** Returns undefined if the options have no conditions. @throws {ConfigError} if one is wrong. */
 export function conditionsOf({ key, lock }: DispatchOptions): Conditions | undefined {
@@ -53,14 +54,14 @@ export function conditionsOf({ key, lock }: DispatchOptions): Conditions | undef
 }
 
 /** @param action the action as the log has it. */
-export function hashed({ key, lock }: Conditions, action: Uint8Array): Terms {
+export function hashed({ key, lock }: Conditions, action: Uint8Array): CommandMeta {
   return {
     ...(key !== undefined && { key: { name: key, hash: crc32(action) } }),
     ...(lock && { lock: { name: lock.name, id: lock.id, token: lock.token } }),
   };
 }
 
-export function isTerms(value: unknown): value is Terms {
+export function isCommandMeta(value: unknown): value is CommandMeta {
   const { secret, user = "", key, lock } = fieldsOf(value);
   const { name, hash } = fieldsOf(key);
   return (
@@ -73,7 +74,7 @@ export function isTerms(value: unknown): value is Terms {
 }
 
 /** Returns the error for a result that is due to the terms of its command; null for any other result. */
-export function errorOfTerms(
+export function errorOfMetaRefusal(
   result: LoggedResult<unknown>,
   { key, lock }: { readonly key?: { readonly name: string } | undefined; readonly lock?: LockProof | undefined },
 ): RaftError | null {

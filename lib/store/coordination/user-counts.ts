@@ -8,7 +8,7 @@ export interface Capacity {
 }
 
 /** Counts the items of a table, in all and for each user. */
-export class Tally {
+export class UserCounts {
   size = 0;
   private readonly users = new Map<string, number>();
 

@@ -8,6 +8,7 @@ import {
   ProposalRejectedError,
   StoppedError,
 } from "../../base/errors.js";
+import { COORDINATION_FORMAT, COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { type Clock, systemClock } from "../../base/ports.js";
 import { within } from "../../base/waits.js";
@@ -17,11 +18,11 @@ import { internalsOf } from "../../events/internals.js";
 import type { LiveValue, ObservableValue, RaftMetrics, ServerMetrics } from "../../events/metrics.js";
 import { type ClaimState, MAX_CLAIMS } from "./claim.js";
 import type { Attempt, ClientWills, Coordinator, SessionResults, WaitRequest } from "./coordinator.js";
-import { Countdown, type CountdownRule, type Lapsing } from "./countdown.js";
-import { COORDINATION_FORMAT, type CoordinationFormat, TIDY_FORMAT } from "./fields.js";
-import { Gatherer, type GathererParts, MERGE_MS } from "./gatherer.js";
+import { Countdown, type CountdownRule, type Expirable } from "./countdown.js";
+import type { CoordinationFormat } from "./fields.js";
+import { EntryBatcher, type EntryBatcherParts, MERGE_MS } from "./entry-batcher.js";
 import { HistoryWait } from "./history-wait.js";
-import type { Journal } from "./journal.js";
+import type { CoordinationEvents } from "./coordination-events.js";
 import type { Claim, Claimant, LockStep } from "./lock-table.js";
 import { OpenStreams } from "./open-streams.js";
 import { watchOverdueSlots } from "./overdue-slots.js";
@@ -29,7 +30,7 @@ import { recordStep } from "./schedule-calls.js";
 import type { CoordinationCommand, CoordinationResult, CoordinationTables } from "./tables.js";
 
 /** A node whose state machine applies `CoordinationCommand`s. */
-export interface DeskNode {
+export interface CoordinatedNode {
   readonly metrics: LiveValue<RaftMetrics>;
   readonly serverMetrics: Observable<ServerMetrics>;
   propose(command: never, options?: CallOptions): Promise<Applied<unknown>>;
@@ -41,26 +42,26 @@ export interface CoordinatedMachine {
   readonly coordination: CoordinationTables;
   /** Emits after a batch that has changed the locks, and after a restore. */
   readonly locksChanged: Observable<void>;
-  readonly journal: Journal;
+  readonly coordinationEvents: CoordinationEvents;
   /** Missing without sessions. */
   readonly results?: SessionResults;
 }
 
-const DESK = Symbol.for("rxraft.desk");
+const COORDINATION_SERVICE = Symbol.for("rxraft.desk");
 const TICK_MS = 100;
 /** The time limit of an entry. Each of its callers has a limit of its own, too. */
 const ENTRY_MS = 5_000;
 const MAX_WAITS = 2 * MAX_CLAIMS.all;
 
-/** Returns the desk of the node that has these metrics; undefined if its state machine has no locks. */
-export function deskOf(metrics: Observable<unknown>): Desk | undefined {
-  return (metrics as { readonly [DESK]?: Desk })[DESK];
+/** Returns the coordination service of the node that has these metrics; undefined if its state machine has no locks. */
+export function coordinationServiceOf(metrics: Observable<unknown>): CoordinationService | undefined {
+  return (metrics as { readonly [COORDINATION_SERVICE]?: CoordinationService })[COORDINATION_SERVICE];
 }
 
-/** @throws {ConfigError} if the node has no desk. */
-export function requireDesk(metrics: ObservableValue<RaftMetrics>): Desk {
-  const desk = deskOf(metrics);
-  if (desk !== undefined) return desk;
+/** @throws {ConfigError} if the node has no coordination service. */
+export function requireCoordinationService(metrics: ObservableValue<RaftMetrics>): CoordinationService {
+  const coordinationService = coordinationServiceOf(metrics);
+  if (coordinationService !== undefined) return coordinationService;
   const allowed = "a node whose state machine was created with withSessions; a wrapper must pass on its `notices`";
   throw new ConfigError([{ option: "node", value: metrics.value.nodeId, allowed }]);
 }
@@ -69,7 +70,7 @@ export function requireDesk(metrics: ObservableValue<RaftMetrics>): Desk {
  * Serves the locks and schedules on one member, for its own callers and for its clients. It proposes their requests,
  * tells waiting claims of their turn, and ends what has lapsed. It lives as long as its node.
  */
-export class Desk {
+export class CoordinationService {
   readonly clock: Clock;
   /** Closes when the node ends. */
   readonly lifetime = new Subscription();
@@ -80,25 +81,25 @@ export class Desk {
   wills: ClientWills | null = null;
   /** Says why the store takes no calls, although its node does; null if it takes them. Anybody may read the text. */
   unreadyReason = (): string | null => null;
-  private readonly entries: Gatherer<LockStep, ClaimState>;
+  private readonly entries: EntryBatcher<LockStep, ClaimState>;
   private readonly historyWait: HistoryWait;
   /** The callers of `wait`, by the name of the lock and the id of the claim. */
   private readonly waits = new Map<string, Map<string, () => void>>();
   private waitCount = 0;
-  private readonly countdowns: Pick<Countdown<Lapsing>, "isAllRenewedAfter">[] = [];
+  private readonly countdowns: Pick<Countdown<Expirable>, "isAllRenewedAfter">[] = [];
   private readonly report: ((error: unknown) => void) | undefined;
 
   constructor(
-    readonly node: DeskNode,
+    readonly node: CoordinatedNode,
     private readonly machine: CoordinatedMachine,
     /** True if the application's own wrapper or codec sees the commands. It must meet none that it hasn't asked for. */
     readonly isWrapped = false,
   ) {
     const internals = internalsOf(node.metrics);
-    Object.defineProperty(node.metrics, DESK, { value: this });
+    Object.defineProperty(node.metrics, COORDINATION_SERVICE, { value: this });
     this.clock = internals?.clock ?? systemClock;
     this.report = internals?.failures.ofListener();
-    this.entries = this.gatherer({
+    this.entries = this.batcher({
       resource: "calls for locks",
       bytesOf,
       propose: (steps) => this.proposeSteps(steps),
@@ -111,8 +112,8 @@ export class Desk {
     this.lifetime.add(() => this.endWaits());
     const stream = internals?.stream;
     this.streams = new OpenStreams(stream?.outbox);
-    this.lifetime.add(stream && machine.journal.publishIn(stream, this.plans));
-    this.lifetime.add(stream && watchOverdueSlots(this, stream, machine.journal.catchUp));
+    this.lifetime.add(stream && machine.coordinationEvents.publishIn(stream, this.plans));
+    this.lifetime.add(stream && watchOverdueSlots(this, stream, machine.coordinationEvents.catchUp));
     this.countDown<Claim>(machine.locksChanged, {
       maxTickMs: TICK_MS,
       items: () => this.historyWait.lapsing(),
@@ -127,25 +128,25 @@ export class Desk {
 
   /** `tables` include the entries up to this one, and no later one. */
   get index(): LogIndex {
-    return Math.max(this.node.metrics.value.applied.index, this.machine.journal.lastIndex);
+    return Math.max(this.node.metrics.value.applied.index, this.machine.coordinationEvents.lastIndex);
   }
 
   get results(): SessionResults | undefined {
     return this.machine.results;
   }
 
-  /** See `Journal.untold`. */
-  get untold(): Journal["untold"] {
-    return this.machine.journal.untold;
+  /** See `CoordinationEvents.untold`. */
+  get untold(): CoordinationEvents["untold"] {
+    return this.machine.coordinationEvents.untold;
   }
 
   /** The format of the next entry for the tables. */
   get format(): CoordinationFormat {
-    return this.agreedFormat >= TIDY_FORMAT ? TIDY_FORMAT : COORDINATION_FORMAT;
+    return this.agreedFormat >= COORDINATION_CLEANUP_FORMAT ? COORDINATION_CLEANUP_FORMAT : COORDINATION_FORMAT;
   }
 
   /** Ends the items of `rule` after their TTL. @param changes emits when an item may have been added. */
-  countDown<T extends Lapsing>(changes: Observable<unknown>, rule: CountdownRule<T>): Countdown<T> {
+  countDown<T extends Expirable>(changes: Observable<unknown>, rule: CountdownRule<T>): Countdown<T> {
     const countdown = new Countdown(rule, this.node.metrics.getValue, this.clock, (cause) => this.reportRefusal(cause));
     this.lifetime.add(changes.subscribe(() => countdown.wake()));
     this.lifetime.add(() => countdown.stop());
@@ -159,11 +160,13 @@ export class Desk {
   }
 
   /** Merges steps into entries that this node can take. */
-  gatherer<Step, Answer>(rule: Omit<GathererParts<Step, Answer>, "clock" | "maxCommandBytes">): Gatherer<Step, Answer> {
+  batcher<Step, Answer>(
+    rule: Omit<EntryBatcherParts<Step, Answer>, "clock" | "maxCommandBytes">,
+  ): EntryBatcher<Step, Answer> {
     const maxCommandBytes = internalsOf(this.node.metrics)?.encoded?.maxCommandBytes ?? Infinity;
-    const gatherer = new Gatherer({ ...rule, clock: this.clock, maxCommandBytes });
-    this.lifetime.add(() => gatherer.finish());
-    return gatherer;
+    const batcher = new EntryBatcher({ ...rule, clock: this.clock, maxCommandBytes });
+    this.lifetime.add(() => batcher.finish());
+    return batcher;
   }
 
   /** Takes the exception that the application's own code has thrown at a command which nobody waits for. */

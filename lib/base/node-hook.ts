@@ -29,7 +29,7 @@ export interface CommandGate {
 }
 
 /** Gets each node that is created with a state machine, before the node starts. */
-type Companion<N> = (
+type NodeHook<N> = (
   node: N,
   path: CommandPath,
 ) => { readonly commandView: CommandView<unknown>; readonly gate: CommandGate | null };
@@ -37,16 +37,16 @@ type Companion<N> = (
 /** Marks a node's state machine as rxraft's own: it knows all commands, and needs nothing that follows `start()`. */
 export const OWN_MACHINE = Symbol("ownMachine");
 
-const COMPANION = Symbol.for("rxraft.companion");
+const NODE_HOOK = Symbol.for("rxraft.companion");
 
 /**
  * Lets a state machine have a part that works outside the log, such as the timers that end idle sessions. The part is
  * attached to the machine's `notices`, which every wrapper of the machine passes on.
  */
-export function attachCompanion(notices: Observable<unknown>, companion: Companion<never>): void {
-  Object.defineProperty(notices, COMPANION, { value: companion });
+export function attachNodeHook(notices: Observable<unknown>, hook: NodeHook<never>): void {
+  Object.defineProperty(notices, NODE_HOOK, { value: hook });
 }
 
-export function companionOf({ notices }: { readonly notices?: unknown }): Companion<unknown> | undefined {
-  return (notices as { readonly [COMPANION]?: Companion<unknown> } | undefined)?.[COMPANION];
+export function nodeHookOf({ notices }: { readonly notices?: unknown }): NodeHook<unknown> | undefined {
+  return (notices as { readonly [NODE_HOOK]?: NodeHook<unknown> } | undefined)?.[NODE_HOOK];
 }

@@ -26,9 +26,9 @@ const ENDED = new Error("the leadership has ended");
 
 /**
  * The leader's part of the comparison, for one term. Whenever the log has grown or a member asks, it checks all pages,
- * announces the verdict, lets a store's steward act, and rests. An idle cluster is left alone.
+ * announces the verdict, lets a store's migrator act, and rests. An idle cluster is left alone.
  */
-export class Examiner {
+export class ComparisonLeader {
   readonly inquiry: Inquiry;
   private readonly waits: Waits;
   /** The index at which the latest pass has begun. */
@@ -88,8 +88,8 @@ export class Examiner {
   }
 
   private get isDue(): boolean {
-    const { fold, resolved, steward } = this.context;
-    const isInterested = resolved.compare !== null || steward?.hasWork === true;
+    const { fold, resolved, migrator } = this.context;
+    const isInterested = resolved.compare !== null || migrator?.hasWork === true;
     return this.isAsked || (isInterested && fold.current.applied.index > this.checkedAt);
   }
 
@@ -102,15 +102,15 @@ export class Examiner {
       const pass = await this.checkAllPages();
       if (pass === null) continue;
       this.serving.clear();
-      await this.letStewardAct(pass);
+      await this.letMigratorAct(pass);
       await this.rest(PASS_REST_MS);
     }
   }
 
-  /** Resolves with null if it gives up, because a member has started that the steward may be waiting for. */
+  /** Resolves with null if it gives up, because a member has started that the migrator may be waiting for. */
   private async checkAllPages(): Promise<Pass | null> {
     const { inquiry } = this;
-    const { clock, resolved, steward } = this.context;
+    const { clock, resolved, migrator } = this.context;
     const startedAt = clock.now();
     const { applied, membership } = this.context.fold.current;
     const pass = new Pass(membership.effective, this.known.comparison, resolved.core.id);
@@ -125,8 +125,8 @@ export class Examiner {
         if (check.next !== undefined || pass.suspectsOf(check).length > 0) this.announce(pass);
       }
       if (pass.suspectsOf(check).length > 0) await this.confirm(pass, check, from);
-      const actsEarly = steward?.actsEarly === true && steward.hasWork;
-      if (actsEarly && from === undefined) await this.letStewardAct(pass, pass.verdict(check.next === undefined));
+      const actsEarly = migrator?.actsEarly === true && migrator.hasWork;
+      if (actsEarly && from === undefined) await this.letMigratorAct(pass, pass.verdict(check.next === undefined));
       if (check.next === undefined) break;
       const lacksMember = pass.heard.length < pass.members.length && clock.now() - startedAt > RESTART_MS;
       if (actsEarly && this.serving.size === 0 && (this.hasNewRun || lacksMember)) {
@@ -169,9 +169,9 @@ export class Examiner {
     this.inquiry.announce(pass.members, { comparison, heard, majority: [], tickets: {}, values: {}, delay });
   }
 
-  private async letStewardAct(pass: Pass, comparison = this.known.comparison): Promise<void> {
-    const { steward } = this.context;
-    if (steward === null) return;
+  private async letMigratorAct(pass: Pass, comparison = this.known.comparison): Promise<void> {
+    const { migrator } = this.context;
+    if (migrator === null) return;
     const lead: Lead = {
       ...this.known,
       comparison,
@@ -184,7 +184,7 @@ export class Examiner {
       tryAndAppend: (migration, commandOf) => this.tryAndAppend(pass.members, migration, commandOf),
       checkAgain: () => (this.isAsked = true),
     };
-    const delay: Delay | null = steward.hasWork ? await this.waits.unlessEnded(steward.act(lead)) : null;
+    const delay: Delay | null = migrator.hasWork ? await this.waits.unlessEnded(migrator.act(lead)) : null;
     if (digestOf(delay).text === digestOf(this.known.delay).text) return;
     this.known = { ...this.known, delay };
     this.announce(pass, this.known.comparison);

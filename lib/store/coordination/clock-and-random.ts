@@ -1,7 +1,7 @@
 import type { Clock } from "../../base/ports.js";
 
 /** Time and chance. A simulation supplies its own. */
-export interface Surroundings {
+export interface ClockAndRandom {
   readonly clock: Clock;
   /** Returns a number from 0 up to 1. It must be unpredictable, because secrets are made of it. */
   readonly random: () => number;
