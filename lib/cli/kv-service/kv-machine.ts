@@ -17,9 +17,9 @@ import {
   isCoordinationCommand,
 } from "../../store/coordination/tables.js";
 import { type FireCommand, isFireCommand, type Timer, TimerTable } from "../../store/coordination/timer-table.js";
+import { BTree } from "../../store/table/tree.js";
 import { type Change, ChangeHistory } from "./change-history.js";
 import { decodeSnapshot, encodeSnapshot, encodeStore, type Stored } from "./kv-snapshot.js";
-import { SortedMap } from "./sorted-map.js";
 
 /** A write to the replicated key-value store. */
 export type KvCommand =
@@ -156,7 +156,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
   #now = 0;
   #coordination = new CoordinationTables();
   #history = new ChangeHistory(0);
-  #entries = new SortedMap<Stored>();
+  #entries = new BTree<string, Stored>();
   #index = 0;
   /** The total size of all keys (in UTF-8) and values, in bytes. */
   #bytes = 0;
@@ -197,7 +197,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
 
   /** The keys that begin with `prefix` and sort after `after`. The store must not change during the iteration. */
   *entries(prefix: string, after: string): IterableIterator<readonly [string, Stored]> {
-    for (const entry of this.#entries.entriesFrom(after > prefix ? after : prefix)) {
+    for (const entry of this.#entries.entries(after > prefix ? after : prefix)) {
       if (!entry[0].startsWith(prefix)) return;
       if (entry[0] > after) yield entry;
     }
@@ -249,7 +249,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
   comparable(from: unknown = ""): Page {
     const data = Object.create(null) as Record<string, Stored>; // a key may be `__proto__`
     let [count, bytes] = [0, 0];
-    for (const [key, stored] of this.#entries.entriesFrom(String(from))) {
+    for (const [key, stored] of this.#entries.entries(String(from))) {
       data[key] = stored;
       count += 1;
       bytes += stored.value.length;
@@ -265,7 +265,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     // Capture the state now, because more commands may be applied before the chunks are read.
     const keys = this.timers.view().map(({ name, time }) => [name, time] as const);
     const tables = { ...this.#coordination.view(), ...(this.#now > 0 && { expiry: { now: this.#now, keys } }) };
-    const chunks = encodeSnapshot(this.#index, this.#entries.view(), tables);
+    const chunks = encodeSnapshot(this.#index, this.#entries.clone(), tables);
     return (async function* () {
       yield* chunks;
     })();
@@ -278,7 +278,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     this.#entries = entries;
     this.#index = index;
     this.#bytes = 0;
-    for (const [key, stored] of entries.entriesFrom("")) this.#bytes += sizeOf(key, stored);
+    for (const [key, stored] of entries.entries()) this.#bytes += sizeOf(key, stored);
     this.#now = tables?.expiry?.now ?? 0;
     this.timers.restore((tables?.expiry?.keys ?? []).map(([key, time]) => timerOf(key, time)));
     this.coordinationEvents.noteLoaded();
@@ -288,7 +288,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
 
   reset(): void {
     this.#coordination = new CoordinationTables();
-    this.#entries = new SortedMap();
+    this.#entries = new BTree();
     this.#index = 0;
     this.#bytes = 0;
     this.#now = 0;
@@ -366,7 +366,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     const counts = { index: this.#index, keys: this.#entries.size, bytes: this.#bytes };
     const hash = createHash("sha256");
     let hashed = 0;
-    for (const chunk of encodeStore(this.#index, this.#entries.view())) {
+    for (const chunk of encodeStore(this.#index, this.#entries.clone())) {
       hash.update(chunk);
       hashed += chunk.length;
       if (hashed >= DIGEST_SLICE_BYTES) {

@@ -4,8 +4,8 @@ import { OutdatedError } from "../../base/errors.js";
 import { TIME_FORMAT } from "../../base/formats.js";
 import { decodeSection, encodeSection } from "../../store/coordination/section.js";
 import { type CoordinationView, formatOfTables } from "../../store/coordination/tables.js";
+import { BTree, type SortedMap } from "../../store/table/tree.js";
 import { keyProblem, KV_LIMITS } from "./kv-machine.js";
-import { SortedMap, type SortedView } from "./sorted-map.js";
 
 /*
  * The format of a snapshot, big-endian. Version 1 has the keys:
@@ -52,7 +52,7 @@ interface Tables extends CoordinationView {
 }
 
 /** Encodes the whole state in chunks of at most 64 KiB. @param index the log index of the last command for a key. */
-export function* encodeSnapshot(index: number, view: SortedView<Stored>, tables: Tables): IterableIterator<Uint8Array> {
+export function* encodeSnapshot(index: number, view: SortedMap<string, Stored>, tables: Tables): IterableIterator<Uint8Array> {
   const hasTables =
     tables.claims.length + tables.schedules.length > 0 || (tables.released ?? tables.expiry) !== undefined;
   if (hasTables) yield* withChecksum(tablesOf(tables));
@@ -85,7 +85,7 @@ export async function decodeSnapshot(
 }
 
 /** Encodes the keys as a snapshot of version 1. */
-export function encodeStore(index: number, view: SortedView<Stored>): IterableIterator<Uint8Array> {
+export function encodeStore(index: number, view: SortedMap<string, Stored>): IterableIterator<Uint8Array> {
   return withChecksum(recordsOf(index, view));
 }
 
@@ -112,7 +112,7 @@ function prefixOf(version: number): Buffer {
   return prefix;
 }
 
-function* recordsOf(index: number, view: SortedView<Stored>): IterableIterator<Uint8Array> {
+function* recordsOf(index: number, view: SortedMap<string, Stored>): IterableIterator<Uint8Array> {
   const header = Buffer.alloc(HEADER_BYTES);
   header.set(prefixOf(KEYS_VERSION));
   header.writeDoubleBE(index, 8);
@@ -172,7 +172,7 @@ class CheckingReader extends ByteReader {
 interface StoreContent {
   /** The log index of the last command for a key. */
   readonly index: number;
-  readonly entries: SortedMap<Stored>;
+  readonly entries: SortedMap<string, Stored>;
 }
 
 /** Decodes a snapshot of version 1 from chunks of any size. Keeps no reference to the chunks. */
@@ -184,7 +184,7 @@ export class StoreDecoder {
   /** The number of records that are still to come; null until the header is decoded. */
   #remaining: number | null = null;
   #lastKey: string | null = null;
-  readonly #entries = new SortedMap<Stored>();
+  readonly #entries = new BTree<string, Stored>();
   readonly #utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
   /** @throws {Error} when the bytes are not a snapshot of this version. */

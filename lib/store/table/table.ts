@@ -3,9 +3,9 @@ import { isBuffer, type Tolerance } from "../../base/codec/plain-data.js";
 import { freezeWithPrototypes } from "../../base/codec/prototypes.js";
 import { type Hash, type Key, Rows, type RowsBuilder } from "../../base/codec/rows.js";
 import { type Bound, boundsOf, checkedKey, compareKeys, keptKey, type Range } from "./keys.js";
-import { BTree } from "./tree.js";
+import { BTree, type SortedMap } from "./tree.js";
 
-type Tree<V> = InstanceType<typeof BTree<Bound, V>>;
+type Tree<V> = SortedMap<Bound, V>;
 
 const ROW: Tolerance = { has: isBuffer, name: "row" };
 

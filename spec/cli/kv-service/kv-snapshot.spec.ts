@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import { encodeStore, type Stored, StoreDecoder } from "../../../lib/cli/kv-service/kv-snapshot.js";
-import { SortedMap } from "../../../lib/cli/kv-service/sorted-map.js";
+import { BTree, type SortedMap } from "../../../lib/store/table/tree.js";
 
 describe("a snapshot of the store", () => {
   it("is restored from chunks that were cut anywhere", () => {
@@ -15,7 +15,7 @@ describe("a snapshot of the store", () => {
           const entries = mapOf(pairs);
           const content = decode(cut(bytesOf(7, entries), sizes));
           expect(content.index).toBe(7);
-          expect([...content.entries.entriesFrom("")]).toEqual([...entries.entriesFrom("")]);
+          expect([...content.entries.entries()]).toEqual([...entries.entries()]);
         },
       ),
     );
@@ -29,7 +29,7 @@ describe("a snapshot of the store", () => {
     const bytes = bytesOf(7, entries);
     const none = new Uint8Array(0);
     const chunks = [none, bytes.subarray(0, 42), none, bytes.subarray(42), none]; // a record ends at byte 42
-    expect([...decode(chunks).entries.entriesFrom("")]).toEqual([...entries.entriesFrom("")]);
+    expect([...decode(chunks).entries.entries()]).toEqual([...entries.entries()]);
   });
 
   it("has chunks of at most 64 KiB, even if a value is larger", () => {
@@ -37,7 +37,7 @@ describe("a snapshot of the store", () => {
       ["large", new Uint8Array(300_000).fill(7)],
       ["small", new Uint8Array(10)],
     ]);
-    const chunks = [...encodeStore(1, entries.view())];
+    const chunks = [...encodeStore(1, entries.clone())];
     expect(Math.max(...chunks.map((c) => c.length))).toBeLessThanOrEqual(64 * 1024);
     expect(chunks.length).toBeGreaterThan(4);
     expect(decode(chunks).entries.get("large")?.value).toEqual(new Uint8Array(300_000).fill(7));
@@ -82,14 +82,14 @@ describe("a snapshot of the store", () => {
   });
 });
 
-function mapOf(pairs: readonly (readonly [string, Uint8Array])[]): SortedMap<Stored> {
-  const entries = new SortedMap<Stored>();
+function mapOf(pairs: readonly (readonly [string, Uint8Array])[]): SortedMap<string, Stored> {
+  const entries = new BTree<string, Stored>();
   pairs.forEach(([key, value], i) => entries.set(key, { value, revision: i + 1 }));
   return entries;
 }
 
-function bytesOf(index: number, entries: SortedMap<Stored>): Uint8Array {
-  return new Uint8Array(Buffer.concat([...encodeStore(index, entries.view())]));
+function bytesOf(index: number, entries: SortedMap<string, Stored>): Uint8Array {
+  return new Uint8Array(Buffer.concat([...encodeStore(index, entries.clone())]));
 }
 
 function* cut(bytes: Uint8Array, sizes: Iterator<number>): IterableIterator<Uint8Array> {

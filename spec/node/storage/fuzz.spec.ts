@@ -6,7 +6,6 @@ import { CorruptLogError, OutdatedError, RaftError } from "../../../lib/base/err
 import { configurationOf, decodeConfiguration, encodeConfiguration } from "../../../lib/core/configuration.js";
 import { Entries } from "../../../lib/core/entries.js";
 import { encodeStore, StoreDecoder } from "../../../lib/cli/kv-service/kv-snapshot.js";
-import { SortedMap } from "../../../lib/cli/kv-service/sorted-map.js";
 import { createIdentity, readIdentity } from "../../../lib/node/storage/file/directory.js";
 import { POOL } from "../../../lib/node/storage/file/disk.js";
 import { BlockReader, encodeBlock, splitIntoBlocks } from "../../../lib/node/storage/file/log-block.js";
@@ -16,6 +15,7 @@ import { decodeTable, encodeTable } from "../../../lib/store/sessions/table-code
 import { bytesOf, chunked, commands, metaOf } from "../../../lib/testing/storage-fixture.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { type Decode, fuzz } from "../../support/fuzz.js";
+import { BTree } from "../../../lib/store/table/tree.js";
 
 const isCorruptLog = (error: unknown): boolean => error instanceof CorruptLogError;
 /** False for errors that show a bug, such as a stack overflow or a missing property. */
@@ -95,7 +95,7 @@ describe("given damaged or random bytes, the following functions return valid da
   });
 
   it("the decoder of the key-value store’s snapshots", () => {
-    const map = new SortedMap<{ readonly value: Uint8Array; readonly revision: number }>();
+    const map = new BTree<string, { readonly value: Uint8Array; readonly revision: number }>();
     for (const [i, key] of ["a", "b", "ccc"].entries()) map.set(key, { value: bytesOf(20, i), revision: i + 1 });
     const decode: Decode = (bytes) => {
       const decoder = new StoreDecoder();
@@ -104,7 +104,7 @@ describe("given damaged or random bytes, the following functions return valid da
     };
     // `isMeant` does not recognize the errors of the UTF-8 decoder, since Jest runs tests with its own `Error` class.
     return fuzz(
-      Buffer.concat([...encodeStore(7, map.view())]),
+      Buffer.concat([...encodeStore(7, map.clone())]),
       decode,
       (error) => isMeant(error) || (error as NodeJS.ErrnoException).code === "ERR_ENCODING_INVALID_ENCODED_DATA",
     );
