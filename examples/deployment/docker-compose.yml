@@ -1,4 +1,4 @@
-# Three nodes of the key-value service on one machine. See docs/deployment.md.
+# Three nodes of the key-value service on one machine. See docs/operations/deployment.md.
 name: rxraft
 
 # The HTTP addresses are those that the host sees, so that its browser and its `rxraft` command reach every node.

@@ -1,4 +1,4 @@
-# Three nodes of the key-value service. Create the Secret `rxraft` first: see docs/deployment.md.
+# Three nodes of the key-value service. Create the Secret `rxraft` first: see docs/operations/deployment.md.
 
 # Gives each pod a stable name, such as rxraft-0.rxraft-peers.default.svc, which also works during an outage.
 apiVersion: v1

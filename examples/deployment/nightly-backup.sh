@@ -1,5 +1,5 @@
 #!/bin/sh
-# Saves a backup into a folder, and keeps the newest ones there: see docs/recovery.md.
+# Saves a backup into a folder, and keeps the newest ones there: see docs/operations/backup-and-recovery.md.
 # Usage: nightly-backup.sh <folder> [<number of backups to keep>]
 # The command `rxraft` must be in the PATH. It reads RXRAFT_ENDPOINT and RXRAFT_TOKEN.
 set -eu

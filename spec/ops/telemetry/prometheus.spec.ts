@@ -250,8 +250,8 @@ describe("the files for operators", () => {
     expect([status, `${String(stdout)}${String(stderr)}`]).toEqual([0, expect.stringContaining("SUCCESS")]);
   });
 
-  it("docs/monitoring.md lists every metric", async () => {
-    const listed = readFileSync("docs/monitoring.md", "utf8").match(
+  it("docs/operations/monitoring.md lists every metric", async () => {
+    const listed = readFileSync("docs/operations/monitoring.md", "utf8").match(
       /(?<=^\| `)\w+(?=` \| (gauge|counter|histogram))/gm,
     );
     expect(listed).toEqual((await served()).match(/(?<=# TYPE rxraft_)\w+/g));

@@ -1,7 +1,7 @@
 import { join } from "node:path";
 import ts from "typescript";
 
-export const EVENT_REFERENCE = "docs/event-reference.md";
+export const EVENT_REFERENCE = "docs/reference/events.md";
 export const WRITE_COMMAND = "npm run docs:events";
 const SOURCE = "lib/core/events.ts";
 
@@ -20,7 +20,7 @@ export function eventReference(root: string): string {
   const paragraphs = [
     `<!-- \`${WRITE_COMMAND}\` writes this page from ${SOURCE}. Make your changes there. -->`,
     "# Event reference",
-    "Every kind of event, with its fields. [Events and metrics](events-and-metrics.md) shows how to subscribe.",
+    "Every kind of event, with its fields. [Events and metrics](../guides/events-and-metrics.md) shows how to subscribe.",
     page.commentOf(bodies).replace(/^Maps /, "The type `EventBodies` maps "),
     "## Fields of every event",
     `- \`type\`: the name of the kind.\n${page.fieldsOf(envelope)}`,

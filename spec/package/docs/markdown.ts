@@ -5,7 +5,7 @@ export const ROOT = resolve(__dirname, "../../..");
 
 /** A Markdown file that users or contributors read. */
 export interface Document {
-  /** The path from the repository's root, such as `docs/options.md`. */
+  /** The path from the repository's root, such as `docs/reference/options.md`. */
   readonly path: string;
   readonly text: string;
   readonly blocks: readonly Block[];
@@ -30,7 +30,7 @@ export interface Block {
 
 /** A `ts` block, joined with the blocks that continue it. */
 export interface Program {
-  /** The document and the line where the program begins: `docs/options.md:12`. */
+  /** The document and the line where the program begins: `docs/reference/options.md:12`. */
   readonly name: string;
   /** The code. Each block is at the same line as in the document, so that errors of the compiler name this line. */
   readonly source: string;
@@ -50,7 +50,7 @@ export function readDocuments(): Document[] {
     "lib/README.md",
     "spec/releases/README.md",
     "spec/system/scenarios/README.md",
-    ...inFolder("docs"),
+    ...["docs", "docs/guides", "docs/operations", "docs/reference", "docs/about"].flatMap(inFolder),
     ...inFolder("examples"),
   ]
     .filter((path) => existsSync(join(ROOT, path)))

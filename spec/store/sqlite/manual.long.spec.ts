@@ -7,7 +7,7 @@ import { defined } from "../../support/defined.js";
 import { type Id, type Order, post, shutDown, URLS, whenReady } from "./orders.js";
 import { describeWithSqlite } from "./support.js";
 
-const PAGE = "docs/sqlite.md";
+const PAGE = "docs/guides/sqlite.md";
 
 describeWithSqlite(`a reader of ${PAGE}`, () => {
   const nodes = new Map<string, Child>();

@@ -15,7 +15,7 @@ describeWithSqlite("a reader of the manual", () => {
   const [build, emptyDirectory] = [builtPackage(), scratchDirectories()];
 
   it("tests a SQLite service", () => {
-    const blocks = blocksIn("docs/testing-your-service.md");
+    const blocks = blocksIn("docs/guides/testing.md");
     const [program, output] = blocks.slice(blocks.findIndex(needsDriver));
     const script = join(dirname(build()), "test.mjs");
     writeFileSync(script, transformSync(defined(program).code, { loader: "ts", target: "node20" }).code);
@@ -25,7 +25,7 @@ describeWithSqlite("a reader of the manual", () => {
   it("imports a file, restores it and exports it", () => {
     const cwd = emptyDirectory();
     new Database(join(cwd, "app.sqlite")).exec("CREATE TABLE notes AS SELECT 'kept' AS text").close();
-    for (const command of blocksIn("docs/recovery.md").filter(needsDriver).flatMap(commandsOf))
+    for (const command of blocksIn("docs/operations/backup-and-recovery.md").filter(needsDriver).flatMap(commandsOf))
       execFileSync(process.execPath, [join(build(), "cli/main.js"), ...command.split(" ").slice(2)], {
         cwd,
         stdio: "pipe",

@@ -1,5 +1,5 @@
 /**
- * One service lives through the procedures of docs/operations.md and docs/recovery.md, while its users go on. Every wait
+ * One service lives through the procedures of docs/operations/membership.md and docs/operations/backup-and-recovery.md, while its users go on. Every wait
  * is for a condition, so how long anything takes is left to `simulation/`.
  */
 import { once } from "node:events";
