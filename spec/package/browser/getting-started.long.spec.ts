@@ -12,7 +12,10 @@ import { Child } from "../../support/child.js";
 import { defined } from "../../support/defined.js";
 
 const manual = defined(readDocuments().find(({ path }) => path === "docs/getting-started.md"));
-const step = (name: string): string => defined(manual.blocks.find(({ note }) => note === `step: ${name}`)).code;
+/** Its components for React and Angular connect to the service of Getting started. */
+const clients = defined(readDocuments().find(({ path }) => path === "docs/guides/clients.md"));
+const step = (name: string): string =>
+  defined([...manual.blocks, ...clients.blocks].find(({ note }) => note === `step: ${name}`)).code;
 const commands = shellCommandsOf(manual).map(({ line }) => line);
 
 const FILES = {

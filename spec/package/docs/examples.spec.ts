@@ -1,5 +1,6 @@
 import { readFileSync, readdirSync } from "node:fs";
 import { join } from "node:path";
+import { skipsSqlite } from "../../store/sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { describeOnPosix } from "../../support/platform.js";
 import { isInstalled, isSetUp, problemWith, shellCommandsOf } from "./commands.js";
@@ -22,6 +23,10 @@ const otherDocuments = documents.filter((each) => each !== gettingStarted && eac
 const programs = [...documents.flatMap((document) => document.programs), ...readExamples()].filter(
   (program) => program !== service,
 );
+/** Without better-sqlite3, the programs that need it are only type-checked. */
+const runnable = skipsSqlite()
+  ? programs.filter(({ source }) => !/rxraft\/sqlite|openTestDatabases/.test(source))
+  : programs;
 const sessions = otherDocuments
   .map(({ path, commands }) => ({ path, commands: commands.filter(({ line }) => !isSetUp(line)) }))
   .filter(({ commands }) => commands.length > 0);
@@ -39,7 +44,7 @@ describeOnPosix("the examples of the documentation", () => {
   let outputs: ReadonlyMap<Program, Promise<readonly string[]>>;
   beforeAll(async () => {
     project = await openUserProject([...programs, service]);
-    outputs = startAll(programs, (program) => project.execute(program, EXAMPLE_CLIENTS[program.name]));
+    outputs = startAll(runnable, (program) => project.execute(program, EXAMPLE_CLIENTS[program.name]));
   });
   afterAll(() => project.dispose());
 
@@ -47,7 +52,7 @@ describeOnPosix("the examples of the documentation", () => {
     expect(project.compilerErrors).toEqual([]);
   });
 
-  it.each(programs)("print the documented output: $name", async (program) => {
+  it.each(runnable)("print the documented output: $name", async (program) => {
     for (const printed of (await outputs.get(program)) ?? []) expect(printed).toMatch(patternOf(program.output ?? "…"));
   });
 

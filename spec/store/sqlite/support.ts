@@ -12,10 +12,15 @@ const ROOT = resolve(__dirname, "../../..");
  * the environment variable `RXRAFT_SQLITE` is `required`, as in `.ci/run`.
  */
 export function describeWithSqlite(name: string, defineTests: () => void): void {
-  const isSkipped = process.env["RXRAFT_SQLITE"] !== "required" && !isBuilt();
+  const isSkipped = skipsSqlite();
   if (isSkipped)
     process.stderr.write(`skipped "${name}": better-sqlite3 is not built for this Node.js; run npm run build:sqlite\n`);
   (isSkipped ? describe.skip : describe)(name, defineTests);
+}
+
+/** True if the tests that need better-sqlite3 are skipped. */
+export function skipsSqlite(): boolean {
+  return process.env["RXRAFT_SQLITE"] !== "required" && !isBuilt();
 }
 
 function isBuilt(): boolean {
