@@ -141,6 +141,20 @@ export function timeoutOf(options: CallOptions, defaultMs: number, knownNames = 
   throw new ConfigError([{ option: "timeoutMs", value: timeoutMs, allowed: "a number above 0" }]);
 }
 
+/** Checks the options of a read. Returns its `timeoutMs`, or `defaultMs` if that option is missing. */
+export function readTimeoutOf(options: ReadOptions, defaultMs: number): number {
+  const timeoutMs = timeoutOf(options, defaultMs, READ_OPTIONS);
+  const { consistency = "linearizable", maxStalenessMs = 0 } = options;
+  if (!CONSISTENCIES.includes(consistency))
+    throw new ConfigError([{ option: "consistency", value: consistency, allowed: CONSISTENCIES.join(", ") }]);
+  if (typeof maxStalenessMs !== "number")
+    throw new ConfigError([{ option: "maxStalenessMs", value: maxStalenessMs, allowed: "a number" }]);
+  return timeoutMs;
+}
+
+export const READ_OPTIONS = [...CALL_OPTIONS, "consistency", "maxStalenessMs"];
+export const CONSISTENCIES = ["linearizable", "lease", "stale"] as const;
+
 /** @throws {ConfigError} if `signal` is given, but is not a signal. */
 export function checkSignal(signal: CallSignal | undefined): void {
   if (signal !== undefined && typeof (signal as CallSignal | null)?.throwIfAborted !== "function")

@@ -34,6 +34,8 @@ export interface NodeInternals {
   readonly whenVersion?: (version: number, limits: Limits) => Promise<unknown> | null;
   /** Lets the members compare their states at once. Missing if the state machine has no `comparable`. */
   readonly compareNow?: ((limits: Limits) => Promise<Compared>) | undefined;
+  /** False if the node would refuse even a stale read. Asks no other thread, and copies no metrics. */
+  readonly isServing?: () => boolean;
   readonly time?: ClusterTime;
   /** The node's option `seed`, as 32 bits. */
   readonly seed?: number;

@@ -5,7 +5,9 @@ import {
   type CallOptions,
   type CommittedOptions,
   type MembershipOptions,
+  READ_OPTIONS,
   type ReadOptions,
+  readTimeoutOf,
   timeoutOf,
 } from "../base/call.js";
 import { refuseWithout } from "../base/check.js";
@@ -28,7 +30,7 @@ import { covers, FORMAT } from "../core/versions.js";
 import type { Backend } from "./engine/backend.js";
 import { type CommittedMembership, MEMBERSHIP_OPTIONS } from "./engine/calls/admin-calls.js";
 import type { Caller } from "./engine/calls/command-batch.js";
-import { NO_QUERY, READ_OPTIONS, readTimeoutOf } from "./engine/calls/reads.js";
+import { NO_QUERY } from "./engine/calls/reads.js";
 import type { ComparisonOrder, Inspector } from "./engine/comparison/port.js";
 import { LocalBackend, type LocalBackendParts } from "./engine/local-backend.js";
 import { type NodeOptions, type ResolvedOptions, resolveOptions } from "./engine/options.js";
@@ -48,6 +50,7 @@ import {
 } from "../events/metrics.js";
 import { type Pace, UNPACED } from "../events/pace.js";
 import { EventStream } from "../events/stream.js";
+import { isBarred } from "../events/verdict.js";
 import { viewsOf } from "../events/views.js";
 import { clusterTimeOf } from "./cluster-time.js";
 import { PendingCalls } from "./pending-calls.js";
@@ -162,6 +165,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
       ...this.waits(),
       ended,
       compareNow,
+      isServing: () => this.state === "running" && !stream.fold.current.isOutdated && !isBarred(stream.fold.current),
       maxPendingProposals,
       stream,
       time,

@@ -1,5 +1,5 @@
 import { BehaviorSubject, defer, filter, ignoreElements, map, NEVER, type Observable } from "rxjs";
-import type { Applied, CallOptions, CommittedOptions, ReadOptions } from "../base/call.js";
+import type { Applied, CommittedOptions, ReadOptions } from "../base/call.js";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ActionRefusedError, ResultLostError, StoppedError, StorageError } from "../base/errors.js";
 import { limitsOf } from "../base/limits.js";
@@ -38,7 +38,8 @@ export type ReplicatedNode<S, A> = RaftNode<SessionCommand<A>, SessionResult<Red
 export interface ReplicatedStoreParts<S, A> {
   readonly node: ReplicatedNode<S, A>;
   /** The reducer as a state machine. */
-  readonly reduced: Pick<ReplicatedMachine<S, A>, "current"> & Partial<LocalOutcomes>;
+  readonly reduced: Pick<ReplicatedMachine<S, A>, "current"> &
+    Partial<LocalOutcomes & { query(query: never): unknown }>;
   /** The state machine of the node: `reduced` with client sessions. */
   readonly machine: Pick<SessionMachine<A, Reduced, void, S>, "hasEffect" | "effectsKnownFrom" | "versioning">;
   readonly actionCodec: Codec<A>;
@@ -64,6 +65,11 @@ export interface ReplicatedStoreParts<S, A> {
   readonly commandOf?: Served<S, A>["commandOf"];
   /** @internal */
   readonly answersVersion?: () => number;
+  /**
+   * False if a read would wait for a migration. Throws what a read would throw because of the state.
+   * @internal
+   */
+  readonly isStateReady?: () => boolean;
 }
 
 /** What a member needs to serve its store to clients. */
@@ -81,6 +87,8 @@ export interface Served<S, A> {
   /** The version whose shape the answers of queries have now. */
   readonly answersVersion: () => number;
   readonly queries: QueryRunner;
+  /** True if a stale read would pass at once, so that a query needs none. Otherwise a read waits, or says what is wrong. */
+  readonly isReadable: (maxStalenessMs?: number) => boolean;
   /** Makes what the log gets for the action of a client. */
   readonly commandOf: (action: unknown, user: string) => unknown;
 }
@@ -160,6 +168,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     queryContext = (user) => ({ state: this.state.value, user }),
     commandOf = (action) => action,
     answersVersion = () => this.served.version,
+    isStateReady = () => (reduced.query?.(undefined as never), true),
   }: ReplicatedStoreParts<S, A>) {
     const read: ReplicatedNode<S, A>["read"] = (query, options) => node.read(query, options);
     this.readState = doesNodeWait ? read : waitingRead(node, read, { clock, requestTimeoutMs, maxPendingReads });
@@ -196,6 +205,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       answersVersion,
       commandOf,
       queries: new QueryRunner(queries, queryContext, clock, warnerOf(node.metrics)),
+      isReadable: readabilityOf(node, isStateReady),
     };
     this.surroundings = { clock, random, requestTimeoutMs };
     const states = shown.pipe(
@@ -209,6 +219,8 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       changes: shown,
       isMutable: this.served.isMutable,
       read: (options) => this.read(options),
+      isReadable: this.served.isReadable,
+      clock,
       ended,
       failures,
     });
@@ -261,9 +273,9 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
 
   query<Name extends keyof Q & string>(
     name: Name,
-    ...[argument, options]: [...ArgumentOf<Q[Name]>, options?: CallOptions]
+    ...[argument, options]: [...ArgumentOf<Q[Name]>, options?: ReadOptions]
   ): Promise<AnswerOf<Q[Name]>> {
-    return this.queries.query(name, argument, options as CallOptions | undefined) as Promise<AnswerOf<Q[Name]>>;
+    return this.queries.query(name, argument, options as ReadOptions | undefined) as Promise<AnswerOf<Q[Name]>>;
   }
 
   follow<Name extends keyof Q & string>(name: Name, ...[argument]: ArgumentOf<Q[Name]>): LiveAnswer<AnswerOf<Q[Name]>> {
@@ -373,6 +385,22 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   [Symbol.asyncDispose](): Promise<void> {
     return this.stop();
   }
+}
+
+function readabilityOf(
+  node: Pick<RaftNode<never, unknown>, "metrics" | "stalenessMs">,
+  isStateReady: () => boolean,
+): Served<unknown, unknown>["isReadable"] {
+  const isServing = internalsOf(node.metrics)?.isServing;
+  return (maxStalenessMs) => {
+    try {
+      return (
+        isServing?.() === true && (maxStalenessMs === undefined || node.stalenessMs <= maxStalenessMs) && isStateReady()
+      );
+    } catch {
+      return false; // the caller's read throws it again, unless a snapshot that was being restored has ended the trouble
+    }
+  };
 }
 
 /** Turns the outcome of an action into the value or the error of its `dispatch`. */

@@ -80,6 +80,7 @@ export async function openMember(
       actionCodec: actionCodec as never,
       commandOf: (action, user) => callOf(program, action, user),
       queryContext: (user) => (hasContext ? { sql, orm: access.orm, user } : { sql, user }),
+      isStateReady: () => !member.isWaiting && (member.check(), true),
       answersVersion: () => Math.min(machine.version, program.migrations.length),
     },
     { program, machine, member, clock: parts.clock, requestTimeoutMs: parts.requestTimeoutMs },

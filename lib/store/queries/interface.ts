@@ -1,5 +1,5 @@
 import type { Observable } from "rxjs";
-import type { CallOptions } from "../../base/call.js";
+import type { ReadOptions } from "../../base/call.js";
 
 /**
  * Functions that answer questions about the state, by name. Each gets a context and one argument, which may be any plain
@@ -33,13 +33,15 @@ export interface LiveAnswer<T> extends Observable<T> {
 export interface Querying<Q> {
   /**
    * Runs a query once. Its answer includes every action whose `dispatch` has resolved before this call, in any process.
+   * With `consistency: 'stale'`, a member answers from its own copy, even without a leader. That answer may be old, but
+   * it includes the actions that this store has dispatched.
    * @throws {OutdatedError} if no member has a query of this name.
    * @throws {EncodingError} if the argument or the answer is not plain data, or too large. A remote store gets it also in
    * place of the query's exception. Also throws the errors of `read`.
    */
   query<Name extends keyof Q & string>(
     name: Name,
-    ...rest: [...ArgumentOf<Q[Name]>, options?: CallOptions]
+    ...rest: [...ArgumentOf<Q[Name]>, options?: ReadOptions]
   ): Promise<AnswerOf<Q[Name]>>;
   /**
    * Follows a query while it has a subscriber. The first answer is that of `query`. Later ones never go back, and

@@ -1,14 +1,16 @@
 import type { Observable } from "rxjs";
-import type { CallOptions } from "../../base/call.js";
+import { type ReadOptions, readTimeoutOf } from "../../base/call.js";
 import { TimeoutError } from "../../base/errors.js";
 import { judge } from "../../base/judgement.js";
-import { frozenDecoder, viewCodec } from "../../base/codec/index.js";
+import type { Clock } from "../../base/ports.js";
+import { defaultCommandCodec, frozenDecoder, viewCodec } from "../../base/codec/index.js";
 import { isBuffer } from "../../base/codec/plain-data.js";
 import { freezeWithPrototypes } from "../../base/codec/prototypes.js";
 import type { ListenerFailures } from "../../events/failures.js";
 import { FollowedQueries, type FollowedQuery, type Outcome } from "./followed.js";
 import { type Question, questionOf } from "./question.js";
 import type { QueryRunner } from "./runner.js";
+import { TimeSlice } from "./time-slice.js";
 
 interface MemberQueriesParts {
   readonly runner: QueryRunner;
@@ -16,8 +18,10 @@ interface MemberQueriesParts {
   readonly isMutable: boolean;
   /** Emits whenever the state has changed. */
   readonly changes: Observable<unknown>;
-  /** A linearizable read. */
-  readonly read: (options?: CallOptions) => Promise<unknown>;
+  readonly read: (options?: ReadOptions) => Promise<unknown>;
+  /** See `Served.isReadable`. */
+  readonly isReadable: (maxStalenessMs?: number) => boolean;
+  readonly clock: Clock;
   readonly ended: Observable<never>;
   readonly failures: ListenerFailures | undefined;
 }
@@ -30,18 +34,29 @@ export class MemberQueries {
   private isReading = false;
   private readonly codec = viewCodec();
   private readonly decode = frozenDecoder();
+  private readonly argumentCodec = defaultCommandCodec();
+  private readonly slice: TimeSlice;
 
   constructor(private readonly parts: MemberQueriesParts) {
     const { runner, changes, ended, failures } = parts;
+    this.slice = new TimeSlice(parts.clock);
     this.followed = new FollowedQueries({ ended, failures, admit: ({ name }) => runner.require(name) });
     this.followed.changed.subscribe(() => void this.beginNew());
     changes.subscribe(() => this.followed.size > 0 && this.refresh(0));
   }
 
-  async query(name: unknown, argument: unknown, options?: CallOptions): Promise<unknown> {
-    const question = questionOf(name, argument);
-    this.parts.runner.require(question.name);
-    await this.parts.read(options);
+  async query(name: unknown, argument: unknown, options?: ReadOptions): Promise<unknown> {
+    const { runner, read, isReadable } = this.parts;
+    const question = questionOf(name, argument, this.argumentCodec);
+    runner.require(question.name);
+    if (options?.consistency === "stale") {
+      readTimeoutOf(options, Infinity);
+      await this.slice.whenFree(); // always awaited, because the caller may be in the middle of a transaction
+      options.signal?.throwIfAborted();
+      // Even a stale read goes to the node's thread and back, which takes ten times as long as a small query.
+      if (isReadable(options.maxStalenessMs)) return this.answerTo(question);
+    }
+    await read(options);
     return this.answerTo(question);
   }
 

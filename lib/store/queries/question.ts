@@ -12,11 +12,14 @@ export interface Question {
 /** What one remote store may follow at once. Any argument must fit `bytes` alone. */
 export const MAX_FOLLOWED = { queries: 100, bytes: 16 << 10 } as const;
 
-/** @throws {ConfigError | EncodingError} */
-export function questionOf(name: unknown, value: unknown): Question {
+/**
+ * @param codec a caller with many questions passes its own, because making one costs more than a whole query.
+ * @throws {ConfigError | EncodingError}
+ */
+export function questionOf(name: unknown, value: unknown, codec = defaultCommandCodec()): Question {
   if (!isName(name))
     throw new ConfigError([{ option: "name", value: name, allowed: `that of a query: 1 to ${MAX_NAME} characters` }]);
-  const question = { name, argument: defaultCommandCodec().encode(value).slice() };
+  const question = { name, argument: codec.encode(value).slice() };
   if (bytesOf([question]) <= MAX_FOLLOWED.bytes) return question;
   throw new EncodingError(
     `the argument of the query ${JSON.stringify(name)} has more than ${MAX_FOLLOWED.bytes} bytes`,

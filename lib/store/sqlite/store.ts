@@ -10,11 +10,10 @@ import {
   type Observable,
   takeUntil,
 } from "rxjs";
-import type { Applied, CallOptions, ReadOptions } from "../../base/call.js";
+import { type Applied, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../base/call.js";
 import { ActionRefusedError, ConfigError, RaftError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
-import { READ_OPTIONS } from "../../node/engine/calls/reads.js";
 import { guardedLike } from "../../events/internals.js";
 import type { Dispatched, DispatchOptions } from "../interface.js";
 import type { NoQueries } from "../queries/interface.js";

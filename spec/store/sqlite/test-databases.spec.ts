@@ -30,6 +30,18 @@ describeWithSqlite("a test cluster of databases", () => {
     for (const member of cluster.members) expect(await member.query("texts")).toEqual(["before", "meanwhile"]);
   });
 
+  it("answers a stale query once the tables exist, and then without a majority", async () => {
+    await using cluster = await openTestDatabases(program);
+    const stale = { consistency: "stale" } as const;
+    const a = cluster.member("a");
+    expect(await a.query("texts", undefined, stale)).toEqual([]);
+    await a.run("add", "own");
+    cluster.partition("a");
+    await cluster.advance(5_000);
+    await cluster.member("b").run("add", "other");
+    expect(await a.query("texts", undefined, stale)).toEqual(["own"]);
+  });
+
   it("restarts a member with other code, and keeps that code for later restarts", async () => {
     await using cluster = await openTestDatabases(program);
     const changed = await cluster.restart("b", {

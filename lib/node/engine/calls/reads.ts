@@ -1,4 +1,4 @@
-import { CALL_OPTIONS, ClientCall, type ReadOptions, timeoutOf } from "../../../base/call.js";
+import { ClientCall, CONSISTENCIES, type ReadOptions } from "../../../base/call.js";
 import { ConfigError, OverloadedError } from "../../../base/errors.js";
 import { isPromise } from "../../../base/ports.js";
 import { SlotMap } from "../../../base/slot-map.js";
@@ -14,20 +14,6 @@ export function missingQueryError(): ConfigError {
   const allowed = "a method; without it, the state machine answers no queries";
   return new ConfigError([{ option: "stateMachine.query", value: undefined, allowed }]);
 }
-
-/** Checks the options of a read. Returns its `timeoutMs`, or `defaultMs` if that option is missing. */
-export function readTimeoutOf(options: ReadOptions, defaultMs: number): number {
-  const timeoutMs = timeoutOf(options, defaultMs, READ_OPTIONS);
-  const { consistency = "linearizable", maxStalenessMs = 0 } = options;
-  if (!CONSISTENCIES.includes(consistency))
-    throw new ConfigError([{ option: "consistency", value: consistency, allowed: CONSISTENCIES.join(", ") }]);
-  if (typeof maxStalenessMs !== "number")
-    throw new ConfigError([{ option: "maxStalenessMs", value: maxStalenessMs, allowed: "a number" }]);
-  return timeoutMs;
-}
-
-export const READ_OPTIONS = [...CALL_OPTIONS, "consistency", "maxStalenessMs"];
-const CONSISTENCIES = ["linearizable", "lease", "stale"] as const;
 
 /** One `read` call. */
 export class PendingRead extends ClientCall<unknown> {
