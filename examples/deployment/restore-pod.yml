@@ -1,4 +1,4 @@
-# A pod with the volume of rxraft-0, in which `rxraft restore` runs while the nodes are stopped: see docs/operations/deployment.md.
+# A pod with the volume of rxraft-0, in which `rxraft restore` runs while the nodes are stopped: see docs/operations/backup-and-recovery.md.
 apiVersion: v1
 kind: Pod
 metadata: { name: rxraft-restore }

@@ -47,6 +47,7 @@ export function readDocuments(): Document[] {
   return [
     "README.md",
     "CONTRIBUTING.md",
+    "SECURITY.md",
     "lib/README.md",
     "spec/releases/README.md",
     "spec/system/scenarios/README.md",
