@@ -15,7 +15,7 @@ describe("the page on troubleshooting", () => {
     const inBlocks = blocksOf(page).flatMap(({ language, code }) => (language === "text" ? code.split("\n") : []));
     const inTables = [...page.matchAll(/^\| .*?"([^"]+)"[^|]*\|/gm)].map(([, quote = ""]) => quote);
     // The code joins a message from clauses and values, so each clause is looked up by itself.
-    const clauses = [...inBlocks, ...inTables].flatMap((quote) => quote.split(/<\w+>|…|[;:.()]|, but | are /));
+    const clauses = [...inBlocks, ...inTables].flatMap((quote) => quote.split(/<\w+>|…|[;:.()]|, but | (?:are|at) /));
     expect(Math.min(inBlocks.length, inTables.length)).toBeGreaterThan(0);
     expect(clauses.filter((clause) => !source.includes(clause.trim()))).toEqual([]);
   });
