@@ -45,7 +45,9 @@ describe("the restore on Kubernetes", () => {
   });
 
   it("has a valid command, with the id, the directory and the peers of the first pod", async () => {
-    const commands = blocksOf(readFileSync(join(ROOT, "docs/operations/backup-and-recovery.md"), "utf8")).flatMap(commandsOf);
+    const commands = blocksOf(readFileSync(join(ROOT, "docs/operations/backup-and-recovery.md"), "utf8")).flatMap(
+      commandsOf,
+    );
     const words = wordsOf(defined(commands.find((line) => /^kubectl .* rxraft restore /.test(line))));
     expect(await usageError(words.slice(words.indexOf("restore")))).toBeNull();
     const flags = ["--id", "--data", "--peers"].map((flag) => `${flag}=${words[words.indexOf(flag) + 1] ?? ""}`);

@@ -8,6 +8,7 @@ import { type Id, type Order, post, shutDown, URLS, whenReady } from "./orders.j
 import { describeWithSqlite } from "./support.js";
 
 const PAGE = "docs/guides/sqlite.md";
+const RECOVERY_PAGE = "docs/operations/backup-and-recovery.md";
 
 describeWithSqlite(`a reader of ${PAGE}`, () => {
   const nodes = new Map<string, Child>();
@@ -19,22 +20,22 @@ describeWithSqlite(`a reader of ${PAGE}`, () => {
     await follow("The orders service");
     await allList("teapot");
 
-    await follow("Back up");
+    await operate("back it up");
     expect(await add("a", "kettle")).toBe(201);
 
     await stop("b");
-    await follow("Replace a node");
+    await operate("replace a member");
     await allVote();
     await allList("kettle", "teapot");
 
     await stop("a", "b", "c");
-    await follow("Recover from a lost majority");
+    await operate("recover it");
     await allVote();
     expect(await add("b", "cup")).toBe(201);
     await allList("cup", "kettle", "teapot");
 
     await stop("a", "b", "c");
-    await follow("Restore a backup");
+    await operate("restore it");
     await allVote();
     expect(await add("c", "spoon")).toBe(201);
     await allList("spoon", "teapot");
@@ -47,6 +48,13 @@ describeWithSqlite(`a reader of ${PAGE}`, () => {
     const blocks = blocksOf(defined(sections.find((section) => section.startsWith(`${heading}\n`))));
     const commands = blocks.filter(({ language }) => language === "sh").flatMap(commandsOf);
     for (const command of commands) if (!command.startsWith("npm ")) await run(command);
+  }
+
+  /** Runs the block of the page on recovery whose note names this purpose. */
+  async function operate(purpose: string): Promise<void> {
+    const blocks = blocksOf(readFileSync(join(ROOT, RECOVERY_PAGE), "utf8"));
+    const block = defined(blocks.find(({ note }) => note === `not run: needs the orders service, to ${purpose}`));
+    for (const command of commandsOf(block)) await run(command);
   }
 
   async function run(command: string): Promise<void> {
