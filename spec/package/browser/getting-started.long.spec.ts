@@ -12,17 +12,16 @@ import { Child } from "../../support/child.js";
 import { defined } from "../../support/defined.js";
 
 const manual = defined(readDocuments().find(({ path }) => path === "docs/getting-started.md"));
-/** Its components for React and Angular connect to the service of Getting started. */
-const clients = defined(readDocuments().find(({ path }) => path === "docs/guides/clients.md"));
-const step = (name: string): string =>
-  defined([...manual.blocks, ...clients.blocks].find(({ note }) => note === `step: ${name}`)).code;
+/** Some guides continue the service of Getting started. */
+const blocks = readDocuments().flatMap((document) => document.blocks);
+const step = (name: string): string => defined(blocks.find(({ note }) => note === `step: ${name}`)).code;
 const commands = shellCommandsOf(manual).map(({ line }) => line);
 
 const FILES = {
   "service.ts": defined(programsOf(manual).find(({ source }) => source.includes("NODE_ID"))).source + step("alert"),
-  "replica.ts": `${step("replica")}\n${step("alert")}`,
+  "client.ts": `${step("client")}\n${step("alert")}`,
   // The night has come, and the report fails.
-  "failing.ts": `${step("replica")}\n${step("alert")}`
+  "failing.ts": `${step("client")}\n${step("alert")}`
     .replace("0 3 * * *", "* * * * * *")
     .replace(/console\.log\(`the report.*?`\)/, "Promise.reject(new Error('no paper'))")
     .replace("name: 'report'", "name: 'nightly'"),
@@ -32,7 +31,7 @@ const FILES = {
 };
 const compilerOptions = { strict: true, target: "ES2022", jsx: "react-jsx", experimentalDecorators: true } as const;
 
-describeInBrowser("Getting started, from the replicas on", (openTab) => {
+describeInBrowser("Getting started, from the clients on", (openTab) => {
   const addresses = new Addresses();
   const children: Child[] = [];
   let project: string;
@@ -77,10 +76,10 @@ describeInBrowser("Getting started, from the replicas on", (openTab) => {
 
   it("type-checks", () => expect(compiler).toMatchObject({ code: 0, lines: [] }));
 
-  it("passes the job to the other replica, and alerts when a holder dies or a job fails", async () => {
-    const replicas = await startAll(/^npx tsx replica/);
-    await Promise.all(replicas.map((replica) => lineOf(replica, /sees \d+ rounds/)));
-    const holder = await Promise.any(replicas.map((replica) => lineOf(replica, /outbox/).then(() => replica)));
+  it("passes the job to the other client, and alerts when a holder dies or a job fails", async () => {
+    const workers = await startAll(/^npx tsx client/);
+    await Promise.all(workers.map((worker) => lineOf(worker, /sees \d+ rounds/)));
+    const holder = await Promise.any(workers.map((worker) => lineOf(worker, /outbox/).then(() => worker)));
     await holder.kill();
 
     const failing = await start("npx tsx failing.ts r3 &");
@@ -88,9 +87,9 @@ describeInBrowser("Getting started, from the replicas on", (openTab) => {
     failing.process.kill("SIGTERM");
     expect(await failing.ended).toMatchObject({ code: 0 });
 
-    const alert = step("alert's output").replace("r1", `r${replicas.indexOf(holder) + 1}`);
+    const alert = step("alert's output").replace("r1", `r${workers.indexOf(holder) + 1}`);
     for (const member of members) expect(await lineOf(member, /ALERT.*outbox/)).toBe(alert);
-    await lineOf(defined(replicas.find((each) => each !== holder)), /empties the outbox/);
+    await lineOf(defined(workers.find((each) => each !== holder)), /empties the outbox/);
   });
 
   it("counts a click in the plain page, in React and in Angular, and disables them without a majority", async () => {
