@@ -46,8 +46,19 @@ run("npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", "--prefer-o
 test("F8: the tarball has only files that users need", (t) => {
   const { files, size } = tarball;
   t.diagnostic(`${files.length} files, ${size} bytes`);
-  for (const { path } of files)
-    assert.match(path, /^(dist\/.+\.(js|d\.ts)|(dist\/cjs\/)?package\.json|README\.md|CHANGELOG\.md|LICENSE)$/);
+  const wanted = [
+    /^dist\/.+\.(js|d\.ts)$/,
+    /^(dist\/cjs\/)?package\.json$/,
+    /^(README\.md|CHANGELOG\.md|SECURITY\.md|LICENSE)$/,
+    /^docs\/.+\.(md|png|svg)$/,
+    /^examples\/(.+\.(cjs|html|json|md|sh|sql|ts|tsx|yml)|deployment\/Dockerfile.*)$/,
+  ];
+  const isWanted = (path) =>
+    wanted.some((pattern) => pattern.test(path)) && !/\/(data|node_modules|secrets)\//.test(path);
+  assert.deepEqual(
+    files.filter(({ path }) => !isWanted(path)),
+    [],
+  );
 });
 
 test("F8: npx rxraft works in a project and in the clone", () => {

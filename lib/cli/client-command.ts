@@ -307,6 +307,6 @@ function kindList(text: string): string[] {
   const unknown = kinds.find((kind) => !isEventType(kind));
   if (unknown === undefined) return kinds;
   throw new Error(
-    `${JSON.stringify(unknown)} is not a kind of event; docs/guides/events-and-metrics.md lists all kinds, such as NewLeader`,
+    `${JSON.stringify(unknown)} is not a kind of event; docs/reference/events.md lists all kinds, such as NewLeader`,
   );
 }

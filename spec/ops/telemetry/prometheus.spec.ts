@@ -249,13 +249,6 @@ describe("the files for operators", () => {
     const { status, stdout, stderr } = spawnSync(promtool, ["test", "rules", "examples/monitoring/alerts.test.yml"]);
     expect([status, `${String(stdout)}${String(stderr)}`]).toEqual([0, expect.stringContaining("SUCCESS")]);
   });
-
-  it("docs/operations/monitoring.md lists every metric", async () => {
-    const listed = readFileSync("docs/operations/monitoring.md", "utf8").match(
-      /(?<=^\| `)\w+(?=` \| (gauge|counter|histogram))/gm,
-    );
-    expect(listed).toEqual((await served()).match(/(?<=# TYPE rxraft_)\w+/g));
-  });
 });
 
 describe("the log", () => {

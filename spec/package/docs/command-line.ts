@@ -6,10 +6,9 @@ export async function usageError(args: readonly string[]): Promise<string | null
   return taken ? null : printed;
 }
 
-/** The options in a command's help, such as `--if-absent`. */
-export async function optionsOf(command: string): Promise<readonly string[]> {
-  const { printed } = await parsed([...command.split(" "), "--help"]);
-  return [...printed.matchAll(/^ {2}(?:-\w, )?(--[\w-]+)/gm)].map((match) => match[1] ?? "");
+/** The help of a command such as `member add`, or with an empty text that of `rxraft`. */
+export async function helpOf(command: string): Promise<string> {
+  return (await parsed([...wordsOf(command), "--help"])).printed;
 }
 
 /** Splits a shell command at spaces that are not in quotes. */

@@ -19,7 +19,7 @@ export function eventReference(root: string): string {
   const [envelope, bodies] = [declared("EventEnvelope"), declared("EventBodies")];
   const paragraphs = [
     `<!-- \`${WRITE_COMMAND}\` writes this page from ${SOURCE}. Make your changes there. -->`,
-    "# Event reference",
+    "# Events",
     "Every kind of event, with its fields. [Events and metrics](../guides/events-and-metrics.md) shows how to subscribe.",
     page.commentOf(bodies).replace(/^Maps /, "The type `EventBodies` maps "),
     "## Fields of every event",
@@ -73,11 +73,11 @@ class Page {
       .join("\n");
   }
 
-  /** The doc comment, with each paragraph and each item of a list on one line. */
+  /** The doc comment, with each paragraph and each item of a list on one line, and without pointers to source files. */
   commentOf(declaration: ts.NamedDeclaration): string {
     const symbol = declaration.name && this.checker.getSymbolAtLocation(declaration.name);
     const text = ts.displayPartsToString(symbol?.getDocumentationComment(this.checker));
-    return text.replaceAll(/(?<=.)\n(?!\n|- ) */g, " ");
+    return text.replaceAll(/(?<=.)\n(?!\n|- ) */g, " ").replaceAll(/ \((see )?`\S+\.ts`\)/g, "");
   }
 
   #codeOf(type: ts.TypeNode): string {

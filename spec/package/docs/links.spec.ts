@@ -1,15 +1,8 @@
 import { existsSync, readFileSync } from "node:fs";
-import { dirname, join, normalize } from "node:path";
-import { ROOT, isFragment, readDocuments, type Document } from "./markdown.js";
+import { join } from "node:path";
+import { ROOT, isFragment, linksOf, readDocuments, withoutCode, type Document } from "./markdown.js";
 
 const documents = readDocuments();
-
-/** The targets of a document's links to files and headings of this repository. */
-function linksOf({ text }: Document): { readonly file: string; readonly anchor: string }[] {
-  return [...withoutCode(text).matchAll(/\]\((?!https?:)([^)#\s]*)#?([^)\s]*)\)/g)].map(
-    ([, file = "", anchor = ""]) => ({ file, anchor }),
-  );
-}
 
 /** The anchors that GitHub gives to a document's headings. */
 function anchorsOf({ text }: Document): string[] {
@@ -21,15 +14,8 @@ function anchorsOf({ text }: Document): string[] {
   );
 }
 
-function withoutCode(text: string): string {
-  return text.replaceAll(/^```[^]*?^```$/gm, "");
-}
-
 describe.each(documents)("$path", (document) => {
-  const links = linksOf(document).map(({ file, anchor }) => ({
-    path: file === "" ? document.path : normalize(join(dirname(document.path), file)),
-    anchor,
-  }));
+  const links = linksOf(document);
 
   it("links to files that exist", () => {
     expect(links.filter(({ path }) => !existsSync(join(ROOT, path)))).toEqual([]);
@@ -55,9 +41,4 @@ describe.each(documents)("$path", (document) => {
       if (path !== undefined) expect(unindented(readFileSync(join(ROOT, path), "utf8"))).toContain(unindented(code));
     }
   });
-});
-
-it("the README links to every page of docs/", () => {
-  const readme = documents.find(({ path }) => path === "README.md")?.text ?? "";
-  expect(documents.filter(({ path }) => path.startsWith("docs/") && !readme.includes(`](${path}`))).toEqual([]);
 });

@@ -1,5 +1,5 @@
 import { existsSync, readFileSync, readdirSync } from "node:fs";
-import { join, resolve } from "node:path";
+import { join, posix, resolve } from "node:path";
 
 export const ROOT = resolve(__dirname, "../../..");
 
@@ -46,11 +46,13 @@ export function readDocuments(): Document[] {
       .map((name) => `${folder}/${name}`);
   return [
     "README.md",
+    "CHANGELOG.md",
     "CONTRIBUTING.md",
     "SECURITY.md",
     "lib/README.md",
     "spec/releases/README.md",
     "spec/system/scenarios/README.md",
+    "spec/system/simulate/README.md",
     ...["docs", "docs/guides", "docs/operations", "docs/reference", "docs/about"].flatMap(inFolder),
     ...inFolder("examples"),
   ]
@@ -59,6 +61,23 @@ export function readDocuments(): Document[] {
       const text = readFileSync(join(ROOT, path), "utf8");
       return { path, text, blocks: blocksOf(text) };
     });
+}
+
+/** The targets of a document's links to files and headings of this repository, with paths from its root. */
+export function linksOf({
+  path,
+  text,
+}: Pick<Document, "path" | "text">): { readonly path: string; readonly anchor: string }[] {
+  return [...withoutCode(text).matchAll(/\]\((?!https?:)([^)#\s]*)#?([^)\s]*)\)/g)].map(
+    ([, file = "", anchor = ""]) => ({
+      path: file === "" ? path : posix.join(posix.dirname(path), file),
+      anchor,
+    }),
+  );
+}
+
+export function withoutCode(text: string): string {
+  return text.replaceAll(/^```[^]*?^```$/gm, "");
 }
 
 /** The fenced code blocks of a Markdown text, in order. */

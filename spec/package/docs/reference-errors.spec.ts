@@ -1,0 +1,41 @@
+/** docs/reference/errors.md has every error and every warning of the code, and no other. */
+import { EVENT_TYPES } from "../../../lib/events/text.js";
+import * as errors from "../../../lib/base/errors.js";
+import { TransactionRefusedError } from "../../../lib/store/sqlite/store.js";
+import { codeIn, ReferencePage } from "./reference-page.js";
+import { sourcesIn } from "./sources.js";
+
+const page = new ReferencePage("errors.md");
+
+describe("the page of errors", () => {
+  it("lists every error that rxraft throws, with its code", () => {
+    const classes = Object.entries({ ...errors, TransactionRefusedError }).filter(
+      ([name]) => name.endsWith("Error") && name !== "RaftError",
+    );
+    // Empty arrays satisfy every constructor.
+    const codeOf = (type: unknown): string => new (type as new (...args: unknown[]) => errors.RaftError)([], []).code;
+    expect(
+      page
+        .rows("thrown")
+        .map(({ thrown, code }) => [...codeIn(thrown), ...codeIn(code)])
+        .toSorted(),
+    ).toEqual(classes.map(([name, type]) => [name, codeOf(type)]).toSorted());
+  });
+
+  it("lists every reason of a JobError", () => {
+    const reasons = { stuck: 0, badResult: 0, skipped: 0, gaveUp: 0, unrecorded: 0, clock: 0, doubtful: 0 };
+    expect(page.names("`reason`")).toEqual(
+      Object.keys(reasons satisfies Record<errors.JobError["reason"], 0>).toSorted(),
+    );
+  });
+
+  it("lists exactly the codes of the warnings", () => {
+    const variables = ["RXRAFT_CA", "RXRAFT_ENDPOINT", "RXRAFT_TOKEN"];
+    const codes = new Set(sourcesIn("lib").flatMap(({ text }) => text.match(/(?<=")RXRAFT_[A-Z_]+(?=")/g) ?? []));
+    expect(page.names("code")).toEqual([...codes].filter((code) => !variables.includes(code)).toSorted());
+  });
+
+  it("names only events that exist", () => {
+    expect(EVENT_TYPES).toEqual(expect.arrayContaining(page.rows("code").flatMap(({ event }) => codeIn(event))));
+  });
+});
