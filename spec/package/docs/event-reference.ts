@@ -44,7 +44,7 @@ class Page {
     const section = /^\s*\/\/ — (.+) —$/m.exec(kind.getFullText().slice(0, kind.getLeadingTriviaWidth()))?.[1];
     return [
       section === undefined ? "" : `## ${section}`,
-      `### \`${kind.name?.getText()}\``,
+      `### ${kind.name?.getText()}`,
       this.commentOf(kind),
       this.fieldsOf(kind) || "No fields of its own.",
     ];
@@ -55,7 +55,7 @@ class Page {
     const entries: string[] = [];
     for (const type of this.#mentioned) {
       const body = ts.isInterfaceDeclaration(type) ? this.fieldsOf(type) : this.#codeOf(type.type);
-      entries.push([`### \`${type.name.text}\``, this.commentOf(type), body].filter(Boolean).join("\n\n"));
+      entries.push([`### ${type.name.text}`, this.commentOf(type), body].filter(Boolean).join("\n\n"));
     }
     return entries.sort();
   }

@@ -4,9 +4,9 @@ import { ROOT, isFragment, linksOf, readDocuments, withoutCode, type Document } 
 
 const documents = readDocuments();
 
-/** The anchors that GitHub gives to a document's headings. */
+/** The anchors of a document's headings. One with code in it doesn't count, because GitHub and TypeDoc name it differently. */
 function anchorsOf({ text }: Document): string[] {
-  return [...withoutCode(text).matchAll(/^#+ (.+)$/gm)].map(([, heading = ""]) =>
+  return [...withoutCode(text).matchAll(/^#+ ([^`\n]+)$/gm)].map(([, heading = ""]) =>
     heading
       .toLowerCase()
       .replaceAll(/[^\w\s-]/g, "")

@@ -5,7 +5,7 @@ import { helpOf } from "./command-line.js";
 import { amountOf, codeIn, ReferencePage } from "./reference-page.js";
 
 const page = new ReferencePage("cli.md");
-const commands = page.text.match(/(?<=^### `rxraft ).+(?=`$)/gm) ?? [];
+const commands = page.text.match(/(?<=^### rxraft ).+/gm) ?? [];
 const COMMON = "Flags of all client commands";
 
 /** The commands that a help lists, with their subcommands in place of a command that has some. */
@@ -31,7 +31,7 @@ describe("the page of commands", () => {
   });
 
   it.each(commands)("has exactly the flags of %s, with their defaults", async (command) => {
-    const heading = `\`rxraft ${command}\``;
+    const heading = `rxraft ${command}`;
     const common = CLIENT_COMMANDS.some(({ name }) => name === command) ? page.names("flag", COMMON) : [];
     const flags = await flagsOf(command);
     expect([...page.names("flag", heading), ...common].toSorted()).toEqual([...flags.keys()].toSorted());

@@ -25,7 +25,7 @@ describe("the page of errors", () => {
   it("lists every reason of a JobError", () => {
     const reasons = { stuck: 0, badResult: 0, skipped: 0, gaveUp: 0, unrecorded: 0, clock: 0, doubtful: 0 };
     expect(page.names("`reason`")).toEqual(
-      Object.keys(reasons satisfies Record<errors.JobError["reason"], 0>).toSorted(),
+      Object.keys(reasons satisfies Record<errors.JobError["reason"], number>).toSorted(),
     );
   });
 

@@ -53,17 +53,17 @@ describe("the page of options", () => {
   it.each([
     ["Snapshots", "node/engine/options.ts#SnapshotPolicy"],
     ["Comparison of states", "node/engine/comparison/options.ts#CompareOptions"],
-    ["`TcpTransport`", "node/transport/tcp/options.ts#TcpTransportOptions"],
+    ["TcpTransport", "node/transport/tcp/options.ts#TcpTransportOptions"],
     ["Stores", "open/open.ts#OpenReplicatedOptions"],
     ["Migrations", "store/reducer/migrations.ts#Migration"],
     ["Sessions", "store/sessions/session-limits.ts#SessionLimits"],
     ["SQLite", "open/sqlite/open.ts#DatabaseOptions"],
     ["Clients", "remote/client/connect.ts#ConnectOptions"],
-    ["`watchCluster`", "remote/watch/watch-cluster.ts#WatchOptions"],
+    ["watchCluster", "remote/watch/watch-cluster.ts#WatchOptions"],
     ["Locks", "store/coordination/lock.ts#LockOptions"],
-    ["`storeHandler`", "ops/http/store/handler.ts#StoreHandlerOptions"],
+    ["storeHandler", "ops/http/store/handler.ts#StoreHandlerOptions"],
     ["Grants", "remote/member/rights.ts#Grant"],
-    ["`opsHandler`", "ops/http/handler.ts#OpsOptions"],
+    ["opsHandler", "ops/http/handler.ts#OpsOptions"],
   ])("has under %s exactly the members of %s", (heading, type) => {
     expect(options.names("option", heading)).toEqual(membersOf(type));
   });
@@ -96,7 +96,7 @@ describe("the page of options", () => {
 
   it.each([
     ["Snapshots", DEFAULT_SNAPSHOT_POLICY],
-    ["`TcpTransport`", DEFAULT_TCP_OPTIONS],
+    ["TcpTransport", DEFAULT_TCP_OPTIONS],
     ["Sessions", DEFAULT_SESSION_LIMITS],
   ])("has the defaults of %s", (heading, defaults) => {
     expect(options.defaults("option", heading)).toEqual(defaults);
@@ -113,8 +113,8 @@ describe("the page of options", () => {
 
 describe("the page of limits", () => {
   it.each([
-    ["`storeHandler`", "ops/http/store/routes.ts#StoreLimits", resolveStoreLimits()],
-    ["`opsHandler`", "ops/http/limits.ts#OpsLimits", DEFAULT_OPS_LIMITS],
+    ["storeHandler", "ops/http/store/routes.ts#StoreLimits", resolveStoreLimits()],
+    ["opsHandler", "ops/http/limits.ts#OpsLimits", DEFAULT_OPS_LIMITS],
   ])("has exactly the limits of %s, with their defaults", (heading, type, defaults) => {
     expect(limits.names("in `limits`", heading)).toEqual(membersOf(type));
     expect(limits.defaults("in `limits`", heading)).toEqual(defaults);

@@ -19,7 +19,7 @@ describe("the event reference", () => {
   });
 
   it(`has every kind that \`ofType\` accepts; if not, run \`${WRITE_COMMAND}\``, () => {
-    const kinds = page.slice(0, page.indexOf("## Types of fields")).matchAll(/^### `(\w+)`$/gm);
+    const kinds = page.slice(0, page.indexOf("## Types of fields")).matchAll(/^### (\w+)$/gm);
     expect([...kinds].map(([, kind]) => kind).toSorted()).toEqual(EVENT_TYPES.toSorted());
   });
 
@@ -33,11 +33,9 @@ describe("the event reference", () => {
   });
 
   it("shows a kind with its comment and its fields, and explains the types of the fields", () => {
-    expect(page).toMatch(
-      /^### `LogTruncated`\n\nUncommitted entries .+\n\n- `after`: `LogId`\n- `removed`: `number`$/m,
-    );
+    expect(page).toMatch(/^### LogTruncated\n\nUncommitted entries .+\n\n- `after`: `LogId`\n- `removed`: `number`$/m);
     expect(page).toMatch(/^- `seq`: `number`\. The number of this event/m);
-    expect(page).toMatch(/^### `VoteRejection`\n\n.+\n\n- `staleTerm`: /m);
+    expect(page).toMatch(/^### VoteRejection\n\n.+\n\n- `staleTerm`: /m);
   });
 });
 
