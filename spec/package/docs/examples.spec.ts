@@ -67,6 +67,7 @@ describeOnPosix("the examples of the documentation", () => {
       try {
         if (commands.find(({ line }) => line.startsWith("npx rxraft"))?.line.includes(" serve ") !== true)
           for (const server of LOCAL_CLUSTER) await terminal.run(server);
+        await terminal.whenServing();
         for (const { line, output } of commands) {
           const printed = await terminal.run(line);
           if (output !== null) expect(printed).toMatch(patternOf(output));

@@ -43,6 +43,12 @@ export class Terminal {
     return `${lines.join("\n")}\n`;
   }
 
+  /** Waits until every node answers a linearizable read, and so has the data. */
+  async whenServing(): Promise<void> {
+    for (const endpoint of this.#endpoints.values())
+      while (!(await fetch(`http://${endpoint}/kv`, { method: "HEAD" }).catch(() => null))?.ok) await setTimeout(50);
+  }
+
   /** Stops the nodes. Rejects if a node has ended by itself. */
   async close(): Promise<void> {
     const failed = [...this.#servers.values()].filter((server) => server.process.exitCode !== null);
@@ -60,10 +66,8 @@ export class Terminal {
     return `${server.lines.join("\n")}\n`;
   }
 
-  /** Waits until every node answers a linearizable read, and so has the data. Then stops all nodes. */
   async #stopCluster(): Promise<void> {
-    for (const endpoint of this.#endpoints.values())
-      while (!(await fetch(`http://${endpoint}/kv`, { method: "HEAD" }).catch(() => null))?.ok) await setTimeout(50);
+    await this.whenServing();
     await this.close();
     this.#servers.clear();
     this.#endpoints.clear();
