@@ -6,7 +6,7 @@ import { EncodingError } from "../errors.js";
 import { kindOf, MAX_DEPTH } from "./plain-data.js";
 
 type Key = string | number;
-type Path = readonly Key[];
+export type Path = readonly Key[];
 type Container = Record<Key, unknown>;
 
 /** Sets or deletes what `path` leads to, or splices the array that it leads to. */
@@ -18,44 +18,35 @@ type Change =
 /** Changes that apply in order. */
 export type Patch = readonly Change[];
 
-/** The changes so far, and those that other patches have found. */
-interface Comparison {
+/** A range of an old array, and the range of the new one that takes its place. */
+export type Gap = readonly [from: number, to: number, oldEnd: number, newEnd: number];
+
+export interface Comparison {
+  /** The changes so far. */
   readonly changes: Change[];
-  readonly known: KnownChanges | undefined;
+  /** Adds the changes between two arrays, or between two objects. */
+  readonly compareContainers: (before: object, after: object, path: Path, comparison: Comparison) => void;
 }
 
-/** The changes within frozen parts, by the new part and then by the old one. Views of many clients may share a part. */
-export type KnownChanges = Map<unknown, Map<unknown, { readonly path: Path; readonly changes: Patch }>>;
-
-/** A view holds the parts of the state near its top. */
-const MAX_KNOWN_DEPTH = 3;
-
 /** Returns a patch that turns `before` into `after`, with the same order of keys. */
-export function patchBetween(before: unknown, after: unknown, known?: KnownChanges): Patch {
+export function patchBetween(before: unknown, after: unknown, compareContainers = compareWhole): Patch {
   const changes: Change[] = [];
-  compare(before, after, [], { changes, known });
+  compare(before, after, [], { changes, compareContainers });
   return changes;
 }
 
 function compare(before: unknown, after: unknown, path: Path, comparison: Comparison): void {
   if (Object.is(before, after)) return;
-  const { changes, known } = comparison;
   const kind = commonKind(before, after, path.length);
-  if (kind !== "array" && kind !== "object") {
-    if (!isSameLeaf(kind, before, after)) changes.push(["set", path, after]);
-    return;
-  }
-  const earlier = known?.get(after)?.get(before);
-  if (earlier !== undefined && isSameList(earlier.path, path)) {
-    for (const change of earlier.changes) changes.push(change);
-    return;
-  }
-  const first = changes.length;
-  if (kind === "array") compareArrays(before as unknown[], after as unknown[], path, comparison);
+  if (kind === "array" || kind === "object")
+    comparison.compareContainers(before as object, after as object, path, comparison);
+  else if (!isSameLeaf(kind, before, after)) comparison.changes.push(["set", path, after]);
+}
+
+export function compareWhole(before: object, after: object, path: Path, comparison: Comparison): void {
+  if (Array.isArray(before) && Array.isArray(after))
+    compareItems(before, after, [0, 0, before.length, after.length], path, comparison);
   else compareObjects(before as Container, after as Container, path, comparison);
-  if (known === undefined || path.length > MAX_KNOWN_DEPTH || !Object.isFrozen(after)) return;
-  const found = { path, changes: changes.slice(first) };
-  known.set(after, (known.get(after) ?? new Map<unknown, typeof found>()).set(before, found));
 }
 
 /** Null if the kinds differ. A value that contains itself ends here too, and its encoding fails. */
@@ -88,12 +79,12 @@ function compareObjects(before: Container, after: Container, path: Path, compari
   }
 }
 
-function isSameList(a: Path, b: Path): boolean {
+export function isSameList(a: Path, b: Path): boolean {
   return a.length === b.length && a.every((key, i) => key === b[i]);
 }
 
 /** True if the patch between two values would be empty. Making that patch would double the work at each level. */
-function isEqual(before: unknown, after: unknown, depth: number): boolean {
+export function isEqual(before: unknown, after: unknown, depth: number): boolean {
   if (Object.is(before, after)) return true;
   const kind = commonKind(before, after, depth);
   if (kind === "array") {
@@ -106,16 +97,16 @@ function isEqual(before: unknown, after: unknown, depth: number): boolean {
   return isSameList(keys, Object.keys(b)) && keys.every((key) => isEqual(a[key], b[key], depth + 1));
 }
 
-/** Walks both arrays. An item that only one of them has is removed or inserted, or changed if both sides have one. */
-function compareArrays(
+/** Walks both ranges. An item that only one of them has is removed or inserted, or changed if both sides have one. */
+export function compareItems(
   before: readonly unknown[],
   after: readonly unknown[],
+  [from, to, oldEnd, newEnd]: Gap,
   path: Path,
   comparison: Comparison,
 ): void {
-  let [from, to, oldEnd, newEnd] = [0, 0, before.length, after.length];
   // A view may copy its items. Then only their contents show where one was inserted or removed.
-  const isSame = oldEnd === newEnd ? Object.is : (a: unknown, b: unknown) => isEqual(a, b, path.length + 1);
+  const isSame = oldEnd - from === newEnd - to ? Object.is : (a: unknown, b: unknown) => isEqual(a, b, path.length + 1);
   while (from < oldEnd && to < newEnd && isSame(before[from], after[to])) [from, to] = [from + 1, to + 1];
   while (from < oldEnd && to < newEnd && isSame(before[oldEnd - 1], after[newEnd - 1]))
     [oldEnd, newEnd] = [oldEnd - 1, newEnd - 1];

@@ -4,7 +4,7 @@ import { encodeCommand, viewCodec } from "../../base/codec/index.js";
 import type { LogIndex } from "../../core/entry.js";
 import { synchronous } from "../../store/reducer/checked-state.js";
 import type { Served } from "../../store/store.js";
-import { type KnownChanges, patchBetween } from "../../base/codec/patch.js";
+import { type KnownChanges, memberPatchBetween } from "../../base/codec/member-patch.js";
 import type { Frame } from "./protocol.js";
 import type { Rights } from "./rights.js";
 
@@ -107,7 +107,7 @@ export class Views {
       const frame = this.encode({ type: "view", index, view: value } satisfies Frame);
       return { index, value, frame, maxBytes: frame.length, isEmpty: false };
     }
-    const patch = patchBetween(previous.value, value, this.known);
+    const patch = memberPatchBetween(previous.value, value, this.known);
     const frame = this.tryEncode({ type: "patch", index, patch });
     if (frame === null) return this.updateTo(value, NOTHING);
     const maxBytes = previous.maxBytes + (patch.length === 0 ? 0 : frame.length);

@@ -1,5 +1,5 @@
 import { Observable, Subject } from "rxjs";
-import { patchBetween, patched } from "../../base/codec/patch.js";
+import { type Patch, patchBetween, patched } from "../../base/codec/patch.js";
 import type { ListenerFailures } from "../../events/failures.js";
 import { CurrentValue } from "../../events/guard.js";
 import type { LiveAnswer } from "./interface.js";
@@ -32,6 +32,8 @@ interface FollowedParts {
   readonly failures: ListenerFailures | undefined;
   /** Called before a query is added. @throws to refuse it. */
   readonly admit: (question: Question) => void;
+  /** Finds the parts of an answer that keep their references. Default: `patchBetween`. */
+  readonly diff?: (before: unknown, after: unknown) => Patch;
 }
 
 /** The queries that a store follows, with their subscribers. The store finds the answers, and passes them to `show`. */
@@ -103,10 +105,11 @@ export class FollowedQueries {
    * @param between called when the values are set.
    */
   show(outcomeOf: (query: FollowedQuery) => Outcome | undefined, between?: () => void): void {
+    const { diff = patchBetween } = this.parts;
     const news = [...this.entries.values()].map((entry) => ({ entry, outcome: outcomeOf(entry) }));
     for (const { entry, outcome } of news)
       if (outcome !== undefined && "answer" in outcome)
-        entry.answer = patched(entry.answer, patchBetween(entry.answer, outcome.answer));
+        entry.answer = patched(entry.answer, diff(entry.answer, outcome.answer));
     between?.();
     for (const { entry, outcome } of news) {
       if (outcome === undefined) continue;

@@ -4,6 +4,7 @@ import { TimeoutError } from "../../base/errors.js";
 import { judge } from "../../base/judgement.js";
 import type { Clock } from "../../base/ports.js";
 import { defaultCommandCodec, frozenDecoder, viewCodec } from "../../base/codec/index.js";
+import { memberPatchBetween } from "../../base/codec/member-patch.js";
 import { isBuffer } from "../../base/codec/plain-data.js";
 import { freezeWithPrototypes } from "../../base/codec/prototypes.js";
 import type { ListenerFailures } from "../../events/failures.js";
@@ -40,7 +41,12 @@ export class MemberQueries {
   constructor(private readonly parts: MemberQueriesParts) {
     const { runner, changes, ended, failures } = parts;
     this.slice = new TimeSlice(parts.clock);
-    this.followed = new FollowedQueries({ ended, failures, admit: ({ name }) => runner.require(name) });
+    this.followed = new FollowedQueries({
+      ended,
+      failures,
+      diff: memberPatchBetween,
+      admit: ({ name }) => runner.require(name),
+    });
     this.followed.changed.subscribe(() => void this.beginNew());
     changes.subscribe(() => this.followed.size > 0 && this.refresh(0));
   }

@@ -1,5 +1,6 @@
 import fc from "fast-check";
 import { msgpackCodec } from "../../../lib/base/codec/index.js";
+import { memberPatchBetween } from "../../../lib/base/codec/member-patch.js";
 import { freezeState } from "../../../lib/base/codec/plain-data.js";
 import { type Patch, patchBetween, patched } from "../../../lib/base/codec/patch.js";
 
@@ -8,9 +9,11 @@ const bytesOf = (value: unknown): string => Buffer.from(codec.encode(value)).toS
 
 /** Equal bytes also mean an equal order of keys. */
 function expectRoundTrip(before: unknown, after: unknown): void {
-  const patch = codec.decode(codec.encode(patchBetween(before, after))) as Patch;
   const base = freezeState(codec.decode(codec.encode(before)));
-  expect(bytesOf(patched(base, patch))).toBe(bytesOf(after));
+  for (const diff of [patchBetween, memberPatchBetween]) {
+    const patch = codec.decode(codec.encode(diff(before, after))) as Patch;
+    expect(bytesOf(patched(base, patch))).toBe(bytesOf(after));
+  }
 }
 
 const key = fc.constantFrom("a", "b", "c", "0", "7", "length", "constructor", "");
@@ -59,7 +62,54 @@ test.each([
   ["a removed key", byId, without],
 ])("%s gives a small patch", (_, before, after) => {
   expect(codec.encode(patchBetween(before, after)).length).toBeLessThan(80);
+  expect(codec.encode(memberPatchBetween(before, after)).length).toBeLessThan(80);
   expectRoundTrip(before, after);
+});
+
+describe("a list whose rows are all new objects, as from SQL,", () => {
+  const copied = <T extends object>(list: readonly T[]): T[] => list.map((each) => ({ ...each }));
+  const more = Array.from({ length: 100 }, (_, i) => ({ ...row, id: -1 - i }));
+
+  test.each([
+    ["a row at the front pushes out the last", 1, [row, ...rows.slice(0, -1)]],
+    ["a row in the middle pushes out the last", 1, rows.toSpliced(500, 0, row).slice(0, -1)],
+    ["100 rows at the front push out the last", 100, [...more, ...rows.slice(0, -100)]],
+    ["a row goes, and another fills the end", 1, [...rows.toSpliced(3, 1), row]],
+    ["two distant rows go", 0, rows.toSpliced(900, 1).toSpliced(3, 1)],
+    ["a row moves to the end", 1, [...rows.slice(1), ...rows.slice(0, 1)]],
+    ["three rows move to the front", 3, [...rows.slice(-3), ...rows.slice(0, -3)]],
+    ["a row changes, and moves up", 1, rows.toSpliced(700, 1).toSpliced(5, 0, { ...row, id: 700 })],
+  ])("costs only the new or moved rows when %s", (_, count, list) => {
+    const after = copied(list);
+    const patch = memberPatchBetween(rows, after);
+    expect(codec.encode(patch).length).toBeLessThan(40 + 35 * count);
+    const old = new Set<unknown>(rows);
+    expect((patched(rows, patch) as unknown[]).filter((each) => !old.has(each))).toHaveLength(count);
+    expectRoundTrip(rows, after);
+  });
+
+  test("sends only the changed fields of rows that stay in place, also among equal rows", () => {
+    const cells = Array.from({ length: 9 }, () => ({ text: "empty", count: 0 }));
+    const after = cells.map((cell, at) => ({ ...cell, count: at % 8 === 0 ? 1 : 0 }));
+    expect(memberPatchBetween(cells, after)).toEqual([
+      ["set", [0, "count"], 1],
+      ["set", [8, "count"], 1],
+    ]);
+  });
+
+  test("follows any selection, order and repetition of rows", () => {
+    const list = fc.array(fc.record({ id: fc.nat(9) }), { maxLength: 40, size: "max" });
+    fc.assert(fc.property(list, list, expectRoundTrip), { numRuns: 300 });
+  });
+
+  test("takes linear work if every row has changed", () => {
+    let visits = 0;
+    const after = rows.map(
+      (each) => new Proxy({ ...each, done: true }, { ownKeys: (own) => (++visits > 0 ? Reflect.ownKeys(own) : []) }),
+    );
+    expect(memberPatchBetween(rows.slice(0, 200), after.slice(0, 200))).toHaveLength(200);
+    expect(visits).toBeLessThan(40 * 200);
+  });
 });
 
 test("a third of 600,000 rows is removed, while another third changes, in one pass", () => {
@@ -112,5 +162,7 @@ test("the work for a patch does not multiply with each level of nested arrays", 
   const [before, after] = [nested(14), nested(14, 1)];
   patchBetween(before, after);
   expect(visits).toBeLessThan(100);
+  memberPatchBetween(before, after);
+  expect(visits).toBeLessThan(300);
   expectRoundTrip(before, after);
 });

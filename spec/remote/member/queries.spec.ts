@@ -3,6 +3,7 @@ import { openRemoteStore } from "../../../lib/remote/client/remote-store.js";
 import { AccessError, EncodingError, OverloadedError } from "../../../lib/index.js";
 import type { Link } from "../../../lib/remote/member/protocol.js";
 import { type Grant, rightsOf } from "../../../lib/remote/member/rights.js";
+import type { Querying } from "../../../lib/store/queries/interface.js";
 import { withoutQueries } from "../../../lib/store/queries/question.js";
 import { MemoryLink } from "../../../lib/testing/memory-link.js";
 import { recorded } from "../../support/recorded.js";
@@ -26,6 +27,11 @@ const QUERIES = {
     cluster.clock.block(40);
     return state.length;
   },
+  newest: ({ state }: Context, count: number) =>
+    state
+      .map((word) => ({ word }))
+      .reverse()
+      .slice(0, count),
   average: () => NaN,
   secret: () => JSON.parse("a secret") as unknown,
 };
@@ -77,6 +83,22 @@ describe("followed queries", () => {
     await cluster.clock.advance(100);
     expect(runs.sort()).toEqual(["ann", "bob"]);
     expect(seen.map(({ notes }) => notes.length)).toEqual([2, 2, 1]);
+  });
+
+  it("keep the rows of a full list that a new row shifts, on a client and on a member", async () => {
+    for (const word of "abcd") await write(word.repeat(100));
+    const stores = [(await pageOf("ann")).store, cluster.member("b").store] as Querying<typeof QUERIES>[];
+    const lists = stores.map((store) => store.follow("newest", 4));
+    for (const list of lists) list.subscribe();
+    await cluster.clock.advance(300);
+    const before = lists.map(({ value }) => value ?? []);
+    await write("new");
+    await cluster.clock.advance(300);
+    const places = lists.map(({ value }, at) => value?.map((row) => before[at]?.indexOf(row)));
+    expect(places).toEqual([
+      [-1, 0, 1, 2],
+      [-1, 0, 1, 2],
+    ]);
   });
 
   it("emit an unchanged NaN once", async () => {
