@@ -3,6 +3,7 @@ import { Child } from "../support/child.js";
 import { transpile, type Transpiled } from "../support/transpile.js";
 import { closedLoop, type Load, median } from "./load.js";
 import { Report } from "./report.js";
+import { BUDGETS, selectRows, wordsOf } from "./rows.js";
 import { type Contestant, Results } from "./turns.js";
 
 describe("closedLoop", () => {
@@ -70,6 +71,20 @@ describe("the report", () => {
   });
 });
 
+describe("--only", () => {
+  it("selects the rows that have all words of any selector", () => {
+    expect(selectRows("orders", ["read,remote", "64,spread,write"]).map(wordsOf)).toEqual([
+      "write,spread,64",
+      "read,remote,1",
+      "read,remote,64",
+    ]);
+  });
+
+  it.each(["orders", "limiter"] as const)("finds a row for each budget of %s", (work) => {
+    expect(new Set(selectRows(work, ["budget"]).map(wordsOf))).toEqual(new Set(BUDGETS[work].map(({ row }) => row)));
+  });
+});
+
 describe("npm run bench", () => {
   const MAIN = "spec/bench/main.ts";
   let built: Transpiled;
@@ -88,12 +103,20 @@ describe("npm run bench", () => {
     ]);
   });
 
+  it("says what to install if a server is missing", async () => {
+    const args = [built.file(MAIN), "limiter", "--build", dirname(built.file("lib/index.ts"))];
+    const { code, lines } = await new Child(process.execPath, args, { env: { PATH: "" } }).ended;
+    expect(code).toBe(1);
+    expect(lines).toContainEqual(expect.stringMatching(/Redis is missing: .*apt install redis-server.*--no-peers/));
+  });
+
   it.each([
     [["latency"], 'there is no part "latency"; the parts are spread, light, '],
     [
       ["--against", "nowhere"],
       "--against: nowhere has no index.js; run `npm run build` in that clone and name its dist directory",
     ],
+    [["--only", "read,leader"], '--only: no row has the words "read,leader"; the rows are write,follower,1 '],
     [["--seconds", "0"], '--seconds: "0" is not a number above 0 and up to 3600'],
   ])("says which argument is wrong in %j", async (args, sentence) => {
     const { code, stderr } = await Child.node(built.file(MAIN), ...args).ended;

@@ -12,11 +12,13 @@ export interface Workload {
   readonly valueBytes?: number;
   readonly isRead?: boolean;
   readonly isOnFollower?: boolean;
+  /** Where the callers of the orders or the rate limiter are. With `spread`, each member has a third of them. */
+  readonly place?: "follower" | "remote" | "spread";
   /** Makes each call in a task of its own, as a server does whose calls come from requests. */
   readonly isApart?: boolean;
   /** The callers together begin at most so many calls a second, at even distances. */
   readonly pace?: number;
-  /** What a write does, for applications that have a choice. */
+  /** What a call does, for applications that have a choice. */
   readonly operation?: string;
   /** Whether each node has a subscriber of its events. */
   readonly isObserved?: boolean;

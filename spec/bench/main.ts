@@ -3,7 +3,8 @@ import { availableParallelism, cpus } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { createTerminal, EXIT, messageOf } from "../../lib/cli/terminal.js";
-import { integerFlag, interruptSignal, runTool } from "../support/tool.js";
+import { integerFlag, interruptSignal, namingFlag, runTool } from "../support/tool.js";
+import { limiter, orders } from "./parts/beside-servers.js";
 import { bundle } from "./parts/clients/bundle.js";
 import { remoteDispatch } from "./parts/clients/dispatch.js";
 import { lockEvents } from "./parts/clients/events.js";
@@ -16,6 +17,7 @@ import { delays, stalls } from "./parts/delays.js";
 import { largeCommands, library, manyKeys } from "./parts/library.js";
 import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
 import { largeState, restart } from "./parts/recovery.js";
+import { regression } from "./parts/regression.js";
 import { release } from "./parts/release.js";
 import { requests } from "./parts/requests.js";
 import { service } from "./parts/service.js";
@@ -23,12 +25,16 @@ import { sqlite } from "./parts/sqlite.js";
 import { presence, stamps, testDay, timers } from "./parts/time.js";
 import { transitions } from "./parts/transitions.js";
 import { Report } from "./report.js";
+import { checkSelector } from "./rows.js";
 import { type Setting, Stage } from "./stage.js";
 
 /** The parts, in the order in which they run. Parts with the same function run together. */
 const PARTS = [
   { name: "spread", measure: requests, title: "separate calls on all members, beside hashicorp/raft and etcd" },
   { name: "light", measure: requests, title: "latency and CPU time at 10 to 1,000 writes a second, beside the same" },
+  { name: "orders", measure: orders, title: "writes and reads of openDatabase, beside PostgreSQL and rxraft 0.2.0" },
+  { name: "limiter", measure: limiter, title: "writes and reads of a rate limiter, beside Redis and rxraft 0.2.0" },
+  { name: "regression", measure: regression, title: "the rates and the memory of spread, beside rxraft 0.2.0" },
   { name: "release", measure: release, title: "calls, arrays, catch-up and replay, beside rxraft 0.1.0" },
   { name: "dispatch", measure: library, title: "a store in three processes, beside hashicorp/raft" },
   { name: "propose", measure: library, title: "a state machine in three processes, beside hashicorp/raft" },
@@ -71,6 +77,8 @@ const USAGE = `npm run bench -- [part …] [options]
 
 Measures this library beside its peers, and prints its figures and budgets. The first run builds the peers in
 .build/peers, with Go, Rust, npm and apt. It names a peer that it can't build, and leaves it out.
+The parts orders and limiter start PostgreSQL and Redis, which must be installed: apt install postgresql redis-server.
+The part orders also needs npm run build:sqlite.
 
 Parts (default: all but database and sqlite):
 ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
@@ -80,12 +88,15 @@ ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
   --warm-up <seconds>   how long a new cluster runs before its first turn (default 12)
   --state-mb <size>     the size of the state in the part "state" (default: 1, then 10, then 100)
   --rows-mb <size>      the size of the large database in the part "sqlite"; the small one has a tenth (default 2000)
+  --only <words>        in the parts orders and limiter, measure only the rows with all these words, such as
+                        read,remote,64. May be given more than once. The words are write, read or stale; follower,
+                        remote or spread; 1, 3 or 64 callers; and budget, for a row that has one.
   --no-peers            measure only rxraft
   --build <directory>   the build to measure (default: dist)
   --against <build>     another build, such as ../other-clone/dist, which takes turns with this one in the parts
-                        spread, light, dispatch, propose, memory, service, handover, live, remote, held, large and
-                        transitions. May be given more than once. "--against dist" shows how much the ratios vary by
-                        chance.
+                        spread, light, orders, limiter, dispatch, propose, memory, service, handover, live, remote,
+                        held, large and transitions. May be given more than once. "--against dist" shows how much the
+                        ratios vary by chance.
   --help                this text
 `;
 
@@ -101,6 +112,7 @@ function parseFlags(args: readonly string[]): Setting | null {
       "warm-up": text,
       "state-mb": text,
       "rows-mb": text,
+      only: { type: "string", multiple: true },
       "no-peers": { type: "boolean" },
       build: text,
       against: { type: "string", multiple: true },
@@ -112,6 +124,7 @@ function parseFlags(args: readonly string[]): Setting | null {
     if (!NAMES.includes(name)) throw new Error(`there is no part "${name}"; the parts are ${NAMES.join(", ")}`);
   return {
     parts: positionals.length === 0 ? NAMES.filter((name) => name !== "database" && name !== "sqlite") : positionals,
+    only: (values.only ?? []).map((words) => namingFlag("only", () => checkSelector(words))),
     rounds: integerFlag("rounds", values.rounds, 1, 1000, 5),
     seconds: secondsFlag("seconds", values.seconds ?? "1"),
     warmUpSeconds: secondsFlag("warm-up", values["warm-up"] ?? "12"),

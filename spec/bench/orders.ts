@@ -20,7 +20,19 @@ export async function obey(handlers: Handlers<Record<string, unknown>>): Promise
   process.exit();
 }
 
-/** How much of a program's standard error explains its end. */
+export interface User {
+  readonly uid: number;
+  readonly gid: number;
+}
+
+export interface ProgramOptions {
+  readonly user?: User | undefined;
+  readonly cwd?: string;
+  /** Default: SIGKILL. */
+  readonly killSignal?: NodeJS.Signals;
+}
+
+/** How much of a program's output explains its end. */
 const KEPT_CHARACTERS = 2000;
 
 /** The benchmark's side. */
@@ -28,16 +40,23 @@ export class Program<Orders = unknown> {
   readonly ended: Promise<void>;
   readonly #child: ChildProcessWithoutNullStreams;
   #lines: AsyncIterator<string, undefined> | undefined;
-  #stderr = "";
+  readonly #killSignal: NodeJS.Signals;
+  #log = "";
 
-  constructor(file: string, args: readonly string[], env: NodeJS.ProcessEnv = {}) {
-    this.#child = spawn(file, args, { env: { ...process.env, ...env } });
+  constructor(
+    file: string,
+    args: readonly string[],
+    env: NodeJS.ProcessEnv = {},
+    { user, cwd, killSignal = "SIGKILL" }: ProgramOptions = {},
+  ) {
+    this.#child = spawn(file, args, { env: { ...process.env, ...env }, cwd, ...user });
+    this.#killSignal = killSignal;
     this.ended = new Promise((resolve) => this.#child.once("close", () => resolve()));
-    const keep = (text: unknown): void => void (this.#stderr = (this.#stderr + String(text)).slice(-KEPT_CHARACTERS));
+    const keep = (text: unknown): void => void (this.#log = (this.#log + String(text)).slice(-KEPT_CHARACTERS));
     this.#child.on("error", keep);
     this.#child.stdin.on("error", keep);
     this.#child.stderr.on("data", keep);
-    this.#child.stdout.resume(); // a server's log must not fill the pipe
+    this.#child.stdout.on("data", (text) => this.#lines === undefined && keep(text)); // a server's log
   }
 
   get pid(): number | undefined {
@@ -60,15 +79,24 @@ export class Program<Orders = unknown> {
   }
 
   kill(): Promise<void> {
-    this.#child.kill("SIGKILL");
+    this.#child.kill(this.#killSignal);
     return this.ended;
+  }
+
+  /** For a server, which takes no orders. @throws {Error} with the end of its log. */
+  requireRunning(): void {
+    if (this.#child.exitCode !== null || this.#child.signalCode !== null) throw this.#failure("ended");
   }
 
   async #answer(): Promise<unknown> {
     const line = (await this.#lines?.next())?.value;
     if (line !== undefined) return JSON.parse(line);
     await this.ended;
+    throw this.#failure("ended before it answered");
+  }
+
+  #failure(what: string): Error {
     const name = basename(this.#child.spawnargs.find((arg) => arg.endsWith(".js")) ?? this.#child.spawnfile);
-    throw new Error(`${name} ended before it answered (${this.#child.exitCode ?? "killed"})\n${this.#stderr}`);
+    return new Error(`${name} ${what} (${this.#child.exitCode ?? "killed"})\n${this.#log}`);
   }
 }

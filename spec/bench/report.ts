@@ -1,8 +1,15 @@
 import type { Contestant, Results } from "./turns.js";
 
+const besideHeader = (server: string): string[] => [
+  ...["call", "callers are", "callers", "rxraft, per second", `${server}, per second`, `rxraft / ${server}`],
+  ...["0.2.0, per second", "rxraft / 0.2.0", "rxraft's p99, ms", `${server}'s p99, ms`],
+];
+
 const TABLES = {
   budgets: { title: "Budgets", header: ["workload", "measured", "budget", "verdict"] },
   rates: { title: "Rates", header: ["workload", "system", "calls per second", "p99, ms", "first row / this row"] },
+  orders: { title: "Orders, beside PostgreSQL", header: besideHeader("PostgreSQL") },
+  limiter: { title: "A rate limiter, beside Redis", header: besideHeader("Redis") },
   light: {
     title: "Light loads",
     header: ["workload", "system", "median, ms", "p99, ms", "CPU time of all servers, % of a core"],
@@ -29,7 +36,16 @@ type Budget = { readonly atLeast: readonly number[] } | { readonly atMost: reado
 
 /** Collects the rows of a run, and writes them as Markdown. */
 export class Report {
-  readonly #rows: Record<Table, string[][]> = { budgets: [], rates: [], light: [], delays: [], clients: [], alone: [] };
+  readonly #rows: Record<Table, string[][]> = {
+    budgets: [],
+    rates: [],
+    orders: [],
+    limiter: [],
+    light: [],
+    delays: [],
+    clients: [],
+    alone: [],
+  };
   readonly #notes: string[] = [];
 
   /** @param show gets each row and note at once, in full. */

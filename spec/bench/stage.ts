@@ -3,12 +3,14 @@ import { resolve } from "node:path";
 import { pathToFileURL } from "node:url";
 import { findFree } from "../../lib/cli/cluster.js";
 import { messageOf } from "../../lib/cli/terminal.js";
-import { Program } from "./orders.js";
+import { Program, type ProgramOptions } from "./orders.js";
 import type { Report } from "./report.js";
 import { buildTool, type Tool } from "./tools.js";
 
 export interface Setting {
   readonly parts: readonly string[];
+  /** Selects rows of the parts `orders` and `limiter`; see `selectRows`. */
+  readonly only: readonly string[];
   /** The directory with the library's `index.js`. */
   readonly build: string;
   /** Directories with other builds, which take turns with this one. */
@@ -39,9 +41,14 @@ export class Stage {
     this.#directory = mkdtempSync(resolve(".rxraft/bench-"));
   }
 
-  start<Orders>(file: string, args: readonly string[], env?: NodeJS.ProcessEnv): Program<Orders> {
+  start<Orders>(
+    file: string,
+    args: readonly string[],
+    env?: NodeJS.ProcessEnv,
+    options?: ProgramOptions,
+  ): Program<Orders> {
     if (this.#isClosed) throw new Error("the part has ended");
-    const program = new Program<Orders>(file, args, env);
+    const program = new Program<Orders>(file, args, env, options);
     this.#programs.push(program);
     return program;
   }

@@ -5,7 +5,7 @@ import { join, resolve } from "node:path";
 
 /** Release 0.1.0, which the budgets of the part `release` refer to. */
 export const BASELINE = "9f8f2c74";
-/** Release 0.2.0, which those of the parts `database` and `transitions` refer to. */
+/** Release 0.2.0, which those of the other parts refer to. */
 export const SQLITE_BASELINE = "558c4bf2";
 
 interface Recipe {

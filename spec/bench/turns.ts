@@ -5,6 +5,8 @@ import { cpuMs, type Process } from "./usage.js";
 export interface Contestant {
   readonly name: string;
   readonly load: (order: LoadOrder) => Promise<Load>;
+  /** False for a workload in which it gets no turn. Its figures are then NaN. */
+  readonly takes?: (workload: Workload) => boolean;
 }
 
 /** The share of a turn that comes before it and doesn't count. */
@@ -71,7 +73,8 @@ export async function inTurns(
     const first = round % contestants.length;
     for (const [at, workload] of workloads.entries())
       for (const contestant of [...contestants.slice(first), ...contestants.slice(0, first)])
-        loads.get(contestant)?.[at]?.push(await run(stage, contestant, workload, seconds));
+        if (contestant.takes?.(workload) ?? true)
+          loads.get(contestant)?.[at]?.push(await run(stage, contestant, workload, seconds));
   }
   return new Results(loads);
 }

@@ -1,13 +1,15 @@
-import { fileURLToPath } from "node:url";
-import { Cluster, IDS, peersAt } from "../cluster.js";
-import { together, type Workload } from "../load.js";
-import type { OrdersOrders, OrdersTask } from "../programs/orders-member.js";
-import { type Stage, urlOf } from "../stage.js";
+import type { Workload } from "../load.js";
+import type { WorkloadMemberTask } from "../programs/workload-member.js";
+import type { Stage } from "../stage.js";
 import { SQLITE_BASELINE } from "../tools.js";
 import { type Contestant, inTurns, run } from "../turns.js";
+import { startWorkloadCluster } from "../workload-cluster.js";
 
-/** Without `isOnFollower`, each member has so many callers. */
-const WORKLOADS: readonly Workload[] = [{ callers: 1, isOnFollower: true }, { callers: 21 }, { callers: 1 }];
+const WORKLOADS: readonly Workload[] = [
+  { callers: 1, place: "follower" },
+  { callers: 63, place: "spread" },
+  { callers: 3, place: "spread" },
+];
 const TITLE = "orders in SQLite: one caller on a follower / 21 on each member / one on each";
 
 /** What it costs that a transaction is tried first, and that members take turns. */
@@ -24,24 +26,12 @@ export async function database(stage: Stage): Promise<void> {
   });
 }
 
-async function start(stage: Stage, name: string, { opener, build }: Omit<OrdersTask, "node">): Promise<Contestant> {
-  const peers = peersAt(await stage.ports(IDS.length));
-  const script = fileURLToPath(new URL("../programs/orders-member.js", import.meta.url));
-  const cluster = await Cluster.start(name, IDS.length, (at) => {
-    const task: OrdersTask = {
-      opener,
-      build: urlOf(build),
-      node: { id: IDS[at] ?? "", peers, dataDir: stage.emptyDirectory() },
-    };
-    return stage.startNode<OrdersOrders>(script, [JSON.stringify(task)]).ready();
-  });
-  const contestant: Contestant = {
-    name,
-    async load(order) {
-      const members = order.isOnFollower === true ? [(await cluster.roles()).follower] : cluster.members;
-      return together(await Promise.all(members.map((member) => member.ask("load", order))));
-    },
-  };
+async function start(
+  stage: Stage,
+  name: string,
+  task: Pick<WorkloadMemberTask, "opener" | "build">,
+): Promise<Contestant> {
+  const contestant = await startWorkloadCluster(stage, name, { ...task, work: "orders" });
   stage.progress(`warming up ${name}`);
   for (const workload of WORKLOADS) await run(stage, contestant, workload, stage.setting.warmUpSeconds / 2, 0);
   return contestant;

@@ -1,0 +1,79 @@
+// A member that keeps the orders or the rate limiter. It has callers in its own process, and serves remote stores.
+import { once } from "node:events";
+import { createServer } from "node:http";
+import type * as Library from "../../../lib/index.js";
+import type * as Sqlite from "../../../lib/open/sqlite/index.js";
+import type * as Ops from "../../../lib/ops/http/index.js";
+import type { LoadOrder } from "../load.js";
+import { obey } from "../orders.js";
+import type { NodeOptions } from "./applications.js";
+import { type AnyStore, callsOf, EXPIRY_MS, loadWith, schemaOfOrders, type Work } from "./workloads.js";
+
+export interface WorkloadMemberTask {
+  /** URL of the directory with the library's `index.js`. */
+  readonly build: string;
+  readonly work: Work;
+  /** For the orders. */
+  readonly opener: "openDatabase" | "openSqlite";
+  readonly node: NodeOptions;
+  readonly port: number;
+  readonly token: string;
+}
+
+export type WorkloadMemberOrders = typeof ORDERS;
+
+interface Hit {
+  readonly type: "hit" | "forget";
+  readonly user: string;
+}
+
+const { build, work, opener, node, port, token } = JSON.parse(process.argv[2] ?? "") as WorkloadMemberTask;
+
+async function openOrders() {
+  const library = (await import(`${build}sqlite/index.js`)) as Record<typeof opener, typeof Sqlite.openDatabase>;
+  return await library[opener]({
+    node,
+    migrations: [schemaOfOrders("INTEGER")],
+    transactions: {
+      order({ sql }, customer: number, item: number, note: string) {
+        sql`UPDATE stock SET units = units - 1 WHERE item = ${item}`;
+        sql`UPDATE customers SET orders = orders + 1 WHERE id = ${customer}`;
+        return sql`INSERT INTO orders (customer, item, note) VALUES (${customer}, ${item}, ${note}) RETURNING id`[0];
+      },
+    },
+    queries: {
+      latest: ({ sql }, customer: number) =>
+        sql`SELECT id, item FROM orders WHERE customer = ${customer} ORDER BY id DESC LIMIT 3`,
+    },
+  });
+}
+
+async function openLimiter() {
+  const { openReplicated, Table } = (await import(`${build}index.js`)) as typeof Library;
+  return await openReplicated({
+    node,
+    context: true,
+    initial: new Table<number, string>(),
+    reducer(hits, { type, user }: Hit, { now, at }) {
+      if (type === "forget") return hits.without(user);
+      at(user, now + EXPIRY_MS, { type: "forget", user });
+      return hits.with(user, (hits.get(user) ?? 0) + 1);
+    },
+    queries: { hits: ({ state }, user: string) => state.get(user) },
+  });
+}
+
+const store = work === "orders" ? await openOrders() : await openLimiter();
+const { bearerTokens, storeHandler } = (await import(`${build}ops/index.js`)) as typeof Ops;
+const server = createServer(storeHandler(store as never, { authorize: bearerTokens({ write: token }) }));
+await once(server.listen(port, "127.0.0.1"), "listening");
+await store.read({ timeoutMs: 60_000 });
+const calls = callsOf(store as AnyStore, work);
+
+const ORDERS = {
+  leads: () => store.metrics.value.leadership?.established === true,
+  port: () => port,
+  load: (order: LoadOrder) => loadWith(calls, order),
+};
+
+await obey(ORDERS);

@@ -1,0 +1,56 @@
+// The two services that rxraft runs beside a database server: a shop's orders, and a rate limiter.
+import { closedLoop, KEYS, type Load, type LoadOrder } from "../load.js";
+
+export type Work = "orders" | "limiter";
+/** `stale` is a read with `consistency: "stale"`. */
+export type Operation = "write" | "read" | "stale";
+export type Calls = Record<Operation, () => Promise<unknown>>;
+
+export const NOTE = "n".repeat(200);
+export const EXPIRY_MS = 600_000;
+
+/**
+ * Each customer begins with three orders, so that a read returns as many rows from a slow system as from a fast one.
+ * @param idType the column type that numbers new rows.
+ */
+export function schemaOfOrders(idType: "INTEGER" | "BIGSERIAL"): string {
+  return `
+    CREATE TABLE stock (item INTEGER PRIMARY KEY, units INTEGER NOT NULL);
+    CREATE TABLE customers (id INTEGER PRIMARY KEY, orders INTEGER NOT NULL);
+    CREATE TABLE orders (id ${idType} PRIMARY KEY, customer INTEGER NOT NULL, item INTEGER NOT NULL, note TEXT);
+    CREATE INDEX orders_of_customer ON orders (customer, id);
+    WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < ${KEYS - 1})
+      INSERT INTO stock SELECT i, 1000000 FROM n;
+    INSERT INTO customers SELECT item, 3 FROM stock;
+    INSERT INTO orders (customer, item) SELECT id, item FROM customers, stock WHERE item < 3 ORDER BY item, id`;
+}
+
+/** A customer or an item. */
+export function anyId(): number {
+  return Math.floor(Math.random() * KEYS);
+}
+
+export function anyUser(): string {
+  return `u${anyId()}`;
+}
+
+/** What the stores of members and of clients have in common, in every release. */
+export interface AnyStore {
+  dispatch(action: unknown): Promise<unknown>;
+  query(name: string, argument: unknown, options?: { readonly consistency: "stale" }): Promise<unknown>;
+}
+
+export function callsOf(store: AnyStore, work: Work): Calls {
+  const [query, anyArgument] = work === "orders" ? ["latest", anyId] : ["hits", anyUser];
+  return {
+    write: () =>
+      store.dispatch(work === "orders" ? ["order", anyId(), anyId(), NOTE] : { type: "hit", user: anyUser() }),
+    read: () => store.query(query, anyArgument()),
+    stale: () => store.query(query, anyArgument(), { consistency: "stale" }),
+  };
+}
+
+/** Each call comes from a task of its own, as from a request. */
+export function loadWith(calls: Calls, order: LoadOrder): Promise<Load> {
+  return closedLoop({ ...order, isApart: true }, calls[(order.operation ?? "write") as Operation]);
+}

@@ -1,0 +1,44 @@
+import { randomUUID } from "node:crypto";
+import { fileURLToPath } from "node:url";
+import { Cluster, IDS, peersAt } from "./cluster.js";
+import { together } from "./load.js";
+import type { Program } from "./orders.js";
+import type { WorkloadClientOrders, WorkloadClientTask } from "./programs/workload-client.js";
+import type { WorkloadMemberOrders, WorkloadMemberTask } from "./programs/workload-member.js";
+import { type Stage, urlOf } from "./stage.js";
+import type { Contestant } from "./turns.js";
+
+/** Three members with the orders or the rate limiter. The `place` of a load says where its callers are. */
+export async function startWorkloadCluster(
+  stage: Stage,
+  name: string,
+  { build: directory, work, opener }: Pick<WorkloadMemberTask, "build" | "work" | "opener">,
+): Promise<Contestant> {
+  const [peers, ports] = [peersAt(await stage.ports(IDS.length)), await stage.ports(IDS.length)];
+  const [build, token] = [urlOf(directory), randomUUID()];
+  const script = fileURLToPath(new URL("./programs/workload-member.js", import.meta.url));
+  const cluster = await Cluster.start(name, IDS.length, (at) => {
+    const node = { id: IDS[at] ?? "", peers, dataDir: stage.emptyDirectory() };
+    const task: WorkloadMemberTask = { build, work, opener, node, port: ports[at] ?? 0, token };
+    return stage.startNode<WorkloadMemberOrders>(script, [JSON.stringify(task)]).ready();
+  });
+  let client: Program<WorkloadClientOrders> | undefined;
+  return {
+    name,
+    async load(order) {
+      if (order.place === "spread") {
+        const share = { ...order, callers: Math.floor(order.callers / IDS.length) };
+        return together(await Promise.all(cluster.members.map((member) => member.ask("load", share))));
+      }
+      const { follower } = await cluster.roles();
+      if (order.place !== "remote") return await follower.ask("load", order);
+      client ??= await startClient(stage, { type: "rxraft", build, work, token, port: await follower.ask("port") });
+      return await client.ask("load", order);
+    },
+  };
+}
+
+export function startClient(stage: Stage, task: WorkloadClientTask): Promise<Program<WorkloadClientOrders>> {
+  const script = fileURLToPath(new URL("./programs/workload-client.js", import.meta.url));
+  return stage.startNode<WorkloadClientOrders>(script, [JSON.stringify(task)]).ready();
+}
