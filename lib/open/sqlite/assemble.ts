@@ -33,12 +33,11 @@ export async function openMember(
   { program, memberOf, directory = join(userPath("dataDir", options.node.dataDir), "state") }: Kind,
 ): Promise<SqliteStore> {
   const { node } = options;
-  const wallTime = (): number => (node.clock ?? systemClock).wallTime();
   const machine = new SqliteMachine({
     driver: loadDriver(),
     directory,
     program,
-    wallTime,
+    clock: node.clock ?? systemClock,
     compares: node.compare !== false,
   });
   let member!: Member; // exists as soon as the node does

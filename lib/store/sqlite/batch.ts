@@ -1,4 +1,4 @@
-/** A batch of entries is one transaction of SQLite. */
+/** A batch of entries takes effect as a whole, inside one transaction of SQLite. */
 import type { Committed } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { Reduced } from "../reducer/replicated-machine.js";
@@ -9,16 +9,34 @@ interface Steps<E> {
   run(entry: Committed<E>): Reduced;
   /** Stores what must stay even if `run` has rolled back the batch. */
   record(entry: Committed<E>, outcome: Reduced): void;
-  /** Stores the mark. */
-  finish(): void;
+  finish(outcomes: readonly Reduced[]): void;
 }
 
-/** An entry that rolls back the whole transaction, as `OR ROLLBACK` does, keeps its outcome. The others run again. */
+/** Gives the batch a transaction of its own. `finish` must store the mark. */
 export function commitBatch<E>(db: Database, batch: readonly Committed<E>[], steps: Steps<E>): Reduced[] {
+  return runBatch(db, batch, () => db.exec("BEGIN"), {
+    ...steps,
+    finish(outcomes) {
+      steps.finish(outcomes);
+      db.exec("COMMIT");
+    },
+  });
+}
+
+/**
+ * An entry that rolls back the whole transaction, as `OR ROLLBACK` does, keeps its outcome. The others run again.
+ * @param begin makes sure that a transaction is open.
+ */
+export function runBatch<E>(
+  db: Database,
+  batch: readonly Committed<E>[],
+  begin: () => void,
+  steps: Steps<E>,
+): Reduced[] {
   const rolledBack = new Map<LogIndex, Reduced>();
   const tryAll = (): Reduced[] | null => {
     const outcomes: Reduced[] = [];
-    db.exec("BEGIN");
+    begin();
     for (const entry of batch) {
       const outcome = rolledBack.get(entry.index) ?? steps.run(entry);
       if (!db.inTransaction) {
@@ -28,8 +46,7 @@ export function commitBatch<E>(db: Database, batch: readonly Committed<E>[], ste
       steps.record(entry, outcome);
       outcomes.push(outcome);
     }
-    steps.finish();
-    db.exec("COMMIT");
+    steps.finish(outcomes);
     return outcomes;
   };
   try {
@@ -37,8 +54,9 @@ export function commitBatch<E>(db: Database, batch: readonly Committed<E>[], ste
       const outcomes = tryAll();
       if (outcomes !== null) return outcomes;
     }
-  } finally {
+  } catch (error) {
     rollBack(db);
+    throw error;
   }
 }
 

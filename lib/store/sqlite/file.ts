@@ -50,6 +50,10 @@ export class DatabaseFile {
     }
   }
 
+  get isCopying(): boolean {
+    return this.copying !== null;
+  }
+
   /** Runs a transaction that changes something. Then it and all earlier ones survive a loss of power. */
   commitDurably(transaction: () => void): void {
     this.db.pragma("synchronous = FULL");

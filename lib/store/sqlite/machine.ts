@@ -3,7 +3,7 @@ import { BehaviorSubject, Subject } from "rxjs";
 import type { Page } from "../../base/comparable.js";
 import type { DiskMachine } from "../../base/disk-machine.js";
 import { messageOf, StoppedError, StorageError } from "../../base/errors.js";
-import type { Committed } from "../../base/ports.js";
+import type { Clock, Committed } from "../../base/ports.js";
 import { TimerTable } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { EntryRules } from "../../node/engine/databases/on-disk.js";
@@ -18,6 +18,7 @@ import { codeOf, type Database, type Driver } from "./driver.js";
 import { Access } from "./effects/access.js";
 import { applyEffects, loggedOutcomeOf, type ApplyContext } from "./effects/apply.js";
 import { type EffectEntry, isEffectEntry, isKind } from "./effects/entries.js";
+import { OpenTransaction } from "./effects/open-transaction.js";
 import { type Execute, readerOf } from "./effects/statements.js";
 import { TimerRows } from "./effects/timer-rows.js";
 import { Trial } from "./effects/trial.js";
@@ -43,7 +44,7 @@ interface MachineParts {
   readonly driver: Driver;
   readonly directory: string;
   readonly program: MemberProgram;
-  readonly wallTime: () => number;
+  readonly clock: Pick<Clock, "wallTime" | "schedule">;
   /** False if no comparison could end a doubt. */
   readonly compares?: boolean;
 }
@@ -151,13 +152,13 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   prepare(command: Logged): Logged {
     const entry = entryOf(this.parts.program, command);
-    return isCall(entry) ? { ...entry, now: this.parts.wallTime(), seed: randomUUID() } : entry;
+    return isCall(entry) ? { ...entry, now: this.parts.clock.wallTime(), seed: randomUUID() } : entry;
   }
 
   /** Lets `work` try transactions, and rolls them back. Call it only after the changeover. */
   rehearse<T>(now: number, maxEntryBytes: number, work: (trial: Trial) => T): T {
     this.opened.file.keepRoom();
-    const trial = new Trial(this.opened as ApplyContext, now, maxEntryBytes);
+    const trial = this.reading((place) => new Trial(place as ApplyContext, now, maxEntryBytes));
     try {
       return work(trial);
     } finally {
@@ -210,6 +211,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   sync(mark: string, keepResultsAfter: LogIndex): void {
     const { file, tables } = this.opened;
+    this.commit();
     this.withRoom(() =>
       file.commitDurably(() => {
         tables.mark = mark;
@@ -240,6 +242,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   }
 
   snapshot(): AsyncIterable<Uint8Array> {
+    this.commit();
     return this.reading(({ file }) => file.copy((problem) => this.damaged(problem)));
   }
 
@@ -249,6 +252,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       tables.mark = mark;
       tables.dropResults(Infinity);
     };
+    this.commit();
     await this.opened.file.replace(chunks, amend, () => {
       this.damage.next(null);
       const { index } = this.attach(this.opened).tables;
@@ -260,9 +264,13 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   async close(): Promise<void> {
     const { file, calendar } = this.opened;
-    this.place = null;
-    calendar.close();
-    await file.close();
+    try {
+      this.transaction?.close();
+    } finally {
+      this.place = null;
+      calendar.close();
+      await file.close();
+    }
   }
 
   /** Returns the error to throw for one of SQLite, or for one that it has caused. */
@@ -327,6 +335,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       access: this.access,
       sql: ownSql(db),
       writer: new Writer(db, calendar),
+      // During a copy, `keepRoom` may need a checkpoint of SQLite at any time.
+      transaction: new OpenTransaction(db, this.parts.clock, () => !file.isCopying),
       timers: new TimerRows(db, this.timers, program.transactions, (reason) => this.warnOfTimer(reason)),
       onDiverged: (index, difference) => this.diverged.next({ index, difference }),
     });
@@ -374,6 +384,10 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     }
   }
 
+  private commit(): void {
+    this.withRoom(() => this.transaction?.commit());
+  }
+
   private answering<T>(read: (place: Opened) => T): T {
     this.requireNoDoubt();
     return this.reading(read);
@@ -381,6 +395,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   private reading<T>(read: (place: Opened) => T): T {
     try {
+      this.transaction?.recover();
       return read(this.opened);
     } catch (error) {
       throw this.noted(error);
@@ -416,6 +431,12 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     const message = `the database in ${this.parts.directory} is damaged (${problem}). ${REJOIN}`;
     if (this.damage.value === null) this.damage.next(message);
     return new StorageError("read", message, options);
+  }
+
+  /** Null before the changeover, when each batch has its own. */
+  private get transaction(): OpenTransaction | null {
+    const place = this.opened;
+    return "transaction" in place ? place.transaction : null;
   }
 
   private get opened(): Opened {

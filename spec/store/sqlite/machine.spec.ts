@@ -3,6 +3,7 @@ import { join } from "node:path";
 import { Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
 import Database from "better-sqlite3";
+import { systemClock } from "../../../lib/index.js";
 import { loadDriver } from "../../../lib/store/sqlite/driver.js";
 import type { Entry } from "../../../lib/store/sqlite/entries.js";
 import { type Query, SqliteMachine } from "../../../lib/store/sqlite/machine.js";
@@ -29,7 +30,7 @@ function call(name: string, args: unknown[], version = 1): Entry {
 }
 
 function machineIn(directory: string): SqliteMachine {
-  return new SqliteMachine({ driver: loadDriver(), directory, program, wallTime: Date.now });
+  return new SqliteMachine({ driver: loadDriver(), directory, program, clock: systemClock });
 }
 
 const notes: Query = (sql) =>

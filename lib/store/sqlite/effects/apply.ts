@@ -1,14 +1,17 @@
 /** Repeats what transactions and migrations have written in their trials. */
 import type { Statement } from "better-sqlite3";
+import { StorageError } from "../../../base/errors.js";
 import type { LogIndex } from "../../../core/entry.js";
+import { estimateBytes } from "../../pending-bytes.js";
 import type { Reduced, StoreEntry } from "../../reducer/replicated-machine.js";
-import { commitBatch, rollBack } from "../batch.js";
+import { rollBack, runBatch } from "../batch.js";
 import { codeOf, reasonOf } from "../driver.js";
 import { accepted } from "../entries.js";
 import type { OwnTables } from "../own-tables.js";
 import type { MemberProgram, Sql } from "../program.js";
 import type { Access } from "./access.js";
 import { type Circumstances, type Effect, isKind, type TriedMigration, type WriteOutcome } from "./entries.js";
+import type { OpenTransaction } from "./open-transaction.js";
 import { changesOf, failureOf, OF_THE_DATA } from "./recording.js";
 import type { TimerRows } from "./timer-rows.js";
 import type { Writer } from "./writer.js";
@@ -17,6 +20,7 @@ export interface ApplyContext {
   readonly program: MemberProgram;
   readonly access: Access;
   readonly writer: Writer;
+  readonly transaction: OpenTransaction;
   readonly tables: OwnTables;
   readonly timers: TimerRows;
   /** For rxraft's own statements. */
@@ -47,44 +51,70 @@ export function applyEffects(
   mark: string,
   wills: Set<LogIndex> | null,
 ): Reduced[] {
-  const { writer, tables, timers } = place;
+  const { writer, tables, timers, transaction } = place;
   const last = batch.at(-1) as StoreEntry<unknown>;
   const schema = tables.version;
   const differences = new Map<LogIndex, string>();
   const dueWills = new Map<LogIndex, DueWills>();
-  const run = ({ index, command, firing, entryContext }: StoreEntry<unknown>): Reduced => {
-    if (firing !== undefined)
-      dueWills.set(
-        index,
-        firing.silent.map((client) => ({ client, names: timers.makeDue(client, entryContext?.now ?? 0) })),
-      );
+  const run = (entry: StoreEntry<unknown>): Reduced => {
+    const { index, command, firing } = entry;
+    if (firing !== undefined) dueWills.set(index, makeWillsDue(timers, entry));
     if (wills !== null && isKind("effect", command) && command.timer !== undefined && timers.wasWill(command.timer))
       wills.add(index);
-    const isTried = isKind("effect", command) || isKind("migration", command);
-    const difference = isTried ? repeat(place, command, index, schema) : null;
+    const difference = repeat(place, entry, schema);
     if (difference === null) return loggedOutcomeOf(command);
     // The proposer may be the wrong one, and must not stop a healthy majority.
     differences.set(index, difference);
     rollBack(writer.db);
     return DIVERGED;
   };
-  const commit = (): Reduced[] =>
-    commitBatch(writer.db, batch, {
+  const apply = (): Reduced[] =>
+    runBatch(writer.db, batch, () => transaction.begin(), {
       run,
       record({ index }, outcome) {
         if (outcome === DIVERGED) tables.addResult(index, outcome);
       },
-      finish: () => tables.advance(mark, last.index),
+      finish: () =>
+        transaction.add({
+          bytes: differences.size > 0 ? Infinity : batch.reduce((sum, entry) => sum + bytesToKeep(writer, entry), 0),
+          redo: () => redo(place, batch, schema),
+          storeMark: () => tables.advance(mark, last.index),
+        }),
     });
-  const outcomes = isKind("migration", last.command) ? writer.migrating(commit) : commit();
+  const isMigration = isKind("migration", last.command);
+  if (isMigration) transaction.commit();
+  const outcomes = isMigration ? writer.migrating(apply) : apply();
   for (const entry of batch) mirrorTimers(timers, entry, dueWills.get(entry.index));
   timers.mirror.publish();
   for (const [index, difference] of differences) place.onDiverged(index, difference);
   return outcomes;
 }
 
+/** A migration is committed at once. So is a savepoint, because one that stays open would be visible to the next trial. */
+function bytesToKeep(writer: Writer, { command }: StoreEntry<unknown>): number {
+  const mustCommit = isKind("effect", command)
+    ? command.writes.some(([text]) => text >= 0 && writer.prepare(command.texts[text] as string).kind === "savepoint")
+    : isKind("migration", command);
+  return mustCommit ? Infinity : estimateBytes(command);
+}
+
+function redo(place: ApplyContext, batch: readonly StoreEntry<unknown>[], schema: number): void {
+  for (const entry of batch) {
+    makeWillsDue(place.timers, entry);
+    const difference = repeat(place, entry, schema);
+    if (difference === null) continue;
+    const problem = `entry ${entry.index} had to be applied again after a rollback, and ${difference}`;
+    throw new StorageError("transaction", `${problem}; check this member's disk, and restart it`);
+  }
+}
+
+function makeWillsDue(timers: TimerRows, { firing, entryContext }: StoreEntry<unknown>): DueWills {
+  return (firing?.silent ?? []).map((client) => ({ client, names: timers.makeDue(client, entryContext?.now ?? 0) }));
+}
+
 /** Says how the outcome differs from that of the trial; null if it doesn't. @throws if this member can't go on. */
-function repeat(place: ApplyContext, entry: Effect | TriedMigration, index: LogIndex, schema: number): string | null {
+function repeat(place: ApplyContext, { index, command: entry }: StoreEntry<unknown>, schema: number): string | null {
+  if (!isKind("effect", entry) && !isKind("migration", entry)) return null;
   if (entry.schema !== schema) return `it was tried after migration ${entry.schema}, but this member has had ${schema}`;
   try {
     return entry.kind === "effect" ? repeatWrites(place, entry) : repeatMigration(place, entry);

@@ -43,7 +43,7 @@ export interface Tried {
 }
 
 /**
- * Runs the application's code inside a transaction that is rolled back. Each call sees the writes of the earlier ones.
+ * Runs the application's code inside a savepoint that is rolled back. Each call sees the writes of the earlier ones.
  * A trial is synchronous, so no query sees them. A method that throws has written nothing.
  */
 export class Trial {
@@ -57,7 +57,7 @@ export class Trial {
     private readonly maxEntryBytes: number,
   ) {
     this.schema = place.tables.version;
-    place.sql`BEGIN`;
+    place.transaction.beginTrial();
   }
 
   /** False once the transaction is gone, as after `OR ROLLBACK`. The entries so far stay valid. */
@@ -66,7 +66,7 @@ export class Trial {
   }
 
   end(): void {
-    if (this.isOpen) this.place.sql`ROLLBACK`;
+    this.place.transaction.endTrial();
   }
 
   /** @throws {StorageError | StorageFullError | CommandTooLargeError} */
@@ -103,12 +103,13 @@ export class Trial {
    * @throws {ActionRefusedError} if the migration fails. Also throws like `call`.
    */
   migrate(text: string): Tried {
-    const { writer, sql } = this.place;
+    const { writer, transaction } = this.place;
     const entry = { kind: "migration", text, ...this.circumstances() } as const;
     this.end();
+    transaction.commit();
     return writer.migrating(() => {
       try {
-        sql`BEGIN`;
+        transaction.beginTrial();
         this.runMigration(entry);
         const timers = this.timerEdits();
         return { entry: timers.length === 0 ? entry : { ...entry, timers } };

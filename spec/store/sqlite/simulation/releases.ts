@@ -22,7 +22,9 @@ export const MIGRATIONS = [
   `CREATE TABLE accounts (name TEXT PRIMARY KEY, balance INTEGER);
    CREATE TABLE ledger (id INTEGER, balance INTEGER, at INTEGER);
    CREATE TABLE planned (id INTEGER, due INTEGER)`,
-  "ALTER TABLE ledger ADD receipt TEXT; UPDATE ledger SET receipt = hex(randomblob(4))",
+  // From here on, a refusal rolls back SQLite's whole transaction, with the acknowledged bookings in it.
+  `ALTER TABLE ledger ADD receipt TEXT; UPDATE ledger SET receipt = hex(randomblob(4));
+   CREATE TRIGGER covered BEFORE INSERT ON ledger WHEN new.balance < 0 BEGIN SELECT RAISE(ROLLBACK, 'overdrawn'); END`,
   `CREATE TABLE audit (id INTEGER, chance DEFAULT (random()), at DEFAULT CURRENT_TIMESTAMP);
    INSERT INTO audit (id) SELECT id FROM ledger;
    CREATE TRIGGER audited AFTER INSERT ON ledger BEGIN INSERT INTO audit (id) VALUES (new.id); END`,

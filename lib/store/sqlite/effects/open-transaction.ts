@@ -1,0 +1,137 @@
+import { StorageError, StorageFullError } from "../../../base/errors.js";
+import type { Clock } from "../../../base/ports.js";
+import { invariant } from "../../../core/invariant.js";
+import { rollBack } from "../batch.js";
+import { codeOf, type Database, reasonOf } from "../driver.js";
+import type { Sql } from "../program.js";
+import { ownSql } from "../sql.js";
+
+/** A batch is committed after this time, or once the uncommitted entries have this size. */
+const COMMIT_AFTER = { ms: 200, bytes: 1 << 20 };
+
+/** A batch that has been applied inside the open transaction. */
+export interface AppliedBatch {
+  /** The size of its entries. Infinity commits it at once. */
+  readonly bytes: number;
+  /** Writes the same rows again, and has no other effect. */
+  redo(): void;
+  /** Stores that the database has reached this batch. */
+  storeMark(): void;
+}
+
+/**
+ * Lets many batches share one transaction of SQLite. A commit writes every changed page, which costs more than the
+ * statements, and it can wait because Raft's log is what is durable. Queries use the same connection, so they see all.
+ *
+ * `OR ROLLBACK`, a full disk or an I/O error rolls back the whole transaction, and with it acknowledged writes. So the
+ * batches are kept until their commit, and `recover` must come before every use of the connection.
+ */
+export class OpenTransaction {
+  private readonly sql: Sql;
+  private batches: AppliedBatch[] = [];
+  private bytes = 0;
+  private isInTrial = false;
+  private cancelTimer: (() => void) | null = null;
+
+  /** @param mayWait false while each batch needs a commit of its own. */
+  constructor(
+    private readonly db: Database,
+    private readonly clock: Pick<Clock, "schedule">,
+    private readonly mayWait: () => boolean,
+  ) {
+    this.sql = ownSql(db);
+  }
+
+  /** Comes before the statements of a batch. */
+  begin(): void {
+    if (this.db.inTransaction) return;
+    this.commit();
+    this.sql`BEGIN`;
+  }
+
+  /** Comes after the statements of a batch. If it throws, the batch is rolled back and forgotten. */
+  add(batch: AppliedBatch): void {
+    if (this.bytes + batch.bytes >= COMMIT_AFTER.bytes || !this.mayWait()) return this.commitThrough(batch);
+    this.batches.push(batch);
+    this.bytes += batch.bytes;
+    this.cancelTimer ??= this.clock.schedule(COMMIT_AFTER.ms, () => this.commitOnTime());
+  }
+
+  /**
+   * Applies the batches again if SQLite has rolled them back.
+   * @throws {StorageError | StorageFullError} for as long as that fails.
+   */
+  recover(): void {
+    if (!this.db.inTransaction) this.orRollBack(() => this.commit());
+  }
+
+  /** Leaves no transaction open. After an error, the batches are still kept. */
+  commit(): void {
+    const last = this.batches.at(-1);
+    if (last !== undefined) this.commitThrough(last);
+  }
+
+  /** Throws like `recover`. No transaction of the application may name this savepoint; see `Writer`. */
+  beginTrial(): void {
+    this.recover();
+    this.orRollBack(() => (this.db.inTransaction ? this.sql`SAVEPOINT raft_calls` : this.sql`BEGIN`));
+    this.isInTrial = true;
+  }
+
+  endTrial(): void {
+    if (!this.isInTrial) return;
+    this.isInTrial = false;
+    if (this.batches.length === 0 || !this.db.inTransaction) return rollBack(this.db);
+    this.orRollBack(() => {
+      this.sql`ROLLBACK TO raft_calls`;
+      this.sql`RELEASE raft_calls`;
+    });
+  }
+
+  close(): void {
+    this.cancelTimer?.();
+    this.commit();
+  }
+
+  private commitThrough(last: AppliedBatch): void {
+    invariant(!(this.isInTrial && this.db.inTransaction), () => "the writes of a trial would be committed");
+    try {
+      if (!this.db.inTransaction) this.redo();
+      last.storeMark();
+      this.sql`COMMIT`;
+    } finally {
+      rollBack(this.db);
+    }
+    this.batches = [];
+    this.bytes = 0;
+    this.cancelTimer?.();
+    this.cancelTimer = null;
+  }
+
+  private redo(): void {
+    this.sql`BEGIN`;
+    for (const batch of this.batches) batch.redo();
+  }
+
+  /** After an error, the transaction may hold half a trial, so it must never be committed. */
+  private orRollBack(step: () => void): void {
+    try {
+      step();
+    } catch (cause) {
+      rollBack(this.db);
+      if (codeOf(cause) === "") throw cause;
+      if (codeOf(cause) === "SQLITE_FULL")
+        throw new StorageFullError("the database has no room for the latest transactions", { cause });
+      const message = `this member's database has failed (${reasonOf(cause)}); check its disk`;
+      throw new StorageError("transaction", message, { cause });
+    }
+  }
+
+  private commitOnTime(): void {
+    try {
+      this.commit();
+    } catch {
+      // Nobody waits here. The next use of the connection tries again, and throws if the cause has lasted.
+    }
+  }
+}
