@@ -2,6 +2,7 @@ import type { PeerMessage } from "../../lib/base/ports.js";
 import { simulate, SimulationError, type SimulationOptions } from "../../lib/testing/simulate.js";
 import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
 import { RANDOM_SIMULATIONS } from "./random-simulations.js";
+import { RARE_SITUATIONS } from "./rare-situations.js";
 
 test.each(Object.entries(RANDOM_SIMULATIONS))(
   "a simulated cluster keeps every invariant after every turn, and converges once the faults end: %s",
@@ -86,13 +87,10 @@ test("the operator removes a corrupt voter when only a bare majority is left and
   expect(cluster.configuration.voters.length).toBeLessThan(4);
 });
 
-test.each([
-  ["a backlog refuses a forwarded command that arrives twice", 380249370],
-  ["a founder loses its first entry, and writes a different one", 380249456],
-  ["a leader has stopped, and its busy application has not heard of that", 642724750],
-  ["a change becomes joint just as all members have caught up", 865518982],
-])("the invariants hold when %s", async (_, seed) => {
-  await expect(simulate({ seed, turns: 1000 })).resolves.toMatchObject({ seed });
+test.each(Object.entries(RARE_SITUATIONS))("the invariants hold when %s", async (_, { options, cause }) => {
+  const occurred = jest.fn();
+  await simulate({ ...options, seed: 1, tamper: (cluster) => cause(cluster, occurred) });
+  expect(occurred).toHaveBeenCalled();
 });
 
 describe("the invariants fail", () => {

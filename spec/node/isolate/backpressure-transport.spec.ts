@@ -65,6 +65,17 @@ describe("the transport of an isolated node", () => {
     expect([taken, posted]).toEqual([[command(7)], []]);
   });
 
+  it("does not refuse the second copy of a command that it has passed on, nor pass on one that it has refused", () => {
+    arrive(command(1));
+    isBehind = true;
+    arrive(command(1));
+    arrive(command(2));
+    isBehind = false;
+    arrive(command(2));
+    expect(taken).toEqual([command(1)]);
+    expect(inner.sent).toMatchObject([["b", { id: 2, outcome: { code: "overloaded" } }]]);
+  });
+
   it("tells a successor to campaign only after the application has seen the end of the lease", async () => {
     transport.send("b", { type: "timeoutNow", term: 1 });
     await new Promise(setImmediate);
