@@ -174,7 +174,7 @@ function sortedEntries<T>(table: Readonly<Record<string, T>>): [string, T][] {
  * @throws {Error} if the bytes are not a valid configuration, or have an unknown version.
  */
 export function decodeConfiguration(payload: Uint8Array): Configuration {
-  const value = JSON.parse(new TextDecoder().decode(payload)) as Record<string, unknown>;
+  const value = parseObject(payload);
   if (value["v"] !== 1)
     throw new Error(
       `configuration entry has version ${String(value["v"])}; this build reads version 1. If a newer rxraft wrote it, upgrade rxraft on this node`,
@@ -195,6 +195,14 @@ export function decodeConfiguration(payload: Uint8Array): Configuration {
     ...(value["history"] === undefined ? {} : { identity: decodeIdentity(value) }),
     ...(value["versions"] === undefined ? {} : { versions: decodeVersions(value["versions"]) }),
   };
+}
+
+function parseObject(payload: Uint8Array): Record<string, unknown> {
+  try {
+    return Object(JSON.parse(new TextDecoder().decode(payload))) as Record<string, unknown>;
+  } catch (cause) {
+    throw new Error("configuration entry is not JSON", { cause });
+  }
 }
 
 function decodeVersions(value: unknown): Versions {

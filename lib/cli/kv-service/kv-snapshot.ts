@@ -1,3 +1,4 @@
+import { isUtf8 } from "node:buffer";
 import { crc32 } from "node:zlib";
 import { ByteReader } from "../../base/chunks.js";
 import { OutdatedError } from "../../base/errors.js";
@@ -52,7 +53,11 @@ interface Tables extends CoordinationView {
 }
 
 /** Encodes the whole state in chunks of at most 64 KiB. @param index the log index of the last command for a key. */
-export function* encodeSnapshot(index: number, view: SortedMap<string, Stored>, tables: Tables): IterableIterator<Uint8Array> {
+export function* encodeSnapshot(
+  index: number,
+  view: SortedMap<string, Stored>,
+  tables: Tables,
+): IterableIterator<Uint8Array> {
   const hasTables =
     tables.claims.length + tables.schedules.length > 0 || (tables.released ?? tables.expiry) !== undefined;
   if (hasTables) yield* withChecksum(tablesOf(tables));
@@ -185,7 +190,6 @@ export class StoreDecoder {
   #remaining: number | null = null;
   #lastKey: string | null = null;
   readonly #entries = new BTree<string, Stored>();
-  readonly #utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
   /** @throws {Error} when the bytes are not a snapshot of this version. */
   push(chunk: Uint8Array): void {
@@ -237,7 +241,9 @@ export class StoreDecoder {
     const valueAt = at + RECORD_HEADER_BYTES + keyBytes;
     const end = valueAt + valueBytes;
     if (bytes.length < end) return null;
-    const key = this.#utf8.decode(bytes.subarray(at + RECORD_HEADER_BYTES, valueAt));
+    const encodedKey = bytes.subarray(at + RECORD_HEADER_BYTES, valueAt);
+    if (!isUtf8(encodedKey)) throw new Error("a key in the snapshot is not UTF-8");
+    const key = encodedKey.toString();
     const problem = keyProblem(key);
     if (problem !== null) throw new Error(`a record of the snapshot is wrong: ${problem}`);
     if (this.#lastKey !== null && key <= this.#lastKey) throw new Error("the records of the snapshot are not in order");

@@ -2,7 +2,7 @@ import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { crc32 } from "node:zlib";
 import { ByteReader } from "../../../lib/base/chunks.js";
-import { CorruptLogError, OutdatedError, RaftError } from "../../../lib/base/errors.js";
+import { CorruptLogError, EncodingError, OutdatedError, StorageError } from "../../../lib/base/errors.js";
 import { configurationOf, decodeConfiguration, encodeConfiguration } from "../../../lib/core/configuration.js";
 import { Entries } from "../../../lib/core/entries.js";
 import { encodeStore, StoreDecoder } from "../../../lib/cli/kv-service/kv-snapshot.js";
@@ -17,10 +17,14 @@ import { temporaryDirectory } from "../../support/file-fixture.js";
 import { type Decode, fuzz } from "../../support/fuzz.js";
 import { BTree } from "../../../lib/store/table/tree.js";
 
-const isCorruptLog = (error: unknown): boolean => error instanceof CorruptLogError;
-/** False for errors that show a bug, such as a stack overflow or a missing property. */
-const isMeant = (error: unknown): boolean =>
-  error instanceof Error && !(error instanceof TypeError) && !(error instanceof RangeError);
+const isOneOf =
+  (...classes: (abstract new (...args: never[]) => Error)[]) =>
+  (error: unknown): boolean =>
+    classes.some((each) => error instanceof each);
+const isCorruptLog = isOneOf(CorruptLogError);
+/** True for a plain `Error` with such a message. A `TypeError` or a `RangeError` would show a bug. */
+const says = (error: unknown, message: RegExp): boolean =>
+  error instanceof Error && error.constructor === Error && message.test(error.message);
 
 describe("given damaged or random bytes, the following functions return valid data or throw the right error, and need little memory:", () => {
   const entries = commands(5, 9, 3, 40);
@@ -44,7 +48,7 @@ describe("given damaged or random bytes, the following functions return valid da
 
   it("the decoder of blocks, with a correct checksum", () =>
     // Under a correct checksum, an unknown kind of entry means that a newer rxraft has written it.
-    fuzz(block, sealed(walk), (error) => isCorruptLog(error) || error instanceof OutdatedError, 1500));
+    fuzz(block, sealed(walk), isOneOf(CorruptLogError, OutdatedError), 1500));
 
   it("the decoder of the log’s state", () => {
     const valid = Uint8Array.from(
@@ -58,10 +62,8 @@ describe("given damaged or random bytes, the following functions return valid da
   });
 
   it("the decoder of configurations", () =>
-    fuzz(
-      encodeConfiguration(configurationOf({ a: "a:1", b: "b:1" })),
-      decodeConfiguration,
-      (error) => error instanceof Error,
+    fuzz(encodeConfiguration(configurationOf({ a: "a:1", b: "b:1" })), decodeConfiguration, (error) =>
+      says(error, /^configuration entry /),
     ));
 
   it("the decoder of session tables", () => {
@@ -91,7 +93,11 @@ describe("given damaged or random bytes, the following functions return valid da
         schedules: [["report", { slot: 8, attempt: 1, term: 2 }]],
       }),
     ]);
-    return fuzz(valid, (bytes) => decodeTable(new ByteReader(chunked(bytes, 17))), isMeant);
+    return fuzz(
+      valid,
+      (bytes) => decodeTable(new ByteReader(chunked(bytes, 17))),
+      isOneOf(EncodingError, OutdatedError),
+    );
   });
 
   it("the decoder of the key-value store’s snapshots", () => {
@@ -102,11 +108,10 @@ describe("given damaged or random bytes, the following functions return valid da
       for (let at = 0; at < bytes.length; at += 13) decoder.push(bytes.subarray(at, at + 13));
       return decoder.end();
     };
-    // `isMeant` does not recognize the errors of the UTF-8 decoder, since Jest runs tests with its own `Error` class.
     return fuzz(
       Buffer.concat([...encodeStore(7, map.clone())]),
       decode,
-      (error) => isMeant(error) || (error as NodeJS.ErrnoException).code === "ERR_ENCODING_INVALID_ENCODED_DATA",
+      (error) => says(error, /\bsnapshot\b/) || error instanceof OutdatedError,
     );
   });
 
@@ -132,8 +137,8 @@ describe("given damaged or random bytes, the following functions return valid da
         await read(bytes);
       };
       const valid = new Uint8Array(readFileSync(file));
-      await fuzz(valid, read, (error) => error instanceof RaftError, 150);
-      await fuzz(valid, resealed, (error) => error instanceof RaftError, 300);
+      await fuzz(valid, read, isOneOf(CorruptLogError, OutdatedError), 150);
+      await fuzz(valid, resealed, isOneOf(CorruptLogError, OutdatedError), 300);
     });
 
     it("the reader of the identity", async () => {
@@ -146,7 +151,7 @@ describe("given damaged or random bytes, the following functions return valid da
           writeFileSync(file, bytes);
           expect(await readIdentity(file)).toMatchObject({ clusterId: "c", nodeId: "a" });
         },
-        (error) => error instanceof RaftError,
+        isOneOf(CorruptLogError, OutdatedError, StorageError),
         200,
       );
     });
