@@ -44,10 +44,11 @@ function hasCommit(commit) {
 
 /** Only a finished build gets the name `root`. */
 async function build(commit, root) {
-  const [cwd, archive] = [`${root}.${process.pid}`, join(scratch(), "release.tar")];
+  const cwd = `${root}.${process.pid}`;
   mkdirSync(cwd, { recursive: true });
-  execFileSync("git", ["archive", "--output", archive, commit], { cwd: ROOT });
-  execFileSync("tar", ["-xf", archive, "-C", cwd]);
+  const input = execFileSync("git", ["archive", commit], { cwd: ROOT, maxBuffer: Infinity });
+  // GNU tar would take the drive letter of a Windows path for a host.
+  execFileSync("tar", ["-xf", "-"], { cwd, input });
   await promisify(exec)("npm ci --silent --no-audit --no-fund --prefer-offline && npm run --silent build", { cwd });
   renameSync(cwd, root);
 }

@@ -53,7 +53,9 @@ for (const release of releases())
     for (const file of readdirSync(pathIn(release, "fixtures")))
       test(`${basename(file, ".tar.gz")} opens whole`, { timeout: 5 * PATIENCE_MS }, async (t) => {
         const folder = scratch();
-        execFileSync("tar", ["-xzf", pathIn(release, "fixtures", file), "--no-same-owner", "-C", folder]);
+        // GNU tar would take the drive letter of a Windows path for a host.
+        const input = readFileSync(pathIn(release, "fixtures", file));
+        execFileSync("tar", ["-xzf", "-", "--no-same-owner"], { cwd: folder, input });
         const expected = JSON.parse(readFileSync(join(folder, "expected.json"), "utf8"));
         const running = [];
         t.after(() => stopAll(running));

@@ -22,17 +22,8 @@ for (const [name, make] of Object.entries({ ...STORE_FIXTURES, ...SERVICE_FIXTUR
   const folder = scratch();
   writeFileSync(join(folder, "expected.json"), JSON.stringify(await make(folder), null, 2));
   const file = pathIn(release, "fixtures", `${name}.tar.gz`);
-  execFileSync("tar", [
-    "-czf",
-    file,
-    "--owner=0",
-    "--group=0",
-    "--numeric-owner",
-    "--exclude=lock-*",
-    "-C",
-    folder,
-    ".",
-  ]);
+  const flags = ["--owner=0", "--group=0", "--numeric-owner", "--exclude=lock-*"];
+  writeFileSync(file, execFileSync("tar", ["-czf", "-", ...flags, "."], { cwd: folder, maxBuffer: Infinity }));
   console.log(`Wrote ${file}`);
 }
 

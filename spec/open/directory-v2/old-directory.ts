@@ -1,4 +1,3 @@
-import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -7,6 +6,7 @@ import { crc32 } from "node:zlib";
 import { encodeConfiguration } from "../../../lib/core/configuration.js";
 import type { Entry } from "../../../lib/core/entry.js";
 import { FileStorage } from "../../../lib/node/storage/file.js";
+import * as tar from "../../support/tar.js";
 
 export const IDENTITY = { clusterId: "rxraft", nodeId: "a" };
 
@@ -27,7 +27,7 @@ export function scratch(): string {
 export function unpack(fixture: string): string {
   const folder = scratch();
   const file = join(__dirname, "../../releases/84c3197/fixtures", `${fixture}.tar.gz`);
-  execFileSync("tar", ["-xzf", file, "--no-same-owner", "-C", folder]);
+  tar.unpack(file, folder);
   return folder;
 }
 

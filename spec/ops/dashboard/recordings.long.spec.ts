@@ -1,9 +1,9 @@
-import { execFileSync } from "node:child_process";
 import type { Page } from "playwright-core";
 import { bundlePage, describeInBrowser } from "../../support/browser.js";
 import { Child } from "../../support/child.js";
 import { KvCluster } from "../../support/kv-cluster.js";
 import { transpile } from "../../support/transpile.js";
+import { readFromArchive } from "../../support/tar.js";
 import { shownLeader } from "./real-cluster.js";
 
 jest.mock("../../../lib/ops/dashboard/html.js", () => ({
@@ -55,7 +55,7 @@ describeInBrowser("recordings on the dashboard", (openTab) => {
 
   it.each(["14a46ae", "9f8f2c74"])("of the release %s open, and show no application", async (release) => {
     const archive = `spec/releases/${release}/fixtures/dashboard-recording.tar.gz`;
-    const read = (name: string): Buffer => execFileSync("tar", ["-xzOf", archive, name], { maxBuffer: Infinity });
+    const read = (name: string): Buffer => readFromArchive(archive, name);
     const page = await openTab();
     const cluster = await KvCluster.open("a");
     await page.goto(cluster.url()).finally(() => cluster.close());

@@ -1,10 +1,10 @@
-import { execFileSync } from "node:child_process";
 import { readFileSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import { firstValueFrom, take, toArray } from "rxjs";
 import { FatalError } from "../../../lib/index.js";
 import { restoreBackup } from "../../../lib/ops/recovery/index.js";
 import { when } from "../../support/served-store.js";
+import { unpack } from "../../support/tar.js";
 import { openSqlite as openExample } from "./example-0.1.0/database.js";
 import { notes, PROGRAM } from "./example-0.1.0/program.js";
 import { clusters, dropLog, lead, type Members, PATIENT, until } from "./members.js";
@@ -21,7 +21,7 @@ describeWithSqlite("the SQLite example of rxraft 0.1.0", () => {
     "has stored data that opens with the import, and keeps its rules until a migration: %s",
     async (name) => {
       const [members, directory] = [await cluster("a"), emptyDirectory()];
-      execFileSync("tar", ["-xzf", join(__dirname, "example-0.1.0/data.tar.gz"), "-C", directory]);
+      unpack(join(__dirname, "example-0.1.0/data.tar.gz"), directory);
       const expected = (JSON.parse(readFileSync(join(directory, "expected.json"), "utf8")) as never)[name];
       const { id, peers, dataDir } = members.nodeOf("a");
       if (name === "backup") await restoreBackup(join(directory, name), { id, peers, dataDir, confirm: () => true });

@@ -26,7 +26,8 @@ expected.stopped = expected.backup = expected.crashed;
 
 writeFileSync(join(directory, "expected.json"), JSON.stringify(expected));
 const archive = join(import.meta.dirname, "data.tar.gz");
-execFileSync("tar", ["--owner=0", "--group=0", "--numeric-owner", "-czf", archive, "-C", directory, "."]);
+const flags = ["--owner=0", "--group=0", "--numeric-owner"];
+writeFileSync(archive, execFileSync("tar", ["-czf", "-", ...flags, "."], { cwd: directory, maxBuffer: Infinity }));
 rmSync(directory, { recursive: true });
 
 async function write(word) {
