@@ -1,4 +1,10 @@
 import config from "./jest.config.js";
 
-/** Every test, those in `*.long.spec.ts` included. */
-export default { ...config, testPathIgnorePatterns: [], maxWorkers: "100%", testTimeout: 3_600_000 };
+/** Every test: also the files `*.long.spec.ts`, and the cases that spec/support/long.ts marks. */
+export default {
+  ...config,
+  globals: { RXRAFT_LONG_TESTS: true },
+  testPathIgnorePatterns: [],
+  maxWorkers: "100%",
+  testTimeout: 3_600_000,
+};

@@ -5,7 +5,7 @@ import { availableParallelism } from "node:os";
 delete process.env.NODE_EXTRA_CA_CERTS;
 
 /**
- * `npm test` runs every `*.spec.ts` but the `*.long.spec.ts`: long random runs, mutants and chaos, which `npm run test:all` adds.
+ * `npm test` runs the quick tests. jest.all.config.js adds the long ones.
  * Tests run as CommonJS through ts-jest, which doesn't check types. `spec/package/types/project.spec.ts` checks them once for all files.
  */
 export default {
@@ -39,5 +39,5 @@ export default {
     "^.+\\.tsx?$": ["ts-jest", { tsconfig: "<rootDir>/tsconfig.spec.json" }],
   },
   collectCoverageFrom: ["lib/**/*.ts"],
-  coverageReporters: ["text-summary"],
+  coverageReporters: ["text-summary", "html"],
 };
