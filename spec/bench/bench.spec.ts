@@ -1,5 +1,6 @@
 import { dirname } from "node:path";
 import { Child } from "../support/child.js";
+import { long } from "../support/long.js";
 import { transpile, type Transpiled } from "../support/transpile.js";
 import { closedLoop, type Load, median } from "./load.js";
 import { Report } from "./report.js";
@@ -91,7 +92,7 @@ describe("npm run bench", () => {
   beforeAll(() => (built = transpile([MAIN, "lib/index.ts"])));
   afterAll(() => built.dispose());
 
-  it("measures the chosen parts without the peers, and prints their rows", async () => {
+  long(it)("measures the chosen parts without the peers, and prints their rows", async () => {
     const build = dirname(built.file("lib/index.ts"));
     const flags = ["--no-peers", "--build", build, "--rounds", "1", "--seconds", "0.02", "--warm-up", "0.02"];
     const { code, lines } = await Child.node(built.file(MAIN), "subscriber", "dispatch", ...flags).ended;

@@ -12,6 +12,7 @@ import { Child } from "../support/child.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { KvCluster } from "../support/kv-cluster.js";
+import { long } from "../support/long.js";
 import { describeOnPosix } from "../support/platform.js";
 import { RxraftCommand } from "../support/rxraft-command.js";
 
@@ -152,7 +153,7 @@ describeOnPosix("the command as a process", () => {
     expect(await child.ended).toMatchObject({ code: 1, stderr: expect.stringContaining("the backup is incomplete") });
   });
 
-  it("in the nightly script keeps the newest backups, and deletes none after a failure", async () => {
+  long(it)("in the nightly script keeps the newest backups, and deletes none after a failure", async () => {
     const script = join(__dirname, "../../examples/deployment/nightly-backup.sh");
     const old = ["nightly-20200101T000000Z.backup", "nightly-20200102T000000Z.backup", "other.backup"];
     const folder = join(root, "my backups");

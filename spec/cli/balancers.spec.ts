@@ -8,6 +8,7 @@ import { ClientFixture } from "../support/client-fixture.js";
 import { defined } from "../support/defined.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { ask } from "../support/http-request.js";
+import { long } from "../support/long.js";
 
 let command: ClientFixture;
 beforeEach(() => (command = new ClientFixture()));
@@ -41,7 +42,7 @@ describe.each(["request", "connection"] as const)("behind a balancer that picks 
   });
 });
 
-test("watchCluster and rxraft events follow all members through a balancer", async () => {
+long(test)("watchCluster and rxraft events follow all members through a balancer", async () => {
   await using served = await balancedCluster();
   await served.member.dispatch("x");
   const senders = watchCluster(served.url, { since: "start" }).events.pipe(

@@ -6,6 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { findFree, tryListen } from "../../lib/cli/cluster.js";
 import { type HttpCall, HttpClient, type HttpReply } from "../../lib/cli/http-client.js";
+import { long } from "../support/long.js";
 import { itOnPosix } from "../support/platform.js";
 import { type RunningCommand, RxraftCommand } from "../support/rxraft-command.js";
 
@@ -35,7 +36,7 @@ describe("rxraft cluster", () => {
     expect(help.output).toBe("");
   });
 
-  itOnPosix("shows events while a node is killed, stops all nodes on Ctrl-C, and keeps the data", async () => {
+  long(itOnPosix)("shows events while a node is killed, stops all nodes on Ctrl-C, and keeps the data", async () => {
     const first = start();
     await first.printed(/curl -i -X PUT --data 'hello' http:\/\/127\.0\.0\.1:\d+\/kv\/greeting/);
     expect(first.output).toMatch(/^Dashboard: http:\/\/127\.0\.0\.1:\d+\/\n/);
@@ -97,7 +98,7 @@ describe("rxraft cluster", () => {
     server.close();
   });
 
-  itOnPosix("shows the end of the log of a node that can't start", async () => {
+  long(itOnPosix)("shows the end of the log of a node that can't start", async () => {
     const [raft = 0, http = 0] = await findFree(2);
     const blocker = command.run(
       "serve",
@@ -122,7 +123,7 @@ describe("rxraft cluster", () => {
     expect(await blocker.ended).toBe(0);
   });
 
-  it("serve refuses peers without the node itself, and the data of another cluster", async () => {
+  long(it)("serve refuses peers without the node itself, and the data of another cluster", async () => {
     const [raft = 0] = await findFree(1);
     const serve = (id: string, ...args: string[]): RunningCommand =>
       command.run(

@@ -3,6 +3,7 @@ import { opsHandler } from "../../lib/ops/http/index.js";
 import { NOTES, ServedCluster, SHOUTED_NOTES } from "../ops/http/served-cluster.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { FakeKvNode } from "../support/fake-kv-node.js";
+import { long } from "../support/long.js";
 import { MemoryCluster } from "../support/memory-cluster.js";
 
 let served: ServedCluster;
@@ -88,7 +89,7 @@ describe("rxraft compare", () => {
     await lists.stop();
   });
 
-  it("ends with 3 after ten seconds without a leader or a node, although its time limit is longer", async () => {
+  long(it)("ends with 3 after ten seconds without a leader or a node, although its time limit is longer", async () => {
     served = await ServedCluster.open(NOTES);
     served.stores.network.isolate("b");
     await served.stores.settle();

@@ -4,6 +4,7 @@ import { findFree } from "../../lib/cli/cluster.js";
 import { openKvServer } from "../../lib/cli/kv-service/kv-server.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
+import { long } from "../support/long.js";
 import { RxraftCommand } from "../support/rxraft-command.js";
 
 const root = temporaryDirectory();
@@ -24,7 +25,7 @@ describe("rxraft init", () => {
     }
   });
 
-  it("finds the first founder among its endpoints, also if the nodes have threads of their own", async () => {
+  long(it)("finds the first founder among its endpoints, also if the nodes have threads of their own", async () => {
     const [a = 0, b = 0] = await findFree(2);
     const peers = { a: `127.0.0.1:${a}`, b: `127.0.0.1:${b}` };
     const options = {

@@ -4,6 +4,7 @@ import { connectTo } from "../../lib/cli/store-client.js";
 import { watchCluster } from "../../lib/remote/watch/watch-cluster.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { defined } from "../support/defined.js";
+import { long } from "../support/long.js";
 import { type Site, TwoClusters } from "../support/two-clusters.js";
 
 let clusters: TwoClusters;
@@ -30,11 +31,13 @@ describe.each([false, true])(
   (isOld) => {
     beforeEach(() => (clusters.isOld = isOld));
 
-    it.each([
-      ["member remove", ["c"]],
-      ["step-down", []],
-      ["pause", ["c"]],
-    ])("`%s` changes nothing there, and says why it fails", async (name, args) => {
+    long(
+      it.each([
+        ["member remove", ["c"]],
+        ["step-down", []],
+        ["pause", ["c"]],
+      ]),
+    )("`%s` changes nothing there, and says why it fails", async (name, args) => {
       expect(await run(name, args)).toMatchObject({
         code: 3,
         error: expect.stringContaining("leads to another cluster"),
@@ -66,19 +69,22 @@ describe.each([false, true])(
       expect([...runIds]).toEqual([`"runId":"${metricsOf(clusters.far, "b").runId}"`]);
     });
 
-    it("`lock` takes no lock there when the tunnel breaks, but goes on with members of its own cluster", async () => {
-      const cluster = fixture.client([clusters.tunnel]);
-      const store = await connectTo(cluster, fixture.interrupt.signal);
-      await Promise.all(cluster.learned.askGiven(60_000));
-      clusters.routes.delete("tunnel");
-      await expect(store.tryLock("x", { timeoutMs: 1_000 })).rejects.toThrow("leads to another cluster");
-      clusters.reset(clusters.far);
-      clusters.routes.delete("tunnel");
-      expect((await store.lock("y")).held).toBe(true);
-      await store.stop();
-    });
+    long(it)(
+      "`lock` takes no lock there when the tunnel breaks, but goes on with members of its own cluster",
+      async () => {
+        const cluster = fixture.client([clusters.tunnel]);
+        const store = await connectTo(cluster, fixture.interrupt.signal);
+        await Promise.all(cluster.learned.askGiven(60_000));
+        clusters.routes.delete("tunnel");
+        await expect(store.tryLock("x", { timeoutMs: 1_000 })).rejects.toThrow("leads to another cluster");
+        clusters.reset(clusters.far);
+        clusters.routes.delete("tunnel");
+        expect((await store.lock("y")).held).toBe(true);
+        await store.stop();
+      },
+    );
 
-    it("a watch shows no stranger, and moves on when the tunnel leads elsewhere", async () => {
+    long(it)("a watch shows no stranger, and moves on when the tunnel leads elsewhere", async () => {
       const { metrics } = watchCluster(clusters.tunnel);
       subscription.add(metrics.subscribe());
       const until = (isReached: (members: typeof metrics.value.members) => boolean) =>

@@ -3,6 +3,7 @@ import { waitFor } from "../../lib/index.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { defined } from "../support/defined.js";
 import { KvCluster } from "../support/kv-cluster.js";
+import { long } from "../support/long.js";
 
 let fixture: ClientFixture;
 const clusters: KvCluster[] = [];
@@ -49,7 +50,7 @@ describe("member add --wait", () => {
   });
 });
 
-it("a member that was removed while it was down says so in /readyz, in status and to callers", async () => {
+long(it)("a member that was removed while it was down says so in /readyz, in status and to callers", async () => {
   const cluster = await open("abc");
   const { node } = cluster.server("a");
   await cluster.server("c").stop();

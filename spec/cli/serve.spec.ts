@@ -19,6 +19,7 @@ import { Authority, type TlsCredentials } from "../support/certificates.js";
 import { FakeKvNode } from "../support/fake-kv-node.js";
 import { eventually, RawClient } from "../support/http-fixture.js";
 import { ask, begin } from "../support/http-request.js";
+import { long } from "../support/long.js";
 import { describeOnPosix, itOnPosix } from "../support/platform.js";
 import { type RunningCommand, RxraftCommand } from "../support/rxraft-command.js";
 
@@ -64,7 +65,7 @@ describeOnPosix("the process of rxraft serve", () => {
     return name;
   }
 
-  it("uses renewed certificates and tokens, with SIGHUP and without", async () => {
+  long(it)("uses renewed certificates and tokens, with SIGHUP and without", async () => {
     save({ ...issue("old"), tokens: `# clients\r\nread ${READ}\r\n\nwrite ${WRITE} # the shop\n` });
     const options = ["tls-ca", "tls-cert", "tls-key", "http-cert", "http-key", "tokens"];
     const { node, url, raftPort } = await start(
@@ -118,7 +119,7 @@ describeOnPosix("the process of rxraft serve", () => {
     expect(await node.ended).toBe(0);
   });
 
-  it("the idle time and the host names are options, and the idle time is above 60 s by default", async () => {
+  long(it)("the idle time and the host names are options, and the idle time is above 60 s by default", async () => {
     expect(new HttpService(new FakeKvNode()).limits.keepAliveTimeoutMs).toBeGreaterThan(60_000);
     const { node, url } = await start("--http-idle-timeout-ms", "620000", "--allowed-hosts", "kv.example");
     const response = await begin(`${url}/kv`, { headers: { host: "kv.example", connection: "keep-alive" } });
@@ -130,7 +131,7 @@ describeOnPosix("the process of rxraft serve", () => {
 });
 
 describe("the server", () => {
-  it.each([false, true])(
+  long(it.each([false, true]))(
     "stalled clients hold a shutdown up for 2 of its 5 s at most (own thread: %s)",
     async (isolate) => {
       const [port = 0] = await findFree(1);

@@ -28,6 +28,7 @@ import {
 import { settled } from "../../lib/testing/index.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { ListMachine } from "../support/list-machine.js";
+import { long } from "../support/long.js";
 
 type ListNode = RaftNode<string, number, string, string[]>;
 type Options = Partial<OpenNodeOptions<string, number, string, string[]>>;
@@ -278,7 +279,7 @@ describe.each([true, false])("a node with isolate: %s", (isolate) => {
       expect(await (await leader({ commandCodec })).read("all")).toEqual(["one"]);
     });
 
-    it("refuses a codec's text in place of bytes, and keeps its log readable", async () => {
+    long(it)("refuses a codec's text in place of bytes, and keeps its log readable", async () => {
       const node = await leader({ commandCodec: { encode: JSON.stringify, decode: JSON.parse } as never });
       await expect(node.propose("one")).rejects.toThrow("Uint8Array");
       await node.stop();

@@ -13,6 +13,7 @@ import {
 } from "../../lib/index.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { ListMachine } from "../support/list-machine.js";
+import { long } from "../support/long.js";
 import { MemoryCluster, outcomeOf } from "../support/memory-cluster.js";
 // Compiles the code of the worker thread now, and not during the first test.
 import "./isolate/fixture.js";
@@ -77,7 +78,7 @@ describe.each(["memory", "files", "a thread"])("after a restart with %s", (kind)
     await node.stop();
   });
 
-  test("an apply may wait for what follows the start, and the same replay goes on", async () => {
+  long(test)("an apply may wait for what follows the start, and the same replay goes on", async () => {
     let finishSetup = (): void => undefined;
     const setup = new Promise<void>((resolve) => (finishSetup = resolve));
     const machine = new HookedMachine((words) => words.length > 30 && setup);

@@ -12,6 +12,7 @@ import {
 import { recoverLostMajority, saveBackup } from "../../lib/ops/recovery/index.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { ListMachine } from "../support/list-machine.js";
+import { long } from "../support/long.js";
 import { MemoryCluster, outcomeOf } from "../support/memory-cluster.js";
 // Compiles the code of the worker thread now, and not during the first test.
 import "./isolate/fixture.js";
@@ -109,7 +110,7 @@ describe("openReplicated after a restart", () => {
     expect(store.value?.state.value).toBe(1);
   });
 
-  test("shows the stored state if nobody advances its clock", async () => {
+  long(test)("shows the stored state if nobody advances its clock", async () => {
     const { open } = await down(false);
     const store = open("c");
     while (store.value === null && store.error === null) await new Promise((resolve) => setTimeout(resolve, 50));
@@ -180,7 +181,7 @@ describe.each([false, true])("a node with files (isolate: %p)", (isolate) => {
     ]);
   });
 
-  test("refuses to start without a committed entry, until it is recovered", async () => {
+  long(test)("refuses to start without a committed entry, until it is recovered", async () => {
     await storeWords();
     zeroSector(true);
     const refusal = { name: "CorruptLogError", message: expect.stringContaining("acknowledged writes are lost") };

@@ -2,6 +2,7 @@ import Sequencer from "@jest/test-sequencer";
 
 /** The test files that take longest, mostly because they wait for other processes and real timers. */
 const SLOWEST = [
+  ...["store/sqlite/contract", "node/contract", "store/contract/stores"],
   ...[
     "package/docs/examples",
     "system/scenarios/ways-back",

@@ -1,5 +1,6 @@
 import type { EventOf, RaftEvent } from "../../lib/index.js";
 import { simulate, type SimulatedCluster, type SimulationOptions } from "../../lib/testing/index.js";
+import { long } from "../support/long.js";
 
 const STORES = { workload: "store", hasRollouts: false, lacksInitial: false, hasWrongReducer: false } as const;
 const RESTARTS = { faults: ["stop", "crash", "loss"], faultGapMs: [0, 2000], operations: ["snapshot"] } as const;
@@ -27,11 +28,13 @@ const lastVerdicts = (events: readonly RaftEvent[]) => [
 afterEach(() => jest.restoreAllMocks());
 
 describe("simulated members", () => {
-  it.each([
-    ["a journal", { workload: "journal", threadShare: 0, databaseShare: 0 }],
-    ["keys in databases, with threads", { workload: "key-value", threadShare: 1, databaseShare: 1 }],
-    ["a store, with threads", { ...STORES, threadShare: 1 }],
-  ] as const)("find their states equal in the end: %s", async (_, plan) => {
+  long(
+    it.each([
+      ["a journal", { workload: "journal", threadShare: 0, databaseShare: 0 }],
+      ["keys in databases, with threads", { workload: "key-value", threadShare: 1, databaseShare: 1 }],
+      ["a store, with threads", { ...STORES, threadShare: 1 }],
+    ] as const),
+  )("find their states equal in the end: %s", async (_, plan) => {
     const { events } = await observed({ seed: 1, turns: 300, plan: { ...plan, ...RESTARTS } });
     expect(lastVerdicts(events).map(({ verdict }) => verdict)).toEqual(["equal", "equal", "equal"]);
   });
@@ -45,22 +48,25 @@ describe("simulated members", () => {
     await expect(simulate({ seed: 1, nodes: 3, turns: 50, plan, tamper })).rejects.toThrow("reach the right verdict");
   });
 
-  it("outvote the one whose reducer is wrong in a rare case, and name the path, without a process warning", async () => {
-    const emitWarning = jest.spyOn(process, "emitWarning");
-    const { events, cluster } = await observed({
-      seed: 1,
-      plan: { ...STORES, ...RESTARTS, operations: [], hasWrongReducer: true },
-    });
-    const verdict = {
-      verdict: "differ",
-      outvoted: [cluster.stores?.wrongReducer?.id],
-      difference: { path: "state.removals.bob" },
-    };
-    expect(lastVerdicts(events)).toMatchObject([verdict, verdict, verdict]);
-    expect(emitWarning).not.toHaveBeenCalled();
-  });
+  long(it)(
+    "outvote the one whose reducer is wrong in a rare case, and name the path, without a process warning",
+    async () => {
+      const emitWarning = jest.spyOn(process, "emitWarning");
+      const { events, cluster } = await observed({
+        seed: 1,
+        plan: { ...STORES, ...RESTARTS, operations: [], hasWrongReducer: true },
+      });
+      const verdict = {
+        verdict: "differ",
+        outvoted: [cluster.stores?.wrongReducer?.id],
+        difference: { path: "state.removals.bob" },
+      };
+      expect(lastVerdicts(events)).toMatchObject([verdict, verdict, verdict]);
+      expect(emitWarning).not.toHaveBeenCalled();
+    },
+  );
 
-  it("migrate at one index while they crash, are upgraded and go back", async () => {
+  long(it)("migrate at one index while they crash, are upgraded and go back", async () => {
     const plan = { ...STORES, ...RESTARTS, hasRollouts: true };
     let migrations: EventOf<"StateMigrated">[] = [];
     // Few seeds have a roll-back before a migration. The first one here has, unless the simulation has changed.
@@ -76,7 +82,7 @@ describe("simulated members", () => {
     );
   });
 
-  it("log their state, and then migrate, if the log begins without `initial`", async () => {
+  long(it)("log their state, and then migrate, if the log begins without `initial`", async () => {
     const plan = { ...STORES, ...RESTARTS, hasRollouts: true, lacksInitial: true, maxPayloadBytes: null };
     const { checked } = (await observed({ seed: 1, turns: 1500, plan })).counts;
     expect(checked["initial after actions"]).toBe(1);

@@ -11,6 +11,7 @@ import {
 import { openTestNodes, openTestStores, simulate, SimulationError } from "../../lib/testing/index.js";
 import { DatabaseMachine, SimulatedDatabase } from "../../lib/testing/simulation/database.js";
 import { defined } from "../support/defined.js";
+import { long } from "../support/long.js";
 
 interface Notes {
   readonly notes: readonly { readonly text: string; readonly at?: unknown }[];
@@ -360,17 +361,19 @@ describe("a simulation", () => {
     expect(cause).toBeInstanceOf(DivergedError);
   });
 
-  it.each([
-    ["a pure reducer with `strict`", pure, { strict: true }],
-    ["a path in `ignore`", yearly, { strict: true, ignore: ["state.notes.*.at"] }],
-    ["the year without `strict`", yearly, undefined],
-    ["an impure reducer with `compare: false`", counting(), false],
-  ])("says nothing of %s", async (_, reducer, compare) => {
+  long(
+    it.each([
+      ["a pure reducer with `strict`", pure, { strict: true }],
+      ["a path in `ignore`", yearly, { strict: true, ignore: ["state.notes.*.at"] }],
+      ["the year without `strict`", yearly, undefined],
+      ["an impure reducer with `compare: false`", counting(), false],
+    ]),
+  )("says nothing of %s", async (_, reducer, compare) => {
     await simulate({ ...optionsOf(reducer), ...(compare !== undefined && { compare }) });
     expect(warnings).toEqual([]);
   });
 
-  it("does not pass with `strict` if nothing can be compared", async () => {
+  long(it)("does not pass with `strict` if nothing can be compared", async () => {
     const create = () => ({ ...notebook(pure), comparable: () => ({ data: new Map() }) });
     const machine = { create, nextCommand: () => "milk" };
     await expect(simulate({ ...optionsOf(pure), machine, compare: { strict: true } })).rejects.toThrow(

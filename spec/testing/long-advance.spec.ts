@@ -15,6 +15,7 @@ import {
 import { openTestNodes, openTestStores } from "../../lib/testing/index.js";
 import { defined } from "../support/defined.js";
 import { SCRIPTED, timer } from "../store/time/support.js";
+import { long } from "../support/long.js";
 import { Adder } from "./adder.js";
 
 const MINUTE = 60_000;
@@ -77,7 +78,7 @@ describe("a long `advance`", () => {
     expect(Math.floor((clock.now() - before) / 1_000)).toBe((31 * DAY) / 1_000);
   });
 
-  it("ends no leadership, lock, will or session, and looks like no stall or wrong clock", async () => {
+  long(it)("ends no leadership, lock, will or session, and looks like no stall or wrong clock", async () => {
     await using cluster = await openTestStores(NOTES);
     const client = await cluster.connect({ state: false, presence: { whenGone: ["tab", { note: "gone" }] } });
     const lock = await client.lock("held", { ttlMs: 1_000 });

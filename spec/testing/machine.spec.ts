@@ -1,10 +1,11 @@
 import type { Committed } from "../../lib/base/ports.js";
 import { simulate, SimulationError, type SimulationOptions } from "../../lib/testing/simulate.js";
 import type { SimulatedMachine } from "../../lib/testing/simulation/machines.js";
+import { long } from "../support/long.js";
 import { Adder, adding, addingWithoutQueries } from "./adder.js";
 
 describe("a simulation of a machine with sessions", () => {
-  test("gives the same result when the same seed runs again", async () => {
+  long(test)("gives the same result when the same seed runs again", async () => {
     const options: SimulationOptions = { seed: 3, turns: 400, plan: { workload: "key-value" } };
     expect(await simulate(options)).toEqual(await simulate(options));
   });
@@ -19,7 +20,7 @@ describe("a simulation of a machine with sessions", () => {
     expect(counts.calls["linearizable read done"]).toBeGreaterThan(0);
   });
 
-  test("accepts a state machine of the user, with or without queries", async () => {
+  long(test)("accepts a state machine of the user, with or without queries", async () => {
     const seed = 1;
     await expect(simulate({ seed, turns: 500, machine: adding })).resolves.toMatchObject({ seed });
     await expect(simulate({ seed, turns: 300, machine: addingWithoutQueries })).resolves.toMatchObject({ seed });

@@ -8,7 +8,7 @@ export const CHURN: Partial<SimulationPlan> = {
   spareServers: 3,
 };
 
-/** The kinds of random simulations. `npm test` runs one seed of each kind, and `npm run test:all` runs many. */
+/** The kinds of random simulations. The long tests run many seeds of each kind. */
 export const RANDOM_SIMULATIONS = {
   "faults of every kind": {},
   "membership changes": { turns: 1000, plan: CHURN },

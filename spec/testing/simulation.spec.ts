@@ -1,10 +1,11 @@
 import type { PeerMessage } from "../../lib/base/ports.js";
 import { simulate, SimulationError, type SimulationOptions } from "../../lib/testing/simulate.js";
 import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
+import { long } from "../support/long.js";
 import { RANDOM_SIMULATIONS } from "./random-simulations.js";
 import { RARE_SITUATIONS } from "./rare-situations.js";
 
-test.each(Object.entries(RANDOM_SIMULATIONS))(
+long(test.each(Object.entries(RANDOM_SIMULATIONS)))(
   "a simulated cluster keeps every invariant after every turn, and converges once the faults end: %s",
   async (_, options) => {
     await expect(simulate({ ...options, seed: 1 })).resolves.toMatchObject({ seed: 1 });
@@ -12,7 +13,7 @@ test.each(Object.entries(RANDOM_SIMULATIONS))(
 );
 
 describe("a simulation", () => {
-  test("gives the same result when the same seed runs again", async () => {
+  long(test)("gives the same result when the same seed runs again", async () => {
     expect(await simulate({ seed: 11, turns: 500 })).toEqual(await simulate({ seed: 11, turns: 500 }));
   });
 
@@ -43,30 +44,33 @@ describe("a simulation", () => {
   });
 });
 
-test("no server stops applying while the state machine is upgraded and rolled back, one server at a time", async () => {
-  const notes: string[] = [];
-  const agreed = new Set<number>();
-  const tamper = (cluster: SimulatedCluster): void => {
-    const note = cluster.note.bind(cluster);
-    cluster.note = (text) => {
-      notes.push(text);
-      for (const { run } of cluster.servers) agreed.add(run?.node.metrics.value.versions?.agreed.machine ?? 0);
-      note(text);
+long(test)(
+  "no server stops applying while the state machine is upgraded and rolled back, one server at a time",
+  async () => {
+    const notes: string[] = [];
+    const agreed = new Set<number>();
+    const tamper = (cluster: SimulatedCluster): void => {
+      const note = cluster.note.bind(cluster);
+      cluster.note = (text) => {
+        notes.push(text);
+        for (const { run } of cluster.servers) agreed.add(run?.node.metrics.value.versions?.agreed.machine ?? 0);
+        note(text);
+      };
     };
-  };
-  const plan = {
-    hasRollouts: true,
-    faults: ["stop"],
-    faultGapMs: [50, 300],
-    operations: ["snapshot", "transfer"],
-  } as const;
-  // About one seed in three has a roll-back.
-  for (const seed of [1, 4, 7]) await simulate({ seed, nodes: 3, turns: 600, plan, tamper });
-  expect(notes).toContainEqual(expect.stringContaining("is rolled back"));
-  expect([...agreed]).toContain(1);
-});
+    const plan = {
+      hasRollouts: true,
+      faults: ["stop"],
+      faultGapMs: [50, 300],
+      operations: ["snapshot", "transfer"],
+    } as const;
+    // About one seed in three has a roll-back.
+    for (const seed of [1, 4, 7]) await simulate({ seed, nodes: 3, turns: 600, plan, tamper });
+    expect(notes).toContainEqual(expect.stringContaining("is rolled back"));
+    expect([...agreed]).toContain(1);
+  },
+);
 
-test("a node that stops answers the callers that wait for a slow snapshot", async () => {
+long(test)("a node that stops answers the callers that wait for a slow snapshot", async () => {
   const snapshot = { chunkBytes: 100, chunkDelayMs: [1, 20] } as const;
   for (const seed of [1, 2, 4]) {
     const plan = {
@@ -147,7 +151,7 @@ describe("the invariants fail", () => {
     );
   });
 
-  test("when votes are forged on the wire", async () => {
+  long(test)("when votes are forged on the wire", async () => {
     const failure = await failureOf({
       tamper: forging((message) =>
         message.type === "voteReply" || message.type === "preVoteReply" ? { ...message, granted: true } : message,

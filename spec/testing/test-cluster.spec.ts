@@ -1,6 +1,7 @@
 import { runInNewContext } from "node:vm";
 import { ConfigError, type StateMachine, StoppedError } from "../../lib/index.js";
 import { openTestNodes, openTestStores } from "../../lib/testing/index.js";
+import { long } from "../support/long.js";
 
 const counter = { reducer: (sum: number, by: number) => sum + by, initial: 0 };
 
@@ -74,7 +75,7 @@ describe("a test cluster", () => {
   });
 });
 
-it("await using stops a store, a node and a cluster", async () => {
+long(it)("await using stops a store, a node and a cluster", async () => {
   const cluster = await openTestStores(counter);
   const { members } = cluster;
   for (const [i, resource] of [cluster.member("a"), cluster.member("b").node, cluster].entries()) {

@@ -8,6 +8,7 @@ import { type KvCommand, KvMachine } from "../../../lib/cli/kv-service/kv-machin
 import { openKvServer } from "../../../lib/cli/kv-service/kv-server.js";
 import { ClientFixture } from "../../support/client-fixture.js";
 import { KvCluster } from "../../support/kv-cluster.js";
+import { long } from "../../support/long.js";
 
 /** What c makes of a put, by the first byte of its value. */
 const [KEPT, CHANGED, LOST] = [1, 2, 3];
@@ -46,7 +47,7 @@ describe("the key-value service with 2,500 keys, which are several pages", () =>
     jest.restoreAllMocks();
   });
 
-  it("finds a difference on the last page by itself, and sees it go", async () => {
+  long(it)("finds a difference on the last page by itself, and sees it go", async () => {
     await propose(put("K3400", CHANGED));
     for (const id of "abc") {
       const { comparison } = await waitFor(cluster.server(id).node, (m) => m.comparison?.outvoted.length === 1);

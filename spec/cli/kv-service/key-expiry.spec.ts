@@ -11,6 +11,7 @@ import { eventually } from "../../support/http-fixture.js";
 import { ask } from "../../support/http-request.js";
 import { KeyWatcher } from "../../support/key-watcher.js";
 import { KvCluster } from "../../support/kv-cluster.js";
+import { long } from "../../support/long.js";
 
 const HOUR_MS = 3_600_000;
 const value = Uint8Array.of(1);
@@ -133,7 +134,7 @@ describe("PUT /kv/<key>?ttlMs=", () => {
     await cluster.close();
   });
 
-  it("ends a key on time, although the leader's clock is eight hours ahead", async () => {
+  long(it)("ends a key on time, although the leader's clock is eight hours ahead", async () => {
     const clock = { ...systemClock, wallTime: () => Date.now() + 8 * HOUR_MS };
     const a: typeof openKvServer = (options, http) => openKvServer({ ...options, clock } as never, http);
     cluster = await KvCluster.open("abc", {}, { a });
@@ -177,7 +178,7 @@ describe("PUT /kv/<key>?ttlMs=", () => {
     expect(await ask(`${cluster.url()}/kv/k?ttlMs=5`, { method: "DELETE" })).toMatch(/^400 /);
   });
 
-  it("is not overtaken by the next write of its connection while it waits for the time", async () => {
+  long(it)("is not overtaken by the next write of its connection while it waits for the time", async () => {
     cluster = await KvCluster.open("ab");
     const socket = connect(cluster.server().http.port, "127.0.0.1");
     const head = "HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n";

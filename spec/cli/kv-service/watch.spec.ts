@@ -9,6 +9,7 @@ import { useFakeTimers } from "../../support/fake-timers.js";
 import { eventually, HttpFixture, refusal } from "../../support/http-fixture.js";
 import { ask, begin } from "../../support/http-request.js";
 import { KeyWatcher } from "../../support/key-watcher.js";
+import { long } from "../../support/long.js";
 
 const MIB = 1 << 20;
 
@@ -156,7 +157,7 @@ describe("GET /kv?watch", () => {
     expect(watcher.lines.lastIndexOf("reset")).toBeGreaterThan(0);
   });
 
-  it("follows the changes of listed keys while a slow reader is still listing", async () => {
+  long(it)("follows the changes of listed keys while a slow reader is still listing", async () => {
     await open();
     for (let i = 10; i < 40; i += 1) await put(`k${i}`, new Uint8Array(MIB));
     const watcher = await watch();

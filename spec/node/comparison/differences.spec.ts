@@ -1,4 +1,5 @@
 import { describeEvent, DivergedError, severityOf } from "rxraft";
+import { long } from "../../support/long.js";
 import { type Program, RolloutCluster } from "../../support/rollout-cluster.js";
 
 interface Shop {
@@ -57,7 +58,7 @@ describe("equal members", () => {
     expect([...cluster.disks.values()].map(({ image }) => image.commit)).toEqual(stored);
   });
 
-  it("are compared while actions go on", async () => {
+  long(it)("are compared while actions go on", async () => {
     const cluster = await RolloutCluster.started(RIGHT);
     cluster.network.setFaults({ delayMs: [2, 2] });
     for (let n = 0; n < 500; n += 1) {

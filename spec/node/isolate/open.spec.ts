@@ -16,6 +16,7 @@ import { openRaftNode, openReplicated } from "../../../lib/open/open.js";
 import { saveBackup } from "../../../lib/ops/recovery/index.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { ListMachine } from "../../support/list-machine.js";
+import { long } from "../../support/long.js";
 import { transpile, type Transpiled } from "../../support/transpile.js";
 // Compiles the code of the worker thread now, and not during the first test.
 import "./fixture.js";
@@ -137,7 +138,7 @@ describe("a process with an isolated node", () => {
   const live = async (how: string): Promise<string> =>
     (await run(process.execPath, [scripts.file("spec/node/isolate/children/whole-life.ts"), dataDir, how])).stdout;
 
-  it("exits by itself after the node has stopped or its thread has died", async () => {
+  long(it)("exits by itself after the node has stopped or its thread has died", async () => {
     expect(await live("stop")).toBe("sum 5\nthe end\n");
     expect(await live("die")).toMatch(
       /^sum 10\nFatalError: isolate failed: the node's thread ended unexpectedly, with exit code 1\. .*\n(FatalError\n)?the end\n$/,

@@ -13,6 +13,7 @@ import {
   Store,
 } from "../../../lib/testing/storage-fixture.js";
 import { type FaultyWrites, fileFixture, temporaryDirectory } from "../../support/file-fixture.js";
+import { long } from "../../support/long.js";
 
 describe("FileStorage", () => {
   async function withStore(body: (store: Store, writes: FaultyWrites, path: string) => Promise<void>): Promise<void> {
@@ -128,7 +129,7 @@ describe("FileStorage", () => {
     rmSync(path, { recursive: true });
   });
 
-  it("accepts an append that is larger than a log file", () =>
+  long(it)("accepts an append that is larger than a log file", () =>
     withStore(async (store) => {
       await store.write({ entries: commands(1, 1, 1) });
       await store.write({ entries: commands(2, 4, 1, 9_000_000) });
@@ -139,7 +140,8 @@ describe("FileStorage", () => {
         ...commands(2, 4, 1, 9_000_000),
         ...commands(5, 5, 1),
       ]);
-    }));
+    }),
+  );
 
   it("reads entries at once while a write of other entries is pending", () =>
     withStore(async (store, writes) => {

@@ -1,3 +1,4 @@
+import { long } from "../../support/long.js";
 import "../../support/without-disk-threads.js";
 import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
@@ -81,7 +82,7 @@ async function freeAddress(): Promise<string> {
 }
 
 describe("a directory of version 2", () => {
-  it.each([true, false])("opens, keeps its old files, and says so once, with isolate: %s", async (isolate) => {
+  long(it.each([true, false]))("opens, keeps its old files, and says so once, with isolate: %s", async (isolate) => {
     const address = await freeAddress();
     const dataDir = await oldDirectory([plain(1), plain(10)], address);
     const old = filesIn(dataDir);
@@ -211,7 +212,7 @@ describe("a migrated cluster", () => {
     expect(events.map(({ type }) => type)).not.toContain("ClusterBootstrapped");
   });
 
-  it("notices when a voter loses its data later", async () => {
+  long(it)("notices when a voter loses its data later", async () => {
     const { folder, events, open } = cluster();
     const stores = await Promise.all(IDS.map(open));
     for (const { node } of stores)

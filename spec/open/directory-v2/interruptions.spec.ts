@@ -1,3 +1,4 @@
+import { long } from "../../support/long.js";
 import "../../support/without-disk-threads.js";
 import { cpSync, existsSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -75,7 +76,7 @@ function isOld(path: string): boolean {
 }
 
 describe("a migration", () => {
-  it("survives a kill before any of its writes, and never harms the old files", async () => {
+  long(it)("survives a kill before any of its writes, and never harms the old files", async () => {
     const path = join(unpack("store-three-one-behind-a-snapshot"), "b");
     const old = filesIn(path);
     const images = await imagesOf(path, "b");

@@ -11,6 +11,7 @@ import { bearerTokens, type OpsHandler, opsHandler } from "../../../lib/ops/http
 import { defined } from "../../support/defined.js";
 import { FakeKvNode } from "../../support/fake-kv-node.js";
 import { ask, begin } from "../../support/http-request.js";
+import { long } from "../../support/long.js";
 
 const token = "admin-0123456789abcdef";
 const authorize = bearerTokens({ admin: token });
@@ -59,7 +60,7 @@ const FRAMEWORKS: Record<string, (node: FakeKvNode) => Promise<App>> = {
 };
 
 describe("opsHandler in a framework", () => {
-  it.each(Object.entries(FRAMEWORKS))(
+  long(it.each(Object.entries(FRAMEWORKS)))(
     "%s: serves under a path, and closes although an event stream is open",
     async (_, start) => {
       const node = new FakeKvNode();

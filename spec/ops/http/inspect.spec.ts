@@ -3,6 +3,7 @@ import { type AccessRecord, bearerTokens, opsHandler, type OpsOptions } from "..
 import type { TransitionPage, ValuePage } from "../../../lib/remote/watch/inspection.js";
 import { type SseMessage, SseParser } from "../../../lib/remote/watch/sse-parser.js";
 import { defined } from "../../support/defined.js";
+import { long } from "../../support/long.js";
 import type { Program } from "../../support/rollout-cluster.js";
 import { NOTES, ServedCluster } from "./served-cluster.js";
 
@@ -77,7 +78,7 @@ describe.each(["node:http", "the Fetch API"])("inspect through %s", (kind) => {
       expect(await response.text()).not.toContain("data:");
     });
 
-    it("ends its streams with the handler, and sends clients elsewhere", async () => {
+    long(it)("ends its streams with the handler, and sends clients elsewhere", async () => {
       await open(NOTES);
       const response = await send("/transitions");
       handler.close();

@@ -10,6 +10,7 @@ import { openKvServer } from "../../../lib/cli/kv-service/kv-server.js";
 import { FileStorage } from "../../../lib/node/storage/file.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { ListMachine } from "../../support/list-machine.js";
+import { long } from "../../support/long.js";
 import { ageBackup } from "../../support/old-backup.js";
 import "../../support/without-disk-threads.js";
 
@@ -36,7 +37,7 @@ function openSum(isolate = false, version = 0): Promise<ReplicatedStore<number, 
 }
 
 describe("a new history", () => {
-  it.each([false, true])(
+  long(it.each([false, true]))(
     "has higher tokens and indexes after any series of recoveries (isolate: %p)",
     async (isolate) => {
       const lives: { token: number; index: number; sum: number }[] = [];

@@ -19,6 +19,7 @@ import { temporaryDirectory } from "../../support/file-fixture.js";
 import { flipBit } from "../../support/flip-bit.js";
 import { HttpFixture } from "../../support/http-fixture.js";
 import { ListMachine } from "../../support/list-machine.js";
+import { long } from "../../support/long.js";
 import "../../support/without-disk-threads.js";
 
 jest.mock("node:fs/promises", () =>
@@ -78,7 +79,7 @@ async function* interrupted(prepare: () => void, act: () => Promise<unknown>): A
 }
 
 describe("an interruption at any call of the file system", () => {
-  it("leaves the old history, or the new history together with the old data", async () => {
+  long(it)("leaves the old history, or the new history together with the old data", async () => {
     const seen = new Set<boolean>();
     for await (const state of interrupted(copyOriginal, () => recoverLostMajority(dataDir))) {
       const { term } = state.hardState;
@@ -94,7 +95,7 @@ describe("an interruption at any call of the file system", () => {
     expect(seen.size).toBe(2);
   });
 
-  it("leaves the whole backup, or a directory in which the restore can be repeated", async () => {
+  long(it)("leaves the whole backup, or a directory in which the restore can be repeated", async () => {
     for await (const { snapshot } of interrupted(removeData, () => restoreBackup(backup, ALONE))) {
       if (snapshot === null) await restoreBackup(backup, ALONE);
       const { lastLog, hardState } = await stateOf(dataDir);

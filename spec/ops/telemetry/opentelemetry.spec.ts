@@ -11,6 +11,7 @@ import { ConfigError, MemoryNetwork, MemoryStorage, openReplicated, waitFor } fr
 import { recordMetrics, traceProposals } from "../../../lib/ops/telemetry/opentelemetry.js";
 import { IsolatedNodes } from "../../node/isolate/fixture.js";
 import { defined } from "../../support/defined.js";
+import { long } from "../../support/long.js";
 import { ManualClock } from "../../support/manual-clock.js";
 import { MemoryCluster, type NodeRun, outcomeOf } from "../../support/memory-cluster.js";
 import { StoreCluster } from "../../support/store-cluster.js";
@@ -162,7 +163,7 @@ describe("a trace", () => {
     await Promise.all([...stores.map((each) => each.stop()), clock.advance(15_000)]);
   });
 
-  it("crosses threads and TCP", async () => {
+  long(it)("crosses threads and TCP", async () => {
     const nodes = new IsolatedNodes();
     try {
       const [leader, follower] = await nodes.three();

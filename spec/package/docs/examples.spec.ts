@@ -2,6 +2,7 @@ import { readFileSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { skipsSqlite } from "../../store/sqlite/support.js";
 import { defined } from "../../support/defined.js";
+import { long } from "../../support/long.js";
 import { describeOnPosix } from "../../support/platform.js";
 import { isInstalled, isSetUp, problemWith, shellCommandsOf } from "./commands.js";
 import { EXAMPLE_CLIENTS } from "./example-clients.js";
@@ -39,7 +40,7 @@ const LOCAL_CLUSTER = ["a", "b", "c"].map(
   (id, i) => `npx rxraft serve --id ${id} --peers ${PEERS} --http 127.0.0.1:${8101 + i} --data ./data/${id}`,
 );
 
-describeOnPosix("the examples of the documentation", () => {
+long(describeOnPosix)("the examples of the documentation", () => {
   let project: UserProject;
   let outputs: ReadonlyMap<Program, Promise<readonly string[]>>;
   beforeAll(async () => {

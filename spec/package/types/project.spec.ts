@@ -1,8 +1,9 @@
 import { spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { resolve } from "node:path";
+import { long } from "../../support/long.js";
 
-test("no file of the project has a type error", () => {
+long(test)("no file of the project has a type error", () => {
   const { status, stdout } = spawnSync("npm run --silent typecheck", {
     cwd: resolve(__dirname, "../../.."),
     encoding: "utf8",

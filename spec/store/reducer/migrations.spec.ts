@@ -1,5 +1,6 @@
 import { ConfigError, TimeoutError } from "rxraft";
 import { firstValueFrom, take, toArray } from "rxjs";
+import { long } from "../../support/long.js";
 import { type Program, RolloutCluster } from "../../support/rollout-cluster.js";
 
 interface Old {
@@ -83,7 +84,7 @@ describe("a migration", () => {
     expect(store.state.value).toEqual(migrated(["milk", "tea"], ["urgent"]));
   });
 
-  it("happens under load, and loses no action", async () => {
+  long(it)("happens under load, and loses no action", async () => {
     const cluster = await withMilk();
     await cluster.rollOut(NEW, ["a", "b"]);
     await cluster.lead("a");

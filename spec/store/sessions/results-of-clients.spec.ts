@@ -2,6 +2,7 @@ import { createHash } from "node:crypto";
 import fc from "fast-check";
 import { msgpackCodec, withSessions } from "../../../lib/index.js";
 import { storeMachine } from "../../../lib/store/reducer/replicated-machine.js";
+import { long } from "../../support/long.js";
 import { collect, streamOf } from "../../support/session-entries.js";
 import { StoreCluster } from "../../support/store-cluster.js";
 
@@ -130,7 +131,7 @@ test("the results of all clients are kept up to 64 MiB", () => {
   expect(outcomes.indexOf("forgotten")).toBe(9);
 });
 
-test("the results of all keys are kept up to 128 MiB, and find room again after their hour", () => {
+long(test)("the results of all keys are kept up to 128 MiB, and find room again after their hour", () => {
   const replica = new Replica();
   const session = replica.open("");
   let sequence = 0;
@@ -147,7 +148,7 @@ test("the results of all keys are kept up to 128 MiB, and find room again after 
   expect(repeated("later")).toBe("applied");
 });
 
-test("which results are kept depends neither on the batches nor on a snapshot in between", async () => {
+long(test)("which results are kept depends neither on the batches nor on a snapshot in between", async () => {
   const step = fc.record({
     session: fc.integer({ min: 1, max: 3 }),
     length: fc.constantFrom(-1, 0, 3_000, 4 * MIB - 2_000, 4 * MIB - 2_000),
@@ -197,16 +198,20 @@ describe("a client", () => {
     },
   );
 
-  test("gets each of its actions through once, although its user's idle clients have 10,000 results", async () => {
-    const cluster = await StoreCluster.started({ reducer: ([count = "0"]) => [String(Number(count) + 1)] });
-    const connect = async () => (await cluster.connect({ grant: { user: "ann", allow: true }, hasState: false })).store;
-    const burst = (store: Awaited<ReturnType<typeof connect>>, length: number) =>
-      cluster.run(Promise.all(Array.from({ length }, () => store.dispatch("x"))));
-    const early = await connect();
-    await burst(early, 1);
-    for (let client = 0; client < 40; client += 1) await burst(await connect(), 250);
-    await burst(early, 30);
-    await burst(await connect(), 250);
-    expect(await cluster.run(cluster.member("a").store.read())).toEqual(["10281"]);
-  });
+  long(test)(
+    "gets each of its actions through once, although its user's idle clients have 10,000 results",
+    async () => {
+      const cluster = await StoreCluster.started({ reducer: ([count = "0"]) => [String(Number(count) + 1)] });
+      const connect = async () =>
+        (await cluster.connect({ grant: { user: "ann", allow: true }, hasState: false })).store;
+      const burst = (store: Awaited<ReturnType<typeof connect>>, length: number) =>
+        cluster.run(Promise.all(Array.from({ length }, () => store.dispatch("x"))));
+      const early = await connect();
+      await burst(early, 1);
+      for (let client = 0; client < 40; client += 1) await burst(await connect(), 250);
+      await burst(early, 30);
+      await burst(await connect(), 250);
+      expect(await cluster.run(cluster.member("a").store.read())).toEqual(["10281"]);
+    },
+  );
 });

@@ -3,6 +3,7 @@ import Database from "better-sqlite3";
 import { firstValueFrom } from "rxjs";
 import { ActionRefusedError } from "../../../lib/index.js";
 import { type Sql, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
+import { long } from "../../support/long.js";
 import { clusters, type Context, describeBoth } from "./members.js";
 
 const ITEMS = "CREATE TABLE items (price); INSERT INTO items VALUES (5)";
@@ -12,7 +13,7 @@ const only = (...migrations: string[]) => ({ migrations, transactions: {} });
 describeBoth("a database across releases", (open) => {
   const cluster = clusters(open);
 
-  it("gives a replaced member all rows, although the code that wrote them is gone", async () => {
+  long(it)("gives a replaced member all rows, although the code that wrote them is gone", async () => {
     const members = await cluster("a", "b", "c");
     const all = await members.openAll({
       migrations: [ITEMS],
@@ -58,29 +59,32 @@ describeBoth("a database across releases", (open) => {
     expect(await db.read(prices)).toEqual([500]);
   });
 
-  it("checks only the foreign keys that a migration can have broken, also through a trigger or an index", async () => {
-    const members = await cluster("a");
-    const first = `CREATE TABLE teams (name); CREATE UNIQUE INDEX names ON teams (name); INSERT INTO teams VALUES ('red');
+  long(it)(
+    "checks only the foreign keys that a migration can have broken, also through a trigger or an index",
+    async () => {
+      const members = await cluster("a");
+      const first = `CREATE TABLE teams (name); CREATE UNIQUE INDEX names ON teams (name); INSERT INTO teams VALUES ('red');
       CREATE TABLE players (team REFERENCES teams (name)); INSERT INTO players VALUES ('red');
       CREATE TABLE closed (name); CREATE TRIGGER closing AFTER INSERT ON closed BEGIN DELETE FROM teams; END`;
-    await (await members.open("a", only(first))).migrate(1);
-    for (const [text, reason] of Object.entries({
-      "INSERT INTO closed VALUES ('red')": "a row of players whose row in teams is missing",
-      'DROP TABLE "Teams"': "a row of players whose row in teams is missing",
-      "DROP INDEX names": "foreign key mismatch",
-    }))
-      await expect((await members.open("a", only(first, text))).migrate(2)).rejects.toThrow(reason);
+      await (await members.open("a", only(first))).migrate(1);
+      for (const [text, reason] of Object.entries({
+        "INSERT INTO closed VALUES ('red')": "a row of players whose row in teams is missing",
+        'DROP TABLE "Teams"': "a row of players whose row in teams is missing",
+        "DROP INDEX names": "foreign key mismatch",
+      }))
+        await expect((await members.open("a", only(first, text))).migrate(2)).rejects.toThrow(reason);
 
-    // A check of `players` would find this row.
-    await members.stop("a");
-    new Database(members.fileOf("a")).exec("PRAGMA foreign_keys = OFF; INSERT INTO players VALUES ('blue')").close();
-    const harmless = ["", "ALTER TABLE players ADD age", "CREATE TABLE fans (team REFERENCES teams (name))"];
-    const db = await members.open("a", only(first, ...harmless));
-    await db.migrate(4);
-    expect(db.state.value).toEqual({ version: 4 });
-  });
+      // A check of `players` would find this row.
+      await members.stop("a");
+      new Database(members.fileOf("a")).exec("PRAGMA foreign_keys = OFF; INSERT INTO players VALUES ('blue')").close();
+      const harmless = ["", "ALTER TABLE players ADD age", "CREATE TABLE fans (team REFERENCES teams (name))"];
+      const db = await members.open("a", only(first, ...harmless));
+      await db.migrate(4);
+      expect(db.state.value).toEqual({ version: 4 });
+    },
+  );
 
-  it("does not grow with the results of its transactions", async () => {
+  long(it)("does not grow with the results of its transactions", async () => {
     const members = await cluster("a");
     const db = await members.open("a", { migrations: [ITEMS], transactions: { big: () => new Uint8Array(1 << 20) } });
     for (let call = 0; call < 140; call += 1) await db.run("big");

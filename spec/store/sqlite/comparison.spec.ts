@@ -2,6 +2,7 @@ import { firstValueFrom } from "rxjs";
 import { ofType } from "../../../lib/index.js";
 import type { Sql } from "../../../lib/open/sqlite/index.js";
 import { defined } from "../../support/defined.js";
+import { long } from "../../support/long.js";
 import { clusters, type Context, type Options, until } from "./members.js";
 import { describeWithSqlite } from "./support.js";
 
@@ -33,14 +34,16 @@ describeWithSqlite("the members of a SQLite store", () => {
     return { db, difference, index: (await db.dispatch(["slip"])).index };
   }
 
-  it.each([
-    ["UPDATE accounts SET cents = 0 WHERE id = 700", "state.accounts.700.cents"],
-    ["UPDATE accounts SET picture = zeroblob(999) || x'01' WHERE id = 1", "state.accounts.1.picture"],
-    ["DELETE FROM accounts WHERE id = 700", "state.accounts.700"],
-    ["UPDATE users SET seen = 2 WHERE name = 'bob'", "state.users.bob.seen"],
-    ["UPDATE seats SET guest = 'x' WHERE seat = 900", 'state.seats["[\\"hall\\",\\"900\\"]"].guest'],
-    ['UPDATE "odd name" SET "__proto__" = "__proto__" + 1', 'state["odd name"].1.__proto__'],
-  ])("name the table, the row and the column after %s", async (text, path) => {
+  long(
+    it.each([
+      ["UPDATE accounts SET cents = 0 WHERE id = 700", "state.accounts.700.cents"],
+      ["UPDATE accounts SET picture = zeroblob(999) || x'01' WHERE id = 1", "state.accounts.1.picture"],
+      ["DELETE FROM accounts WHERE id = 700", "state.accounts.700"],
+      ["UPDATE users SET seen = 2 WHERE name = 'bob'", "state.users.bob.seen"],
+      ["UPDATE seats SET guest = 'x' WHERE seat = 900", 'state.seats["[\\"hall\\",\\"900\\"]"].guest'],
+      ['UPDATE "odd name" SET "__proto__" = "__proto__" + 1', 'state["odd name"].1.__proto__'],
+    ]),
+  )("name the table, the row and the column after %s", async (text, path) => {
     expect(await (await slip(text)).difference).toMatchObject({ path, groups: expect.arrayContaining([["c"]]) });
     expect(cluster.warnings[0]).toMatch("RXRAFT_STATES_DIFFER");
   });
@@ -51,7 +54,7 @@ describeWithSqlite("the members of a SQLite store", () => {
     expect(await difference).toMatchObject({ path: "state.log.20000.n" });
   });
 
-  it("are equal if they differ only in an ignored column", async () => {
+  long(it)("are equal if they differ only in an ignored column", async () => {
     const { db, index } = await slip("UPDATE users SET seen = 2", { compare: { ignore: ["state.users.*.seen"] } });
     const { comparison } = await until(db, (now) => (now.comparison?.equalIndex ?? 0) >= index);
     expect([comparison?.verdict, cluster.warnings]).toEqual(["equal", []]);

@@ -1,11 +1,13 @@
 import { firstValueFrom, map } from "rxjs";
 import { connect } from "../../../lib/remote/client/index.js";
 import { storeHandler } from "../../../lib/ops/http/index.js";
-import type { Sql } from "../../../lib/open/sqlite/index.js";
+import { openDatabase, openSqlite, type Sql } from "../../../lib/open/sqlite/index.js";
 import { describeStore } from "../contract/contract.js";
 import { PROGRAM, type Stage, type StoreSettings } from "../contract/stage.js";
+import { long } from "../../support/long.js";
 import { type List, listen } from "../../support/served-store.js";
-import { clusters, type Context, describeBoth, type Members } from "./members.js";
+import { clusters, type Context, type Members } from "./members.js";
+import { describeWithSqlite } from "./support.js";
 
 const list = (sql: Sql): List =>
   Object.freeze(sql<{ word: string }>`SELECT word FROM list ORDER BY rowid`.map(({ word }) => word));
@@ -57,7 +59,11 @@ function open(members: Members, id: "a" | "b", settings: Partial<StoreSettings> 
   );
 }
 
-describeBoth("SQLite", (opener) => {
+// The quick tests try only a member with `openDatabase`.
+describeWithSqlite("SQLite, with openDatabase", () => describeStores(openDatabase as typeof openSqlite));
+long(describeWithSqlite)("SQLite, with openSqlite", () => describeStores(openSqlite));
+
+function describeStores(opener: typeof openSqlite): void {
   const cluster = clusters(opener);
 
   describeStore("a member", async (settings) => {
@@ -70,7 +76,7 @@ describeBoth("SQLite", (opener) => {
   });
 
   // Only a grant has a view, and each user has keys of its own. So the other store is a second client of the user.
-  describeStore("a client over HTTP", async (settings) => {
+  long(describeStore)("a client over HTTP", async (settings) => {
     const { db, store: member } = await asList(open(await cluster("a"), "a"));
     const grant = { user: "ann", allow: true, locks: true, queries: () => true, view: () => member.state.value };
     const cleanUps: (() => unknown)[] = [];
@@ -88,4 +94,4 @@ describeBoth("SQLite", (opener) => {
     };
     return { other: await connected({}), store: await connected(settings), [Symbol.asyncDispose]: dispose };
   });
-});
+}

@@ -4,6 +4,7 @@ import Database from "better-sqlite3";
 import { StorageError, StorageFullError } from "../../../lib/index.js";
 import { saveBackup } from "../../../lib/ops/recovery/index.js";
 import type { Sql } from "../../../lib/open/sqlite/index.js";
+import { long } from "../../support/long.js";
 import { clusters, type Context, describeBoth, dropLog, lead, type Members, until } from "./members.js";
 import { scratchDirectories } from "./support.js";
 
@@ -39,7 +40,7 @@ describeBoth("the disk of a SQLite store", (opener) => {
     return { members, a, c: all[2] };
   }
 
-  it("makes a member unfit whose query meets a damaged page, so that it hands over", async () => {
+  long(it)("makes a member unfit whose query meets a damaged page, so that it hands over", async () => {
     const { a } = await withDamage();
     await lead(a);
     await expect(a.read(total)).rejects.toThrow(StorageError);
@@ -49,7 +50,7 @@ describeBoth("the disk of a SQLite store", (opener) => {
     ]);
   });
 
-  it("stops only the member on which a transaction needs a damaged page", async () => {
+  long(it)("stops only the member on which a transaction needs a damaged page", async () => {
     const { a, c } = await withDamage();
     const failed = expect(a.state.forEach(() => undefined)).rejects.toThrow("is damaged");
     await c.run("fill", 400, 999);
@@ -57,7 +58,7 @@ describeBoth("the disk of a SQLite store", (opener) => {
     expect(await c.read(total)).toBe(399_600);
   });
 
-  it("never gives a new member a damaged copy, even if no query has met the damage", async () => {
+  long(it)("never gives a new member a damaged copy, even if no query has met the damage", async () => {
     const { members, a, c } = await withDamage();
     await lead(a);
     await members.wipe("b");
@@ -81,7 +82,7 @@ describeBoth("the disk of a SQLite store", (opener) => {
     expect(fs.existsSync(file)).toBe(false);
   });
 
-  it("checks a large copy in another process, so that this thread stays free", async () => {
+  long(it)("checks a large copy in another process, so that this thread stays free", async () => {
     const db = await (await cluster("a")).open("a", PROGRAM, { compare: false });
     await db.run("fill", 20, 1 << 20);
     const pragmas = jest.spyOn(Database.prototype, "pragma");
@@ -90,7 +91,7 @@ describeBoth("the disk of a SQLite store", (opener) => {
     expect(pragmas).not.toHaveBeenCalledWith("ignore_check_constraints = ON");
   });
 
-  it("gives up a slow copy before the writes meanwhile fill it, and goes on", async () => {
+  long(it)("gives up a slow copy before the writes meanwhile fill it, and goes on", async () => {
     const members = await cluster("a");
     const db = await members.open("a", PROGRAM, { compare: false });
     const logBytes = () => fs.statSync(`${members.fileOf("a")}-wal`).size;

@@ -4,6 +4,7 @@ import { type BetterSQLite3Database, drizzle } from "drizzle-orm/better-sqlite3"
 import { readMigrationFiles } from "drizzle-orm/migrator";
 import { firstValueFrom } from "rxjs";
 import { openDatabase, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
+import { long } from "../../support/long.js";
 import * as schema from "./library/schema.js";
 import { clusters, type Members } from "./members.js";
 import { describeWithSqlite } from "./support.js";
@@ -45,7 +46,7 @@ describeWithSqlite("Drizzle", () => {
   const cluster = clusters();
   const alone = async () => open(await cluster("a"));
 
-  it("gives every member the values of $defaultFn, and of each mode of a column", async () => {
+  long(it)("gives every member the values of $defaultFn, and of each mode of a column", async () => {
     const members = await cluster("a", "b");
     const [a, b] = await Promise.all([open(members, "a"), open(members, "b")]);
     const given = { name: "Emma", isLent: true, tags: ["novel"], cover: Buffer.from([0, 255]) };

@@ -3,6 +3,7 @@ import { join } from "node:path";
 import { firstValueFrom, take, toArray } from "rxjs";
 import { FatalError } from "../../../lib/index.js";
 import { restoreBackup } from "../../../lib/ops/recovery/index.js";
+import { long } from "../../support/long.js";
 import { when } from "../../support/served-store.js";
 import { unpack } from "../../support/tar.js";
 import { openSqlite as openExample } from "./example-0.1.0/database.js";
@@ -51,7 +52,7 @@ describeWithSqlite("the SQLite example of rxraft 0.1.0", () => {
     expect(await db.read(notes)).toMatchObject([{ stars: 5 }, { stars: 5 }]);
   });
 
-  it("shares a cluster with the import: each reads the other's entries, results and copies", async () => {
+  long(it)("shares a cluster with the import: each reads the other's entries, results and copies", async () => {
     const members = await cluster("a", "b", "c");
     const [first, b] = await Promise.all([copyOn(members, "a"), copyOn(members, "b"), copyOn(members, "c")]);
     await first.run("starNew", "one");
@@ -74,7 +75,7 @@ describeWithSqlite("the SQLite example of rxraft 0.1.0", () => {
     }
   });
 
-  it("holds a logged migration back while it runs on a member, and stops at it afterwards", async () => {
+  long(it)("holds a logged migration back while it runs on a member, and stops at it afterwards", async () => {
     const members = await cluster("a", "b");
     const [first] = await Promise.all([copyOn(members, "a"), copyOn(members, "b", upgraded(""))]);
     await first.run("starNew", "one");

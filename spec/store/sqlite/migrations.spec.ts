@@ -3,6 +3,7 @@ import { join } from "node:path";
 import { firstValueFrom } from "rxjs";
 import { ActionRefusedError, ConfigError, ofType, OutdatedError, TimeoutError } from "../../../lib/index.js";
 import { type Sql, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
+import { long } from "../../support/long.js";
 import { recorded } from "../../support/recorded.js";
 import { when } from "../../support/served-store.js";
 import { clockAhead, clusters, type Context, lead, until } from "./members.js";
@@ -35,7 +36,7 @@ const PRISMA = `
 describeWithSqlite("the migrations of a SQLite store", () => {
   const cluster = clusters();
 
-  it("keep the children of a parent table that Drizzle or Prisma rebuilds, also in a replay", async () => {
+  long(it)("keep the children of a parent table that Drizzle or Prisma rebuilds, also in a replay", async () => {
     const members = await cluster("a", "b", "c");
     const shop = (count: number) => ({
       migrations: [...DRIZZLE, PRISMA].slice(0, count),
@@ -64,27 +65,30 @@ describeWithSqlite("the migrations of a SQLite store", () => {
     for (const db of [a, b, c]) expect(await db.read(counts)).toEqual([2, 2, 2]);
   });
 
-  it("give equal databases if one fails, is corrected, and a node is replaced; what was refused stays refused", async () => {
-    const members = await cluster("a", "b", "c");
-    const [first] = await members.openAll(program(USERS, "CREATE TABEL payments (cents INTEGER)"));
-    const failed = firstValueFrom(first.events.pipe(ofType("MigrationFailed")));
-    const refusal = 'migration 2 has changed nothing: near "TABEL": syntax error. Correct it';
-    await expect(first.run("pay", 100)).rejects.toThrow(refusal);
-    await expect(first.dispatch(["pay", 100])).rejects.toThrow(ActionRefusedError);
-    expect(await failed).toMatchObject({ version: 2, message: expect.stringContaining(refusal) });
-    expect(cluster.warnings[0]).toMatch(`RXRAFT_MIGRATION_FAILED: ${refusal}`);
-    await first.run("add", "ann");
+  long(it)(
+    "give equal databases if one fails, is corrected, and a node is replaced; what was refused stays refused",
+    async () => {
+      const members = await cluster("a", "b", "c");
+      const [first] = await members.openAll(program(USERS, "CREATE TABEL payments (cents INTEGER)"));
+      const failed = firstValueFrom(first.events.pipe(ofType("MigrationFailed")));
+      const refusal = 'migration 2 has changed nothing: near "TABEL": syntax error. Correct it';
+      await expect(first.run("pay", 100)).rejects.toThrow(refusal);
+      await expect(first.dispatch(["pay", 100])).rejects.toThrow(ActionRefusedError);
+      expect(await failed).toMatchObject({ version: 2, message: expect.stringContaining(refusal) });
+      expect(cluster.warnings[0]).toMatch(`RXRAFT_MIGRATION_FAILED: ${refusal}`);
+      await first.run("add", "ann");
 
-    const [a, b] = await members.openAll(program(USERS, PAYMENTS));
-    await a.run("pay", 7);
-    await members.wipe("c");
-    const c = await members.open("c", program(USERS, PAYMENTS));
-    await c.migrate(2);
-    const all = (sql: Sql) => [sql`SELECT * FROM users`, sql`SELECT * FROM payments`];
-    for (const db of [a, b, c]) expect(await db.read(all)).toEqual([[{ name: "ann" }], [{ cents: 7 }]]);
-  });
+      const [a, b] = await members.openAll(program(USERS, PAYMENTS));
+      await a.run("pay", 7);
+      await members.wipe("c");
+      const c = await members.open("c", program(USERS, PAYMENTS));
+      await c.migrate(2);
+      const all = (sql: Sql) => [sql`SELECT * FROM users`, sql`SELECT * FROM payments`];
+      for (const db of [a, b, c]) expect(await db.read(all)).toEqual([[{ name: "ann" }], [{ cents: 7 }]]);
+    },
+  );
 
-  it("replay DEFAULT (unixepoch()) tomorrow with the first value", async () => {
+  long(it)("replay DEFAULT (unixepoch()) tomorrow with the first value", async () => {
     const members = await cluster("a", "b");
     const stamped = program(
       "CREATE TABLE users (name, at DEFAULT (unixepoch())); INSERT INTO users (name) VALUES ('root')",
@@ -100,7 +104,7 @@ describeWithSqlite("the migrations of a SQLite store", () => {
     expect(await (await members.open("b", stamped)).read(users)).toEqual(before);
   });
 
-  it("wait until every member has the version, while older transactions go on", async () => {
+  long(it)("wait until every member has the version, while older transactions go on", async () => {
     const members = await cluster("a", "b");
     const [, old] = await members.openAll(program(USERS));
     await old.migrate(1);
@@ -142,7 +146,7 @@ describeWithSqlite("the migrations of a SQLite store", () => {
     await db.run("pay", 1);
   });
 
-  it("let a member go back after a refusal, but not after a success", async () => {
+  long(it)("let a member go back after a refusal, but not after a success", async () => {
     const members = await cluster("a");
     await expect((await members.open("a", program(USERS, "nonsense"))).migrate(2)).rejects.toThrow("NONSENSE");
     await (await members.open("a", program(USERS))).run("add", "ann");
@@ -152,7 +156,7 @@ describeWithSqlite("the migrations of a SQLite store", () => {
     await expect(members.open("a", program(USERS)).then((old) => old.run("add", "bob"))).rejects.toThrow(OutdatedError);
   });
 
-  it("only warn if an applied text is edited, and a new member gets the logged one", async () => {
+  long(it)("only warn if an applied text is edited, and a new member gets the logged one", async () => {
     const members = await cluster("a", "b", "c");
     const [a] = await members.openAll(program(USERS));
     await a.run("add", "ann");
@@ -163,7 +167,7 @@ describeWithSqlite("the migrations of a SQLite store", () => {
     expect(cluster.warnings).toEqual([expect.stringMatching(/^RXRAFT_MIGRATION_EDITED: c ignores its migration 1/)]);
   });
 
-  it("change nothing if they are refused", async () => {
+  long(it)("change nothing if they are refused", async () => {
     const members = await cluster("a");
     const first = `${USERS}; CREATE TABLE teams (id INTEGER PRIMARY KEY); INSERT INTO teams VALUES (1);
       CREATE TABLE players (team REFERENCES teams ON DELETE CASCADE); INSERT INTO players VALUES (1)`;

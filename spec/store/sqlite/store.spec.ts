@@ -7,6 +7,7 @@ import { connect, type StoreOf } from "../../../lib/remote/client/index.js";
 import { ActionRefusedError, ConfigError, EncodingError, StoppedError, type Store } from "../../../lib/index.js";
 import { storeHandler } from "../../../lib/ops/http/index.js";
 import { openSqlite, type Sql } from "../../../lib/open/sqlite/index.js";
+import { long } from "../../support/long.js";
 import { recorded } from "../../support/recorded.js";
 import { urlOf } from "../../support/served-store.js";
 import { rejectionsReported } from "../../support/unhandled.js";
@@ -26,7 +27,7 @@ const texts = (sql: Sql) => notes(sql).map(({ text }) => text);
 describeBoth("a SQLite store", (opener) => {
   const cluster = clusters(opener);
 
-  it("emits a live query on every member when its answer changes, with the same time and seed", async () => {
+  long(it)("emits a live query on every member when its answer changes, with the same time and seed", async () => {
     const all = await (await cluster("a", "b", "c")).openAll(PROGRAM, { isolate: true });
     const [a, b] = all;
     await Promise.all(all.map((db) => db.migrate(1)));
@@ -165,7 +166,7 @@ describeBoth("a SQLite store", (opener) => {
       expect([await stage.db.read(notes), stage.client.state.value]).toMatchObject([[{ user: "ann" }], { version: 1 }]);
     });
 
-    it("answers its queries for its user, with their types, even before the tables exist", async () => {
+    long(it)("answers its queries for its user, with their types, even before the tables exist", async () => {
       const members = await cluster("a", "b");
       const program = {
         migrations: PROGRAM.migrations,

@@ -1,5 +1,6 @@
 import { rmSync } from "node:fs";
 import type { Sql } from "../../../lib/open/sqlite/index.js";
+import { long } from "../../support/long.js";
 import { openSqlite as openExample } from "./example-0.1.0/database.js";
 import { clockAhead, clusters, type Context, dropLog, lead } from "./members.js";
 import { describeWithSqlite } from "./support.js";
@@ -45,7 +46,7 @@ describeWithSqlite("the time of a SQLite store", () => {
     expect(second).toBeGreaterThanOrEqual(first);
   });
 
-  it("is the proposer's clock in the log of the example, also in a replay, and until a migration", async () => {
+  long(it)("is the proposer's clock in the log of the example, also in a replay, and until a migration", async () => {
     const members = await cluster("a", "b");
     const copyOn = (id: string, node = {}) =>
       members.start(id, () => openExample({ ...PROGRAM, node: { ...members.nodeOf(id), ...node } }));

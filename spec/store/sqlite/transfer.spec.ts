@@ -9,6 +9,7 @@ import { restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
 import { openDatabase, type Sql, type TransactionContext } from "../../../lib/open/sqlite/index.js";
 import { openTestDatabases, openTestStores } from "../../../lib/testing/index.js";
 import { flipBit } from "../../support/flip-bit.js";
+import { long } from "../../support/long.js";
 import { clusters, type Context, type Members } from "./members.js";
 import { describeWithSqlite, scratchDirectories } from "./support.js";
 
@@ -36,22 +37,25 @@ describeWithSqlite("rxraft import and rxraft export", () => {
     printed = "";
   });
 
-  it("begin a cluster that migrates, writes and fires timers without its last member, as its backup does", async () => {
-    create(SCHEMA).close();
-    await runImport();
-    const migrations = [SCHEMA, "INSERT INTO notes VALUES ('migrated')"];
-    const expected = ["first", "migrated"];
-    for (const life of ["imported", "restored"]) {
-      const members = await restored("a", "b", "c");
-      await open(members, "a", migrations);
-      const b = await open(members, "b", migrations);
-      await b.run("addIn", 1, life);
-      expected.push(life);
-      expect(await firstValueFrom(b.live(texts).pipe(filter((all) => all.includes(life))))).toEqual(expected);
-      await saveBackup(b, backup);
-    }
-    expect(newCluster.warnings).toEqual([]);
-  });
+  long(it)(
+    "begin a cluster that migrates, writes and fires timers without its last member, as its backup does",
+    async () => {
+      create(SCHEMA).close();
+      await runImport();
+      const migrations = [SCHEMA, "INSERT INTO notes VALUES ('migrated')"];
+      const expected = ["first", "migrated"];
+      for (const life of ["imported", "restored"]) {
+        const members = await restored("a", "b", "c");
+        await open(members, "a", migrations);
+        const b = await open(members, "b", migrations);
+        await b.run("addIn", 1, life);
+        expected.push(life);
+        expect(await firstValueFrom(b.live(texts).pipe(filter((all) => all.includes(life))))).toEqual(expected);
+        await saveBackup(b, backup);
+      }
+      expect(newCluster.warnings).toEqual([]);
+    },
+  );
 
   it("keep a file with other settings, a search index, and a generated column that fails", async () => {
     create(`

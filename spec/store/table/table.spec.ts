@@ -4,6 +4,7 @@ import { EncodingError, msgpackCodec, Table } from "rxraft";
 import { digestOf } from "../../../lib/base/codec/digest.js";
 import { decodeFrozen, decodeFrozenAtOnce, encodeInSlices } from "../../../lib/base/codec/index.js";
 import { tableBuilder } from "../../../lib/store/table/table.js";
+import { long } from "../../support/long.js";
 import { plainValues } from "../../support/plain-values.js";
 
 type Element = number | string;
@@ -89,7 +90,7 @@ describe("a Table, beside a Map", () => {
     fc.assert(fc.property(order, check), { numRuns: 5 });
   });
 
-  it("selects the same ranges", () => {
+  long(it)("selects the same ranges", () => {
     fc.assert(
       fc.property(changes, fc.array(ranges, { minLength: 50 }), (steps, asked) => {
         for (const [table, model] of versionsAfter(steps).slice(-1))

@@ -11,6 +11,7 @@ import { MemoryDisk } from "../../../lib/node/storage/memory.js";
 import { TcpTransport } from "../../../lib/node/transport/tcp.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { seeded } from "../../support/fuzz.js";
+import { long } from "../../support/long.js";
 import "../../support/without-disk-threads.js";
 
 const counter = { reducer: (sum: number, by: number) => sum + by, initial: 0 };
@@ -101,10 +102,12 @@ it("a stored address can't add a line to the question of a recovery", async () =
 });
 
 describe("peers that can't found a cluster", () => {
-  it.each([
-    ["a malformed host", "root@localhost:1"],
-    ["too much metadata", { address: "127.0.0.1:0", metadata: { notes: "x".repeat(1 << 20) } }],
-  ])("don't keep a node with data from starting: %s", async (name, a) => {
+  long(
+    it.each([
+      ["a malformed host", "root@localhost:1"],
+      ["too much metadata", { address: "127.0.0.1:0", metadata: { notes: "x".repeat(1 << 20) } }],
+    ]),
+  )("don't keep a node with data from starting: %s", async (name, a) => {
     const node = { id: "a", listen: "127.0.0.1:0", dataDir: join(root, name) };
     await expect(open({ ...node, peers: { a } })).rejects.toMatchObject({ name: "ConfigError" });
     await (await open({ ...node, peers: { a: "127.0.0.1:0" } })).stop();

@@ -1,5 +1,6 @@
 import { setMaxListeners } from "node:events";
 import { defined } from "../../support/defined.js";
+import { long } from "../../support/long.js";
 import { MemoryCluster, outcomeOf, type NodeRun } from "../../support/memory-cluster.js";
 import { rejectionsReported } from "../../support/unhandled.js";
 
@@ -172,7 +173,7 @@ describe("the limits of calls", () => {
     expect(outcomes[500]?.error).toMatchObject({ resource: "maxPendingProposals", limit: 500 });
   });
 
-  test("S79 a flood of proposals at every node for ten election timeouts doesn't change the leader", async () => {
+  long(test)("S79 a flood of proposals at every node for ten election timeouts doesn't change the leader", async () => {
     await open({ maxPendingProposals: 200, maxPendingReads: 50, maxUncommittedBytes: 4_000 });
     let overloaded = 0;
     for (let wave = 0; wave < 100; wave += 1) {

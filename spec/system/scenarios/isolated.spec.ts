@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { count, lastValueFrom, take } from "rxjs";
 import { waitFor } from "../../../lib/index.js";
 import { freeAddresses, IsolatedNodes } from "../../node/isolate/fixture.js";
+import { long } from "../../support/long.js";
 import { transpile } from "../../support/transpile.js";
 
 describe("a node in a worker thread", () => {
@@ -12,29 +13,32 @@ describe("a node in a worker thread", () => {
   });
   afterEach(() => nodes.dispose());
 
-  it("S116 with the default options, calls of other nodes go on while the leader's application is blocked", async () => {
-    const program = "spec/node/isolate/children/blocked-leader.ts";
-    const [a = "", b = ""] = await freeAddresses(2);
-    const { node } = nodes.make("b", b);
-    await node.start();
-    const leader = spawn(process.execPath, [transpile([program]).file(program), nodes.directoryOf("a"), a, b]);
-    try {
-      expect(String(await once(leader.stdout, "data"))).toBe("blocked\n");
-      await waitFor(node, ({ applied, unreachable }) => applied.index >= 3 && !("a" in unreachable), {
-        timeoutMs: 600_000,
-      });
-      expect((await node.propose("one")).value).toBe(1);
-      expect((await node.propose("two")).value).toBe(2);
-      expect(await node.read("")).toEqual(["one", "two"]);
-      leader.stdin.write("go on");
-      expect(String(await once(leader.stdout, "data"))).toBe("one,two\n");
-      expect(await once(leader, "exit")).toEqual([0, null]);
-    } finally {
-      leader.kill("SIGKILL");
-    }
-  });
+  long(it)(
+    "S116 with the default options, calls of other nodes go on while the leader's application is blocked",
+    async () => {
+      const program = "spec/node/isolate/children/blocked-leader.ts";
+      const [a = "", b = ""] = await freeAddresses(2);
+      const { node } = nodes.make("b", b);
+      await node.start();
+      const leader = spawn(process.execPath, [transpile([program]).file(program), nodes.directoryOf("a"), a, b]);
+      try {
+        expect(String(await once(leader.stdout, "data"))).toBe("blocked\n");
+        await waitFor(node, ({ applied, unreachable }) => applied.index >= 3 && !("a" in unreachable), {
+          timeoutMs: 600_000,
+        });
+        expect((await node.propose("one")).value).toBe(1);
+        expect((await node.propose("two")).value).toBe(2);
+        expect(await node.read("")).toEqual(["one", "two"]);
+        leader.stdin.write("go on");
+        expect(String(await once(leader.stdout, "data"))).toBe("one,two\n");
+        expect(await once(leader, "exit")).toEqual([0, null]);
+      } finally {
+        leader.kill("SIGKILL");
+      }
+    },
+  );
 
-  it("S116 a leader whose application hangs hands over", async () => {
+  long(it)("S116 a leader whose application hangs hands over", async () => {
     // All three share this thread, so only the leader may count its block as a hang. A hung follower would decline.
     const [{ events }] = await nodes.three({}, { bounds: { holdBytes: Infinity, failBytes: Infinity, hungMs: 500 } });
     while (!events.some(({ type }) => type === "LeadershipLost")) {
@@ -82,30 +86,33 @@ describe("a node in a worker thread", () => {
     expect(lengths[1]).toBeLessThanOrEqual(2);
   });
 
-  it("S73 a leader keeps its leadership while the application blocks the main thread for ten election timeouts", async () => {
-    const electionTimeoutMinMs = 500;
-    const cluster = await nodes.three({ electionTimeoutMinMs, electionTimeoutMaxMs: 1000, heartbeatIntervalMs: 60 });
-    const [leader, follower] = cluster;
-    await leader.node.propose("before");
-    const { term } = leader.node.metrics.value;
-    const seen = cluster.map(({ events }) => events.length);
+  long(it)(
+    "S73 a leader keeps its leadership while the application blocks the main thread for ten election timeouts",
+    async () => {
+      const electionTimeoutMinMs = 500;
+      const cluster = await nodes.three({ electionTimeoutMinMs, electionTimeoutMaxMs: 1000, heartbeatIntervalMs: 60 });
+      const [leader, follower] = cluster;
+      await leader.node.propose("before");
+      const { term } = leader.node.metrics.value;
+      const seen = cluster.map(({ events }) => events.length);
 
-    // This blocks the application's thread without using processor time, which the nodes' threads need.
-    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10 * electionTimeoutMinMs);
+      // This blocks the application's thread without using processor time, which the nodes' threads need.
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10 * electionTimeoutMinMs);
 
-    expect((await follower.node.propose("after")).term).toBe(term);
-    expect(leader.node.metrics.value).toMatchObject({ term, role: "leader", leadership: { term } });
-    for (const [at, { node, events }] of cluster.entries()) {
-      expect(node.metrics.value).toMatchObject({ term, leaderId: leader.node.id });
-      // No event is missing, and none reports a change of leader.
-      expect(events.map(({ seq }) => seq)).toEqual(events.map((_, index) => index + 1));
-      const lost = events
-        .slice(seen[at])
-        .filter(
-          ({ type }) =>
-            type === "LeadershipLost" || type === "LeaderLost" || type === "RoleChanged" || type === "TermAdvanced",
-        );
-      expect(lost).toEqual([]);
-    }
-  });
+      expect((await follower.node.propose("after")).term).toBe(term);
+      expect(leader.node.metrics.value).toMatchObject({ term, role: "leader", leadership: { term } });
+      for (const [at, { node, events }] of cluster.entries()) {
+        expect(node.metrics.value).toMatchObject({ term, leaderId: leader.node.id });
+        // No event is missing, and none reports a change of leader.
+        expect(events.map(({ seq }) => seq)).toEqual(events.map((_, index) => index + 1));
+        const lost = events
+          .slice(seen[at])
+          .filter(
+            ({ type }) =>
+              type === "LeadershipLost" || type === "LeaderLost" || type === "RoleChanged" || type === "TermAdvanced",
+          );
+        expect(lost).toEqual([]);
+      }
+    },
+  );
 });

@@ -20,6 +20,7 @@ import { TcpTransport } from "../../../lib/node/transport/tcp.js";
 import { FileCluster } from "../../support/file-cluster.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { ListMachine } from "../../support/list-machine.js";
+import { long } from "../../support/long.js";
 import { ManualClock } from "../../support/manual-clock.js";
 import { MemoryCluster, type NodeSettings } from "../../support/memory-cluster.js";
 import { restore, withOldDisks } from "../../support/operator-mistakes.js";
@@ -307,20 +308,23 @@ describe("a node that is restored beside the old cluster", () => {
   });
 });
 
-test("over TCP, a recovered node notices the old cluster, whose members then join it with empty disks", async () => {
-  const files = await FileCluster.started();
-  try {
-    await files.write("first");
-    await files.stop(["a"]);
-    await recoverLostMajority(files.directory("a"));
-    await files.start(["a"]);
-    await waitFor(files.node("a"), ({ foreignPeers }) => foreignPeers?.join() === "b,c");
-    await files.stop(["b", "c"]);
-    for (const id of ["b", "c"]) rmSync(files.directory(id), { recursive: true });
-    await files.start(["b", "c"], { hasPeers: false });
-    expect(await files.write("second")).toEqual(["first second", "first second", "first second"]);
-    expect(files.node("a").metrics.value.foreignPeers).toBeNull();
-  } finally {
-    await files.dispose();
-  }
-});
+long(test)(
+  "over TCP, a recovered node notices the old cluster, whose members then join it with empty disks",
+  async () => {
+    const files = await FileCluster.started();
+    try {
+      await files.write("first");
+      await files.stop(["a"]);
+      await recoverLostMajority(files.directory("a"));
+      await files.start(["a"]);
+      await waitFor(files.node("a"), ({ foreignPeers }) => foreignPeers?.join() === "b,c");
+      await files.stop(["b", "c"]);
+      for (const id of ["b", "c"]) rmSync(files.directory(id), { recursive: true });
+      await files.start(["b", "c"], { hasPeers: false });
+      expect(await files.write("second")).toEqual(["first second", "first second", "first second"]);
+      expect(files.node("a").metrics.value.foreignPeers).toBeNull();
+    } finally {
+      await files.dispose();
+    }
+  },
+);

@@ -13,6 +13,7 @@ import { type SecretSource, TcpTransport, type TcpTransportOptions } from "../..
 import { Authority } from "../../support/certificates.js";
 import { defined } from "../../support/defined.js";
 import { first, heartbeat } from "../../node/transport/tcp/raw-peer.js";
+import { long } from "../../support/long.js";
 
 const OLD = "0123456789abcdef0123456789abcdef";
 const NEW = randomBytes(32).toString("hex");
@@ -220,7 +221,7 @@ describe("a secret that looks like something else", () => {
   const MISTAKEN = `RXRAFT_SECRET=${OLD}`;
   afterEach(() => jest.restoreAllMocks());
 
-  it.each([true, false])("stops an empty node, and only warns one with data (isolate: %p)", async (isolate) => {
+  long(it.each([true, false]))("stops an empty node, and only warns one with data (isolate: %p)", async (isolate) => {
     const warned = new Promise((resolve) => jest.spyOn(process, "emitWarning").mockImplementation(resolve));
     const dataDir = mkdtempSync(join(tmpdir(), "rxraft-secret-"));
     cleanups.push(() => rmSync(dataDir, { recursive: true }));
@@ -266,7 +267,7 @@ describe("an open port", () => {
     expect(await first(a.exposure)).toBe(isExposed ? a.address : null);
   });
 
-  it("is a warning until none leaves the list, also in a thread; the secret shows nowhere", async () => {
+  long(it)("is a warning until none leaves the list, also in a thread; the secret shows nowhere", async () => {
     const dataDir = mkdtempSync(join(tmpdir(), "rxraft-"));
     cleanups.push(() => rmSync(dataDir, { recursive: true }));
     let secret = `${NEW},none`;

@@ -8,6 +8,7 @@ import { bytesOf, commands, Store } from "../../../lib/testing/storage-fixture.j
 import { Child } from "../../support/child.js";
 import { fileFixture, temporaryDirectory } from "../../support/file-fixture.js";
 import { flipBit } from "../../support/flip-bit.js";
+import { long } from "../../support/long.js";
 import { transpile, type Transpiled } from "../../support/transpile.js";
 import "../../support/without-disk-threads.js";
 
@@ -30,19 +31,22 @@ function directory(): string {
 }
 
 describe("crashes of a process that uses FileStorage", () => {
-  it("S64 a process that is killed while it appends, saves snapshots and compacts leaves every acknowledged write, without a gap or half a batch", async () => {
-    const path = directory();
-    // Each round continues with the files of the previous round. The kills hit startups, writes and compactions.
-    for (const acknowledgements of [1, 2, 5, 17, 33, 61, 90, 118, 7, 150]) {
-      const appending = Child.node(scripts.file(APPEND), path);
-      await appending.printed(acknowledgements);
-      const { lines, stderr } = await appending.kill();
-      expect(stderr).toBe("");
-      expect(lines.length).toBeGreaterThanOrEqual(acknowledgements);
-      const [term, index] = (lines.at(-1) ?? "").split(" ").map(Number);
-      await expectAcknowledged(path, Number(term), Number(index));
-    }
-  });
+  long(it)(
+    "S64 a process that is killed while it appends, saves snapshots and compacts leaves every acknowledged write, without a gap or half a batch",
+    async () => {
+      const path = directory();
+      // Each round continues with the files of the previous round. The kills hit startups, writes and compactions.
+      for (const acknowledgements of [1, 2, 5, 17, 33, 61, 90, 118, 7, 150]) {
+        const appending = Child.node(scripts.file(APPEND), path);
+        await appending.printed(acknowledgements);
+        const { lines, stderr } = await appending.kill();
+        expect(stderr).toBe("");
+        expect(lines.length).toBeGreaterThanOrEqual(acknowledgements);
+        const [term, index] = (lines.at(-1) ?? "").split(" ").map(Number);
+        await expectAcknowledged(path, Number(term), Number(index));
+      }
+    },
+  );
 
   it("S64 after a crash between the installation of a snapshot and the removal of the old log, the next open continues from the snapshot", async () => {
     for (const writesBeforeTheCrash of [0, 1]) {

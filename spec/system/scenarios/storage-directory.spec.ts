@@ -5,6 +5,7 @@ import { FileStorage } from "../../../lib/node/storage/file.js";
 import { bytesOf, commands, IDENTITY, Store } from "../../../lib/testing/storage-fixture.js";
 import { Child } from "../../support/child.js";
 import { fileFixture, temporaryDirectory } from "../../support/file-fixture.js";
+import { long } from "../../support/long.js";
 import { transpile, type Transpiled } from "../../support/transpile.js";
 
 const HOLD = "spec/node/storage/children/hold.ts";
@@ -42,20 +43,23 @@ describe("data directories", () => {
     expect(readdirSync(path).filter((name) => name.startsWith("lock-") || name.startsWith("starting-"))).toEqual([]);
   });
 
-  it("S66 at most one of many storages can open a directory at the same time, even if dead processes left lock files there", async () => {
-    const path = directory();
-    for (let round = 0; round < 5; round++) {
-      const dead = Child.node(scripts.file(HOLD), path);
-      await dead.printed(1);
-      await dead.kill();
-      const storages = Array.from({ length: 8 }, () => new FileStorage({ path }));
-      const outcomes = await Promise.allSettled(
-        storages.map((storage) => storage.open({ clusterId: "hold", nodeId: "a" })),
-      );
-      expect(outcomes.filter((outcome) => outcome.status === "fulfilled").length).toBeLessThanOrEqual(1);
-      await Promise.all(storages.map((storage) => storage.close()));
-    }
-  });
+  long(it)(
+    "S66 at most one of many storages can open a directory at the same time, even if dead processes left lock files there",
+    async () => {
+      const path = directory();
+      for (let round = 0; round < 5; round++) {
+        const dead = Child.node(scripts.file(HOLD), path);
+        await dead.printed(1);
+        await dead.kill();
+        const storages = Array.from({ length: 8 }, () => new FileStorage({ path }));
+        const outcomes = await Promise.allSettled(
+          storages.map((storage) => storage.open({ clusterId: "hold", nodeId: "a" })),
+        );
+        expect(outcomes.filter((outcome) => outcome.status === "fulfilled").length).toBeLessThanOrEqual(1);
+        await Promise.all(storages.map((storage) => storage.close()));
+      }
+    },
+  );
 
   it("S66 a directory is locked even if its path is too long for the name of a socket", async () => {
     const path = join(directory(), "x".repeat(100), "y".repeat(100));

@@ -4,6 +4,7 @@ import { CorruptLogError, type RaftMetrics } from "../../../lib/index.js";
 import { recoverAddresses, recoverLostMajority, restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
 import { FileCluster } from "../../support/file-cluster.js";
 import { flipBit } from "../../support/flip-bit.js";
+import { long } from "../../support/long.js";
 import "../../support/without-disk-threads.js";
 
 const ALL = ["a", "b", "c"];
@@ -34,7 +35,7 @@ async function moveAll(): Promise<void> {
 }
 
 describe("a damaged directory", () => {
-  it("S87 the advice in the error loses no write, even if only one other node has the write", async () => {
+  long(it)("S87 the advice in the error loses no write, even if only one other node has the write", async () => {
     await cluster.stop(["c"]);
     await cluster.write("acknowledged");
     await cluster.stop();
@@ -59,7 +60,7 @@ describe("a damaged directory", () => {
 });
 
 describe("new addresses for all nodes", () => {
-  it("members that return one by one with corrected `peers` keep a leader, and each serves calls", async () => {
+  long(it)("members that return one by one with corrected `peers` keep a leader, and each serves calls", async () => {
     for (const id of ["c", "b", "a"]) {
       await cluster.stop([id]);
       await cluster.changeAddresses(id);
@@ -75,7 +76,7 @@ describe("new addresses for all nodes", () => {
     }
   });
 
-  it("members that all return with corrected `peers` elect a leader, which can store the addresses", async () => {
+  long(it)("members that all return with corrected `peers` elect a leader, which can store the addresses", async () => {
     await cluster.stop();
     await cluster.changeAddresses(...ALL);
     await cluster.start(ALL);
@@ -86,7 +87,7 @@ describe("new addresses for all nodes", () => {
     expect(await cluster.write("last")).toEqual(onAll("first last"));
   });
 
-  it("S91 every node reports the changed `peers` with the way back, until it is recovered", async () => {
+  long(it)("S91 every node reports the changed `peers` with the way back, until it is recovered", async () => {
     const reports = (): string[] =>
       cluster.events.flatMap((event) => (event.type === "PeersIgnored" ? [event.message] : []));
     const onePerNode = ALL.map((): unknown => expect.stringContaining("rxraft recover --addresses"));
@@ -100,7 +101,7 @@ describe("new addresses for all nodes", () => {
     expect(reports()).toEqual(onePerNode);
   });
 
-  it.each(SOURCES)("S91 a node that lags keeps the new addresses when %s has the old ones", async (source) => {
+  long(it.each(SOURCES))("S91 a node that lags keeps the new addresses when %s has the old ones", async (source) => {
     const history = historyOf("a");
     await cluster.stop(["c"]);
     await cluster.onLeader((leader) => leader.changeMembership({ setAddress: { c: "127.0.0.1:1" } }));
@@ -118,7 +119,7 @@ describe("new addresses for all nodes", () => {
       if ("configuration" in event) expect(addressesIn(event.configuration.nodes)).toEqual(cluster.peers);
   });
 
-  it("S91 after two moves, an emptied node catches up, and a later change of an address lasts", async () => {
+  long(it)("S91 after two moves, an emptied node catches up, and a later change of an address lasts", async () => {
     for (const moves of [1, 2]) {
       await moveAll();
       await cluster.until(({ membership }) => membership.committed.identity?.moves === moves);
@@ -141,7 +142,7 @@ describe("new addresses for all nodes", () => {
 });
 
 describe("a new history", () => {
-  it.each(SOURCES)("begins with %s of one node, refuses old nodes, and takes them back empty", async (source) => {
+  long(it.each(SOURCES))("begins with %s of one node, refuses old nodes, and takes them back empty", async (source) => {
     if (source === "a snapshot") await cluster.compact("c");
     await cluster.write("second");
     await cluster.stop(["c"]);

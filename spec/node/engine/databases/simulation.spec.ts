@@ -1,4 +1,5 @@
 import { simulate } from "../../../../lib/testing/simulate.js";
+import { long } from "../../../support/long.js";
 
 test("simulated nodes with databases, with and without threads, keep every invariant through crashes", async () => {
   const { counts } = await simulate({
@@ -22,7 +23,7 @@ test("simulated nodes with databases, with and without threads, keep every invar
   expect(counts.events["SnapshotInstalled"]).toBeGreaterThan(0);
 });
 
-test("simulated stores with databases serve their clients, locks and keys through crashes", async () => {
+long(test)("simulated stores with databases serve their clients, locks and keys through crashes", async () => {
   const { counts } = await simulate({
     seed: 2,
     nodes: 3,

@@ -16,6 +16,7 @@ import { readSegment, Segment } from "../../../../lib/node/storage/file/segment.
 import { assertEntries, commands, IDENTITY, Store } from "../../../../lib/testing/storage-fixture.js";
 import { defined } from "../../../support/defined.js";
 import { fileFixture } from "../../../support/file-fixture.js";
+import { long } from "../../../support/long.js";
 import "../../../support/without-disk-threads.js";
 
 /** An entry that fills two sectors and part of a third one. No sector is all zeros. */
@@ -48,10 +49,12 @@ describe("the last record of the log", () => {
     },
   );
 
-  it.each([
-    ["dense", DENSE],
-    ["sparse", SPARSE],
-  ])("is refused when it was written completely and one of its bytes has changed since (%s)", async (_, entries) => {
+  long(
+    it.each([
+      ["dense", DENSE],
+      ["sparse", SPARSE],
+    ]),
+  )("is refused when it was written completely and one of its bytes has changed since (%s)", async (_, entries) => {
     await withLog(entries, async ({ path, file, bytes, last }) => {
       const used = last.offset + bytes.subarray(last.offset).reduce((end, byte, at) => (byte === 0 ? end : at + 1), 0);
       for (let at = last.offset; at < used; at += at < last.offset + 60 ? 1 : 97) {

@@ -15,6 +15,7 @@ import {
   metaOf,
 } from "../../../../lib/testing/storage-fixture.js";
 import { temporaryDirectory } from "../../../support/file-fixture.js";
+import { long } from "../../../support/long.js";
 
 let root: string;
 let storage: FileStorage;
@@ -83,25 +84,28 @@ describe("a full disk", () => {
     expect((await storage.open(IDENTITY)).lastLog.index).toBe(isCovered ? 2 : 1);
   });
 
-  it("a compaction overtakes an append that waits for space, and survives a crash before that append", async () => {
-    for (const index of [1, 2, 3]) await append(index, 200_000);
-    await save(2, false);
-    const fault = fillDisk();
-    const waiting = append(4, 2_000_000);
-    await untilFull(true);
-    await storage.compact(2);
-    expect(readdirSync(root)).not.toContain("log-0000000001");
-    const crashed = temporaryDirectory();
-    cpSync(root, crashed, { recursive: true, filter: (path) => !path.includes("lock-") });
-    fault.mockRestore();
-    await waiting;
-    expect(await reopen()).toMatchObject({ compacted: { index: 2 }, lastLog: { index: 4 } });
-    const state = await reopen(crashed);
-    expect([state.compacted.index, state.lastLog.index, state.repaired]).toEqual([2, 3, undefined]);
-    assertEntries(await storage.read(3, 3, Infinity), commands(3, 3, 1, 200_000));
-    await storage.close();
-    rmSync(crashed, { recursive: true });
-  });
+  long(it)(
+    "a compaction overtakes an append that waits for space, and survives a crash before that append",
+    async () => {
+      for (const index of [1, 2, 3]) await append(index, 200_000);
+      await save(2, false);
+      const fault = fillDisk();
+      const waiting = append(4, 2_000_000);
+      await untilFull(true);
+      await storage.compact(2);
+      expect(readdirSync(root)).not.toContain("log-0000000001");
+      const crashed = temporaryDirectory();
+      cpSync(root, crashed, { recursive: true, filter: (path) => !path.includes("lock-") });
+      fault.mockRestore();
+      await waiting;
+      expect(await reopen()).toMatchObject({ compacted: { index: 2 }, lastLog: { index: 4 } });
+      const state = await reopen(crashed);
+      expect([state.compacted.index, state.lastLog.index, state.repaired]).toEqual([2, 3, undefined]);
+      assertEntries(await storage.read(3, 3, Infinity), commands(3, 3, 1, 200_000));
+      await storage.close();
+      rmSync(crashed, { recursive: true });
+    },
+  );
 
   it("a full disk that then breaks fails an append, instead of staying full for ever", async () => {
     const fault = fillDisk();

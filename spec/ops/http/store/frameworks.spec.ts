@@ -7,6 +7,7 @@ import express from "express";
 import fastify, { type FastifyRequest } from "fastify";
 import { storeHandler } from "../../../../lib/ops/http/index.js";
 import { ask } from "../../../support/http-request.js";
+import { long } from "../../../support/long.js";
 import { authorize, ServedList, TOKENS, urlOf, when } from "../../../support/served-store.js";
 
 interface App {
@@ -51,7 +52,7 @@ const FRAMEWORKS: Record<string, (member: ServedList["member"]) => Promise<App>>
 };
 
 describe("storeHandler in a framework", () => {
-  it.concurrent.each(Object.entries(FRAMEWORKS))(
+  long(it.concurrent.each(Object.entries(FRAMEWORKS)))(
     "%s: serves state, actions and locks under a path, and closes although a stream and a wait are open",
     async (_, start) => {
       await using served = await ServedList.open();

@@ -5,6 +5,7 @@ import { TransactionRefusedError } from "../../../../lib/open/sqlite/index.js";
 import { Gate } from "../../../../lib/store/reducer/gate.js";
 import { clusters, type Context, lead, PATIENT, until } from "../members.js";
 import { describeWithSqlite } from "../support.js";
+import { long } from "../../../support/long.js";
 import { add, failureOf, NOTES, PROGRAM, texts } from "./support.js";
 
 function reported() {
@@ -22,35 +23,38 @@ function reported() {
 describeWithSqlite("a cluster of openSqlite", () => {
   const cluster = clusters();
 
-  it("changes over under writes once every member runs openDatabase; until then, a member can go back", async () => {
-    const members = await cluster("a", "b", "c");
-    const [, b] = await members.openAll(PROGRAM);
-    const first = await b.dispatch(["add", "0"], { key: "k" });
-    const { reporter, delayed, changed } = reported();
-    const a = await members.database("a", PROGRAM, { reporter });
-    await lead(a);
-    await delayed("it waits for b, c;");
-    const written = ["0"];
-    let isWriting = true;
-    const write = async () => {
-      while (isWriting) await a.run("add", `${written.push(`${written.length}`) - 1}`);
-    };
-    const writing = write();
-    await (await members.database("b", PROGRAM)).read();
-    await (await members.open("b", PROGRAM)).read();
-    for (const id of ["b", "c"]) await (await members.database(id, PROGRAM)).read();
-    expect((await changed()).index).toBeGreaterThan(first.index);
-    isWriting = false;
-    await writing;
+  long(it)(
+    "changes over under writes once every member runs openDatabase; until then, a member can go back",
+    async () => {
+      const members = await cluster("a", "b", "c");
+      const [, b] = await members.openAll(PROGRAM);
+      const first = await b.dispatch(["add", "0"], { key: "k" });
+      const { reporter, delayed, changed } = reported();
+      const a = await members.database("a", PROGRAM, { reporter });
+      await lead(a);
+      await delayed("it waits for b, c;");
+      const written = ["0"];
+      let isWriting = true;
+      const write = async () => {
+        while (isWriting) await a.run("add", `${written.push(`${written.length}`) - 1}`);
+      };
+      const writing = write();
+      await (await members.database("b", PROGRAM)).read();
+      await (await members.open("b", PROGRAM)).read();
+      for (const id of ["b", "c"]) await (await members.database(id, PROGRAM)).read();
+      expect((await changed()).index).toBeGreaterThan(first.index);
+      isWriting = false;
+      await writing;
 
-    await members.wipe("c");
-    const c = await members.database("c", { migrations: [NOTES], transactions: {} });
-    for (const db of [a, c]) expect(await db.read(texts)).toEqual(written);
-    expect(await a.dispatch(["add", "0"], { key: "k" })).toEqual(first);
-    const refused = members.open("c", PROGRAM);
-    await expect(refused).rejects.toThrow(StorageError);
-    await expect(refused).rejects.toThrow("has changed over to openDatabase");
-  });
+      await members.wipe("c");
+      const c = await members.database("c", { migrations: [NOTES], transactions: {} });
+      for (const db of [a, c]) expect(await db.read(texts)).toEqual(written);
+      expect(await a.dispatch(["add", "0"], { key: "k" })).toEqual(first);
+      const refused = members.open("c", PROGRAM);
+      await expect(refused).rejects.toThrow(StorageError);
+      await expect(refused).rejects.toThrow("has changed over to openDatabase");
+    },
+  );
 
   it("does not change over while its members differ", async () => {
     const members = await cluster("a", "b");
@@ -65,7 +69,7 @@ describeWithSqlite("a cluster of openSqlite", () => {
     expect(await (await members.open("a", PROGRAM)).read(texts)).toEqual(["one"]);
   });
 
-  it("stops serving on a member whose new code has missed a column, also after a restart", async () => {
+  long(it)("stops serving on a member whose new code has missed a column, also after a restart", async () => {
     const members = await cluster("a", "b", "c");
     const [old, b] = await members.openAll(PROGRAM);
     await old.run("add", "first");
@@ -86,7 +90,7 @@ describeWithSqlite("a cluster of openSqlite", () => {
     await expect((await members.open("a", next)).read(texts)).rejects.toThrow(DivergedError);
   });
 
-  it("serves again once a comparison finds such a member equal", async () => {
+  long(it)("serves again once a comparison finds such a member equal", async () => {
     const members = await cluster("a", "b");
     const [old, b] = await members.openAll(PROGRAM);
     await old.migrate(1);
@@ -98,7 +102,7 @@ describeWithSqlite("a cluster of openSqlite", () => {
     expect(await a.read(texts)).toEqual(["one"]);
   });
 
-  it("goes on while a member is down, if the others have refused a call alike", async () => {
+  long(it)("goes on while a member is down, if the others have refused a call alike", async () => {
     const members = await cluster("a", "b", "c");
     await (await members.openAll(PROGRAM))[0].run("add", "first");
     await members.stop("a", "b", "c");
@@ -108,30 +112,36 @@ describeWithSqlite("a cluster of openSqlite", () => {
     expect(await a.run("add", "second")).toBe(2);
   });
 
-  it("holds a doubtful refusal for the whole time of its call, if the comparison outlasts an attempt", async () => {
-    const members = await cluster("a", "b");
-    await (await members.openAll(PROGRAM))[0].run("add", "first");
-    await members.stop("a", "b");
-    const next = { ...PROGRAM, migrations: [NOTES, "CREATE TABLE tags (name)"] };
-    const [a] = await Promise.all([members.open("a", next), members.open("b", PROGRAM)]);
-    const pass = jest.spyOn(Gate.prototype, "pass");
-    await expect(a.run("execute", "INSERT INTO tags VALUES (1)")).rejects.toThrow(TransactionRefusedError);
-    const [, limits] = pass.mock.calls.at(-1) ?? [];
-    pass.mockRestore();
-    expect(limits?.timeoutMs).toBeGreaterThan(PATIENT.timeoutMs / 2);
-  });
+  long(it)(
+    "holds a doubtful refusal for the whole time of its call, if the comparison outlasts an attempt",
+    async () => {
+      const members = await cluster("a", "b");
+      await (await members.openAll(PROGRAM))[0].run("add", "first");
+      await members.stop("a", "b");
+      const next = { ...PROGRAM, migrations: [NOTES, "CREATE TABLE tags (name)"] };
+      const [a] = await Promise.all([members.open("a", next), members.open("b", PROGRAM)]);
+      const pass = jest.spyOn(Gate.prototype, "pass");
+      await expect(a.run("execute", "INSERT INTO tags VALUES (1)")).rejects.toThrow(TransactionRefusedError);
+      const [, limits] = pass.mock.calls.at(-1) ?? [];
+      pass.mockRestore();
+      expect(limits?.timeoutMs).toBeGreaterThan(PATIENT.timeoutMs / 2);
+    },
+  );
 
-  it("serves old calls during a changeover that also brings a migration, and begins that afterwards", async () => {
-    const members = await cluster("a", "b");
-    await (await members.openAll(PROGRAM))[0].migrate(1);
-    const next = { ...PROGRAM, migrations: [NOTES, "CREATE TABLE tags (name)"], since: { execute: 2 } };
-    const a = await members.database("a", next);
-    const tagged = a.run("execute", "INSERT INTO tags VALUES (1) RETURNING name");
-    await a.run("add", "old");
-    expect([await a.read(texts), a.state.value]).toEqual([["old"], { version: 1 }]);
-    await members.database("b", next);
-    expect(await tagged).toEqual([{ name: 1 }]);
-  });
+  long(it)(
+    "serves old calls during a changeover that also brings a migration, and begins that afterwards",
+    async () => {
+      const members = await cluster("a", "b");
+      await (await members.openAll(PROGRAM))[0].migrate(1);
+      const next = { ...PROGRAM, migrations: [NOTES, "CREATE TABLE tags (name)"], since: { execute: 2 } };
+      const a = await members.database("a", next);
+      const tagged = a.run("execute", "INSERT INTO tags VALUES (1) RETURNING name");
+      await a.run("add", "old");
+      expect([await a.read(texts), a.state.value]).toEqual([["old"], { version: 1 }]);
+      await members.database("b", next);
+      expect(await tagged).toEqual([{ name: 1 }]);
+    },
+  );
 
   it("warns once of each thing that only openDatabase gets right", async () => {
     const db = await (

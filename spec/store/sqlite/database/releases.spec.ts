@@ -6,6 +6,7 @@ import { type Sql, type TransactionContext, TransactionRefusedError } from "../.
 import { openTestDatabases } from "../../../../lib/testing/index.js";
 import { clusters, PATIENT, until } from "../members.js";
 import { describeWithSqlite } from "../support.js";
+import { long } from "../../../support/long.js";
 import { NOTES, PROGRAM, texts } from "./support.js";
 
 const NEXT = {
@@ -21,16 +22,19 @@ const obstacleOf = ({ node }: { node: object }) => new Readiness(node as never, 
 describeWithSqlite("a release with openDatabase", () => {
   const cluster = clusters();
 
-  it("writes its new column at once beside two old writers, is compared with them, and can be rolled back", async () => {
-    await using test = await openTestDatabases(PROGRAM);
-    const a = await test.restart("a", NEXT);
-    await a.run("add", "new");
-    for (const id of ["b", "c"]) await test.member(id).run("add", "old");
-    const { index } = await a.dispatch(["add", "new"]);
-    await until(a, ({ comparison }) => (comparison?.equalIndex ?? 0) >= index);
-    await (await test.restart("a", PROGRAM)).run("add", "back");
-    for (const db of test.members) expect(await db.read(colours)).toEqual(["red", null, null, "red", null]);
-  });
+  long(it)(
+    "writes its new column at once beside two old writers, is compared with them, and can be rolled back",
+    async () => {
+      await using test = await openTestDatabases(PROGRAM);
+      const a = await test.restart("a", NEXT);
+      await a.run("add", "new");
+      for (const id of ["b", "c"]) await test.member(id).run("add", "old");
+      const { index } = await a.dispatch(["add", "new"]);
+      await until(a, ({ comparison }) => (comparison?.equalIndex ?? 0) >= index);
+      await (await test.restart("a", PROGRAM)).run("add", "back");
+      for (const db of test.members) expect(await db.read(colours)).toEqual(["red", null, null, "red", null]);
+    },
+  );
 
   it("finishes a rollout that waits for each member's readiness, with every row on every member", async () => {
     await using test = await openTestDatabases(PROGRAM);
@@ -84,7 +88,7 @@ describeWithSqlite("a release with openDatabase", () => {
     return { a, c: await members.database("c", PROGRAM, node) };
   }
 
-  it("lets healthy members roll back and report what a member with other rows has logged", async () => {
+  long(it)("lets healthy members roll back and report what a member with other rows has logged", async () => {
     const { a, c } = await withWrongMember({ compare: false });
     const diverged = firstValueFrom(a.events.pipe(ofType("TransactionDiverged")));
     const { index } = await c.dispatch(["execute", "INSERT INTO notes VALUES (7, 'half'), (1, 'duplicate')"]);
@@ -93,7 +97,7 @@ describeWithSqlite("a release with openDatabase", () => {
     expect(await a.read(texts)).toEqual(["first", "later"]);
   });
 
-  it("runs no transaction on an outvoted member", async () => {
+  long(it)("runs no transaction on an outvoted member", async () => {
     const { a, c } = await withWrongMember({});
     await until(c, ({ comparison }) => comparison?.outvoted.includes("c") === true);
     await expect(c.run("add", "wrong")).rejects.toThrow(DivergedError);

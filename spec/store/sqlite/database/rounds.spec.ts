@@ -14,6 +14,7 @@ import { type TransactionContext, TransactionRefusedError } from "../../../../li
 import { MAX_KEYS } from "../../../../lib/store/sessions/command-meta.js";
 import { openTestDatabases, type TestCluster } from "../../../../lib/testing/index.js";
 import { defined } from "../../../support/defined.js";
+import { long } from "../../../support/long.js";
 import { recorded } from "../../../support/recorded.js";
 import { clusters, PATIENT } from "../members.js";
 import { describeWithSqlite, scratchDirectories } from "../support.js";
@@ -47,7 +48,7 @@ async function withEmptyLine<Db extends { migrate(version: number): Promise<void
 describeWithSqlite("the rounds of openDatabase", () => {
   const [cluster, emptyDirectory] = [clusters(), scratchDirectories()];
 
-  it("let the calls of three members take effect once each, in the order of each member", async () => {
+  long(it)("let the calls of three members take effect once each, in the order of each member", async () => {
     const { next, program } = counting();
     await using test = await openTestDatabases(program);
     test.network.setFaults({ delayMs: [20, 20] }); // so both followers try their calls on the same state
@@ -175,27 +176,30 @@ describeWithSqlite("the rounds of openDatabase", () => {
     expect(await follower.run("require")).toBe("new");
   });
 
-  it("go on within the bound if the member whose turn it is falls silent, and keep a shorter time limit meanwhile", async () => {
-    await using test = await openTestDatabases(PROGRAM);
-    const leader = await withEmptyLine(test);
-    const slow = defined(test.members.find((db) => db !== leader));
-    await leader.run("add", "first");
-    test.network.setFaults({ delayMs: [100, 100] }, { from: leader.node.id, to: slow.node.id });
-    await slow.run("add", "slow"); // from now on, it asks for the time of four such commits
-    test.network.intercept((_, to) => (to === slow.node.id ? "drop" : "deliver"));
-    const { index } = await leader.dispatch(["add", "unheard"]);
-    const stale = firstValueFrom(leader.node.committed({ from: index + 1 }));
-    void failureOf(slow.run("add", "stale"));
-    await stale;
-    const startedAt = test.clock.now();
-    await expect(leader.dispatch(["add", "hasty"], { timeoutMs: 30 })).rejects.toThrow(TimeoutError);
-    expect(test.clock.now() - startedAt).toBeLessThan(200);
-    await leader.run("add", "patient");
-    expect(test.clock.now() - startedAt).toBeLessThan(2_000);
-    expect(await leader.read(texts)).toEqual(["first", "slow", "unheard", "patient"]);
-  });
+  long(it)(
+    "go on within the bound if the member whose turn it is falls silent, and keep a shorter time limit meanwhile",
+    async () => {
+      await using test = await openTestDatabases(PROGRAM);
+      const leader = await withEmptyLine(test);
+      const slow = defined(test.members.find((db) => db !== leader));
+      await leader.run("add", "first");
+      test.network.setFaults({ delayMs: [100, 100] }, { from: leader.node.id, to: slow.node.id });
+      await slow.run("add", "slow"); // from now on, it asks for the time of four such commits
+      test.network.intercept((_, to) => (to === slow.node.id ? "drop" : "deliver"));
+      const { index } = await leader.dispatch(["add", "unheard"]);
+      const stale = firstValueFrom(leader.node.committed({ from: index + 1 }));
+      void failureOf(slow.run("add", "stale"));
+      await stale;
+      const startedAt = test.clock.now();
+      await expect(leader.dispatch(["add", "hasty"], { timeoutMs: 30 })).rejects.toThrow(TimeoutError);
+      expect(test.clock.now() - startedAt).toBeLessThan(200);
+      await leader.run("add", "patient");
+      expect(test.clock.now() - startedAt).toBeLessThan(2_000);
+      expect(await leader.read(texts)).toEqual(["first", "slow", "unheard", "patient"]);
+    },
+  );
 
-  it("find the same verdicts when a crashed member replays stale entries", async () => {
+  long(it)("find the same verdicts when a crashed member replays stale entries", async () => {
     const { next, program } = counting();
     const members = await cluster("a", "b", "c");
     const all = await members.databases(program);
@@ -228,7 +232,7 @@ describeWithSqlite("the rounds of openDatabase", () => {
     for (const db of restarted) expect(await db.read(texts)).toEqual(upTo(rows.length + 3));
   });
 
-  it("try no call on an old database during a backup or a snapshot transfer", async () => {
+  long(it)("try no call on an old database during a backup or a snapshot transfer", async () => {
     const { program } = counting();
     const members = await cluster("a", "b", "c");
     const [a, , behind] = await members.databases(program);
