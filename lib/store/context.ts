@@ -118,12 +118,16 @@ export function timerCalls<A>(
   scopeOf: (call: string) => TimerScope,
   codec: Pick<Codec<A>, "encode">,
 ): Pick<ReducerContext<A>, "at" | "whenGone" | "cancel"> {
-  const set = (call: string, timer: Omit<Timer, "user" | "payload">, action: A): void => {
+  const set = (call: string, name: string, time: number, action: A, client?: WillOwner): void => {
     const { payer: user, timers } = scopeOf(call);
-    checkedName(timer.name, call);
+    checkedName(name, call);
     if (action === undefined) throw new TypeError(`${call}() needs an action as its last argument`);
     // The copy frees the buffer that the codec shares among its results.
-    const limit = timers.set({ ...timer, user, payload: codec.encode(action).slice() });
+    const payload = codec.encode(action).slice();
+    // A spread would give each timer a hidden class of its own, and slow down every look at it.
+    const limit = timers.set(
+      client === undefined ? { name, time, user, payload } : { name, time, client, user, payload },
+    );
     if (limit === null) return;
     const resource = `bytes of the timers and wills of ${limit === "all" ? "all users" : "one user"}`;
     throw new OverloadedError(resource, TIMER_BYTES[limit], "cancel some, or let them fire", "cluster");
@@ -131,12 +135,12 @@ export function timerCalls<A>(
   return {
     at(name, time, action) {
       if (!Number.isFinite(time)) throw new TypeError("at() needs a time in ms since 1970, such as now + 1000");
-      set("at", { name, time }, action);
+      set("at", name, time, action);
     },
     whenGone(name, action) {
       const { client } = scopeOf("whenGone");
       if (client === null) throw new TypeError("whenGone() needs a client, and the action of a timer has none");
-      set("whenGone", { name, time: Infinity, client }, action);
+      set("whenGone", name, Infinity, action, client);
     },
     cancel: (name) => scopeOf("cancel").timers.cancel(checkedName(name, "cancel")),
   };

@@ -5,8 +5,8 @@ import { fieldsOf, isCount } from "../../base/fields.js";
 import { TIME_FORMAT } from "../../base/formats.js";
 import type { LogIndex } from "../../core/entry.js";
 import { invariant } from "../../core/invariant.js";
-import { BTree } from "../table/tree.js";
 import { isStamped, type Stamp } from "./stamps.js";
+import { compareQueued, type Queued, TimerQueue } from "./timer-queue.js";
 import { type Capacity, UserCounts } from "./user-counts.js";
 
 /** The most timers that one entry fires. */
@@ -55,11 +55,9 @@ export interface WillOwner {
   readonly isRenewing: boolean;
 }
 
-interface Row {
+/** A timer with its hash and its place in the queue. `order` rises with each timer that is set. */
+interface Row extends Hash, Queued<Row> {
   readonly timer: Timer;
-  /** Rises with each timer that is set. */
-  readonly order: number;
-  readonly hash: Hash;
 }
 
 type Replaced = readonly [name: string, row: Row | undefined];
@@ -93,12 +91,11 @@ export class TimerTable {
   readonly changes = new Subject<void>();
   readonly fires = new Subject<FireStep>();
   private readonly rows = new Map<string, Row>();
-  /** The rows in the order of firing. */
-  private readonly queue = new BTree<Row, undefined>(undefined, compareRows);
+  private readonly queue = new TimerQueue<Row>();
   /** The wills by the id of their client. */
   private readonly wills = new Map<LogIndex, Set<Row>>();
   private readonly bytes: UserCounts;
-  private sum: Hash = { high: 0, low: 0 };
+  private readonly sum = { high: 0, low: 0 };
   private nextOrder = 0;
   /** What the running `attempt` has replaced; null outside of one. */
   private replaced: Replaced[] | null = null;
@@ -124,7 +121,7 @@ export class TimerTable {
 
   /** When the next timer is due; Infinity if none ever is. */
   get nextTime(): number {
-    return this.queue.minKey()?.timer.time ?? Infinity;
+    return this.queue.first?.time ?? Infinity;
   }
 
   /** Stands for all timers, in a comparison of states; undefined if there are none. */
@@ -139,9 +136,9 @@ export class TimerTable {
   /** Sets or replaces a timer, or names the limit that it would exceed. */
   set(timer: Timer): keyof Capacity | null {
     const old = this.rows.get(timer.name);
-    this.put(timer.name, undefined);
-    const exceeded = this.bytes.exceeded(timer.user, bytesOf(timer));
-    this.put(timer.name, exceeded === null ? this.rowOf(timer) : old);
+    this.load(timer);
+    const exceeded = this.bytes.exceeded(timer.user, 0);
+    if (exceeded !== null) this.put(timer.name, old);
     return exceeded;
   }
 
@@ -229,7 +226,7 @@ export class TimerTable {
 
   /** All timers, in the order of firing. */
   view(): Timer[] {
-    return this.queue.keysArray().map(({ timer }) => timer);
+    return Array.from(this.queue, ({ timer }) => timer);
   }
 
   restore(timers: readonly Timer[]): void {
@@ -246,7 +243,7 @@ export class TimerTable {
 
   private dueRows(now: number, limit: number): Row[] {
     const due: Row[] = [];
-    for (const row of this.queue.keys()) {
+    for (const row of this.queue) {
       if (due.length === limit || row.timer.time > now) break;
       due.push(row);
     }
@@ -254,7 +251,7 @@ export class TimerTable {
   }
 
   private makeDue(client: LogIndex, time: number): void {
-    for (const { timer } of [...(this.wills.get(client) ?? [])].sort(compareRows)) {
+    for (const { timer } of [...(this.wills.get(client) ?? [])].sort(compareQueued)) {
       const { name, user, payload } = timer;
       this.put(name, this.rowOf({ name, time, user, payload, wasWill: true }));
     }
@@ -262,7 +259,7 @@ export class TimerTable {
 
   private rowOf(timer: Timer, order = this.nextOrder++): Row {
     const { high, low } = digestOf([timer.name, timer.time, timer.user, timer.payload, timer.client?.id]);
-    return { timer, order, hash: { high, low } };
+    return { timer, high, low, time: timer.time, order, previous: null, next: null };
   }
 
   private put(name: string, row: Row | undefined): void {
@@ -271,32 +268,34 @@ export class TimerTable {
     this.replaced?.push([name, old]);
     this.hasChanged = true;
     if (old !== undefined) this.remove(old);
-    if (row !== undefined) this.add(row);
+    if (row === undefined) this.rows.delete(name);
+    else this.add(row);
   }
 
   private add(row: Row): void {
     const { name, user, client } = row.timer;
     this.rows.set(name, row);
-    this.queue.set(row, undefined);
+    this.queue.add(row);
     this.bytes.add(user, bytesOf(row.timer));
-    this.sum = { high: (this.sum.high + row.hash.high) | 0, low: (this.sum.low + row.hash.low) | 0 };
+    this.addToSum(row, 1);
     if (client !== undefined) this.wills.set(client.id, (this.wills.get(client.id) ?? new Set<Row>()).add(row));
   }
 
+  /** Leaves the row's name in `rows`, because a replacement is faster than a deletion and an insertion. */
   private remove(row: Row): void {
     const { name, user, client } = row.timer;
-    this.rows.delete(name);
     invariant(this.queue.delete(row), () => `the timer ${JSON.stringify(name)} is not in the queue`);
     this.bytes.remove(user, bytesOf(row.timer));
-    this.sum = { high: (this.sum.high - row.hash.high) | 0, low: (this.sum.low - row.hash.low) | 0 };
+    this.addToSum(row, -1);
     if (client === undefined) return;
     const wills = this.wills.get(client.id);
     if (wills?.delete(row) === true && wills.size === 0) this.wills.delete(client.id);
   }
-}
 
-function compareRows(a: Row, b: Row): number {
-  return a.timer.time === b.timer.time ? a.order - b.order : a.timer.time < b.timer.time ? -1 : 1;
+  private addToSum({ high, low }: Hash, sign: 1 | -1): void {
+    this.sum.high = (this.sum.high + sign * high) | 0;
+    this.sum.low = (this.sum.low + sign * low) | 0;
+  }
 }
 
 export function bytesOf({ name, user, payload }: Timer): number {
