@@ -22,8 +22,9 @@ export type Bound = number | string | readonly Bound[];
 const TOP: Bound = [];
 
 export function compareKeys(a: Bound, b: Bound): number {
-  if (typeof a !== typeof b) return rankOf(a) - rankOf(b);
-  if (typeof a !== "object" || typeof b !== "object") return a < b ? -1 : a > b ? 1 : 0;
+  if (typeof a === "string" && typeof b === "string") return a < b ? -1 : a === b ? 0 : 1;
+  if (typeof a === "number" && typeof b === "number") return a - b;
+  if (typeof a !== "object" || typeof b !== "object") return rankOf(a) - rankOf(b);
   for (let at = 0; at < a.length && at < b.length; at += 1) {
     const order = compareKeys(a[at] as Bound, b[at] as Bound);
     if (order !== 0) return order;
