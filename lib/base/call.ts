@@ -93,7 +93,10 @@ export function listen(signal: CallSignal | undefined, onAbort: () => void): () 
   if (shared === undefined) SHARED_LISTENERS.set(signal, { callbacks, notify });
   if (callbacks.add(onAbort).size === 1) signal.addEventListener("abort", notify, { once: true });
   return () => {
-    if (callbacks.delete(onAbort) && callbacks.size === 0) signal.removeEventListener("abort", notify);
+    if (!callbacks.delete(onAbort) || callbacks.size > 0) return;
+    signal.removeEventListener("abort", notify);
+    // Once a set is in V8's old generation, what passes through it is kept until the next full collection.
+    SHARED_LISTENERS.delete(signal);
   };
 }
 

@@ -21,7 +21,7 @@ interface WaitingCall {
 
 /** Sends calls in batches: those that are made together, and those that have waited for an earlier request. */
 export class Batcher {
-  private readonly waiting = new Set<WaitingCall>();
+  private waiting = new Set<WaitingCall>();
   private requests = 0;
   private requestedAt = 0;
   private isDue = false;
@@ -79,6 +79,8 @@ export class Batcher {
       batch.push(waiting);
       this.waiting.delete(waiting);
     }
+    // Once a set is in V8's old generation, what passes through it is kept until the next full collection.
+    if (this.waiting.size === 0) this.waiting = new Set();
     return batch;
   }
 

@@ -98,7 +98,8 @@ export class Links {
       const timeoutMs = tried === 0 ? attempt.timeoutMs : deadline - clock.now();
       let answer: Answer | undefined;
       try {
-        const call = { ...request, type, timeoutMs: Math.ceil(MEMBER_SHARE * timeoutMs) } as Call;
+        // A spread before new fields would give each call a hidden class of its own.
+        const call = Object.assign({}, request, { type, timeoutMs: Math.ceil(MEMBER_SHARE * timeoutMs) }) as Call;
         const sentAs = this.logins.current;
         answer = await this.send(link, call, { ...attempt, timeoutMs });
         const reply = this.replyOf<T>(answer, sentAs);

@@ -158,14 +158,15 @@ export class RemoteSession {
     const { session, secret, login } = handle;
     const sequence = window.take() ?? (await window.waiting.wait(limits));
     const flags = { isRenewing: true, isRepeat: false };
-    const request = { ...call, session, secret, user: login.user, sequence, ackedThrough: 0, version, ...flags };
+    // The spreads come last, because a field after a leading spread gives each object a hidden class of its own.
+    const request = { session, secret, user: login.user, sequence, ackedThrough: 0, version, ...flags, ...call };
     const attemptOnce = async (attempt: Attempt): Promise<Outcome> => {
       const sent = momentOf(clock);
       request.ackedThrough = window.ackedThrough;
       const { value: outcome } = await links.call(
         "dispatch",
         request,
-        { ...attempt, deadline: limits.deadline },
+        { deadline: limits.deadline, ...attempt },
         (error) => {
           request.isRepeat ||= isSlow(error);
           wills.keep("mayBeMade");
@@ -262,7 +263,7 @@ export class RemoteSession {
       this.retries += 1;
       return true;
     };
-    return retryUntil(attemptOnce, limits, this.parts, { ...retryPolicy, isTemporary });
+    return retryUntil(attemptOnce, limits, this.parts, { isTemporary, ...retryPolicy });
   }
 
   private dispatched(outcome: Outcome, { key, lock }: Conditions): RemoteDispatched {

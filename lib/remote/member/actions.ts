@@ -72,8 +72,8 @@ export class Actions {
       if (result.type === "refused" && result.reason === "beyondWindow")
         throw new OverloadedError("the table of results", Infinity);
       return {
-        ...result,
         hasResult,
+        ...result,
         ...(this.coordinationService.wills?.has(call.session) === true && { hasWills: true }),
       };
     } catch (error) {
@@ -136,11 +136,12 @@ export class Actions {
     // Members hash what their own codec writes, so that a key means the same to them.
     const bytes = key === undefined ? call.action : encodeCommand(this.served.actionCodec, action, Infinity);
     const { hasContext } = this.served;
-    const sender = {
+    const terms = {
+      secret,
       ...((hasContext || key !== undefined) && { user }),
       ...(hasContext && call.isRenewing === true && { isRenewing: true as const }),
+      ...hashed(call, bytes),
     };
-    const terms = { secret, ...sender, ...hashed(call, bytes) };
     return { type: "command", session, sequence, ackedThrough, command: this.served.commandOf(action, user), terms };
   }
 
@@ -148,7 +149,8 @@ export class Actions {
     const agreed = this.coordinationService.node.metrics.value.versions?.agreed.format ?? 0;
     const isNewest = command.type === "command" && agreed >= PROTOTYPE_FORMAT;
     const format = isNewest ? PROTOTYPE_FORMAT : COORDINATION_FORMAT;
-    const stamped = { ...command, wallTime: this.coordinationService.clock.wallTime(), format };
+    // A spread before new fields would give each command a hidden class of its own.
+    const stamped = Object.assign({}, command, { wallTime: this.coordinationService.clock.wallTime(), format });
     return (await this.coordinationService.propose<LoggedResult<Reduced>>(stamped, limits)).value;
   }
 }

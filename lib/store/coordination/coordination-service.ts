@@ -206,7 +206,7 @@ export class CoordinationService {
     if (agreeing !== null) await agreeing;
     const { deadline, signal } = limits;
     const options = { timeoutMs: Math.max(1, Math.round(deadline - this.clock.now())), traceparent: null };
-    return this.node.propose(command as never, signal ? { ...options, signal } : options) as Promise<Applied<R>>;
+    return this.node.propose(command as never, signal ? { signal, ...options } : options) as Promise<Applied<R>>;
   }
 
   /** Like `propose`, for a command of the tables. */

@@ -104,7 +104,8 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
   const decodeGeneral = (bytes: Uint8Array): Record<string, unknown> => {
     if (bytes.length < GENERAL_HEAD_BYTES) throw notACommand();
     const end = GENERAL_HEAD_BYTES + new DataView(bytes.buffer, bytes.byteOffset, bytes.length).getUint32(1);
-    const command = { ...fieldsCodec.decode(bytes.subarray(GENERAL_HEAD_BYTES, end)) };
+    // The copy of a spread would get a hidden class of its own with its next field.
+    const command = Object.assign({}, fieldsCodec.decode(bytes.subarray(GENERAL_HEAD_BYTES, end)));
     if (command["type"] === "command") withPayload(command, bytes.subarray(end));
     else if (end !== bytes.length) throw notACommand();
     return command;
