@@ -25,6 +25,15 @@ export const OF_ROOMS = {
       assert.equal((await follow(ann, name)).code, code);
     }
   },
+  async "concurrent queries get their own answers and errors"({ own }) {
+    const store = await own.open({ token: "flo", state: false });
+    const names = Array.from({ length: 30 }, (_, i) => ["echo", "echo", "hidden", "echo", "broken"][i % 5]);
+    const codes = { hidden: "RAFT_ACCESS", broken: "RAFT_ENCODING" };
+    assert.deepEqual(
+      await Promise.all(names.map((name, i) => store.query(name, i).catch(({ code }) => code))),
+      names.map((name, i) => codes[name] ?? i),
+    );
+  },
   async "followed queries come and go beside the state, and get patches"({ own, other }) {
     const [store, second] = [await own.open({ token: "bob" }), await other.open({ token: "bob" })];
     const [size, all] = [store.state.value, await follow(store, "mine", 0)];

@@ -1,6 +1,6 @@
 import { Interruption } from "../../base/call.js";
 import { CommandTooLargeError } from "../../base/errors.js";
-import type { CallSignal } from "../../base/ports.js";
+import type { CallSignal, Clock } from "../../base/ports.js";
 import { type Answer, type Call, MAX_BATCH } from "../member/protocol.js";
 import { clientClock } from "./page.js";
 
@@ -8,6 +8,9 @@ import { clientClock } from "./page.js";
 const MAX_BATCH_BYTES = 512 << 10;
 /** More than the fields of a usual call. */
 const CALL_BYTES = 1 << 10;
+/** A member takes 192 KiB of queries, as decoded. Their bytes count for more, so that a full batch stays below that. */
+const QUERY_BYTES = 2 << 10;
+const QUERY_FACTOR = 8;
 /** The earliest second attempt at a claim. */
 const SLOW_MS = 200;
 
@@ -19,6 +22,17 @@ interface WaitingCall {
   reject(error: unknown): void;
 }
 
+/** Makes one request. Only a batch of queries may get fewer answers than it has calls. */
+export type Send = (calls: readonly Call[], signal: CallSignal, onLife?: () => void) => Promise<readonly Answer[]>;
+
+/** A browser has no `setImmediate`, and slows down the timers of hidden pages. */
+const BATCH_CLOCK: BatchClock = {
+  now: () => clientClock.now(),
+  yield: (callback) => void (typeof setImmediate === "function" ? setImmediate : queueMicrotask)(callback),
+};
+
+export type BatchClock = Pick<Clock, "now" | "yield">;
+
 /** Sends calls in batches: those that are made together, and those that have waited for an earlier request. */
 export class Batcher {
   private waiting = new Set<WaitingCall>();
@@ -28,13 +42,10 @@ export class Batcher {
 
   constructor(
     private readonly maxRequests: number,
-    private readonly send: (
-      calls: readonly Call[],
-      signal: CallSignal,
-      onLife: () => void,
-    ) => Promise<readonly Answer[]>,
+    private readonly send: (calls: readonly Call[], signal: CallSignal, onLife: () => void) => ReturnType<Send>,
     /** After this time without a request, one more than `maxRequests` may begin. */
     private readonly slowMs = SLOW_MS,
+    private readonly clock = BATCH_CLOCK,
   ) {}
 
   /** A call whose signal has aborted may never settle. @param onLife see `Link.call`. */
@@ -48,17 +59,14 @@ export class Batcher {
     });
   }
 
-  /**
-   * Callers that an answer has woken make their next calls after different numbers of microtasks, so wait for them all.
-   * A browser has no `setImmediate`, and slows down the timers of hidden pages.
-   */
+  /** Callers that an answer has woken make their next calls after different numbers of microtasks, so wait for them all. */
   private flushSoon(): void {
     if (this.isDue) return;
     this.isDue = true;
-    (typeof setImmediate === "function" ? setImmediate : queueMicrotask)(() => {
+    this.clock.yield(() => {
       this.isDue = false;
       while (this.waiting.size > 0 && this.mayRequest()) {
-        this.requestedAt = clientClock.now();
+        this.requestedAt = this.clock.now();
         void this.request(this.take());
       }
     });
@@ -67,14 +75,14 @@ export class Batcher {
   /** A slow claim goes on beside its next attempt, and must not hold that up. A single request keeps an order. */
   private mayRequest(): boolean {
     const { requests, maxRequests } = this;
-    return requests < maxRequests || (maxRequests > 1 && clientClock.now() - this.requestedAt >= this.slowMs);
+    return requests < maxRequests || (maxRequests > 1 && this.clock.now() - this.requestedAt >= this.slowMs);
   }
 
   private take(): WaitingCall[] {
     const batch: WaitingCall[] = [];
     let bytes = 0;
     for (const waiting of this.waiting) {
-      bytes += CALL_BYTES + (waiting.call.type === "dispatch" ? waiting.call.action.length : 0);
+      bytes += CALL_BYTES + bytesOf(waiting.call);
       if (batch.length === MAX_BATCH || (batch.length > 0 && bytes > MAX_BATCH_BYTES)) break;
       batch.push(waiting);
       this.waiting.delete(waiting);
@@ -105,7 +113,7 @@ export class Batcher {
         onLife,
       );
       if (answers.some((answer) => "value" in answer)) onLife();
-      answers.forEach((answer, i) => batch[i]?.resolve(answer));
+      batch.forEach((waiting, i) => waiting.resolve(answers[i] as Answer));
     } catch (error) {
       if (error instanceof CommandTooLargeError && batch.length > 1) {
         await this.deliver(batch.slice(0, batch.length >> 1), signal, onLife);
@@ -113,4 +121,9 @@ export class Batcher {
       } else for (const waiting of batch) waiting.reject(error);
     }
   }
+}
+
+function bytesOf(call: Call): number {
+  if (call.type === "dispatch") return call.action.length;
+  return call.type === "query" ? QUERY_BYTES + QUERY_FACTOR * (call.argument.length + 3 * call.name.length) : 0;
 }

@@ -30,6 +30,7 @@ import {
 import { answerTo, UnsentError } from "./links.js";
 import { ConnectionShare } from "./page-connections.js";
 import { clientClock, foreignPageAdvice, isPage, isPageHidden } from "./page.js";
+import { queryBatcher } from "./query-batcher.js";
 
 /** Leaves a page connections for its locks while commits are slow. */
 const REPEATS_GAP_MS = 1_500;
@@ -49,6 +50,7 @@ export class HttpLink implements Link {
   private readonly locks = new Batcher(2, (...batch) => this.post(...batch));
   /** A member holds renewals back to merge them, and a release must not wait for that. A page has few connections. */
   private readonly renewals = isPage() ? this.locks : new Batcher(2, (...batch) => this.post(...batch));
+  private readonly query = queryBatcher((...batch) => this.post(...batch));
   private readonly share: ConnectionShare;
   /** By the path: until when the server wants no request, and why. */
   private readonly rests = new Map<string, { readonly until: number; readonly reason: string }>();
@@ -71,6 +73,7 @@ export class HttpLink implements Link {
   }
 
   call(call: Call, signal: CallSignal, onLife?: () => void): Promise<Answer> {
+    if (call.type === "query") return this.query(call, signal, onLife);
     if (call.type === "dispatch")
       return (call.isRepeat === true ? this.repeats : this.actions).add(call, signal, onLife);
     if (call.type === "stay" || (call.type === "claim" && call.token !== undefined))
@@ -104,7 +107,14 @@ export class HttpLink implements Link {
 
   /** The body is text, because every framework passes text on, while Fastify refuses bytes without a parser for them. */
   private async post(calls: readonly Call[], signal: CallSignal, onLife?: () => void): Promise<readonly Answer[]> {
-    const body = toBase64(this.codec.encode({ caller: this.caller, calls }));
+    // Members before 0.3.0 refuse several queries in `calls`, but overlook `moreQueries`.
+    const count = calls[0]?.type === "query" ? 1 : calls.length;
+    const batch = {
+      caller: this.caller,
+      calls: calls.slice(0, count),
+      ...(count < calls.length && { moreQueries: calls.slice(1) }),
+    };
+    const body = toBase64(this.codec.encode(batch));
     let responding = this.request("/calls", "", "application/octet-stream", signal, body, calls[0]);
     if (onLife !== undefined && body.length > SLOWEST_UPLOAD.bytes) {
       const uploaded = new Interruption();
@@ -114,7 +124,7 @@ export class HttpLink implements Link {
     const response = await responding;
     try {
       const answers = this.codec.decode(await bodyOf(response, onLife));
-      if (Array.isArray(answers) && answers.length === calls.length) return answers as Answer[];
+      if (Array.isArray(answers) && [count, calls.length].includes(answers.length)) return answers as Answer[];
       throw new Error("the answers don't fit the calls");
     } catch (error) {
       // The calls may have taken effect, and an `EncodingError` would say that they have not.

@@ -57,6 +57,8 @@ const CLOSE_MS = 500;
  * passed without use, unless the cluster confirms that it still has wills. A change of login ends it.
  */
 export class RemoteSession {
+  /** That of the latest action that is known to have taken effect. */
+  lastIndex = 0;
   private readonly codec = defaultCommandCodec<unknown>();
   private current: Session | null = null;
   private isOpening = false;
@@ -271,6 +273,7 @@ export class RemoteSession {
       throw errorOfMetaRefusal(outcome, { key: key === undefined ? key : { name: key }, lock }) ?? unexpected(outcome);
     const { index, term, value } = outcome;
     if (!value.ok) throw new ActionRefusedError(value.message);
+    this.lastIndex = Math.max(this.lastIndex, index);
     if (value.result !== undefined) return { index, term, value: this.codec.decode(value.result) };
     if (outcome.hasResult === true) throw new ResultLostError(index, term);
     return { index, term };

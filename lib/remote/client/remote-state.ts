@@ -7,8 +7,7 @@ import type { Attempt } from "../../store/coordination/coordinator.js";
 import { retryUntil } from "../../store/coordination/retrying.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { EventStream } from "../../events/stream.js";
-import type { Calls } from "../member/protocol.js";
-import type { Question } from "../../store/queries/question.js";
+import type { Calls, QueryRequest } from "../member/protocol.js";
 import { type Contact, contacts, type ContactSettings } from "./contacts.js";
 import { Feed } from "./feed.js";
 import { FrameReader } from "./frames.js";
@@ -60,8 +59,8 @@ export class RemoteState {
     return received?.view;
   }
 
-  async query(question: Question, limits: Limits): Promise<unknown> {
-    return this.answerReader.valueAfter(undefined, (await this.persistently("query", question, limits)).value);
+  async query(request: QueryRequest, limits: Limits): Promise<unknown> {
+    return this.answerReader.valueAfter(undefined, (await this.persistently("query", request, limits)).value);
   }
 
   /** Emits once the view has `index`, or the store has stopped. Errors like `ended`. */
@@ -108,7 +107,7 @@ export class RemoteState {
 
   private persistently<T extends "read" | "query">(type: T, request: Calls[T][0], limits: Limits): Promise<Reply<T>> {
     const attemptOnce = (attempt: Attempt): Promise<Reply<T>> =>
-      this.links.call(type, request, { ...attempt, deadline: limits.deadline });
+      this.links.call(type, request, { deadline: limits.deadline, ...attempt });
     return retryUntil(attemptOnce, limits, this.settings, RETRY_POLICY);
   }
 

@@ -1,9 +1,17 @@
 import { defer, distinctUntilChanged, endWith, firstValueFrom, map, NEVER, type Observable, takeUntil } from "rxjs";
-import { type CallOptions, Interruption, listen } from "../../base/call.js";
+import {
+  type CallOptions,
+  Interruption,
+  listen,
+  READ_OPTIONS,
+  type ReadOptions,
+  readTimeoutOf,
+} from "../../base/call.js";
 import { rule } from "../../base/check.js";
 import { StoppedError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { within } from "../../base/waits.js";
+import { defaultCommandCodec } from "../../base/codec/index.js";
 import type { Lock, LockOptions } from "../../store/coordination/lock.js";
 import { Locker } from "../../store/coordination/locker.js";
 import { retryUntil } from "../../store/coordination/retrying.js";
@@ -89,6 +97,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
   private readonly stopped = new AbortController();
   private stopping: Promise<void> | null = null;
   private readonly presence: Presence;
+  private readonly argumentCodec = defaultCommandCodec();
 
   constructor(
     private readonly links: Links,
@@ -167,8 +176,15 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
   }
 
   query(name: string, ...[argument, options = {}]: readonly unknown[]): Promise<never> {
-    const ask = (limits: Limits): Promise<unknown> => this.remoteState.query(questionOf(name, argument), limits);
-    return this.limited("read", options as CallOptions, undefined, ask) as Promise<never>;
+    const ask = (limits: Limits): Promise<unknown> => {
+      const { consistency, maxStalenessMs } = options as ReadOptions;
+      readTimeoutOf(options as ReadOptions, 0);
+      const question = questionOf(name, argument, this.argumentCodec);
+      const request =
+        consistency === "stale" ? { minIndex: this.session.lastIndex, maxStalenessMs, ...question } : question;
+      return this.remoteState.query(request, limits);
+    };
+    return this.limited("read", options as CallOptions, READ_OPTIONS, ask) as Promise<never>;
   }
 
   follow(name: string, ...[argument]: readonly unknown[]): LiveAnswer<never> {

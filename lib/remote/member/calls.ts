@@ -42,7 +42,12 @@ export function isCall(value: unknown): value is Call {
     case "read":
       return isOptionalCount(call["known"]) && (call["following"] === undefined || isFollowing(call["following"]));
     case "query":
-      return isQuestion(call) && bytesOf([call]) <= MAX_FOLLOWED.bytes;
+      return (
+        isOptionalCount(call["minIndex"]) &&
+        ["undefined", "number"].includes(typeof call["maxStalenessMs"]) &&
+        isQuestion(call) &&
+        bytesOf([call]) <= MAX_FOLLOWED.bytes
+      );
     case "follow":
       return isQueryList(call);
     default:

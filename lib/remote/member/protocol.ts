@@ -71,6 +71,13 @@ export interface DispatchRequest extends OfSession, Repeatable, Conditions {
   readonly isRenewing?: boolean;
 }
 
+/** Members before 0.3.0 know only the question, and answer it after a linearizable read. */
+export interface QueryRequest extends Question {
+  /** Makes the query stale: a member whose state has the action at this index needs no read. */
+  readonly minIndex?: LogIndex;
+  readonly maxStalenessMs?: number | undefined;
+}
+
 export interface AskedQuery extends Question {
   /** Names the query in the frames. A client never uses an id twice. */
   readonly id: number;
@@ -114,8 +121,8 @@ export interface Calls {
   close: [OfSession & { readonly isLeaving?: boolean }, null];
   /** The answer is the first frame of a stream; null if the client has that of the index `known` already. */
   read: [{ readonly known?: LogIndex; readonly following?: Following }, Uint8Array | null];
-  /** The answer is an encoded `view` frame. */
-  query: [Question, Uint8Array];
+  /** The answer is an encoded `view` frame. In a batch, it is null if the client must send the query again. */
+  query: [QueryRequest, Uint8Array];
   /** Replaces the queries of the caller's stream. The answer is false if this member has no such stream. */
   follow: [QueryList & OfStream, boolean];
   /** Gives the caller's stream the rights of this request. The answer is false if this member has no such stream. */
@@ -125,6 +132,8 @@ export interface Calls {
 export type Call = {
   [T in keyof Calls]: { readonly type: T; readonly timeoutMs: number } & OfUser & Calls[T][0];
 }[keyof Calls];
+
+export type QueryCall = Extract<Call, { type: "query" }>;
 
 export type Answer = ({ readonly value: unknown } | { readonly error: WireError }) & {
   /** Whose request the member has seen; "" for a role. Members before 0.3.0 don't say. */

@@ -1,4 +1,5 @@
 import { AccessError, EncodingError, OverloadedError, StoppedError, TransportError } from "../../base/errors.js";
+import { fieldsOf } from "../../base/fields.js";
 import { judge } from "../../base/judgement.js";
 import type { CallSignal } from "../../base/ports.js";
 import { type ClaimId, MAX_CLAIMS } from "../../store/coordination/claim.js";
@@ -10,11 +11,10 @@ import { reportDenial } from "../../events/denials.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
 import { internalsOf } from "../../events/internals.js";
 import { isBarred } from "../../events/verdict.js";
-import type { Question } from "../../store/queries/question.js";
 import type { ReplicatedStore } from "../../store/store.js";
 import { ActionRate } from "./action-rate.js";
 import { Actions, tooOld } from "./actions.js";
-import { type AnswersParts, failureOf, requireQuery } from "./answers.js";
+import { type AnswersParts, requireQuery } from "./answers.js";
 import { USER_SHARE } from "./backlog.js";
 import { isCall } from "./calls.js";
 import { SentState } from "./sent-state.js";
@@ -25,13 +25,23 @@ import {
   type Calls,
   type Following,
   isOnlyView,
+  type QueryCall,
   versionOfCaller,
 } from "./protocol.js";
+import { needsRead, type QueryOutcome, runBatch } from "./query-batch.js";
 import { type ReportError, requireSight, type Rights, viewOf } from "./rights.js";
 import { type FrameSink, type StreamLimits, Streams, tooManyStreams } from "./streams.js";
 import { FairScheduler } from "./fair-scheduler.js";
 import { Views } from "./views.js";
-import { fromWire, loginChanged, misconfigured, toWire, unavailable, type WireError } from "./wire-errors.js";
+import {
+  fromWire,
+  isLoginChanged,
+  loginChanged,
+  misconfigured,
+  toWire,
+  unavailable,
+  type WireError,
+} from "./wire-errors.js";
 
 export interface ServiceLimits extends StreamLimits {
   /** The largest view of the state together with the answers of a client's queries, encoded. Default 4 MiB. */
@@ -92,7 +102,7 @@ export class StoreService {
   readonly coordinationService: CoordinationService;
   private readonly calls = new UserCounts(MAX_CALLS);
   private readonly waits = new UserCounts(MAX_WAITS);
-  /** Like a new stream, a read is answered with a whole view. So it has the same limits. */
+  /** Like a new stream, a read is answered with a whole view. So it has the same limits, as a batch of queries has. */
   private readonly reads: UserCounts;
   private readonly state: StateParts | null;
   /** The first and the latest time at which the member was seen without a leader, without a break. */
@@ -109,22 +119,45 @@ export class StoreService {
 
   /** Never rejects. @param gone aborts when nobody waits for the answer any more. */
   async answer(call: unknown, caller: Caller, rights: Rights, gone?: CallSignal): Promise<Answer> {
+    if (fieldsOf(call)["type"] === "query") return (await this.answerQueries([call], caller, rights))[0] as Answer;
     const { user } = rights;
     const exceeded = this.calls.exceeded(user);
     if (exceeded !== null)
       return { error: unavailable(new OverloadedError("calls", MAX_CALLS[exceeded], "retry later").message) };
     this.calls.add(user);
     try {
-      if (!isCall(call)) throw new EncodingError("the member does not understand the call; upgrade its rxraft");
-      if (this.isClosed) throw new StoppedError("stopping");
-      if ((call.user ?? user) !== user) return { error: this.failure(loginChanged()), user };
-      return { value: await this.execute(call, caller, rights, gone), user };
+      return {
+        value: await this.execute(this.admit(call, user) as Exclude<Call, QueryCall>, caller, rights, gone),
+        user,
+      };
     } catch (error) {
-      if (error instanceof AccessError) reportDenial(this.coordinationService.node.metrics, error.reason);
-      return { error: this.failure(error, isCall(call) ? call.type : "call"), user };
+      return this.refusal(error, isCall(call) ? call.type : "call", user);
     } finally {
       this.calls.remove(user);
     }
+  }
+
+  /**
+   * Answers queries that have arrived together. They share one read, which begins now, and count as one read in the
+   * limits. Each has its own right and its own error. Never rejects.
+   */
+  async answerQueries(calls: readonly unknown[], caller: Caller, rights: Rights): Promise<Answer[]> {
+    const { user } = rights;
+    const admitted: QueryCall[] = [];
+    const refusals = calls.map((call) => {
+      try {
+        admitted.push(this.admitQuery(call, caller, rights));
+        return null;
+      } catch (error) {
+        return this.refusal(error, "query", user);
+      }
+    });
+    const outcomes = (admitted.length === 0 ? [] : await this.runQueries(admitted, user)).values();
+    return refusals.map((refusal) => {
+      if (refusal !== null) return refusal;
+      const outcome = outcomes.next().value ?? { frame: null };
+      return "frame" in outcome ? { value: outcome.frame, user } : this.refusal(outcome.error, "query", user);
+    });
   }
 
   /** Sends the view after a linearizable read, then its changes. @throws what `toWire` knows. */
@@ -160,6 +193,19 @@ export class StoreService {
     return known ?? unavailable("the member has failed to answer; its log has the reason");
   }
 
+  private admit(call: unknown, user: string): Call {
+    if (!isCall(call)) throw new EncodingError("the member does not understand the call; upgrade its rxraft");
+    if (this.isClosed) throw new StoppedError("stopping");
+    if ((call.user ?? user) !== user) throw loginChanged();
+    return call;
+  }
+
+  private refusal(error: unknown, subject: string, user: string): Answer {
+    if (error instanceof AccessError && !isLoginChanged(error))
+      reportDenial(this.coordinationService.node.metrics, error.reason);
+    return { error: this.failure(error, subject), user };
+  }
+
   private partsOf(store: ServedStore): StateParts {
     const { coordinationService, limits, onError } = this.parts;
     const views = new Views(store.served, limits.maxViewBytes);
@@ -189,7 +235,12 @@ export class StoreService {
     };
   }
 
-  private async execute(call: Call, caller: Caller, rights: Rights, gone?: CallSignal): Promise<Calls[keyof Calls][1]> {
+  private async execute(
+    call: Exclude<Call, QueryCall>,
+    caller: Caller,
+    rights: Rights,
+    gone?: CallSignal,
+  ): Promise<Calls[keyof Calls][1]> {
     const attempt = { timeoutMs: Math.min(call.timeoutMs, MAX_CALL_MS), signal: undefined };
     switch (call.type) {
       case "hello":
@@ -225,9 +276,6 @@ export class StoreService {
       case "read":
         if (!isOnlyView(call.following)) this.requireVersion(caller);
         return this.read(call, rights, attempt);
-      case "query":
-        this.requireVersion(caller);
-        return this.query(call, rights, attempt);
       case "follow": {
         const { streams } = this.requireState();
         requireSight(rights);
@@ -277,28 +325,41 @@ export class StoreService {
     });
   }
 
-  private query(question: Question, rights: Rights, attempt: Attempt): Promise<Uint8Array> {
-    const { answering } = this.requireState();
-    const { runner, views } = answering;
-    requireQuery(question, rights, runner);
-    return this.afterRead(rights.user, attempt, () => {
-      try {
-        return views.update(() => runner.run(question, rights.user)).frame;
-      } catch (error) {
-        throw failureOf(question.name, error, answering);
-      }
-    });
+  /** @throws why this query must not run. */
+  private admitQuery(given: unknown, caller: Caller, rights: Rights): QueryCall {
+    const call = this.admit(given, rights.user);
+    if (call.type !== "query") throw new EncodingError("only queries may travel with a query");
+    this.requireVersion(caller);
+    requireQuery(call, rights, this.requireState().answering.runner);
+    return call;
   }
 
-  /** Runs `work` after a linearizable read, in the user's turn. */
-  private async afterRead<T>(user: string, { timeoutMs }: Attempt, work: () => T): Promise<T> {
+  /** The read lasts as long as the most patient query. The client ends the others at their own limits. */
+  private async runQueries(queries: readonly QueryCall[], user: string): Promise<QueryOutcome[]> {
+    const { store, answering } = this.requireState();
+    const timeoutMs = Math.min(MAX_CALL_MS, Math.max(...queries.map((query) => query.timeoutMs)));
+    const reads = queries.some((query) => needsRead(query, store.served));
+    try {
+      return await this.afterRead(
+        user,
+        { timeoutMs, signal: undefined },
+        () => runBatch(queries, user, answering),
+        reads,
+      );
+    } catch (error) {
+      return queries.map(() => ({ error }));
+    }
+  }
+
+  /** Runs `work` in the user's turn, after a linearizable read if it `reads`. */
+  private async afterRead<T>(user: string, { timeoutMs }: Attempt, work: () => T, reads = true): Promise<T> {
     const { store, scheduler, answering, streams } = this.requireState();
     const exceeded = this.reads.exceeded(user);
     if (exceeded !== null) throw tooManyStreams(exceeded, this.parts.limits);
     this.reads.add(user);
     const limits = this.coordinationService.limitsOf("read", { timeoutMs, signal: undefined });
     try {
-      await store.read({ timeoutMs });
+      if (reads) await store.read({ timeoutMs });
       return await scheduler.result(user, limits, work);
     } finally {
       this.reads.remove(user);

@@ -1,5 +1,5 @@
 import { BehaviorSubject, firstValueFrom, type Observable, switchMap } from "rxjs";
-import { EncodingError, OutdatedError } from "../../../lib/index.js";
+import { ConfigError, EncodingError, OutdatedError } from "../../../lib/index.js";
 import type { Querying } from "../../../lib/store/queries/interface.js";
 import { recorded } from "../../support/recorded.js";
 import type { Clause, PROGRAM } from "./stage.js";
@@ -13,6 +13,29 @@ export function queries(test: Clause): void {
     const answer = await asking(store).query("startingWith", "p", { timeoutMs: 5_000 });
     expect([answer, Object.isFrozen(answer)]).toEqual([["pear"], true]);
     expect([await asking(store).query("count"), await asking(store).query("at", 7)]).toEqual([2, null]);
+  });
+
+  test("a stale query includes the store's own actions, and a wrong consistency is an error", async ({ store }) => {
+    for (const count of [1, 2]) {
+      await store.dispatch("apple");
+      expect(await asking(store).query("count", undefined, { consistency: "stale" })).toBe(count);
+    }
+    for (const options of [{ consistency: "lease" }, { consistency: "stale", maxStalenessMs: 0 }] as const)
+      expect(await asking(store).query("count", undefined, options)).toBe(2);
+    const wrong = asking(store).query("count", undefined, { consistency: "eventual" as never });
+    await expect(wrong).rejects.toThrow(ConfigError);
+    await expect(wrong).rejects.toThrow('consistency is "eventual"; allowed: linearizable, lease, stale');
+  });
+
+  test("200 concurrent queries get their own answers, and one that throws fails alone", async ({ store, other }) => {
+    await other.dispatch("apple");
+    const positions = Array.from({ length: 200 }, (_, i) => i % 2);
+    const [before, failed, after] = [0, 1, 2].map((part) =>
+      Promise.all(part === 1 ? [asking(store).query("fragile")] : positions.map((at) => asking(store).query("at", at))),
+    );
+    await expect(failed).rejects.toThrow();
+    for (const answers of [before, after])
+      expect(await answers).toEqual(positions.map((at) => (at === 0 ? "apple" : null)));
   });
 
   test("follow emits only changed answers, and dispatch resolves once they include it", async ({ store, other }) => {

@@ -15,6 +15,8 @@ import type { StoreRoutes } from "./routes.js";
 interface Batch {
   readonly caller: Caller;
   readonly calls: readonly unknown[];
+  /** They travel with a lone call that is a query. Members before 0.3.0 overlook them, and answer only that call. */
+  readonly moreQueries: readonly unknown[];
   /** The memory of the request, once its actions are decoded too. */
   readonly bytes: number;
 }
@@ -38,12 +40,13 @@ export async function answerCalls(exchange: Exchange, routes: StoreRoutes, right
   const startedAt = clock.now();
   const answers = await admission.admit(rights.user, exchange.declaredLength(maxBodyBytes), async (growTo) => {
     const body = await exchange.readBody(maxBodyBytes, DEFAULT_OPS_LIMITS.bodyTimeoutMs, growTo);
-    const { caller, calls, bytes } = batchIn(body, MAX_DECODED_FACTOR * maxBodyBytes);
+    const { caller, calls, moreQueries, bytes } = batchIn(body, MAX_DECODED_FACTOR * maxBodyBytes);
     growTo(bytes);
     if (calls.some(hasQueries)) requireFresh(clock.now() - startedAt);
     const { type } = calls.length === 1 ? fieldsOf(calls[0]) : fieldsOf(null);
     // A wait lasts long and needs next to no memory, so it leaves the admission.
     if (type === "wait") return () => wait(exchange, routes, calls[0], caller, rights);
+    if (type === "query") return service.answerQueries([...calls, ...moreQueries], caller, rights);
     const given = await Promise.all(calls.map((call) => service.answer(call, caller, rights, exchange.gone)));
     // A TCP balancer has led this connection to a member without the stream. The next one may lead to the right member.
     if ((type === "renew" || type === "follow") && fieldsOf(given[0])["value"] === false)
@@ -105,14 +108,16 @@ function batchIn(body: Uint8Array, maxBytes: number): Batch {
   };
   const encoded = orMalformed(() => fromBase64(new TextDecoder().decode(body)));
   weigh(encoded);
-  const { caller, calls } = fieldsOf(orMalformed(() => CODEC.decode(encoded)));
-  if (!isCaller(caller) || !Array.isArray(calls) || calls.length > MAX_BATCH) throw malformed();
+  const { caller, calls, moreQueries = [] } = fieldsOf(orMalformed(() => CODEC.decode(encoded)));
+  if (!isCaller(caller) || !Array.isArray(calls) || !Array.isArray(moreQueries)) throw malformed();
+  if (calls.length + moreQueries.length > MAX_BATCH) throw malformed();
+  if (moreQueries.length > 0 && fieldsOf(calls[0])["type"] !== "query") throw malformed();
   const withoutActions = bytes;
   for (const { action } of calls.map(fieldsOf)) if (kindOf(action) === "bytes") weigh(action as Uint8Array);
   bytes += bytes - withoutActions; // the node decodes a copy of each action for itself
   const maxLoneBytes = calls.some(hasQueries) ? MAX_QUERIES_BYTES : MAX_LONE_BYTES;
   if (calls.some(travelsAlone) && (calls.length > 1 || bytes > maxLoneBytes)) throw malformed();
-  return { caller: { id: caller.id, owner: caller.owner }, calls, bytes };
+  return { caller: { id: caller.id, owner: caller.owner }, calls, moreQueries, bytes };
 }
 
 /**
