@@ -126,7 +126,9 @@ describe("many fixed seeds", () => {
   test.each(["locks and remote stores", "subscribers that block the thread or propose within an event"] as const)(
     "keep every invariant: %s",
     async (kind) => {
-      expect((await simulateSeeds(30, kind)).inputs["applied"]).toBeGreaterThan(0);
+      const { inputs, checked } = await simulateSeeds(30, kind);
+      expect(inputs["applied"]).toBeGreaterThan(0);
+      if (kind === "locks and remote stores") expect(checked["batch of queries"]).toBeGreaterThan(10);
     },
   );
 });

@@ -134,6 +134,8 @@ export interface SimulationPlan {
   readonly hasWrongReducer?: boolean;
   /** With `store`: true if the reducer has a context, and sets timers and wills. Clocks are wrong at times. Default false. */
   readonly hasTimers?: boolean;
+  /** With `store`: true if members and clients run several queries at once, some of them stale. Default false. */
+  readonly hasQueries?: boolean;
   /** True if the founders have `founding: 'manual'`, and an operator calls `found()`. Default false. */
   readonly isFoundedManually?: boolean;
   /**
@@ -197,6 +199,7 @@ export function planOf(seed: number): SimulationPlan {
     lacksInitial: new Dice(seed, "lacks initial").chance(0.3),
     hasWrongReducer: !hasRollouts && new Dice(seed, "wrong reducer").chance(0.3),
     hasTimers: new Dice(seed, "timers").chance(0.5),
+    hasQueries: new Dice(seed, "queries").chance(0.5),
     hasSchedules: new Dice(seed, "schedules").chance(0.4),
     isFoundedManually: new Dice(seed, "founding").chance(0.3),
     node: {

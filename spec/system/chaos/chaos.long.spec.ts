@@ -62,7 +62,12 @@ describe("npm run chaos", () => {
         expect.stringMatching(/^each of [\d,]+ dispatches took effect once and got its own result$/),
         expect.stringMatching(/^each of [\d,]+ timers fired once, and none early$/),
         expect.stringMatching(/^[\d,]+ fencing tokens never went back, and none of [\d,]+ finished slots/),
-        ...(remotes === 0 ? [] : [expect.stringMatching(/^[\d,]+ grants of 3 locks never overlapped/) as string]),
+        ...(remotes === 0
+          ? []
+          : [
+              expect.stringMatching(/^[\d,]+ grants of 3 locks never overlapped/) as string,
+              expect.stringMatching(/^[\d,]+ queries and all draws are linearizable; [1-9]/) as string,
+            ]),
         "no member has reported a difference, and the last states are equal",
         expect.stringMatching(/^[\d,]+ calls on [\d,]+ keys are linearizable$/),
       ]);

@@ -1,4 +1,5 @@
 import { closeSync, openSync, readSync, writeSync } from "node:fs";
+import type { CountSeen } from "./count-history.js";
 import type { Sighting } from "./lock-checks.js";
 import type { Drawn } from "./store-checks.js";
 
@@ -14,8 +15,10 @@ export type RemoteRecord =
       readonly drawer: string;
       /** The `machineTime` of the call. */
       readonly at: number;
+      readonly answeredAt: number;
       readonly under?: { readonly lock: string; readonly token: number };
     } & Drawn)
+  | ({ readonly type: "queried" } & CountSeen)
   | { readonly type: "problem"; readonly sentence: string };
 
 /** Returns a function that appends a record to the file. Once it has returned, the record survives a kill. */

@@ -9,7 +9,7 @@ import {
   type Lock,
   LockLostError,
   ProposalIndeterminateError,
-  type Store,
+  type RemoteStore,
   TimeoutError,
   whileHolding,
 } from "../../../lib/remote/client/index.js";
@@ -40,13 +40,17 @@ export interface LockPlan {
   readonly ttlMs: number;
 }
 
-type TicketStore = Store<Tickets, string, Drawn>;
+type TicketStore = RemoteStore<Tickets, string, Drawn>;
 
 const LOOK_EVERY_MS = 10;
 const BRIEF_MS = [20, 200] as const;
 /** This share of the holders keep their lock for up to two TTLs, so that they depend on its renewals. */
 const LONG_CHANCE = 0.1;
 const DRAW_PAUSE_MS = [100, 600] as const;
+
+const QUERY_PAUSE_MS = [50, 400] as const;
+/** Some queries are made together, and others while the read of the earlier ones is under way. */
+const QUERY_DELAYS_MS = [0, 0, 0, 2, 10, 10];
 
 const options = JSON.parse(process.argv[2] ?? "") as RemoteOptions;
 const record = recorder(options.recordFile);
@@ -69,7 +73,7 @@ async function main(): Promise<void> {
   if (hasState) followState(store);
   const [ofJob, ...others] = locks;
   runJob(store, ofJob);
-  await Promise.all([takeLocks(store, others), drawTickets(store)]);
+  await Promise.all([takeLocks(store, others), drawTickets(store), runQueries(store)]);
   await store.stop();
 }
 
@@ -127,6 +131,20 @@ async function drawTickets(store: TicketStore): Promise<void> {
   }
 }
 
+async function runQueries(store: TicketStore): Promise<void> {
+  const ask = async (delayMs: number, tag: number): Promise<void> => {
+    if (delayMs > 0) await sleep(delayMs);
+    const before = machineTime();
+    const answer = (await store.query("count", tag, { signal })) as { tag: number; count: number };
+    record({ type: "queried", before, after: machineTime(), count: answer.count });
+    if (answer.tag !== tag) complain(`query ${tag} got the answer of query ${answer.tag}`);
+  };
+  while (!signal.aborted) {
+    await Promise.all(QUERY_DELAYS_MS.map((delayMs, tag) => ask(delayMs, tag).catch(judgeError)));
+    await pause(dice.between(QUERY_PAUSE_MS), systemClock, signal);
+  }
+}
+
 /** Makes one draw at a time. Takes a new name after an unknown outcome, as the `TicketLedger` demands. */
 class Drawer {
   #name = newDrawer();
@@ -141,7 +159,7 @@ class Drawer {
       // Whatever has become of the first call with a key, both calls together must draw one ticket.
       if (key !== undefined) await dispatch().catch(judgeError);
       const under = lock && { under: { lock: lock.name, token: lock.fencingToken } };
-      record({ type: "drawn", drawer, at, ...under, ...(await dispatch()) });
+      record({ type: "drawn", drawer, at, ...under, ...(await dispatch()), answeredAt: machineTime() });
     } catch (error) {
       judgeError(error);
       if (key !== undefined || error instanceof ProposalIndeterminateError) this.#name = newDrawer();

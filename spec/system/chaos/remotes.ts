@@ -72,6 +72,8 @@ export class Remotes {
       grants,
       lost,
       dispatches,
+      queries: this.#parts.tickets.history.queries,
+      queryBatches: this.#processes.reduce((sum, { uplink }) => sum + uplink.queryBatches, 0),
       faults: this.#faults,
       handOvers: this.#handOvers(),
     };
@@ -121,8 +123,12 @@ export class Remotes {
     );
     await Promise.all(this.#processes.map((remote) => remote.end("SIGTERM")));
     const problems = [...this.#locks.problems(), ...stuck, ...(this.#parts.failsIfSlow ? this.#handOvers().slow : [])];
+    const { queries, queryBatches } = this.summary;
+    problems.push(...this.#parts.tickets.history.problems());
+    if (queries === 0 || queryBatches === 0) problems.push("no batch of queries was answered");
+    const ofQueries = `${number(queries)} queries and all draws are linearizable; ${number(queryBatches)} requests had several queries`;
     const verified = `${number(this.#locks.count)} grants of ${LOCKS.length} locks never overlapped, their tokens grew, and each of ${this.#processes.length} remote stores got a lock after the last fault`;
-    return { problems, verified: problems.length === 0 ? [verified] : [] };
+    return { problems, verified: problems.length === 0 ? [verified, ofQueries] : [] };
   }
 
   async close(): Promise<void> {
@@ -210,10 +216,13 @@ export class Remotes {
         return tickets.noteUnknown(record.drawer);
       case "drawn":
         tickets.noteDrawn(record.drawer, record);
+        tickets.history.note("draw", { before: record.at, after: record.answeredAt, count: record.ticket });
         if (record.under) this.#locks.noteTicket(record.under.lock, record.under.token, record.ticket);
         this.#drewAt.set(remote, record.at);
         this.#dispatches += 1;
         return;
+      case "queried":
+        return tickets.history.note("query", record);
       case "problem":
         return onProblem(record.sentence);
     }

@@ -29,6 +29,9 @@ export interface ChaosReport {
     /** The number of locks that ended before their holder released them, while its process lived. */
     readonly lost: number;
     readonly dispatches: number;
+    readonly queries: number;
+    /** The number of requests that have carried several queries. */
+    readonly queryBatches: number;
     readonly faults: Readonly<Partial<Record<RemoteFaultKind, number>>>;
     readonly handOvers: HandOverSummary;
   };

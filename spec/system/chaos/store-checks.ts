@@ -1,4 +1,5 @@
 import type { ReducerContext } from "../../../lib/index.js";
+import { CountHistory } from "./count-history.js";
 
 /** The state of the store: how many tickets were drawn in all, and by each drawer. Each ticket sets a timer. */
 export interface Tickets {
@@ -66,6 +67,7 @@ export type JobRecord = { readonly at: number; readonly node: string } & (
  * none after a draw with an unknown outcome.
  */
 export class TicketLedger {
+  readonly history = new CountHistory();
   readonly #tickets = new Set<number>();
   readonly #last = new Map<string, Drawn>();
   readonly #unsure = new Set<string>();

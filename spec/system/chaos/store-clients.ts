@@ -96,8 +96,12 @@ export class StoreClients {
   async #draw(dice: Dice): Promise<void> {
     const { signal } = this.#stopping;
     for (let drawer = this.#newName(); !signal.aborted;) {
+      const before = machineTime();
       const answer = await this.cluster.askStore(dice.pick(this.cluster.members), { type: "draw", drawer });
-      if (answer.type === "drawn") this.ledger.noteDrawn(drawer, answer);
+      if (answer.type === "drawn") {
+        this.ledger.noteDrawn(drawer, answer);
+        this.ledger.history.note("draw", { before, after: machineTime(), count: answer.ticket });
+      }
       if (answer.type === "unknown") {
         this.ledger.noteUnknown(drawer);
         drawer = this.#newName();

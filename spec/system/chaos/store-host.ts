@@ -78,6 +78,7 @@ export class StoreHost {
       initial: NO_TICKETS,
       reducer: ticketsAfter,
       context: true,
+      queries: { count: ({ state }: { state: Tickets }, tag: number) => ({ tag, count: state.count }) },
       result: ({ count, draws }, drawer) => ({ ticket: count, own: draws[drawer ?? ""] ?? 0 }),
     });
     const handler = storeHandler(store, { authorize: () => "write", onError: (error) => listener.onFailed(error) });

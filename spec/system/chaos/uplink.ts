@@ -6,6 +6,8 @@ const NOTHING = new Uint8Array();
 
 /** The network between one remote store and the members: a proxy for each member, all with the same conditions. */
 export class Uplink {
+  /** The requests that have carried several queries. One whose bytes arrive in pieces may be overlooked. */
+  queryBatches = 0;
   readonly #servers: Server[] = [];
   readonly #connections = new Set<Connection>();
   #requests = OPEN;
@@ -51,5 +53,9 @@ export class Uplink {
       onClosed: () => this.#connections.delete(connection),
     });
     this.#connections.add(connection);
+    socket.on("data", (chunk: Buffer) => {
+      const [, body = ""] = chunk.toString("latin1").split("\r\n\r\n");
+      if (Buffer.from(body, "base64").includes("moreQueries")) this.queryBatches += 1;
+    });
   }
 }

@@ -6,6 +6,7 @@ const MIGRATIONS: Circumstances = {
   plan: {
     workload: "store",
     hasTimers: false,
+    hasQueries: false,
     hasRollouts: true,
     hasWrongReducer: false,
     faults: ["stop", "crash", "slow link"],
@@ -47,7 +48,10 @@ export const COMPARISON_MUTANTS: readonly Mutant[] = [
     name: "outvotes the majority in place of the member that differs",
     file: "lib/node/comparison/pass.ts",
     edits: [["!majority.includes(id) && !this.outvoted.has(id)", "majority.includes(id) && !this.outvoted.has(id)"]],
-    circumstances: { turns: 500, plan: { workload: "store", hasRollouts: false, hasWrongReducer: true } },
+    circumstances: {
+      turns: 500,
+      plan: { workload: "store", hasRollouts: false, hasQueries: false, hasWrongReducer: true },
+    },
     expectedFailure: /names the right members|reach the right verdict/,
   },
   {

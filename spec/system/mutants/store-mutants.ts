@@ -13,6 +13,7 @@ export const STORES: Circumstances = {
     operations: [],
     hasSchedules: false,
     hasTimers: false,
+    hasQueries: false,
     threadShare: 0,
     node: { electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600, heartbeatIntervalMs: 100 },
   },
@@ -22,6 +23,11 @@ export const STORES: Circumstances = {
 export const SNAPSHOTS: Circumstances = {
   turns: 500,
   plan: { ...STORES.plan, faults: ["crash"], operations: ["snapshot"], operationGapMs: [50, 300] },
+};
+
+const QUERIES: Circumstances = {
+  ...STORES,
+  plan: { ...STORES.plan, hasQueries: true, faults: ["slow link", "slow disk", "delay spike"], faultGapMs: [0, 200] },
 };
 
 /** Mistakes with locks and remote stores. */
@@ -62,6 +68,25 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     expectedFailure: /a state never goes back/,
   },
   {
+    name: "lets a batch of queries share a read that has begun before it arrived",
+    file: "lib/remote/member/service.ts",
+    edits: [
+      [
+        "if (reads) await store.read({ timeoutMs });",
+        "if (reads) await (this.shared ??= store.read({ timeoutMs }).finally(() => (this.shared = null)));",
+      ],
+    ],
+    circumstances: QUERIES,
+    expectedFailure: /queries see all earlier writes/,
+  },
+  {
+    name: "answers a stale query although it lacks the client's own action",
+    file: "lib/remote/member/query-batch.ts",
+    edits: [["served.shown.value.index < minIndex", "false"]],
+    circumstances: QUERIES,
+    expectedFailure: /a stale query sees its store's writes/,
+  },
+  {
     name: "repeats an action in a new session, although it may have taken effect in the old one",
     file: "lib/remote/client/remote-session.ts",
     edits: [["if (isUncertain && conditions.key === undefined)", "if (false)"]],
@@ -91,6 +116,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
       turns: 1000,
       plan: {
         workload: "store",
+        hasQueries: false,
         faults: ["partition", "isolation"],
         faultGapMs: [0, 1500],
         operations: [],

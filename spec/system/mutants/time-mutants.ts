@@ -6,6 +6,7 @@ const TIMERS: Circumstances = {
   plan: {
     workload: "store",
     hasTimers: true,
+    hasQueries: false,
     clockRates: [1],
     clockJumpMs: [0, 0],
     timeoutFactors: [1],

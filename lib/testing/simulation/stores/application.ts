@@ -12,6 +12,7 @@ import {
 import { pause } from "../../../base/waits.js";
 import { HeldLock, type Lock } from "../../../store/coordination/lock.js";
 import type { Store } from "../../../store/interface.js";
+import type { Querying } from "../../../store/queries/interface.js";
 import type { Job } from "../../../store/jobs/job-runner.js";
 import { type HoldingSlotContext, onSchedule } from "../../../store/jobs/on-schedule.js";
 import { type HoldingContext, whileHolding } from "../../../store/jobs/while-holding.js";
@@ -36,11 +37,12 @@ import {
   USERS,
   viewOf,
 } from "./lists.js";
+import type { QUERIES } from "./search-page.js";
 import type { Stores } from "./stores.js";
 
 export interface ApplicationParts {
   readonly host: LockHost;
-  readonly store: Store<Counted, TaggedCommand, Counts>;
+  readonly store: Store<Counted, TaggedCommand, Counts> & Querying<typeof QUERIES>;
   /** "" on a member, and for a client with a role. */
   readonly user: User | "";
   readonly hasState: boolean;
@@ -64,6 +66,9 @@ export class Application {
   readonly #ending = new Interruption();
   readonly #dice: Dice;
   readonly #name: string;
+  /** The count of its view after the latest of its own actions. */
+  #ownCount = 0;
+  #queries = 0;
   #hasSchedule = false;
   #isStopped = false;
 
@@ -75,7 +80,9 @@ export class Application {
     this.#name = parts.host.name;
     this.#dice = new Dice(cluster.seed, `application of ${this.#name}`);
     if (parts.hasState) this.#watchState();
-    if (!cluster.faults.isOver) this.#actLater();
+    if (cluster.faults.isOver) return;
+    this.#actLater();
+    if (cluster.plan.hasQueries === true) this.#askLater(new Dice(cluster.seed, `queries of ${this.#name}`));
   }
 
   /** Says why the application has not come to rest with the newest state; null if it has. */
@@ -160,6 +167,23 @@ export class Application {
     });
   }
 
+  /** Some of the queries are made together, others while an earlier read is under way, or right after an action. */
+  #askLater(dice: Dice): void {
+    const { clock } = this.parts.host;
+    const ask = async (delayMs: number): Promise<void> => {
+      if (delayMs > 0) await pause(delayMs, clock);
+      if (dice.chance(0.3)) await this.#dispatchAny(dice);
+      for (let left = dice.pick([1, 1, 4]); left > 0; left -= 1)
+        await this.#query(dice).catch((error: unknown) => void this.#excuse(error));
+    };
+    clock.schedule(dice.between([0, 2 * this.stores.gapMs]), () => {
+      if (this.#ending.aborted) return;
+      const delaysMs = Array.from({ length: dice.whole(2, 8) }, () => dice.between([0, dice.pick([0, 0, 20, 300])]));
+      if (this.#tasks.size < MAX_TASKS) this.#start("queries", async () => void (await Promise.all(delaysMs.map(ask))));
+      this.#askLater(dice);
+    });
+  }
+
   #act(dice: Dice): void {
     const kind = dice.pick(["dispatch", "dispatch", "dispatch", "read", "lock", "lock", "tryLock", "job"] as const);
     if (kind === "dispatch")
@@ -214,6 +238,7 @@ export class Application {
       throw error;
     });
     states.resolved(this.#name, action, index, value);
+    this.#ownCount = Math.max(this.#ownCount, user === "" ? value.all : value.ofUser);
     // A remote store does not fail a call whose action has taken effect, even if the view is late.
     const isCutShort = host.clock.now() >= deadline || signal?.aborted === true || this.#isStopped;
     if (!hasState || (isRemote && isCutShort)) return;
@@ -234,6 +259,25 @@ export class Application {
       view.count >= count,
       "reads see all earlier writes (thesis §6.4)",
       () => `${this.#name} reads a view with the count ${view.count}, after ${count} was committed`,
+    );
+  }
+
+  async #query(dice: Dice): Promise<void> {
+    const { store, user, version, latestBatch } = this.parts;
+    const { states } = this.stores;
+    const consistency = dice.pick(["linearizable", "linearizable", "stale"] as const);
+    const count = consistency === "stale" ? this.#ownCount : viewOf(states.state, user).count;
+    const tag = (this.#queries += 1);
+    const signal = dice.chance(0.1) && { signal: this.#givingUp(dice.between([0, 20])) };
+    const options = { consistency, timeoutMs: dice.pick([50, 5000, 5000]), ...signal };
+    const answer = await this.#follow(`${consistency} query`, store.query("view", tag, options));
+    await latestBatch?.();
+    must(answer.tag === tag, "a query gets its own answer", () => `${this.#name} gets ${answer.tag} for ${tag}`);
+    states.isCommitted(this.#name, user, answer.view, version);
+    must(
+      answer.view.count >= count,
+      consistency === "stale" ? "a stale query sees its store's writes" : "queries see all earlier writes",
+      () => `${this.#name} gets an answer with the count ${answer.view.count}, after ${count}`,
     );
   }
 

@@ -3,6 +3,7 @@ import { Interruption, listen } from "../../../base/call.js";
 import { AccessError, TransportError } from "../../../base/errors.js";
 import type { CallSignal } from "../../../base/ports.js";
 import { UnsentError } from "../../../remote/client/links.js";
+import { queryBatcher } from "../../../remote/client/query-batcher.js";
 import { msgpackCodec } from "../../../base/codec/index.js";
 import { Queue } from "../../../core/queue.js";
 import type { Answer, Call, Caller, Following, Link } from "../../../remote/member/protocol.js";
@@ -55,6 +56,8 @@ export interface LinkParts {
   readonly weather: () => NetworkConditions;
   /** The member that the link's address leads to now; null if nothing listens there. */
   readonly member: () => LinkEnd | null;
+  /** Called when a member has answered several queries of one request. */
+  readonly onBatch?: () => void;
 }
 
 export const PROXY_REFUSAL = "a proxy refuses the login";
@@ -62,32 +65,58 @@ export const PROXY_REFUSAL = "a proxy refuses the login";
 /** A client's way to a member, in virtual time. It encodes everything, so that the two share no objects. */
 export class SimulatedLink implements Link {
   readonly #codec = msgpackCodec<unknown>();
+  readonly #query: ReturnType<typeof queryBatcher>;
 
   constructor(
     readonly name: string,
     private readonly parts: LinkParts,
-  ) {}
+  ) {
+    this.#query = queryBatcher((calls, signal) => this.#sendQueries(calls, signal), parts.process);
+  }
 
   frames(following?: Following): Observable<Uint8Array | null> {
     return new Observable((subscriber) => this.#stream(subscriber, following));
   }
 
   call(call: Call, signal: CallSignal): Promise<Answer> {
-    const { dice, process, caller, weather, member } = this.parts;
+    if (call.type === "query") return this.#query(call, signal);
+    const { caller } = this.parts;
+    return this.#request(call, signal, call.type === "read" || call.type === "hello", (service, copy, rights, gone) =>
+      service.answer(copy, caller, rights, gone),
+    );
+  }
+
+  /** Some batches meet a member of an earlier release, which answers only the first query. */
+  #sendQueries(calls: readonly Call[], signal: CallSignal): Promise<Answer[]> {
+    const { dice, caller, onBatch } = this.parts;
+    return this.#request(dice.chance(0.1) ? calls.slice(0, 1) : calls, signal, true, async (service, copy, rights) => {
+      const answers = await service.answerQueries(copy, caller, rights);
+      if (answers.filter((answer) => "value" in answer).length > 1) onBatch?.();
+      return answers;
+    });
+  }
+
+  #request<Body, T>(
+    body: Body,
+    signal: CallSignal,
+    isRead: boolean,
+    serve: (service: StoreService, copy: Body, rights: Rights, gone: CallSignal) => Promise<T>,
+  ): Promise<T> {
+    const { dice, process, weather, member } = this.parts;
     const rights = this.parts.rights();
-    const bytes = this.#codec.encode(call);
+    const bytes = this.#codec.encode(body);
     const copies = dice.chance(weather().duplicateRate) ? 2 : 1;
     return new Promise((resolve, reject) => {
       const answer = (settle: () => void): void => this.#carry("answerDelayMs", () => process.run(settle));
       const arrive = ({ run, service }: LinkEnd): void => {
         const gone = new Interruption();
         listen(signal, () => this.#carry("callDelayMs", () => run.inApplication(() => gone.abort(null))));
-        void service.answer(this.#codec.decode(bytes), caller, rights, gone).then((value) => {
+        void serve(service, this.#codec.decode(bytes) as Body, rights, gone).then((value) => {
           const encoded = this.#codec.encode(value);
-          answer(() => resolve(this.#codec.decode(encoded) as Answer));
+          answer(() => resolve(this.#codec.decode(encoded) as T));
         });
       };
-      const refusal = this.#refusal(call.type === "read" || call.type === "hello");
+      const refusal = this.#refusal(isRead);
       if (refusal !== null) return answer(() => reject(refusal));
       if (dice.chance(weather().resetRate)) answer(() => reject(reset()));
       for (let copy = 0; copy < copies; copy += 1)

@@ -10,7 +10,7 @@ import { Process } from "../process.js";
 import { Application } from "./application.js";
 import { type LinkParts, type ServingMember, SimulatedLink, type NetworkConditions } from "./link.js";
 import { type Counted, type Counts, type ListAction, type Lists, type User, USERS, viewOf } from "./lists.js";
-import { SearchPage } from "./search-page.js";
+import { type QUERIES, SearchPage } from "./search-page.js";
 import type { Stores } from "./stores.js";
 
 type Access = Pick<LinkParts, "rights" | "guardsReads">;
@@ -153,7 +153,7 @@ export class RemoteClient {
     for (;;) {
       try {
         const links = linksOf({ rights: () => rights, guardsReads: false });
-        const store = await openRemoteStore<Counted, TaggedCommand, Counts>(links, settings);
+        const store = await openRemoteStore<Counted, TaggedCommand, Counts, typeof QUERIES>(links, settings);
         this.application = new Application(cluster, stores, {
           host,
           store,
@@ -172,7 +172,8 @@ export class RemoteClient {
   /** The addresses of three members, or one of a load balancer, which picks a member for each request. */
   #links(caller: { id: string; owner: string }, access: Access, process: Process, dice: Dice): SimulatedLink[] {
     const { cluster, stores } = this;
-    const parts = { clock: cluster.clock, dice, process, caller, ...access, weather: () => this.#weather };
+    const onBatch = (): void => cluster.count("checked", "batch of queries");
+    const parts = { clock: cluster.clock, dice, process, caller, ...access, onBatch, weather: () => this.#weather };
     const isBuffered = dice.chance(0.15);
     const memberAt = (place: number): ServingMember | null => {
       const { members } = cluster;
@@ -194,6 +195,7 @@ function rightsOfUser(user: User | ""): Rights {
     view: (state: Lists) => viewOf(state, user),
     allow: ({ command }: TaggedCommand) => (command as ListAction).user === user,
     locks: true,
+    queries: ["view"],
   });
 }
 

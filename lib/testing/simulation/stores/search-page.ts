@@ -21,6 +21,7 @@ interface Found {
 const CATALOGUE = Array.from({ length: 1_000 }, (_, i) => `item ${i}`).join();
 
 export const QUERIES = {
+  view: ({ state, user }: { state: Lists; user: User | "" }, tag: number) => ({ tag, view: viewOf(state, user) }),
   search: ({ state, user }: { state: Lists; user: User }, text: number): Found => ({
     user,
     list: viewOf(state, user),

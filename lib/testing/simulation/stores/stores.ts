@@ -22,7 +22,7 @@ import { CLIENT_FAULTS, RemoteClient } from "./remote-client.js";
 import { QUERIES } from "./search-page.js";
 import { Time } from "./time.js";
 
-type MemberStore = ReplicatedStore<Counted, TaggedCommand, Counts>;
+type MemberStore = ReplicatedStore<Counted, TaggedCommand, Counts, typeof QUERIES>;
 type StoreParts = ConstructorParameters<typeof ReplicatedStore<Counted, TaggedCommand, Counts>>[0];
 
 interface Member extends ServingMember {
