@@ -7,7 +7,7 @@ const STALE = { consistency: "stale" } as const;
 const SUM: Program = {
   initial: 0,
   reducer: (sum: number, by: number) => sum + by,
-  queries: { sum: ({ state }: { state: number }) => state } as never,
+  queries: { sum: ({ state }: { state: number }) => state },
 };
 const migrating = (up: (sum: number) => number): Program => ({
   ...SUM,

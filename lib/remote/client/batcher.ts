@@ -28,7 +28,7 @@ export type Send = (calls: readonly Call[], signal: CallSignal, onLife?: () => v
 /** A browser has no `setImmediate`, and slows down the timers of hidden pages. */
 const BATCH_CLOCK: BatchClock = {
   now: () => clientClock.now(),
-  yield: (callback) => void (typeof setImmediate === "function" ? setImmediate : queueMicrotask)(callback),
+  yield: (callback) => (typeof setImmediate === "function" ? setImmediate : queueMicrotask)(callback),
 };
 
 export type BatchClock = Pick<Clock, "now" | "yield">;

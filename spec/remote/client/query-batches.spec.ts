@@ -86,7 +86,11 @@ describe("the queries of a remote store", () => {
   it("each have their own right and their own error", async () => {
     const queries = [["count"], ["hidden"], ["broken"], ["nothing"], ["padding", 5 << 20], ["echo", 7]] as const;
     const outcomes = await cluster.run(
-      Promise.all(queries.map(([name, value]) => store.query(name, value).catch((error: Error) => error.constructor))),
+      Promise.all(
+        queries.map(([name, value]) =>
+          store.query(name, value).catch((error: unknown) => (error as Error).constructor),
+        ),
+      ),
     );
     expect(outcomes).toEqual([0, AccessError, EncodingError, OutdatedError, EncodingError, 7]);
   });

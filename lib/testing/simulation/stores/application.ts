@@ -179,7 +179,7 @@ export class Application {
     clock.schedule(dice.between([0, 2 * this.stores.gapMs]), () => {
       if (this.#ending.aborted) return;
       const delaysMs = Array.from({ length: dice.whole(2, 8) }, () => dice.between([0, dice.pick([0, 0, 20, 300])]));
-      if (this.#tasks.size < MAX_TASKS) this.#start("queries", async () => void (await Promise.all(delaysMs.map(ask))));
+      if (this.#tasks.size < MAX_TASKS) this.#start("queries", () => Promise.all(delaysMs.map(ask)));
       this.#askLater(dice);
     });
   }
@@ -195,7 +195,7 @@ export class Application {
     else this.#start("whileHolding", () => this.#hold(dice));
   }
 
-  #start(name: string, task: () => Promise<void>): void {
+  #start(name: string, task: () => Promise<unknown>): void {
     const entry = { name };
     this.#tasks.add(entry);
     task().then(
