@@ -124,7 +124,7 @@ describe("a thread of its own, which is the default", () => {
   });
 });
 
-describe("a process with an isolated node", () => {
+long(describe)("a process with an isolated node", () => {
   let scripts: Transpiled;
   let dataDir: string;
   beforeAll(() => {
@@ -138,7 +138,7 @@ describe("a process with an isolated node", () => {
   const live = async (how: string): Promise<string> =>
     (await run(process.execPath, [scripts.file("spec/node/isolate/children/whole-life.ts"), dataDir, how])).stdout;
 
-  long(it)("exits by itself after the node has stopped or its thread has died", async () => {
+  it("exits by itself after the node has stopped or its thread has died", async () => {
     expect(await live("stop")).toBe("sum 5\nthe end\n");
     expect(await live("die")).toMatch(
       /^sum 10\nFatalError: isolate failed: the node's thread ended unexpectedly, with exit code 1\. .*\n(FatalError\n)?the end\n$/,
