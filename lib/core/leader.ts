@@ -116,8 +116,8 @@ export function handlePropose(raft: RaftState, input: ProposeInput): void {
     // Not `offered.slice`, which would keep the refused commands in memory too.
     const appended = Run.of(first, term, "command", payloads.slice(0, accepted));
     appendOwnEntries(raft, leadership, new Entries([appended]), "proposal");
-    if (hasRemoteCaller) leadership.urgentCommitIndex = raft.log.last.index;
-    else raft.emit({ type: "ProposalsAccepted", term, count: accepted, first });
+    if (hasRemoteCaller || input.isUrgent === true) leadership.urgentCommitIndex = raft.log.last.index;
+    if (!hasRemoteCaller) raft.emit({ type: "ProposalsAccepted", term, count: accepted, first });
   }
   if (accepted < payloads.length) refuseProposals(raft, payloads.length - accepted, accepted, "overloaded");
   else raft.outbox.proposals.push({ term, firstIndex: first, accepted, refusal: null });

@@ -58,6 +58,8 @@ export interface ProposeInput {
    * leader announces it at once.
    */
   readonly hasRemoteCaller?: boolean;
+  /** True if the leader should announce the commit at once, although the commands are its own. */
+  readonly isUrgent?: boolean;
   /** @deprecated Use `hasRemoteCaller`. */
   readonly isAwaitedElsewhere?: boolean;
   /**

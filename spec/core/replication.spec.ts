@@ -321,9 +321,12 @@ describe("followers learn of a commit", () => {
     expect(cluster.node("a").core.wakeAt).toBe(cluster.now + DELAY_MS);
   });
 
-  it("at once for a forwarded command", () => {
+  it.each([
+    ["a forwarded", { hasRemoteCaller: true }],
+    ["an urgent", { isUrgent: true }],
+  ])("at once for %s command", (_, reason) => {
     const cluster = led();
-    cluster.step("a", { type: "propose", payloads: [Uint8Array.of(1)], hasRemoteCaller: true });
+    cluster.step("a", { type: "propose", payloads: [Uint8Array.of(1)], ...reason });
     cluster.settle();
     expect(committed(cluster)).toEqual(Array(2).fill(cluster.status("a").committed.index));
     const next = replicated(cluster, "y"); // no caller on another node waits for this command

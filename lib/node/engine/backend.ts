@@ -36,7 +36,10 @@ export interface Backend {
   read(read: PendingRead, signal: CallSignal | undefined, maxStalenessMs: number): void;
   /** Resolves with the result of `changeMembership`, `transferLeadership`, `found`, `upgrade` or `takeSnapshot`. */
   ask(request: BackendRequest, signal: CallSignal | undefined): Promise<unknown>;
-  /** While true, the state machine gets other members' entries without delay, although no caller waits for them. */
+  /**
+   * True while this member takes turns with others. Its state machine then gets their entries without delay, although no
+   * caller waits for them. As the leader, it also tells them at once when its own entries are committed.
+   */
   awaitEntries?(isWaiting: boolean): void;
   tell(order: Order): void;
   /** Does nothing once the engine has ended. */

@@ -52,6 +52,7 @@ export class LocalBackend implements Backend {
   private state: "initial" | "open" | "stopped" | "failed" = "initial";
   /** Resolves when transport and storage are closed after a fatal error. */
   private failing: Promise<void> = Promise.resolve();
+  private awaitsEntries = false;
 
   constructor(
     private readonly parts: LocalBackendParts,
@@ -133,6 +134,7 @@ export class LocalBackend implements Backend {
     proposal.signal = batch.signal;
     proposal.commitTimeoutMs = batch.commitTimeoutMs;
     proposal.traceparent = batch.traceparent;
+    proposal.isUrgent = this.awaitsEntries;
     // The caller may have blocked the thread, or moved a fake clock, before the batch left.
     if (proposal.deadline <= this.parts.clock.now()) proposal.reject(proposal.errorFor("timeout"));
     else this.submit(proposal);
@@ -156,6 +158,10 @@ export class LocalBackend implements Backend {
     if (request.type === "upgrade") return upgrades.agreeOn(request, signal);
     if (request.type === "transfer") return admin.transferLeadership(request.to, request.timeoutMs, signal);
     return admin.changeMembership(request.change, request, signal);
+  }
+
+  awaitEntries(isWaiting: boolean): void {
+    this.awaitsEntries = isWaiting;
   }
 
   tell(order: Order): void {

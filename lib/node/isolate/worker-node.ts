@@ -178,6 +178,7 @@ export class WorkerNode {
     const proposal = new Proposal(callers, payloads, this.#clock.now(), timeoutMs);
     proposal.commitTimeoutMs = message.commitTimeoutMs;
     proposal.traceparent = message.traceparent;
+    proposal.isUrgent = this.#sharedCells.awaitsEntries;
     proposal.signal = this.#signalOf(message);
     try {
       this.#addCaller();

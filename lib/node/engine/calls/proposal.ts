@@ -37,6 +37,8 @@ export class Proposal extends ClientCall<never> {
   traceparent: string | null = null;
   /** See `CallOptions`. 0 if there is none. */
   commitTimeoutMs = 0;
+  /** See `Backend.awaitEntries`. */
+  isUrgent = false;
   signal: CallSignal | undefined = undefined;
   /** The commands that are not settled yet, as in `BatchPart`. `index` and `term` are 0 until they are appended. */
   position = 0;
@@ -125,6 +127,7 @@ export class Proposal extends ClientCall<never> {
     part.stage = this.stage;
     part.traceparent = this.traceparent;
     part.commitTimeoutMs = this.commitTimeoutMs;
+    part.isUrgent = this.isUrgent;
     part.signal = this.signal;
     return part;
   }

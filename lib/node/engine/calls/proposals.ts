@@ -95,7 +95,8 @@ export class ProposalTable {
     this.submitted.push({ proposals, counts: proposals.map(({ count }) => count) });
     for (const proposal of proposals) proposal.stage = "submitted";
     const hasRemoteCaller = proposals[0]?.isRemote === true;
-    return { type: "propose", payloads: payloadsOf(proposals), hasRemoteCaller, canForward: true };
+    const input = { type: "propose", payloads: payloadsOf(proposals), hasRemoteCaller, canForward: true } as const;
+    return proposals.at(-1)?.isUrgent === true ? { ...input, isUrgent: true } : input;
   };
 
   /** Processes the core's decision about the oldest submitted group. Returns the proposals that the core refused. */

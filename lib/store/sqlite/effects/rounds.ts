@@ -125,8 +125,8 @@ export class Rounds {
   private passTurn(): Promise<unknown> | null {
     if (!this.turns.isInLine) return null;
     this.turns.leave();
-    this.host.awaitEntries(false);
-    return this.announce("never");
+    // The next in the line waits for this entry, so it is still urgent.
+    return this.announce("never").finally(() => this.host.awaitEntries(this.turns.isInLine));
   }
 
   /** If the entry is lost, the patience of the line ends, and the next round meets the cause. */
