@@ -6,6 +6,7 @@ import { queryBatcher } from "../../../lib/remote/client/query-batcher.js";
 import { openRemoteStore } from "../../../lib/remote/client/remote-store.js";
 import type { Answer, Call, Link } from "../../../lib/remote/member/protocol.js";
 import { rightsOf } from "../../../lib/remote/member/rights.js";
+import { questionOf } from "../../../lib/store/queries/question.js";
 import { openTestStores } from "../../../lib/testing/index.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
 import { listen } from "../../support/served-store.js";
@@ -93,6 +94,22 @@ describe("the queries of a remote store", () => {
       ),
     );
     expect(outcomes).toEqual([0, AccessError, EncodingError, OutdatedError, EncodingError, 7]);
+  });
+
+  it("are checked one by one, and take no other kind of call along", async () => {
+    const count = { type: "query", timeoutMs: 1_000, ...questionOf("count", null) };
+    const calls = [
+      { ...count, minIndex: -1 },
+      { ...count, maxStalenessMs: "1" },
+      { ...count, type: "read" },
+      null,
+      count,
+    ];
+    const answers = await cluster.run(cluster.member("a").service.answerQueries(calls, CALLER, rightsOf("write")));
+    expect(answers.map((answer) => "error" in answer && answer.error.name)).toEqual([
+      ...upTo(4).map(() => "EncodingError"),
+      false,
+    ]);
   });
 
   it("each keep their own time limit and signal", async () => {

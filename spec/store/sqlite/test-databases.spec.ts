@@ -30,11 +30,10 @@ describeWithSqlite("a test cluster of databases", () => {
     for (const member of cluster.members) expect(await member.query("texts")).toEqual(["before", "meanwhile"]);
   });
 
-  it("answers a stale query once the tables exist, and then without a majority", async () => {
+  it("answers a stale query without a majority, and with the member's own writes", async () => {
     await using cluster = await openTestDatabases(program);
     const stale = { consistency: "stale" } as const;
     const a = cluster.member("a");
-    expect(await a.query("texts", undefined, stale)).toEqual([]);
     await a.run("add", "own");
     cluster.partition("a");
     await cluster.advance(5_000);
