@@ -16,7 +16,7 @@ import { guardedLike, internalsOf } from "../events/internals.js";
 import type { LiveValue, RaftMetrics } from "../events/metrics.js";
 import { warnerOf } from "../events/warnings.js";
 import type { RaftNode } from "../node/raft-node.js";
-import type { Shown } from "./reducer/shown-state.js";
+import { type Shown, supersedes } from "./reducer/shown-state.js";
 import type { Connection, Dispatched, DispatchOptions, Store, StoreMetrics } from "./interface.js";
 import { connectionOf, reportConnection } from "./member-connection.js";
 import { MemberLocker } from "./member-locker.js";
@@ -190,9 +190,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       resultOf: (applied) => dispatched(applied, reduced) as Dispatched<R>,
     });
     const shown = new BehaviorSubject(reduced.current.value);
-    // The node resets the state machine before it restores a snapshot. The reset emits the initial state with index 0.
-    // The filter drops this emission, because subscribers must never see an older state.
-    reduced.current.pipe(filter(({ index }) => index > shown.value.index)).subscribe((current) => shown.next(current));
+    reduced.current.pipe(filter((next) => supersedes(next, shown.value))).subscribe((current) => shown.next(current));
     const version = machine.versioning?.version ?? 0;
     const hasResult = (reduced.resultCodec ?? null) !== null;
     this.served = {

@@ -1,4 +1,4 @@
-import { skip, Subscription } from "rxjs";
+import { pairwise, Subscription } from "rxjs";
 import { OverloadedError } from "../../base/errors.js";
 import type { Clock } from "../../base/ports.js";
 import { digestOf } from "../../base/codec/digest.js";
@@ -201,7 +201,12 @@ export class Streams {
 
   private activate(): void {
     const { clock, shown, views } = this.parts;
-    const activity = shown.pipe(skip(1)).subscribe(() => this.scheduleRound());
+    // Streams and views tell states apart by their index, so they must begin anew if the state changes without it.
+    const activity = shown
+      .pipe(pairwise())
+      .subscribe(([before, now]) =>
+        now.index === before.index ? this.endAll("the member's state has been replaced") : this.scheduleRound(),
+      );
     const tick = (): void => {
       cancelTick = clock.schedule(TICK_MS, tick);
       this.tick();

@@ -371,7 +371,7 @@ export function storeMachine<S, A>(
         timers.restore(head.timers ?? []);
         guard.reset();
         if (index > 0) noteReplacement("snapshot", dropped);
-        shown.show(state, index, false);
+        shown.showRestored(state, index);
         transitions.publish();
       } finally {
         dropped = undefined;

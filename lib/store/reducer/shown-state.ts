@@ -1,4 +1,5 @@
 import { BehaviorSubject } from "rxjs";
+import { isEqual } from "../../base/codec/patch.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { Evolution } from "./evolution.js";
 
@@ -7,6 +8,18 @@ export interface Shown<S> {
   readonly index: LogIndex;
   /** True if only the index is new. Remote stores need every index, but subscribers of `state` only new states. */
   readonly isRepeat?: true;
+  /** True if a snapshot has brought the state. */
+  readonly isRestored?: true;
+}
+
+/**
+ * True if subscribers that have seen `shown` need `next`. They must never see an older state, such as the initial one,
+ * which the reset before a restore emits. But a member whose replay has gone wrong gets the leader's state, and that may
+ * have the same index.
+ */
+export function supersedes<S>(next: Shown<S>, shown: Shown<S>): boolean {
+  if (next.index !== shown.index) return next.index > shown.index;
+  return next.isRestored === true && next.index > 0 && !isEqual(shown.state, next.state, 0);
 }
 
 /** The state as the application sees it: in the shape of its own program, even while a migration is pending. */
@@ -29,10 +42,19 @@ export class ShownState<S> {
 
   /** @param mayRepeat true if no action has been applied since the last call. */
   show(state: S, index: LogIndex, mayRepeat: boolean): void {
-    if (this.evolution.pending !== null) return this.current.next(this.migratedOnDemand(state, index));
+    this.current.next(this.shownOf(state, index, mayRepeat));
+  }
+
+  showRestored(state: S, index: LogIndex): void {
+    // Not enumerable, because programs may compare the value of `current` with `{ state, index }`.
+    this.current.next(Object.defineProperty(this.shownOf(state, index, false), "isRestored", { value: true }));
+  }
+
+  private shownOf(state: S, index: LogIndex, mayRepeat: boolean): Shown<S> {
+    if (this.evolution.pending !== null) return this.migratedOnDemand(state, index);
     const isRepeat = mayRepeat && state === this.latest;
     if (index > 0) this.latest = state;
-    this.current.next(isRepeat ? { state, index, isRepeat } : { state, index });
+    return isRepeat ? { state, index, isRepeat } : { state, index };
   }
 
   private migratedOnDemand(stored: S, index: LogIndex): Shown<S> {

@@ -4,7 +4,13 @@ import { DivergedError, type ReducerContext, whileHolding, whileLeader } from "r
 import { closeChunks } from "../../../lib/base/chunks.js";
 import { NO_NOTE, noteText, parseNote } from "../../../lib/node/engine/comparison/note.js";
 import { MemoryDisk } from "../../../lib/node/storage/memory.js";
-import { type Program, RolloutCluster } from "../../support/rollout-cluster.js";
+import { openRemoteStore } from "../../../lib/remote/client/remote-store.js";
+import { rightsOf } from "../../../lib/remote/member/rights.js";
+import { DEFAULT_SERVICE_LIMITS, StoreService } from "../../../lib/remote/member/service.js";
+import { requireCoordinationService } from "../../../lib/store/coordination/coordination-service.js";
+import { MemoryLink } from "../../../lib/testing/memory-link.js";
+import type { Querying } from "../../../lib/store/queries/interface.js";
+import { type AnyStore, type Program, RolloutCluster } from "../../support/rollout-cluster.js";
 
 const times = (factor: number, node = {}): Program => ({
   initial: 0,
@@ -175,6 +181,36 @@ describe("a new member", () => {
       for (const id of ["a", ...ids]) expect(cluster.store(id).state.value).toBe(105);
     },
   );
+
+  it("shows the leader's state at once, although no action follows", async () => {
+    const cluster = await edited(["a", "b", "c"]);
+    const queries = { cents: ({ state }: { state: number }) => state };
+    const store = (await cluster.replace("c", { ...times(100), queries })) as AnyStore & Querying<typeof queries>;
+    const followed = store.follow("cents");
+    followed.subscribe();
+    await cluster.settle();
+    const answers = [store.query("cents"), store.query("cents", undefined, { consistency: "stale" })];
+    expect(installers(cluster)).toEqual(["c"]);
+    expect([store.state.value, followed.value, ...(await cluster.run(Promise.all(answers)))]).toEqual([5, 5, 5, 5]);
+  });
+
+  it("passes the leader's state on to its clients, although no action follows", async () => {
+    const cluster = await edited(["a", "b", "c"]);
+    const store = await cluster.replace("c", times(100));
+    const service = new StoreService({
+      coordinationService: requireCoordinationService(store.metrics),
+      store: store as never,
+      limits: DEFAULT_SERVICE_LIMITS,
+      onError: () => undefined,
+    });
+    const wire = { service: () => service, isUp: () => true };
+    const link = new MemoryLink("c", wire, { id: "i".repeat(16), owner: "x" }, rightsOf("read"));
+    const settings = { clock: cluster.clock, random: () => 0, hasState: true, version: 0, requestTimeoutMs: 10_000 };
+    const client = await cluster.run(openRemoteStore([link], settings));
+    const before = client.state.value;
+    await cluster.settle();
+    expect([before, client.state.value]).toEqual([500, 5]);
+  });
 
   it("gets it after a lost disk too, while actions go on", async () => {
     const cluster = await edited(["a", "b", "c"]);
