@@ -276,7 +276,9 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   /** Returns the error to throw for one of SQLite, or for one that it has caused. */
   noted(error: unknown): unknown {
     const cause = error instanceof StorageError ? error.cause : error;
-    return isDamage(cause) ? this.damaged(messageOf(cause), { cause }) : error;
+    if (!isDamage(cause)) return error;
+    if (this.isOpen) this.transaction?.noteDamage();
+    return this.damaged(messageOf(cause), { cause });
   }
 
   private applyLegacy(place: LegacyApplyContext, batch: readonly Committed<Logged>[], mark: string): Reduced[] {

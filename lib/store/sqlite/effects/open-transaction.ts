@@ -30,7 +30,8 @@ export class OpenTransaction {
   private readonly sql: Sql;
   private batches: AppliedBatch[] = [];
   private bytes = 0;
-  private isInTrial = false;
+  /** A `damaged` trial ends with a rollback of the whole transaction; see `noteDamage`. */
+  private trial: "none" | "running" | "damaged" = "none";
   private cancelTimer: (() => void) | null = null;
 
   /** @param mayWait false while each batch needs a commit of its own. */
@@ -62,7 +63,12 @@ export class OpenTransaction {
    * @throws {StorageError | StorageFullError} for as long as that fails.
    */
   recover(): void {
-    if (!this.db.inTransaction) this.orRollBack(() => this.commit());
+    if (!this.db.inTransaction) this.flush();
+  }
+
+  /** Like `commit`, but throws like `recover`. */
+  flush(): void {
+    this.orRollBack(() => this.commit());
   }
 
   /** Leaves no transaction open. After an error, the batches are still kept. */
@@ -75,26 +81,33 @@ export class OpenTransaction {
   beginTrial(): void {
     this.recover();
     this.orRollBack(() => (this.db.inTransaction ? this.sql`SAVEPOINT raft_calls` : this.sql`BEGIN`));
-    this.isInTrial = true;
+    this.trial = "running";
   }
 
   endTrial(): void {
-    if (!this.isInTrial) return;
-    this.isInTrial = false;
-    if (this.batches.length === 0 || !this.db.inTransaction) return rollBack(this.db);
+    const { trial } = this;
+    if (trial === "none") return;
+    this.trial = "none";
+    if (trial === "damaged" || this.batches.length === 0 || !this.db.inTransaction) return rollBack(this.db);
     this.orRollBack(() => {
       this.sql`ROLLBACK TO raft_calls`;
       this.sql`RELEASE raft_calls`;
     });
   }
 
+  /** Once a statement has met a damaged page, SQLite refuses every write and the commit until the rollback. */
+  noteDamage(): void {
+    if (this.trial === "none") rollBack(this.db);
+    else this.trial = "damaged";
+  }
+
   close(): void {
     this.cancelTimer?.();
-    this.commit();
+    this.flush();
   }
 
   private commitThrough(last: AppliedBatch): void {
-    invariant(!(this.isInTrial && this.db.inTransaction), () => "the writes of a trial would be committed");
+    invariant(this.trial === "none" || !this.db.inTransaction, () => "the writes of a trial would be committed");
     try {
       if (!this.db.inTransaction) this.redo();
       last.storeMark();

@@ -106,7 +106,7 @@ export class Trial {
     const { writer, transaction } = this.place;
     const entry = { kind: "migration", text, ...this.circumstances() } as const;
     this.end();
-    transaction.commit();
+    transaction.flush();
     return writer.migrating(() => {
       try {
         transaction.beginTrial();

@@ -1,10 +1,10 @@
-import { cpSync } from "node:fs";
+import { cpSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
 import Database from "better-sqlite3";
 import { StorageError, StorageFullError } from "../../../../lib/index.js";
 import { loadDriver } from "../../../../lib/store/sqlite/driver.js";
-import type { EffectEntry } from "../../../../lib/store/sqlite/effects/entries.js";
+import type { Effect, EffectEntry } from "../../../../lib/store/sqlite/effects/entries.js";
 import type { Sql, TransactionContext } from "../../../../lib/open/sqlite/index.js";
 import { SqliteMachine } from "../../../../lib/store/sqlite/machine.js";
 import { VirtualClock } from "../../../../lib/testing/index.js";
@@ -285,5 +285,49 @@ describeWithSqlite("the commits of openDatabase", () => {
     member.try(...OR_ROLLBACK);
     expect(member.machine.query(texts)).toEqual([...ACKNOWLEDGED, "three"]);
     await expect(buffer(chunks)).rejects.toThrow(StorageFullError);
+  });
+
+  it("keep a query that meets a damaged page from stopping the writes to other tables", () => {
+    member.migrate("CREATE TABLE old (text); INSERT INTO old VALUES ('x')");
+    const { connection } = member;
+    const page = connection.prepare("SELECT rootpage FROM sqlite_schema WHERE name = 'old'").pluck().get() as number;
+    connection.pragma("wal_checkpoint(TRUNCATE)");
+    writeFileSync(connection.name, readFileSync(connection.name).fill(0xff, (page - 1) * 4096, page * 4096));
+    connection.pragma("shrink_memory");
+    const readOld = () => member.machine.query((sql: Sql) => sql`SELECT * FROM old`);
+    member.run("add", "three");
+    const entry = member.try("add", "four");
+    expect(readOld).toThrow(StorageError);
+    member.apply(entry);
+    member.machine.rehearse(0, 4 << 20, (trial) => {
+      expect(readOld).toThrow(StorageError);
+      expect(trial.isOpen).toBe(true); // or its next write would be committed
+    });
+    member.run("add", "five");
+    expect(member.machine.query(texts)).toEqual([...ACKNOWLEDGED, "three", "four", "five"]);
+  });
+
+  it("write the logged values again, although a subscriber of the transitions has changed its own", () => {
+    member.machine.transitions.values.subscribe(({ statements }) => {
+      const [text, bytes, named] = defined(statements?.[0]).values as [string, Uint8Array, { name: string }];
+      (defined(statements?.[0]).values as unknown[])[0] = "*".repeat(text.length);
+      bytes.fill(0);
+      named.name = "***";
+    });
+    member.apply({
+      ...(member.try("add", "three") as Effect),
+      texts: ["INSERT INTO notes (text) VALUES (? || hex(?) || :name)"],
+      writes: [[0, ["secret", Uint8Array.of(7), { name: "ann" }], 1]],
+    });
+    member.try(...OR_ROLLBACK);
+    expect(member.machine.query(texts)).toEqual([...ACKNOWLEDGED, "secret07ann"]);
+  });
+
+  it.each([
+    ["SQLITE_FULL", StorageFullError],
+    ["SQLITE_IOERR_WRITE", StorageError],
+  ])("blame the disk and not the migration if the commit before its trial meets %s", (code, error) => {
+    failing("COMMIT", code);
+    expect(() => member.migrate("CREATE TABLE more (text)")).toThrow(error);
   });
 });
