@@ -10,6 +10,8 @@ export interface Shown<S> {
   readonly isRepeat?: true;
   /** True if a snapshot has brought the state. */
   readonly isRestored?: true;
+  /** True if a snapshot has replaced the rows of a database. `state` doesn't show whether they differ. */
+  readonly hasNewRows?: true;
 }
 
 /**
@@ -19,7 +21,8 @@ export interface Shown<S> {
  */
 export function supersedes<S>(next: Shown<S>, shown: Shown<S>): boolean {
   if (next.index !== shown.index) return next.index > shown.index;
-  return next.isRestored === true && next.index > 0 && !isEqual(shown.state, next.state, 0);
+  if (next.index === 0) return false;
+  return next.hasNewRows === true || (next.isRestored === true && !isEqual(shown.state, next.state, 0));
 }
 
 /** The state as the application sees it: in the shape of its own program, even while a migration is pending. */

@@ -65,6 +65,8 @@ type Opened = Files & { readonly read: Execute } & (ApplyContext | LegacyApplyCo
 
 type Logged = Entry | EffectEntry;
 
+type News = Pick<Shown<SqliteState>, "hasNewRows">;
+
 /** SQLite as a state machine. It applies the log by the rules in `legacy/` until the changeover, and then by `effects/`. */
 export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknown>, EntryRules<Logged, Reduced> {
   /** Emits after each batch, and after each restore. The state is the same object until the version changes. */
@@ -257,7 +259,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       this.damage.next(null);
       const { index } = this.attach(this.opened).tables;
       if (index > 0 && this.transitions.isObserved) this.transitions.note({ index, origin: "snapshot" });
-      this.showAll(index);
+      this.showAll(index, { hasNewRows: true });
       this.transitions.publish();
     });
   }
@@ -404,11 +406,11 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     }
   }
 
-  private showAll(index: LogIndex): void {
+  private showAll(index: LogIndex, news?: News): void {
     const { migrations, inherited } = this.opened.tables;
     this.conflict = conflictBetween(this.parts.program.migrations, migrations, inherited);
     this.migrations.next(migrations);
-    this.show(index);
+    this.show(index, news);
     this.warnOfSchema();
     if (this.logsEffects && migrations.length === 0) this.warnOfSkipped(inherited);
   }
@@ -421,11 +423,13 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     this.warnings.next({ code: "RXRAFT_MIGRATION_SKIPPED", message });
   }
 
-  private show(index: LogIndex): void {
+  private show(index: LogIndex, news?: News): void {
     const { version } = this.opened.tables;
     const { state } = this.current.value;
     this.current.next(
-      version === state.version ? { state, index, isRepeat: true } : { state: Object.freeze({ version }), index },
+      version === state.version
+        ? { state, index, isRepeat: true, ...news }
+        : { state: Object.freeze({ version }), index, ...news },
     );
   }
 

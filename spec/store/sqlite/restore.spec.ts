@@ -1,0 +1,40 @@
+import { createReadStream } from "node:fs";
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import Database from "better-sqlite3";
+import { firstValueFrom } from "rxjs";
+import type { Sql } from "../../../lib/open/sqlite/index.js";
+import { SqliteMachine } from "../../../lib/store/sqlite/machine.js";
+import { defined } from "../../support/defined.js";
+import { PROGRAM, texts } from "./database/support.js";
+import { clusters, describeBoth } from "./members.js";
+import { scratchDirectories } from "./support.js";
+
+describeBoth("a snapshot that replaces a new member's wrong rows", (opener) => {
+  const cluster = clusters(opener);
+  const emptyDirectory = scratchDirectories();
+
+  it("refreshes the followed queries, although it has the same index", async () => {
+    const opening = jest.spyOn(SqliteMachine.prototype, "open");
+    const queries = { texts: ({ sql }: { sql: Sql }) => texts(sql) };
+    const store = await (await cluster("a")).open("a", { ...PROGRAM, queries }, { snapshotPolicy: null });
+    const machine = defined(opening.mock.contexts[0]) as SqliteMachine;
+    opening.mockRestore();
+    await store.run("add", "wrong");
+    const [answers, states]: [unknown[], unknown[]] = [[], []];
+    store.follow("texts").subscribe((answer) => answers.push(answer));
+    store.state.subscribe((state) => states.push(state));
+    await firstValueFrom(store.follow("texts"));
+
+    // A real leader sends such a snapshot only if a call comes between a member's start and its first comparison.
+    const path = join(emptyDirectory(), "copy.sqlite");
+    await writeFile(path, machine.snapshot());
+    const copy = new Database(path).exec("UPDATE notes SET text = 'right'");
+    const mark = copy.prepare("SELECT mark FROM raft").pluck().get() as string;
+    copy.close();
+    await machine.restore(createReadStream(path), mark);
+
+    expect(answers).toEqual([["wrong"], ["right"]]);
+    expect(states).toEqual([{ version: 1 }]);
+  });
+});
