@@ -164,6 +164,9 @@ export class Rounds {
     const again = stale.filter((pending) => pending !== null);
     if (again.length === 0) this.last.trialMs = Math.min(this.last.trialMs, FULL_ROUND.ms); // the slow job is done
     this.queue.putBack(again);
+    // The answered callers get one turn of the event loop to call again. Otherwise they would just miss the next round,
+    // and two groups of callers would wait for each other's commit from then on.
+    if (this.queue.first !== undefined) await new Promise<void>((resolve) => clock.yield(resolve));
   }
 
   private tryJobs(trial: Trial, table: Table): Proposal[] {
