@@ -409,7 +409,7 @@ Exit codes: 0 done, 1 failed or refused, 2 wrong usage, 3 no node can answer, or
 
 const SERVE_HELP = `
 GET / on the HTTP address lists the HTTP resources.
-Changes to the secret, certificate and token files take effect within two seconds, or at once after SIGHUP.
+Changes to the secret, certificate and token files take effect within three seconds, or at once after SIGHUP.
 SIGINT or SIGTERM stops the node once the requests in progress have finished; a second signal ends it at once.
 Exit codes: 0 stopped, 1 the node failed or could not start, 2 wrong usage, 130 ended by a second signal.
 
