@@ -1,6 +1,6 @@
 /** Checks of the fields of decoded commands. They are deterministic, so all nodes refuse the same commands. */
 import { isCount } from "../../base/fields.js";
-import { COORDINATION_FORMAT, COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
+import type { COORDINATION_FORMAT, COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
 
 export type CoordinationFormat = typeof COORDINATION_FORMAT | typeof COORDINATION_CLEANUP_FORMAT;
 

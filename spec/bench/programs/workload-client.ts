@@ -6,7 +6,6 @@ import type { LoadOrder } from "../load.js";
 import { obey } from "../orders.js";
 import {
   anyId,
-  type AnyStore,
   anyUser,
   type Calls,
   callsOf,
@@ -41,7 +40,7 @@ async function open(task: WorkloadClientTask): Promise<Calls> {
   if (task.type === "redis") return await openRedis(task.port);
   const { connect } = (await import(`${task.build}client/index.js`)) as typeof Client;
   const store = await connect(`http://${HOST}:${task.port}`, { token: task.token, state: false });
-  return callsOf(store as AnyStore, task.work);
+  return callsOf(store, task.work);
 }
 
 async function openPostgres(port: number, password: string): Promise<Calls> {

@@ -7,7 +7,7 @@ import type * as Ops from "../../../lib/ops/http/index.js";
 import type { LoadOrder } from "../load.js";
 import { obey } from "../orders.js";
 import type { NodeOptions } from "./applications.js";
-import { type AnyStore, callsOf, EXPIRY_MS, loadWith, schemaOfOrders, type Work } from "./workloads.js";
+import { callsOf, EXPIRY_MS, loadWith, schemaOfOrders, type Work } from "./workloads.js";
 
 export interface WorkloadMemberTask {
   /** URL of the directory with the library's `index.js`. */
@@ -68,7 +68,7 @@ const { bearerTokens, storeHandler } = (await import(`${build}ops/index.js`)) as
 const server = createServer(storeHandler(store as never, { authorize: bearerTokens({ write: token }) }));
 await once(server.listen(port, "127.0.0.1"), "listening");
 await store.read({ timeoutMs: 60_000 });
-const calls = callsOf(store as AnyStore, work);
+const calls = callsOf(store, work);
 
 const ORDERS = {
   leads: () => store.metrics.value.leadership?.established === true,

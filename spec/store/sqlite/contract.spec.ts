@@ -60,7 +60,7 @@ function open(members: Members, id: "a" | "b", settings: Partial<StoreSettings> 
 }
 
 // The quick tests try only a member with `openDatabase`.
-describeWithSqlite("SQLite, with openDatabase", () => describeStores(openDatabase as typeof openSqlite));
+describeWithSqlite("SQLite, with openDatabase", () => describeStores(openDatabase));
 long(describeWithSqlite)("SQLite, with openSqlite", () => describeStores(openSqlite));
 
 function describeStores(opener: typeof openSqlite): void {
