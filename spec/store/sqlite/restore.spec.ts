@@ -17,7 +17,10 @@ describeBoth("a snapshot that replaces a new member's wrong rows", (opener) => {
   it("refreshes the followed queries, although it has the same index", async () => {
     const opening = jest.spyOn(SqliteMachine.prototype, "open");
     const queries = { texts: ({ sql }: { sql: Sql }) => texts(sql) };
-    const store = await (await cluster("a")).open("a", { ...PROGRAM, queries }, { snapshotPolicy: null });
+    // Without comparisons, no entry is applied between the copy and the restore.
+    const store = await (
+      await cluster("a")
+    ).open("a", { ...PROGRAM, queries }, { snapshotPolicy: null, compare: false });
     const machine = defined(opening.mock.contexts[0]) as SqliteMachine;
     opening.mockRestore();
     await store.run("add", "wrong");
@@ -28,10 +31,12 @@ describeBoth("a snapshot that replaces a new member's wrong rows", (opener) => {
 
     // A real leader sends such a snapshot only if a call comes between a member's start and its first comparison.
     const path = join(emptyDirectory(), "copy.sqlite");
+    const { index } = machine.current.value;
     await writeFile(path, machine.snapshot());
     const copy = new Database(path).exec("UPDATE notes SET text = 'right'");
     const mark = copy.prepare("SELECT mark FROM raft").pluck().get() as string;
     copy.close();
+    expect(machine.current.value.index).toBe(index);
     await machine.restore(createReadStream(path), mark);
 
     expect(answers).toEqual([["wrong"], ["right"]]);
