@@ -2,14 +2,8 @@ import Sequencer from "@jest/test-sequencer";
 
 /** The test files that take longest, mostly because they wait for other processes and real timers. */
 const SLOWEST = [
-  ...["store/sqlite/contract", "node/contract", "store/contract/stores"],
-  ...[
-    "package/docs/examples",
-    "system/scenarios/ways-back",
-    "cli/cluster",
-    "testing/simulation",
-    "system/scenarios/isolated",
-  ],
+  ...["store/sqlite/contract", "node/contract", "store/contract/stores", "testing/simulation"],
+  ...["package/docs/examples", "system/scenarios/ways-back", "cli/cluster", "system/scenarios/isolated"],
   ...["system/mutants/mutants.long", "system/tla/mistakes.long", "testing/simulation.long", "testing/churn.long"],
 ];
 
