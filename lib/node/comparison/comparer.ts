@@ -29,7 +29,8 @@ const MAX_WAITING_CALLS = 100;
 /**
  * Compares this node's state with those of the other members. It runs in the thread of the state machine.
  *
- *     leader: Examiner ── checks, surveys ──► every member: Witness ── digests ──► Examiner ── verdict ──► Comparer
+ *     ComparisonLeader ── checks, surveys ──► StateSampler ── digests ──► ComparisonLeader ── verdict ──► Comparer
+ *                                            (every member)
  *
  * This class takes the verdicts: it reports them, and tells the engine where the node stands. It also asks for a check
  * when this member has missed one, and checks the replay at the start.

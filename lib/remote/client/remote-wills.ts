@@ -37,7 +37,7 @@ export interface WillsParts extends ClockAndRandom {
   readonly onLoss: (error: unknown) => void;
 }
 
-/** The wills of one session. The store's keeper renews them until there are none, or another user has logged in. */
+/** The wills of one session. The store's `Renewer` renews them until there are none, or another user has logged in. */
 export class RemoteWills {
   /** See `WillStanding`. */
   private lapsedAt: LogIndex = 0;

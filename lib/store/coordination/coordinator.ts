@@ -27,8 +27,8 @@ export interface WaitRequest extends ClaimId {
 }
 
 /**
- * The cluster as a caller of locks and schedules sees it: the `CoordinationService` of its own node, or the links of a client. Each
- * call is one attempt, and is safe to repeat.
+ * The cluster as a caller of locks and schedules sees it: the `CoordinationService` of its own node, or the links of a
+ * client. Each call is one attempt, and is safe to repeat.
  */
 export interface Coordinator {
   claim(request: ClaimRequest, attempt: PatientAttempt): Promise<ClaimState>;

@@ -128,10 +128,11 @@ export async function open<C, R>(
 }
 
 /**
- * The first command of format 2 ends the expiry of sessions by `wallTime`. So a node stamps its commands only if it has a
- * coordination service, which then ends idle sessions. A wrapper of the state machine that drops its `notices` leaves it without one.
- * A wrapper of the node may change the commands on their way, which the coordination service's own commands would bypass. Any other
- * wrapper, and a codec of the application, may know neither the stamp nor these commands.
+ * The first command of format 2 ends the expiry of sessions by `wallTime`. So a node stamps its commands only if it has
+ * a coordination service, which then ends idle sessions. A wrapper of the state machine that drops its `notices` leaves
+ * it without one. A wrapper of the node may change the commands on their way, which the coordination service's own
+ * commands would bypass. Any other wrapper, and a codec of the application, may know neither the stamp nor these
+ * commands.
  */
 function stampOf(node: Pick<ObservedNode, "metrics">): { readonly format?: typeof COORDINATION_FORMAT } {
   const isAgreed = (node.metrics.value.versions?.agreed.format ?? 0) >= COORDINATION_FORMAT;

@@ -43,7 +43,10 @@ export class TableWatch implements CoordinatedMachine {
     return this.table().coordination;
   }
 
-  /** Gives a node its coordination service, which also ends idle sessions and old keys, and fires the timers and wills of a store. */
+  /**
+   * Gives a node its coordination service, which also ends idle sessions and old keys, and fires the timers and wills
+   * of a store.
+   */
   openCoordinationService(
     node: CoordinatedNode,
     isWrapped: boolean,

@@ -1,6 +1,6 @@
 /**
- * What the engine and the comparison of states (`lib/node/comparison`) say to each other. The comparison runs beside the state
- * machine, which may be in another thread. So both directions are plain data.
+ * What the engine and the comparison of states (`lib/node/comparison`) say to each other. The comparison runs beside
+ * the state machine, which may be in another thread. So both directions are plain data.
  */
 import type { LogIndex, NodeId } from "../../../core/entry.js";
 import type { EventBodies } from "../../../core/events.js";

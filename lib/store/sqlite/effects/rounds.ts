@@ -35,7 +35,7 @@ type Table = NonNullable<ReturnType<Host["table"]>>;
 export class Rounds {
   private readonly queue: JobQueue;
   private readonly turns: Turns;
-  private readonly retryPolicy: Deadlines;
+  private readonly turnTimeouts: Deadlines;
   /** With a counter, it makes the names of heads. */
   private readonly run = randomBytes(9).toString("base64");
   private heads = 0;
@@ -59,7 +59,7 @@ export class Rounds {
       diagnose: () => diagnoseMetrics(host.node.metrics.value),
     });
     this.turns = new Turns(host.node.id, clock);
-    this.retryPolicy = new Deadlines(clock, () => {
+    this.turnTimeouts = new Deadlines(clock, () => {
       this.wake();
       return Infinity;
     });
@@ -92,7 +92,7 @@ export class Rounds {
   end(error: Error): void {
     this.ending = error;
     this.queue.close();
-    this.retryPolicy.close();
+    this.turnTimeouts.close();
     this.wake();
   }
 
@@ -118,7 +118,7 @@ export class Rounds {
     const waitsUntil = table === null ? this.clock.now() + PATIENCE_MS.min : turns.waitsUntil();
     if (table !== null && waitsUntil === null) return hasJobs ? this.playRound(table) : this.passTurn();
     if (table !== null && hasJobs && !turns.isInLine) return this.announce("always");
-    this.retryPolicy.watch(waitsUntil as number);
+    this.turnTimeouts.watch(waitsUntil as number);
     return null;
   }
 
