@@ -207,7 +207,7 @@ describeInBrowser("a remote store in a page", (openTab) => {
 });
 
 function bundle(supported: Record<string, boolean> = {}): string {
-  const entryPoints = [`${ROOT}/lib/client/index.ts`];
+  const entryPoints = [`${ROOT}/lib/remote/client/index.ts`];
   return (
     buildSync({ entryPoints, bundle: true, globalName: "rxraft", supported, write: false }).outputFiles[0]?.text ?? ""
   );

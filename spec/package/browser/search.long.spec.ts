@@ -11,7 +11,7 @@ import { listen, when } from "../../support/served-store.js";
 
 const SCRIPT = `
   import { fromEvent, switchMap } from "rxjs";
-  import { connect } from "./lib/client/index.ts";
+  import { connect } from "./lib/remote/client/index.ts";
   const [title, field, found] = document.querySelectorAll("h1, input, output");
   const store = await connect("/store", { presence: "here" });
   store.state.subscribe(({ user, items }) => (title.textContent = user + ": " + items.length + " items"));
