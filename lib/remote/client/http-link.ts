@@ -32,6 +32,8 @@ import { ConnectionShare } from "./page-connections.js";
 import { clientClock, foreignPageAdvice, isPage, isPageHidden } from "./page.js";
 import { queryBatcher } from "./query-batcher.js";
 
+/** A call waits for the end of a rest that is this near. Its next attempt could be too late to renew a lock. */
+const AWAITED_REST_MS = 350;
 /** Leaves a page connections for its locks while commits are slow. */
 const REPEATS_GAP_MS = 1_500;
 const PAGE_POLL_MS = 500;
@@ -200,6 +202,8 @@ export class HttpLink implements Link {
     body?: string,
     call?: Call,
   ): Promise<HttpResponse> {
+    const leftMs = (this.rests.get(path)?.until ?? -Infinity) - clientClock.now();
+    if (leftMs > 0 && leftMs <= AWAITED_REST_MS) await pause(leftMs + 1, clientClock, signal);
     const rest = this.rests.get(path);
     if (rest !== undefined && clientClock.now() < rest.until) throw new UnsentError(rest.reason);
     const response = await this.send(this.name + path + query, { signal, body }, call);
