@@ -15,15 +15,17 @@ describeBoth("a snapshot that replaces a new member's wrong rows", (opener) => {
   const emptyDirectory = scratchDirectories();
 
   it("refreshes the followed queries, although it has the same index", async () => {
-    const opening = jest.spyOn(SqliteMachine.prototype, "open");
+    const members = await cluster("a");
     const queries = { texts: ({ sql }: { sql: Sql }) => texts(sql) };
-    // Without comparisons, no entry is applied between the copy and the restore.
-    const store = await (
-      await cluster("a")
-    ).open("a", { ...PROGRAM, queries }, { snapshotPolicy: null, compare: false });
+    // No entry may be applied between the copy and the restore. So the member makes no comparisons, and an earlier
+    // run has made the migration, after which `openSqlite` logs an entry of its own in the background.
+    const open = () => members.open("a", { ...PROGRAM, queries }, { snapshotPolicy: null, compare: false });
+    await (await open()).run("add", "first");
+    const opening = jest.spyOn(SqliteMachine.prototype, "open");
+    const store = await open();
     const machine = defined(opening.mock.contexts[0]) as SqliteMachine;
     opening.mockRestore();
-    await store.run("add", "wrong");
+    await store.run("execute", "UPDATE notes SET text = 'wrong'");
     const [answers, states]: [unknown[], unknown[]] = [[], []];
     store.follow("texts").subscribe((answer) => answers.push(answer));
     store.state.subscribe((state) => states.push(state));
