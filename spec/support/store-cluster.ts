@@ -75,7 +75,7 @@ export class StoreCluster {
   /** How long each disk needs for a write. Counts only with the option `hasSlowDisks`. */
   syncMs = 0;
   private readonly members = new Map<string, Member>();
-  private readonly disks: ReadonlyMap<string, MemoryDisk>;
+  private readonly disks: Map<string, MemoryDisk>;
   private clients = 0;
 
   private constructor(
@@ -125,6 +125,12 @@ export class StoreCluster {
     defined(this.disks.get(id)).crash();
     this.members.delete(id);
     service.close();
+  }
+
+  /** Ends a member's process, and gives it an empty disk. */
+  wipe(id: string): void {
+    this.crash(id);
+    this.disks.set(id, new MemoryDisk());
   }
 
   get running(): Member[] {

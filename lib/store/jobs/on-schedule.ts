@@ -83,7 +83,7 @@ export interface AnywhereOptions extends ScheduleOptions {
   readonly ttlMs?: number;
 }
 
-const OPTIONS = {
+export const SCHEDULE_OPTIONS = {
   ...JOB_OPTIONS,
   name: anything(undefined), // `onSchedule` checks these two, together with the expression
   timeZone: anything(undefined),
@@ -145,7 +145,7 @@ export function onSchedule(
   const problems = anywhere ? storeProblems(source, job) : leaderProblems(source, job, options);
   if (!isScheduleName(name))
     problems.push({ option: "name", value: name, allowed: `1 to ${MAX_NAME_LENGTH} characters` });
-  const given = checked(options, OPTIONS, problems);
+  const given = checked(options, SCHEDULE_OPTIONS, problems);
   const locker = anywhere ? lockerOf(source) : null;
   const timed = { ...given, clock: clock ?? calendarOf(locker?.surroundings.clock ?? given.clock) };
   const outbox = locker === null ? outboxOf(nodeOf(source as ScheduleNode, "events").metrics) : locker.outbox;

@@ -4,14 +4,17 @@ import { firstValueFrom, takeWhile, toArray } from "rxjs";
 import { dueJump } from "../../../lib/core/index-jump.js";
 import { FORMAT } from "../../../lib/core/versions.js";
 import { openRaftNode, openReplicated, type ReplicatedStore, waitFor, whileLeader } from "../../../lib/index.js";
+import { storeHandler } from "../../../lib/ops/http/index.js";
 import { historyStart } from "../../../lib/ops/recovery/history-start.js";
 import { recoverLostMajority, restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
 import { openKvServer } from "../../../lib/cli/kv-service/kv-server.js";
 import { FileStorage } from "../../../lib/node/storage/file.js";
+import { connect } from "../../../lib/remote/client/index.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { ListMachine } from "../../support/list-machine.js";
 import { long } from "../../support/long.js";
 import { ageBackup } from "../../support/old-backup.js";
+import { listen } from "../../support/served-store.js";
 import "../../support/without-disk-threads.js";
 
 const root = temporaryDirectory();
@@ -33,7 +36,14 @@ async function restore(): Promise<void> {
 
 function openSum(isolate = false, version = 0): Promise<ReplicatedStore<number, number>> {
   const reducer = (sum: number, add: number): number => sum + add;
-  return openReplicated({ node: { ...NODE, isolate }, reducer, initial: 0, ...(version > 0 ? { version } : {}) });
+  const queries = { sum: ({ state }: { state: number }) => state };
+  return openReplicated({
+    node: { ...NODE, isolate },
+    reducer,
+    initial: 0,
+    queries,
+    ...(version > 0 ? { version } : {}),
+  });
 }
 
 describe("a new history", () => {
@@ -96,6 +106,36 @@ describe("a new history", () => {
         expect((await put("stale", lost.join(", "))).status).toBe(412);
       }
     });
+  });
+
+  it("answers the stale queries of a client whose last action the restore has lost", async () => {
+    const closings: (() => unknown)[] = [];
+    let store = await openSum();
+    const serve = () => storeHandler(store, { authorize: () => ({ user: "ann", allow: true, queries: () => true }) });
+    let handler = serve();
+    const { url } = await listen(
+      (request, response) => handler(request, response),
+      (close) => closings.push(close),
+    );
+    const client = await connect<number, number>(url, { state: false, requestTimeoutMs: 600_000 });
+    const sum = () => client.query("sum", undefined, { consistency: "stale" });
+    try {
+      await client.dispatch(1);
+      await saveBackup(store, backup);
+      await client.dispatch(10);
+      expect(await sum()).toBe(11);
+      await store.stop();
+      await restore();
+      store = await openSum();
+      handler = serve();
+      expect(await sum()).toBe(1);
+      await client.dispatch(100);
+      expect(await sum()).toBe(101);
+    } finally {
+      await client.stop();
+      await store.stop();
+      for (const close of closings) close();
+    }
   });
 
   it("streams its commands from the snapshot on, and says where the log begins", async () => {

@@ -2,6 +2,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import ts from "typescript";
+import { checked } from "../../../lib/base/check.js";
 import { DEFAULT_CORE_OPTIONS } from "../../../lib/core/options.js";
 import { DEFAULT_LIMITS, DEFAULT_SNAPSHOT_POLICY } from "../../../lib/node/engine/options.js";
 import { DEFAULT_TCP_OPTIONS } from "../../../lib/node/transport/tcp/options.js";
@@ -10,6 +11,8 @@ import { resolveStoreLimits } from "../../../lib/ops/http/store/routes.js";
 import { TIMER_BYTES } from "../../../lib/store/context.js";
 import { MAX_CLAIMS } from "../../../lib/store/coordination/claim.js";
 import { MAX_SCHEDULES } from "../../../lib/store/coordination/schedule-table.js";
+import { JOB_OPTIONS, jobSettings } from "../../../lib/store/jobs/job-settings.js";
+import { SCHEDULE_OPTIONS } from "../../../lib/store/jobs/on-schedule.js";
 import { MAX_KEYS, MAX_REMOTE_SESSIONS } from "../../../lib/store/sessions/command-meta.js";
 import { DEFAULT_SESSION_LIMITS } from "../../../lib/store/sessions/session-limits.js";
 import { defined } from "../../support/defined.js";
@@ -100,6 +103,16 @@ describe("the page of options", () => {
     ["Sessions", DEFAULT_SESSION_LIMITS],
   ])("has the defaults of %s", (heading, defaults) => {
     expect(options.defaults("option", heading)).toEqual(defaults);
+  });
+
+  it("has the defaults of locks, jobs and schedules", () => {
+    const { ttlMs, retryDelayMs, maxAttempts, handoverMs, catchUpMs } = checked({}, SCHEDULE_OPTIONS);
+    const { maxRetryDelayMs } = jobSettings("a job", checked({}, JOB_OPTIONS), { name: "", outbox: undefined });
+    expect(["Locks", "Jobs", "Schedules"].map((heading) => options.defaults("option", heading))).toEqual([
+      { ttlMs },
+      { ttlMs, retryDelayMs, maxRetryDelayMs },
+      { ttlMs, maxAttempts, handoverMs, catchUpMs },
+    ]);
   });
 
   it("names every entry point", () => {

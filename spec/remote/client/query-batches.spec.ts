@@ -170,6 +170,23 @@ describe("the queries of a remote store", () => {
     cluster.network.heal();
     expect(await cluster.run(own)).toBe(1);
   });
+
+  it("wait for a replaced member if they are stale, but need the store's own action or a recent state", async () => {
+    const { member } = balancer;
+    const other = await open();
+    await cluster.run(store.dispatch("word"));
+    cluster.wipe(member);
+    cluster.network.isolate(member);
+    await cluster.start(member);
+    expect(await cluster.run(other.query("count", null, STALE))).toBe(0);
+    const answers = [
+      store.query("count", null, STALE),
+      other.query("count", null, { ...STALE, maxStalenessMs: 60_000 }),
+    ];
+    await cluster.clock.advance(100);
+    cluster.network.heal();
+    expect(await cluster.run(Promise.all(answers))).toEqual([1, 1]);
+  });
 });
 
 it.each([

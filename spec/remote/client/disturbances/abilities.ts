@@ -1,5 +1,6 @@
 import { map, repeat, startWith, switchMap } from "rxjs";
 import { after, pause } from "../../../../lib/base/waits.js";
+import type { ReadOptions } from "../../../../lib/index.js";
 import {
   type ConnectOptions,
   type Lock,
@@ -62,13 +63,7 @@ export const ABILITIES: Readonly<Record<string, Ability>> = {
       };
     },
   },
-  query: {
-    use({ store, world, every }) {
-      let answer: Sight | undefined;
-      every(700, async () => (answer = (await store.query("sight")) as Sight));
-      return { check: () => expectCurrent(answer, world) };
-    },
-  },
+  query: querying({}),
   dispatch: {
     use({ store, world, every }) {
       /** For each note, as its user's: how often it may be in the state. */
@@ -155,6 +150,18 @@ export const ABILITIES: Readonly<Record<string, Ability>> = {
     }),
   },
 };
+
+export const STALE_QUERY = { "stale query": querying({ consistency: "stale" }) };
+
+function querying(options: ReadOptions): Ability {
+  return {
+    use({ store, world, every }) {
+      let answer: Sight | undefined;
+      every(700, async () => (answer = (await store.query("sight", undefined, options)) as Sight));
+      return { check: () => expectCurrent(answer, world) };
+    },
+  };
+}
 
 function expectCurrent(sight: Sight | undefined, { cluster, conditions }: World): void {
   expect(sight?.user).toBe(conditions.user);

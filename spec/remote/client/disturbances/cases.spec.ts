@@ -64,6 +64,14 @@ describe("after a change of login", () => {
     expect(world.state).toMatchObject({ notes: ["bob: 1", "bob: 2"], online: ["bob"] });
   });
 
+  test("the next stale query is answered as the new user's", async () => {
+    const { store } = await world.connect({ state: false });
+    const ask = () => world.cluster.run(store.query("sight", undefined, { consistency: "stale" }));
+    expect(await ask()).toMatchObject({ user: "ann" });
+    world.conditions.user = "bob";
+    expect(await ask()).toMatchObject({ user: "bob" });
+  });
+
   test.each([
     ["that has reached no member", true, 429, AccessError],
     ["that may have reached a member", true, 502, ProposalIndeterminateError],

@@ -19,7 +19,12 @@ const during =
   };
 
 /** A call that is refused fails at once. */
-const REFUSED = { query: ["AccessError"], dispatch: ["AccessError"], schedules: ["AccessError"] };
+const REFUSED = {
+  query: ["AccessError"],
+  "stale query": ["AccessError"],
+  dispatch: ["AccessError"],
+  schedules: ["AccessError"],
+};
 
 export const DISTURBANCES = {
   "another member for each request": { staysLive: true, strike: during(35_000, { isBalanced: true }) },
@@ -45,6 +50,7 @@ export const DISTURBANCES = {
   "an outage": {
     costs: {
       query: ["TimeoutError"],
+      "stale query": ["TimeoutError"],
       dispatch: ["TimeoutError", "ProposalIndeterminateError"],
       locks: ["LockLostError", "TimeoutError"],
       jobs: ["LockLostError", "TimeoutError"],
@@ -57,6 +63,8 @@ export const DISTURBANCES = {
       await cluster.clock.advance(10_000); // the claims of lost locks last for their TTL
     },
   },
+  // The balancer has no health check. So all three attempts of a page's query can reach the frozen member, and the query
+  // then times out, as the manual warns. That depends on the moment of the freeze, which another ability would shift.
   "a frozen member": {
     async strike(world) {
       const { cluster } = world;

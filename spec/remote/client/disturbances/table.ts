@@ -21,10 +21,15 @@ const BYTES_PER_SECOND = ROWS_BYTES / 25;
 /** To each URL: for the store itself, and for each call while that waits. */
 const REQUESTS_PER_SECOND = 4;
 
-export function describeRow(name: keyof typeof DISTURBANCES, host: "process" | "page", hasState: boolean): void {
+export function describeRow(
+  name: keyof typeof DISTURBANCES,
+  host: "process" | "page",
+  hasState: boolean,
+  columns = ABILITIES,
+): void {
   const disturbance: Disturbance = DISTURBANCES[name];
   // The only empty cell: without `state`, there is no state to follow.
-  const abilities = Object.entries(ABILITIES).filter(([ability]) => hasState || ability !== "state");
+  const abilities = Object.entries(columns).filter(([ability]) => hasState || ability !== "state");
 
   describe(`after ${name}, a ${host} ${hasState ? "with" : "without"} state`, () => {
     let world: World;
