@@ -224,7 +224,7 @@ export default defineConfig(
 
   // Configuration and scripts: plain JavaScript on Node.
   {
-    files: ["**/*.js", "**/*.mjs"],
+    files: ["**/*.js", "**/*.mjs", "**/*.cjs"],
     extends: [tseslint.configs.disableTypeChecked],
     languageOptions: {
       globals: Object.fromEntries(

@@ -3,7 +3,7 @@ import config from "./jest.config.js";
 /** Every test: also the files `*.long.spec.ts`, and the cases that spec/support/long.ts marks. */
 export default {
   ...config,
-  globals: { RXRAFT_LONG_TESTS: true },
+  globals: { RXRAFT_LONG_TESTS: { depth: 0 } },
   testPathIgnorePatterns: [],
   maxWorkers: "100%",
   testTimeout: 3_600_000,

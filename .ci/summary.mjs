@@ -2,9 +2,7 @@
 import { readFileSync } from "node:fs";
 
 const reports = process.argv.slice(2).map((file) => JSON.parse(readFileSync(file, "utf8")));
-// A file with long tests runs twice, and the second run has all its tests. A failure of either run counts.
-const files = reports.flatMap(({ testResults }) => testResults);
-const tests = [...new Map(files.map((file) => [file.name, file])).values()].flatMap((file) => file.assertionResults);
+const tests = reports.flatMap(({ testResults }) => testResults).flatMap(({ assertionResults }) => assertionResults);
 const count = (...statuses) => tests.filter(({ status }) => statuses.includes(status)).length;
 // A file that does not even load has no tests to count: it counts as one failure.
 const failed = reports.reduce((sum, report) => sum + report.numFailedTests + report.numRuntimeErrorTestSuites, 0);

@@ -6,5 +6,16 @@
  *     long(describe)("in real processes", () => { … });
  */
 export function long<Define extends (...args: never[]) => unknown>(define: Define): Define {
-  return "RXRAFT_LONG_TESTS" in globalThis ? define : ((() => undefined) as unknown as Define);
+  const { RXRAFT_LONG_TESTS: longTests } = globalThis as LongTestGlobals;
+  return ((...args) => {
+    if (longTests === undefined) return;
+    longTests.depth += 1;
+    define(...args);
+    longTests.depth -= 1;
+  }) as Define;
+}
+
+/** jest.all.config.js sets this global. Its `depth` tells long-only-environment.cjs that a long test is being defined. */
+interface LongTestGlobals {
+  readonly RXRAFT_LONG_TESTS?: { depth: number };
 }
