@@ -146,7 +146,7 @@ describeOnPosix("the command as a process", () => {
     expect((await checkBackup(join(root, "file"))).bytes).toBeGreaterThan(0);
   });
 
-  it("fails if the reader of its output has gone", async () => {
+  long(it)("fails if the reader of its output has gone", async () => {
     const child = shell("read go; rxraft backup -");
     await once(child.process.stdout.destroy(), "close");
     child.process.stdin.end("\n");

@@ -29,7 +29,7 @@ describe("rxraft cluster", () => {
   const send = (node: number, method: string, path: string, call?: HttpCall): Promise<HttpReply> =>
     client.send(method, `http://127.0.0.1:${ports.http + node}${path}`, call);
 
-  it("succeeds if the reader of its output closes the pipe", async () => {
+  long(it)("succeeds if the reader of its output closes the pipe", async () => {
     const help = command.run("--help");
     help.child.stdout?.destroy();
     expect(await help.ended).toBe(0);

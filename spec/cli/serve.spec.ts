@@ -108,7 +108,7 @@ describeOnPosix("the process of rxraft serve", () => {
     expect(await node.ended).toBe(0);
   });
 
-  it("goes on when its log is closed", async () => {
+  long(it)("goes on when its log is closed", async () => {
     const { node, url } = await start();
     node.child.stdout?.destroy();
     node.child.stderr?.destroy();

@@ -6,6 +6,7 @@ import { useFakeTimers } from "../support/fake-timers.js";
 import { eventually, HttpFixture } from "../support/http-fixture.js";
 import { ask } from "../support/http-request.js";
 import { KvCluster } from "../support/kv-cluster.js";
+import { long } from "../support/long.js";
 
 describe("rxraft watch", () => {
   let command: ClientFixture;
@@ -62,7 +63,7 @@ describe("rxraft watch", () => {
     expect((await interrupted(running)).out).toBe("reset\n");
   });
 
-  it("goes on at a member that it has learned, without a gap and without listing again", async () => {
+  long(it)("goes on at a member that it has learned, without a gap and without listing again", async () => {
     const cluster = await KvCluster.open("abc");
     try {
       const running = command.run("watch", [], [cluster.url("a")], { json: true });

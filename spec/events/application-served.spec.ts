@@ -6,6 +6,7 @@ import { connect, watchCluster } from "../../lib/remote/client/index.js";
 import { ofType, openReplicated, type RaftEvent, waitFor, whileLeader } from "../../lib/index.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { KvCluster } from "../support/kv-cluster.js";
+import { long } from "../support/long.js";
 import { authorize, ServedList, TOKENS } from "../support/served-store.js";
 
 test.each([true, false])("a store with isolate: %s has them in its one stream, before NodeStopped", async (isolate) => {
@@ -32,7 +33,7 @@ test.each([true, false])("a store with isolate: %s has them in its one stream, b
   expect([story.slice(5, 7).sort(), story.slice(7)]).toEqual([["own released", "released"], ["NodeStopped"]]);
 });
 
-test("the key-value service tells a watch of a holder that dies, and counts what it denies", async () => {
+long(test)("the key-value service tells a watch of a holder that dies, and counts what it denies", async () => {
   const cluster = await KvCluster.open("a", { authorize });
   try {
     const { node } = cluster.server();

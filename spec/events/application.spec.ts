@@ -11,6 +11,7 @@ import {
   whileLeader,
 } from "../../lib/index.js";
 import { defined } from "../support/defined.js";
+import { long } from "../support/long.js";
 import { StoreCluster } from "../support/store-cluster.js";
 
 let cluster: StoreCluster;
@@ -197,24 +198,27 @@ describe("schedules", () => {
     expect(store.metrics.value.runningState).toBe("running");
   });
 
-  test("a slot that nobody starts is overdue after a minute, until a process runs the schedule again", async () => {
-    const options = { name: "report", anywhere: true, ...quiet } as const;
-    const first = await cluster.connect({ reporter });
-    onSchedule(first.store, "*/2 * * * *", () => undefined, options);
-    await cluster.until(() => told("client", "JobEnded").length === 1, 3 * MINUTE);
-    await cluster.clock.advance(200);
-    cluster.kill(first);
-    const slot = defined(told("client", "JobEnded")[0]?.slot) + 2 * MINUTE;
-    await cluster.clock.advance(slot + MINUTE - 1 - cluster.clock.wallTime());
-    expect(told("a", "SlotsOverdue")).toEqual([]);
-    await cluster.clock.advance(30_000);
-    for (const id of cluster.ids)
-      expect(told(id, "SlotsOverdue")).toMatchObject([{ count: 1, slots: [{ name: "report", slot }] }]);
-    expect(numbersOf("a").overdueSlots).toBe(1);
-    onSchedule((await cluster.connect()).store, "*/2 * * * *", () => undefined, options);
-    await cluster.clock.advance(11_000);
-    expect([told("a", "SlotsOverdue")[1]?.slots, numbersOf("a").overdueSlots]).toEqual([[], 0]);
-  });
+  long(test)(
+    "a slot that nobody starts is overdue after a minute, until a process runs the schedule again",
+    async () => {
+      const options = { name: "report", anywhere: true, ...quiet } as const;
+      const first = await cluster.connect({ reporter });
+      onSchedule(first.store, "*/2 * * * *", () => undefined, options);
+      await cluster.until(() => told("client", "JobEnded").length === 1, 3 * MINUTE);
+      await cluster.clock.advance(200);
+      cluster.kill(first);
+      const slot = defined(told("client", "JobEnded")[0]?.slot) + 2 * MINUTE;
+      await cluster.clock.advance(slot + MINUTE - 1 - cluster.clock.wallTime());
+      expect(told("a", "SlotsOverdue")).toEqual([]);
+      await cluster.clock.advance(30_000);
+      for (const id of cluster.ids)
+        expect(told(id, "SlotsOverdue")).toMatchObject([{ count: 1, slots: [{ name: "report", slot }] }]);
+      expect(numbersOf("a").overdueSlots).toBe(1);
+      onSchedule((await cluster.connect()).store, "*/2 * * * *", () => undefined, options);
+      await cluster.clock.advance(11_000);
+      expect([told("a", "SlotsOverdue")[1]?.slots, numbersOf("a").overdueSlots]).toEqual([[], 0]);
+    },
+  );
 
   test("a run that hangs makes the next slot of the leader's schedule overdue", async () => {
     const { id, store, clock } = await cluster.leader();

@@ -14,6 +14,7 @@ import {
 } from "../../lib/index.js";
 import { MemoryStorage } from "../../lib/node/storage/memory.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
+import { long } from "../support/long.js";
 import { StoreCluster } from "../support/store-cluster.js";
 
 let events: RaftEvent[];
@@ -120,7 +121,7 @@ describe("a process warning is an event", () => {
     expect(JSON.stringify(told("WarningRaised", "a"))).not.toContain("rows"); // a key may be a secret
   });
 
-  test.each([true, false])("for a path and a secret, after NodeStarted (isolate: %p)", async (isolate) => {
+  long(test.each([true, false]))("for a path and a secret, after NodeStarted (isolate: %p)", async (isolate) => {
     const [repository, folder] = [process.cwd(), temporaryDirectory()];
     const node = {
       id: "a",

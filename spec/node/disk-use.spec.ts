@@ -6,6 +6,7 @@ import { prometheusName, prometheusSeries, READINGS } from "../../lib/ops/teleme
 import { metaOf } from "../../lib/testing/storage-fixture.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { ListMachine } from "../support/list-machine.js";
+import { long } from "../support/long.js";
 import type { ListNode } from "../support/memory-cluster.js";
 import "../support/without-disk-threads.js";
 
@@ -38,7 +39,7 @@ const logFileBytes = (): number =>
     .filter((name) => /^log-\d+$/.test(name))
     .reduce((sum, name) => sum + statSync(join(path, name)).size, 0);
 
-it("a start deletes none of the log that an earlier run has kept behind its snapshot", async () => {
+long(it)("a start deletes none of the log that an earlier run has kept behind its snapshot", async () => {
   await node.stop();
   const open = async (snapshotPolicy: { keepEntries?: number }): Promise<void> => {
     const adapters = { storage: new FileStorage({ path }), transport: new MemoryNetwork().transport() };

@@ -1,5 +1,6 @@
 import { membersOf } from "../../lib/core/configuration.js";
 import { defined } from "../support/defined.js";
+import { long } from "../support/long.js";
 import { MemoryCluster, outcomeOf, type NodeRun } from "../support/memory-cluster.js";
 
 describe("changeMembership", () => {
@@ -226,52 +227,55 @@ describe("changeMembership", () => {
     expect(leader.node.metrics.value.membership.effective.nodes[dead]?.address).toBe(`${dead}:2`);
   });
 
-  test("S41 no acknowledged command is lost if every node of the cluster is replaced under load, one node with each call", async () => {
-    await open({ snapshotPolicy: { entries: 40, keepEntries: 5 } });
-    const acknowledged: string[] = [];
-    let isLoading = true;
-    let next = 0;
-    const load = async (): Promise<void> => {
-      while (isLoading) {
-        const word = `w${next++}`;
-        const { node } = defined(
-          cluster.runs.find((run) => run.isAlive && run.node.metrics.value.leadership !== null) ?? leader,
+  long(test)(
+    "S41 no acknowledged command is lost if every node of the cluster is replaced under load, one node with each call",
+    async () => {
+      await open({ snapshotPolicy: { entries: 40, keepEntries: 5 } });
+      const acknowledged: string[] = [];
+      let isLoading = true;
+      let next = 0;
+      const load = async (): Promise<void> => {
+        while (isLoading) {
+          const word = `w${next++}`;
+          const { node } = defined(
+            cluster.runs.find((run) => run.isAlive && run.node.metrics.value.leadership !== null) ?? leader,
+          );
+          await node.propose(word, { timeoutMs: 2_000 }).then(
+            () => acknowledged.push(word),
+            () => undefined,
+          );
+          await new Promise<void>((resolve) => void cluster.clock.schedule(5, resolve));
+        }
+      };
+      const loads = [load(), load(), load()];
+      const founders = ["a", "b", "c"];
+      for (const [i, id] of ["d", "e", "f"].entries()) {
+        await cluster.join(id);
+        const members = [...founders.slice(i), ...["d", "e", "f"].slice(0, i)];
+        const { node } = await cluster.leader(members);
+        const replaced = outcomeOf(
+          node.changeMembership({ add: { [id]: `${id}:1` }, promote: [id], remove: [defined(founders[i])] }),
         );
-        await node.propose(word, { timeoutMs: 2_000 }).then(
-          () => acknowledged.push(word),
-          () => undefined,
-        );
-        await new Promise<void>((resolve) => void cluster.clock.schedule(5, resolve));
+        await cluster.until(() => replaced.state !== "pending", `the change that adds ${id}`);
+        expect(replaced.error).toBeNull();
+        await cluster.advance(500);
+        cluster.crash(defined(founders[i]));
       }
-    };
-    const loads = [load(), load(), load()];
-    const founders = ["a", "b", "c"];
-    for (const [i, id] of ["d", "e", "f"].entries()) {
-      await cluster.join(id);
-      const members = [...founders.slice(i), ...["d", "e", "f"].slice(0, i)];
-      const { node } = await cluster.leader(members);
-      const replaced = outcomeOf(
-        node.changeMembership({ add: { [id]: `${id}:1` }, promote: [id], remove: [defined(founders[i])] }),
-      );
-      await cluster.until(() => replaced.state !== "pending", `the change that adds ${id}`);
-      expect(replaced.error).toBeNull();
+      await cluster.advance(1_000);
+      isLoading = false;
+      await cluster.advance(3_000);
+      await Promise.all(loads);
+      const last = await cluster.leader(["d", "e", "f"]);
+      await last.node.propose("last");
       await cluster.advance(500);
-      cluster.crash(defined(founders[i]));
-    }
-    await cluster.advance(1_000);
-    isLoading = false;
-    await cluster.advance(3_000);
-    await Promise.all(loads);
-    const last = await cluster.leader(["d", "e", "f"]);
-    await last.node.propose("last");
-    await cluster.advance(500);
-    expect(acknowledged.length).toBeGreaterThan(100);
-    for (const id of ["d", "e", "f"]) {
-      const { words } = cluster.run(id).machine;
-      expect(words).toEqual(last.machine.words);
-      expect(acknowledged.filter((word) => !words.includes(word))).toEqual([]);
-      expect(new Set(words).size).toBe(words.length);
-    }
-    expect(voters(last)).toEqual(["d", "e", "f"]);
-  });
+      expect(acknowledged.length).toBeGreaterThan(100);
+      for (const id of ["d", "e", "f"]) {
+        const { words } = cluster.run(id).machine;
+        expect(words).toEqual(last.machine.words);
+        expect(acknowledged.filter((word) => !words.includes(word))).toEqual([]);
+        expect(new Set(words).size).toBe(words.length);
+      }
+      expect(voters(last)).toEqual(["d", "e", "f"]);
+    },
+  );
 });

@@ -194,7 +194,7 @@ describe.each([false, true])("a node with files (isolate: %p)", (isolate) => {
     await expect(store.read()).resolves.toEqual(["first"]);
   });
 
-  test("ends its replay when it is stopped, even if the state machine hangs", async () => {
+  long(test)("ends its replay when it is stopped, even if the state machine hangs", async () => {
     const first = await openRaftNode({ ...alone(), stateMachine: new ListMachine() });
     await waitFor(first, ({ leadership }) => leadership?.established === true, { timeoutMs: 600_000 });
     await first.propose("word");

@@ -10,6 +10,7 @@ import {
 } from "../../lib/index.js";
 import { openTestStores } from "../../lib/testing/index.js";
 import { defined } from "../support/defined.js";
+import { long } from "../support/long.js";
 import { ManualClock } from "../support/manual-clock.js";
 import { outcomeOf } from "../support/memory-cluster.js";
 
@@ -151,7 +152,7 @@ describe("dispatch", () => {
     expect(inspect(outcome.error)).not.toContain("use a session");
   });
 
-  test("names an option of the node if too many actions wait", async () => {
+  long(test)("names an option of the node if too many actions wait", async () => {
     await using cluster = await openTestStores({ ids: ["a"], reducer: count, initial: 0 });
     const store = cluster.member("a");
     await store.dispatch(0);

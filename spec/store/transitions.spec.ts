@@ -2,6 +2,7 @@ import { map, type Observable } from "rxjs";
 import { ActionRefusedError, msgpackCodec, ofType, type ReducerContext, type Transition } from "../../lib/index.js";
 import { Refusals } from "../../lib/store/sessions/refusals.js";
 import { openTestStores } from "../../lib/testing/index.js";
+import { long } from "../support/long.js";
 import { recorded } from "../support/recorded.js";
 
 function withdraw(cents: number, take: number): number {
@@ -97,7 +98,7 @@ describe("the transitions of a reducer", () => {
     ]);
   });
 
-  test("have the old shape until the migration, which is one value", async () => {
+  long(test)("have the old shape until the migration, which is one value", async () => {
     await using cluster = await openTestStores(ACCOUNT);
     await cluster.member("a").dispatch(1);
     await cluster.caughtUp();

@@ -345,7 +345,7 @@ describe("a simulation", () => {
   const yearly = stamping(() => new Date().getFullYear());
   const FIRST_NOTE = /differ at state\.notes\.0\.at after the action "stamped" \(entry \d+\)/;
 
-  it("warns once of an impure reducer, and passes", async () => {
+  long(it)("warns once of an impure reducer, and passes", async () => {
     await simulate(optionsOf(counting()));
     expect(warnings).toEqual([expect.stringMatching(FIRST_NOTE)]);
   });

@@ -62,7 +62,7 @@ describe("a long `advance`", () => {
     expect(onError).not.toHaveBeenCalled();
   });
 
-  it("fires timers and the callbacks of its clock at their times, also while a member is stopped", async () => {
+  long(it)("fires timers and the callbacks of its clock at their times, also while a member is stopped", async () => {
     await using cluster = await openTestStores({ ...NOTES, startTime: NOON });
     const { clock } = cluster;
     const store = cluster.member("a");
@@ -106,7 +106,7 @@ describe("a long `advance`", () => {
     await session.close();
   });
 
-  it("ends the lock of a stopped member after its TTL", async () => {
+  long(it)("ends the lock of a stopped member after its TTL", async () => {
     await using cluster = await openTestStores(COUNTER);
     await cluster.member("c").lock("job", { ttlMs: 4 * MINUTE });
     const grants: number[] = [];
@@ -116,7 +116,7 @@ describe("a long `advance`", () => {
     expect(grants.map((ms) => Math.floor(ms / MINUTE))).toEqual([4]);
   });
 
-  it("does not jump past the end of a shorter one", async () => {
+  long(it)("does not jump past the end of a shorter one", async () => {
     await using cluster = await openTestStores(COUNTER);
     const longer = cluster.advance(HOUR);
     await cluster.advance(10 * MINUTE);
@@ -125,7 +125,7 @@ describe("a long `advance`", () => {
     expect(minutes).toBe(10);
   });
 
-  it("lets the wait for a lock time out at its limit", async () => {
+  long(it)("lets the wait for a lock time out at its limit", async () => {
     await using cluster = await openTestStores(COUNTER);
     await cluster.member("a").lock("job");
     const waiting = cluster.member("b").lock("job", { timeoutMs: 7 * MINUTE });
@@ -134,7 +134,7 @@ describe("a long `advance`", () => {
     expect(await failed).toEqual([expect.any(TimeoutError), 7]);
   });
 
-  it("lets an action that waits for an old member time out at its limit", async () => {
+  long(it)("lets an action that waits for an old member time out at its limit", async () => {
     await using cluster = await openTestStores(COUNTER);
     const store = await cluster.restart("a", { version: 1, versionOf: () => 1 });
     const waiting = store.dispatch(1, { timeoutMs: 3 * MINUTE });
@@ -143,7 +143,7 @@ describe("a long `advance`", () => {
     expect(await failed).toBe(3);
   });
 
-  it("keeps the key of a dispatch for an hour, and then forgets it", async () => {
+  long(it)("keeps the key of a dispatch for an hour, and then forgets it", async () => {
     await using cluster = await openTestStores(COUNTER);
     const store = cluster.member("a");
     const sums = [];

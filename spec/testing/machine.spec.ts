@@ -40,7 +40,7 @@ describe("a simulation of a machine fails", () => {
     );
   });
 
-  test("when every server restores the same wrong state", async () => {
+  long(test)("when every server restores the same wrong state", async () => {
     class Forgetful extends Adder {
       override restore(): Promise<void> {
         this.sum = 0;
@@ -52,7 +52,7 @@ describe("a simulation of a machine fails", () => {
     );
   });
 
-  test("when a snapshot contains commands that were applied after the call of `snapshot()`", async () => {
+  long(test)("when a snapshot contains commands that were applied after the call of `snapshot()`", async () => {
     class Lazy extends Adder {
       override async *snapshot(): AsyncGenerator<Uint8Array> {
         yield new TextEncoder().encode(String(this.sum));
@@ -70,7 +70,7 @@ describe("a simulation of a machine fails", () => {
     ).toMatch(/every server gives the same results|the machine is deterministic/);
   });
 
-  test("when a read returns an old state", async () => {
+  long(test)("when a read returns an old state", async () => {
     class Late extends Adder {
       #before = 0;
       override apply(batch: readonly Committed<number>[]): number[] {
@@ -108,7 +108,7 @@ describe("a simulation of a machine fails", () => {
     );
   });
 
-  test("when the machine throws, which stops the node", async () => {
+  long(test)("when the machine throws, which stops the node", async () => {
     class Throwing extends Adder {
       override apply(batch: readonly Committed<number>[]): number[] {
         if (this.sum > 20_000) throw new Error("too much");

@@ -1,5 +1,6 @@
 import { simulate, type SimulationOptions } from "../../lib/testing/simulate.js";
 import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
+import { long } from "../support/long.js";
 
 /**
  * Simulations with their expected digests. A digest is a hash of every message, write and event of every turn, and of
@@ -28,10 +29,11 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
   { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "1f8474c706d76c62", committed: 75 },
 ];
 
-test.each(PINNED)(
-  "seed $seed gives the expected digest on every machine",
-  async ({ digest, committed, ...options }) => {
-    const result = await simulate(options);
-    expect({ digest: result.digest, committed: result.committed }).toEqual({ digest, committed });
-  },
-);
+for (const { digest, committed, ...options } of PINNED)
+  (options.seed === 16 ? test : long(test))(
+    `seed ${options.seed} gives the expected digest on every machine`,
+    async () => {
+      const result = await simulate(options);
+      expect({ digest: result.digest, committed: result.committed }).toEqual({ digest, committed });
+    },
+  );

@@ -17,16 +17,17 @@ describe("a simulation", () => {
     expect(await simulate({ seed: 11, turns: 500 })).toEqual(await simulate({ seed: 11, turns: 500 }));
   });
 
-  test("differs for each seed", async () => {
+  long(test)("differs for each seed", async () => {
     const digests = await Promise.all([1, 2, 3].map(async (seed) => (await simulate({ seed, turns: 50 })).digest));
     expect(new Set(digests).size).toBe(3);
   });
 
-  test.each([1, 2, 3, 4, 7])("works with %i nodes", async (nodes) => {
+  const expectCommits = async (nodes: number) =>
     expect((await simulate({ seed: 1, nodes, turns: 300 })).committed).toBeGreaterThan(1);
-  });
+  test.each([1, 3])("works with %i nodes", expectCommits);
+  long(test.each([2, 4, 7]))("works with %i nodes", expectCommits);
 
-  test("loses no call when there are no faults", async () => {
+  long(test)("loses no call when there are no faults", async () => {
     const { counts } = await simulate({
       seed: 1,
       turns: 600,
@@ -84,12 +85,15 @@ long(test)("a node that stops answers the callers that wait for a slow snapshot"
   }
 });
 
-test("the operator removes a corrupt voter when only a bare majority is left and no spare server exists", async () => {
-  const plan = { faults: ["bit rot"], faultGapMs: [100, 300], operations: [], spareServers: 0 } as const;
-  let cluster!: SimulatedCluster;
-  await simulate({ seed: 1, nodes: 4, turns: 500, plan, tamper: (made) => void (cluster = made) });
-  expect(cluster.configuration.voters.length).toBeLessThan(4);
-});
+long(test)(
+  "the operator removes a corrupt voter when only a bare majority is left and no spare server exists",
+  async () => {
+    const plan = { faults: ["bit rot"], faultGapMs: [100, 300], operations: [], spareServers: 0 } as const;
+    let cluster!: SimulatedCluster;
+    await simulate({ seed: 1, nodes: 4, turns: 500, plan, tamper: (made) => void (cluster = made) });
+    expect(cluster.configuration.voters.length).toBeLessThan(4);
+  },
+);
 
 test.each(Object.entries(RARE_SITUATIONS))("the invariants hold when %s", async (_, { options, cause }) => {
   const occurred = jest.fn();
@@ -182,7 +186,7 @@ describe("the invariants fail", () => {
     );
   });
 
-  test("when the state in a snapshot does not belong to the snapshot's index", async () => {
+  long(test)("when the state in a snapshot does not belong to the snapshot's index", async () => {
     const failure = await failureOf({
       plan: { sessionShare: 0 }, // a snapshot that lacks a session would break another invariant first
       tamper: ({ servers }) => {

@@ -3,6 +3,7 @@ import { Digest, type DigestCache, digestOf } from "../../../lib/base/codec/dige
 import { msgpackCodec } from "../../../lib/base/codec/index.js";
 import { parsePattern, pathText } from "../../../lib/base/codec/path.js";
 import { defined } from "../../support/defined.js";
+import { long } from "../../support/long.js";
 import { plainValues } from "../../support/plain-values.js";
 
 const textOf = (value: unknown, ...ignored: string[]): string =>
@@ -81,7 +82,7 @@ describe("the digest of a state", () => {
 });
 
 describe("a path", () => {
-  it("can be copied into `ignore`, whatever its keys are", () => {
+  long(it)("can be copied into `ignore`, whatever its keys are", () => {
     const keys = fc.array(fc.oneof(fc.string({ unit: "binary" }), fc.constantFrom("*", "a.b", '"]')), { minLength: 1 });
     fc.assert(fc.property(keys, (each) => void expect(parsePattern(pathText(each))).toEqual(each)));
   });

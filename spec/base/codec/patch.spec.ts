@@ -3,6 +3,7 @@ import { msgpackCodec } from "../../../lib/base/codec/index.js";
 import { memberPatchBetween } from "../../../lib/base/codec/member-patch.js";
 import { freezeState } from "../../../lib/base/codec/plain-data.js";
 import { type Patch, patchBetween, patched } from "../../../lib/base/codec/patch.js";
+import { long } from "../../support/long.js";
 
 const codec = msgpackCodec<unknown>();
 const bytesOf = (value: unknown): string => Buffer.from(codec.encode(value)).toString("hex");
@@ -112,7 +113,7 @@ describe("a list whose rows are all new objects, as from SQL,", () => {
   });
 });
 
-test("a third of 600,000 rows is removed, while another third changes, in one pass", () => {
+long(test)("a third of 600,000 rows is removed, while another third changes, in one pass", () => {
   // With a copy of the array for each removal, this would take hours.
   const before = Array.from({ length: 600_000 }, (_, id) => ({ id }));
   const patch = before.flatMap(({ id }): Patch => {

@@ -109,7 +109,7 @@ describe("the key-value service with 2,500 keys, which are several pages", () =>
     expect(await compare()).toMatchObject({ code: 0, comparison: { verdict: "equal" } });
   });
 
-  it("names the key that a member lacks, even among keys with the same beginning", async () => {
+  long(it)("names the key that a member lacks, even among keys with the same beginning", async () => {
     const keys = Array.from({ length: 1500 }, (_, i) => `A/${1000 + i}`);
     await cluster.server("a").node.proposeBatch(keys.map((key) => put(key, KEPT)));
     const paths = [];

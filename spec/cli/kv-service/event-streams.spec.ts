@@ -3,6 +3,7 @@ import { get, type IncomingMessage } from "node:http";
 import { type SseMessage, SseParser } from "../../../lib/remote/watch/sse-parser.js";
 import { expectAfter, useFakeTimers } from "../../support/fake-timers.js";
 import { eventually, HttpFixture, type RawClient } from "../../support/http-fixture.js";
+import { long } from "../../support/long.js";
 import { nextAccepted } from "../../node/transport/tcp/raw-peer.js";
 
 describe("/events", () => {
@@ -109,7 +110,7 @@ describe("/events", () => {
     expect(eventsIn(client)).toEqual([]);
   });
 
-  it("a client that reads nothing is told which events it missed, and does not delay other clients", async () => {
+  long(it)("a client that reads nothing is told which events it missed, and does not delay other clients", async () => {
     http = await HttpFixture.open({ maxBufferedEvents: 20 });
     const slow = await follow(http.url("/events"));
     const quick = await follow(http.url("/events"));

@@ -12,6 +12,7 @@ import {
   type KvResult,
 } from "../../../lib/cli/kv-service/kv-machine.js";
 import { stateMachineSuite } from "../../../lib/testing/state-machine-suite.js";
+import { long } from "../../support/long.js";
 
 describe("KvMachine", () => {
   it("stores a value under the revision of the command that wrote it", async () => {
@@ -174,36 +175,39 @@ describe("KvMachine", () => {
     expect(await copy.query({ type: "get", key: "b" })).toMatchObject({ entry: { value: bytes("22"), revision: 2 } });
   });
 
-  it("keeps many keys in the order of UTF-16, which stored snapshots have, and each snapshot as it was", async () => {
-    // By code point, the last two prefixes would change places. By locale or by number, others would.
-    const prefix = fc.constantFrom("", "B", "a", "é", "😀", "\uFF5E");
-    const key = fc.tuple(prefix, fc.nat(150)).map((parts) => parts.join(""));
-    const step = fc.tuple(key, fc.option(fc.nat().map(String), { freq: 3 }));
-    const steps = fc.array(step, { minLength: 300, maxLength: 1_000, size: "max" });
-    const keysOf = (machine: KvMachine, after = "") =>
-      [...machine.entries("", after)].map(([name, { value }]) => [name, Buffer.from(value).toString()]);
-    const property = fc.asyncProperty(fc.tuple(steps, steps, steps), key, async (phases, after) => {
-      const { machine, run } = setup();
-      const model = new Map<string, string>();
-      const moments = phases.map((phase) => {
-        for (const [name, value] of phase) {
-          run(value === null ? { type: "delete", key: name } : put(name, value));
-          if (value === null) model.delete(name);
-          else model.set(name, value);
+  long(it)(
+    "keeps many keys in the order of UTF-16, which stored snapshots have, and each snapshot as it was",
+    async () => {
+      // By code point, the last two prefixes would change places. By locale or by number, others would.
+      const prefix = fc.constantFrom("", "B", "a", "é", "😀", "\uFF5E");
+      const key = fc.tuple(prefix, fc.nat(150)).map((parts) => parts.join(""));
+      const step = fc.tuple(key, fc.option(fc.nat().map(String), { freq: 3 }));
+      const steps = fc.array(step, { minLength: 300, maxLength: 1_000, size: "max" });
+      const keysOf = (machine: KvMachine, after = "") =>
+        [...machine.entries("", after)].map(([name, { value }]) => [name, Buffer.from(value).toString()]);
+      const property = fc.asyncProperty(fc.tuple(steps, steps, steps), key, async (phases, after) => {
+        const { machine, run } = setup();
+        const model = new Map<string, string>();
+        const moments = phases.map((phase) => {
+          for (const [name, value] of phase) {
+            run(value === null ? { type: "delete", key: name } : put(name, value));
+            if (value === null) model.delete(name);
+            else model.set(name, value);
+          }
+          const expected = [...model].sort(([a], [b]) => (a < b ? -1 : 1));
+          expect(keysOf(machine)).toEqual(expected);
+          expect(keysOf(machine, after)).toEqual(expected.filter(([name]) => name > after));
+          return { snapshot: machine.snapshot(), expected };
+        });
+        for (const { snapshot, expected } of moments) {
+          const copy = new KvMachine();
+          await copy.restore(snapshot);
+          expect(keysOf(copy)).toEqual(expected);
         }
-        const expected = [...model].sort(([a], [b]) => (a < b ? -1 : 1));
-        expect(keysOf(machine)).toEqual(expected);
-        expect(keysOf(machine, after)).toEqual(expected.filter(([name]) => name > after));
-        return { snapshot: machine.snapshot(), expected };
       });
-      for (const { snapshot, expected } of moments) {
-        const copy = new KvMachine();
-        await copy.restore(snapshot);
-        expect(keysOf(copy)).toEqual(expected);
-      }
-    });
-    await fc.assert(property, { numRuns: 10 });
-  });
+      await fc.assert(property, { numRuns: 10 });
+    },
+  );
 
   it("a damaged snapshot is refused and changes nothing", async () => {
     const { machine } = setup(put("a", "1"));
@@ -253,7 +257,7 @@ describe("KvMachine keeps the contract of state machines", () => {
     commands,
     queries,
   }))
-    it(name, run);
+    (name.includes("chunks of any size") ? long(it) : it)(name, run);
 });
 
 describe("KvMachine with locks", () => {

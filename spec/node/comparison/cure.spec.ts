@@ -10,6 +10,7 @@ import { DEFAULT_SERVICE_LIMITS, StoreService } from "../../../lib/remote/member
 import { requireCoordinationService } from "../../../lib/store/coordination/coordination-service.js";
 import { MemoryLink } from "../../../lib/testing/memory-link.js";
 import type { Querying } from "../../../lib/store/queries/interface.js";
+import { long } from "../../support/long.js";
 import { type AnyStore, type Program, RolloutCluster } from "../../support/rollout-cluster.js";
 
 const times = (factor: number, node = {}): Program => ({
@@ -212,7 +213,7 @@ describe("a new member", () => {
     expect([before, client.state.value]).toEqual([500, 5]);
   });
 
-  it("gets it after a lost disk too, while actions go on", async () => {
+  long(it)("gets it after a lost disk too, while actions go on", async () => {
     const cluster = await edited(["a", "b", "c"]);
     await cluster.lead("a");
     cluster.network.setFaults({ delayMs: [2, 2] });

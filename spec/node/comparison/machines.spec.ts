@@ -7,6 +7,7 @@ import "../isolate/fixture.js";
 import { defined } from "../../support/defined.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { ListMachine } from "../../support/list-machine.js";
+import { long } from "../../support/long.js";
 import { MemoryCluster } from "../../support/memory-cluster.js";
 
 let warnings: string[];
@@ -119,7 +120,7 @@ describe.each([true, false])("a store on files, with `isolate: %p`", (isolate) =
     expect(await old.read()).toBe(2);
   });
 
-  it("migrates, and replays the migration", async () => {
+  long(it)("migrates, and replays the migration", async () => {
     const first = await open(1);
     await first.dispatch(2);
     await first.stop();

@@ -2,6 +2,7 @@ import { MembershipChangeError, NotLeaderError, TransferError } from "../../../l
 import type { Codec } from "../../../lib/base/ports.js";
 import { waitFor } from "../../../lib/index.js";
 import { Authority } from "../../support/certificates.js";
+import { long } from "../../support/long.js";
 import { freeAddresses, IsolatedNodes } from "./fixture.js";
 
 describe("three nodes in threads of their own", () => {
@@ -26,7 +27,7 @@ describe("three nodes in threads of their own", () => {
     expect(follower.machine.words).toEqual(leader.machine.words);
   });
 
-  it.concurrent("don't forward a command that can't be decoded", async () => {
+  long(it.concurrent)("don't forward a command that can't be decoded", async () => {
     const nodes = newNodes();
     const picky: Codec<string> = {
       encode: (text) => new TextEncoder().encode(text),
@@ -42,34 +43,37 @@ describe("three nodes in threads of their own", () => {
     expect(await leader.node.read("all")).toEqual(["fine"]);
   });
 
-  it.concurrent("change their membership and transfer leadership, with the same errors as other nodes", async () => {
-    const nodes = newNodes();
-    const [leader, follower, other] = await nodes.three();
-    await expect(follower.node.changeMembership({ remove: ["x"] })).rejects.toThrow("x is not a member"); // forwarded
-    await expect(leader.node.changeMembership({ remove: ["x"] })).rejects.toMatchObject({
-      name: "MembershipChangeError",
-      outcome: "refused",
-    });
-    await expect(leader.node.changeMembership({ remove: ["x"] })).rejects.toBeInstanceOf(MembershipChangeError);
-    await expect(leader.node.transferLeadership("x")).rejects.toBeInstanceOf(TransferError);
+  long(it.concurrent)(
+    "change their membership and transfer leadership, with the same errors as other nodes",
+    async () => {
+      const nodes = newNodes();
+      const [leader, follower, other] = await nodes.three();
+      await expect(follower.node.changeMembership({ remove: ["x"] })).rejects.toThrow("x is not a member"); // forwarded
+      await expect(leader.node.changeMembership({ remove: ["x"] })).rejects.toMatchObject({
+        name: "MembershipChangeError",
+        outcome: "refused",
+      });
+      await expect(leader.node.changeMembership({ remove: ["x"] })).rejects.toBeInstanceOf(MembershipChangeError);
+      await expect(leader.node.transferLeadership("x")).rejects.toBeInstanceOf(TransferError);
 
-    const [address] = await freeAddresses(1);
-    const joining = nodes.make("d", address ?? "");
-    await joining.node.start();
-    await expect(joining.node.changeMembership({ remove: ["c"] })).rejects.toBeInstanceOf(NotLeaderError);
-    const { configuration } = await leader.node.changeMembership({ add: { d: address ?? "" } });
-    expect(configuration.learners).toEqual(["d"]);
-    const { index } = await leader.node.propose("one");
-    await waitFor(joining.node, ({ applied }) => applied.index >= index);
-    expect(joining.machine.words).toEqual(["one"]);
+      const [address] = await freeAddresses(1);
+      const joining = nodes.make("d", address ?? "");
+      await joining.node.start();
+      await expect(joining.node.changeMembership({ remove: ["c"] })).rejects.toBeInstanceOf(NotLeaderError);
+      const { configuration } = await leader.node.changeMembership({ add: { d: address ?? "" } });
+      expect(configuration.learners).toEqual(["d"]);
+      const { index } = await leader.node.propose("one");
+      await waitFor(joining.node, ({ applied }) => applied.index >= index);
+      expect(joining.machine.words).toEqual(["one"]);
 
-    expect(await leader.node.transferLeadership(follower.node.id)).toBe(follower.node.id);
-    await waitFor(follower.node, ({ leadership }) => leadership?.established === true);
-    await waitFor(other.node, ({ leaderId }) => leaderId === follower.node.id);
-    expect((await other.node.propose("two")).value).toBe(2);
-  });
+      expect(await leader.node.transferLeadership(follower.node.id)).toBe(follower.node.id);
+      await waitFor(follower.node, ({ leadership }) => leadership?.established === true);
+      await waitFor(other.node, ({ leaderId }) => leaderId === follower.node.id);
+      expect((await other.node.propose("two")).value).toBe(2);
+    },
+  );
 
-  it.concurrent("send a large snapshot to a node that needs compacted entries", async () => {
+  long(it.concurrent)("send a large snapshot to a node that needs compacted entries", async () => {
     const nodes = newNodes();
     const [leader, follower] = await nodes.three();
     const words = Array.from({ length: 30 }, (_, at) => `${at} ${"z".repeat(100_000)}`);
@@ -106,7 +110,7 @@ describe("three nodes in threads of their own", () => {
     expect(await waitFor(learner, ({ leaderId }) => leaderId !== null)).toMatchObject({ leaderId: "a" });
   });
 
-  it.concurrent("transfer leadership when the leader stops", async () => {
+  long(it.concurrent)("transfer leadership when the leader stops", async () => {
     const nodes = newNodes();
     const [leader, follower, other] = await nodes.three();
     await leader.node.stop();

@@ -3,6 +3,7 @@ import { ConfigError } from "../../../lib/base/errors.js";
 import { waitFor } from "../../../lib/index.js";
 import { openRaftNode } from "../../../lib/open/open.js";
 import { ListMachine } from "../../support/list-machine.js";
+import { long } from "../../support/long.js";
 import { IsolatedNodes } from "./fixture.js";
 
 describe("a node in a thread of its own", () => {
@@ -59,7 +60,7 @@ describe("a node in a thread of its own", () => {
     expect(seen.map(({ command }) => Number.parseInt(command, 10))).toEqual(Array.from({ length: 40 }, (_, at) => at));
   });
 
-  it("takes a large snapshot, and restarts from this snapshot", async () => {
+  long(it)("takes a large snapshot, and restarts from this snapshot", async () => {
     const { node } = await nodes.leaderAlone();
     const words = Array.from({ length: 30 }, (_, at) => `${at} ${"y".repeat(100_000)}`);
     await node.proposeBatch(words);

@@ -39,7 +39,7 @@ describe("a thread of its own, which is the default", () => {
     expect(last.index).toBe(index);
   });
 
-  it.each([false, true])("S99 an older reducer stops applying (after a snapshot: %p)", async (hasSnapshot) => {
+  long(it.each([false, true]))("S99 an older reducer stops applying (after a snapshot: %p)", async (hasSnapshot) => {
     const open = (version: number) =>
       openReplicated({
         node: { ...alone, dataDir },
@@ -59,7 +59,7 @@ describe("a thread of its own, which is the default", () => {
     expect(old.state.value).toBe(hasSnapshot ? 0 : 1);
   });
 
-  it("agrees on a new version of the reducer before the first action that needs it", async () => {
+  long(it)("agrees on a new version of the reducer before the first action that needs it", async () => {
     const counter = { node: { ...alone, dataDir }, reducer: (sum: number, by: number) => sum + by, initial: 0 };
     const old = await openReplicated(counter);
     await old.dispatch(1).finally(() => old.stop());

@@ -16,6 +16,7 @@ import { bytesOf, chunked, commands, metaOf } from "../../../lib/testing/storage
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { type Decode, fuzz } from "../../support/fuzz.js";
 import { BTree } from "../../../lib/store/table/tree.js";
+import { long } from "../../support/long.js";
 
 const isOneOf =
   (...classes: (abstract new (...args: never[]) => Error)[]) =>
@@ -120,7 +121,7 @@ describe("given damaged or random bytes, the following functions return valid da
     beforeAll(() => (directory = temporaryDirectory()));
     afterAll(() => rmSync(directory, { recursive: true, force: true }));
 
-    it("the reader of snapshots", async () => {
+    long(it)("the reader of snapshots", async () => {
       await (await prepareSnapshot(directory, metaOf(5, 1), chunked(bytesOf(700, 1), 100), POOL)).publish();
       const file = join(directory, "snapshot");
       const read: Decode = async (bytes) => {

@@ -6,6 +6,7 @@ import { sampleEntries, sampleMessages } from "../../../lib/testing/transport-su
 import { decodeMessage } from "../../../lib/node/transport/wire-decoder.js";
 import { WireEncoder } from "../../../lib/node/transport/wire-encoder.js";
 import { MAX_PAYLOAD_OVERHEAD_BYTES, WIRE_KIND } from "../../../lib/node/transport/wire.js";
+import { long } from "../../support/long.js";
 
 const encoder = new WireEncoder(0);
 
@@ -268,7 +269,7 @@ describe("the wire format with damaged or hostile bytes", () => {
     );
   });
 
-  it("a damaged message causes an Error or gives another valid message", () => {
+  long(it)("a damaged message causes an Error or gives another valid message", () => {
     fc.assert(
       fc.property(
         messages,

@@ -10,6 +10,7 @@ import { clock, partsOf } from "../../../lib/ops/dashboard/words.js";
 import type { LockChange } from "../../../lib/core/application-events.js";
 import { ofType, onSchedule } from "../../../lib/index.js";
 import { defined } from "../../support/defined.js";
+import { long } from "../../support/long.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
 import { StoreCluster } from "../../support/store-cluster.js";
 import { ScriptedCluster, START_MS } from "./scripted-cluster.js";
@@ -83,7 +84,7 @@ describe("the tables of a real member", () => {
     await pass(100);
   }
 
-  it.each([0, 5, 29])(
+  long(it.each([0, 5, 29]))(
     "are known at every moment from fetch %i alone, forwards, backwards and in a recording",
     async (fetched) => {
       const cluster = await StoreCluster.started();

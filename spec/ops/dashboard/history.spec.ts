@@ -9,6 +9,7 @@ import { partsOf, withNames } from "../../../lib/ops/dashboard/words.js";
 import { EVENT_TYPES, initialMetrics, type RaftEvent, type RaftMetrics, reduceMetrics } from "../../../lib/index.js";
 import { defined } from "../../support/defined.js";
 import { event } from "../../support/events.js";
+import { long } from "../../support/long.js";
 import { FAILOVER, ScriptedCluster, START_MS } from "./scripted-cluster.js";
 
 function historyOf(events: readonly RaftEvent[], maxBytes?: number): History {
@@ -110,7 +111,7 @@ describe("the history", () => {
     expect(incidentsOf(framesOf(history))).toEqual([]);
   });
 
-  it("accepts every kind of event, and can show whatever it accepts of their broken forms", () => {
+  long(it)("accepts every kind of event, and can show whatever it accepts of their broken forms", () => {
     for (const type of EVENT_TYPES) {
       const good = event(1, type);
       expect(problemsOf(historyOf([good]))).toBe("");

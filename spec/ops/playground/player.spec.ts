@@ -1,6 +1,7 @@
 import type { Action } from "../../../lib/ops/dashboard/source.js";
 import { Player } from "../../../lib/ops/playground/player.js";
 import { describeScene, SceneHistory } from "../../../lib/ops/playground/scene.js";
+import { long } from "../../support/long.js";
 
 async function open(place: string): Promise<Player> {
   const player = new Player(place);
@@ -63,7 +64,7 @@ describe("the playground", () => {
     expect(player.answer).toContain("x=1 is committed");
   });
 
-  it("keeps its logs short, and a node that was down catches up from a snapshot", async () => {
+  long(it)("keeps its logs short, and a node that was down catches up from a snapshot", async () => {
     const player = await open("nodes/3");
     const { cluster } = player;
     cluster.server("C").kill();

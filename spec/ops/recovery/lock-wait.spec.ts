@@ -19,6 +19,7 @@ import { FileStorage } from "../../../lib/node/storage/file.js";
 import { defined } from "../../support/defined.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { ListMachine } from "../../support/list-machine.js";
+import { long } from "../../support/long.js";
 import { ManualClock } from "../../support/manual-clock.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
 import { ageBackup } from "../../support/old-backup.js";
@@ -214,7 +215,7 @@ describe("during the wait", () => {
   });
 });
 
-test("a wait that is over does not begin again with the next start, but with the next recovery", async () => {
+long(test)("a wait that is over does not begin again with the next start, but with the next recovery", async () => {
   await firstHistory();
   await restore();
   const seconds = [];

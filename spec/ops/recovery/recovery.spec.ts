@@ -104,7 +104,7 @@ describe("an interruption at any call of the file system", () => {
     }
   });
 
-  it("leaves the old addresses or the new addresses", async () => {
+  long(it)("leaves the old addresses or the new addresses", async () => {
     const seen = new Set<string | undefined>();
     for await (const { move, ...rest } of interrupted(copyOriginal, () => recoverAddresses(dataDir, { a: "h:2" }))) {
       seen.add(move?.nodes["a"]?.address);
@@ -171,7 +171,7 @@ describe("recovery", () => {
     await expect(stateOf(dataDir)).rejects.toThrow("repeat rxraft recover --addresses");
   });
 
-  it("notices a backup that is changed or cut at any byte", async () => {
+  long(it)("notices a backup that is changed or cut at any byte", async () => {
     const whole = readFileSync(backup);
     const file = join(root, "damaged");
     for (let at = 0; at < whole.length; at += 1) {

@@ -12,6 +12,7 @@ import { parsePeers } from "../../../lib/cli/addresses.js";
 import { usageError, wordsOf } from "../docs/command-line.js";
 import { blocksOf, commandsOf, ROOT } from "../docs/markdown.js";
 import { defined } from "../../support/defined.js";
+import { long } from "../../support/long.js";
 import { composePlans, kubernetesObjects, kubernetesPlans } from "./manifests.js";
 
 const MODELS: Record<string, new () => { validate(): void }> = {
@@ -55,7 +56,7 @@ describe("the restore on Kubernetes", () => {
   });
 });
 
-it("docker-compose.yml fits the schema of Compose, and a misspelt copy does not", () => {
+long(it)("docker-compose.yml fits the schema of Compose, and a misspelt copy does not", () => {
   const directory = mkdtempSync(join(tmpdir(), "rxraft-"));
   const files = [
     join(__dirname, "../../../examples/deployment/docker-compose.yml"),

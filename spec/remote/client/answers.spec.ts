@@ -3,6 +3,7 @@ import type { AddressInfo } from "node:net";
 import { connect } from "../../../lib/remote/client/index.js";
 import { storeHandler } from "../../../lib/ops/http/index.js";
 import { openTestStores } from "../../../lib/testing/index.js";
+import { long } from "../../support/long.js";
 
 async function serve(handle: (request: IncomingMessage, response: ServerResponse) => void) {
   const server = createServer(handle);
@@ -32,7 +33,7 @@ it("an answer that a proxy has cut short is asked for again, because its action 
   expect([(await store.dispatch(0)).value, await store.read(), cuts]).toEqual([2, 2, 0]);
 });
 
-it("a single response may be larger than maxUnreadBytes", async () => {
+long(it)("a single response may be larger than maxUnreadBytes", async () => {
   await using cluster = await openTestStores({ ...COUNTER, result: (_sum, bytes) => new Uint8Array(bytes) });
   const limits = { maxUnreadBytes: 1 << 20 };
   using server = await serve(storeHandler(await cluster.leader(), { authorize: () => "write", limits }));

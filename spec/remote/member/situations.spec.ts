@@ -5,6 +5,7 @@ import { patched } from "../../../lib/base/codec/patch.js";
 import type { Frame } from "../../../lib/remote/member/protocol.js";
 import { rightsOf } from "../../../lib/remote/member/rights.js";
 import { defined } from "../../support/defined.js";
+import { long } from "../../support/long.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
 import { StoreCluster, type Words } from "../../support/store-cluster.js";
 
@@ -141,7 +142,7 @@ test.each([3_600_000, -3_600_000])(
   },
 );
 
-test.each([5_000, 30_000, 600_000])(
+long(test.each([5_000, 30_000, 600_000]))(
   "7. if the whole cluster is down for %d ms, a job never runs twice at once, and afterwards runs once",
   async (downMs) => {
     const cluster = await StoreCluster.started();

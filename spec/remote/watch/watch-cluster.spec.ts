@@ -6,51 +6,55 @@ import { initialMetrics, MemoryNetwork, MemoryStorage, ofType, openReplicated } 
 import { bearerTokens, opsHandler } from "../../../lib/ops/http/index.js";
 import type { WatchNotice } from "../../../lib/remote/watch/cluster-fold.js";
 import { type ClusterWatch, watchCluster, type WatchOptions } from "../../../lib/remote/watch/watch-cluster.js";
+import { long } from "../../support/long.js";
 
-test("from one URL, a watch gets the events of real members, and the metrics that they have themselves", async () => {
-  const token = "read-0123456789abcdef";
-  const servers = await Promise.all(
-    ["a", "b"].map(async (id) => {
-      const server = createServer().listen(0, "127.0.0.1");
-      await once(server, "listening");
-      return { id, server, http: `http://127.0.0.1:${(server.address() as AddressInfo).port}` };
-    }),
-  );
-  const peers = Object.fromEntries(servers.map(({ id, http }) => [id, { address: "", metadata: { http } }]));
-  const network = new MemoryNetwork();
-  const stores = await Promise.all(
-    servers.map(async ({ id, server }) => {
-      const node = { id, peers, storage: new MemoryStorage(), transport: network.transport() };
-      const store = await openReplicated({ node, reducer: (sum: number, add: number) => sum + add, initial: 0 });
-      server.on("request", opsHandler(store, { authorize: bearerTokens({ read: token }) }));
-      await store.dispatch(1);
-      return store;
-    }),
-  );
-  const url = servers[0]?.http ?? "";
-  const subscription = new Subscription();
-  try {
-    const failure = (at: string, options: WatchOptions): Promise<unknown> =>
-      firstValueFrom(watchCluster(at, options).events);
-    await expect(failure(url, { token: "wrong" })).rejects.toThrow(/token.*\(401\).*check the token/);
-    await expect(failure(`${url}/raft`, { token })).rejects.toThrow(/no member answers.*no resource \/raft/s);
-
-    const { events, metrics } = watchCluster(url, { token });
-    subscription.add(metrics.subscribe());
-    await firstValueFrom(
-      metrics.pipe(filter(({ members }) => ["a", "b"].every((id) => members[id]?.connection === "live"))),
+long(test)(
+  "from one URL, a watch gets the events of real members, and the metrics that they have themselves",
+  async () => {
+    const token = "read-0123456789abcdef";
+    const servers = await Promise.all(
+      ["a", "b"].map(async (id) => {
+        const server = createServer().listen(0, "127.0.0.1");
+        await once(server, "listening");
+        return { id, server, http: `http://127.0.0.1:${(server.address() as AddressInfo).port}` };
+      }),
     );
-    const stopped = firstValueFrom(events.pipe(ofType("NodeStopped")));
-    await stores[1]?.dispatch(1);
-    await stores[1]?.stop();
-    expect(await stopped).toMatchObject({ nodeId: "b" });
-    expect(metrics.value.members["b"]?.metrics).toEqual(stores[1]?.metrics.value);
-  } finally {
-    subscription.unsubscribe();
-    for (const { server } of servers) server.close().closeAllConnections();
-    await Promise.all(stores.map((store) => store.stop()));
-  }
-});
+    const peers = Object.fromEntries(servers.map(({ id, http }) => [id, { address: "", metadata: { http } }]));
+    const network = new MemoryNetwork();
+    const stores = await Promise.all(
+      servers.map(async ({ id, server }) => {
+        const node = { id, peers, storage: new MemoryStorage(), transport: network.transport() };
+        const store = await openReplicated({ node, reducer: (sum: number, add: number) => sum + add, initial: 0 });
+        server.on("request", opsHandler(store, { authorize: bearerTokens({ read: token }) }));
+        await store.dispatch(1);
+        return store;
+      }),
+    );
+    const url = servers[0]?.http ?? "";
+    const subscription = new Subscription();
+    try {
+      const failure = (at: string, options: WatchOptions): Promise<unknown> =>
+        firstValueFrom(watchCluster(at, options).events);
+      await expect(failure(url, { token: "wrong" })).rejects.toThrow(/token.*\(401\).*check the token/);
+      await expect(failure(`${url}/raft`, { token })).rejects.toThrow(/no member answers.*no resource \/raft/s);
+
+      const { events, metrics } = watchCluster(url, { token });
+      subscription.add(metrics.subscribe());
+      await firstValueFrom(
+        metrics.pipe(filter(({ members }) => ["a", "b"].every((id) => members[id]?.connection === "live"))),
+      );
+      const stopped = firstValueFrom(events.pipe(ofType("NodeStopped")));
+      await stores[1]?.dispatch(1);
+      await stores[1]?.stop();
+      expect(await stopped).toMatchObject({ nodeId: "b" });
+      expect(metrics.value.members["b"]?.metrics).toEqual(stores[1]?.metrics.value);
+    } finally {
+      subscription.unsubscribe();
+      for (const { server } of servers) server.close().closeAllConnections();
+      await Promise.all(stores.map((store) => store.stop()));
+    }
+  },
+);
 
 test.each<[unknown, unknown, RegExp]>([
   ["a:8101", {}, /urls.*a:8101.*such as http:/],

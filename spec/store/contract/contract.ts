@@ -1,4 +1,5 @@
 import type { RaftEvent } from "../../../lib/index.js";
+import { long } from "../../support/long.js";
 import { actions } from "./actions.js";
 import { events } from "./events.js";
 import { helpers } from "./helpers.js";
@@ -9,8 +10,13 @@ import type { Clause, OpenStore } from "./stage.js";
 import { stop } from "./stop.js";
 import { streams } from "./streams.js";
 
-/** Defines the tests of what every `Store` promises. A test that needs a fault or a virtual clock belongs elsewhere. */
-export function describeStore(name: string, open: OpenStore): void {
+const SUBJECTS = { streams, events, actions, queries, locks, jobs, helpers, stop };
+
+/**
+ * Defines the tests of what every `Store` promises. A test that needs a fault or a virtual clock belongs elsewhere.
+ * If a store is slow to open, `quick` names the subjects that `npm test` runs, and the others are long tests.
+ */
+export function describeStore(name: string, open: OpenStore, { quick = Object.keys(SUBJECTS) } = {}): void {
   const clause: Clause = (behaviour, check) =>
     test(behaviour, async () => {
       const unhandled: unknown[] = [];
@@ -20,7 +26,7 @@ export function describeStore(name: string, open: OpenStore): void {
       await check({ ...stage, unhandled, reported });
     });
   describe(name, () => {
-    for (const [subject, define] of Object.entries({ streams, events, actions, queries, locks, jobs, helpers, stop }))
-      describe(subject, () => define(clause));
+    for (const [subject, define] of Object.entries(SUBJECTS))
+      (quick.includes(subject) ? describe : long(describe))(subject, () => define(clause));
   });
 }

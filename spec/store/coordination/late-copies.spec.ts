@@ -3,6 +3,7 @@ import { msgpackCodec, sessionCodec } from "../../../lib/index.js";
 import { rightsOf } from "../../../lib/remote/member/rights.js";
 import { KvMachine } from "../../../lib/cli/kv-service/kv-machine.js";
 import { defined } from "../../support/defined.js";
+import { long } from "../../support/long.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
 import { type Client, StoreCluster } from "../../support/store-cluster.js";
 
@@ -49,7 +50,7 @@ describe("a late copy of a claim", () => {
     expect(await cluster.queueOf("x")).toEqual([]);
   });
 
-  test("is not forgotten among many other releases, if its caller has missed an answer", async () => {
+  long(test)("is not forgotten among many other releases, if its caller has missed an answer", async () => {
     const cluster = await StoreCluster.started();
     const client = await cluster.connect({ hasState: false });
     client.network.fateOf = ({ type }, member) => (type === "claim" && member === "a" ? "loseCall" : "deliver");

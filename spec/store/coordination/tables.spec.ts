@@ -1,6 +1,7 @@
 import type { Claim } from "../../../lib/store/coordination/lock-table.js";
 import { encodeSection } from "../../../lib/store/coordination/section.js";
 import { type CoordinationCommand, CoordinationTables } from "../../../lib/store/coordination/tables.js";
+import { long } from "../../support/long.js";
 
 const ID = "i".repeat(16);
 
@@ -67,7 +68,7 @@ describe("a user's share of the schedules", () => {
   });
 });
 
-test("the tables stay below 66 MB with the longest texts that they take", () => {
+long(test)("the tables stay below 66 MB with the longest texts that they take", () => {
   const tables = new CoordinationTables();
   const long = (n: number, length = 256): string => String(n).padEnd(length, "€");
   for (let n = 0; n < 12_000; n += 1) {

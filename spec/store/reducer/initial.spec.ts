@@ -1,4 +1,5 @@
 import { firstValueFrom, take, toArray } from "rxjs";
+import { long } from "../../support/long.js";
 import { type Program, RolloutCluster } from "../../support/rollout-cluster.js";
 
 interface Todos {
@@ -148,7 +149,7 @@ describe("`initial` in a cluster that exists", () => {
     expect(cluster.eventsOf("StatesDiffer")).toEqual([]);
   });
 
-  it("is logged under load, and loses no action", async () => {
+  long(it)("is logged under load, and loses no action", async () => {
     const cluster = await RolloutCluster.withEarlierLog(FIRST, ["milk"]);
     for (const id of cluster.ids) await cluster.start(id, FIRST);
     cluster.network.setFaults({ delayMs: [2, 2] });

@@ -1,5 +1,6 @@
 import { ConfigError, type ReducerContext } from "rxraft";
 import { TIMER_BYTES } from "../../../lib/store/context.js";
+import { long } from "../../support/long.js";
 import { type Program, RolloutCluster } from "../../support/rollout-cluster.js";
 
 type Action = readonly [type: "plan" | "charge" | "will", amount: number, name?: string];
@@ -110,33 +111,39 @@ describe("the timers that wait during a migration", () => {
 });
 
 describe("a trial that waits for a lost answer", () => {
-  it("holds actions back, but takes no lock and fires no will, even behind a follower's full window", async () => {
-    const cluster = await RolloutCluster.started(DOLLARS);
-    const program = inCents((action) => action);
-    await cluster.dispatch(["charge", 1]);
-    await cluster.rollOut(program, ["a", "b"]);
-    await cluster.lead("a");
-    const holders = [cluster.store("a"), cluster.store("b")];
-    const locks = await cluster.run(Promise.all(holders.map((store) => store.lock(store.node.id, { ttlMs: 2_000 }))));
-    await cluster.run(Promise.all(holders.map((store) => store.dispatch(["will", 9, store.node.id]))));
-    let hasBegun = false;
-    cluster.network.intercept((_from, to, message) =>
-      !hasBegun && to === "c" && message.type === "forwardRequest" && Buffer.from(message.payload).includes("trial\x01")
-        ? ((hasBegun = true), "drop")
-        : "deliver",
-    );
-    await cluster.start("c", program);
-    await cluster.until(() => hasBegun);
-    const actions = [];
-    for (let n = 0; n < 300; n += 1) {
-      actions.push(cluster.store("b").dispatch(["charge", 0], { timeoutMs: 30_000 }));
-      await cluster.clock.advance(1);
-    }
-    await cluster.settle(9_000);
-    expect(cluster.states[0]).toEqual([100]);
-    await cluster.run(Promise.all(actions));
-    await cluster.until(isMigrated(cluster), 200_000);
-    expect(locks.map(({ held }) => held)).toEqual([true, true]);
-    expect(cluster.eventsOf("ClientsGone")).toEqual([]);
-  });
+  long(it)(
+    "holds actions back, but takes no lock and fires no will, even behind a follower's full window",
+    async () => {
+      const cluster = await RolloutCluster.started(DOLLARS);
+      const program = inCents((action) => action);
+      await cluster.dispatch(["charge", 1]);
+      await cluster.rollOut(program, ["a", "b"]);
+      await cluster.lead("a");
+      const holders = [cluster.store("a"), cluster.store("b")];
+      const locks = await cluster.run(Promise.all(holders.map((store) => store.lock(store.node.id, { ttlMs: 2_000 }))));
+      await cluster.run(Promise.all(holders.map((store) => store.dispatch(["will", 9, store.node.id]))));
+      let hasBegun = false;
+      cluster.network.intercept((_from, to, message) =>
+        !hasBegun &&
+        to === "c" &&
+        message.type === "forwardRequest" &&
+        Buffer.from(message.payload).includes("trial\x01")
+          ? ((hasBegun = true), "drop")
+          : "deliver",
+      );
+      await cluster.start("c", program);
+      await cluster.until(() => hasBegun);
+      const actions = [];
+      for (let n = 0; n < 300; n += 1) {
+        actions.push(cluster.store("b").dispatch(["charge", 0], { timeoutMs: 30_000 }));
+        await cluster.clock.advance(1);
+      }
+      await cluster.settle(9_000);
+      expect(cluster.states[0]).toEqual([100]);
+      await cluster.run(Promise.all(actions));
+      await cluster.until(isMigrated(cluster), 200_000);
+      expect(locks.map(({ held }) => held)).toEqual([true, true]);
+      expect(cluster.eventsOf("ClientsGone")).toEqual([]);
+    },
+  );
 });

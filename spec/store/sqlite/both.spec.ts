@@ -48,16 +48,19 @@ describeBoth("a database across releases", (open) => {
     );
   });
 
-  it("logs nothing from a list in which an applied migration has moved, and lets an empty one repeat", async () => {
-    const members = await cluster("a");
-    const [toCents, orders] = ["UPDATE items SET price = price * 100", "CREATE TABLE orders (id)"];
-    await (await members.open("a", only(ITEMS, "", toCents))).migrate(3);
-    const merged = members.open("a", only(ITEMS, "", orders, toCents)).then((db) => db.migrate(4));
-    await expect(merged).rejects.toThrow("applied a text as migration 3 that is now migration 4");
-    const db = await members.open("a", only(ITEMS, "", toCents, "", orders));
-    await db.migrate(5);
-    expect(await db.read(prices)).toEqual([500]);
-  });
+  long(it)(
+    "logs nothing from a list in which an applied migration has moved, and lets an empty one repeat",
+    async () => {
+      const members = await cluster("a");
+      const [toCents, orders] = ["UPDATE items SET price = price * 100", "CREATE TABLE orders (id)"];
+      await (await members.open("a", only(ITEMS, "", toCents))).migrate(3);
+      const merged = members.open("a", only(ITEMS, "", orders, toCents)).then((db) => db.migrate(4));
+      await expect(merged).rejects.toThrow("applied a text as migration 3 that is now migration 4");
+      const db = await members.open("a", only(ITEMS, "", toCents, "", orders));
+      await db.migrate(5);
+      expect(await db.read(prices)).toEqual([500]);
+    },
+  );
 
   long(it)(
     "checks only the foreign keys that a migration can have broken, also through a trigger or an index",

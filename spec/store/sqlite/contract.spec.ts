@@ -3,7 +3,7 @@ import { connect } from "../../../lib/remote/client/index.js";
 import { storeHandler } from "../../../lib/ops/http/index.js";
 import { openDatabase, openSqlite, type Sql } from "../../../lib/open/sqlite/index.js";
 import { describeStore } from "../contract/contract.js";
-import { PROGRAM, type Stage, type StoreSettings } from "../contract/stage.js";
+import { type OpenStore, PROGRAM, type Stage, type StoreSettings } from "../contract/stage.js";
 import { long } from "../../support/long.js";
 import { type List, listen } from "../../support/served-store.js";
 import { clusters, type Context, type Members } from "./members.js";
@@ -66,14 +66,15 @@ long(describeWithSqlite)("SQLite, with openSqlite", () => describeStores(openSql
 function describeStores(opener: typeof openSqlite): void {
   const cluster = clusters(opener);
 
-  describeStore("a member", async (settings) => {
+  const openMember: OpenStore = async (settings) => {
     const members = await cluster("a", "b");
     const [a, joining] = [await asList(open(members, "a")), open(members, "b", settings)];
     await joining;
     await a.db.node.changeMembership({ voters: ["a"], learners: ["b"], nodes: { b: members.peers["b"] ?? "" } });
     const { store } = await asList(joining);
     return { store, other: a.store, [Symbol.asyncDispose]: () => store.stop() };
-  });
+  };
+  describeStore("a member", openMember, { quick: ["actions", "locks"] });
 
   // Only a grant has a view, and each user has keys of its own. So the other store is a second client of the user.
   long(describeStore)("a client over HTTP", async (settings) => {

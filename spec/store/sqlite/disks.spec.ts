@@ -68,10 +68,10 @@ describeBoth("the disk of a SQLite store", (opener) => {
     expect(c.metrics.value.counters.snapshotsSent).toBe(1);
   });
 
-  it.each([
-    ["small", 400],
-    ["large", 20_000],
-  ])("refuses the backup of a %s database once it is damaged", async (_size, rows) => {
+  it("refuses the backup of a small database once it is damaged", () => expectNoBackupOfDamage(400));
+  long(it)("refuses the backup of a large database once it is damaged", () => expectNoBackupOfDamage(20_000));
+
+  async function expectNoBackupOfDamage(rows: number) {
     const members = await cluster("a");
     const db = await members.open("a", PROGRAM, { compare: false });
     await db.run("fill", rows, 1_000);
@@ -80,7 +80,7 @@ describeBoth("the disk of a SQLite store", (opener) => {
     const file = join(emptyDirectory(), "backup");
     await expect(saveBackup(await members.open("a", PROGRAM, { compare: false }), file)).rejects.toThrow("is damaged");
     expect(fs.existsSync(file)).toBe(false);
-  });
+  }
 
   long(it)("checks a large copy in another process, so that this thread stays free", async () => {
     const db = await (await cluster("a")).open("a", PROGRAM, { compare: false });

@@ -9,6 +9,7 @@ import type { Entry } from "../../../lib/store/sqlite/entries.js";
 import { type Query, SqliteMachine } from "../../../lib/store/sqlite/machine.js";
 import type { Program } from "../../../lib/store/sqlite/program.js";
 import { diskMachineSuite } from "../../../lib/testing/index.js";
+import { long } from "../../support/long.js";
 import { describeWithSqlite, scratchDirectories } from "./support.js";
 
 const program: Program = {
@@ -58,7 +59,7 @@ describeWithSqlite("SQLite as a machine on disk", () => {
     ],
     queries: [undefined, notes, (sql) => sql`SELECT name, sql FROM sqlite_schema`],
   });
-  for (const { name, run } of cases) it(name, run);
+  for (const { name, run } of cases) (name.includes("chunks of any size") ? long(it) : it)(name, run);
 
   describe("on its own", () => {
     const emptyDirectory = scratchDirectories();

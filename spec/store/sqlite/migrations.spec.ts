@@ -132,7 +132,7 @@ describeWithSqlite("the migrations of a SQLite store", () => {
     ]);
   });
 
-  it("are tried again only by migrate, once the data is corrected", async () => {
+  long(it)("are tried again only by migrate, once the data is corrected", async () => {
     const members = await cluster("a");
     await (await members.open("a", program(USERS))).run("add", null);
     const strict = program(USERS, `${PAYMENTS}; ALTER TABLE users ADD size CHECK (name IS NOT NULL)`);

@@ -23,18 +23,21 @@ const hoursAhead = (time: number) => Math.round((time - Date.now()) / HOUR_MS) +
 describeWithSqlite("the time of a SQLite store", () => {
   const cluster = clusters();
 
-  it("ignores a member whose clock is eight hours ahead, even as the leader and just after its start", async () => {
-    const members = await cluster("a", "b", "c");
-    const [, b] = await members.openAll(PROGRAM);
-    await b.run("note");
-    const a = await members.open("a", MIGRATED, AHEAD);
-    await a.run("note");
-    await lead(a);
-    const [next] = [await members.open("b", MIGRATED), await members.open("c", MIGRATED)];
-    await a.migrate(2);
-    for (const db of [a, next, a]) await db.run("note");
-    expect((await next.read(times)).map(hoursAhead)).toEqual([0, 0, 0, 0, 0, 0]);
-  });
+  long(it)(
+    "ignores a member whose clock is eight hours ahead, even as the leader and just after its start",
+    async () => {
+      const members = await cluster("a", "b", "c");
+      const [, b] = await members.openAll(PROGRAM);
+      await b.run("note");
+      const a = await members.open("a", MIGRATED, AHEAD);
+      await a.run("note");
+      await lead(a);
+      const [next] = [await members.open("b", MIGRATED), await members.open("c", MIGRATED)];
+      await a.migrate(2);
+      for (const db of [a, next, a]) await db.run("note");
+      expect((await next.read(times)).map(hoursAhead)).toEqual([0, 0, 0, 0, 0, 0]);
+    },
+  );
 
   it("never falls when the clocks are set back, also after a checkpoint", async () => {
     const members = await cluster("a");

@@ -57,7 +57,7 @@ describeWithSqlite("rxraft import and rxraft export", () => {
     },
   );
 
-  it("keep a file with other settings, a search index, and a generated column that fails", async () => {
+  long(it)("keep a file with other settings, a search index, and a generated column that fails", async () => {
     create(`
       PRAGMA encoding = 'UTF-16le'; PRAGMA page_size = 512; PRAGMA auto_vacuum = FULL; PRAGMA user_version = 7; ${SCHEMA};
       CREATE TABLE raw (body TEXT); INSERT INTO raw VALUES ('no JSON'); ALTER TABLE raw ADD id AS (body ->> 'id');

@@ -60,7 +60,7 @@ const restored = (state: unknown): unknown =>
   decodeFrozenAtOnce(Buffer.concat([...encodeInSlices(state, true)]), tableBuilder);
 
 describe("a Table, beside a Map", () => {
-  it("has the same rows in the order of their keys, and no later change touches an earlier table", () => {
+  long(it)("has the same rows in the order of their keys, and no later change touches an earlier table", () => {
     const check = (steps: [Key, number | null][], asked: Key[]): void => {
       for (const [table, model] of versionsAfter(steps)) {
         expect([table.size, comparable(table)]).toEqual([model.size, comparable(inOrder(model))]);

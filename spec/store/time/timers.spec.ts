@@ -1,6 +1,7 @@
 import { ActionRefusedError, type ReducerContext } from "../../../lib/index.js";
 import { openTestStores } from "../../../lib/testing/index.js";
 import { defined } from "../../support/defined.js";
+import { long } from "../../support/long.js";
 import { HOUR_MS, type Script, scripted, started, timer } from "./support.js";
 
 describe("a timer", () => {
@@ -134,7 +135,7 @@ describe("a timer", () => {
     });
   });
 
-  test("that repeats lets a migration pass, and goes on under the new reducer", async () => {
+  long(test)("that repeats lets a migration pass, and goes on under the new reducer", async () => {
     const { cluster, dispatch } = await started();
     await dispatch(cluster.member("a"), { note: "tick", repeat: "tick" });
     const upgrade = {
@@ -191,7 +192,7 @@ describe("the timers", () => {
     expect(Math.max(...events.map((event) => (event.type === "TimersFired" ? event.count : 0)))).toBe(20);
   });
 
-  test("have a share for each user, which their own timers take too", async () => {
+  long(test)("have a share for each user, which their own timers take too", async () => {
     const { cluster, connect, dispatch, events } = await started();
     const [ann, bob] = [
       await connect({ grant: { user: "ann", allow: true } }),

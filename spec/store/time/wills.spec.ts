@@ -1,6 +1,7 @@
 import { BehaviorSubject } from "rxjs";
 import { AccessError, ActionRefusedError } from "../../../lib/index.js";
 import { defined } from "../../support/defined.js";
+import { long } from "../../support/long.js";
 import type { Script } from "./support.js";
 import { started } from "./support.js";
 
@@ -164,7 +165,7 @@ describe("a will", () => {
     expect(textsOf("a")).toEqual([]);
   });
 
-  test("of a hidden tab fires once, and the tab returns when it is shown", async () => {
+  long(test)("of a hidden tab fires once, and the tab returns when it is shown", async () => {
     const { cluster, connect, textsOf } = await started();
     const isShown = new BehaviorSubject(true);
     await connect({ isShown, presence: HERE });
@@ -278,7 +279,7 @@ describe("`presence`", () => {
 });
 
 describe("renewals", () => {
-  test("of all locks and wills of a client leave together, but a long TTL keeps its own pace", async () => {
+  long(test)("of all locks and wills of a client leave together, but a long TTL keeps its own pace", async () => {
     const { cluster, connect } = await started();
     const { store, network } = await connect({ presence: HERE });
     const long = await cluster.run(store.lock("long", { ttlMs: 60_000 }));
@@ -295,7 +296,7 @@ describe("renewals", () => {
     expect(long.held).toBe(true);
   });
 
-  test("of many idle clients take one entry a second on each member", async () => {
+  long(test)("of many idle clients take one entry a second on each member", async () => {
     const { cluster, connect, lastIndex, textsOf } = await started();
     for (let i = 0; i < 90; i += 1) {
       await connect({ members: [cluster.ids[i % 3]], presence: { whenGone: [`${i}`, { note: "gone" }] } });

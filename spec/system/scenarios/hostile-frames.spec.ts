@@ -8,6 +8,7 @@ import { TcpTransport } from "../../../lib/node/transport/tcp.js";
 import { FRAME_HEADER_BYTES, LENGTH_AT, TYPE_AT } from "../../../lib/node/transport/tcp/frames.js";
 import { encodeGreeting } from "../../../lib/node/transport/tcp/greeting.js";
 import { WIRE_KIND } from "../../../lib/node/transport/wire.js";
+import { long } from "../../support/long.js";
 import {
   dialRaw,
   first,
@@ -396,39 +397,42 @@ describe("frames", () => {
 });
 
 describe("connections from nodes that are not peers", () => {
-  it("S79 nodes that are not peers can together fill a buffer of one frame of the largest size, and never delay a peer", async () => {
-    const part = frame(new Uint8Array(400 << 10), MAX_FRAME_BYTES);
-    const arrive = async (socket: net.Socket, from: string, bytes: Uint8Array): Promise<void> => {
-      const arrival = first(a.messages, (inbound) => inbound.from === from);
-      socket.write(Buffer.concat([messageFrame(heartbeat(1)), bytes]));
-      await arrival;
-    };
-    const [one, two, three] = [
-      await greetRaw(a.address, { from: "one" }),
-      await greetRaw(a.address, { from: "two" }),
-      await greetRaw(a.address, { from: "three" }),
-    ];
-    const rejection = first(a.rejections);
-    const closed = Promise.race(
-      [one, two, three].map((socket) => new Promise((resolve) => socket.resume().once("close", resolve))),
-    );
-    await arrive(one, "one", part);
-    await arrive(two, "two", part);
-    await arrive(three, "three", part);
-    await closed;
-    expect((await rejection).reason).toBe("too many bytes of incomplete frames from nodes that are not peers");
+  long(it)(
+    "S79 nodes that are not peers can together fill a buffer of one frame of the largest size, and never delay a peer",
+    async () => {
+      const part = frame(new Uint8Array(400 << 10), MAX_FRAME_BYTES);
+      const arrive = async (socket: net.Socket, from: string, bytes: Uint8Array): Promise<void> => {
+        const arrival = first(a.messages, (inbound) => inbound.from === from);
+        socket.write(Buffer.concat([messageFrame(heartbeat(1)), bytes]));
+        await arrival;
+      };
+      const [one, two, three] = [
+        await greetRaw(a.address, { from: "one" }),
+        await greetRaw(a.address, { from: "two" }),
+        await greetRaw(a.address, { from: "three" }),
+      ];
+      const rejection = first(a.rejections);
+      const closed = Promise.race(
+        [one, two, three].map((socket) => new Promise((resolve) => socket.resume().once("close", resolve))),
+      );
+      await arrive(one, "one", part);
+      await arrive(two, "two", part);
+      await arrive(three, "three", part);
+      await closed;
+      expect((await rejection).reason).toBe("too many bytes of incomplete frames from nodes that are not peers");
 
-    const c = await greetRaw(a.address, { from: "c" });
-    a.setPeers(
-      new Map([
-        ["b", b.address ?? ""],
-        ["c", "127.0.0.1:1"],
-      ]),
-    );
-    const large = appendOf(sampleEntries(1, 1, 900 << 10));
-    const arrival = first(a.messages, ({ from, message }) => from === "c" && message.type === "append");
-    c.write(messageFrame(large));
-    expect((await arrival).message).toEqual(large);
-    for (const socket of [one, two, three, c]) socket.destroy();
-  });
+      const c = await greetRaw(a.address, { from: "c" });
+      a.setPeers(
+        new Map([
+          ["b", b.address ?? ""],
+          ["c", "127.0.0.1:1"],
+        ]),
+      );
+      const large = appendOf(sampleEntries(1, 1, 900 << 10));
+      const arrival = first(a.messages, ({ from, message }) => from === "c" && message.type === "append");
+      c.write(messageFrame(large));
+      expect((await arrival).message).toEqual(large);
+      for (const socket of [one, two, three, c]) socket.destroy();
+    },
+  );
 });

@@ -1,7 +1,8 @@
 import { MemoryDisk, MemoryNetwork, MemoryStorage, openReplicated, replicatedMachine } from "../../../lib/index.js";
+import { long } from "../../support/long.js";
 import { ManualClock } from "../../support/manual-clock.js";
 
-it("S103 a state of more than a million values gets a snapshot, and actions go on meanwhile", async () => {
+long(it)("S103 a state of more than a million values gets a snapshot, and actions go on meanwhile", async () => {
   type Rows = readonly (readonly number[])[];
   const disk = new MemoryDisk();
   // With real time, a slow machine would repeat the large dispatch after a second, which adds an entry to the log.

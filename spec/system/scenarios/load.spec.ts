@@ -2,6 +2,7 @@ import { getEventListeners } from "node:events";
 import { type Committed, MemoryNetwork, MemoryStorage, openReplicated, whileLeader } from "../../../lib/index.js";
 import { defined } from "../../support/defined.js";
 import { ListMachine } from "../../support/list-machine.js";
+import { long } from "../../support/long.js";
 import { MemoryCluster, type NodeRun, type NodeSettings, outcomeOf } from "../../support/memory-cluster.js";
 
 let cluster: MemoryCluster;
@@ -47,15 +48,18 @@ async function addSlowNode(restoreMs: number): Promise<NodeRun> {
 describe("snapshots under steady load", () => {
   const snapshotPolicy = { entries: 20, keepEntries: 5 };
 
-  test("S110 a follower that needs a snapshot catches up with one snapshot, and the log is compacted afterwards", async () => {
-    await open({ snapshotPolicy });
-    await steadyLoad(50);
-    const d = await addSlowNode(100);
-    await steadyLoad(400);
-    expect(cluster.eventsOf("d", "SnapshotInstalled")).toHaveLength(1);
-    expect(d.machine.words.length).toBeGreaterThan(445);
-    expect(leader.node.metrics.value.compacted.index).toBeGreaterThan(420);
-  });
+  long(test)(
+    "S110 a follower that needs a snapshot catches up with one snapshot, and the log is compacted afterwards",
+    async () => {
+      await open({ snapshotPolicy });
+      await steadyLoad(50);
+      const d = await addSlowNode(100);
+      await steadyLoad(400);
+      expect(cluster.eventsOf("d", "SnapshotInstalled")).toHaveLength(1);
+      expect(d.machine.words.length).toBeGreaterThan(445);
+      expect(leader.node.metrics.value.compacted.index).toBeGreaterThan(420);
+    },
+  );
 
   test("S110 lost chunks are sent again from the same snapshot, although newer snapshots exist", async () => {
     await open({ snapshotPolicy });

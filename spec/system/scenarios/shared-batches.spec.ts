@@ -2,6 +2,7 @@ import { CommandTooLargeError, OverloadedError, ProposalIndeterminateError, Prop
 import type { ForwardRequest } from "../../../lib/base/ports.js";
 import { CommandBatch } from "../../../lib/node/engine/calls/command-batch.js";
 import { hasCommands, joinCommands } from "../../../lib/node/engine/calls/joined-commands.js";
+import { long } from "../../support/long.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
 import { type Member, ThreadedCluster, type ThreadedOptions } from "../../support/threaded-cluster.js";
 
@@ -158,10 +159,12 @@ describe.each([true, false])("commands that travel together, with `isolate: %p`"
   });
 });
 
-it.each([
-  ["joined", {}],
-  ["single", { traceparent: `00-${"a".repeat(32)}-${"b".repeat(16)}-01` }],
-])("bursts of %s commands on both followers cost a slow leader no election", async (_, options) => {
+long(
+  it.each([
+    ["joined", {}],
+    ["single", { traceparent: `00-${"a".repeat(32)}-${"b".repeat(16)}-01` }],
+  ]),
+)("bursts of %s commands on both followers cost a slow leader no election", async (_, options) => {
   const cluster = new ThreadedCluster();
   const [leader, ...followers] = await cluster.start();
   const { term } = leader.node.metrics.value;

@@ -27,7 +27,7 @@ function directory(): string {
 }
 
 describe("data directories", () => {
-  it("S66 a second process can't open a data directory until the first process has ended", async () => {
+  long(it)("S66 a second process can't open a data directory until the first process has ended", async () => {
     const path = directory();
     const first = Child.node(scripts.file(HOLD), path);
     await first.printed(1);

@@ -8,6 +8,7 @@ import { bytesOf, commands, IDENTITY, Store } from "../../../lib/testing/storage
 import { Child } from "../../support/child.js";
 import { fileFixture, temporaryDirectory } from "../../support/file-fixture.js";
 import { flipBit } from "../../support/flip-bit.js";
+import { long } from "../../support/long.js";
 import { itOnPosix } from "../../support/platform.js";
 import { transpile, type Transpiled } from "../../support/transpile.js";
 
@@ -87,29 +88,32 @@ describe("damaged data", () => {
     expect((await new MemoryStorage(disk).open(IDENTITY)).lastLog).toEqual({ index: 3, term: 1 });
   });
 
-  it("S63 a flipped bit in an acknowledged entry is reported with the entry's index, by a read and by the next open", async () => {
-    const fixture = fileFixture();
-    const store = new Store(fixture);
-    await store.open();
-    await store.write({ entries: commands(1, 250, 1, 100) });
-    const log = join(fixture.path, "log-0000000001");
-    for (const index of [1, 60, 123, 250]) {
-      const offset = readFileSync(log).indexOf(commands(index, index, 1, 100)[0]?.payload ?? "");
-      flipBit(log, offset + 50);
-      await expect(store.readAll(1, 250)).rejects.toMatchObject({ name: "CorruptLogError", index });
-      await store.storage.close();
-      await expect(fixture.create().open(IDENTITY)).rejects.toMatchObject({
-        name: "CorruptLogError",
-        where: "log",
-        index,
-      });
-      flipBit(log, offset + 50);
-      store.storage = fixture.create();
+  long(it)(
+    "S63 a flipped bit in an acknowledged entry is reported with the entry's index, by a read and by the next open",
+    async () => {
+      const fixture = fileFixture();
+      const store = new Store(fixture);
       await store.open();
-    }
-    await store.storage.close();
-    await fixture.dispose();
-  });
+      await store.write({ entries: commands(1, 250, 1, 100) });
+      const log = join(fixture.path, "log-0000000001");
+      for (const index of [1, 60, 123, 250]) {
+        const offset = readFileSync(log).indexOf(commands(index, index, 1, 100)[0]?.payload ?? "");
+        flipBit(log, offset + 50);
+        await expect(store.readAll(1, 250)).rejects.toMatchObject({ name: "CorruptLogError", index });
+        await store.storage.close();
+        await expect(fixture.create().open(IDENTITY)).rejects.toMatchObject({
+          name: "CorruptLogError",
+          where: "log",
+          index,
+        });
+        flipBit(log, offset + 50);
+        store.storage = fixture.create();
+        await store.open();
+      }
+      await store.storage.close();
+      await fixture.dispose();
+    },
+  );
 
   it("S63 a flipped bit in the term of an entry, in the hard state or in the identity is reported", async () => {
     const fixture = fileFixture();

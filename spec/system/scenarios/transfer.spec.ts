@@ -10,6 +10,7 @@ import {
   members,
   membership,
 } from "../../support/core-membership.js";
+import { long } from "../../support/long.js";
 
 function transfer(cluster: CoreCluster, to: string | null, timeoutMs = 100): void {
   cluster.step("a", { type: "transfer", id: 1, to, timeoutMs });
@@ -110,7 +111,7 @@ describe("S15 a voter with a higher priority takes leadership when its log allow
     expect(cluster.leader).toBe("a");
   });
 
-  it("if a voter never takes over, the leader repeats the transfer at growing intervals", () => {
+  long(it)("if a voter never takes over, the leader repeats the transfer at growing intervals", () => {
     const cluster = prefer({ c: 5 });
     cluster.isCut = (_from, _to, type) => type === "timeoutNow";
     cluster.runFor(1000 * MAX_TIMEOUT_MS);

@@ -1,6 +1,7 @@
 import fc from "fast-check";
 import { Random } from "../../../lib/core/random.js";
 import { checkLinearizable, keyValueModel, type KeyValueResult } from "../../../lib/testing/index.js";
+import { long } from "../../support/long.js";
 import { hasLinearizableOrder, type HistoryShape, type KeyValueCall, linearizableHistory } from "./histories.js";
 
 const shapes = fc.record<HistoryShape>({
@@ -50,7 +51,7 @@ describe("random histories", () => {
     );
   });
 
-  it("get the same verdict as from a search that tries every order", () => {
+  long(it)("get the same verdict as from a search that tries every order", () => {
     let good = 0;
     let bad = 0;
     for (let seed = 1; seed <= 5000; seed += 1) {

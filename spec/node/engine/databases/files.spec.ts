@@ -15,6 +15,7 @@ import { DatabaseMachine, SimulatedDatabase } from "../../../../lib/testing/simu
 import type { ListDatabase } from "../../../support/disk-cluster.js";
 import { temporaryDirectory } from "../../../support/file-fixture.js";
 import { ListMachine } from "../../../support/list-machine.js";
+import { long } from "../../../support/long.js";
 import "../../../support/without-disk-threads.js";
 
 type Node = RaftNode<SessionCommand<string>, SessionResult<number>, string, string[]>;
@@ -53,7 +54,7 @@ function directoryFormat(): unknown {
 }
 
 describe.each([false, true])("a database beside a data directory (isolate: %p)", (isolate) => {
-  it("answers a retry with its first result after a failure, a clean stop and a restored backup", async () => {
+  long(it)("answers a retry with its first result after a failure, a clean stop and a restored backup", async () => {
     let machine: ListDatabase | undefined;
     let node = await open(isolate, (created) => (machine = created));
     const session = await openSession(node);

@@ -13,6 +13,7 @@ import {
 import { encodeGreeting, type Greeting, readGreeting } from "../../../../lib/node/transport/tcp/greeting.js";
 import { decodeMessage } from "../../../../lib/node/transport/wire-decoder.js";
 import { WireEncoder } from "../../../../lib/node/transport/wire-encoder.js";
+import { long } from "../../../support/long.js";
 import { frame, messageFrame, resealed } from "./raw-peer.js";
 
 /*
@@ -160,7 +161,7 @@ describe("frames of every kind of message", () => {
     );
   });
 
-  it("are never delivered when they were damaged", () => {
+  long(it)("are never delivered when they were damaged", () => {
     fc.assert(
       fc.property(
         fc.array(piece, { minLength: 1, maxLength: 6 }),

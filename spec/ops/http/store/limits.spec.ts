@@ -4,6 +4,7 @@ import { lastValueFrom } from "rxjs";
 import { msgpackCodec } from "../../../../lib/index.js";
 import { storeHandler } from "../../../../lib/ops/http/index.js";
 import { ask, begin } from "../../../support/http-request.js";
+import { long } from "../../../support/long.js";
 import { authorize, type List, ServedList, TOKENS, when } from "../../../support/served-store.js";
 
 const post = { method: "POST", token: TOKENS.write, headers: { "Rxraft-Protocol": "1" } };
@@ -34,17 +35,20 @@ describe("the limits of bodies", () => {
     expect(await store.dispatch("small")).toMatchObject({ value: 1 });
   });
 
-  it("take a large action of small objects beside another request of its user, and refuse one of only empty ones", async () => {
-    const { url } = await served.serve({ authorize: () => ({ user: "ada", allow: true, locks: true }) });
-    const store = await served.connect(url, { state: false });
-    const rows = Array.from({ length: 150_000 }, () => ({ a: 1 }));
-    await Promise.all([store.dispatch(rows as never), store.lock("job")]);
-    await expect(store.dispatch(new Array(700_000).fill({}) as never)).rejects.toMatchObject({
-      name: "CommandTooLargeError",
-      message: expect.stringContaining("decoded, it would need more than 32 times maxBodyBytes"),
-    });
-    expect(served.member.state.value).toHaveLength(1);
-  });
+  long(it)(
+    "take a large action of small objects beside another request of its user, and refuse one of only empty ones",
+    async () => {
+      const { url } = await served.serve({ authorize: () => ({ user: "ada", allow: true, locks: true }) });
+      const store = await served.connect(url, { state: false });
+      const rows = Array.from({ length: 150_000 }, () => ({ a: 1 }));
+      await Promise.all([store.dispatch(rows as never), store.lock("job")]);
+      await expect(store.dispatch(new Array(700_000).fill({}) as never)).rejects.toMatchObject({
+        name: "CommandTooLargeError",
+        message: expect.stringContaining("decoded, it would need more than 32 times maxBodyBytes"),
+      });
+      expect(served.member.state.value).toHaveLength(1);
+    },
+  );
 
   it("take a wait with the longest names", async () => {
     const [name, id] = ["€".repeat(256), "i".repeat(64)];
@@ -100,37 +104,42 @@ describe("the limits of streams", () => {
     expect(String(errors[0])).toContain("maxViewBytes");
   });
 
-  it("12. over real sockets, clients that stop reading hold one frame each, delay nobody, and resume with the right state", async () => {
-    const view = (list: List): List => list.slice(-1);
-    const handler = storeHandler(served.member, { authorize: () => ({ user: "ada", view, allow: true }) });
-    const responses: ServerResponse[] = [];
-    const watched = await served.listen((request, response) => (responses.push(response), handler(request, response)));
-    // The real client always reads. So it gets a relay, which stops reading for it.
-    const upstreams: [IncomingMessage, ServerResponse][] = [];
-    const relay = await served.listen((request, response) => {
-      void begin(watched.url + String(request.url)).then((upstream) => {
-        upstream.pipe(response.writeHead(200, { "Content-Type": "text/event-stream" }));
-        upstreams.push([upstream, response]);
+  long(it)(
+    "12. over real sockets, clients that stop reading hold one frame each, delay nobody, and resume with the right state",
+    async () => {
+      const view = (list: List): List => list.slice(-1);
+      const handler = storeHandler(served.member, { authorize: () => ({ user: "ada", view, allow: true }) });
+      const responses: ServerResponse[] = [];
+      const watched = await served.listen(
+        (request, response) => (responses.push(response), handler(request, response)),
+      );
+      // The real client always reads. So it gets a relay, which stops reading for it.
+      const upstreams: [IncomingMessage, ServerResponse][] = [];
+      const relay = await served.listen((request, response) => {
+        void begin(watched.url + String(request.url)).then((upstream) => {
+          upstream.pipe(response.writeHead(200, { "Content-Type": "text/event-stream" }));
+          upstreams.push([upstream, response]);
+        });
       });
-    });
-    const slow = await Promise.all([served.connect(relay.url), served.connect(relay.url)]);
-    const stalled = responses.splice(0);
-    const quick = await served.connect(watched.url);
-    for (const [upstream] of upstreams) upstream.unpipe().pause();
+      const slow = await Promise.all([served.connect(relay.url), served.connect(relay.url)]);
+      const stalled = responses.splice(0);
+      const quick = await served.connect(watched.url);
+      for (const [upstream] of upstreams) upstream.unpipe().pause();
 
-    const BYTES = 512 << 10;
-    let last = "";
-    // The kernel takes some megabytes for each socket before the member notices.
-    for (let i = 0, blockedWrites = 0; blockedWrites < 5; i += 1) {
-      await quick.dispatch((last = String(i).padEnd(BYTES)));
-      expect(quick.state.value).toEqual([last]);
-      if (stalled.every(({ writableLength }) => writableLength > 0)) blockedWrites += 1;
-      for (const { writableLength } of stalled) expect(writableLength).toBeLessThan(1.5 * BYTES);
-    }
+      const BYTES = 512 << 10;
+      let last = "";
+      // The kernel takes some megabytes for each socket before the member notices.
+      for (let i = 0, blockedWrites = 0; blockedWrites < 5; i += 1) {
+        await quick.dispatch((last = String(i).padEnd(BYTES)));
+        expect(quick.state.value).toEqual([last]);
+        if (stalled.every(({ writableLength }) => writableLength > 0)) blockedWrites += 1;
+        for (const { writableLength } of stalled) expect(writableLength).toBeLessThan(1.5 * BYTES);
+      }
 
-    for (const [upstream, response] of upstreams) upstream.pipe(response);
-    for (const store of slow) await when(store.state, ([text]) => text === last);
-  });
+      for (const [upstream, response] of upstreams) upstream.pipe(response);
+      for (const store of slow) await when(store.state, ([text]) => text === last);
+    },
+  );
 });
 
 it("maxActionsPerMinute counts the actions of a batch, and must be a whole number", async () => {

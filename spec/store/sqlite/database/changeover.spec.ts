@@ -56,7 +56,7 @@ describeWithSqlite("a cluster of openSqlite", () => {
     },
   );
 
-  it("does not change over while its members differ", async () => {
+  long(it)("does not change over while its members differ", async () => {
     const members = await cluster("a", "b");
     const [a, b] = await members.openAll(PROGRAM);
     await a.run("add", "one");

@@ -74,7 +74,7 @@ describeWithSqlite("the rounds of openDatabase", () => {
     expect([result, next.mock.calls.length, db.metrics.value.lastLog.index]).toEqual([2, 2, index + 1]);
   });
 
-  it("keep the order of calls that wait behind others for longer than one attempt", async () => {
+  long(it)("keep the order of calls that wait behind others for longer than one attempt", async () => {
     await using test = await openTestDatabases(PROGRAM);
     const db = await withEmptyLine(test);
     await db.run("add", "first");

@@ -2,6 +2,7 @@ import { ofType } from "../../../../lib/index.js";
 import { type TransactionContext, TransactionRefusedError } from "../../../../lib/open/sqlite/index.js";
 import { TIMER_BYTES } from "../../../../lib/store/context.js";
 import { openTestDatabases } from "../../../../lib/testing/index.js";
+import { long } from "../../../support/long.js";
 import { recorded } from "../../../support/recorded.js";
 import { clusters } from "../members.js";
 import { describeWithSqlite } from "../support.js";
@@ -68,7 +69,7 @@ describeWithSqlite("the timers of openDatabase", () => {
     expect(await db.read((sql) => sql`SELECT * FROM raft_timers`)).toEqual([]);
   });
 
-  it("wait, without holding up others, until a member has their transaction", async () => {
+  long(it)("wait, without holding up others, until a member has their transaction", async () => {
     await using test = await openTestDatabases({ migrations: [NOTES], transactions: { ...transactions, old: add } });
     await test.member("a").run("plan", "first", 60_000, ["old", "kept"]);
     await test.member("a").run("plan", "second", 61_000, ["add", "punctual"]);
@@ -95,7 +96,7 @@ describeWithSqlite("the timers of openDatabase", () => {
     expect(warnings[0]).toMatch(/^RXRAFT_TIMER_WAITS: .*older than the schema/);
   });
 
-  it("are rewritten or dropped by a migration, on members that lack its function too", async () => {
+  long(it)("are rewritten or dropped by a migration, on members that lack its function too", async () => {
     await using test = await openTestDatabases(PROGRAM);
     for (const name of ["first", "obsolete", "last"]) await test.member("a").run("plan", name, 60_000, ["add", name]);
     await test.restart("b", {
@@ -111,7 +112,7 @@ describeWithSqlite("the timers of openDatabase", () => {
     expect(warnings).toEqual([]);
   });
 
-  it("stay as they are, with one warning, if a migration has no function for them", async () => {
+  long(it)("stay as they are, with one warning, if a migration has no function for them", async () => {
     const events: unknown[] = [];
     const reporter = (event: { type: string }) => void (event.type === "TimersNotMigrated" && events.push(event));
     await using test = await openTestDatabases({ ...PROGRAM, node: { reporter } });

@@ -8,7 +8,6 @@ import { FileStorage } from "../../../../lib/node/storage/file.js";
 import { TcpTransport } from "../../../../lib/node/transport/tcp.js";
 import { temporaryDirectory } from "../../../support/file-fixture.js";
 import { ListMachine } from "../../../support/list-machine.js";
-import { long } from "../../../support/long.js";
 import type { ListNode } from "../../../support/memory-cluster.js";
 import { TcpProxy } from "../../../support/tcp-proxy.js";
 
@@ -114,7 +113,7 @@ describe("snapshots over TCP, from disk to disk", () => {
     leader.node.changeMembership({ add: { d: { address: late.proxy.address, autoPromote: false } } });
   const progress = (): number[] => late.eventsOf("SnapshotReceived").map(({ receivedBytes }) => receivedBytes);
 
-  long(test)("a new node and a node that was away receive a snapshot of 20 MB, and both keep it", async () => {
+  test("a new node and a node that was away receive a snapshot of 20 MB, and both keep it", async () => {
     await addLate();
     await late.next("SnapshotInstalled");
     await late.catchUpWith(leader);

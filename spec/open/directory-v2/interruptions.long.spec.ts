@@ -1,4 +1,3 @@
-import { long } from "../../support/long.js";
 import "../../support/without-disk-threads.js";
 import { cpSync, existsSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -76,7 +75,7 @@ function isOld(path: string): boolean {
 }
 
 describe("a migration", () => {
-  long(it)("survives a kill before any of its writes, and never harms the old files", async () => {
+  it("survives a kill before any of its writes, and never harms the old files", async () => {
     const path = join(unpack("store-three-one-behind-a-snapshot"), "b");
     const old = filesIn(path);
     const images = await imagesOf(path, "b");

@@ -1,5 +1,4 @@
 import { simulate } from "../../../../lib/testing/simulate.js";
-import { long } from "../../../support/long.js";
 
 test("simulated nodes with databases, with and without threads, keep every invariant through crashes", async () => {
   const { counts } = await simulate({
@@ -23,7 +22,7 @@ test("simulated nodes with databases, with and without threads, keep every invar
   expect(counts.events["SnapshotInstalled"]).toBeGreaterThan(0);
 });
 
-long(test)("simulated stores with databases serve their clients, locks and keys through crashes", async () => {
+test("simulated stores with databases serve their clients, locks and keys through crashes", async () => {
   const { counts } = await simulate({
     seed: 2,
     nodes: 3,
