@@ -14,7 +14,6 @@ import {
 } from "../../lib/index.js";
 import { MemoryStorage } from "../../lib/node/storage/memory.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
-import { long } from "../support/long.js";
 import { StoreCluster } from "../support/store-cluster.js";
 
 let events: RaftEvent[];
@@ -121,7 +120,7 @@ describe("a process warning is an event", () => {
     expect(JSON.stringify(told("WarningRaised", "a"))).not.toContain("rows"); // a key may be a secret
   });
 
-  long(test.each([true, false]))("for a path and a secret, after NodeStarted (isolate: %p)", async (isolate) => {
+  test.each([true, false])("for a path and a secret, after NodeStarted (isolate: %p)", async (isolate) => {
     const [repository, folder] = [process.cwd(), temporaryDirectory()];
     const node = {
       id: "a",

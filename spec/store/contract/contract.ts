@@ -1,5 +1,4 @@
 import type { RaftEvent } from "../../../lib/index.js";
-import { long } from "../../support/long.js";
 import { actions } from "./actions.js";
 import { events } from "./events.js";
 import { helpers } from "./helpers.js";
@@ -12,11 +11,13 @@ import { streams } from "./streams.js";
 
 const SUBJECTS = { streams, events, actions, queries, locks, jobs, helpers, stop };
 
+type DescribeSubject = (subject: string, defineTests: () => void) => void;
+
 /**
  * Defines the tests of what every `Store` promises. A test that needs a fault or a virtual clock belongs elsewhere.
- * If a store is slow to open, `quick` names the subjects that `npm test` runs, and the others are long tests.
+ * @param describeSubject lets the caller make long tests of some subjects.
  */
-export function describeStore(name: string, open: OpenStore, { quick = Object.keys(SUBJECTS) } = {}): void {
+export function describeStore(name: string, open: OpenStore, describeSubject: DescribeSubject = describe): void {
   const clause: Clause = (behaviour, check) =>
     test(behaviour, async () => {
       const unhandled: unknown[] = [];
@@ -26,7 +27,6 @@ export function describeStore(name: string, open: OpenStore, { quick = Object.ke
       await check({ ...stage, unhandled, reported });
     });
   describe(name, () => {
-    for (const [subject, define] of Object.entries(SUBJECTS))
-      (quick.includes(subject) ? describe : long(describe))(subject, () => define(clause));
+    for (const [subject, define] of Object.entries(SUBJECTS)) describeSubject(subject, () => define(clause));
   });
 }

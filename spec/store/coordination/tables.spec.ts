@@ -70,13 +70,13 @@ describe("a user's share of the schedules", () => {
 
 long(test)("the tables stay below 66 MB with the longest texts that they take", () => {
   const tables = new CoordinationTables();
-  const long = (n: number, length = 256): string => String(n).padEnd(length, "€");
+  const longText = (n: number, length = 256): string => String(n).padEnd(length, "€");
   for (let n = 0; n < 12_000; n += 1) {
-    const claim = (id: string) => ({ name: long(n), id: id.repeat(64), user: long(n) });
-    const take = (id: string) => ({ type: "claim", ...claim(id), owner: long(n), ttlMs: 1_000 }) as const;
+    const claim = (id: string) => ({ name: longText(n), id: id.repeat(64), user: longText(n) });
+    const take = (id: string) => ({ type: "claim", ...claim(id), owner: longText(n), ttlMs: 1_000 }) as const;
     const release = (id: string) => ({ type: "release", ...claim(id) }) as const;
     tables.apply({ type: "locks", format: 3, steps: [take("a"), release("a"), release("b"), take("c")] }, n);
-    open(tables, long(n, 200), long(n));
+    open(tables, longText(n, 200), longText(n));
   }
   const { claims, released, schedules } = tables.view();
   const lists = [claims, schedules, released?.usual, released?.doubtful];

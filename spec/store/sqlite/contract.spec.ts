@@ -59,7 +59,7 @@ function open(members: Members, id: "a" | "b", settings: Partial<StoreSettings> 
   );
 }
 
-// The quick tests try only a member with `openDatabase`.
+// The quick tests try only the actions and locks of a member with `openDatabase`.
 describeWithSqlite("SQLite, with openDatabase", () => describeStores(openDatabase));
 long(describeWithSqlite)("SQLite, with openSqlite", () => describeStores(openSqlite));
 
@@ -74,7 +74,9 @@ function describeStores(opener: typeof openSqlite): void {
     const { store } = await asList(joining);
     return { store, other: a.store, [Symbol.asyncDispose]: () => store.stop() };
   };
-  describeStore("a member", openMember, { quick: ["actions", "locks"] });
+  describeStore("a member", openMember, (subject, defineTests) =>
+    (["actions", "locks"].includes(subject) ? describe : long(describe))(subject, defineTests),
+  );
 
   // Only a grant has a view, and each user has keys of its own. So the other store is a second client of the user.
   long(describeStore)("a client over HTTP", async (settings) => {

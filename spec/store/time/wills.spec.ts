@@ -282,7 +282,7 @@ describe("renewals", () => {
   long(test)("of all locks and wills of a client leave together, but a long TTL keeps its own pace", async () => {
     const { cluster, connect } = await started();
     const { store, network } = await connect({ presence: HERE });
-    const long = await cluster.run(store.lock("long", { ttlMs: 60_000 }));
+    const lasting = await cluster.run(store.lock("long", { ttlMs: 60_000 }));
     for (let i = 0; i < 20; i += 1) await Promise.all([store.lock(`${i}`), cluster.clock.advance(170)]);
     await cluster.clock.advance(4_000);
     const moments: number[] = [];
@@ -293,7 +293,7 @@ describe("renewals", () => {
     expect(
       network.calls.filter(({ call }) => call.type === "claim" && call.name === "long").length,
     ).toBeLessThanOrEqual(4);
-    expect(long.held).toBe(true);
+    expect(lasting.held).toBe(true);
   });
 
   long(test)("of many idle clients take one entry a second on each member", async () => {

@@ -23,38 +23,35 @@ function reported() {
 describeWithSqlite("a cluster of openSqlite", () => {
   const cluster = clusters();
 
-  long(it)(
-    "changes over under writes once every member runs openDatabase; until then, a member can go back",
-    async () => {
-      const members = await cluster("a", "b", "c");
-      const [, b] = await members.openAll(PROGRAM);
-      const first = await b.dispatch(["add", "0"], { key: "k" });
-      const { reporter, delayed, changed } = reported();
-      const a = await members.database("a", PROGRAM, { reporter });
-      await lead(a);
-      await delayed("it waits for b, c;");
-      const written = ["0"];
-      let isWriting = true;
-      const write = async () => {
-        while (isWriting) await a.run("add", `${written.push(`${written.length}`) - 1}`);
-      };
-      const writing = write();
-      await (await members.database("b", PROGRAM)).read();
-      await (await members.open("b", PROGRAM)).read();
-      for (const id of ["b", "c"]) await (await members.database(id, PROGRAM)).read();
-      expect((await changed()).index).toBeGreaterThan(first.index);
-      isWriting = false;
-      await writing;
+  it("changes over under writes once every member runs openDatabase; until then, a member can go back", async () => {
+    const members = await cluster("a", "b", "c");
+    const [, b] = await members.openAll(PROGRAM);
+    const first = await b.dispatch(["add", "0"], { key: "k" });
+    const { reporter, delayed, changed } = reported();
+    const a = await members.database("a", PROGRAM, { reporter });
+    await lead(a);
+    await delayed("it waits for b, c;");
+    const written = ["0"];
+    let isWriting = true;
+    const write = async () => {
+      while (isWriting) await a.run("add", `${written.push(`${written.length}`) - 1}`);
+    };
+    const writing = write();
+    await (await members.database("b", PROGRAM)).read();
+    await (await members.open("b", PROGRAM)).read();
+    for (const id of ["b", "c"]) await (await members.database(id, PROGRAM)).read();
+    expect((await changed()).index).toBeGreaterThan(first.index);
+    isWriting = false;
+    await writing;
 
-      await members.wipe("c");
-      const c = await members.database("c", { migrations: [NOTES], transactions: {} });
-      for (const db of [a, c]) expect(await db.read(texts)).toEqual(written);
-      expect(await a.dispatch(["add", "0"], { key: "k" })).toEqual(first);
-      const refused = members.open("c", PROGRAM);
-      await expect(refused).rejects.toThrow(StorageError);
-      await expect(refused).rejects.toThrow("has changed over to openDatabase");
-    },
-  );
+    await members.wipe("c");
+    const c = await members.database("c", { migrations: [NOTES], transactions: {} });
+    for (const db of [a, c]) expect(await db.read(texts)).toEqual(written);
+    expect(await a.dispatch(["add", "0"], { key: "k" })).toEqual(first);
+    const refused = members.open("c", PROGRAM);
+    await expect(refused).rejects.toThrow(StorageError);
+    await expect(refused).rejects.toThrow("has changed over to openDatabase");
+  });
 
   long(it)("does not change over while its members differ", async () => {
     const members = await cluster("a", "b");

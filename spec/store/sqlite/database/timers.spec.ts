@@ -96,7 +96,7 @@ describeWithSqlite("the timers of openDatabase", () => {
     expect(warnings[0]).toMatch(/^RXRAFT_TIMER_WAITS: .*older than the schema/);
   });
 
-  long(it)("are rewritten or dropped by a migration, on members that lack its function too", async () => {
+  it("are rewritten or dropped by a migration, on members that lack its function too", async () => {
     await using test = await openTestDatabases(PROGRAM);
     for (const name of ["first", "obsolete", "last"]) await test.member("a").run("plan", name, 60_000, ["add", name]);
     await test.restart("b", {
