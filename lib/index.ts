@@ -28,6 +28,7 @@ export { RaftError } from "./base/errors.js";
 // # Stores
 export type { OpenReplicatedOptions } from "./open/open.js";
 export type { Connection, Dispatched, DispatchOptions, RemoteStore, StoreOf } from "./store/interface.js";
+export type { UserOptions } from "./store/user-option.js";
 export type { ActionsOptions, CommittedAction, ReplicatedNode } from "./store/store.js";
 export type { Transition } from "./store/transitions.js";
 export { proposeTo, type Proposed, type Proposer, type ProposeToOptions } from "./store/propose-to.js";

@@ -212,7 +212,7 @@ export interface OpenReplicatedOptions<S, A, R = never, Q = NoQueries> {
   readonly versionOf?: (action: A) => number;
   /**
    * Questions about the state that `query` and `follow` ask by name, on members and on remote stores. `user` is that of
-   * the client's grant, and empty for a role or a member. The argument may be any plain data from the network.
+   * the client's grant or of a member's call, and otherwise empty. The argument may be any plain data from the network.
    */
   readonly queries?: Q & Queries<{ readonly state: S; readonly user: string }>;
   /**

@@ -13,7 +13,7 @@ import type { LogIndex } from "../core/entry.js";
 export interface ReducerContext<A = unknown> {
   /** The time that a majority of the voters' clocks had reached when the action was proposed, in ms since 1970. It never falls. */
   readonly now: number;
-  /** The `user` of the client's grant, as a text. Empty for a role, a member and a timer. */
+  /** The `user` of the client's grant or of a member's call, as a text. Otherwise empty, as for a role and a timer. */
   readonly user: string;
   /** Stands for the store that has dispatched the action, for as long as its session lasts. 0 for a timer. */
   readonly client: number;

@@ -30,6 +30,7 @@ import type { SessionMachine } from "./sessions/session-machine.js";
 import { StoreSession } from "./sessions/store-session.js";
 import { storeStreams, until } from "./streams.js";
 import type { Transition } from "./transitions.js";
+import type { UserOptions } from "./user-option.js";
 import { waitingRead } from "./waiting-read.js";
 
 /** The node of a replicated store. */
@@ -89,7 +90,7 @@ export interface Served<S, A> {
   readonly queries: QueryRunner;
   /** True if a stale read would pass at once, so that a query needs none. Otherwise a read waits, or says what is wrong. */
   readonly isReadable: (maxStalenessMs?: number) => boolean;
-  /** Makes what the log gets for the action of a client. */
+  /** Makes what the log gets for the action of a client, or of a member that acts for a user. */
   readonly commandOf: (action: unknown, user: string) => unknown;
 }
 
@@ -187,6 +188,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       hasStamps: hasContext,
       actionCodec,
       hasSessionCodec,
+      commandOf,
       resultOf: (applied) => dispatched(applied, reduced) as Dispatched<R>,
     });
     const shown = new BehaviorSubject(reduced.current.value);
@@ -245,7 +247,8 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
    * @throws {ResultLostError} if `result` threw or returned no plain data: the action has taken effect.
    * @throws {LockLostError | KeyReusedError} see the options `lock` and `key`: the action has no effect.
    * @throws {OutdatedError} if the cluster needs a higher `version` than this node has: the action has no effect.
-   * @throws {ConfigError} if `versionOf` returns no whole number up to `version`: the action has no effect.
+   * @throws {ConfigError} if an option is wrong, or `versionOf` returns no whole number up to `version`: the action has
+   * no effect.
    * @throws {ProposalIndeterminateError} if the outcome is unknown: the action may or may not take effect.
    * @throws {EncodingError} if the action is not plain data: it has no effect.
    * @throws {CommandTooLargeError} if the encoded action is too long for `maxCommandBytes`: it has no effect.
@@ -253,7 +256,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
    * @throws {TimeoutError | OverloadedError | StoppedError} the action has no effect. The same holds if the call
    * rejects with the signal's abort reason.
    */
-  dispatch(action: A, options: DispatchOptions = {}): Promise<Dispatched<R>> {
+  dispatch(action: A, options: DispatchOptions & UserOptions = {}): Promise<Dispatched<R>> {
     return this.session.dispatch(action, options);
   }
 
@@ -271,13 +274,16 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
 
   query<Name extends keyof Q & string>(
     name: Name,
-    ...[argument, options]: [...ArgumentOf<Q[Name]>, options?: ReadOptions]
+    ...[argument, options]: [...ArgumentOf<Q[Name]>, options?: ReadOptions & UserOptions]
   ): Promise<AnswerOf<Q[Name]>> {
     return this.queries.query(name, argument, options as ReadOptions | undefined) as Promise<AnswerOf<Q[Name]>>;
   }
 
-  follow<Name extends keyof Q & string>(name: Name, ...[argument]: ArgumentOf<Q[Name]>): LiveAnswer<AnswerOf<Q[Name]>> {
-    return this.queries.followed.follow(name, argument);
+  follow<Name extends keyof Q & string>(
+    name: Name,
+    ...[argument, options]: [...ArgumentOf<Q[Name]>, options?: UserOptions]
+  ): LiveAnswer<AnswerOf<Q[Name]>> {
+    return this.queries.followed.follow(name, argument, options);
   }
 
   async lock(name: string, options?: LockOptions): Promise<Lock> {

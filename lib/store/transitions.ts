@@ -14,7 +14,7 @@ export interface Transition<S = unknown, A = unknown> {
   readonly action?: A;
   /** The name of the timer or will. */
   readonly timer?: string;
-  /** The `user` of the client that has dispatched the action. Missing for a role, a member, a timer and a will. */
+  /** The `user` of the client's grant or of a member's call. Otherwise missing, as for a role, a timer and a will. */
   readonly user?: string;
   /** The `now` that the action has got, in ms since 1970. A reducer has one only with `context: true`. */
   readonly now?: number;

@@ -1,5 +1,5 @@
 import { debounce, from, type Observable, share } from "rxjs";
-import { OutdatedError, OverloadedError } from "../../base/errors.js";
+import { ConfigError, OutdatedError, OverloadedError } from "../../base/errors.js";
 import type { ListenerFailures } from "../../events/failures.js";
 import type { QueryList } from "../member/protocol.js";
 import { FollowedQueries, type Outcome } from "../../store/queries/followed.js";
@@ -18,7 +18,7 @@ export class RemoteQueries {
     private readonly memberCount: number,
     parts: { readonly ended: Observable<never>; readonly failures: ListenerFailures },
   ) {
-    this.followed = new FollowedQueries({ ...parts, admit: (question) => this.admit(question) });
+    this.followed = new FollowedQueries({ ...parts, userOf: refuseUser, admit: (question) => this.admit(question) });
     this.followed.changed.subscribe(() => (this.edition += 1));
     this.changes = this.followed.changed.pipe(
       debounce(() => from(Promise.resolve())),
@@ -66,4 +66,11 @@ export class RemoteQueries {
     if (bytesOf(all) > MAX_FOLLOWED.bytes)
       throw new OverloadedError("bytes of the arguments of followed queries", MAX_FOLLOWED.bytes, advice);
   }
+}
+
+/** @throws {ConfigError} if the options of a client's call name a user. */
+export function refuseUser(options: object): "" {
+  if (!("user" in Object(options))) return "";
+  const allowed = "left out, because only a member can name a user";
+  throw new ConfigError([{ option: "user", value: (options as { readonly user: unknown }).user, allowed }]);
 }

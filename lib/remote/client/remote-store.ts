@@ -40,6 +40,7 @@ import { pageHides } from "./page.js";
 import { Presence } from "./presence.js";
 import { remoteCoordinator } from "./remote-coordinator.js";
 import { RemoteFold } from "./remote-fold.js";
+import { refuseUser } from "./remote-queries.js";
 import { RemoteSession } from "./remote-session.js";
 import { RemoteState } from "./remote-state.js";
 
@@ -187,8 +188,8 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     return this.limited("read", options as CallOptions, READ_OPTIONS, ask) as Promise<never>;
   }
 
-  follow(name: string, ...[argument]: readonly unknown[]): LiveAnswer<never> {
-    return this.remoteState.replica.queries.followed.follow(name, argument);
+  follow(name: string, ...[argument, options]: readonly unknown[]): LiveAnswer<never> {
+    return this.remoteState.replica.queries.followed.follow(name, argument, options);
   }
 
   lock(name: string, options?: LockOptions): Promise<Lock> {
@@ -214,6 +215,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     knownNames: readonly string[] | undefined,
     call: (limits: Limits) => Promise<T>,
   ): Promise<T> {
+    refuseUser(options);
     const limits = limitsOf(operation, options, this.settings.requestTimeoutMs, this.settings.clock, knownNames);
     const { signal: stopped } = this.stopped;
     stopped.throwIfAborted();

@@ -75,7 +75,7 @@ export class Answers {
         id,
         name,
         argument,
-        key: keyOfQuestion({ name, argument }),
+        key: keyOfQuestion({ name, argument }, this.user),
         sent: null,
         measuredBytes: 0,
         keptBytes: 0,
@@ -134,7 +134,7 @@ export class Answers {
 
   private run(query: Asked, previous?: SentView): Update {
     const { runner, views } = this.parts;
-    return views.update(() => runner.run(query, this.user), previous, `${this.user.length} ${this.user}${query.key}`);
+    return views.update(() => runner.run(query, this.user), previous, query.key);
   }
 
   private keep(query: Asked, { value, maxBytes }: SentView): void {
@@ -196,8 +196,10 @@ export function failureOf(
   name: string,
   error: unknown,
   parts: Pick<AnswersParts, "limits" | "onError">,
-): EncodingError {
+): AccessError | EncodingError {
   if (judge(error) === "again") throw error;
+  // A query refuses on purpose with this error. The copy leaves out the fields that a subclass adds.
+  if (error instanceof AccessError) return new AccessError(error.reason, error.message);
   const query = `the query ${JSON.stringify(name)}`;
   if (error instanceof TooLargeError)
     return new EncodingError(

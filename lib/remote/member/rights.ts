@@ -1,7 +1,8 @@
 import { unknownOptions } from "../../base/check.js";
 import { AccessError, ConfigError } from "../../base/errors.js";
 import { isPromise } from "../../base/ports.js";
-import { isName, MAX_NAME } from "../../store/coordination/fields.js";
+import { isName } from "../../store/coordination/fields.js";
+import { isUserId, USER_RULE } from "../../store/user-option.js";
 
 /** What one user may see and do. What a grant omits is forbidden. */
 export interface Grant<S = unknown, A = unknown, View = unknown> {
@@ -118,8 +119,7 @@ function checkGrant(verdict: unknown): void {
   }
   const problems = unknownOptions(verdict, ["user", "view", "allow", "locks", "queries"], "grant");
   const { user, view, allow, locks, queries = [] } = verdict as Partial<Grant>;
-  if (!isName(user) && !Number.isFinite(user))
-    problems.push({ option: "grant.user", value: user, allowed: `a number, or 1 to ${MAX_NAME} characters` });
+  if (!isUserId(user)) problems.push({ option: "grant.user", value: user, allowed: USER_RULE });
   if (view !== undefined && typeof view !== "function")
     problems.push({ option: "grant.view", value: view, allowed: "a function of the state" });
   for (const [name, value] of Object.entries({ allow, locks }))

@@ -9,6 +9,8 @@ import { keyOfQuestion, type Question, questionOf } from "./question.js";
 export interface FollowedQuery extends Question {
   /** Is never used again. */
   readonly id: number;
+  /** For whom a member follows it. "" for the member itself, and in a remote store. */
+  readonly user: string;
   /** Undefined until the first answer. */
   readonly answer: unknown;
 }
@@ -17,6 +19,7 @@ export type Outcome = { readonly answer: unknown } | { readonly error: unknown }
 
 interface Entry extends FollowedQuery {
   answer: unknown;
+  readonly key: string;
   readonly answers: Subject<unknown>;
   /** The stream of the first subscriber. */
   readonly stream: LiveAnswer<never>;
@@ -30,6 +33,8 @@ interface FollowedParts {
   /** Completes when the store stops, and errors when it fails. */
   readonly ended: Observable<never>;
   readonly failures: ListenerFailures | undefined;
+  /** Returns the user that the options of `follow` name. @throws {ConfigError} */
+  readonly userOf: (options: object) => string;
   /** Called before a query is added. @throws to refuse it. */
   readonly admit: (question: Question) => void;
   /** Finds the parts of an answer that keep their references. Default: `patchBetween`. */
@@ -55,15 +60,17 @@ export class FollowedQueries {
 
   /**
    * While a query has a subscriber, equal calls return the same stream, so a framework that calls this in each render
-   * keeps its subscription. The stream errors if the name or the argument is wrong.
+   * keeps its subscription. The stream errors if the name, the argument or an option is wrong.
    */
-  follow(name: unknown, argument: unknown): LiveAnswer<never> {
-    let question: Question;
+  follow(name: unknown, argument: unknown, options?: unknown): LiveAnswer<never> {
+    let question: Omit<FollowedQuery, "id" | "answer">;
     let key: string | null = null;
     let refusal: unknown;
     try {
-      question = questionOf(name, argument); // copies the argument as it is now
-      key = keyOfQuestion(question);
+      // As the callback of `switchMap`, a bound `follow` gets an index in place of the options.
+      const user = options === undefined || typeof options === "number" ? "" : this.parts.userOf(options as object);
+      question = { user, ...questionOf(name, argument) }; // copies the argument as it is now
+      key = keyOfQuestion(question, user);
     } catch (error) {
       refusal = error;
     }
@@ -121,18 +128,17 @@ export class FollowedQueries {
     }
   }
 
-  private add(key: string, question: Question, stream: LiveAnswer<never>): Entry {
+  private add(key: string, question: Omit<FollowedQuery, "id" | "answer">, stream: LiveAnswer<never>): Entry {
     this.parts.admit(question);
     const id = (this.lastId += 1);
-    const entry = { ...question, id, answer: undefined, answers: new Subject(), stream, subscribers: 0 };
+    const entry = { ...question, id, key, answer: undefined, answers: new Subject(), stream, subscribers: 0 };
     this.entries.set(key, entry);
     return entry;
   }
 
   private remove(entry: Entry): void {
-    const key = keyOfQuestion(entry);
-    if (this.entries.get(key) !== entry) return;
-    this.entries.delete(key);
+    if (this.entries.get(entry.key) !== entry) return;
+    this.entries.delete(entry.key);
     this.changed.next();
   }
 }

@@ -36,8 +36,9 @@ export interface Querying<Q> {
    * With `consistency: 'stale'`, a member answers from its own copy, even without a leader. That answer may be old, but
    * it includes the actions that this store has dispatched.
    * @throws {OutdatedError} if no member has a query of this name.
+   * @throws {AccessError} if the client's grant lacks the query, or if the query throws this error.
    * @throws {EncodingError} if the argument or the answer is not plain data, or too large. A remote store gets it also in
-   * place of the query's exception. Also throws the errors of `read`.
+   * place of any other exception of the query. Also throws the errors of `read`.
    */
   query<Name extends keyof Q & string>(
     name: Name,

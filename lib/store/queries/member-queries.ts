@@ -1,5 +1,6 @@
 import type { Observable } from "rxjs";
-import { type ReadOptions, readTimeoutOf } from "../../base/call.js";
+import { READ_OPTIONS, type ReadOptions, readTimeoutOf, timeoutOf } from "../../base/call.js";
+import { refuseUnknownOptions } from "../../base/check.js";
 import { TimeoutError } from "../../base/errors.js";
 import { judge } from "../../base/judgement.js";
 import type { Clock } from "../../base/ports.js";
@@ -8,6 +9,7 @@ import { memberPatchBetween } from "../../base/codec/member-patch.js";
 import { isBuffer } from "../../base/codec/plain-data.js";
 import { freezeWithPrototypes } from "../../base/codec/prototypes.js";
 import type { ListenerFailures } from "../../events/failures.js";
+import { userOf, type UserOptions } from "../user-option.js";
 import { FollowedQueries, type FollowedQuery, type Outcome } from "./followed.js";
 import { type Question, questionOf } from "./question.js";
 import type { QueryRunner } from "./runner.js";
@@ -27,6 +29,8 @@ interface MemberQueriesParts {
   readonly failures: ListenerFailures | undefined;
 }
 
+const QUERY_OPTIONS = [...READ_OPTIONS, "user"];
+
 /** The queries of a member's own code. They run with each change, as the subscribers of `state` do. */
 export class MemberQueries {
   readonly followed: FollowedQueries;
@@ -45,30 +49,37 @@ export class MemberQueries {
       ended,
       failures,
       diff: memberPatchBetween,
+      userOf(options) {
+        refuseUnknownOptions(options, ["user"]);
+        return userOf(options);
+      },
       admit: ({ name }) => runner.require(name),
     });
     this.followed.changed.subscribe(() => void this.beginNew());
     changes.subscribe(() => this.followed.size > 0 && this.refresh(0));
   }
 
-  async query(name: unknown, argument: unknown, options?: ReadOptions): Promise<unknown> {
+  async query(name: unknown, argument: unknown, given: ReadOptions & UserOptions = {}): Promise<unknown> {
     const { runner, read, isReadable } = this.parts;
     const question = questionOf(name, argument, this.argumentCodec);
     runner.require(question.name);
-    if (options?.consistency === "stale") {
+    timeoutOf(given, Infinity, QUERY_OPTIONS);
+    const user = userOf(given);
+    const options = user === "" ? given : withoutUser(given);
+    if (options.consistency === "stale") {
       readTimeoutOf(options, Infinity);
       await this.slice.whenFree(); // always awaited, because the caller may be in the middle of a transaction
       options.signal?.throwIfAborted();
       // Even a stale read goes to the node's thread and back, which takes ten times as long as a small query.
-      if (isReadable(options.maxStalenessMs)) return this.answerTo(question);
+      if (isReadable(options.maxStalenessMs)) return this.answerTo(question, user);
     }
     await read(options);
-    return this.answerTo(question);
+    return this.answerTo(question, user);
   }
 
   /** Returns frozen plain data. @param previous an earlier answer, whose parts need no check. */
-  private answerTo(question: Question, previous?: unknown): unknown {
-    const answer = this.parts.runner.run(question, "");
+  private answerTo(question: Question, user: string, previous?: unknown): unknown {
+    const answer = this.parts.runner.run(question, user);
     if (this.parts.isMutable) return this.decode(this.codec.encode(answer));
     return freezeWithPrototypes(answer, previous, { has: isBuffer, name: "answer" });
   }
@@ -99,9 +110,13 @@ export class MemberQueries {
 
   private outcomeOf(query: FollowedQuery): Outcome | undefined {
     try {
-      return { answer: this.answerTo(query, query.answer) };
+      return { answer: this.answerTo(query, query.user, query.answer) };
     } catch (error) {
       return judge(error) === "again" ? undefined : { error }; // the state can be read again after its next change
     }
   }
+}
+
+function withoutUser({ user: _user, ...options }: ReadOptions & UserOptions): ReadOptions {
+  return options;
 }

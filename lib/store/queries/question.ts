@@ -30,9 +30,9 @@ export function bytesOf(questions: readonly Question[]): number {
   return questions.reduce((bytes, { name, argument }) => bytes + name.length + argument.length, 0);
 }
 
-/** Is the same for equal questions. Base64 has no space. */
-export function keyOfQuestion({ name, argument }: Question): string {
-  return `${toBase64(argument)} ${name}`;
+/** Is the same for equal questions of one user. Base64 has no space. */
+export function keyOfQuestion({ name, argument }: Question, user: string): string {
+  return `${toBase64(argument)} ${user.length} ${user}${name}`;
 }
 
 /** Another member may be newer, and have the query. */

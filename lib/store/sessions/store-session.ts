@@ -11,6 +11,7 @@ import { type EncodedProposals, internalsOf, type ProposalListener } from "../..
 import { DISPATCH_OPTIONS, type DispatchOptions } from "../interface.js";
 import { PendingBytes } from "../pending-bytes.js";
 import { Retrier } from "../retry.js";
+import { userOf, type UserOptions } from "../user-option.js";
 import { type ClientSession, open, SESSION_OPTIONS, type SessionNode, type SessionSettings } from "./client-session.js";
 import { checkCommand, COMMAND_HEAD_BYTES, STAMP_BYTES, writeHead } from "./session-codec.js";
 import type { SessionCommand, SessionResult } from "./session-command.js";
@@ -28,11 +29,14 @@ interface StoreSessionParts<A, R, T> extends Pick<
   readonly actionCodec: Codec<A>;
   /** True if the node's codec is `sessionCodec(actionCodec)`, and its `prepare` leaves the actions as they are. */
   readonly hasSessionCodec: boolean;
+  /** See `Served.commandOf`. */
+  readonly commandOf: (action: A, user: string) => unknown;
   /** Returns what `dispatch` resolves with, or throws what it rejects with. */
   readonly resultOf: (applied: Applied<R>) => T;
 }
 
 const ATTEMPT_MS = SESSION_OPTIONS.attemptTimeoutMs.default;
+const OPTIONS = [...DISPATCH_OPTIONS, "user"];
 
 /**
  * The session of a replicated store. It opens on first use, and again whenever it has expired. An action that the
@@ -73,15 +77,14 @@ export class StoreSession<A, R, T> {
    * Replicates an action as it is now. It takes effect exactly once.
    * @throws the errors of `ClientSession.propose`, except SessionExpiredError.
    */
-  dispatch(action: A, options: DispatchOptions): Promise<T> {
+  dispatch(action: A, options: DispatchOptions & UserOptions): Promise<T> {
     return new Promise((resolve, reject) => {
       const { actionCodec, clock, requestTimeoutMs } = this.parts;
       const payload = encodeCommand(actionCodec, action, this.direct?.maxCommandBytes ?? Infinity, this.headBytes);
       const copy = this.actionIn(payload);
       const now = clock.now();
-      const limits = limitsOf("dispatch", options, requestTimeoutMs, { now: () => now }, DISPATCH_OPTIONS);
-      const conditions = conditionsOf(options);
-      const terms = conditions && hashed(conditions, payload.subarray(this.headBytes));
+      const limits = limitsOf("dispatch", options, requestTimeoutMs, { now: () => now }, OPTIONS);
+      const terms = this.termsOf(options, payload);
       const coordinationService = terms && requireCoordinationService(this.node.metrics);
       this.pendingBytes.add(payload.length - this.headBytes);
       const call = { payload, copy, terms, limits, isHandedOver: false, resolve, reject };
@@ -96,6 +99,14 @@ export class StoreSession<A, R, T> {
     const limits = limitsOf("close", {}, timeoutMs, clock);
     const session = this.opener === null ? this.current : await this.waiting.wait(limits);
     await session?.close({ timeoutMs: Math.max(1, limits.deadline - clock.now()) });
+  }
+
+  /** The entry names its user, as that of a client does. So all users share the member's one session. */
+  private termsOf(options: DispatchOptions & UserOptions, payload: Uint8Array): CommandMeta | undefined {
+    const user = userOf(options);
+    const conditions = conditionsOf(options);
+    const terms = conditions && hashed(conditions, payload.subarray(this.headBytes));
+    return user === "" ? terms : { user, ...terms };
   }
 
   /** Terms need a format that the cluster may not have agreed on yet. */
@@ -216,8 +227,9 @@ export class StoreSession<A, R, T> {
     call.reject(error);
   }
 
-  private actionOf({ copy, payload, isHandedOver }: Dispatch<A, T>): A {
-    return isHandedOver ? this.actionIn(payload) : copy;
+  private actionOf({ copy, payload, isHandedOver, terms }: Dispatch<A, T>): A {
+    const action = isHandedOver ? this.actionIn(payload) : copy;
+    return terms?.user === undefined ? action : (this.parts.commandOf(action, terms.user) as A);
   }
 
   private actionIn(payload: Uint8Array): A {

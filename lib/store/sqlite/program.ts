@@ -10,7 +10,7 @@ export interface Context {
   readonly now: number;
   /** A random UUID. */
   readonly seed: string;
-  /** The `user` of the client's grant; "" for a role and for a member. */
+  /** The `user` of the client's grant or of a member's call. Otherwise "", as for a role and a timer. */
   readonly user: string;
 }
 

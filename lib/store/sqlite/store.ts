@@ -19,6 +19,7 @@ import type { Dispatched, DispatchOptions } from "../interface.js";
 import type { NoQueries } from "../queries/interface.js";
 import { shortRefusal } from "../sessions/refusals.js";
 import { type ActionsOptions, type CommittedAction, ReplicatedStore, type ReplicatedStoreParts } from "../store.js";
+import type { UserOptions } from "../user-option.js";
 import { codeOf } from "./driver.js";
 import { isKind } from "./effects/entries.js";
 import { callOf } from "./entries.js";
@@ -53,15 +54,18 @@ Object.setPrototypeOf(TransactionRefusedError.prototype, ActionRefusedError.prot
 type ResultOf<T extends AnyTransactions> = ReturnType<T[keyof T]>;
 
 /** A `dispatch` whose `value` has the type that the named transaction returns. */
-interface TypedDispatch<T extends AnyTransactions> {
+interface TypedDispatch<T extends AnyTransactions, Options = DispatchOptions> {
   dispatch<const Action extends ActionOf<T>>(
     action: Action,
-    options?: DispatchOptions,
+    options?: Options,
   ): Promise<Applied<ReturnType<T[Action[0]]>>>;
 }
 
 /** What `openDatabase` resolves with. `T` is the type of the transactions, and `Q` of the queries. */
-export type DatabaseStore<T extends AnyTransactions = DatabaseTransactions, Q = NoQueries> = TypedDispatch<T> &
+export type DatabaseStore<T extends AnyTransactions = DatabaseTransactions, Q = NoQueries> = TypedDispatch<
+  T,
+  DispatchOptions & UserOptions
+> &
   SqliteStore<T, Q> & {
     /** @hidden Only the compiler knows this field. `storeHandler` adds it to the type of its clients. */
     readonly "~calls"?: TypedDispatch<T>;
@@ -102,7 +106,7 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
 
   /**
    * Runs a transaction, which takes effect exactly once, and resolves with its result. First waits for the migrations
-   * that it needs. For a time limit, a key or a lock, use `dispatch([name, ...args], options)`.
+   * that it needs. For a user, a time limit, a key or a lock, use `dispatch([name, ...args], options)`.
    * @throws {TransactionRefusedError} in place of an `ActionRefusedError`. Also throws the other errors of `dispatch`.
    */
   async run<Name extends keyof T & string>(name: Name, ...args: ArgumentsOf<T[Name]>): Promise<ReturnType<T[Name]>> {
@@ -114,7 +118,10 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
    * Runs a transaction like `run`, with the options and errors of every store's `dispatch`.
    * @throws {ConfigError} if this member has no transaction of that name.
    */
-  override async dispatch(action: ActionOf<T>, options?: DispatchOptions): Promise<Dispatched<ResultOf<T>>> {
+  override async dispatch(
+    action: ActionOf<T>,
+    options?: DispatchOptions & UserOptions,
+  ): Promise<Dispatched<ResultOf<T>>> {
     callOf(this.sqlite.program, action); // only an action may pass, never a ready-made entry
     return super.dispatch(action, options);
   }

@@ -167,6 +167,7 @@ export class Clients {
         maxPendingProposals: 50,
         actionCodec: taggedCodecOf(this.cluster.machine),
         hasSessionCodec: true,
+        commandOf: (action: TaggedCommand) => action,
         resultOf: (applied: Applied<unknown>) => applied,
       };
       const node = run.node as unknown as SessionNode<TaggedCommand, unknown>;
