@@ -279,10 +279,13 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     return this.queries.query(name, argument, options as ReadOptions | undefined) as Promise<AnswerOf<Q[Name]>>;
   }
 
+  /** Follows a query for a user. Only calls with an equal `user` share their answers. */
   follow<Name extends keyof Q & string>(
     name: Name,
-    ...[argument, options]: [...ArgumentOf<Q[Name]>, options?: UserOptions]
-  ): LiveAnswer<AnswerOf<Q[Name]>> {
+    ...rest: [...ArgumentOf<Q[Name]>, options?: UserOptions]
+  ): LiveAnswer<AnswerOf<Q[Name]>>;
+  follow<Name extends keyof Q & string>(name: Name, ...argument: ArgumentOf<Q[Name]>): LiveAnswer<AnswerOf<Q[Name]>>;
+  follow(name: string, ...[argument, options]: readonly unknown[]): LiveAnswer<unknown> {
     return this.queries.followed.follow(name, argument, options);
   }
 
