@@ -21,7 +21,7 @@ export async function connectTo(cluster: ClusterClient, signal: AbortSignal): Pr
   const open: OpenRequest = (url, options) => openRequest(url, { ...options, agent: false }, http.credentials);
   const links = endpoints.map((endpoint) => {
     const url = cluster.urlOf(endpoint, path);
-    return checkedLink(new HttpLink(url, caller, undefined, open), endpoint, cluster);
+    return checkedLink(new HttpLink(url, caller, open), endpoint, cluster);
   });
   const settings = { clock: systemClock, random: secureRandom, hasState: false, version: 0, firstLink: 0 };
   return openRemoteStore(links, { ...settings, requestTimeoutMs: timeoutMs }, { signal });

@@ -148,6 +148,8 @@ export async function simulate<C = unknown, R = unknown, Q = unknown, A = unknow
     for (const [kind, times] of cluster.history.checked) cluster.count("checked", kind, times);
   } catch (error) {
     throw failureOf(cluster, options, error);
+  } finally {
+    cluster.stores?.close();
   }
   return {
     seed,

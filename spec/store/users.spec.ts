@@ -1,4 +1,4 @@
-import { firstValueFrom, of, switchMap } from "rxjs";
+import { firstValueFrom, type Observable, of, switchMap } from "rxjs";
 import { AccessError, ConfigError, EncodingError, type ReducerContext } from "../../lib/index.js";
 import type { QueryContext, TransactionContext } from "../../lib/open/sqlite/index.js";
 import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
@@ -116,7 +116,7 @@ function describeUsers(open: typeof openReducer): void {
   });
 
   it("overlooks the index that an operator passes to a bound follow", async () => {
-    const follow = store.follow.bind(store, "mine") as () => ReturnType<typeof store.follow>;
+    const follow = (store.follow as (name: "mine") => Observable<string[]>).bind(store, "mine");
     expect(await firstValueFrom(of(undefined).pipe(switchMap(follow)))).toEqual([]);
   });
 

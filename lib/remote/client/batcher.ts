@@ -1,7 +1,7 @@
 import { Interruption } from "../../base/call.js";
 import { CommandTooLargeError } from "../../base/errors.js";
 import type { CallSignal, Clock } from "../../base/ports.js";
-import { type Answer, type Call, MAX_BATCH } from "../member/protocol.js";
+import { type Answer, type Call, type Identity, MAX_BATCH } from "../member/protocol.js";
 import { clientClock } from "./page.js";
 
 /** Stays below the 1 MiB that nginx and Fastify take by default, also in base64. A larger action travels alone. */
@@ -18,12 +18,27 @@ interface WaitingCall {
   readonly call: Call;
   readonly signal: CallSignal;
   readonly onLife: (() => void) | undefined;
+  readonly identity: Identity | undefined;
   resolve(answer: Answer): void;
   reject(error: unknown): void;
 }
 
+/** The calls that wait for each other: the actions of one session, or other calls with equal credentials. */
+interface Queue {
+  readonly key: unknown;
+  waiting: Set<WaitingCall>;
+  requests: number;
+  requestedAt: number;
+  isDue: boolean;
+}
+
 /** Makes one request. Only a batch of queries may get fewer answers than it has calls. */
-export type Send = (calls: readonly Call[], signal: CallSignal, onLife?: () => void) => Promise<readonly Answer[]>;
+export type Send = (
+  calls: readonly Call[],
+  signal: CallSignal,
+  onLife: () => void,
+  identity?: Identity,
+) => Promise<readonly Answer[]>;
 
 /** A browser has no `setImmediate`, and slows down the timers of hidden pages. */
 const BATCH_CLOCK: BatchClock = {
@@ -33,75 +48,84 @@ const BATCH_CLOCK: BatchClock = {
 
 export type BatchClock = Pick<Clock, "now" | "yield">;
 
-/** Sends calls in batches: those that are made together, and those that have waited for an earlier request. */
+/**
+ * Sends calls in batches: those that are made together, and those that have waited for an earlier request. Only calls
+ * with equal credentials share a batch, and users don't wait for each other.
+ */
 export class Batcher {
-  private waiting = new Set<WaitingCall>();
-  private requests = 0;
-  private requestedAt = 0;
-  private isDue = false;
+  maxCalls = MAX_BATCH;
+  /** Only those with a call. */
+  private readonly queues = new Map<unknown, Queue>();
 
   constructor(
     private readonly maxRequests: number,
-    private readonly send: (calls: readonly Call[], signal: CallSignal, onLife: () => void) => ReturnType<Send>,
+    private readonly send: Send,
     /** After this time without a request, one more than `maxRequests` may begin. */
     private readonly slowMs = SLOW_MS,
     private readonly clock = BATCH_CLOCK,
   ) {}
 
   /** A call whose signal has aborted may never settle. @param onLife see `Link.call`. */
-  add(call: Call, signal: CallSignal, onLife?: () => void): Promise<Answer> {
+  add(call: Call, signal: CallSignal, onLife?: () => void, identity?: Identity): Promise<Answer> {
     return new Promise((resolve, reject) => {
       if (signal.aborted) return reject(signal.reason as Error);
-      const waiting = { call, signal, onLife, resolve, reject };
-      this.waiting.add(waiting);
-      signal.addEventListener("abort", () => this.waiting.delete(waiting));
-      this.flushSoon();
+      const key = call.type === "dispatch" ? call.secret : identity;
+      let queue = this.queues.get(key);
+      if (queue === undefined)
+        this.queues.set(key, (queue = { key, waiting: new Set(), requests: 0, requestedAt: 0, isDue: false }));
+      const waiting = { call, signal, onLife, identity, resolve, reject };
+      queue.waiting.add(waiting);
+      signal.addEventListener("abort", () => queue.waiting.delete(waiting));
+      this.flushSoon(queue);
     });
   }
 
   /** Callers that an answer has woken make their next calls after different numbers of microtasks, so wait for them all. */
-  private flushSoon(): void {
-    if (this.isDue) return;
-    this.isDue = true;
+  private flushSoon(queue: Queue): void {
+    if (queue.isDue) return;
+    queue.isDue = true;
     this.clock.yield(() => {
-      this.isDue = false;
-      while (this.waiting.size > 0 && this.mayRequest()) {
-        this.requestedAt = this.clock.now();
-        void this.request(this.take());
+      queue.isDue = false;
+      while (queue.waiting.size > 0 && this.mayRequest(queue)) {
+        queue.requestedAt = this.clock.now();
+        void this.request(queue, this.take(queue));
       }
+      if (queue.requests === 0) this.queues.delete(queue.key);
     });
   }
 
   /** A slow claim goes on beside its next attempt, and must not hold that up. A single request keeps an order. */
-  private mayRequest(): boolean {
-    const { requests, maxRequests } = this;
-    return requests < maxRequests || (maxRequests > 1 && this.clock.now() - this.requestedAt >= this.slowMs);
+  private mayRequest(queue: Queue): boolean {
+    const { maxRequests } = this;
+    return queue.requests < maxRequests || (maxRequests > 1 && this.clock.now() - queue.requestedAt >= this.slowMs);
   }
 
-  private take(): WaitingCall[] {
+  private take(queue: Queue): WaitingCall[] {
     const batch: WaitingCall[] = [];
     let bytes = 0;
-    for (const waiting of this.waiting) {
+    for (const waiting of queue.waiting) {
       bytes += CALL_BYTES + bytesOf(waiting.call);
-      if (batch.length === MAX_BATCH || (batch.length > 0 && bytes > MAX_BATCH_BYTES)) break;
+      const fits = batch.length < this.maxCalls && bytes <= MAX_BATCH_BYTES && waiting.identity === batch[0]?.identity;
+      if (batch.length > 0 && !fits) break;
       batch.push(waiting);
-      this.waiting.delete(waiting);
+      queue.waiting.delete(waiting);
     }
     // Once a set is in V8's old generation, what passes through it is kept until the next full collection.
-    if (this.waiting.size === 0) this.waiting = new Set();
+    if (queue.waiting.size === 0) queue.waiting = new Set();
     return batch;
   }
 
-  private async request(batch: readonly WaitingCall[]): Promise<void> {
+  private async request(queue: Queue, batch: readonly WaitingCall[]): Promise<void> {
     const request = new Interruption();
     let left = batch.length;
     for (const { signal } of batch) signal.addEventListener("abort", () => --left === 0 && request.abort(null));
-    this.requests += 1;
+    queue.requests += 1;
     await this.deliver(batch, request, () => {
-      for (const calls of [batch, this.waiting]) for (const { onLife } of calls) onLife?.();
+      for (const calls of [batch, queue.waiting]) for (const { onLife } of calls) onLife?.();
     });
-    this.requests -= 1;
-    if (this.waiting.size > 0) this.flushSoon();
+    queue.requests -= 1;
+    if (queue.waiting.size > 0) this.flushSoon(queue);
+    else if (queue.requests === 0 && !queue.isDue) this.queues.delete(queue.key);
   }
 
   /** A proxy or a body parser may refuse a batch for its size, although it would take each of the calls. */
@@ -111,6 +135,7 @@ export class Batcher {
         batch.map(({ call }) => call),
         signal,
         onLife,
+        batch[0]?.identity,
       );
       if (answers.some((answer) => "value" in answer)) onLife();
       batch.forEach((waiting, i) => waiting.resolve(answers[i] as Answer));

@@ -7,7 +7,7 @@ import type { Reporter } from "../../events/reporter.js";
 import { callerOf } from "../member/protocol.js";
 import type { RemoteStore, Store } from "../../store/interface.js";
 import type { UnknownQueries } from "../../store/queries/interface.js";
-import { credentialProblems, type Credentials } from "./credentials.js";
+import { credentialProblems, type Credentials, identifier } from "./credentials.js";
 import { HttpLink } from "./http-link.js";
 import { backgroundClock, clientClock, isPageShown, pageUrl, processName } from "./page.js";
 import { openRemoteStore, LISTENER_OPTIONS } from "./remote-store.js";
@@ -93,8 +93,9 @@ export async function connect(
     onUnhandledError,
   } = checked(options, rules, problems);
   const caller = callerOf(newSecret(secureRandom), version, name);
-  const links = bases.map((base) => new HttpLink(base, caller, { token, headers }));
+  const links = bases.map((base) => new HttpLink(base, caller));
   const settings = {
+    identify: identifier({ token, headers }),
     clock: clientClock,
     backgroundClock,
     random: secureRandom,

@@ -4,6 +4,7 @@ import {
   defer,
   distinctUntilChanged,
   EMPTY,
+  filter,
   finalize,
   from,
   ignoreElements,
@@ -11,10 +12,12 @@ import {
   merge,
   type Observable,
   of,
+  race,
   repeat,
   retry,
   startWith,
   switchMap,
+  take,
   tap,
   throwError,
 } from "rxjs";
@@ -26,7 +29,8 @@ import type { ClockAndRandom } from "../../store/coordination/clock-and-random.j
 import type { Link } from "../member/protocol.js";
 import { type Feed, MissingQueryError } from "./feed.js";
 import type { Links } from "./links.js";
-import type { Replica } from "./replica.js";
+import { HELLO_POLICY, PROBE_PAUSE_MS, STREAM_PAUSE_MS } from "./policies.js";
+import type { Replica, Shown } from "./replica.js";
 import { StreamRetries } from "./stream-retries.js";
 
 /** The link that keeps a store live, or why there is none. */
@@ -47,34 +51,39 @@ interface ContactParts extends ContactSettings {
   readonly feed: Feed;
 }
 
-const PROBE_MS = { firstPause: 1_000, maxPause: 5_000, attempt: 2_000 };
-
 /**
  * The loop of a remote store. While it is subscribed, it gets what the replica wants from one member after another, and
  * emits where that has come from. Errors if the members refuse the state for good.
  */
 export function contacts(parts: ContactParts): Observable<Contact> {
   const { replica, links, isShown = of(true) } = parts;
+  const shownAtStart = replica.shown.value;
   const sources = {
     calls: ofCalls(parts),
     // A browser has only six connections to a server, for all its tabs.
     hidden: of("the page is hidden"),
-    feed: defer(() => ofFeed(parts)),
+    feed: defer(() => ofFeed(parts, shownAtStart)),
   };
-  return combineLatest([isShown, merge(replica.shown, replica.queries.changes, links.logins.changes)]).pipe(
+  const changes = merge(replica.published, replica.queries.changes, links.logins.changes).pipe(startWith(null));
+  const current = combineLatest([isShown, changes]).pipe(
     map(([isVisible]) => (!replica.isWanted ? "calls" : isVisible || !replica.isComplete ? "feed" : "hidden")),
     distinctUntilChanged(),
     switchMap((source) => sources[source]),
+  );
+  return combineLatest([current, changes]).pipe(
+    map(([contact]) =>
+      typeof contact !== "string" && replica.isOfFormerUser ? "another user has logged in" : contact,
+    ),
   );
 }
 
 /** A store that follows nothing is live while its calls are answered. Once they are not, it probes until a member is back. */
 function ofCalls({ links, clock, random, backgroundClock = clock }: ContactParts): Observable<Contact> {
   const pause = (failures: number): Observable<void> =>
-    after(Math.min(PROBE_MS.maxPause, PROBE_MS.firstPause * 2 ** failures) * (0.5 + random() / 2), backgroundClock);
+    after(Math.min(PROBE_PAUSE_MS.max, PROBE_PAUSE_MS.first * 2 ** failures) * (0.5 + random() / 2), backgroundClock);
   const probe = defer(() => {
     const signal = new Interruption();
-    const answer = links.call("hello", { needsLeader: true }, { timeoutMs: PROBE_MS.attempt, signal });
+    const answer = links.call("hello", { needsLeader: true }, { timeoutMs: HELLO_POLICY.attemptMs, signal });
     return from(answer).pipe(finalize(() => signal.abort(null)));
   }).pipe(retry({ delay: (_, failures) => pause(failures) }));
   return links.answering.pipe(
@@ -91,10 +100,15 @@ function ofCalls({ links, clock, random, backgroundClock = clock }: ContactParts
   );
 }
 
-function ofFeed(parts: ContactParts): Observable<Contact> {
+function ofFeed(parts: ContactParts, shownAtStart: Shown | null): Observable<Contact> {
   const { links, replica, feed } = parts;
   const { queries } = replica;
   const retries = new StreamRetries(links.count, parts);
+  const answered = after(STREAM_PAUSE_MS.afterAnswer, parts.clock).pipe(
+    switchMap(() => links.answering),
+    filter(Boolean),
+    take(1),
+  );
   const failOver = (link: Link, error: unknown): Observable<Contact> => {
     // A member that knows no queries may still show the view.
     if (error instanceof OutdatedError && queries.followed.size > 0)
@@ -104,11 +118,11 @@ function ofFeed(parts: ContactParts): Observable<Contact> {
     if (error instanceof MissingQueryError)
       return after(retries.after(error, 0) ?? 0, parts.clock).pipe(ignoreElements());
     links.answering.next(null);
-    // `connect` tells at once that its token or its URL is wrong.
-    const pauseMs = retries.after(error, replica.shown.value === null ? 0 : parts.requestTimeoutMs);
+    // `connect` tells at once that its token or its URL is wrong, and so does a loop that starts again.
+    const pauseMs = retries.after(error, replica.shown.value === shownAtStart ? 0 : parts.requestTimeoutMs);
     if (pauseMs === null && parts.hasState) return throwError(() => error);
     if (pauseMs === null) queries.followed.show(() => ({ error })); // the store's calls may still work
-    return after(pauseMs ?? 0, parts.clock).pipe(ignoreElements(), startWith(links.diagnose()));
+    return race(after(pauseMs ?? 0, parts.clock), answered).pipe(ignoreElements(), startWith(links.diagnose()));
   };
   return defer(() => {
     const link = links.current;

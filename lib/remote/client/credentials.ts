@@ -1,26 +1,32 @@
 /** What a client adds to each request: its token, and the application's own headers. */
 import { type ConfigProblem, messageOf } from "../../base/errors.js";
 import { kindOf } from "../../base/codec/plain-data.js";
+import type { Identity } from "../member/protocol.js";
 import { misconfigured } from "../member/wire-errors.js";
-import { UnsentError } from "./links.js";
+import { type Identify, UnsentError } from "./links.js";
 import { clientClock } from "./page.js";
 
-/** A value, or a function that returns the current one. The function is called for every request. */
+/** A value, or a function that returns the current one. The function is called for each attempt at a call. */
 type Current<T> = T | (() => T | null | undefined | Promise<T | null | undefined>);
 
 type HeaderValues = Readonly<Record<string, string | null | undefined>>;
 
 export interface Credentials {
-  /** Sent as `Authorization: Bearer <token>`. A function is called for every request. Without it, a page sends its cookies. */
+  /**
+   * Sent as `Authorization: Bearer <token>`. Without it, a page sends its cookies. A function is called for each attempt
+   * at a call, in the async context of its caller. So on a server, it may return the token of the current visitor.
+   */
   readonly token?: Current<string> | undefined;
   /**
-   * Further headers of every request, such as a CSRF token. A function is called for every request. A header whose value
+   * Further headers of every request, such as a CSRF token. A function is called like that of `token`. A header whose value
    * is null or undefined is left out.
    */
   readonly headers?: Current<HeaderValues> | undefined;
 }
 
 const FUNCTION_MS = 5_000;
+/** The memory for credentials that are recognised. Before an action, a member must name the user of all others. */
+const KNOWN_BYTES = { all: 4 << 20, besideEach: 256 };
 const TOKEN_RULE = "the text of a token, without `Bearer`, spaces and line breaks";
 const HEADERS_RULE =
   "a plain object with a line of ASCII text for each header, except Rxraft-Protocol, those that describe the body, and Authorization beside `token`";
@@ -38,14 +44,41 @@ export function credentialProblems({ token, headers }: Credentials): ConfigProbl
   ];
 }
 
-/** Returns the headers of the next request. @throws {UnsentError | ConfigError} if a function fails, or returns nonsense. */
-export async function headersOf(credentials: Credentials): Promise<Record<string, string>> {
-  const token = (await currentOf("token", credentials)) ?? null;
-  const headers = (await currentOf("headers", credentials)) ?? {};
+/** Returns the function that tells the credentials of whoever calls it. */
+export function identifier(credentials: Credentials): Identify {
+  const hasCookies = credentials.token === undefined;
+  const known = new Map<string, Identity>();
+  let bytes = 0;
+  const identityOf = (token: unknown, given: unknown): Identity => {
+    const headers = headersOf(token ?? null, given ?? {}, !hasCookies);
+    const key = JSON.stringify(headers);
+    if (bytes > KNOWN_BYTES.all) {
+      known.clear();
+      bytes = 0;
+    }
+    if (!known.has(key)) {
+      bytes += KNOWN_BYTES.besideEach + 2 * key.length;
+      known.set(key, { headers, hasCookies });
+    }
+    return known.get(key) as Identity;
+  };
+  const { token, headers } = credentials;
+  if (typeof token === "function" || typeof headers === "function")
+    return async () =>
+      identityOf(
+        typeof token === "function" ? await currentOf("token", credentials) : token,
+        await currentOf("headers", credentials),
+      );
+  // A program may change its object of headers later.
+  const fixed = headers === undefined ? identityOf(token, headers) : null;
+  return () => fixed ?? identityOf(token, headers);
+}
+
+/** @throws {ConfigError} if a function has returned nonsense. */
+function headersOf(token: unknown, headers: unknown, hasToken: boolean): Record<string, string> {
   if (token !== null && !isToken(token))
     throw misconfigured("the function `token` has returned no token; return its text, without `Bearer` and spaces");
-  if (!areHeaders(headers, credentials.token !== undefined))
-    throw misconfigured(`the function \`headers\` must return ${HEADERS_RULE}`);
+  if (!areHeaders(headers, hasToken)) throw misconfigured(`the function \`headers\` must return ${HEADERS_RULE}`);
   const given = Object.entries(headers).filter((entry): entry is [string, string] => typeof entry[1] === "string");
   return { ...Object.fromEntries(given), ...(token !== null && { Authorization: `Bearer ${token}` }) };
 }
@@ -59,7 +92,7 @@ async function currentOf(option: keyof Credentials, credentials: Credentials): P
   }
 }
 
-/** Batches wait for each other, so a value that never comes would hold up all later calls. */
+/** Actions keep their order, so a value that never comes would hold up all later ones. */
 function inTime(value: unknown): unknown {
   if (typeof value !== "object") return value;
   return new Promise((resolve, reject) => {

@@ -24,13 +24,11 @@ import type { LogIndex } from "../../core/entry.js";
 import { isOnlyView, type Link } from "../member/protocol.js";
 import { withoutQueries } from "../../store/queries/question.js";
 import type { Received } from "./frames.js";
-import type { Links } from "./links.js";
-import type { Login } from "./logins.js";
-import type { Replica } from "./replica.js";
+import type { Departure, Links } from "./links.js";
+import { SILENCE_MS } from "./policies.js";
+import type { Origin, Replica } from "./replica.js";
 import { failedRenewals, missedLists } from "./stream-upkeep.js";
 
-/** A link that is silent for this long has failed. */
-const SILENCE_MS = 5_000;
 /** If a stream brings no byte for this long before its first view is whole, a proxy may be holding it back. */
 const BUFFERED_MS = 2_000;
 const POLL_MS = 1_000;
@@ -54,8 +52,9 @@ export class Feed {
     const silence = after(SILENCE_MS, this.clock).pipe(
       switchMap(() => throwError(() => new TransportError(`no sign of life for ${SILENCE_MS} ms`))),
     );
+    const streams = this.links.request((departure) => this.streamed(link, departure)).pipe(repeat());
     return (link.mayStream ?? of(true)).pipe(
-      switchMap((mayStream) => (mayStream ? defer(() => this.streamed(link)).pipe(repeat()) : this.polled(link, 0))),
+      switchMap((mayStream) => (mayStream ? streams : this.polled(link, 0))),
       startWith(false),
       switchMap((isConfirmed) => (isConfirmed ? silence.pipe(startWith(link)) : silence)),
     );
@@ -65,30 +64,32 @@ export class Feed {
    * Opens a stream for what is wanted now. Emits at each sign of life, with true once a view has arrived. Completes when
    * the stream no longer brings what is wanted.
    */
-  private streamed(link: Link): Observable<boolean> {
+  private streamed(link: Link, { identity, ...departure }: Departure): Observable<boolean> {
     const { replica, links, clock } = this;
     const { logins } = links;
     const { body, reader, floor } = replica.request();
     const { edition } = replica.queries.list;
-    const parts = { links, link, clock, idOf: () => reader.greeting?.stream };
-    let login = logins.current;
+    const origin: Origin = departure;
+    const onRenewed = (serial: number): void => replica.noteRenewal(origin, serial);
+    const parts = { links, link, clock, idOf: () => reader.greeting?.stream, onRenewed };
     let last: Received | null = null;
-    const arrivals = link.frames(body.following).pipe(
+    const arrivals = link.frames(body.following, identity).pipe(
       tap((bytes) => (this.stream = bytes === null ? "receiving" : "waiting")),
       finalize(() => (this.stream = "none")),
       scan((before: Received | null, bytes) => (bytes ? replica.sharing(reader.after(before, bytes)) : before), null),
       tap((received) => {
         if (received === null || received === last) return;
-        if (last === null) login = logins.note(reader.greeting?.user, login);
-        this.show(received, last === null ? floor : 0, login);
+        if (last === null) origin.login = logins.note(reader.greeting?.user, origin.login, identity);
+        this.show(received, last === null ? floor : 0, origin);
         last = received;
       }),
       map((received) => received !== null),
     );
     const otherLogins = logins.changes.pipe(
       startWith(null),
-      filter(() => login !== logins.current),
+      filter(() => origin.login !== logins.current),
     );
+    const otherGrants = replica.superseded.pipe(filter((serial) => origin.serial < serial));
     return arrivals.pipe(
       connect((signs) => {
         // On a slow link, a new stream would begin the frame that is arriving all over again.
@@ -112,7 +113,7 @@ export class Feed {
           switchMap((hasBegun) => (hasBegun ? EMPTY : this.polled(link, BUFFERED_MS))),
         );
         return merge(signs, polls).pipe(
-          takeUntil(merge(misses.pipe(switchMap(() => betweenFrames)), onceBegun(otherLogins))),
+          takeUntil(merge(misses.pipe(switchMap(() => betweenFrames)), onceBegun(otherLogins), otherGrants)),
         );
       }),
     );
@@ -137,14 +138,14 @@ export class Feed {
         if (!reply?.value) return;
         const received = this.replica.sharing(reader.after(null, reply.value as Uint8Array));
         if (received?.answers === null && !isOnlyView(body.following)) throw withoutQueries();
-        if (received !== null) this.show(received, floor, reply.login);
+        if (received !== null) this.show(received, floor, reply);
       }),
       map((reply) => reply !== null),
     );
   }
 
   /** @throws {MissingQueryError} */
-  private show(received: Received, floor: LogIndex, login: Login): void {
-    if (this.replica.show(received, floor, login)) throw new MissingQueryError("the member lacks a query");
+  private show(received: Received, floor: LogIndex, origin: Origin): void {
+    if (this.replica.show(received, floor, origin)) throw new MissingQueryError("the member lacks a query");
   }
 }

@@ -1,8 +1,8 @@
 import { createParser } from "eventsource-parser";
-import { Observable, type Subscriber } from "rxjs";
+import { defer, Observable, type Subscriber } from "rxjs";
 import { fromBase64, toBase64 } from "../../base/base64.js";
 import { Interruption } from "../../base/call.js";
-import { EncodingError, TransportError } from "../../base/errors.js";
+import { AccessError, EncodingError, TransportError } from "../../base/errors.js";
 import type { CallSignal } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";
 import { msgpackCodec } from "../../base/codec/index.js";
@@ -11,12 +11,13 @@ import {
   type Call,
   type Caller,
   type Following,
+  type Identity,
   isOnlyView,
   type Link,
   PROTOCOL,
 } from "../member/protocol.js";
-import { Batcher } from "./batcher.js";
-import { type Credentials, headersOf } from "./credentials.js";
+import { Batcher, type Send } from "./batcher.js";
+import { Hedger } from "./hedger.js";
 import { refusalOf, transportError } from "./http-errors.js";
 import {
   bodyOf,
@@ -27,7 +28,7 @@ import {
   type OpenRequest,
   request,
 } from "./http.js";
-import { answerTo, UnsentError } from "./links.js";
+import { answerTo, BALANCED_MEMBERS, UnsentError } from "./links.js";
 import { ConnectionShare } from "./page-connections.js";
 import { clientClock, foreignPageAdvice, isPage, isPageHidden } from "./page.js";
 import { queryBatcher } from "./query-batcher.js";
@@ -41,23 +42,34 @@ const PAGE_POLL_MS = 500;
 const SLOWEST_UPLOAD = { bytes: 8 << 10, ms: 1_000 };
 const HELLO = { type: "hello", timeoutMs: 1_000 } as const;
 
+/** By the path: until when the server wants no request, and why. */
+type Rests = Partial<Record<string, { readonly until: number; readonly reason: string }>>;
+
+interface Outgoing extends Pick<HttpRequest, "signal" | "body" | "keepalive"> {
+  readonly identity: Identity | undefined;
+}
+
 /** The way to a `storeHandler`: calls are POSTs, and the stream is server-sent events. Both carry MessagePack. */
 export class HttpLink implements Link {
   readonly mayStream: Observable<boolean>;
   private readonly codec = msgpackCodec<unknown>();
+  private readonly sendBatch: Send = (...batch) => this.post(...batch);
   /** One request at a time, so that actions keep their order. Locks don't wait for them. */
-  private readonly actions = new Batcher(1, (...batch) => this.post(...batch));
+  private readonly actions = new Batcher(1, this.sendBatch);
   /** These wait for a slow commit, and must not keep new actions out of the log meanwhile. */
-  private readonly repeats = new Batcher(2, (...batch) => this.post(...batch), REPEATS_GAP_MS);
-  private readonly locks = new Batcher(2, (...batch) => this.post(...batch));
+  private readonly repeats = new Batcher(2, this.sendBatch, REPEATS_GAP_MS);
+  private readonly locks = new Batcher(2, this.sendBatch);
   /** A member holds renewals back to merge them, and a release must not wait for that. A page has few connections. */
-  private readonly renewals = isPage() ? this.locks : new Batcher(2, (...batch) => this.post(...batch));
-  private readonly query = queryBatcher((...batch) => this.post(...batch));
+  private readonly renewals = isPage() ? this.locks : new Batcher(2, this.sendBatch);
+  /** Each action with a new token asks whose that is. */
+  private readonly hellos = new Batcher(Infinity, this.sendBatch);
+  private readonly query = queryBatcher(this.sendBatch);
+  private readonly hedger = new Hedger(clientClock);
   private readonly share: ConnectionShare;
-  /** By the path: until when the server wants no request, and why. */
-  private readonly rests = new Map<string, { readonly until: number; readonly reason: string }>();
-  /** For a page that is being left. It can't wait for the functions of `credentials`. */
-  private latestHeaders: Record<string, string> | null = null;
+  /** A rate limiter may mean only one user. Credentials that no member has seen yet share the rests of the link. */
+  private readonly rests = new WeakMap<Identity | HttpLink, Rests>();
+  /** The credentials with which a page looks for a free connection. */
+  private latest: Identity | undefined;
   private needsNewConnection = false;
 
   /**
@@ -67,27 +79,32 @@ export class HttpLink implements Link {
   constructor(
     readonly name: string,
     private readonly caller: Caller,
-    private readonly credentials: Credentials = {},
     private readonly open?: OpenRequest,
   ) {
-    this.share = new ConnectionShare(new URL(name).origin, answerTo(HELLO, this));
+    this.share = new ConnectionShare(
+      new URL(name).origin,
+      defer(() => answerTo(HELLO, this, this.latest)),
+    );
     this.mayStream = this.share.mayStream;
   }
 
-  call(call: Call, signal: CallSignal, onLife?: () => void): Promise<Answer> {
-    if (call.type === "query") return this.query(call, signal, onLife);
-    if (call.type === "dispatch")
-      return (call.isRepeat === true ? this.repeats : this.actions).add(call, signal, onLife);
-    if (call.type === "stay" || (call.type === "claim" && call.token !== undefined))
-      return this.renewals.add(call, signal);
-    if (call.type === "claim" || call.type === "release") return this.locks.add(call, signal);
-    return call.type === "wait" ? this.wait(call, signal) : this.callAlone(call, signal, onLife);
+  call(call: Call, signal: CallSignal, onLife?: () => void, identity?: Identity): Promise<Answer> {
+    const { type } = call;
+    if (type === "query") return this.query(call, signal, onLife, identity);
+    if (type === "dispatch")
+      return (call.isRepeat === true ? this.repeats : this.actions).add(call, signal, onLife, identity);
+    if (type === "wait") return this.wait(call, signal, identity);
+    return (
+      this.batcherOf(call)?.add(call, signal, undefined, identity) ?? this.callAlone(call, signal, onLife, identity)
+    );
   }
 
-  frames(following?: Following): Observable<Uint8Array | null> {
+  frames(following?: Following, identity?: Identity): Observable<Uint8Array | null> {
     return new Observable((subscriber) => {
       const ended = new Interruption();
-      this.stream(subscriber, ended, following).catch((error: unknown) => subscriber.error(error));
+      this.stream(subscriber, this.requestStream(ended, identity, following)).catch((error: unknown) =>
+        subscriber.error(error),
+      );
       return () => ended.abort(null);
     });
   }
@@ -96,19 +113,33 @@ export class HttpLink implements Link {
     this.needsNewConnection = true;
   }
 
-  private async wait(call: Call & { readonly type: "wait" }, signal: CallSignal): Promise<Answer> {
-    const waiting = isPageHidden() ? null : this.share.tryToWait(() => this.callAlone(call, signal));
-    if (waiting !== null) return waiting;
-    await pause(Math.min(PAGE_POLL_MS, call.waitMs), clientClock, signal);
-    return this.locks.add({ ...call, waitMs: 0 }, signal);
+  private batcherOf(call: Call): Batcher | null {
+    const { type } = call;
+    if (type === "stay" || (type === "claim" && call.token !== undefined)) return this.renewals;
+    if (type === "claim" || type === "release") return this.locks;
+    return type === "hello" && call.needsLeader !== true ? this.hellos : null;
   }
 
-  private async callAlone(call: Call, signal: CallSignal, onLife?: () => void): Promise<Answer> {
-    return (await this.post([call], signal, onLife))[0] as Answer; // `post` checks the number of answers
+  private async wait(call: Call & { readonly type: "wait" }, signal: CallSignal, identity?: Identity): Promise<Answer> {
+    const waiting = isPageHidden()
+      ? null
+      : this.share.tryToWait(() => this.callAlone(call, signal, undefined, identity));
+    if (waiting !== null) return waiting;
+    await pause(Math.min(PAGE_POLL_MS, call.waitMs), clientClock, signal);
+    return this.locks.add({ ...call, waitMs: 0 }, signal, undefined, identity);
+  }
+
+  private async callAlone(call: Call, signal: CallSignal, onLife?: () => void, identity?: Identity): Promise<Answer> {
+    return (await this.post([call], signal, onLife, identity))[0] as Answer; // `answersIn` checks the number of answers
   }
 
   /** The body is text, because every framework passes text on, while Fastify refuses bytes without a parser for them. */
-  private async post(calls: readonly Call[], signal: CallSignal, onLife?: () => void): Promise<readonly Answer[]> {
+  private async post(
+    calls: readonly Call[],
+    signal: CallSignal,
+    onLife?: () => void,
+    identity?: Identity,
+  ): Promise<readonly Answer[]> {
     // Members before 0.3.0 refuse several queries in `calls`, but overlook `moreQueries`.
     const count = calls[0]?.type === "query" ? 1 : calls.length;
     const batch = {
@@ -117,16 +148,31 @@ export class HttpLink implements Link {
       ...(count < calls.length && { moreQueries: calls.slice(1) }),
     };
     const body = toBase64(this.codec.encode(batch));
-    let responding = this.request("/calls", "", "application/octet-stream", signal, body, calls[0]);
-    if (onLife !== undefined && body.length > SLOWEST_UPLOAD.bytes) {
-      const uploaded = new Interruption();
-      responding = responding.finally(() => uploaded.abort(null));
-      void this.accompanyUpload(body.length, uploaded, onLife);
+    const keepalive = calls[0]?.type === "close";
+    const isLarge = body.length > SLOWEST_UPLOAD.bytes;
+    const uploaded = new Interruption();
+    const postOnce = async (own: CallSignal, onBytes: () => void): Promise<Answer[]> => {
+      const response = await this.request("/calls", "", "application/octet-stream", {
+        signal: own,
+        body,
+        keepalive,
+        identity,
+      });
+      uploaded.abort(null);
+      return this.answersIn(response, [count, calls.length], onBytes);
+    };
+    if (onLife !== undefined && isLarge) void this.accompanyUpload(body.length, uploaded, onLife, identity);
+    try {
+      return await this.hedger.send(calls, postOnce, signal, onLife, isLarge);
+    } finally {
+      uploaded.abort(null);
     }
-    const response = await responding;
+  }
+
+  private async answersIn(response: HttpResponse, counts: readonly number[], onLife: () => void): Promise<Answer[]> {
     try {
       const answers = this.codec.decode(await bodyOf(response, onLife));
-      if (Array.isArray(answers) && [count, calls.length].includes(answers.length)) return answers as Answer[];
+      if (Array.isArray(answers) && counts.includes(answers.length)) return answers as Answer[];
       throw new Error("the answers don't fit the calls");
     } catch (error) {
       // The calls may have taken effect, and an `EncodingError` would say that they have not.
@@ -140,25 +186,35 @@ export class HttpLink implements Link {
    * Nothing tells a sender how far its upload has come: `fetch` doesn't say, and kernels and proxies swallow megabytes.
    * So an upload counts as moving while the member answers short requests beside it, for as long as the slowest link
    * would need. Each such request gets a whole limit of silence, because it may queue behind the upload.
+   *
+   * Behind a balancer, other members answer those requests. So the first few look for a silent one, which may have got
+   * the upload.
    */
-  private async accompanyUpload(bytes: number, uploaded: CallSignal, onLife: () => void): Promise<void> {
-    for (let left = bytes; left > 0; left -= SLOWEST_UPLOAD.bytes) {
+  private async accompanyUpload(
+    bytes: number,
+    uploaded: CallSignal,
+    onLife: () => void,
+    identity?: Identity,
+  ): Promise<void> {
+    for (let left = bytes, hellos = BALANCED_MEMBERS; left > 0; left -= SLOWEST_UPLOAD.bytes, hellos = 1) {
       await pause(SLOWEST_UPLOAD.ms, clientClock, uploaded);
-      if (uploaded.aborted) return;
-      onLife();
-      const [hello] = await Promise.allSettled([this.post([HELLO], uploaded)]);
-      // A rate limiter's refusal shows life too. Any other failure may be that of the upload.
-      if (hello.status === "rejected" && !(hello.reason instanceof UnsentError)) return;
+      for (; hellos > 0; hellos -= 1) {
+        if (uploaded.aborted || this.hedger.hasMetSilence) return;
+        onLife();
+        const [hello] = await Promise.allSettled([this.post([HELLO], uploaded, undefined, identity)]);
+        // A middleware's refusal shows life too. Any other failure may be that of the upload.
+        if (
+          hello.status === "rejected" &&
+          !(hello.reason instanceof UnsentError || hello.reason instanceof AccessError)
+        )
+          return;
+      }
       onLife();
     }
   }
 
-  private async stream(
-    subscriber: Subscriber<Uint8Array | null>,
-    signal: CallSignal,
-    following?: Following,
-  ): Promise<never> {
-    const response = await this.requestStream(signal, following);
+  private async stream(subscriber: Subscriber<Uint8Array | null>, responding: Promise<HttpResponse>): Promise<never> {
+    const response = await responding;
     let frames = 0;
     const parser = createParser({
       maxBufferSize: MAX_BODY_BYTES,
@@ -181,52 +237,45 @@ export class HttpLink implements Link {
     throw new TransportError("the stream has ended");
   }
 
-  private async requestStream(signal: CallSignal, following?: Following): Promise<HttpResponse> {
+  private async requestStream(signal: CallSignal, identity?: Identity, following?: Following): Promise<HttpResponse> {
     const query = `?${new URLSearchParams({ ...this.caller }).toString()}`;
     const body = following && toBase64(this.codec.encode(following));
     try {
-      return await this.request("/stream", query, "text/event-stream", signal, body);
+      return await this.request("/stream", query, "text/event-stream", { signal, body, identity });
     } catch (error) {
       if (body === undefined || !isOnlyView(following) || signal.aborted || error instanceof UnsentError) throw error;
       // A CSRF middleware and a member of 0.1.0 refuse a POST. A GET brings the same view, although all of it.
-      return this.requestStream(signal);
+      return this.requestStream(signal, identity);
     }
   }
 
   /** Resolves with a successful response of the given type. */
-  private async request(
-    path: string,
-    query: string,
-    type: string,
-    signal: CallSignal,
-    body?: string,
-    call?: Call,
-  ): Promise<HttpResponse> {
-    const leftMs = (this.rests.get(path)?.until ?? -Infinity) - clientClock.now();
+  private async request(path: string, query: string, type: string, outgoing: Outgoing): Promise<HttpResponse> {
+    const { signal, body, identity } = outgoing;
+    const limited = identity?.user === undefined ? this : identity;
+    const leftMs = (this.rests.get(limited)?.[path]?.until ?? -Infinity) - clientClock.now();
     if (leftMs > 0 && leftMs <= AWAITED_REST_MS) await pause(leftMs + 1, clientClock, signal);
-    const rest = this.rests.get(path);
+    const rest = this.rests.get(limited)?.[path];
     if (rest !== undefined && clientClock.now() < rest.until) throw new UnsentError(rest.reason);
-    const response = await this.send(this.name + path + query, { signal, body }, call);
+    const response = await this.send(this.name + path + query, outgoing);
     if (response.status === 200 && response.header("content-type").startsWith(type)) return response;
     const { error, restMs } = await refusalOf(response, this.name, body?.length ?? 0);
-    if (restMs > 0) this.rests.set(path, { until: clientClock.now() + restMs, reason: error.message });
+    if (restMs > 0)
+      this.rests.set(limited, {
+        ...this.rests.get(limited),
+        [path]: { until: clientClock.now() + restMs, reason: error.message },
+      });
     throw error;
   }
 
-  private async send(url: string, options: Pick<HttpRequest, "signal" | "body">, call?: Call): Promise<HttpResponse> {
-    const keepalive = call?.type === "close";
-    const latest = keepalive && call.isLeaving === true ? this.latestHeaders : null;
-    this.latestHeaders = latest ?? (await headersOf(this.credentials));
+  private async send(url: string, { identity, ...options }: Outgoing): Promise<HttpResponse> {
+    this.latest = identity;
     // The header makes a browser ask the member before a foreign page may send anything.
-    const headers = { ...this.latestHeaders, "Rxraft-Protocol": String(PROTOCOL) };
+    const headers = { ...identity?.headers, "Rxraft-Protocol": String(PROTOCOL) };
     if (this.needsNewConnection && this.open === undefined) closeIdleConnections(url);
     this.needsNewConnection = false;
     try {
-      return await request(
-        url,
-        { ...options, keepalive, headers, hasCookies: this.credentials.token === undefined },
-        this.open,
-      );
+      return await request(url, { headers, hasCookies: identity?.hasCookies ?? true, ...options }, this.open);
     } catch (error) {
       if (options.signal.aborted && options.body !== undefined) this.share.check(); // perhaps it has waited for a connection
       throw transportError(error, foreignPageAdvice(this.name));

@@ -1,11 +1,12 @@
-import { BehaviorSubject, defer, map, Observable } from "rxjs";
+import { BehaviorSubject, defer, map, Observable, of, switchMap } from "rxjs";
 import { Interruption, listen } from "../../base/call.js";
 import { AccessError, ConfigError, messageOf, TimeoutError, TransportError } from "../../base/errors.js";
 import { judge } from "../../base/judgement.js";
+import { isPromise } from "../../base/ports.js";
 import type { Attempt, PatientAttempt } from "../../store/coordination/coordinator.js";
 import { diagnosisOf } from "../../store/coordination/retrying.js";
 import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
-import type { Answer, Call, Calls, Link, OfUser } from "../member/protocol.js";
+import type { Answer, Call, CallFields, Calls, Identity, Link } from "../member/protocol.js";
 import { fromWire, isSlow } from "../member/wire-errors.js";
 import { type Login, Logins } from "./logins.js";
 
@@ -24,22 +25,44 @@ export class NoStoreError extends ConfigError {
   }
 }
 
+/**
+ * Tells the credentials of its caller. Call it only in the async context of the call that needs them.
+ * @throws {UnsentError | ConfigError} if a function of the application fails, or returns nonsense.
+ */
+export type Identify = () => Identity | Promise<Identity>;
+
+export interface LinkSettings extends ClockAndRandom {
+  /** Default: the links have their own credentials. */
+  readonly identify?: Identify;
+  /** The position of the link to begin with. Default: a random one. */
+  readonly firstLink?: number;
+}
+
 /** With a `deadline`, `timeoutMs` limits only silence: an attempt goes on until then while its bytes are moving. */
 interface LinkAttempt extends Attempt {
   readonly deadline?: number;
+  /** Default: `Links.identify`. */
+  readonly identify?: Identify | undefined;
+}
+
+/** What was known when a request began. */
+export interface Departure {
+  readonly identity: Identity;
+  readonly login: Login;
+  /** Grows with each request. A later one gets a later grant. */
+  readonly serial: number;
 }
 
 /** The value of a member's answer, and the login with which the request has arrived. */
-export interface Reply<T extends keyof Calls = keyof Calls> {
+export interface Reply<T extends keyof Calls = keyof Calls> extends Omit<Departure, "identity"> {
   readonly value: Calls[T][1];
-  readonly login: Login;
 }
 
 /** A member gets this share of an attempt's time, so that its reason for a failure arrives before the attempt ends. */
 const MEMBER_SHARE = 0.8;
 
 /** A single URL may be that of a balancer. If a member behind it refuses a call, a round has so many requests. */
-const BALANCED_MEMBERS = 3;
+export const BALANCED_MEMBERS = 3;
 
 export const TOO_SLOW = "the data is still under way on a slow link; raise timeoutMs";
 
@@ -47,7 +70,11 @@ export const TOO_SLOW = "the data is still under way on a slow link; raise timeo
 export class Links {
   /** Emits the link that has answered the latest request; null if none could. */
   readonly answering = new BehaviorSubject<Link | null>(null);
-  readonly logins = new Logins();
+  readonly logins: Logins;
+  readonly identify: Identify;
+  /** The credentials of the latest request. A page that is being left can't wait for `identify`. */
+  latest: Identity = { headers: {} };
+  private serial = 0;
   private position: number;
   /** Why each link has failed last, until it works again. */
   private readonly problems = new Map<Link, string>();
@@ -55,10 +82,11 @@ export class Links {
 
   constructor(
     private readonly links: readonly Link[],
-    private readonly surroundings: ClockAndRandom,
-    firstLink = Math.floor(surroundings.random() * links.length), // spreads the clients over the members
+    private readonly settings: LinkSettings,
   ) {
-    this.position = firstLink;
+    this.logins = new Logins(settings.clock);
+    this.identify = settings.identify ?? (() => this.latest);
+    this.position = settings.firstLink ?? Math.floor(settings.random() * links.length); // spreads the clients over the members
   }
 
   get count(): number {
@@ -83,11 +111,11 @@ export class Links {
    */
   async call<T extends keyof Calls>(
     type: T,
-    request: Calls[T][0] & OfUser,
+    request: Calls[T][0] & CallFields,
     attempt: LinkAttempt,
     onDoubt?: (error: unknown) => void,
   ): Promise<Reply<T>> {
-    const { clock } = this.surroundings;
+    const { clock } = this.settings;
     const deadline = clock.now() + attempt.timeoutMs;
     const first = this.position;
     const refusals: unknown[] = [];
@@ -100,9 +128,9 @@ export class Links {
       try {
         // A spread before new fields would give each call a hidden class of its own.
         const call = Object.assign({}, request, { type, timeoutMs: Math.ceil(MEMBER_SHARE * timeoutMs) }) as Call;
-        const sentAs = this.logins.current;
-        answer = await this.send(link, call, { ...attempt, timeoutMs });
-        const reply = this.replyOf<T>(answer, sentAs);
+        let departure: Departure;
+        [answer, departure] = await this.send(link, call, { ...attempt, timeoutMs });
+        const reply = this.replyOf<T>(answer, departure);
         this.noteSuccess(link);
         return reply;
       } catch (thrown) {
@@ -132,10 +160,17 @@ export class Links {
 
   /** One call on one link, without a time limit. Emits null at each sign of life, and then the reply. */
   ask(link: Link, call: Call): Observable<Reply | null> {
+    return this.request((departure) =>
+      answerTo(call, link, departure.identity).pipe(map((answer) => answer && this.replyOf(answer, departure))),
+    );
+  }
+
+  /** Begins a request for each subscriber, once its credentials are known. */
+  request<T>(begin: (departure: Departure) => Observable<T>): Observable<T> {
     return defer(() => {
-      const sentAs = this.logins.current;
-      return answerTo(call, link).pipe(map((answer) => answer && this.replyOf(answer, sentAs)));
-    });
+      const departure = this.depart(this.identify);
+      return isPromise(departure) ? departure : of(departure);
+    }).pipe(switchMap(begin));
   }
 
   /**
@@ -165,11 +200,18 @@ export class Links {
     return problems.length === 0 ? `${this.current.name} has not answered yet` : problems.join("; ");
   }
 
+  private depart(identify: Identify): Departure | Promise<Departure> {
+    const [login, serial] = [this.logins.current, (this.serial += 1)];
+    const departureOf = (identity: Identity): Departure => ({ identity: (this.latest = identity), login, serial });
+    const identity = identify();
+    return isPromise(identity) ? identity.then(departureOf) : departureOf(identity);
+  }
+
   /** @throws the member's refusal. */
-  private replyOf<T extends keyof Calls>(answer: Answer, sentAs: Login): Reply<T> {
-    const login = this.logins.note(answer.user, sentAs);
+  private replyOf<T extends keyof Calls>(answer: Answer, { identity, login: sentAs, serial }: Departure): Reply<T> {
+    const login = this.logins.note(answer.user, sentAs, identity);
     if ("error" in answer) throw fromWire(answer.error);
-    return { value: answer.value as Calls[T][1], login };
+    return { value: answer.value as Calls[T][1], login, serial };
   }
 
   private noteShutOut(link: Link, error: AccessError): void {
@@ -184,10 +226,11 @@ export class Links {
     return this.diagnose();
   }
 
-  private send(link: Link, call: Call, { timeoutMs, signal, deadline = -Infinity }: LinkAttempt): Promise<Answer> {
-    const { clock } = this.surroundings;
+  private send(link: Link, call: Call, attempt: LinkAttempt): Promise<[Answer, Departure]> {
+    const { timeoutMs, signal, deadline = -Infinity, identify = this.identify } = attempt;
+    const { clock } = this.settings;
     const ended = new Interruption();
-    return new Promise<Answer>((resolve, reject) => {
+    return new Promise((resolve, reject) => {
       const end = (reason: unknown): void => {
         release();
         ended.abort(reason);
@@ -210,22 +253,25 @@ export class Links {
       let cancelTimer = watch(timeoutMs, movedAt);
       const stopListening = listen(signal, () => end(signal?.reason));
       if (signal?.aborted === true) return end(signal.reason);
-      link
-        .call(call, ended, () => (movedAt = clock.now()))
-        .then((answer) => {
-          release();
-          resolve(answer);
-        }, end);
+      const exchange = async (): Promise<void> => {
+        const departing = this.depart(identify);
+        const departure = isPromise(departing) ? await departing : departing;
+        ended.throwIfAborted();
+        const answer = await link.call(call, ended, () => (movedAt = clock.now()), departure.identity);
+        release();
+        resolve([answer, departure]);
+      };
+      exchange().catch(end);
     });
   }
 }
 
 /** One call without a time limit. Emits null at each sign of life, and then the answer. Unsubscribing cancels it. */
-export function answerTo(call: Call, link: Link): Observable<Answer | null> {
+export function answerTo(call: Call, link: Link, identity?: Identity): Observable<Answer | null> {
   return new Observable((subscriber) => {
     const ended = new Interruption();
     link
-      .call(call, ended, () => subscriber.next(null))
+      .call(call, ended, () => subscriber.next(null), identity)
       .then(
         (answer) => {
           subscriber.next(answer);

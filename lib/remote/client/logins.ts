@@ -1,29 +1,49 @@
 import { Subject } from "rxjs";
+import type { Clock } from "../../base/ports.js";
+import type { Identity } from "../member/protocol.js";
 
-/** A time in which a client's requests are those of one user. Compare logins by identity. */
+/** A time in which a client's latest requests are those of one user. Compare logins by identity. */
 export interface Login {
   /** Undefined until a member has named the user. Members before 0.3.0 never do. */
   user: string | undefined;
 }
 
-/** Knows who is logged in. A page can't see its cookies, and a new token may be the same user's, so only members can tell. */
+/** Nobody logs in this often. */
+const ALTERNATION = { logins: 3, ms: 60_000 };
+
+/** Knows who has logged in last. A page can't see its cookies, and a new token may be the same user's, so only members can tell. */
 export class Logins {
-  current: Login = { user: undefined };
+  readonly first: Login = { user: undefined };
+  current = this.first;
   /** Emits after `current` has changed. */
   readonly changes = new Subject<void>();
+  /** Emits at each further user, while users alternate so quickly that they must be sharing the client. */
+  readonly alternations = new Subject<void>();
+  #times: number[] = [];
+
+  constructor(private readonly clock: Pick<Clock, "now">) {}
 
   /**
    * Notes the user whom a member has named, and returns that user's login. A late answer brings no earlier user back.
    * @param sentAs what `current` was when the request began.
    */
-  note(user: string | undefined, sentAs: Login): Login {
+  note(user: string | undefined, sentAs: Login, identity: Identity): Login {
     if (user === undefined) return sentAs;
+    const isLate = sentAs !== this.current;
+    if (!isLate || user === this.current.user || identity.user === undefined) identity.user = user;
     if ((this.current.user ??= user) === user) return this.current;
     const login = { user };
-    if (sentAs === this.current) {
+    if (user !== sentAs.user) this.#countLogin();
+    if (!isLate) {
       this.current = login;
       this.changes.next();
     }
     return login;
+  }
+
+  #countLogin(): void {
+    const now = this.clock.now();
+    this.#times = [...this.#times, now].slice(-ALTERNATION.logins).filter((at) => now - at < ALTERNATION.ms);
+    if (this.#times.length === ALTERNATION.logins) this.alternations.next();
   }
 }

@@ -1,7 +1,7 @@
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { pause } from "../../base/waits.js";
 import type { LogIndex } from "../../core/entry.js";
-import type { RemoteSession } from "./remote-session.js";
+import type { RemoteActions } from "./remote-actions.js";
 import { type RemoteWills, whenShown, type WillsParts } from "./remote-wills.js";
 
 type PresenceParts = Pick<WillsParts, "clock" | "stopped" | "isShown" | "onLoss" | "links">;
@@ -17,7 +17,7 @@ export class Presence {
 
   constructor(
     private readonly action: unknown,
-    private readonly session: RemoteSession,
+    private readonly actions: RemoteActions,
     private readonly parts: PresenceParts,
   ) {
     parts.links.logins.changes.subscribe(() => void this.restore());
@@ -25,7 +25,7 @@ export class Presence {
 
   /** Dispatches the action, and resolves with its index. */
   async announce(limits: Limits): Promise<LogIndex> {
-    const { dispatched, wills } = await this.session.dispatch(this.action, {}, limits);
+    const { dispatched, wills } = await this.actions.dispatch(this.action, {}, limits);
     this.announced = { index: dispatched.index, wills };
     void this.restore(); // its answer may have come late
     return dispatched.index;

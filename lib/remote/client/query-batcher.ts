@@ -1,27 +1,47 @@
 import type { CallSignal } from "../../base/ports.js";
-import type { Answer, QueryCall } from "../member/protocol.js";
+import type { Answer, Identity, QueryCall } from "../member/protocol.js";
 import { type BatchClock, Batcher, type Send } from "./batcher.js";
+import { isPage } from "./page.js";
 
-const MAX_REQUESTS = 4;
+/** For each user, of whom a member takes 32 by default. A page may have only six connections. */
+const MAX_REQUESTS = { first: 4, rest: 24, restInPage: 6 };
 
 /**
  * Lets the queries of a link travel together. A batch shares one read, which the member begins when the batch arrives.
  * No query joins a batch that has left, so that read begins after each of its queries was called.
+ *
+ * A member answers only the first queries of a batch if they are large or slow, and before 0.3.0 only one. The rest then
+ * travels side by side, in batches of the size that the member has answered.
  */
 export function queryBatcher(
   send: Send,
   clock?: BatchClock,
-): (call: QueryCall, signal: CallSignal, onLife?: () => void) => Promise<Answer> {
-  /** One for each consistency, because a whole batch waits if one of its queries needs a read. */
-  const batchers: Batcher[] = [];
-  return async (call, signal, onLife) => {
+): (call: QueryCall, signal: CallSignal, onLife?: () => void, identity?: Identity) => Promise<Answer> {
+  /** Two for each consistency, because a whole batch waits if one of its queries needs a read. */
+  const batchers: Batchers[] = [];
+  return async (call, signal, onLife, identity) => {
     const kind = call.minIndex === undefined ? 0 : call.maxStalenessMs === undefined ? 1 : 2;
-    const batcher = (batchers[kind] ??= new Batcher(MAX_REQUESTS, send, undefined, clock));
-    for (;;) {
-      // A member before 0.3.0 answers only the first query of a batch. The others then travel alone, side by side.
-      const answer =
-        ((await batcher.add(call, signal, onLife)) as Answer | undefined) ?? (await send([call], signal, onLife))[0];
-      if ((answer as { readonly value?: unknown }).value !== null) return answer as Answer;
+    const { first, rest } = (batchers[kind] ??= batchersOf(send, clock));
+    for (let batcher = first; ; batcher = rest) {
+      const answer = await batcher.add(call, signal, onLife, identity);
+      if (isAnswered(answer)) return answer;
     }
   };
+}
+
+type Batchers = Readonly<Record<"first" | "rest", Batcher>>;
+
+function batchersOf(send: Send, clock?: BatchClock): Batchers {
+  const measuring: Send = async (calls, ...request) => {
+    const answers = await send(calls, ...request);
+    const { length } = answers.filter(isAnswered);
+    if (length < calls.length) rest.maxCalls = length;
+    return answers;
+  };
+  const rest = new Batcher(isPage() ? MAX_REQUESTS.restInPage : MAX_REQUESTS.rest, measuring, undefined, clock);
+  return { first: new Batcher(MAX_REQUESTS.first, measuring, undefined, clock), rest };
+}
+
+function isAnswered(answer: Answer | undefined): boolean {
+  return answer !== undefined && ("error" in answer || answer.value !== null);
 }

@@ -1,34 +1,40 @@
 import { LockLostError } from "../../base/errors.js";
 import type { Coordinator } from "../../store/coordination/coordinator.js";
 import { isLoginChanged } from "../member/wire-errors.js";
+import { CallOwner } from "./call-owner.js";
 import type { Links } from "./links.js";
 
 /**
  * The calls of one claim, over the links of a client.
  *
- * The claim belongs to the user of its first request. If that gets no answer, it belongs to the user who was known then.
- * Members refuse its further requests under another login.
+ * The claim belongs to its `CallOwner`. Only its first request may show that the same credentials are another user's by
+ * now, as after a change of a page's cookies.
  */
 export function remoteCoordinator(links: Links): Coordinator {
-  let login = links.logins.current;
-  let isFirst = true;
+  let owner: CallOwner | undefined;
+  let isRepeat = false;
   return {
     async claim(request, attempt) {
-      const sent = { ...request, user: isFirst ? undefined : login.user };
-      isFirst = false;
+      const isFirst = owner === undefined;
+      const own = (owner ??= new CallOwner(links));
+      if (!own.isKnown) await own.find(attempt);
+      const identity = isFirst && !own.hasAsked ? own.identity : undefined;
+      const sent = { user: identity ? undefined : own.user, isRepeat, ...request };
+      isRepeat = true;
       try {
-        const reply = await links.call("claim", sent, attempt, () => {
-          sent.user = login.user;
+        const reply = await links.call("claim", sent, { identify: identity && (() => identity), ...attempt }, () => {
+          sent.user = own.user;
           attempt.onDoubt?.();
         });
-        if (sent.user === undefined) login = reply.login;
+        if (sent.user === undefined) own.user = reply.login.user;
+        isRepeat = false;
         return reply.value;
       } catch (cause) {
         const isLost = request.token !== undefined && isLoginChanged(cause);
         throw isLost ? new LockLostError(request.name, "another user has logged in", { cause }) : cause;
       }
     },
-    wait: async (request, attempt) => (await links.call("wait", { ...request, user: login.user }, attempt)).value,
+    wait: async (request, attempt) => (await links.call("wait", { ...request, user: owner?.user }, attempt)).value,
     release: async (request, attempt) => {
       await links.call("release", request, attempt);
     },

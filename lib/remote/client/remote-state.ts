@@ -1,6 +1,6 @@
-import { endWith, filter, merge, type Observable, Subject, type Subscription } from "rxjs";
+import { defer, endWith, filter, merge, type Observable, Subject, type Subscription } from "rxjs";
 import { Interruption } from "../../base/call.js";
-import { messageOf } from "../../base/errors.js";
+import { AccessError, messageOf } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
 import { pause } from "../../base/waits.js";
 import type { Attempt } from "../../store/coordination/coordinator.js";
@@ -10,23 +10,32 @@ import type { EventStream } from "../../events/stream.js";
 import type { Calls, QueryRequest } from "../member/protocol.js";
 import { type Contact, contacts, type ContactSettings } from "./contacts.js";
 import { Feed } from "./feed.js";
-import { FrameReader } from "./frames.js";
+import { FrameReader, type Received } from "./frames.js";
 import { type Links, type Reply, TOO_SLOW } from "./links.js";
+import type { Login } from "./logins.js";
+import { READ_POLICY } from "./policies.js";
 import type { RemoteFold } from "./remote-fold.js";
 import { RemoteQueries } from "./remote-queries.js";
-import { Replica } from "./replica.js";
+import { Replica, type ViewRequest } from "./replica.js";
 
 /** How long a `dispatch` waits for its stream, which may come from another member, before it fetches the view. */
 const LATE_MS = 250;
-const RETRY_POLICY = { attemptMs: 3_000 };
+/** How long a `read` or a `query` that has shown another user or grant waits for the replica to follow. */
+const SWITCH_MS = 2_000;
 
 /** The reading side of a remote store: it runs the loop that feeds the replica, and makes the single reads. */
 export class RemoteState {
-  /** Completes when the store stops. Errors when the members refuse the client for good. */
-  readonly ended = new Subject<never>();
+  /**
+   * Completes when the store stops. Errors when the members refuse the client for good. A later subscriber makes the
+   * store try again, because somebody may have logged in since.
+   */
+  readonly ended: Observable<never> = defer(() => (this.resume(), this.loopEnded));
   readonly replica: Replica;
   private readonly feed: Feed;
   private readonly answerReader = new FrameReader(() => false);
+  private loopEnded = new Subject<never>();
+  /** What has ended the loop, until it runs again or the store stops. */
+  private refusal: unknown;
   private following: Subscription | null = null;
   /** That of the latest `ConnectionChanged`. */
   private member: string | null = null;
@@ -41,6 +50,7 @@ export class RemoteState {
     const queries = new RemoteQueries(links.memberCount, { ended: this.ended, failures: events.failures });
     this.replica = new Replica(queries, links.logins, settings);
     this.feed = new Feed(this.replica, links, settings.clock);
+    links.answering.subscribe((link) => link !== null && this.refusal instanceof AccessError && this.resume());
   }
 
   follow(): void {
@@ -51,40 +61,44 @@ export class RemoteState {
     });
   }
 
-  /** Fetches the view once, and with it the answers of the followed queries. */
-  async read(limits: Limits, { body, reader, floor } = this.replica.request(true)): Promise<unknown> {
-    const { value: bytes, login } = await this.persistently("read", body, limits);
-    const received = bytes && this.replica.sharing(reader.after(null, bytes));
-    if (received !== null && this.replica.isWanted) this.replica.show(received, floor, login);
+  async read(limits: Limits): Promise<unknown> {
+    const { received, login } = await this.fetch(limits, this.replica.request(true));
+    await this.includeSoon(this.settings.hasState ? (received?.index ?? 0) : null, limits, login);
     return received?.view;
   }
 
   async query(request: QueryRequest, limits: Limits): Promise<unknown> {
-    return this.answerReader.valueAfter(undefined, (await this.persistently("query", request, limits)).value);
+    const { value, login } = await this.persistently("query", request, limits);
+    if (login !== this.replica.shown.value?.login && this.replica.isWanted) await this.includeSoon(null, limits, login);
+    return this.answerReader.valueAfter(undefined, value);
   }
 
   /** Emits once the view has `index`, or the store has stopped. Errors like `ended`. */
   reaching(index: LogIndex): Observable<unknown> {
     const views = this.replica.shown.pipe(filter(() => this.replica.includes(index)));
-    return merge(views, this.ended.pipe(endWith(null)));
+    return merge(views, this.loopEnded.pipe(endWith(null)));
   }
 
-  /** Resolves once the state includes the action at `index`, or when the limits are reached. Never rejects. */
-  async include(index: LogIndex, limits: Limits): Promise<void> {
+  /**
+   * Resolves once the state includes the action at `index`, or when the limits are reached. Never rejects.
+   * @param login the caller's. Nobody waits for the state of another user.
+   */
+  async include(index: LogIndex, limits: Limits, login = this.links.logins.current): Promise<void> {
     const { replica, feed } = this;
+    const { logins } = this.links;
     const { clock } = this.settings;
-    if (!replica.isWanted || replica.includes(index)) return;
+    if (!replica.isWanted || replica.includes(index) || login.user !== logins.current.user) return;
     const done = new Interruption();
     const finish = (): void => done.abort(null);
-    const watch = this.reaching(index).subscribe({ next: finish, error: finish });
+    const watch = merge(this.reaching(index), logins.changes).subscribe({ next: finish, error: finish });
     const wait = (ms: number): Promise<void> =>
       pause(Math.min(ms, limits.deadline - clock.now()), clock, done, limits.signal);
     if (feed.stream !== "none") await wait(LATE_MS);
     while (!done.aborted && replica.isWanted && limits.signal?.aborted !== true && clock.now() < limits.deadline) {
       // On a slow link, a whole view would only hold up the frame that is arriving.
       if (feed.stream !== "receiving")
-        this.fetching ??= this.read({ ...limits, signal: this.stopped }, replica.conditionalRequest())
-          .catch(() => undefined) // the action has taken effect, so its call must not fail
+        this.fetching ??= this.fetch({ ...limits, signal: this.stopped }, replica.conditionalRequest())
+          .catch(() => undefined) // the call has its outcome, and must not fail any more
           .finally(() => (this.fetching = null));
       await wait(LATE_MS);
     }
@@ -99,16 +113,42 @@ export class RemoteState {
   /** Stops following, because the store stops, or because of `error`. */
   end(error?: unknown): void {
     this.following?.unsubscribe();
-    this.stopped.abort(error);
+    const { loopEnded } = this;
     this.report(error === undefined ? "the store is stopped" : messageOf(error));
-    if (error === undefined) this.ended.complete();
-    else this.ended.error(error);
+    this.refusal = error;
+    if (error !== undefined) return loopEnded.error(error);
+    this.stopped.abort(null);
+    loopEnded.complete();
+  }
+
+  private resume(): void {
+    if (this.refusal === undefined) return;
+    this.refusal = undefined;
+    this.loopEnded = new Subject();
+    this.follow();
+  }
+
+  /** @param index null to wait only for the values of a new user. */
+  private async includeSoon(index: LogIndex | null, limits: Limits, login: Login): Promise<void> {
+    const deadline = Math.min(limits.deadline, this.settings.clock.now() + SWITCH_MS);
+    if (index !== null || this.replica.isOfFormerUser) await this.include(index ?? 0, { ...limits, deadline }, login);
+  }
+
+  /** Fetches the view once, and with it the answers of the followed queries. */
+  private async fetch(
+    limits: Limits,
+    { body, reader, floor }: ViewRequest,
+  ): Promise<{ received: Received | null; login: Login }> {
+    const reply = await this.persistently("read", body, limits);
+    const received = reply.value && this.replica.sharing(reader.after(null, reply.value));
+    if (received !== null && this.replica.isWanted) this.replica.show(received, floor, reply);
+    return { received, login: reply.login };
   }
 
   private persistently<T extends "read" | "query">(type: T, request: Calls[T][0], limits: Limits): Promise<Reply<T>> {
     const attemptOnce = (attempt: Attempt): Promise<Reply<T>> =>
       this.links.call(type, request, { deadline: limits.deadline, ...attempt });
-    return retryUntil(attemptOnce, limits, this.settings, RETRY_POLICY);
+    return retryUntil(attemptOnce, limits, this.settings, READ_POLICY);
   }
 
   private report(contact: Contact): void {

@@ -1,4 +1,15 @@
-import { defer, distinctUntilChanged, endWith, firstValueFrom, map, NEVER, type Observable, takeUntil } from "rxjs";
+import {
+  defer,
+  distinctUntilChanged,
+  endWith,
+  filter,
+  firstValueFrom,
+  map,
+  NEVER,
+  type Observable,
+  take,
+  takeUntil,
+} from "rxjs";
 import {
   type CallOptions,
   Interruption,
@@ -11,6 +22,7 @@ import { rule } from "../../base/check.js";
 import { StoppedError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { within } from "../../base/waits.js";
+import { type Warn, warn } from "../../base/warning.js";
 import { defaultCommandCodec } from "../../base/codec/index.js";
 import type { Lock, LockOptions } from "../../store/coordination/lock.js";
 import { Locker } from "../../store/coordination/locker.js";
@@ -35,24 +47,25 @@ import { questionOf } from "../../store/queries/question.js";
 import { conditionsOf } from "../../store/sessions/command-meta.js";
 import { storeStreams } from "../../store/streams.js";
 import type { ContactSettings } from "./contacts.js";
-import { Links } from "./links.js";
+import { Links, type LinkSettings } from "./links.js";
 import { pageHides } from "./page.js";
+import { HELLO_POLICY } from "./policies.js";
 import { Presence } from "./presence.js";
+import { RemoteActions } from "./remote-actions.js";
 import { remoteCoordinator } from "./remote-coordinator.js";
 import { RemoteFold } from "./remote-fold.js";
 import { refuseUser } from "./remote-queries.js";
-import { RemoteSession } from "./remote-session.js";
 import { RemoteState } from "./remote-state.js";
 
-export interface RemoteSettings extends ContactSettings {
+export interface RemoteSettings extends ContactSettings, LinkSettings {
   readonly version: number;
   readonly presence?: unknown;
   /** The `nodeId` of the events. Default: `client`. */
   readonly name?: string;
   readonly reporter?: Reporter | undefined;
   readonly onUnhandledError?: ((error: unknown) => void) | undefined;
-  /** The position of the link to begin with. Default: a random one. */
-  readonly firstLink?: number;
+  /** Default: a process warning. */
+  readonly warn?: Warn;
 }
 
 /** The options that a remote store has in common with a node. */
@@ -72,7 +85,7 @@ export async function openRemoteStore<S, A, R = never, Q = UnknownQueries>(
   options: CallOptions = {},
 ): Promise<RemoteStore<S, A, R, Q>> {
   const limits = limitsOf("connect", options, settings.requestTimeoutMs, settings.clock);
-  const store = new StoreOnLinks<S, A, R>(new Links(links, settings, settings.firstLink), settings);
+  const store = new StoreOnLinks<S, A, R>(new Links(links, settings), settings);
   try {
     await store.open(limits);
     return store;
@@ -93,7 +106,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
   readonly locker: Locker;
   private readonly stream: EventStream<RemoteFold>;
   private readonly remoteState: RemoteState;
-  private readonly session: RemoteSession;
+  private readonly actions: RemoteActions;
   /** Aborts once the jobs have ended, so that they can still dispatch while they stop. */
   private readonly stopped = new AbortController();
   private stopping: Promise<void> | null = null;
@@ -125,11 +138,13 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
       onLoss: (error: unknown) => failures.ofListener()(error),
       onAnswer: () => void this.presence.restore(),
     };
-    this.session = new RemoteSession(parts);
-    this.presence = new Presence(settings.presence, this.session, parts);
-    const leave = pageHides().subscribe(() => this.session.hasWills && void this.session.close({ isLeaving: true }));
+    this.actions = new RemoteActions(parts);
+    this.presence = new Presence(settings.presence, this.actions, parts);
+    const leave = pageHides().subscribe(() => void this.actions.close(true));
     listen(this.stopped.signal, () => leave.unsubscribe());
+    this.warnOfSharing();
     const views = remoteState.replica.shown.pipe(
+      filter((shown) => shown?.login === links.logins.current),
       map((shown) => shown?.view as S),
       distinctUntilChanged(),
     );
@@ -152,8 +167,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
   async open(limits: Limits): Promise<void> {
     const { links, remoteState, settings } = this;
     const { hasState } = settings;
-    if (!hasState)
-      await retryUntil((attempt) => links.call("hello", {}, attempt), limits, settings, { attemptMs: 2_000 });
+    if (!hasState) await retryUntil((attempt) => links.call("hello", {}, attempt), limits, settings, HELLO_POLICY);
     remoteState.follow();
     if (hasState)
       await within(firstValueFrom(remoteState.reaching(0)), limits, settings.clock, () => remoteState.diagnose());
@@ -166,8 +180,8 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
 
   dispatch(action: A, options: DispatchOptions = {}): Promise<Dispatched<R>> {
     return this.limited("dispatch", options, DISPATCH_OPTIONS, async (limits) => {
-      const { dispatched } = await this.session.dispatch(action, conditionsOf(options) ?? {}, limits);
-      await this.remoteState.include(dispatched.index, limits);
+      const { dispatched, login } = await this.actions.dispatch(action, conditionsOf(options) ?? {}, limits);
+      await this.remoteState.include(dispatched.index, limits, login);
       return dispatched as Dispatched<R>;
     });
   }
@@ -182,7 +196,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
       readTimeoutOf(options as ReadOptions, 0);
       const question = questionOf(name, argument, this.argumentCodec);
       const request =
-        consistency === "stale" ? { minIndex: this.session.lastIndex, maxStalenessMs, ...question } : question;
+        consistency === "stale" ? { minIndex: this.actions.lastIndex, maxStalenessMs, ...question } : question;
       return this.remoteState.query(request, limits);
     };
     return this.limited("read", options as CallOptions, READ_OPTIONS, ask) as Promise<never>;
@@ -208,6 +222,17 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     return this.stop();
   }
 
+  private warnOfSharing(): void {
+    const { links, remoteState, settings, locker } = this;
+    const needsOneUser = (): boolean =>
+      remoteState.replica.isWanted || settings.presence !== undefined || locker.hasClaims;
+    const message =
+      "several users share this client, but state, follow, presence and held locks follow the latest login; connect with `state: false`, and follow through a member with the option `user`";
+    links.logins.alternations
+      .pipe(filter(needsOneUser), take(1))
+      .subscribe(() => (settings.warn ?? warn)("RXRAFT_SHARED_CLIENT", message));
+  }
+
   /** Runs a call that ends at its time limit, by its signal, or when the store stops. */
   private async limited<T>(
     operation: Limits["operation"],
@@ -231,7 +256,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
   private async finish(): Promise<void> {
     const reason = new StoppedError("stopped", "the store is stopped; connect again");
     await this.locker.stop(reason, true);
-    const closing = this.session.close();
+    const closing = this.actions.close();
     this.stopped.abort(reason);
     this.remoteState.end();
     await closing;

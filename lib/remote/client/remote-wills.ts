@@ -14,13 +14,12 @@ import type { ClockAndRandom } from "../../store/coordination/clock-and-random.j
 import type { LogIndex } from "../../core/entry.js";
 import { isLoginChanged } from "../member/wire-errors.js";
 import type { Links } from "./links.js";
-import type { Login } from "./logins.js";
 
-/** A session in the cluster. It belongs to one login. */
+/** A session in the cluster. It belongs to one user. */
 export interface SessionHandle {
   readonly session: number;
   readonly secret: string;
-  readonly login: Login;
+  readonly owner: { readonly user: string | undefined };
   /** When the last request that the cluster has confirmed was sent. */
   usedAt: Moment;
 }
@@ -39,6 +38,8 @@ export interface WillsParts extends ClockAndRandom {
 
 /** The wills of one session. The store's `Renewer` renews them until there are none, or another user has logged in. */
 export class RemoteWills {
+  /** True once another user has logged in. */
+  areAbandoned = false;
   /** See `WillStanding`. */
   private lapsedAt: LogIndex = 0;
   /** Ends the renewals; null while there are none. */
@@ -68,10 +69,15 @@ export class RemoteWills {
     const { locker, stopped, clock } = this.parts;
     this.mayBeNew = true;
     this.areConfirmed ||= certainty === "made";
-    if (this.mayExist || stopped.aborted) return;
+    if (this.mayExist || this.areAbandoned || stopped.aborted) return;
     this.renewals = new Interruption();
     const stopListening = listen(stopped, () => this.end());
     void locker.keeper.keep(this.renewable(this.renewals), momentOf(clock)).finally(stopListening);
+  }
+
+  abandon(): void {
+    this.areAbandoned = true;
+    this.end();
   }
 
   /** True if the session still has wills. Asks the cluster, unless it is known to have none. */
@@ -81,7 +87,7 @@ export class RemoteWills {
   }
 
   private get isOfCurrentLogin(): boolean {
-    return this.handle.login === this.parts.links.logins.current;
+    return !this.areAbandoned && this.handle.owner.user === this.parts.links.logins.current.user;
   }
 
   private renewable(signal: CallSignal): Renewable<WillStanding> {
@@ -103,10 +109,10 @@ export class RemoteWills {
   }
 
   private async stay(attempt: Attempt): Promise<WillStanding> {
-    const { session, secret, login } = this.handle;
+    const { session, secret, owner } = this.handle;
     if (!this.isOfCurrentLogin) return [false, 0];
     try {
-      return (await this.parts.links.call("stay", { session, secret, user: login.user }, attempt)).value;
+      return (await this.parts.links.call("stay", { session, secret, user: owner.user }, attempt)).value;
     } catch (error) {
       // A member of 0.1.0 doesn't know the call, and has no wills.
       if (error instanceof EncodingError || isLoginChanged(error)) return [false, 0];

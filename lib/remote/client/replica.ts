@@ -1,4 +1,4 @@
-import { BehaviorSubject } from "rxjs";
+import { BehaviorSubject, Subject } from "rxjs";
 import { Baseline } from "../../base/codec/delta.js";
 import { viewCodec } from "../../base/codec/index.js";
 import { patchBetween, patched } from "../../base/codec/patch.js";
@@ -25,6 +25,13 @@ export interface ViewRequest {
   readonly floor: LogIndex;
 }
 
+/** The request that has brought a view. A stream has one for all its frames. */
+export interface Origin {
+  login: Login;
+  /** See `Departure`. It rises once a stream is known to have the grant of a later request. */
+  serial: number;
+}
+
 /** A smaller value is simply downloaded again. */
 const MIN_BASELINE_BYTES = 512;
 
@@ -32,6 +39,14 @@ const MIN_BASELINE_BYTES = 512;
 export class Replica {
   /** Null before the first view. It never ends. */
   readonly shown = new BehaviorSubject<Shown | null>(null);
+  /** Emits after the subscribers have got a view and its answers. */
+  readonly published = new Subject<void>();
+  /** Emits a serial. A stream with a lower one may have a former grant, and must be replaced. */
+  readonly superseded = new Subject<number>();
+  /** The latest request that has brought a different view, and its view now. That is not `shown` if its index was too low. */
+  private newest: { readonly serial: number; readonly view?: unknown } = { serial: 0 };
+  /** True if the shown view may be that of a former grant. */
+  private isInDoubt = false;
   private readonly codec = viewCodec<unknown>();
   /** When the view was last requested whatever its index. */
   private wholeAt: number;
@@ -44,6 +59,7 @@ export class Replica {
     private readonly settings: ClockAndRandom & { readonly hasState: boolean },
   ) {
     this.wholeAt = settings.clock.now();
+    logins.changes.subscribe(() => queries.followed.hideAnswers());
   }
 
   get isWanted(): boolean {
@@ -55,10 +71,16 @@ export class Replica {
     return this.includes(0) && !this.queries.hasUnanswered;
   }
 
+  /** True from a change of login until the new user's values have come. */
+  get isOfFormerUser(): boolean {
+    const { settings, shown, logins, queries } = this;
+    return (settings.hasState && shown.value?.login !== logins.current) || queries.followed.hasHiddenAnswers;
+  }
+
   /** True if the current user's view is shown, and includes the action at `index`. */
   includes(index: LogIndex): boolean {
     const { value } = this.shown;
-    return value?.login === this.logins.current && value.index >= index;
+    return value?.login === this.logins.current && value.index >= index && !this.isInDoubt;
   }
 
   /** Asks for all that is wanted, and says which bytes of it are here already. */
@@ -96,13 +118,44 @@ export class Replica {
    * @param floor that of the request. The member has made a linearizable read since, so a lower index means that the
    * cluster was founded anew.
    */
-  show({ index, view, answers }: Received, floor: LogIndex, login: Login): boolean {
-    if (index < (this.shown.value?.index ?? 0) && index >= floor) return false;
-    if (login !== this.logins.current || this.queries.wouldLeaveBehind(answers)) return false;
-    return this.queries.show(
+  show({ index, view, answers }: Received, floor: LogIndex, origin: Origin): boolean {
+    const { login } = origin;
+    const isBehind =
+      (index < (this.shown.value?.index ?? 0) && index >= floor) || this.queries.wouldLeaveBehind(answers);
+    if (login !== this.logins.current || !this.hasNewestGrant(view, origin, isBehind) || isBehind) return false;
+    this.isInDoubt = false;
+    const isMissed = this.queries.show(
       (id) => answers?.get(id),
       () => this.shown.next({ index, view, login }),
     );
+    this.published.next();
+    return isMissed;
+  }
+
+  /** The request with this serial has given a stream its grant. Frames of a grant that is in doubt may still follow. */
+  noteRenewal(stream: Origin, serial: number): void {
+    if (stream.serial >= this.newest.serial) stream.serial = Math.max(stream.serial, serial);
+  }
+
+  /**
+   * A stream keeps its grant until its renewal, while a read gets a new one. A client can't see grants, and can't tell
+   * whether two views differ because of them or because of an action. So an earlier request counts only if it agrees
+   * with the latest one.
+   */
+  private hasNewestGrant(view: unknown, origin: Origin, isBehind: boolean): boolean {
+    const { serial, view: newest } = this.newest;
+    if (!this.settings.hasState) return true; // a grant changes no answer of a query
+    const isEarlier = origin.serial < serial;
+    if (isEarlier && isBehind) return false;
+    if (origin.serial === serial || patchBetween(newest, view).length === 0) {
+      if (isEarlier) origin.serial = serial;
+      this.newest = { serial, view };
+      return true;
+    }
+    if (!isEarlier) this.newest = { serial: origin.serial, view };
+    this.isInDoubt ||= isBehind;
+    if (isEarlier || isBehind) this.superseded.next(this.newest.serial);
+    return !isEarlier;
   }
 
   private baseline(): Baseline {

@@ -1,8 +1,7 @@
 import { AccessError } from "../../base/errors.js";
 import { judge } from "../../base/judgement.js";
 import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
-
-const PAUSE_MS = { first: 50, max: 5_000 };
+import { STREAM_PAUSE_MS as PAUSE_MS } from "./policies.js";
 
 /** Decides when a client opens its next stream, and when the members have refused it for good. */
 export class StreamRetries {

@@ -16,6 +16,7 @@ import {
   repeat,
   startWith,
   switchMap,
+  tap,
 } from "rxjs";
 import { EncodingError, TransportError } from "../../base/errors.js";
 import { judge } from "../../base/judgement.js";
@@ -31,6 +32,8 @@ export interface UpkeepParts {
   readonly clock: Clock;
   /** The id in the stream's greeting. Members before 0.3.0 send none. */
   readonly idOf: () => string | undefined;
+  /** Gets the serial of each request that has renewed the stream. */
+  readonly onRenewed: (serial: number) => void;
 }
 
 const CALL_MS = 2_000;
@@ -87,9 +90,10 @@ export function missedLists(
 }
 
 /** Emits whether the call has met the stream's member. */
-function isTaken(call: Call, { links, link, clock }: UpkeepParts): Observable<boolean> {
+function isTaken(call: Call, { links, link, clock, onRenewed }: UpkeepParts): Observable<boolean> {
   return merge(links.ask(link, call), after(call.timeoutMs, clock)).pipe(
     first((reply) => reply !== null),
+    tap((reply) => reply?.value === true && call.type === "renew" && onRenewed(reply.serial)),
     map((reply) => {
       if (reply === undefined) throw new TransportError(`no answer within ${call.timeoutMs} ms`);
       return reply.value === true;

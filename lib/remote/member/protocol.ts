@@ -49,18 +49,15 @@ interface OfSession {
   readonly secret: string;
 }
 
-/** Any call may have this. */
-export interface OfUser {
+/** Any call may have these. */
+export interface CallFields {
   /** From 0.3.0 on, a member refuses the call if its request is that of another user. */
   readonly user?: string | undefined;
-}
-
-interface Repeatable {
   /** True if an earlier attempt has run out of time, and so its entry may be about to commit. */
-  readonly isRepeat?: boolean;
+  readonly isRepeat?: boolean | undefined;
 }
 
-export interface DispatchRequest extends OfSession, Repeatable, Conditions {
+export interface DispatchRequest extends OfSession, CallFields, Conditions {
   readonly sequence: number;
   readonly ackedThrough: number;
   /** As MessagePack. */
@@ -113,12 +110,11 @@ export interface Calls {
   wait: [WaitRequest, number | null];
   release: [ClaimId, null];
   schedule: [ScheduleRequest, ScheduleProgress];
-  open: [{ readonly secret: string } & Repeatable, LoggedResult<never>];
+  open: [{ readonly secret: string } & CallFields, LoggedResult<never>];
   dispatch: [DispatchRequest, LoggedResult<Reduced> & { readonly hasResult?: boolean; readonly hasWills?: true }];
   /** Renews the wills of a session. */
   stay: [OfSession, WillStanding];
-  /** With `isLeaving`, the page runs no further task, so the link must send the call at once. */
-  close: [OfSession & { readonly isLeaving?: boolean }, null];
+  close: [OfSession, null];
   /** The answer is the first frame of a stream; null if the client has that of the index `known` already. */
   read: [{ readonly known?: LogIndex; readonly following?: Following }, Uint8Array | null];
   /** The answer is an encoded `view` frame. In a batch, it is null if the client must send the query again. */
@@ -130,7 +126,7 @@ export interface Calls {
 }
 
 export type Call = {
-  [T in keyof Calls]: { readonly type: T; readonly timeoutMs: number } & OfUser & Calls[T][0];
+  [T in keyof Calls]: { readonly type: T; readonly timeoutMs: number } & CallFields & Calls[T][0];
 }[keyof Calls];
 
 export type QueryCall = Extract<Call, { type: "query" }>;
@@ -164,6 +160,15 @@ export type Frame =
   | { readonly type: "heartbeat" }
   | { readonly type: "end"; readonly error: WireError };
 
+/** The credentials of a request. Equal ones are the same object, and only their calls may share a request. */
+export interface Identity {
+  readonly headers: Readonly<Record<string, string>>;
+  /** Whether a page sends its cookies to a foreign site too. */
+  readonly hasCookies?: boolean;
+  /** Whom a member has last named for these headers. In a page, that changes with the cookies. */
+  user?: string | undefined;
+}
+
 /** A client's way to one member. It may lose, delay and double calls, but a stream keeps its order until it breaks. */
 export interface Link {
   /** Names the member in errors. */
@@ -173,11 +178,11 @@ export interface Link {
    * @param onLife called while a long request or its answer is under way, or the calls ahead of this one are.
    * @throws {TransportError | AccessError | ConfigError} if no member has answered.
    */
-  call(call: Call, signal: CallSignal, onLife?: () => void): Promise<Answer>;
+  call(call: Call, signal: CallSignal, onLife?: () => void, identity?: Identity): Promise<Answer>;
   /** Makes the next call use a new connection, which a load balancer may lead to another member. */
   reconnect?(): void;
   /** Emits whether the link can spare a connection for `frames`. Default: always. */
   readonly mayStream?: Observable<boolean>;
   /** Emits each encoded `Frame`, and null when a part of one has arrived. Errors like `call`, and never completes. */
-  frames(following?: Following): Observable<Uint8Array | null>;
+  frames(following?: Following, identity?: Identity): Observable<Uint8Array | null>;
 }

@@ -119,7 +119,8 @@ export class StoreService {
 
   /** Never rejects. @param gone aborts when nobody waits for the answer any more. */
   async answer(call: unknown, caller: Caller, rights: Rights, gone?: CallSignal): Promise<Answer> {
-    if (fieldsOf(call)["type"] === "query") return (await this.answerQueries([call], caller, rights))[0] as Answer;
+    if (fieldsOf(call)["type"] === "query")
+      return (await this.answerQueries([call], caller, rights, gone))[0] as Answer;
     const { user } = rights;
     const exceeded = this.calls.exceeded(user);
     if (exceeded !== null)
@@ -141,7 +142,7 @@ export class StoreService {
    * Answers queries that have arrived together. They share one read, which begins now, and count as one read in the
    * limits. Each has its own right and its own error. Never rejects.
    */
-  async answerQueries(calls: readonly unknown[], caller: Caller, rights: Rights): Promise<Answer[]> {
+  async answerQueries(calls: readonly unknown[], caller: Caller, rights: Rights, gone?: CallSignal): Promise<Answer[]> {
     const { user } = rights;
     const admitted: QueryCall[] = [];
     const refusals = calls.map((call) => {
@@ -152,7 +153,7 @@ export class StoreService {
         return this.refusal(error, "query", user);
       }
     });
-    const outcomes = (admitted.length === 0 ? [] : await this.runQueries(admitted, user)).values();
+    const outcomes = (admitted.length === 0 ? [] : await this.runQueries(admitted, user, gone)).values();
     return refusals.map((refusal) => {
       if (refusal !== null) return refusal;
       const outcome = outcomes.next().value ?? { frame: null };
@@ -335,7 +336,7 @@ export class StoreService {
   }
 
   /** The read lasts as long as the most patient query. The client ends the others at their own limits. */
-  private async runQueries(queries: readonly QueryCall[], user: string): Promise<QueryOutcome[]> {
+  private async runQueries(queries: readonly QueryCall[], user: string, gone?: CallSignal): Promise<QueryOutcome[]> {
     const { store, answering } = this.requireState();
     const timeoutMs = Math.min(MAX_CALL_MS, Math.max(...queries.map((query) => query.timeoutMs)));
     const reads = queries.some((query) => needsRead(query, store.served));
@@ -343,7 +344,7 @@ export class StoreService {
       return await this.afterRead(
         user,
         { timeoutMs, signal: undefined },
-        () => runBatch(queries, user, answering),
+        () => (gone?.aborted === true ? [] : runBatch(queries, user, answering)), // a hedged copy may have won
         reads,
       );
     } catch (error) {

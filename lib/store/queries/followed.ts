@@ -19,8 +19,10 @@ export type Outcome = { readonly answer: unknown } | { readonly error: unknown }
 
 interface Entry extends FollowedQuery {
   answer: unknown;
+  /** The `generation` in which the answer has come. */
+  generation: number;
   readonly key: string;
-  readonly answers: Subject<unknown>;
+  readonly answers: Subject<void>;
   /** The stream of the first subscriber. */
   readonly stream: LiveAnswer<never>;
   subscribers: number;
@@ -47,6 +49,7 @@ export class FollowedQueries {
   readonly changed = new Subject<void>();
   private readonly entries = new Map<string, Entry>();
   private lastId = 0;
+  private generation = 0;
 
   constructor(private readonly parts: FollowedParts) {}
 
@@ -56,6 +59,15 @@ export class FollowedQueries {
 
   get all(): FollowedQuery[] {
     return [...this.entries.values()];
+  }
+
+  get hasHiddenAnswers(): boolean {
+    return [...this.entries.values()].some((entry) => entry.answer !== undefined && entry.generation < this.generation);
+  }
+
+  /** Hides all answers so far, because they are those of a former user. Each stream emits its next answer, even an equal one. */
+  hideAnswers(): void {
+    this.generation += 1;
   }
 
   /**
@@ -84,19 +96,21 @@ export class FollowedQueries {
       subscriber.add(this.parts.ended.subscribe({ error: (error: unknown) => subscriber.error(error) }));
       const entry = followed() ?? this.add(key, question, stream);
       let last: unknown;
-      const emit = (answer: unknown): void => {
-        if (Object.is(answer, last)) return;
-        latest = entry;
-        subscriber.next((last = answer));
+      let lastGeneration = 0;
+      const emit = (): void => {
+        const answer = this.answerOf(entry);
+        if (answer === undefined || (Object.is(answer, last) && lastGeneration === this.generation)) return;
+        [latest, last, lastGeneration] = [entry, answer, this.generation];
+        subscriber.next(answer);
       };
       entry.subscribers += 1;
       subscriber.add(() => (entry.subscribers -= 1) === 0 && this.remove(entry));
       subscriber.add(entry.answers.subscribe({ next: emit, error: (error: unknown) => subscriber.error(error) }));
       if (entry.subscribers === 1) this.changed.next();
-      emit(entry.answer);
+      emit();
       subscriber.add(this.parts.ended.subscribe({ complete: () => subscriber.complete(), error: () => undefined }));
     });
-    const current = (): unknown => (followed()?.answer === undefined ? latest : followed())?.answer;
+    const current = (): unknown => this.answerOf(followed()?.answer === undefined ? latest : followed());
     const stream: AnswerStream = new AnswerStream(
       answers as Observable<never>,
       current as () => never,
@@ -115,12 +129,14 @@ export class FollowedQueries {
     const { diff = patchBetween } = this.parts;
     const news = [...this.entries.values()].map((entry) => ({ entry, outcome: outcomeOf(entry) }));
     for (const { entry, outcome } of news)
-      if (outcome !== undefined && "answer" in outcome)
+      if (outcome !== undefined && "answer" in outcome) {
         entry.answer = patched(entry.answer, diff(entry.answer, outcome.answer));
+        entry.generation = this.generation;
+      }
     between?.();
     for (const { entry, outcome } of news) {
       if (outcome === undefined) continue;
-      if ("answer" in outcome) entry.answers.next(entry.answer);
+      if ("answer" in outcome) entry.answers.next();
       else {
         this.remove(entry); // a handler may follow it anew
         entry.answers.error(outcome.error);
@@ -128,10 +144,23 @@ export class FollowedQueries {
     }
   }
 
+  private answerOf(entry: Entry | undefined): unknown {
+    return entry?.generation === this.generation ? entry.answer : undefined;
+  }
+
   private add(key: string, question: Omit<FollowedQuery, "id" | "answer">, stream: LiveAnswer<never>): Entry {
     this.parts.admit(question);
     const id = (this.lastId += 1);
-    const entry = { ...question, id, key, answer: undefined, answers: new Subject(), stream, subscribers: 0 };
+    const entry = {
+      ...question,
+      id,
+      key,
+      answer: undefined,
+      generation: 0,
+      answers: new Subject<void>(),
+      stream,
+      subscribers: 0,
+    };
     this.entries.set(key, entry);
     return entry;
   }

@@ -12,7 +12,7 @@ test("a release leaves while a member holds back the renewals of other locks", a
   const server = createServer();
   await once(server.listen(0, "127.0.0.1"), "listening");
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  const link = new HttpLink(url, { id: "id", owner: "owner" }, undefined);
+  const link = new HttpLink(url, { id: "id", owner: "owner" });
   const ended = new Interruption();
   const answers: Promise<unknown>[] = [];
   const arrivalOf = async (call: Call): Promise<unknown> => {

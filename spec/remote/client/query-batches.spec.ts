@@ -1,4 +1,5 @@
 import { NEVER } from "rxjs";
+import { pause } from "../../../lib/base/waits.js";
 import { AccessError, EncodingError, OutdatedError, TimeoutError } from "../../../lib/index.js";
 import { storeHandler } from "../../../lib/ops/http/index.js";
 import { connect } from "../../../lib/remote/client/index.js";
@@ -28,7 +29,7 @@ let cluster: StoreCluster;
 /** The answers to each request with queries. */
 let responses: (readonly Answer[])[];
 /** What the balancer does with the next request. */
-let balancer: { member: string; isOld: boolean };
+let balancer: { member: string; isOld: boolean; delayMs?: number };
 const closings: (() => unknown)[] = [];
 afterEach(() => closings.splice(0).forEach((close) => close()));
 
@@ -40,6 +41,7 @@ function open() {
   const send = async (calls: readonly Call[]) => {
     const answers = await service().answerQueries(balancer.isOld ? calls.slice(0, 1) : calls, CALLER, rightsOf(GRANT));
     responses.push(answers);
+    if (balancer.delayMs !== undefined) await pause(balancer.delayMs, clock);
     return answers;
   };
   const query = queryBatcher(send, clock);
@@ -135,6 +137,12 @@ describe("the queries of a remote store", () => {
     expect(new Set(answers)).toEqual(new Set([name === "costly" ? "done" : "x".repeat(100_000)]));
     const counts = responses.map((each) => each.filter((answer) => "value" in answer && answer.value !== null).length);
     expect(Math.max(...counts)).toBe(most);
+  });
+
+  it("run side by side if each answer fills a response", async () => {
+    balancer.delayMs = 150;
+    const answers = await cluster.run(Promise.all(upTo(24).map(() => store.query("padding", 270_000))), 2 * 150 + 50);
+    expect([answers.length, responses.length]).toEqual([24, 24]);
   });
 
   it("travel alone to a member that answers only the first, and together again to the next member", async () => {

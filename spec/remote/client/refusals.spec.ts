@@ -41,8 +41,11 @@ describe.each([[["a"]], [["a", "b", "c"]]])("a state that the members %j have be
     test("errors after requestTimeoutMs, and gives a late subscriber its last value first", async () => {
       const { cluster, store, notes } = await refusedWith(new AccessError(reason, "expired"));
       await cluster.clock.advance(10_200);
-      expect([notes, recorded(store.state).notes]).toEqual(Array(2).fill([[], "error: expired"]));
-      expect(recorded(store.connection).notes).toEqual(["stale", "complete"]);
+      expect(notes).toEqual([[], "error: expired"]);
+      const late = [recorded(store.state).notes, recorded(store.connection).notes];
+      expect(late).toEqual([[[]], ["stale"]]);
+      await cluster.clock.advance(200); // it asks each member, because somebody may have logged in
+      expect(late).toEqual([notes, ["stale", "complete"]]);
     });
   });
 

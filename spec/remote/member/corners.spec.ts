@@ -1,6 +1,5 @@
 import { concat, NEVER } from "rxjs";
-import { Interruption } from "../../../lib/base/call.js";
-import { HttpLink } from "../../../lib/remote/client/http-link.js";
+import { identifier } from "../../../lib/remote/client/credentials.js";
 import { openRemoteStore } from "../../../lib/remote/client/remote-store.js";
 import { msgpackCodec } from "../../../lib/base/codec/index.js";
 import * as rx from "../../../lib/index.js";
@@ -115,8 +114,7 @@ test("a state arrives through a proxy that passes on only the first part of a st
 test("a function `token` that hangs fails its request, for which later ones would wait for ever", async () => {
   jest.useFakeTimers();
   try {
-    const link = new HttpLink("http://127.0.0.1:1", CALLER, { token: () => new Promise(() => undefined) });
-    const call = outcomeOf(link.call({ type: "release", name: "x", id: CALLER.id, timeoutMs: 1 }, new Interruption()));
+    const call = outcomeOf(Promise.resolve(identifier({ token: () => new Promise(() => undefined) })()));
     await jest.advanceTimersByTimeAsync(5_100);
     expect(String(call.error)).toMatch(/the function `token` has failed: no answer within 5000 ms/);
   } finally {

@@ -46,7 +46,7 @@ export async function answerCalls(exchange: Exchange, routes: StoreRoutes, right
     const { type } = calls.length === 1 ? fieldsOf(calls[0]) : fieldsOf(null);
     // A wait lasts long and needs next to no memory, so it leaves the admission.
     if (type === "wait") return () => wait(exchange, routes, calls[0], caller, rights);
-    if (type === "query") return service.answerQueries([...calls, ...moreQueries], caller, rights);
+    if (type === "query") return service.answerQueries([...calls, ...moreQueries], caller, rights, exchange.gone);
     const given = await Promise.all(calls.map((call) => service.answer(call, caller, rights, exchange.gone)));
     // A TCP balancer has led this connection to a member without the stream. The next one may lead to the right member.
     if ((type === "renew" || type === "follow") && fieldsOf(given[0])["value"] === false)

@@ -2,11 +2,12 @@ import { Observable, type Subscriber } from "rxjs";
 import { Interruption, listen } from "../../../base/call.js";
 import { AccessError, TransportError } from "../../../base/errors.js";
 import type { CallSignal } from "../../../base/ports.js";
+import { Hedger } from "../../../remote/client/hedger.js";
 import { UnsentError } from "../../../remote/client/links.js";
 import { queryBatcher } from "../../../remote/client/query-batcher.js";
 import { msgpackCodec } from "../../../base/codec/index.js";
 import { Queue } from "../../../core/queue.js";
-import type { Answer, Call, Caller, Following, Link } from "../../../remote/member/protocol.js";
+import type { Answer, Call, Caller, Following, Identity, Link } from "../../../remote/member/protocol.js";
 import type { Rights } from "../../../remote/member/rights.js";
 import type { OpenStream, StoreService } from "../../../remote/member/service.js";
 import { fromWire } from "../../../remote/member/wire-errors.js";
@@ -48,7 +49,7 @@ export interface LinkParts {
   readonly process: Process;
   readonly caller: Caller;
   /** Those of a request that begins now. */
-  readonly rights: () => Rights;
+  readonly rights: (identity?: Identity) => Rights;
   /** False if a proxy checks only the login of requests that write. */
   readonly guardsReads: boolean;
   /** True if a proxy holds back all frames. */
@@ -65,32 +66,44 @@ export const PROXY_REFUSAL = "a proxy refuses the login";
 /** A client's way to a member, in virtual time. It encodes everything, so that the two share no objects. */
 export class SimulatedLink implements Link {
   readonly #codec = msgpackCodec<unknown>();
+  readonly #hedger: Hedger;
   readonly #query: ReturnType<typeof queryBatcher>;
 
   constructor(
     readonly name: string,
     private readonly parts: LinkParts,
   ) {
-    this.#query = queryBatcher((calls, signal) => this.#sendQueries(calls, signal), parts.process);
-  }
-
-  frames(following?: Following): Observable<Uint8Array | null> {
-    return new Observable((subscriber) => this.#stream(subscriber, following));
-  }
-
-  call(call: Call, signal: CallSignal): Promise<Answer> {
-    if (call.type === "query") return this.#query(call, signal);
-    const { caller } = this.parts;
-    return this.#request(call, signal, call.type === "read" || call.type === "hello", (service, copy, rights, gone) =>
-      service.answer(copy, caller, rights, gone),
+    this.#hedger = new Hedger(parts.process);
+    this.#query = queryBatcher(
+      (calls, signal, _, identity) =>
+        this.#hedger.send(calls, (own) => this.#sendQueries(calls, own, identity), signal),
+      parts.process,
     );
   }
 
+  frames(following?: Following, identity?: Identity): Observable<Uint8Array | null> {
+    return new Observable((subscriber) => this.#stream(subscriber, following, identity));
+  }
+
+  async call(call: Call, signal: CallSignal, _onLife?: () => void, identity?: Identity): Promise<Answer> {
+    if (call.type === "query") return this.#query(call, signal, undefined, identity);
+    return (await this.#hedger.send([call], (own) => this.#send(call, own, identity), signal))[0] as Answer;
+  }
+
+  #send(call: Call, signal: CallSignal, identity?: Identity): Promise<Answer[]> {
+    const { caller } = this.parts;
+    const rights = this.parts.rights(identity);
+    return this.#request(call, signal, call.type === "read" || call.type === "hello", async (service, copy, gone) => [
+      await service.answer(copy, caller, rights, gone),
+    ]);
+  }
+
   /** Some batches meet a member of an earlier release, which answers only the first query. */
-  #sendQueries(calls: readonly Call[], signal: CallSignal): Promise<Answer[]> {
+  #sendQueries(calls: readonly Call[], signal: CallSignal, identity?: Identity): Promise<Answer[]> {
     const { dice, caller, onBatch } = this.parts;
-    return this.#request(dice.chance(0.1) ? calls.slice(0, 1) : calls, signal, true, async (service, copy, rights) => {
-      const answers = await service.answerQueries(copy, caller, rights);
+    const rights = this.parts.rights(identity);
+    return this.#request(dice.chance(0.1) ? calls.slice(0, 1) : calls, signal, true, async (service, copy, gone) => {
+      const answers = await service.answerQueries(copy, caller, rights, gone);
       if (answers.filter((answer) => "value" in answer).length > 1) onBatch?.();
       return answers;
     });
@@ -100,10 +113,9 @@ export class SimulatedLink implements Link {
     body: Body,
     signal: CallSignal,
     isRead: boolean,
-    serve: (service: StoreService, copy: Body, rights: Rights, gone: CallSignal) => Promise<T>,
+    serve: (service: StoreService, copy: Body, gone: CallSignal) => Promise<T>,
   ): Promise<T> {
     const { dice, process, weather, member } = this.parts;
-    const rights = this.parts.rights();
     const bytes = this.#codec.encode(body);
     const copies = dice.chance(weather().duplicateRate) ? 2 : 1;
     return new Promise((resolve, reject) => {
@@ -111,7 +123,7 @@ export class SimulatedLink implements Link {
       const arrive = ({ run, service }: LinkEnd): void => {
         const gone = new Interruption();
         listen(signal, () => this.#carry("callDelayMs", () => run.inApplication(() => gone.abort(null))));
-        void serve(service, this.#codec.decode(bytes) as Body, rights, gone).then((value) => {
+        void serve(service, this.#codec.decode(bytes) as Body, gone).then((value) => {
           const encoded = this.#codec.encode(value);
           answer(() => resolve(this.#codec.decode(encoded) as T));
         });
@@ -128,9 +140,9 @@ export class SimulatedLink implements Link {
     });
   }
 
-  #stream(subscriber: Subscriber<Uint8Array | null>, following: Following | undefined): void {
+  #stream(subscriber: Subscriber<Uint8Array | null>, following: Following | undefined, identity?: Identity): void {
     const { clock, dice, caller, weather, member, isBuffered } = this.parts;
-    const rights = this.parts.rights();
+    const rights = this.parts.rights(identity);
     const send = this.#inOrder(subscriber);
     const refusal = this.#refusal(true);
     if (refusal !== null) return send(() => subscriber.error(refusal));

@@ -12,6 +12,7 @@ import { type LinkParts, type ServingMember, SimulatedLink, type NetworkConditio
 import { type Counted, type Counts, type ListAction, type Lists, type User, USERS, viewOf } from "./lists.js";
 import { type QUERIES, SearchPage } from "./search-page.js";
 import type { Stores } from "./stores.js";
+import { WebServer } from "./web-server.js";
 
 type Access = Pick<LinkParts, "rights" | "guardsReads">;
 
@@ -30,6 +31,8 @@ export class RemoteClient {
   application: Application | null = null;
   /** A second store, which some processes have. */
   page: SearchPage | null = null;
+  /** A further store, which several users share. */
+  server: WebServer | null = null;
   process!: Process;
   /**
    * A machine that sleeps needs its wall clock to notice that. So a machine either sleeps, or has a wall clock that jumps
@@ -127,6 +130,7 @@ export class RemoteClient {
         : cluster.fail(error);
     const settings = {
       onUnhandledError,
+      warn: (code: string) => cluster.note(`${name} warns with ${code}`),
       clock: process,
       random,
       hasState,
@@ -148,6 +152,21 @@ export class RemoteClient {
     this.page = page;
     page
       ?.run(() => linksOf({ rights: () => page.rights, guardsReads: true }))
+      .catch((error: unknown) => cluster.fail(error));
+    const ownDice = new Dice(cluster.seed, `server of ${name}`);
+    const server =
+      stores.visitor !== null && ownDice.chance(0.5)
+        ? new WebServer(
+            cluster,
+            stores,
+            stores.visitor,
+            { ...settings, hasState: false, name: `the server of ${name}` },
+            ownDice,
+          )
+        : null;
+    this.server = server;
+    server
+      ?.run(linksOf({ rights: (identity) => server.rightsOf(identity), guardsReads: false }))
       .catch((error: unknown) => cluster.fail(error));
     const rights = rightsOfUser(user);
     for (;;) {

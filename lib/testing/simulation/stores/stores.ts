@@ -1,3 +1,4 @@
+import { AsyncLocalStorage } from "node:async_hooks";
 import type { Committed } from "../../../base/ports.js";
 import { requireCoordinationService } from "../../../store/coordination/coordination-service.js";
 import type { LogIndex, NodeId } from "../../../core/entry.js";
@@ -16,7 +17,7 @@ import { Dice } from "../plan.js";
 import type { ServerRun } from "../run.js";
 import { Application } from "./application.js";
 import type { ServingMember } from "./link.js";
-import type { Counted, Counts, Lists } from "./lists.js";
+import type { Counted, Counts, Lists, User } from "./lists.js";
 import { type ListsMachine, Programs } from "./programs.js";
 import { CLIENT_FAULTS, RemoteClient } from "./remote-client.js";
 import { QUERIES } from "./search-page.js";
@@ -48,6 +49,8 @@ export class Stores {
   readonly keyed: DispatchedAction[] = [];
   /** The longest pause between two tasks of a client. */
   readonly gapMs: number;
+  /** The async context of a `WebServer`. Only some runs have one, because it slows down every promise until `close`. */
+  readonly visitor: AsyncLocalStorage<User> | null;
   readonly #members = new WeakMap<ServerRun, Member>();
   readonly #clients: readonly RemoteClient[];
   readonly #dice: Dice;
@@ -66,6 +69,8 @@ export class Stores {
     this.#transitions = new TransitionInvariants(cluster);
     this.wrongReducer = wrongId === null ? null : new WrongReducer(cluster, wrongId);
     this.gapMs = this.#dice.pick([200, 500, 1500]);
+    const hasVisitors = cluster.plan.hasQueries === true && new Dice(cluster.seed, "visitors").chance(0.5);
+    this.visitor = hasVisitors ? new AsyncLocalStorage() : null;
     const length = this.#dice.whole(2, 5);
     this.#clients = Array.from({ length }, (_, i) => new RemoteClient(`c${i + 1}`, cluster, this));
   }
@@ -103,6 +108,7 @@ export class Stores {
       [
         ...this.#clients.map(({ name, application }) => (application ? application.backlog : `${name} can't connect`)),
         ...this.#clients.map(({ page }) => page?.backlog ?? null),
+        ...this.#clients.map(({ name, server }) => (server?.isRunning ? `the server of ${name} has a visitor` : null)),
         ...members().map(({ application }) => application.backlog),
       ].find((text) => text !== null) ?? null;
     await this.#await(backlog);
@@ -120,6 +126,11 @@ export class Stores {
     const { timers } = this.time;
     this.closeSessions();
     await this.#await(() => timers.someName && `${timers.someName} has not fired`, 3 * SETTLE_MS);
+  }
+
+  /** Call this when the run is over, also if it has failed. */
+  close(): void {
+    this.visitor?.disable();
   }
 
   /** Closes the sessions of the members' stores, because an open session keeps sending keep-alive commands. */

@@ -2,6 +2,7 @@ import { once } from "node:events";
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { connect as dial } from "node:net";
 import { text } from "node:stream/consumers";
+import { identifier } from "../../../../lib/remote/client/credentials.js";
 import { HttpLink } from "../../../../lib/remote/client/http-link.js";
 import { openRemoteStore } from "../../../../lib/remote/client/remote-store.js";
 import { msgpackCodec } from "../../../../lib/index.js";
@@ -37,7 +38,10 @@ afterEach(() => served[Symbol.asyncDispose]());
 async function client(token: () => string) {
   const clock = new ManualClock();
   const settings = { clock, random: () => 0, hasState: true, version: 0, requestTimeoutMs: 10_000 };
-  const store = await openRemoteStore<List, string>([new HttpLink(url, caller, { token })], settings);
+  const store = await openRemoteStore<List, string>([new HttpLink(url, caller)], {
+    ...settings,
+    identify: identifier({ token }),
+  });
   served.atEnd(() => store.stop());
   store.state.subscribe({ error: () => undefined });
   /** Lets 15 s pass for the client alone, and resolves with the status of its renewal. */

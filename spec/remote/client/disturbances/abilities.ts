@@ -24,7 +24,7 @@ export interface Watched {
   /** What the ability keeps up to date. */
   readonly shown?: () => Sight | undefined;
   /** Asserts that the ability works now, and that it has lost nothing in silence. */
-  readonly check: (outcome: { readonly errors: readonly string[]; readonly mayBeHurt: boolean }) => void;
+  readonly check: (outcome: { readonly errors: readonly string[]; readonly departures: unknown }) => void;
 }
 
 export interface Ability {
@@ -64,6 +64,7 @@ export const ABILITIES: Readonly<Record<string, Ability>> = {
     },
   },
   query: querying({}),
+  "stale query": querying({ consistency: "stale" }),
   dispatch: {
     use({ store, world, every }) {
       /** For each note, as its user's: how often it may be in the state. */
@@ -86,7 +87,7 @@ export const ABILITIES: Readonly<Record<string, Ability>> = {
         check() {
           const { notes } = world.state;
           expectCurrent(last, world);
-          expect(notes.filter((note) => !counts.has(note))).toEqual([]);
+          expect(notes.filter((note) => !counts.has(note) && !note.includes(": visit "))).toEqual([]);
           for (const [note, allowed] of counts) expect(allowed).toContain(notes.filter((each) => each === note).length);
         },
       };
@@ -145,19 +146,20 @@ export const ABILITIES: Readonly<Record<string, Ability>> = {
   presence: {
     options: { presence: "here" },
     use: ({ world }) => ({
-      check: ({ mayBeHurt }) =>
-        expect(world.state).toMatchObject({ online: [world.conditions.user], departures: mayBeHurt ? 1 : 0 }),
+      check: ({ departures }) => expect(world.state).toMatchObject({ online: [world.conditions.user], departures }),
     }),
   },
 };
-
-export const STALE_QUERY = { "stale query": querying({ consistency: "stale" }) };
 
 function querying(options: ReadOptions): Ability {
   return {
     use({ store, world, every }) {
       let answer: Sight | undefined;
-      every(700, async () => (answer = (await store.query("sight", undefined, options)) as Sight));
+      every(700, async () => {
+        const { user } = world.conditions;
+        answer = (await store.query("sight", undefined, options)) as Sight;
+        expect([user, world.conditions.user]).toContain(answer.user);
+      });
       return { check: () => expectCurrent(answer, world) };
     },
   };

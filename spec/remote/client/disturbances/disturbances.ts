@@ -3,8 +3,14 @@ import type { World } from "./world.js";
 export interface Disturbance {
   /** For an ability that the disturbance may hurt: the errors that it may report. All others must not notice it. */
   readonly costs?: Readonly<Record<string, readonly string[]>>;
-  /** True if `connection` must stay live throughout. */
-  readonly staysLive?: true;
+  /** For how long `connection` may be stale. With 0, it must stay live throughout. Default: no limit. */
+  readonly staleMs?: number;
+  /** How often the wills of `presence` fire. Default 0. */
+  readonly departures?: unknown;
+  /** True if the clients pass on the logins of visitors. */
+  readonly hasVisitors?: true;
+  /** The row runs once for each of these delays. Default: once. */
+  readonly momentsMs?: readonly number[];
   /** Resolves when the disturbance is over. */
   strike(world: World): Promise<void>;
 }
@@ -27,7 +33,7 @@ const REFUSED = {
 };
 
 export const DISTURBANCES = {
-  "another member for each request": { staysLive: true, strike: during(35_000, { isBalanced: true }) },
+  "another member for each request": { staleMs: 0, strike: during(35_000, { isBalanced: true }) },
   "connections that die in silence": {
     async strike({ conditions, cluster: { clock } }) {
       conditions.latencyMs = 300; // so that calls are under way too
@@ -40,12 +46,18 @@ export const DISTURBANCES = {
   "a passing 429": { strike: during(3_500, { status: 429 }) },
   "a passing 502": { strike: during(4_000, { status: 502 }) },
   "a change of login": {
-    staysLive: true,
-    costs: { locks: ["LockLostError"], jobs: ["LockLostError"], schedules: ["LockLostError"], presence: [] },
+    staleMs: 20, // a round trip, in which it has only the former user's values
+    departures: 1,
+    costs: { locks: ["LockLostError"], jobs: ["LockLostError"], schedules: ["LockLostError"] },
     async strike({ conditions, cluster }) {
       conditions.user = "bob";
       await cluster.clock.advance(5_000);
     },
+  },
+  "several users who share the client": {
+    hasVisitors: true,
+    departures: expect.any(Number),
+    strike: during(12_000, { isShared: true }),
   },
   "an outage": {
     costs: {
@@ -63,9 +75,9 @@ export const DISTURBANCES = {
       await cluster.clock.advance(10_000); // the claims of lost locks last for their TTL
     },
   },
-  // The balancer has no health check. So all three attempts of a page's query can reach the frozen member, and the query
-  // then times out, as the manual warns. That depends on the moment of the freeze, which another ability would shift.
+  // The balancer has no health check.
   "a frozen member": {
+    momentsMs: [0, 170, 430, 1_150, 2_600],
     async strike(world) {
       const { cluster } = world;
       for (const id of cluster.ids) {
@@ -78,7 +90,7 @@ export const DISTURBANCES = {
       }
     },
   },
-  "a slow link": { staysLive: true, strike: during(20_000, { latencyMs: 400, bytesPerMs: 16 }) },
+  "a slow link": { staleMs: 0, strike: during(20_000, { latencyMs: 400, bytesPerMs: 16 }) },
   "slow commits": {
     async strike({ cluster }) {
       cluster.syncMs = 1_500;

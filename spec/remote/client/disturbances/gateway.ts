@@ -1,11 +1,13 @@
 import { msgpackCodec } from "../../../../lib/index.js";
-import type { Caller, Following } from "../../../../lib/remote/member/protocol.js";
+import type { Call, Caller, Following } from "../../../../lib/remote/member/protocol.js";
 import { type Rights, rightsOf } from "../../../../lib/remote/member/rights.js";
 import type { Member, StoreCluster } from "../../../support/store-cluster.js";
 
 export interface Conditions {
-  /** Whose cookie the requests carry. */
+  /** Whose cookie the requests carry, unless the header X-Visitor names another user. */
   user: string;
+  /** True while the clients make calls for visitors. */
+  isShared: boolean;
   /** A proxy answers every request with this status. */
   status: number | null;
   /** True if even the URL of a member leads to another one for each request. */
@@ -33,9 +35,11 @@ const LINGER_MS = 3_000;
 
 /** All that lies between one client's `fetch` and the members' services. */
 export class Gateway {
+  /** These two leave out the requests of visitors. */
   requests = 0;
   /** Of the bodies, in both directions. */
   bytes = 0;
+  requestsOfVisitors = 0;
   /** When the client has last got a byte from a member. */
   arrivedAt = 0;
   private busyUntil = 0;
@@ -48,10 +52,14 @@ export class Gateway {
 
   async fetch(url: URL, init: RequestInit): Promise<Response> {
     const { clock } = this.cluster;
-    const { user, status, latencyMs } = this.conditions;
+    const { status, latencyMs } = this.conditions;
+    const visitor = /^(\w+)/.exec(new Headers(init.headers).get("X-Visitor") ?? "")?.[1];
+    const user = visitor ?? this.conditions.user;
+    const count = (bytes: number): void => void (this.bytes += visitor === undefined ? bytes : 0);
     const { body = "", signal } = init as { body?: string; signal: AbortSignal };
-    const turn = this.requests++;
-    this.bytes += body.length;
+    const turn = this.requests + this.requestsOfVisitors;
+    this[visitor === undefined ? "requests" : "requestsOfVisitors"] += 1;
+    count(body.length);
     await new Promise<void>((resolve) => clock.schedule(latencyMs, resolve));
     signal.throwIfAborted();
     const { running } = this.cluster;
@@ -62,7 +70,7 @@ export class Gateway {
     if (member === undefined && !isBalanced) throw Object.assign(new Error("refused"), { code: "ECONNREFUSED" });
     if (member === undefined || status !== null) return new Response(null, { status: status ?? 502 });
 
-    const { readable, send } = this.pipeFrom(member, signal);
+    const { readable, send } = this.pipeFrom(member, signal, count);
     const connection = { member, rights: rightsOf(this.grantOf(user)), signal, send };
     const content = body === "" ? undefined : CODEC.decode(Buffer.from(body, "base64"));
     const isStream = url.pathname === "/stream";
@@ -76,13 +84,13 @@ export class Gateway {
 
   private async answer(
     { member, rights, signal, send }: Connection,
-    batch: { caller: Caller; calls: unknown[] },
+    { caller, calls, moreQueries = [] }: { caller: Caller; calls: Call[]; moreQueries?: Call[] },
   ): Promise<void> {
-    send(
-      CODEC.encode(
-        await Promise.all(batch.calls.map((call) => member.service.answer(call, batch.caller, rights, signal))),
-      ),
-    );
+    const answers =
+      calls[0]?.type === "query"
+        ? member.service.answerQueries([...calls, ...moreQueries], caller, rights, signal)
+        : Promise.all(calls.map((call) => member.service.answer(call, caller, rights, signal)));
+    send(CODEC.encode(await answers));
     send(null);
   }
 
@@ -93,7 +101,11 @@ export class Gateway {
     signal.addEventListener("abort", () => member.clock.schedule(LINGER_MS, () => stream.end()));
   }
 
-  private pipeFrom({ id }: Member, signal: AbortSignal): Pick<Connection, "send"> & { readable: ReadableStream } {
+  private pipeFrom(
+    { id }: Member,
+    signal: AbortSignal,
+    count: (bytes: number) => void,
+  ): Pick<Connection, "send"> & { readable: ReadableStream } {
     const { conditions } = this;
     const { clock } = this.cluster;
     const openedAt = clock.now();
@@ -115,7 +127,7 @@ export class Gateway {
       for (let at = 0; at < bytes.length; at += PACKET_BYTES) {
         const packet = bytes.subarray(at, at + PACKET_BYTES);
         carry(packet.length, () => {
-          this.bytes += packet.length;
+          count(packet.length);
           this.arrivedAt = clock.now();
           body.enqueue(packet);
           if (at + PACKET_BYTES >= bytes.length) onArrival?.();

@@ -1,9 +1,8 @@
-import { STALE_QUERY } from "./abilities.js";
-import { DISTURBANCES } from "./disturbances.js";
+import { type Disturbance, DISTURBANCES } from "./disturbances.js";
 import { describeRow } from "./table.js";
 
-for (const name of Object.keys(DISTURBANCES) as (keyof typeof DISTURBANCES)[])
-  for (const host of ["process", "page"] as const) {
-    for (const hasState of [true, false]) describeRow(name, host, hasState);
-    describeRow(name, host, false, STALE_QUERY);
-  }
+for (const [name, disturbance] of Object.entries<Disturbance>(DISTURBANCES))
+  for (const delayMs of disturbance.momentsMs ?? [0])
+    for (const host of ["process", "page"] as const)
+      for (const hasState of [true, false])
+        describeRow(delayMs === 0 ? name : `${name} ${delayMs} ms later`, disturbance, { host, hasState, delayMs });

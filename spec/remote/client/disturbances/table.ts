@@ -1,10 +1,12 @@
 /**
  * Every ability of a client meets a disturbance, each in a client of its own. The same rules hold in each cell: `live` is
- * true; the ability recovers by itself; what is lost is reported; the traffic stays in proportion.
+ * true; the ability recovers by itself; what is lost is reported; the traffic stays in proportion; no call acts or
+ * is answered with another caller's credentials.
  */
 import { outcomeOf } from "../../../support/memory-cluster.js";
 import { ABILITIES, type Ability } from "./abilities.js";
-import { type Disturbance, DISTURBANCES } from "./disturbances.js";
+import type { Disturbance } from "./disturbances.js";
+import { CALLS_OF_VISIT, visit } from "./visitors.js";
 import { ROWS_BYTES, World } from "./world.js";
 
 /** A stream's first renewal then falls into the disturbance. */
@@ -20,16 +22,16 @@ const CALL_BYTES = 400;
 const BYTES_PER_SECOND = ROWS_BYTES / 25;
 /** To each URL: for the store itself, and for each call while that waits. */
 const REQUESTS_PER_SECOND = 4;
+/** A visitor's call may also find its user, open a session, release a lock, and move the stream. */
+const REQUESTS_PER_CALL = 3;
 
 export function describeRow(
-  name: keyof typeof DISTURBANCES,
-  host: "process" | "page",
-  hasState: boolean,
-  columns = ABILITIES,
+  name: string,
+  disturbance: Disturbance,
+  { host, hasState, delayMs }: { host: "process" | "page"; hasState: boolean; delayMs: number },
 ): void {
-  const disturbance: Disturbance = DISTURBANCES[name];
   // The only empty cell: without `state`, there is no state to follow.
-  const abilities = Object.entries(columns).filter(([ability]) => hasState || ability !== "state");
+  const abilities = Object.entries(ABILITIES).filter(([ability]) => hasState || ability !== "state");
 
   describe(`after ${name}, a ${host} ${hasState ? "with" : "without"} state`, () => {
     let world: World;
@@ -38,17 +40,8 @@ export function describeRow(
       world = await World.open(host);
       const ticks = keepTicking(world);
       for (const [own, ability] of abilities)
-        checks.push(
-          await startCell({
-            world,
-            ticks,
-            ability,
-            hasState,
-            staysLive: disturbance.staysLive,
-            costs: disturbance.costs?.[own],
-          }),
-        );
-      await world.cluster.clock.advance(CALM_MS);
+        checks.push(await startCell({ world, ticks, name: own, ability, hasState, disturbance }));
+      await world.cluster.clock.advance(CALM_MS + delayMs);
       await disturbance.strike(world);
       await world.cluster.clock.advance(RECOVERY_MS);
     });
@@ -56,6 +49,7 @@ export function describeRow(
 
     test.each(abilities.map(([own], at) => [own, at] as const))("keeps the rules with %s", (_, at) => {
       expect(world.cluster.errors).toEqual([]);
+      expect(world.warnings.length > 0).toBe(disturbance.hasVisitors === true);
       (checks[at] as () => void)();
     });
   });
@@ -67,17 +61,24 @@ interface Cell {
   readonly ticks: ReadonlyMap<number, number>;
   readonly ability: Ability;
   readonly hasState: boolean;
-  readonly staysLive: boolean | undefined;
-  readonly costs: readonly string[] | undefined;
+  readonly name: string;
+  readonly disturbance: Disturbance;
 }
 
 /** Connects a client, and watches it. Returns the function that checks the rules. */
-async function startCell({ world, ticks, ability, hasState, staysLive, costs }: Cell): Promise<() => void> {
+async function startCell({ world, ticks, ability, hasState, name, disturbance }: Cell): Promise<() => void> {
+  const { staleMs = Infinity, departures = 0, hasVisitors } = disturbance;
+  const costs = disturbance.costs?.[name];
   const { clock } = world.cluster;
   const errors: Error[] = [];
   const lies = new Set<string>();
   const report = (error: unknown): void => void errors.push(error as Error);
-  const { store, gateway } = await world.connect({ state: hasState, onUnhandledError: report, ...ability.options });
+  const { store, gateway } = await world.connect({
+    state: hasState,
+    onUnhandledError: report,
+    ...(hasVisitors && world.forVisitors),
+    ...ability.options,
+  });
   if (hasState) store.state.subscribe({ error: report });
   let waitedMs = 0;
   const every = (ms: number, work: () => Promise<unknown>): void =>
@@ -93,9 +94,21 @@ async function startCell({ world, ticks, ability, hasState, staysLive, costs }: 
     report,
     every,
   });
+  let visits = 0;
+  const receive = async (user: string): Promise<void> => {
+    const users = await visit(store, world, user, `${name} ${(visits += 1)}`);
+    if (users.some((each) => each !== user)) lies.add(`the calls of ${user} are those of ${users.join()}`);
+  };
+  every(3_000, async () => {
+    if (!world.conditions.isShared) return;
+    await Promise.all(["bob", "cy", "di"].map(receive));
+    await store.query("sight"); // the ability's user has the latest login again
+  });
+  let staleAt = Infinity;
   store.connection.subscribe((connection) => {
     if (connection === "live" && clock.now() - gateway.arrivedAt > 100) lies.add("it turns live, but nothing has come");
-    if (connection === "stale" && staysLive === true) lies.add("it is stale without need");
+    if (connection === "stale") staleAt = Math.min(staleAt, clock.now());
+    if (clock.now() - staleAt >= staleMs) lies.add("it is stale without need");
   });
   await clock.advance(100);
   const before = { at: clock.now(), bytes: gateway.bytes };
@@ -110,7 +123,9 @@ async function startCell({ world, ticks, ability, hasState, staysLive, costs }: 
     const seconds = (clock.now() - before.at) / 1_000;
     expect([store.connection.value, ...lies]).toEqual(["live"]);
     expect(errors.filter(({ name }) => costs?.includes(name) !== true).map(String)).toEqual([]);
-    check({ errors: errors.map(({ name }) => name), mayBeHurt: costs !== undefined });
+    check({ errors: errors.map(({ name }) => name), departures });
+    expect(visits > 0).toBe(hasVisitors === true);
+    expect(gateway.requestsOfVisitors).toBeLessThanOrEqual(REQUESTS_PER_CALL * CALLS_OF_VISIT * visits);
     expect(gateway.requests / world.hosts.length / (seconds + waitedMs / 1_000)).toBeLessThan(REQUESTS_PER_SECOND);
     expect((gateway.bytes - before.bytes - CALL_BYTES * gateway.requests) / seconds).toBeLessThan(BYTES_PER_SECOND);
   };

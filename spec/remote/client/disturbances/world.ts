@@ -1,4 +1,5 @@
 /** Real members and the real `connect` on a virtual clock. `Gateway` stands in for the HTTP between them. */
+import { AsyncLocalStorage } from "node:async_hooks";
 import { connect, type ConnectOptions, type RemoteStore } from "../../../../lib/remote/client/index.js";
 import { backgroundClock, clientClock } from "../../../../lib/remote/client/page.js";
 import type { ReducerContext } from "../../../../lib/index.js";
@@ -54,6 +55,7 @@ export class World {
   /** Disturbances change these. */
   readonly conditions: Conditions = {
     user: "ann",
+    isShared: false,
     status: null,
     isBalanced: false,
     frozen: null,
@@ -61,6 +63,10 @@ export class World {
     bytesPerMs: Infinity,
     severedAt: 0,
   };
+  /** The login of a server's visitor: the user, and after a dash anything. */
+  readonly visitor = new AsyncLocalStorage<{ login: string }>();
+  readonly forVisitors = { headers: () => ({ "X-Visitor": this.visitor.getStore()?.login }) };
+  readonly warnings = jest.spyOn(process, "emitWarning").mockReturnValue().mock.calls;
   private readonly gateways: Gateway[] = [];
   private readonly clients: Client[] = [];
 
@@ -118,11 +124,22 @@ export class World {
     return { store, gateway };
   }
 
+  as<T>(login: string, work: () => T): T {
+    return this.visitor.run({ login }, work);
+  }
+
+  /** The user whose claim holds a lock, as the most advanced member knows it. */
+  holderOf(name: string): string | undefined {
+    const services = this.cluster.running.map(({ service }) => service.coordinationService);
+    return services.sort((a, b) => b.index - a.index)[0]?.tables.locks.holderOf(name)?.user;
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
     try {
       await this.cluster.run(Promise.all(this.clients.map((client) => client.stop())));
       await this.cluster.clock.advance(100);
     } finally {
+      this.visitor.disable();
       Reflect.deleteProperty(globalThis, "location");
       jest.restoreAllMocks();
     }

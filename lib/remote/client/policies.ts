@@ -1,0 +1,38 @@
+/**
+ * How long a client waits for a member, and how many requests it makes. Two mechanisms get a call past a silent member:
+ *
+ * - An attempt that stays silent for its `attemptMs` ends, and the next goes to the next URL (`links.ts`).
+ * - One URL may be that of a balancer, which can choose the silent member again and again. So within an attempt, a
+ *   request is hedged (`hedger.ts`).
+ *
+ * The attempts of locks and wills follow from their TTL instead, as on a member: see `attemptMsOf`.
+ */
+import type { Call } from "../member/protocol.js";
+
+export const HELLO_POLICY = { attemptMs: 2_000 };
+export const READ_POLICY = { attemptMs: 3_000 };
+/** A slow commit needs no longer attempt, because the next one waits for the same entry. */
+export const ACTION_POLICY = { attemptMs: 2_000, steadyAttempts: 2 };
+
+/** The first copy of a request leaves after `first`. The next replaces it after `next`, and each gets more time. */
+export const HEDGE_MS = { first: 1_200, next: 400, growth: 1.25 };
+/** The copies that a link may send in vain: so many at once, and then one in each period. */
+export const HEDGE_BUDGET = { burst: 10, periodMs: 1_000 };
+/** After a copy has overtaken its original, the URL is taken to have a silent member for this long. */
+export const SUSPICION_MS = 30_000;
+
+/** A stream that is silent for this long has failed. */
+export const SILENCE_MS = 5_000;
+/** The pauses between streams that fail. An answer to any call shortens a pause to `afterAnswer`. */
+export const STREAM_PAUSE_MS = { first: 50, max: 5_000, afterAnswer: 250 };
+/** The pauses between the probes of a stale store that follows nothing. */
+export const PROBE_PAUSE_MS = { first: 1_000, max: 5_000 };
+
+/**
+ * A copy of an action or of a new claim could take effect after the original was refused. So those are hedged only once
+ * their outcome is in doubt anyway. A `wait` is slow on purpose, and the calls of a stream need one particular member.
+ */
+export function mayHedge(call: Call): boolean {
+  if (call.type === "claim" && call.token !== undefined) return true;
+  return call.isRepeat ?? ["hello", "query", "read", "release", "schedule", "stay"].includes(call.type);
+}

@@ -1,0 +1,150 @@
+import type { Applied } from "../../base/call.js";
+import {
+  ActionRefusedError,
+  messageOf,
+  OverloadedError,
+  ProposalIndeterminateError,
+  ResultLostError,
+  StoppedError,
+  TimeoutError,
+} from "../../base/errors.js";
+import type { Limits } from "../../base/limits.js";
+import { within } from "../../base/waits.js";
+import { defaultCommandCodec } from "../../base/codec/index.js";
+import type { Attempt } from "../../store/coordination/coordinator.js";
+import { retryUntil } from "../../store/coordination/retrying.js";
+import { type Conditions, errorOfMetaRefusal } from "../../store/sessions/command-meta.js";
+import { isLoginChanged, loginChanged } from "../member/wire-errors.js";
+import { CallOwner } from "./call-owner.js";
+import { InOrder } from "./in-order.js";
+import { HELLO_POLICY } from "./policies.js";
+import { ADVICE, type Answered, type Outcome, RemoteSession, type SessionParts, unexpected } from "./remote-session.js";
+
+type RemoteDispatched = Omit<Applied<unknown>, "value"> & { readonly value?: unknown };
+
+/** What has become of an action. `dispatched` has its position, and its `value` if the store has a `result`. */
+interface Delivery extends Answered {
+  readonly dispatched: RemoteDispatched;
+}
+
+const MAX_PENDING = { calls: 100_000, bytes: 64 << 20 };
+/** Beyond so many users, idle sessions are closed. The cluster has room for 10,000 of all clients. */
+const MAX_SESSIONS = 128;
+
+/** Makes the actions of a remote store take effect exactly once, each in a session of its caller's user. */
+export class RemoteActions {
+  /** That of the latest action that is known to have taken effect. */
+  lastIndex = 0;
+  private readonly codec = defaultCommandCodec<unknown>();
+  private readonly pending = { calls: 0, bytes: 0 };
+  /** By the user, the least recently used first. The first user has the key undefined, because its name may come late. */
+  private readonly sessions = new Map<string | undefined, RemoteSession>();
+  private readonly order = new InOrder();
+
+  constructor(private readonly parts: SessionParts) {
+    parts.links.logins.changes.subscribe(() => this.sessions.forEach((session) => session.followLogin()));
+  }
+
+  async dispatch(action: unknown, conditions: Conditions, limits: Limits): Promise<Delivery> {
+    const { pending } = this;
+    const bytes = this.codec.encode(action);
+    if (pending.calls >= MAX_PENDING.calls || (pending.bytes > 0 && pending.bytes + bytes.length > MAX_PENDING.bytes))
+      throw new OverloadedError("actions of one remote store that wait", pending.calls, "await some of them first");
+    pending.calls += 1;
+    pending.bytes += bytes.length;
+    try {
+      const owner = new CallOwner(this.parts.links);
+      if (!owner.isKnown || this.order.isBusy) await this.find(owner, limits);
+      return await this.deliver(bytes, conditions, owner, limits);
+    } finally {
+      pending.calls -= 1;
+      pending.bytes -= bytes.length;
+    }
+  }
+
+  /** Frees the sessions in the cluster, which fires their wills. A page that `isLeaving` frees only those with wills. */
+  close(isLeaving = false): Promise<unknown> {
+    return Promise.all([...this.sessions.values()].map((session) => session.close(isLeaving)));
+  }
+
+  /** Only the first attempt holds up later actions, which may be those of other users. */
+  private find(owner: CallOwner, limits: Limits): Promise<void> {
+    const { clock, links } = this.parts;
+    let attempts = 0;
+    const attemptOnce = (attempt: Attempt): Promise<void> =>
+      attempts++ === 0 ? this.order.add(owner.find(attempt)) : owner.find(attempt);
+    return within(retryUntil(attemptOnce, limits, this.parts, HELLO_POLICY), limits, clock, () => links.diagnose());
+  }
+
+  /**
+   * The first request of an action may show that its credentials are another user's by now, as after a change of a
+   * page's cookies. The action is then that user's. But if anything was retried, or the action has waited for a request
+   * of the former user, the login may have changed after the call. The action then stays with the former user.
+   */
+  private async deliver(
+    action: Uint8Array,
+    conditions: Conditions,
+    owner: CallOwner,
+    limits: Limits,
+  ): Promise<Delivery> {
+    let isUncertain = false;
+    for (let isFirst = true; ; isFirst = false) {
+      const session = this.sessionOf(owner.user);
+      const { delays } = session;
+      let answered: Answered;
+      try {
+        answered = await session.deliver({ action, ...conditions }, owner.identity, limits, () => (isUncertain = true));
+      } catch (error) {
+        if (isUncertain) throw inDoubt(error, limits);
+        if (!isLoginChanged(error)) throw error;
+        const user = owner.identity?.user ?? owner.user;
+        if (!isFirst || owner.hasAsked || session.delays > delays || user === owner.user) throw loginChanged();
+        owner.user = user;
+        continue;
+      }
+      const { outcome } = answered;
+      if (outcome.type !== "refused" || outcome.reason !== "noSession")
+        return { dispatched: this.dispatched(outcome, conditions), ...answered };
+      // A new session would apply the action a second time, unless it has a key.
+      if (isUncertain && conditions.key === undefined)
+        throw new ProposalIndeterminateError("sessionExpired", { advice: ADVICE });
+    }
+  }
+
+  private sessionOf(user: string | undefined): RemoteSession {
+    const { sessions, parts } = this;
+    const { first } = parts.links.logins;
+    const key = user === first.user ? undefined : user;
+    const session = sessions.get(key) ?? new RemoteSession(key === undefined ? first : { user }, parts);
+    if (sessions.size > 1) sessions.delete(key);
+    for (const [otherKey, other] of sessions) {
+      if (sessions.size < MAX_SESSIONS) break;
+      if (other.isIdle && sessions.delete(otherKey)) void other.close();
+    }
+    sessions.set(key, session);
+    return session;
+  }
+
+  private dispatched(outcome: Outcome, { key, lock }: Conditions): RemoteDispatched {
+    if (outcome.type !== "applied")
+      throw errorOfMetaRefusal(outcome, { key: key === undefined ? key : { name: key }, lock }) ?? unexpected(outcome);
+    const { index, term, value } = outcome;
+    if (!value.ok) throw new ActionRefusedError(value.message);
+    this.lastIndex = Math.max(this.lastIndex, index);
+    if (value.result !== undefined) return { index, term, value: this.codec.decode(value.result) };
+    if (outcome.hasResult === true) throw new ResultLostError(index, term);
+    return { index, term };
+  }
+}
+
+/** The error of a call that `error` has ended after an attempt that may have taken effect. */
+function inDoubt(error: unknown, { signal }: Limits): ProposalIndeterminateError {
+  if (error instanceof TimeoutError)
+    return new ProposalIndeterminateError("timeout", { advice: ADVICE, diagnosis: error.diagnosis ?? undefined });
+  const reason = error instanceof StoppedError ? "stopped" : signal?.aborted === true ? "aborted" : "connectionLost";
+  return new ProposalIndeterminateError(reason, {
+    advice: ADVICE,
+    cause: error,
+    ...(reason === "connectionLost" && { diagnosis: messageOf(error) }),
+  });
+}

@@ -1,0 +1,100 @@
+import type { AsyncLocalStorage } from "node:async_hooks";
+import { AccessError, ProposalIndeterminateError, TimeoutError } from "../../../base/errors.js";
+import { pause } from "../../../base/waits.js";
+import { identifier } from "../../../remote/client/credentials.js";
+import { openRemoteStore, type RemoteSettings } from "../../../remote/client/remote-store.js";
+import type { Identity, Link } from "../../../remote/member/protocol.js";
+import { type Rights, rightsOf } from "../../../remote/member/rights.js";
+import type { RemoteStore } from "../../../store/interface.js";
+import { must } from "../../invariants.js";
+import type { SimulatedCluster } from "../../simulated-cluster.js";
+import { isRefusal } from "../clients.js";
+import type { TaggedCommand } from "../machines.js";
+import type { Dice } from "../plan.js";
+import { PROXY_REFUSAL } from "./link.js";
+import { type Counts, type ListAction, nextAction, type User, USERS } from "./lists.js";
+import type { QUERIES } from "./search-page.js";
+import type { Stores } from "./stores.js";
+
+type SharedStore = RemoteStore<string, TaggedCommand, Counts, typeof QUERIES>;
+
+/** Its visitors share one store. The function `token` finds the visitor in the async context, and often refreshes the token. */
+export class WebServer {
+  isRunning = true;
+  #refreshes = 0;
+
+  constructor(
+    private readonly cluster: SimulatedCluster,
+    private readonly stores: Stores,
+    private readonly visitor: AsyncLocalStorage<User>,
+    private readonly settings: RemoteSettings & { readonly name: string },
+    private readonly dice: Dice,
+  ) {}
+
+  /** Actions and the names of locks say who has called, so the member can compare that with the token. */
+  rightsOf(identity?: Identity): Rights {
+    const user = /^Bearer (\w+)/.exec(identity?.headers["Authorization"] ?? "")?.[1] ?? "";
+    return rightsOf({
+      user,
+      view: () => user,
+      queries: ["search"],
+      allow: ({ command }: TaggedCommand) => this.#check("action", (command as ListAction).user, user),
+      locks: (name: string) => this.#check("claim", name, user),
+    });
+  }
+
+  /** Serves visitors until the faults are over. */
+  async run(links: readonly Link[]): Promise<void> {
+    const { cluster, dice, settings, visitor } = this;
+    const token = (): string => `${visitor.getStore() ?? "guest"}-${(this.#refreshes += Number(dice.chance(0.1)))}`;
+    const identify = identifier({ token });
+    let store: SharedStore | null = null;
+    while (!cluster.faults.isOver) {
+      store ??= await openRemoteStore<string, TaggedCommand, Counts, typeof QUERIES>(links, {
+        ...settings,
+        identify,
+      }).catch((error: unknown) => {
+        if (error instanceof TimeoutError) return null;
+        throw error;
+      });
+      const [shared, users] = [store, Array.from({ length: dice.whole(2, 6) }, () => dice.pick(USERS))];
+      if (shared !== null) await Promise.all(users.map((user) => visitor.run(user, () => this.#visit(shared, user))));
+      await pause(dice.between([0, 2 * this.stores.gapMs]), settings.clock);
+    }
+    await store?.stop();
+    this.isRunning = false;
+  }
+
+  async #visit(store: SharedStore, user: User): Promise<void> {
+    const kind = this.dice.pick(["query", "query", "read", "action", "action", "claim"] as const);
+    try {
+      if (kind === "query") this.#check(kind, user, (await store.query("search", 0)).user);
+      else if (kind === "read") this.#check(kind, user, await store.read());
+      else if (kind === "action") await this.#dispatch(store, user);
+      else await (await store.tryLock(user, { ttlMs: 1000 }))?.release();
+    } catch (error) {
+      const isOfProxy = error instanceof AccessError && error.message === PROXY_REFUSAL;
+      if (!(isOfProxy || error instanceof ProposalIndeterminateError || isRefusal(error))) throw error;
+    }
+  }
+
+  async #dispatch(store: SharedStore, user: User): Promise<void> {
+    const { states } = this.stores;
+    const { name } = this.settings;
+    const action = states.newAction(name, { ...nextAction(this.dice, user), type: "put" }, user, undefined);
+    const call = { lock: null };
+    action.calls.add(call);
+    const { index, value } = await store.dispatch(action.tagged).catch((error: unknown) => {
+      if (!(error instanceof ProposalIndeterminateError)) states.refused(action, call);
+      throw error;
+    });
+    states.resolved(name, action, index, value);
+  }
+
+  #check(kind: string, caller: string, user: string): true {
+    const problem = (): string => `${this.settings.name} sends the ${kind} of ${caller} as that of ${user}`;
+    this.cluster.guard(() => must(caller === user, "a call has its caller's credentials", problem));
+    this.cluster.count("checked", "call of a shared client");
+    return true;
+  }
+}

@@ -1,0 +1,157 @@
+/** A server passes the login of each visitor on, through one client. */
+import { pause } from "../../../lib/base/waits.js";
+import { AccessError, TimeoutError } from "../../../lib/index.js";
+import { outcomeOf } from "../../support/memory-cluster.js";
+import { recorded } from "../../support/recorded.js";
+import { CALLS_OF_VISIT, visit } from "./disturbances/visitors.js";
+import { type Client, World } from "./disturbances/world.js";
+
+const USERS = ["bob", "cy", "di", "ed", "fay", "gus", "hal", "ida"];
+
+let world: World;
+const run = <T>(work: Promise<T>, limitMs?: number): Promise<T> => world.cluster.run(work, limitMs);
+const advance = (ms: number): Promise<void> => world.cluster.clock.advance(ms);
+const connect = (options = {}) => world.connect({ state: false, ...world.forVisitors, ...options });
+beforeEach(async () => (world = await World.open("process")));
+afterEach(() => world[Symbol.asyncDispose]());
+
+async function expectOwnCalls(store: Client, round: number, limitMs?: number): Promise<void> {
+  const seen = await run(Promise.all(USERS.map((user) => visit(store, world, user, `${user} ${round}`))), limitMs);
+  expect(seen).toEqual(USERS.map((user) => Array<string>(CALLS_OF_VISIT).fill(user)));
+}
+
+test.each([false, true])(
+  "each concurrent call is its caller's, and waits for nobody, with state: %s",
+  async (state) => {
+    const { store } = await connect({ state });
+    for (const round of [1, 2]) await expectOwnCalls(store, round, 500);
+  },
+);
+
+test("each call is its caller's, and succeeds, behind a balancer with a frozen member", async () => {
+  const { store } = await connect();
+  Object.assign(world.conditions, { isBalanced: true, frozen: (await world.cluster.follower()).id });
+  for (const round of [1, 2]) await expectOwnCalls(store, round);
+});
+
+test("the calls of one user share their requests, and one session", async () => {
+  const { store, gateway } = await connect();
+  const many = (call: () => Promise<unknown>) =>
+    run(Promise.all(Array.from({ length: 40 }, (_, i) => world.as(i % 2 === 0 ? "bob" : "cy", call))));
+  await many(() => store.dispatch({ note: "first" }));
+  expect(gateway.requestsOfVisitors).toBe(2 * ["hello", "open", "dispatch"].length);
+  await many(() => store.dispatch({ note: "second" }));
+  await many(() => store.query("sight"));
+  expect(gateway.requestsOfVisitors).toBe(2 * 5);
+});
+
+test.each([
+  ["a known token", true],
+  ["a token that no member has seen", false],
+])("a retry keeps working if %s is refreshed meanwhile", async (_, isKnown) => {
+  const { store } = await connect();
+  if (isKnown) await run(world.as("bob-1", () => store.dispatch({ note: "earlier" })));
+  await run(world.as("cy", () => store.read()));
+  world.conditions.status = 502;
+  const visitor = { login: "bob-1" };
+  const calls = world.visitor.run(visitor, () => Promise.all([store.dispatch({ note: "tea" }), store.lock("door")]));
+  await advance(200);
+  [visitor.login, world.conditions.status] = ["bob-2", null];
+  await run(calls);
+  expect([world.state.notes.at(-1), world.holderOf("door")]).toEqual(["bob: tea", "bob"]);
+  expect(jest.mocked(fetch).mock.lastCall?.[1]?.headers).toMatchObject({ "X-Visitor": "bob-2" });
+});
+
+test.each(["bob-1", "bob-2"])(
+  "an action and a claim of %s are refused if a retry brings another user's token",
+  async (first) => {
+    let login = "bob-1";
+    const { store } = await connect({ headers: () => ({ "X-Visitor": login }) });
+    [login, world.conditions.status] = [first, 429];
+    const calls = [store.dispatch({ note: "secret" }), store.lock("door")].map((call) => outcomeOf<unknown>(call));
+    await advance(100);
+    [login, world.conditions.status] = ["cy", null];
+    await advance(3_000);
+    expect(calls.map(({ error }) => error)).toEqual([expect.any(AccessError), expect.any(AccessError)]);
+    expect([world.state.notes, world.holderOf("door")]).toEqual([[], undefined]);
+  },
+);
+
+test("actions keep their order, although each has other headers, and later ones get theirs sooner", async () => {
+  let asked = 0;
+  const headers = async () => {
+    const id = (asked += 1);
+    await pause(100 - 3 * id, world.cluster.clock);
+    return { "X-Request-Id": String(id) };
+  };
+  const { store } = await connect({ headers });
+  const notes = [..."0123456789"];
+  await run(Promise.all(notes.map((note) => store.dispatch({ note }))));
+  expect(world.state.notes).toEqual(notes.map((note) => `ann: ${note}`));
+});
+
+test("a visitor whose token can't be found holds nobody up", async () => {
+  const headers = () => {
+    if (world.visitor.getStore()?.login === "") throw new Error("no cookie");
+    return world.forVisitors.headers();
+  };
+  const { store } = await connect({ headers });
+  const stranger = outcomeOf(world.as("", () => store.dispatch({ note: "spam" })));
+  await run(store.dispatch({ note: "tea" }), 200);
+  await advance(10_000);
+  expect([stranger.error, world.state.notes]).toEqual([expect.any(TimeoutError), ["ann: tea"]]);
+  expect(String(stranger.error)).toContain("no cookie");
+});
+
+test("a rate limiter that stops one user stops no other", async () => {
+  const { store } = await connect();
+  await run(world.as("bob", () => store.query("sight")));
+  world.conditions.status = 429;
+  const limited = outcomeOf(world.as("bob", () => store.query("sight")));
+  await advance(100);
+  world.conditions.status = null;
+  expect(
+    await run(
+      world.as("cy", () => store.query("sight")),
+      100,
+    ),
+  ).toMatchObject({ user: "cy" });
+  expect(limited.state).toBe("pending");
+});
+
+test("the client keeps the sessions of 128 users at most, and stop() closes them", async () => {
+  const { store } = await connect();
+  const { notes } = recorded((await world.cluster.leader()).store.events, ({ type }) => type);
+  const count = (type: string) => notes.filter((each) => each === type).length;
+  for (let user = 0; user < 140; user += 1) await run(world.as(`u${user}`, () => store.dispatch({ tick: 0 })));
+  expect(count("SessionOpened") - count("SessionClosed")).toBe(128);
+  await run(store.stop());
+  expect([count("SessionOpened"), count("SessionClosed")]).toEqual([140, 140]);
+});
+
+test.each([
+  ["nothing", {}, () => undefined, 0],
+  ["state", { state: true }, () => undefined, 1],
+  ["presence", { presence: "here" }, () => undefined, 1],
+  ["a followed query", {}, (store: Client) => store.follow("sight").subscribe(), 1],
+  ["a held lock", {}, (store: Client) => run(store.lock("door")), 1],
+])("users who alternate beside %s cause the right number of warnings", async (_, options, use, count) => {
+  const { store } = await connect(options);
+  await use(store);
+  for (const user of USERS) {
+    if (user === "di") expect(world.warnings).toEqual([]); // a logout and a login are no sharing
+    await run(world.as(user, () => store.query("sight")));
+  }
+  expect(world.warnings).toEqual(
+    Array(count).fill([expect.stringContaining("through a member"), { code: "RXRAFT_SHARED_CLIENT" }]),
+  );
+});
+
+test("guests whose name changes with each request are told the cause and its cure", async () => {
+  let requests = 0;
+  Object.defineProperty(world.conditions, "user", { get: () => `guest ${(requests += 1)}` });
+  const { store } = await world.connect({ state: false });
+  const dispatched = run(store.dispatch({ note: "tea" }));
+  await expect(dispatched).rejects.toThrow(AccessError);
+  await expect(dispatched).rejects.toThrow(/another user for each request.*stable name/);
+});
