@@ -59,7 +59,7 @@ const PACKAGES = {
   "store/table": ["sorted-btree"],
   index: ["rxjs"],
   "remote/member": ["rxjs"],
-  "remote/client": ["rxjs", "eventsource-parser"],
+  "remote/client": ["rxjs"],
   "remote/react": ["rxjs", "react"],
   "remote/watch": ["rxjs", "eventsource-parser"],
 };

@@ -1,6 +1,5 @@
-import { createParser } from "eventsource-parser";
 import { defer, Observable, type Subscriber } from "rxjs";
-import { fromBase64, toBase64 } from "../../base/base64.js";
+import { toBase64 } from "../../base/base64.js";
 import { Interruption } from "../../base/call.js";
 import { AccessError, EncodingError, TransportError } from "../../base/errors.js";
 import type { CallSignal } from "../../base/ports.js";
@@ -17,6 +16,7 @@ import {
   PROTOCOL,
 } from "../member/protocol.js";
 import { Batcher, type Send } from "./batcher.js";
+import { frameSplitter } from "./frame-splitter.js";
 import { Hedger } from "./hedger.js";
 import { refusalOf, transportError } from "./http-errors.js";
 import {
@@ -40,6 +40,7 @@ const REPEATS_GAP_MS = 1_500;
 const PAGE_POLL_MS = 500;
 /** A link is taken to carry at least `bytes` in `ms`. */
 const SLOWEST_UPLOAD = { bytes: 8 << 10, ms: 1_000 };
+const LINE_FEED = 10;
 const HELLO = { type: "hello", timeoutMs: 1_000 } as const;
 
 /** By the path: until when the server wants no request, and why. */
@@ -216,20 +217,14 @@ export class HttpLink implements Link {
   private async stream(subscriber: Subscriber<Uint8Array | null>, responding: Promise<HttpResponse>): Promise<never> {
     const response = await responding;
     let frames = 0;
-    const parser = createParser({
-      maxBufferSize: MAX_BODY_BYTES,
-      onEvent: ({ data }) => {
-        if (++frames === 1) this.share.check();
-        subscriber.next(fromBase64(data));
-      },
-      onError: (error) => subscriber.error(transportError(error)),
-    });
-    const text = new TextDecoder();
+    const framesOf = frameSplitter(MAX_BODY_BYTES);
     try {
       await response.read((chunk) => {
-        const [characters, before] = [text.decode(chunk), frames];
-        parser.feed(characters);
-        if (frames === before || !characters.endsWith("\n")) subscriber.next(null);
+        for (const frame of framesOf(chunk)) {
+          if (++frames === 1) this.share.check();
+          subscriber.next(frame);
+        }
+        if (chunk.at(-1) !== LINE_FEED) subscriber.next(null);
       });
     } catch (error) {
       throw transportError(error);

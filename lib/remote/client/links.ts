@@ -130,7 +130,11 @@ export class Links {
         const call = Object.assign({}, request, { type, timeoutMs: Math.ceil(MEMBER_SHARE * timeoutMs) }) as Call;
         let departure: Departure;
         [answer, departure] = await this.send(link, call, { ...attempt, timeoutMs });
-        const reply = this.replyOf<T>(answer, departure);
+        // Closing the session of a former user is no login.
+        const reply = this.replyOf<T>(
+          answer,
+          type === "close" ? { ...departure, login: { user: answer.user } } : departure,
+        );
         this.noteSuccess(link);
         return reply;
       } catch (thrown) {

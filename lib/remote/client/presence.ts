@@ -1,3 +1,4 @@
+import { Interruption, listen } from "../../base/call.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { pause } from "../../base/waits.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -13,40 +14,52 @@ const PAUSE_MS = { first: 1_000, max: 30_000 };
 export class Presence {
   /** The latest action, and the wills of its session. Null before the first. */
   private announced: { readonly index: LogIndex; readonly wills: RemoteWills } | null = null;
-  private isRestoring = false;
+  private restoring: Promise<void> | null = null;
 
   constructor(
     private readonly action: unknown,
     private readonly actions: RemoteActions,
     private readonly parts: PresenceParts,
   ) {
-    parts.links.logins.changes.subscribe(() => void this.restore());
+    const { logins } = parts.links;
+    // The action needs the credentials of the new user, and so the async context of the call that has shown the login.
+    logins.changes.subscribe(() => {
+      const login = logins.current;
+      void Promise.resolve(this.restoring).then(() => login === logins.current && this.restore());
+    });
   }
 
   /** Dispatches the action, and resolves with its index. */
   async announce(limits: Limits): Promise<LogIndex> {
     const { dispatched, wills } = await this.actions.dispatch(this.action, {}, limits);
     this.announced = { index: dispatched.index, wills };
-    void this.restore(); // its answer may have come late
+    this.restore(); // its answer may have come late
     return dispatched.index;
   }
 
-  /** Dispatches the action again if its wills have fired, or another user has logged in. Never rejects. */
-  async restore(): Promise<void> {
-    const { clock, stopped, onLoss } = this.parts;
-    if (this.isRestoring) return;
-    this.isRestoring = true;
-    for (let failures = 0; this.isLost();) {
+  /** Dispatches the action again if its wills have fired, or another user has logged in. */
+  restore(): void {
+    if (this.isLost()) this.restoring ??= this.announceForLogin().finally(() => (this.restoring = null));
+  }
+
+  /** Ends with the current login. Never rejects. */
+  private async announceForLogin(): Promise<void> {
+    const { clock, stopped, onLoss, links } = this.parts;
+    const signal = new Interruption();
+    const end = (): void => signal.abort(null);
+    const watch = links.logins.changes.subscribe(end);
+    watch.add(listen(stopped, end));
+    for (let failures = 0; !signal.aborted && this.isLost();) {
       try {
         await whenShown(this.parts);
-        // After a timeout, the action might take effect twice. So only `stop()` limits this call.
-        await this.announce(limitsOf("dispatch", { signal: stopped }, Infinity, clock));
+        // After a timeout, the action might take effect twice. So it has no time limit.
+        await this.announce(limitsOf("dispatch", { signal }, Infinity, clock));
       } catch (error) {
-        if (failures === 0 && !stopped.aborted) onLoss(error);
-        await pause(Math.min(PAUSE_MS.max, PAUSE_MS.first * 2 ** failures++), clock, stopped);
+        if (failures === 0 && !signal.aborted) onLoss(error);
+        await pause(Math.min(PAUSE_MS.max, PAUSE_MS.first * 2 ** failures++), clock, signal);
       }
     }
-    this.isRestoring = false;
+    watch.unsubscribe();
   }
 
   private isLost(): boolean {

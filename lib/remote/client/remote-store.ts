@@ -136,7 +136,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
       stopped: this.stopped.signal,
       isLive: () => this.connection.value === "live",
       onLoss: (error: unknown) => failures.ofListener()(error),
-      onAnswer: () => void this.presence.restore(),
+      onAnswer: () => this.presence.restore(),
     };
     this.actions = new RemoteActions(parts);
     this.presence = new Presence(settings.presence, this.actions, parts);

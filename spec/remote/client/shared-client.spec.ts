@@ -96,6 +96,8 @@ test("a visitor whose token can't be found holds nobody up", async () => {
     return world.forVisitors.headers();
   };
   const { store } = await connect({ headers });
+  await run(world.as("bob", () => store.dispatch({ tick: 0 }))); // the first action waits for the clocks of the members
+  await run(store.query("sight"));
   const stranger = outcomeOf(world.as("", () => store.dispatch({ note: "spam" })));
   await run(store.dispatch({ note: "tea" }), 200);
   await advance(10_000);
@@ -104,11 +106,12 @@ test("a visitor whose token can't be found holds nobody up", async () => {
 });
 
 test("a rate limiter that stops one user stops no other", async () => {
-  const { store } = await connect();
+  const { store, gateway } = await connect();
   await run(world.as("bob", () => store.query("sight")));
   world.conditions.status = 429;
   const limited = outcomeOf(world.as("bob", () => store.query("sight")));
-  await advance(100);
+  await world.cluster.until(() => gateway.requestsOfVisitors === 1 + world.hosts.length);
+  await advance(10);
   world.conditions.status = null;
   expect(
     await run(
