@@ -55,7 +55,7 @@ export type BatchClock = Pick<Clock, "now" | "yield">;
 export class Batcher {
   maxCalls = MAX_BATCH;
   /** Only those with a call. */
-  private readonly queues = new Map<unknown, Queue>();
+  readonly #queues = new Map<unknown, Queue>();
 
   constructor(
     private readonly maxRequests: number,
@@ -70,37 +70,37 @@ export class Batcher {
     return new Promise((resolve, reject) => {
       if (signal.aborted) return reject(signal.reason as Error);
       const key = call.type === "dispatch" ? call.secret : identity;
-      let queue = this.queues.get(key);
+      let queue = this.#queues.get(key);
       if (queue === undefined)
-        this.queues.set(key, (queue = { key, waiting: new Set(), requests: 0, requestedAt: 0, isDue: false }));
+        this.#queues.set(key, (queue = { key, waiting: new Set(), requests: 0, requestedAt: 0, isDue: false }));
       const waiting = { call, signal, onLife, identity, resolve, reject };
       queue.waiting.add(waiting);
       signal.addEventListener("abort", () => queue.waiting.delete(waiting));
-      this.flushSoon(queue);
+      this.#flushSoon(queue);
     });
   }
 
   /** Callers that an answer has woken make their next calls after different numbers of microtasks, so wait for them all. */
-  private flushSoon(queue: Queue): void {
+  #flushSoon(queue: Queue): void {
     if (queue.isDue) return;
     queue.isDue = true;
     this.clock.yield(() => {
       queue.isDue = false;
-      while (queue.waiting.size > 0 && this.mayRequest(queue)) {
+      while (queue.waiting.size > 0 && this.#mayRequest(queue)) {
         queue.requestedAt = this.clock.now();
-        void this.request(queue, this.take(queue));
+        void this.#request(queue, this.#take(queue));
       }
-      if (queue.requests === 0) this.queues.delete(queue.key);
+      if (queue.requests === 0) this.#queues.delete(queue.key);
     });
   }
 
   /** A slow claim goes on beside its next attempt, and must not hold that up. A single request keeps an order. */
-  private mayRequest(queue: Queue): boolean {
+  #mayRequest(queue: Queue): boolean {
     const { maxRequests } = this;
     return queue.requests < maxRequests || (maxRequests > 1 && this.clock.now() - queue.requestedAt >= this.slowMs);
   }
 
-  private take(queue: Queue): WaitingCall[] {
+  #take(queue: Queue): WaitingCall[] {
     const batch: WaitingCall[] = [];
     let bytes = 0;
     for (const waiting of queue.waiting) {
@@ -115,21 +115,21 @@ export class Batcher {
     return batch;
   }
 
-  private async request(queue: Queue, batch: readonly WaitingCall[]): Promise<void> {
+  async #request(queue: Queue, batch: readonly WaitingCall[]): Promise<void> {
     const request = new Interruption();
     let left = batch.length;
     for (const { signal } of batch) signal.addEventListener("abort", () => --left === 0 && request.abort(null));
     queue.requests += 1;
-    await this.deliver(batch, request, () => {
+    await this.#deliver(batch, request, () => {
       for (const calls of [batch, queue.waiting]) for (const { onLife } of calls) onLife?.();
     });
     queue.requests -= 1;
-    if (queue.waiting.size > 0) this.flushSoon(queue);
-    else if (queue.requests === 0 && !queue.isDue) this.queues.delete(queue.key);
+    if (queue.waiting.size > 0) this.#flushSoon(queue);
+    else if (queue.requests === 0 && !queue.isDue) this.#queues.delete(queue.key);
   }
 
   /** A proxy or a body parser may refuse a batch for its size, although it would take each of the calls. */
-  private async deliver(batch: readonly WaitingCall[], signal: CallSignal, onLife: () => void): Promise<void> {
+  async #deliver(batch: readonly WaitingCall[], signal: CallSignal, onLife: () => void): Promise<void> {
     try {
       const answers = await this.send(
         batch.map(({ call }) => call),
@@ -141,8 +141,8 @@ export class Batcher {
       batch.forEach((waiting, i) => waiting.resolve(answers[i] as Answer));
     } catch (error) {
       if (error instanceof CommandTooLargeError && batch.length > 1) {
-        await this.deliver(batch.slice(0, batch.length >> 1), signal, onLife);
-        await this.deliver(batch.slice(batch.length >> 1), signal, onLife);
+        await this.#deliver(batch.slice(0, batch.length >> 1), signal, onLife);
+        await this.#deliver(batch.slice(batch.length >> 1), signal, onLife);
       } else for (const waiting of batch) waiting.reject(error);
     }
   }

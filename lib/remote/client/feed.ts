@@ -52,9 +52,9 @@ export class Feed {
     const silence = after(SILENCE_MS, this.clock).pipe(
       switchMap(() => throwError(() => new TransportError(`no sign of life for ${SILENCE_MS} ms`))),
     );
-    const streams = this.links.request((departure) => this.streamed(link, departure)).pipe(repeat());
+    const streams = this.links.request((departure) => this.#streamed(link, departure)).pipe(repeat());
     return (link.mayStream ?? of(true)).pipe(
-      switchMap((mayStream) => (mayStream ? streams : this.polled(link, 0))),
+      switchMap((mayStream) => (mayStream ? streams : this.#polled(link, 0))),
       startWith(false),
       switchMap((isConfirmed) => (isConfirmed ? silence.pipe(startWith(link)) : silence)),
     );
@@ -64,7 +64,7 @@ export class Feed {
    * Opens a stream for what is wanted now. Emits at each sign of life, with true once a view has arrived. Completes when
    * the stream no longer brings what is wanted.
    */
-  private streamed(link: Link, { identity, ...departure }: Departure): Observable<boolean> {
+  #streamed(link: Link, { identity, ...departure }: Departure): Observable<boolean> {
     const { replica, links, clock } = this;
     const { logins } = links;
     const { body, reader, floor } = replica.request();
@@ -80,7 +80,7 @@ export class Feed {
       tap((received) => {
         if (received === null || received === last) return;
         if (last === null) origin.login = logins.note(reader.greeting?.user, origin.login, identity);
-        this.show(received, last === null ? floor : 0, origin);
+        this.#show(received, last === null ? floor : 0, origin);
         last = received;
       }),
       map((received) => received !== null),
@@ -110,7 +110,7 @@ export class Feed {
         );
         const polls = signs.pipe(
           startWith(false),
-          switchMap((hasBegun) => (hasBegun ? EMPTY : this.polled(link, BUFFERED_MS))),
+          switchMap((hasBegun) => (hasBegun ? EMPTY : this.#polled(link, BUFFERED_MS))),
         );
         return merge(signs, polls).pipe(
           takeUntil(merge(misses.pipe(switchMap(() => betweenFrames)), onceBegun(otherLogins), otherGrants)),
@@ -120,9 +120,9 @@ export class Feed {
   }
 
   /** Fetches the view again and again. Emits false while one arrives, and then true. */
-  private polled(link: Link, delayMs: number): Observable<boolean> {
+  #polled(link: Link, delayMs: number): Observable<boolean> {
     const { replica, clock } = this;
-    const polls = defer(() => this.poll(link)).pipe(
+    const polls = defer(() => this.#poll(link)).pipe(
       repeat({ delay: () => merge(after(POLL_MS, clock), replica.queries.changes) }),
     );
     return after(delayMs, clock).pipe(
@@ -131,21 +131,21 @@ export class Feed {
     );
   }
 
-  private poll(link: Link): Observable<boolean> {
+  #poll(link: Link): Observable<boolean> {
     const { body, reader, floor } = this.replica.conditionalRequest();
     return this.links.ask(link, { type: "read", timeoutMs: SILENCE_MS - BUFFERED_MS, ...body }).pipe(
       tap((reply) => {
         if (!reply?.value) return;
         const received = this.replica.sharing(reader.after(null, reply.value as Uint8Array));
         if (received?.answers === null && !isOnlyView(body.following)) throw withoutQueries();
-        if (received !== null) this.show(received, floor, reply);
+        if (received !== null) this.#show(received, floor, reply);
       }),
       map((reply) => reply !== null),
     );
   }
 
   /** @throws {MissingQueryError} */
-  private show(received: Received, floor: LogIndex, origin: Origin): void {
+  #show(received: Received, floor: LogIndex, origin: Origin): void {
     if (this.replica.show(received, floor, origin)) throw new MissingQueryError("the member lacks a query");
   }
 }

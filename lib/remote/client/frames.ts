@@ -21,7 +21,7 @@ export interface Received {
 export class FrameReader {
   /** Null until a stream has sent it. */
   greeting: Greeting | null = null;
-  private readonly decode = frozenDecoder();
+  readonly #decode = frozenDecoder();
 
   /**
    * @param isFollowed false for the id of a query that nobody waits for any more.
@@ -34,7 +34,7 @@ export class FrameReader {
 
   /** Returns `before` if the frame changes nothing. @throws the error of a stream's last frame. */
   after(before: Received | null, bytes: Uint8Array): Received | null {
-    const frame = this.frameOf(bytes);
+    const frame = this.#frameOf(bytes);
     if (frame.type === "end") throw fromWire(frame.error);
     if (frame.type === "greeting") this.greeting = frame;
     if (frame.type === "answers") {
@@ -60,11 +60,11 @@ export class FrameReader {
     return this.after({ index: 0, view: value, isWhole: false, answers: null }, bytes)?.view;
   }
 
-  private frameOf(bytes: Uint8Array): Frame {
+  #frameOf(bytes: Uint8Array): Frame {
     try {
-      const frame = this.decode(bytes) as Frame;
+      const frame = this.#decode(bytes) as Frame;
       if (frame.type !== "delta") return frame;
-      return { type: "view", index: frame.index, view: this.decode(this.baseline.restore(frame.delta)) };
+      return { type: "view", index: frame.index, view: this.#decode(this.baseline.restore(frame.delta)) };
     } catch (error) {
       throw new EncodingError(`the member has sent a broken frame: ${messageOf(error)}`);
     }

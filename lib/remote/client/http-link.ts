@@ -53,25 +53,25 @@ interface Outgoing extends Pick<HttpRequest, "signal" | "body" | "keepalive"> {
 /** The way to a `storeHandler`: calls are POSTs, and the stream is server-sent events. Both carry MessagePack. */
 export class HttpLink implements Link {
   readonly mayStream: Observable<boolean>;
-  private readonly codec = msgpackCodec<unknown>();
-  private readonly sendBatch: Send = (...batch) => this.post(...batch);
+  readonly #codec = msgpackCodec<unknown>();
+  readonly #sendBatch: Send = (...batch) => this.#post(...batch);
   /** One request at a time, so that actions keep their order. Locks don't wait for them. */
-  private readonly actions = new Batcher(1, this.sendBatch);
+  readonly #actions = new Batcher(1, this.#sendBatch);
   /** These wait for a slow commit, and must not keep new actions out of the log meanwhile. */
-  private readonly repeats = new Batcher(2, this.sendBatch, REPEATS_GAP_MS);
-  private readonly locks = new Batcher(2, this.sendBatch);
+  readonly #repeats = new Batcher(2, this.#sendBatch, REPEATS_GAP_MS);
+  readonly #locks = new Batcher(2, this.#sendBatch);
   /** A member holds renewals back to merge them, and a release must not wait for that. A page has few connections. */
-  private readonly renewals = isPage() ? this.locks : new Batcher(2, this.sendBatch);
+  readonly #renewals = isPage() ? this.#locks : new Batcher(2, this.#sendBatch);
   /** Each action with a new token asks whose that is. */
-  private readonly hellos = new Batcher(Infinity, this.sendBatch);
-  private readonly query = queryBatcher(this.sendBatch);
-  private readonly hedger = new Hedger(clientClock);
-  private readonly share: ConnectionShare;
+  readonly #hellos = new Batcher(Infinity, this.#sendBatch);
+  readonly #query = queryBatcher(this.#sendBatch);
+  readonly #hedger = new Hedger(clientClock);
+  readonly #share: ConnectionShare;
   /** A rate limiter may mean only one user. Credentials that no member has seen yet share the rests of the link. */
-  private readonly rests = new WeakMap<Identity | HttpLink, Rests>();
+  readonly #rests = new WeakMap<Identity | HttpLink, Rests>();
   /** The credentials with which a page looks for a free connection. */
-  private latest: Identity | undefined;
-  private needsNewConnection = false;
+  #latest: Identity | undefined;
+  #needsNewConnection = false;
 
   /**
    * @param name the URL of the handler, without a slash at its end.
@@ -82,28 +82,28 @@ export class HttpLink implements Link {
     private readonly caller: Caller,
     private readonly open?: OpenRequest,
   ) {
-    this.share = new ConnectionShare(
+    this.#share = new ConnectionShare(
       new URL(name).origin,
-      defer(() => answerTo(HELLO, this, this.latest)),
+      defer(() => answerTo(HELLO, this, this.#latest)),
     );
-    this.mayStream = this.share.mayStream;
+    this.mayStream = this.#share.mayStream;
   }
 
   call(call: Call, signal: CallSignal, onLife?: () => void, identity?: Identity): Promise<Answer> {
     const { type } = call;
-    if (type === "query") return this.query(call, signal, onLife, identity);
+    if (type === "query") return this.#query(call, signal, onLife, identity);
     if (type === "dispatch")
-      return (call.isRepeat === true ? this.repeats : this.actions).add(call, signal, onLife, identity);
-    if (type === "wait") return this.wait(call, signal, identity);
+      return (call.isRepeat === true ? this.#repeats : this.#actions).add(call, signal, onLife, identity);
+    if (type === "wait") return this.#wait(call, signal, identity);
     return (
-      this.batcherOf(call)?.add(call, signal, undefined, identity) ?? this.callAlone(call, signal, onLife, identity)
+      this.#batcherOf(call)?.add(call, signal, undefined, identity) ?? this.#callAlone(call, signal, onLife, identity)
     );
   }
 
   frames(following?: Following, identity?: Identity): Observable<Uint8Array | null> {
     return new Observable((subscriber) => {
       const ended = new Interruption();
-      this.stream(subscriber, this.requestStream(ended, identity, following)).catch((error: unknown) =>
+      this.#stream(subscriber, this.#requestStream(ended, identity, following)).catch((error: unknown) =>
         subscriber.error(error),
       );
       return () => ended.abort(null);
@@ -111,31 +111,31 @@ export class HttpLink implements Link {
   }
 
   reconnect(): void {
-    this.needsNewConnection = true;
+    this.#needsNewConnection = true;
   }
 
-  private batcherOf(call: Call): Batcher | null {
+  #batcherOf(call: Call): Batcher | null {
     const { type } = call;
-    if (type === "stay" || (type === "claim" && call.token !== undefined)) return this.renewals;
-    if (type === "claim" || type === "release") return this.locks;
-    return type === "hello" && call.needsLeader !== true ? this.hellos : null;
+    if (type === "stay" || (type === "claim" && call.token !== undefined)) return this.#renewals;
+    if (type === "claim" || type === "release") return this.#locks;
+    return type === "hello" && call.needsLeader !== true ? this.#hellos : null;
   }
 
-  private async wait(call: Call & { readonly type: "wait" }, signal: CallSignal, identity?: Identity): Promise<Answer> {
+  async #wait(call: Call & { readonly type: "wait" }, signal: CallSignal, identity?: Identity): Promise<Answer> {
     const waiting = isPageHidden()
       ? null
-      : this.share.tryToWait(() => this.callAlone(call, signal, undefined, identity));
+      : this.#share.tryToWait(() => this.#callAlone(call, signal, undefined, identity));
     if (waiting !== null) return waiting;
     await pause(Math.min(PAGE_POLL_MS, call.waitMs), clientClock, signal);
-    return this.locks.add({ ...call, waitMs: 0 }, signal, undefined, identity);
+    return this.#locks.add({ ...call, waitMs: 0 }, signal, undefined, identity);
   }
 
-  private async callAlone(call: Call, signal: CallSignal, onLife?: () => void, identity?: Identity): Promise<Answer> {
-    return (await this.post([call], signal, onLife, identity))[0] as Answer; // `answersIn` checks the number of answers
+  async #callAlone(call: Call, signal: CallSignal, onLife?: () => void, identity?: Identity): Promise<Answer> {
+    return (await this.#post([call], signal, onLife, identity))[0] as Answer; // `answersIn` checks the number of answers
   }
 
   /** The body is text, because every framework passes text on, while Fastify refuses bytes without a parser for them. */
-  private async post(
+  async #post(
     calls: readonly Call[],
     signal: CallSignal,
     onLife?: () => void,
@@ -148,31 +148,31 @@ export class HttpLink implements Link {
       calls: calls.slice(0, count),
       ...(count < calls.length && { moreQueries: calls.slice(1) }),
     };
-    const body = toBase64(this.codec.encode(batch));
+    const body = toBase64(this.#codec.encode(batch));
     const keepalive = calls[0]?.type === "close";
     const isLarge = body.length > SLOWEST_UPLOAD.bytes;
     const uploaded = new Interruption();
     const postOnce = async (own: CallSignal, onBytes: () => void): Promise<Answer[]> => {
-      const response = await this.request("/calls", "", "application/octet-stream", {
+      const response = await this.#request("/calls", "", "application/octet-stream", {
         signal: own,
         body,
         keepalive,
         identity,
       });
       uploaded.abort(null);
-      return this.answersIn(response, [count, calls.length], onBytes);
+      return this.#answersIn(response, [count, calls.length], onBytes);
     };
-    if (onLife !== undefined && isLarge) void this.accompanyUpload(body.length, uploaded, onLife, identity);
+    if (onLife !== undefined && isLarge) void this.#accompanyUpload(body.length, uploaded, onLife, identity);
     try {
-      return await this.hedger.send(calls, postOnce, signal, onLife, isLarge);
+      return await this.#hedger.send(calls, postOnce, signal, onLife, isLarge);
     } finally {
       uploaded.abort(null);
     }
   }
 
-  private async answersIn(response: HttpResponse, counts: readonly number[], onLife: () => void): Promise<Answer[]> {
+  async #answersIn(response: HttpResponse, counts: readonly number[], onLife: () => void): Promise<Answer[]> {
     try {
-      const answers = this.codec.decode(await bodyOf(response, onLife));
+      const answers = this.#codec.decode(await bodyOf(response, onLife));
       if (Array.isArray(answers) && counts.includes(answers.length)) return answers as Answer[];
       throw new Error("the answers don't fit the calls");
     } catch (error) {
@@ -191,18 +191,13 @@ export class HttpLink implements Link {
    * Behind a balancer, other members answer those requests. So the first few look for a silent one, which may have got
    * the upload.
    */
-  private async accompanyUpload(
-    bytes: number,
-    uploaded: CallSignal,
-    onLife: () => void,
-    identity?: Identity,
-  ): Promise<void> {
+  async #accompanyUpload(bytes: number, uploaded: CallSignal, onLife: () => void, identity?: Identity): Promise<void> {
     for (let left = bytes, hellos = BALANCED_MEMBERS; left > 0; left -= SLOWEST_UPLOAD.bytes, hellos = 1) {
       await pause(SLOWEST_UPLOAD.ms, clientClock, uploaded);
       for (; hellos > 0; hellos -= 1) {
-        if (uploaded.aborted || this.hedger.hasMetSilence) return;
+        if (uploaded.aborted || this.#hedger.hasMetSilence) return;
         onLife();
-        const [hello] = await Promise.allSettled([this.post([HELLO], uploaded, undefined, identity)]);
+        const [hello] = await Promise.allSettled([this.#post([HELLO], uploaded, undefined, identity)]);
         // A middleware's refusal shows life too. Any other failure may be that of the upload.
         if (
           hello.status === "rejected" &&
@@ -214,14 +209,14 @@ export class HttpLink implements Link {
     }
   }
 
-  private async stream(subscriber: Subscriber<Uint8Array | null>, responding: Promise<HttpResponse>): Promise<never> {
+  async #stream(subscriber: Subscriber<Uint8Array | null>, responding: Promise<HttpResponse>): Promise<never> {
     const response = await responding;
     let frames = 0;
     const framesOf = frameSplitter(MAX_BODY_BYTES);
     try {
       await response.read((chunk) => {
         for (const frame of framesOf(chunk)) {
-          if (++frames === 1) this.share.check();
+          if (++frames === 1) this.#share.check();
           subscriber.next(frame);
         }
         if (chunk.at(-1) !== LINE_FEED) subscriber.next(null);
@@ -232,47 +227,47 @@ export class HttpLink implements Link {
     throw new TransportError("the stream has ended");
   }
 
-  private async requestStream(signal: CallSignal, identity?: Identity, following?: Following): Promise<HttpResponse> {
+  async #requestStream(signal: CallSignal, identity?: Identity, following?: Following): Promise<HttpResponse> {
     const query = `?${new URLSearchParams({ ...this.caller }).toString()}`;
-    const body = following && toBase64(this.codec.encode(following));
+    const body = following && toBase64(this.#codec.encode(following));
     try {
-      return await this.request("/stream", query, "text/event-stream", { signal, body, identity });
+      return await this.#request("/stream", query, "text/event-stream", { signal, body, identity });
     } catch (error) {
       if (body === undefined || !isOnlyView(following) || signal.aborted || error instanceof UnsentError) throw error;
       // A CSRF middleware and a member of 0.1.0 refuse a POST. A GET brings the same view, although all of it.
-      return this.requestStream(signal, identity);
+      return this.#requestStream(signal, identity);
     }
   }
 
   /** Resolves with a successful response of the given type. */
-  private async request(path: string, query: string, type: string, outgoing: Outgoing): Promise<HttpResponse> {
+  async #request(path: string, query: string, type: string, outgoing: Outgoing): Promise<HttpResponse> {
     const { signal, body, identity } = outgoing;
     const limited = identity?.user === undefined ? this : identity;
-    const leftMs = (this.rests.get(limited)?.[path]?.until ?? -Infinity) - clientClock.now();
+    const leftMs = (this.#rests.get(limited)?.[path]?.until ?? -Infinity) - clientClock.now();
     if (leftMs > 0 && leftMs <= AWAITED_REST_MS) await pause(leftMs + 1, clientClock, signal);
-    const rest = this.rests.get(limited)?.[path];
+    const rest = this.#rests.get(limited)?.[path];
     if (rest !== undefined && clientClock.now() < rest.until) throw new UnsentError(rest.reason);
-    const response = await this.send(this.name + path + query, outgoing);
+    const response = await this.#send(this.name + path + query, outgoing);
     if (response.status === 200 && response.header("content-type").startsWith(type)) return response;
     const { error, restMs } = await refusalOf(response, this.name, body?.length ?? 0);
     if (restMs > 0)
-      this.rests.set(limited, {
-        ...this.rests.get(limited),
+      this.#rests.set(limited, {
+        ...this.#rests.get(limited),
         [path]: { until: clientClock.now() + restMs, reason: error.message },
       });
     throw error;
   }
 
-  private async send(url: string, { identity, ...options }: Outgoing): Promise<HttpResponse> {
-    this.latest = identity;
+  async #send(url: string, { identity, ...options }: Outgoing): Promise<HttpResponse> {
+    this.#latest = identity;
     // The header makes a browser ask the member before a foreign page may send anything.
     const headers = { ...identity?.headers, "Rxraft-Protocol": String(PROTOCOL) };
-    if (this.needsNewConnection && this.open === undefined) closeIdleConnections(url);
-    this.needsNewConnection = false;
+    if (this.#needsNewConnection && this.open === undefined) closeIdleConnections(url);
+    this.#needsNewConnection = false;
     try {
       return await request(url, { headers, hasCookies: identity?.hasCookies ?? true, ...options }, this.open);
     } catch (error) {
-      if (options.signal.aborted && options.body !== undefined) this.share.check(); // perhaps it has waited for a connection
+      if (options.signal.aborted && options.body !== undefined) this.#share.check(); // perhaps it has waited for a connection
       throw transportError(error, foreignPageAdvice(this.name));
     }
   }

@@ -74,11 +74,11 @@ export class Links {
   readonly identify: Identify;
   /** The credentials of the latest request. A page that is being left can't wait for `identify`. */
   latest: Identity = { headers: {} };
-  private serial = 0;
-  private position: number;
+  #serial = 0;
+  #position: number;
   /** Why each link has failed last, until it works again. */
-  private readonly problems = new Map<Link, string>();
-  private hasWorked = false;
+  readonly #problems = new Map<Link, string>();
+  #hasWorked = false;
 
   constructor(
     private readonly links: readonly Link[],
@@ -86,7 +86,7 @@ export class Links {
   ) {
     this.logins = new Logins(settings.clock);
     this.identify = settings.identify ?? (() => this.latest);
-    this.position = settings.firstLink ?? Math.floor(settings.random() * links.length); // spreads the clients over the members
+    this.#position = settings.firstLink ?? Math.floor(settings.random() * links.length); // spreads the clients over the members
   }
 
   get count(): number {
@@ -99,7 +99,7 @@ export class Links {
   }
 
   get current(): Link {
-    return this.links[this.position] as Link;
+    return this.links[this.#position] as Link;
   }
 
   /**
@@ -117,21 +117,21 @@ export class Links {
   ): Promise<Reply<T>> {
     const { clock } = this.settings;
     const deadline = clock.now() + attempt.timeoutMs;
-    const first = this.position;
+    const first = this.#position;
     const refusals: unknown[] = [];
     let round = this.count;
     for (let tried = 0; tried < round && (tried === 0 || clock.now() < deadline); tried += 1) {
       const link = this.links[(first + tried) % this.count] as Link;
-      (attempt as PatientAttempt).whenSlow?.((afterMs) => this.passOver(link, afterMs));
+      (attempt as PatientAttempt).whenSlow?.((afterMs) => this.#passOver(link, afterMs));
       const timeoutMs = tried === 0 ? attempt.timeoutMs : deadline - clock.now();
       let answer: Answer | undefined;
       try {
         // A spread before new fields would give each call a hidden class of its own.
         const call = Object.assign({}, request, { type, timeoutMs: Math.ceil(MEMBER_SHARE * timeoutMs) }) as Call;
         let departure: Departure;
-        [answer, departure] = await this.send(link, call, { ...attempt, timeoutMs });
+        [answer, departure] = await this.#send(link, call, { ...attempt, timeoutMs });
         // Closing the session of a former user is no login.
-        const reply = this.replyOf<T>(
+        const reply = this.#replyOf<T>(
           answer,
           type === "close" ? { ...departure, login: { user: answer.user } } : departure,
         );
@@ -143,7 +143,7 @@ export class Links {
         const isAborted = attempt.signal?.aborted === true;
         if (isAborted || (judgement === "again" && !(error instanceof UnsentError))) onDoubt?.(error);
         // A member's own refusal concerns one call. That of a middleware or of `authorize` shuts the client out.
-        if (answer === undefined && error instanceof AccessError) this.noteShutOut(link, error);
+        if (answer === undefined && error instanceof AccessError) this.#noteShutOut(link, error);
         if (isAborted || judgement === "giveUp") throw error;
         this.noteFailure(link, error);
         if (this.count === 1) round = answer === undefined || isSlow(error) ? tried + 1 : BALANCED_MEMBERS;
@@ -165,14 +165,14 @@ export class Links {
   /** One call on one link, without a time limit. Emits null at each sign of life, and then the reply. */
   ask(link: Link, call: Call): Observable<Reply | null> {
     return this.request((departure) =>
-      answerTo(call, link, departure.identity).pipe(map((answer) => answer && this.replyOf(answer, departure))),
+      answerTo(call, link, departure.identity).pipe(map((answer) => answer && this.#replyOf(answer, departure))),
     );
   }
 
   /** Begins a request for each subscriber, once its credentials are known. */
   request<T>(begin: (departure: Departure) => Observable<T>): Observable<T> {
     return defer(() => {
-      const departure = this.depart(this.identify);
+      const departure = this.#depart(this.identify);
       return isPromise(departure) ? departure : of(departure);
     }).pipe(switchMap(begin));
   }
@@ -182,55 +182,55 @@ export class Links {
    * stand for a member that has failed in the middle of the call.
    */
   meaningOf(error: unknown): unknown {
-    if (!(error instanceof NoStoreError && this.hasWorked)) return error;
+    if (!(error instanceof NoStoreError && this.#hasWorked)) return error;
     return new TransportError(`no store answers there at the moment (${error.answer})`);
   }
 
   noteSuccess(link: Link): void {
-    this.hasWorked = true;
-    this.problems.delete(link);
+    this.#hasWorked = true;
+    this.#problems.delete(link);
     this.answering.next(link === this.current ? link : (this.answering.value ?? link)); // a late answer is no move;
   }
 
   /** Moves on to the next link, unless another failure has done that already. */
   noteFailure(link: Link, error: unknown): void {
-    this.problems.set(link, diagnosisOf(error) ?? messageOf(error));
+    this.#problems.set(link, diagnosisOf(error) ?? messageOf(error));
     link.reconnect?.();
-    if (link === this.current) this.position = (this.position + 1) % this.count;
+    if (link === this.current) this.#position = (this.#position + 1) % this.count;
   }
 
   diagnose(): string {
-    const problems = [...this.problems].map(([{ name }, problem]) => `${name}: ${problem}`);
+    const problems = [...this.#problems].map(([{ name }, problem]) => `${name}: ${problem}`);
     return problems.length === 0 ? `${this.current.name} has not answered yet` : problems.join("; ");
   }
 
-  private depart(identify: Identify): Departure | Promise<Departure> {
-    const [login, serial] = [this.logins.current, (this.serial += 1)];
+  #depart(identify: Identify): Departure | Promise<Departure> {
+    const [login, serial] = [this.logins.current, (this.#serial += 1)];
     const departureOf = (identity: Identity): Departure => ({ identity: (this.latest = identity), login, serial });
     const identity = identify();
     return isPromise(identity) ? identity.then(departureOf) : departureOf(identity);
   }
 
   /** @throws the member's refusal. */
-  private replyOf<T extends keyof Calls>(answer: Answer, { identity, login: sentAs, serial }: Departure): Reply<T> {
+  #replyOf<T extends keyof Calls>(answer: Answer, { identity, login: sentAs, serial }: Departure): Reply<T> {
     const login = this.logins.note(answer.user, sentAs, identity);
     if ("error" in answer) throw fromWire(answer.error);
     return { value: answer.value as Calls[T][1], login, serial };
   }
 
-  private noteShutOut(link: Link, error: AccessError): void {
-    this.problems.set(link, error.message);
+  #noteShutOut(link: Link, error: AccessError): void {
+    this.#problems.set(link, error.message);
     this.answering.next(null);
   }
 
   /** Moves on from a link whose answer may still come, and says what is known of all links. */
-  private passOver(link: Link, afterMs: number): string {
-    this.noteFailure(link, this.problems.get(link) ?? `no answer within ${afterMs} ms`);
+  #passOver(link: Link, afterMs: number): string {
+    this.noteFailure(link, this.#problems.get(link) ?? `no answer within ${afterMs} ms`);
     this.answering.next(null);
     return this.diagnose();
   }
 
-  private send(link: Link, call: Call, attempt: LinkAttempt): Promise<[Answer, Departure]> {
+  #send(link: Link, call: Call, attempt: LinkAttempt): Promise<[Answer, Departure]> {
     const { timeoutMs, signal, deadline = -Infinity, identify = this.identify } = attempt;
     const { clock } = this.settings;
     const ended = new Interruption();
@@ -258,7 +258,7 @@ export class Links {
       const stopListening = listen(signal, () => end(signal?.reason));
       if (signal?.aborted === true) return end(signal.reason);
       const exchange = async (): Promise<void> => {
-        const departing = this.depart(identify);
+        const departing = this.#depart(identify);
         const departure = isPromise(departing) ? await departing : departing;
         ended.throwIfAborted();
         const answer = await link.call(call, ended, () => (movedAt = clock.now()), departure.identity);

@@ -43,13 +43,13 @@ export class ConnectionShare {
   readonly mayStream: Observable<boolean> = defer(() => {
     if (!hasFewConnections(this.origin)) return of(true);
     const place = enter(this.origin, "stream");
-    return combineLatest([queue, this.isYielding()]).pipe(
+    return combineLatest([queue, this.#isYielding()]).pipe(
       map(([, isYielding]) => !isYielding && isAdmitted(place)),
       distinctUntilChanged(),
       finalize(() => leave(place)),
     );
   });
-  private readonly checks = new Subject<void>();
+  readonly #checks = new Subject<void>();
 
   /** @param hello makes a short request. */
   constructor(
@@ -68,10 +68,10 @@ export class ConnectionShare {
 
   /** No page knows how many connections other windows keep. This gives up the stream if none is left. */
   check(): void {
-    this.checks.next();
+    this.#checks.next();
   }
 
-  private isYielding(): Observable<boolean> {
+  #isYielding(): Observable<boolean> {
     const answered = this.hello.pipe(
       map(() => false),
       catchError(() => of(false)), // a refusal has had a connection too
@@ -81,7 +81,7 @@ export class ConnectionShare {
       map(() => false),
       startWith(true),
     );
-    return this.checks.pipe(
+    return this.#checks.pipe(
       exhaustMap(() => isStuck.pipe(switchMap((stuck) => (stuck ? yielding : EMPTY)))),
       startWith(false),
     );

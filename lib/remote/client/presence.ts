@@ -13,8 +13,8 @@ const PAUSE_MS = { first: 1_000, max: 30_000 };
 /** Keeps the action `presence` in force for the current user, until the store stops. */
 export class Presence {
   /** The latest action, and the wills of its session. Null before the first. */
-  private announced: { readonly index: LogIndex; readonly wills: RemoteWills } | null = null;
-  private restoring: Promise<void> | null = null;
+  #announced: { readonly index: LogIndex; readonly wills: RemoteWills } | null = null;
+  #restoring: Promise<void> | null = null;
 
   constructor(
     private readonly action: unknown,
@@ -25,31 +25,31 @@ export class Presence {
     // The action needs the credentials of the new user, and so the async context of the call that has shown the login.
     logins.changes.subscribe(() => {
       const login = logins.current;
-      void Promise.resolve(this.restoring).then(() => login === logins.current && this.restore());
+      void Promise.resolve(this.#restoring).then(() => login === logins.current && this.restore());
     });
   }
 
   /** Dispatches the action, and resolves with its index. */
   async announce(limits: Limits): Promise<LogIndex> {
     const { dispatched, wills } = await this.actions.dispatch(this.action, {}, limits);
-    this.announced = { index: dispatched.index, wills };
+    this.#announced = { index: dispatched.index, wills };
     this.restore(); // its answer may have come late
     return dispatched.index;
   }
 
   /** Dispatches the action again if its wills have fired, or another user has logged in. */
   restore(): void {
-    if (this.isLost()) this.restoring ??= this.announceForLogin().finally(() => (this.restoring = null));
+    if (this.#isLost()) this.#restoring ??= this.#announceForLogin().finally(() => (this.#restoring = null));
   }
 
   /** Ends with the current login. Never rejects. */
-  private async announceForLogin(): Promise<void> {
+  async #announceForLogin(): Promise<void> {
     const { clock, stopped, onLoss, links } = this.parts;
     const signal = new Interruption();
     const end = (): void => signal.abort(null);
     const watch = links.logins.changes.subscribe(end);
     watch.add(listen(stopped, end));
-    for (let failures = 0; !signal.aborted && this.isLost();) {
+    for (let failures = 0; !signal.aborted && this.#isLost();) {
       try {
         await whenShown(this.parts);
         // After a timeout, the action might take effect twice. So it has no time limit.
@@ -62,7 +62,7 @@ export class Presence {
     watch.unsubscribe();
   }
 
-  private isLost(): boolean {
-    return !this.parts.stopped.aborted && this.announced?.wills.haveFiredAfter(this.announced.index) === true;
+  #isLost(): boolean {
+    return !this.parts.stopped.aborted && this.#announced?.wills.haveFiredAfter(this.#announced.index) === true;
   }
 }

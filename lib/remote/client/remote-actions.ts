@@ -35,27 +35,27 @@ const MAX_SESSIONS = 128;
 export class RemoteActions {
   /** That of the latest action that is known to have taken effect. */
   lastIndex = 0;
-  private readonly codec = defaultCommandCodec<unknown>();
-  private readonly pending = { calls: 0, bytes: 0 };
+  readonly #codec = defaultCommandCodec<unknown>();
+  readonly #pending = { calls: 0, bytes: 0 };
   /** By the user, the least recently used first. The first user has the key undefined, because its name may come late. */
-  private readonly sessions = new Map<string | undefined, RemoteSession>();
-  private readonly order = new InOrder();
+  readonly #sessions = new Map<string | undefined, RemoteSession>();
+  readonly #order = new InOrder();
 
   constructor(private readonly parts: SessionParts) {
-    parts.links.logins.changes.subscribe(() => this.sessions.forEach((session) => session.followLogin()));
+    parts.links.logins.changes.subscribe(() => this.#sessions.forEach((session) => session.followLogin()));
   }
 
   async dispatch(action: unknown, conditions: Conditions, limits: Limits): Promise<Delivery> {
-    const { pending } = this;
-    const bytes = this.codec.encode(action);
+    const pending = this.#pending;
+    const bytes = this.#codec.encode(action);
     if (pending.calls >= MAX_PENDING.calls || (pending.bytes > 0 && pending.bytes + bytes.length > MAX_PENDING.bytes))
       throw new OverloadedError("actions of one remote store that wait", pending.calls, "await some of them first");
     pending.calls += 1;
     pending.bytes += bytes.length;
     try {
       const owner = new CallOwner(this.parts.links);
-      if (!owner.isKnown || this.order.isBusy) await this.find(owner, limits);
-      return await this.deliver(bytes, conditions, owner, limits);
+      if (!owner.isKnown || this.#order.isBusy) await this.#find(owner, limits);
+      return await this.#deliver(bytes, conditions, owner, limits);
     } finally {
       pending.calls -= 1;
       pending.bytes -= bytes.length;
@@ -64,15 +64,15 @@ export class RemoteActions {
 
   /** Frees the sessions in the cluster, which fires their wills. A page that `isLeaving` frees only those with wills. */
   close(isLeaving = false): Promise<unknown> {
-    return Promise.all([...this.sessions.values()].map((session) => session.close(isLeaving)));
+    return Promise.all([...this.#sessions.values()].map((session) => session.close(isLeaving)));
   }
 
   /** Only the first attempt holds up later actions, which may be those of other users. */
-  private find(owner: CallOwner, limits: Limits): Promise<void> {
+  #find(owner: CallOwner, limits: Limits): Promise<void> {
     const { clock, links } = this.parts;
     let attempts = 0;
     const attemptOnce = (attempt: Attempt): Promise<void> =>
-      attempts++ === 0 ? this.order.add(owner.find(attempt)) : owner.find(attempt);
+      attempts++ === 0 ? this.#order.add(owner.find(attempt)) : owner.find(attempt);
     return within(retryUntil(attemptOnce, limits, this.parts, HELLO_POLICY), limits, clock, () => links.diagnose());
   }
 
@@ -81,15 +81,10 @@ export class RemoteActions {
    * page's cookies. The action is then that user's. But if anything was retried, or the action has waited for a request
    * of the former user, the login may have changed after the call. The action then stays with the former user.
    */
-  private async deliver(
-    action: Uint8Array,
-    conditions: Conditions,
-    owner: CallOwner,
-    limits: Limits,
-  ): Promise<Delivery> {
+  async #deliver(action: Uint8Array, conditions: Conditions, owner: CallOwner, limits: Limits): Promise<Delivery> {
     let isUncertain = false;
     for (let isFirst = true; ; isFirst = false) {
-      const session = this.sessionOf(owner.user);
+      const session = this.#sessionOf(owner.user);
       const { delays } = session;
       let answered: Answered;
       try {
@@ -104,15 +99,16 @@ export class RemoteActions {
       }
       const { outcome } = answered;
       if (outcome.type !== "refused" || outcome.reason !== "noSession")
-        return { dispatched: this.dispatched(outcome, conditions), ...answered };
+        return { dispatched: this.#dispatched(outcome, conditions), ...answered };
       // A new session would apply the action a second time, unless it has a key.
       if (isUncertain && conditions.key === undefined)
         throw new ProposalIndeterminateError("sessionExpired", { advice: ADVICE });
     }
   }
 
-  private sessionOf(user: string | undefined): RemoteSession {
-    const { sessions, parts } = this;
+  #sessionOf(user: string | undefined): RemoteSession {
+    const { parts } = this;
+    const sessions = this.#sessions;
     const { first } = parts.links.logins;
     const key = user === first.user ? undefined : user;
     const session = sessions.get(key) ?? new RemoteSession(key === undefined ? first : { user }, parts);
@@ -125,13 +121,13 @@ export class RemoteActions {
     return session;
   }
 
-  private dispatched(outcome: Outcome, { key, lock }: Conditions): RemoteDispatched {
+  #dispatched(outcome: Outcome, { key, lock }: Conditions): RemoteDispatched {
     if (outcome.type !== "applied")
       throw errorOfMetaRefusal(outcome, { key: key === undefined ? key : { name: key }, lock }) ?? unexpected(outcome);
     const { index, term, value } = outcome;
     if (!value.ok) throw new ActionRefusedError(value.message);
     this.lastIndex = Math.max(this.lastIndex, index);
-    if (value.result !== undefined) return { index, term, value: this.codec.decode(value.result) };
+    if (value.result !== undefined) return { index, term, value: this.#codec.decode(value.result) };
     if (outcome.hasResult === true) throw new ResultLostError(index, term);
     return { index, term };
   }

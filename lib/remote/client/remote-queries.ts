@@ -10,16 +10,16 @@ export class RemoteQueries {
   readonly followed: FollowedQueries;
   /** Emits once for all changes of the list that are made together, as by a `switchMap`. */
   readonly changes: Observable<void>;
-  private edition = 0;
+  #edition = 0;
   /** How many members have lacked each query. */
-  private readonly misses = new WeakMap<object, number>();
+  readonly #misses = new WeakMap<object, number>();
 
   constructor(
     private readonly memberCount: number,
     parts: { readonly ended: Observable<never>; readonly failures: ListenerFailures },
   ) {
-    this.followed = new FollowedQueries({ ...parts, userOf: refuseUser, admit: (question) => this.admit(question) });
-    this.followed.changed.subscribe(() => (this.edition += 1));
+    this.followed = new FollowedQueries({ ...parts, userOf: refuseUser, admit: (question) => this.#admit(question) });
+    this.followed.changed.subscribe(() => (this.#edition += 1));
     this.changes = this.followed.changed.pipe(
       debounce(() => from(Promise.resolve())),
       share(),
@@ -28,7 +28,7 @@ export class RemoteQueries {
 
   get list(): QueryList {
     const queries = this.followed.all.map(({ id, name, argument }) => ({ id, name, argument }));
-    return { edition: this.edition, queries };
+    return { edition: this.#edition, queries };
   }
 
   get hasUnanswered(): boolean {
@@ -50,8 +50,8 @@ export class RemoteQueries {
       const outcome = outcomeOf(query.id);
       if (outcome === undefined) return outcome;
       const misses =
-        "error" in outcome && outcome.error instanceof OutdatedError ? (this.misses.get(query) ?? 0) + 1 : 0;
-      this.misses.set(query, misses);
+        "error" in outcome && outcome.error instanceof OutdatedError ? (this.#misses.get(query) ?? 0) + 1 : 0;
+      this.#misses.set(query, misses);
       if (misses === 0 || misses >= this.memberCount) return outcome;
       isMissed = true;
       return undefined;
@@ -59,7 +59,7 @@ export class RemoteQueries {
     return isMissed;
   }
 
-  private admit(question: Question): void {
+  #admit(question: Question): void {
     const all = [...this.followed.all, question];
     const advice = "follow fewer queries, or let one query answer more";
     if (all.length > MAX_FOLLOWED.queries) throw new OverloadedError("followed queries", MAX_FOLLOWED.queries, advice);

@@ -57,29 +57,29 @@ const CLOSE_MS = 500;
 export class RemoteSession {
   /** Counts what an action may have waited for: attempts that are repeated, and openings and actions that have ended. */
   delays = 0;
-  private current: Session | null = null;
-  private isOpening = false;
+  #current: Session | null = null;
+  #isOpening = false;
   /** Why the last attempt to open has failed. `links` forgets that as soon as the same member sends a frame. */
-  private openingProblem: string | undefined;
+  #openingProblem: string | undefined;
   /** The calls that wait for a session to open. */
-  private readonly waiting: WaitingLine<Session | FailedOpening>;
-  private readonly order = new InOrder();
-  private calls = 0;
+  readonly #waiting: WaitingLine<Session | FailedOpening>;
+  readonly #order = new InOrder();
+  #calls = 0;
 
   constructor(
     private readonly owner: SessionHandle["owner"],
     private readonly parts: SessionParts,
   ) {
-    this.waiting = new WaitingLine(parts.clock, () => this.openingProblem ?? parts.links.diagnose());
+    this.#waiting = new WaitingLine(parts.clock, () => this.#openingProblem ?? parts.links.diagnose());
   }
 
   get isIdle(): boolean {
-    return this.calls === 0 && !this.hasWills;
+    return this.#calls === 0 && !this.#hasWills;
   }
 
   /** True while the session has wills, or may have. */
-  private get hasWills(): boolean {
-    return this.current?.wills.mayExist === true;
+  get #hasWills(): boolean {
+    return this.#current?.wills.mayExist === true;
   }
 
   /**
@@ -93,45 +93,45 @@ export class RemoteSession {
     limits: Limits,
     onDoubt: () => void,
   ): Promise<Answered> {
-    this.calls += 1;
+    this.#calls += 1;
     try {
       for (;;) {
-        const opened = await this.session(identity, limits);
-        if ("handle" in opened) return await this.deliverIn(opened, action, limits, onDoubt);
+        const opened = await this.#session(identity, limits);
+        if ("handle" in opened) return await this.#deliverIn(opened, action, limits, onDoubt);
         // Other credentials may have more rights. And a call gives up at its own deadline, not at that of the opening.
         const { error } = opened;
         if (opened.identity === identity && !(error instanceof TimeoutError)) throw error;
       }
     } finally {
-      this.calls -= 1;
+      this.#calls -= 1;
     }
   }
 
   /** Only the latest login has wills. Those of another user fire, once the actions of their session have ended. */
   followLogin(): void {
-    const { current } = this;
+    const current = this.#current;
     if (!current?.wills.mayExist || this.owner.user === this.parts.links.logins.current.user) return;
-    this.current = null;
+    this.#current = null;
     current.wills.abandon();
-    if (current.calls === 0) void this.free(current);
+    if (current.calls === 0) void this.#free(current);
   }
 
   /** See `RemoteActions.close`. */
   async close(isLeaving = false): Promise<void> {
-    const { current } = this;
-    if (current === null || ((isLeaving || this.calls > 0) && !this.hasWills)) return;
-    this.current = null;
-    await this.free(current, isLeaving);
+    const current = this.#current;
+    if (current === null || ((isLeaving || this.#calls > 0) && !this.#hasWills)) return;
+    this.#current = null;
+    await this.#free(current, isLeaving);
   }
 
   /** Never rejects: a session that can't be freed expires. */
-  private free({ handle: { session, secret } }: Session, isLeaving = false): Promise<unknown> {
+  #free({ handle: { session, secret } }: Session, isLeaving = false): Promise<unknown> {
     const { links } = this.parts;
     const attempt = { timeoutMs: CLOSE_MS, signal: undefined, identify: isLeaving ? () => links.latest : undefined };
     return links.call("close", { session, secret }, attempt).catch(() => undefined);
   }
 
-  private async deliverIn(own: Session, call: Action, limits: Limits, onDoubt: () => void): Promise<Answered> {
+  async #deliverIn(own: Session, call: Action, limits: Limits, onDoubt: () => void): Promise<Answered> {
     const { links, version, clock } = this.parts;
     const { handle, wills, window } = own;
     const { session, secret, owner } = handle;
@@ -145,7 +145,7 @@ export class RemoteSession {
       const { value: outcome, login } = await links.call(
         "dispatch",
         request,
-        { deadline: limits.deadline, identify: this.identifyInOrder, ...attempt },
+        { deadline: limits.deadline, identify: this.#identifyInOrder, ...attempt },
         (error) => {
           request.isRepeat ||= isSlow(error);
           wills.keep("mayBeMade");
@@ -155,7 +155,7 @@ export class RemoteSession {
       if (outcome.hasWills) wills.keep("made");
       if (outcome.type !== "refused" || outcome.reason !== "noSession") handle.usedAt = sent;
       else {
-        if (this.current === own) this.current = null;
+        if (this.#current === own) this.#current = null;
         // The network may have doubled the call, and the session may have expired between the two copies.
         if (msSince(sent, clock) >= own.timeoutMs / 2) onDoubt();
       }
@@ -163,64 +163,65 @@ export class RemoteSession {
     };
     own.calls += 1;
     try {
-      return await this.retryUntil(attemptOnce, limits, ACTION_POLICY);
+      return await this.#retryUntil(attemptOnce, limits, ACTION_POLICY);
     } finally {
       window.settle(sequence);
       this.followLogin();
-      if (--own.calls === 0 && wills.areAbandoned) void this.free(own);
+      if (--own.calls === 0 && wills.areAbandoned) void this.#free(own);
     }
   }
 
-  private readonly identifyInOrder: Identify = () => {
+  readonly #identifyInOrder: Identify = () => {
     const identity = this.parts.links.identify();
-    return isPromise(identity) ? this.order.add(identity) : identity;
+    return isPromise(identity) ? this.#order.add(identity) : identity;
   };
 
-  private session(identity: Identity | undefined, limits: Limits): Session | Promise<Session | FailedOpening> {
-    const { current } = this;
+  #session(identity: Identity | undefined, limits: Limits): Session | Promise<Session | FailedOpening> {
+    const current = this.#current;
     const isFresh = current !== null && msSince(current.handle.usedAt, this.parts.clock) < current.timeoutMs / 2;
-    if (isFresh && !this.isOpening) return current;
-    const admitted = this.waiting.wait(limits);
-    if (!this.isOpening && this.waiting.length > 0) void this.openForWaiting(identity, limits);
+    if (isFresh && !this.#isOpening) return current;
+    const admitted = this.#waiting.wait(limits);
+    if (!this.#isOpening && this.#waiting.length > 0) void this.#openForWaiting(identity, limits);
     return admitted;
   }
 
   /** Opens a session for the waiting calls, in the async context of the first. Never rejects. */
-  private async openForWaiting(identity: Identity | undefined, { timeoutMs }: Limits): Promise<void> {
-    this.isOpening = true;
-    if (!this.hasWills) this.current = null;
+  async #openForWaiting(identity: Identity | undefined, { timeoutMs }: Limits): Promise<void> {
+    this.#isOpening = true;
+    if (!this.#hasWills) this.#current = null;
     // The first attempt ends in time for the caller to learn a member's reason, such as a member that is not upgraded.
     const retryPolicy = { attemptMs: Math.min(ACTION_POLICY.attemptMs, Math.max(MIN_ATTEMPT_MS, timeoutMs)) };
     try {
-      this.waiting.admitAll((this.current = await this.open(retryPolicy)));
-      this.openingProblem = undefined;
+      this.#waiting.admitAll((this.#current = await this.#open(retryPolicy)));
+      this.#openingProblem = undefined;
     } catch (error) {
-      this.waiting.admitAll({ error, identity });
+      this.#waiting.admitAll({ error, identity });
     }
-    this.isOpening = false;
+    this.#isOpening = false;
   }
 
-  private async open(retryPolicy: RetryPolicy): Promise<Session> {
+  async #open(retryPolicy: RetryPolicy): Promise<Session> {
     const { links, clock, random, requestTimeoutMs, stopped } = this.parts;
     const secret = newSecret(random);
     const limits = limitsOf("openSession", { signal: stopped }, requestTimeoutMs, clock);
-    const { current, owner } = this;
-    if (current !== null && (await current.wills.confirm(limits, () => (this.delays += 1))) && this.current !== null) {
+    const { owner } = this;
+    const current = this.#current;
+    if (current !== null && (await current.wills.confirm(limits, () => (this.delays += 1))) && this.#current !== null) {
       this.delays += 1;
-      return this.current;
+      return this.#current;
     }
-    this.current = null;
+    this.#current = null;
     const request = { secret, user: owner.user, isRepeat: false };
     const onDoubt = (error: unknown): void => void (request.isRepeat ||= isSlow(error));
     let usedAt = momentOf(clock);
     const attemptOnce = (attempt: Attempt): Promise<Reply<"open">> => {
       usedAt = momentOf(clock);
       return links.call("open", request, { ...attempt, deadline: limits.deadline }, onDoubt).catch((error: unknown) => {
-        this.openingProblem = diagnosisOf(error);
+        this.#openingProblem = diagnosisOf(error);
         throw error;
       });
     };
-    const { value: opened } = await this.retryUntil(attemptOnce, limits, retryPolicy);
+    const { value: opened } = await this.#retryUntil(attemptOnce, limits, retryPolicy);
     if (opened.type !== "opened") throw errorOfMetaRefusal(opened, {}) ?? unexpected(opened);
     const window = new SequenceWindow(opened.maxResultsPerSession, clock, () => links.diagnose());
     const handle = { session: opened.session, secret, owner, usedAt };
@@ -228,11 +229,7 @@ export class RemoteSession {
   }
 
   /** Counts each attempt among the `delays`, unless it has shown another user. */
-  private retryUntil<T>(
-    attemptOnce: (attempt: Attempt) => Promise<T>,
-    limits: Limits,
-    policy: RetryPolicy,
-  ): Promise<T> {
+  #retryUntil<T>(attemptOnce: (attempt: Attempt) => Promise<T>, limits: Limits, policy: RetryPolicy): Promise<T> {
     const counted = (attempt: Attempt): Promise<T> => {
       const result = attemptOnce(attempt);
       const count = (error?: unknown): unknown => isLoginChanged(error) || (this.delays += 1);

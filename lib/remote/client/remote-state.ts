@@ -29,18 +29,18 @@ export class RemoteState {
    * Completes when the store stops. Errors when the members refuse the client for good. A later subscriber makes the
    * store try again, because somebody may have logged in since.
    */
-  readonly ended: Observable<never> = defer(() => (this.resume(), this.loopEnded));
+  readonly ended: Observable<never> = defer(() => (this.#resume(), this.#loopEnded));
   readonly replica: Replica;
-  private readonly feed: Feed;
-  private readonly answerReader = new FrameReader(() => false);
-  private loopEnded = new Subject<never>();
+  readonly #feed: Feed;
+  readonly #answerReader = new FrameReader(() => false);
+  #loopEnded = new Subject<never>();
   /** What has ended the loop, until it runs again or the store stops. */
-  private refusal: unknown;
-  private following: Subscription | null = null;
+  #refusal: unknown;
+  #following: Subscription | null = null;
   /** That of the latest `ConnectionChanged`. */
-  private member: string | null = null;
-  private fetching: Promise<unknown> | null = null;
-  private readonly stopped = new Interruption();
+  #member: string | null = null;
+  #fetching: Promise<unknown> | null = null;
+  readonly #stopped = new Interruption();
 
   constructor(
     private readonly links: Links,
@@ -49,34 +49,36 @@ export class RemoteState {
   ) {
     const queries = new RemoteQueries(links.memberCount, { ended: this.ended, failures: events.failures });
     this.replica = new Replica(queries, links.logins, settings);
-    this.feed = new Feed(this.replica, links, settings.clock);
-    links.answering.subscribe((link) => link !== null && this.refusal instanceof AccessError && this.resume());
+    this.#feed = new Feed(this.replica, links, settings.clock);
+    links.answering.subscribe((link) => link !== null && this.#refusal instanceof AccessError && this.#resume());
   }
 
   follow(): void {
-    const { settings, links, replica, feed } = this;
-    this.following = contacts({ ...settings, links, replica, feed }).subscribe({
-      next: (contact) => this.report(contact),
+    const { settings, links, replica } = this;
+    const feed = this.#feed;
+    this.#following = contacts({ ...settings, links, replica, feed }).subscribe({
+      next: (contact) => this.#report(contact),
       error: (error: unknown) => this.end(error),
     });
   }
 
   async read(limits: Limits): Promise<unknown> {
-    const { received, login } = await this.fetch(limits, this.replica.request(true));
-    await this.includeSoon(this.settings.hasState ? (received?.index ?? 0) : null, limits, login);
+    const { received, login } = await this.#fetch(limits, this.replica.request(true));
+    await this.#includeSoon(this.settings.hasState ? (received?.index ?? 0) : null, limits, login);
     return received?.view;
   }
 
   async query(request: QueryRequest, limits: Limits): Promise<unknown> {
-    const { value, login } = await this.persistently("query", request, limits);
-    if (login !== this.replica.shown.value?.login && this.replica.isWanted) await this.includeSoon(null, limits, login);
-    return this.answerReader.valueAfter(undefined, value);
+    const { value, login } = await this.#persistently("query", request, limits);
+    if (login !== this.replica.shown.value?.login && this.replica.isWanted)
+      await this.#includeSoon(null, limits, login);
+    return this.#answerReader.valueAfter(undefined, value);
   }
 
   /** Emits once the view has `index`, or the store has stopped. Errors like `ended`. */
   reaching(index: LogIndex): Observable<unknown> {
     const views = this.replica.shown.pipe(filter(() => this.replica.includes(index)));
-    return merge(views, this.loopEnded.pipe(endWith(null)));
+    return merge(views, this.#loopEnded.pipe(endWith(null)));
   }
 
   /**
@@ -84,7 +86,8 @@ export class RemoteState {
    * @param login the caller's. Nobody waits for the state of another user.
    */
   async include(index: LogIndex, limits: Limits, login = this.links.logins.current): Promise<void> {
-    const { replica, feed } = this;
+    const { replica } = this;
+    const feed = this.#feed;
     const { logins } = this.links;
     const { clock } = this.settings;
     if (!replica.isWanted || replica.includes(index) || login.user !== logins.current.user) return;
@@ -97,9 +100,9 @@ export class RemoteState {
     while (!done.aborted && replica.isWanted && limits.signal?.aborted !== true && clock.now() < limits.deadline) {
       // On a slow link, a whole view would only hold up the frame that is arriving.
       if (feed.stream !== "receiving")
-        this.fetching ??= this.fetch({ ...limits, signal: this.stopped }, replica.conditionalRequest())
+        this.#fetching ??= this.#fetch({ ...limits, signal: this.#stopped }, replica.conditionalRequest())
           .catch(() => undefined) // the call has its outcome, and must not fail any more
-          .finally(() => (this.fetching = null));
+          .finally(() => (this.#fetching = null));
       await wait(LATE_MS);
     }
     watch.unsubscribe();
@@ -107,54 +110,54 @@ export class RemoteState {
 
   /** Says why no view has come yet. */
   diagnose(): string {
-    return this.feed.stream === "receiving" ? TOO_SLOW : this.links.diagnose();
+    return this.#feed.stream === "receiving" ? TOO_SLOW : this.links.diagnose();
   }
 
   /** Stops following, because the store stops, or because of `error`. */
   end(error?: unknown): void {
-    this.following?.unsubscribe();
-    const { loopEnded } = this;
-    this.report(error === undefined ? "the store is stopped" : messageOf(error));
-    this.refusal = error;
+    this.#following?.unsubscribe();
+    const loopEnded = this.#loopEnded;
+    this.#report(error === undefined ? "the store is stopped" : messageOf(error));
+    this.#refusal = error;
     if (error !== undefined) return loopEnded.error(error);
-    this.stopped.abort(null);
+    this.#stopped.abort(null);
     loopEnded.complete();
   }
 
-  private resume(): void {
-    if (this.refusal === undefined) return;
-    this.refusal = undefined;
-    this.loopEnded = new Subject();
+  #resume(): void {
+    if (this.#refusal === undefined) return;
+    this.#refusal = undefined;
+    this.#loopEnded = new Subject();
     this.follow();
   }
 
   /** @param index null to wait only for the values of a new user. */
-  private async includeSoon(index: LogIndex | null, limits: Limits, login: Login): Promise<void> {
+  async #includeSoon(index: LogIndex | null, limits: Limits, login: Login): Promise<void> {
     const deadline = Math.min(limits.deadline, this.settings.clock.now() + SWITCH_MS);
     if (index !== null || this.replica.isOfFormerUser) await this.include(index ?? 0, { ...limits, deadline }, login);
   }
 
   /** Fetches the view once, and with it the answers of the followed queries. */
-  private async fetch(
+  async #fetch(
     limits: Limits,
     { body, reader, floor }: ViewRequest,
   ): Promise<{ received: Received | null; login: Login }> {
-    const reply = await this.persistently("read", body, limits);
+    const reply = await this.#persistently("read", body, limits);
     const received = reply.value && this.replica.sharing(reader.after(null, reply.value));
     if (received !== null && this.replica.isWanted) this.replica.show(received, floor, reply);
     return { received, login: reply.login };
   }
 
-  private persistently<T extends "read" | "query">(type: T, request: Calls[T][0], limits: Limits): Promise<Reply<T>> {
+  #persistently<T extends "read" | "query">(type: T, request: Calls[T][0], limits: Limits): Promise<Reply<T>> {
     const attemptOnce = (attempt: Attempt): Promise<Reply<T>> =>
       this.links.call(type, request, { deadline: limits.deadline, ...attempt });
     return retryUntil(attemptOnce, limits, this.settings, READ_POLICY);
   }
 
-  private report(contact: Contact): void {
+  #report(contact: Contact): void {
     const [member, reason] = typeof contact === "string" ? [null, contact] : [contact.name, null];
-    if (member === this.member) return;
-    this.member = member;
+    if (member === this.#member) return;
+    this.#member = member;
     const { outbox } = this.events;
     outbox.report({ type: "ConnectionChanged", connection: member === null ? "stale" : "live", member, reason });
     outbox.flush();

@@ -41,15 +41,15 @@ export class RemoteWills {
   /** True once another user has logged in. */
   areAbandoned = false;
   /** See `WillStanding`. */
-  private lapsedAt: LogIndex = 0;
+  #lapsedAt: LogIndex = 0;
   /** Ends the renewals; null while there are none. */
-  private renewals: Interruption | null = null;
+  #renewals: Interruption | null = null;
   /** True if an action may have made a will since the latest renewal began. */
-  private mayBeNew = false;
+  #mayBeNew = false;
   /** True from the cluster's word that there are wills until their end or their loss. */
-  private areConfirmed = false;
+  #areConfirmed = false;
   /** True if the store was stale at a failure since the latest answer. */
-  private wasStale = false;
+  #wasStale = false;
 
   constructor(
     private readonly handle: SessionHandle,
@@ -57,60 +57,60 @@ export class RemoteWills {
   ) {}
 
   get mayExist(): boolean {
-    return this.renewals !== null;
+    return this.#renewals !== null;
   }
 
   haveFiredAfter(index: LogIndex): boolean {
-    return this.lapsedAt > index || !this.isOfCurrentLogin;
+    return this.#lapsedAt > index || !this.#isOfCurrentLogin;
   }
 
   /** Call it when an action has made a will, or may have. The next renewal finds out. */
   keep(certainty: "made" | "mayBeMade"): void {
     const { locker, stopped, clock } = this.parts;
-    this.mayBeNew = true;
-    this.areConfirmed ||= certainty === "made";
+    this.#mayBeNew = true;
+    this.#areConfirmed ||= certainty === "made";
     if (this.mayExist || this.areAbandoned || stopped.aborted) return;
-    this.renewals = new Interruption();
-    const stopListening = listen(stopped, () => this.end());
-    void locker.keeper.keep(this.renewable(this.renewals), momentOf(clock)).finally(stopListening);
+    this.#renewals = new Interruption();
+    const stopListening = listen(stopped, () => this.#end());
+    void locker.keeper.keep(this.#renewable(this.#renewals), momentOf(clock)).finally(stopListening);
   }
 
   abandon(): void {
     this.areAbandoned = true;
-    this.end();
+    this.#end();
   }
 
   /** True if the session still has wills. Asks the cluster, unless it is known to have none. */
   async confirm(limits: Limits, onRetry: () => void): Promise<boolean> {
     const retryPolicy = { attemptMs: attemptMsOf(WILL_MS.silence), onDoubt: onRetry };
-    return this.mayExist && this.note(await hedged((attempt) => this.stay(attempt), limits, this.parts, retryPolicy));
+    return this.mayExist && this.#note(await hedged((attempt) => this.#stay(attempt), limits, this.parts, retryPolicy));
   }
 
-  private get isOfCurrentLogin(): boolean {
+  get #isOfCurrentLogin(): boolean {
     return !this.areAbandoned && this.handle.owner.user === this.parts.links.logins.current.user;
   }
 
-  private renewable(signal: CallSignal): Renewable<WillStanding> {
+  #renewable(signal: CallSignal): Renewable<WillStanding> {
     return {
       ttlMs: WILL_MS.silence,
       periodMs: WILL_MS.renewal,
       signal,
       whenReady: () => {
-        this.mayBeNew = false;
+        this.#mayBeNew = false;
         // A browser slows the timers of a hidden page down to one a minute, so its wills would fire again and again.
         return this.parts.locker.hasClaims ? undefined : whenShown(this.parts);
       },
-      request: (attempt) => this.stay(attempt),
+      request: (attempt) => this.#stay(attempt),
       onAnswer: (confirmation) => {
-        if (!this.note(confirmation) && !this.mayBeNew) this.end();
+        if (!this.#note(confirmation) && !this.#mayBeNew) this.#end();
       },
-      onFailure: (error) => this.noteFailure(error),
+      onFailure: (error) => this.#noteFailure(error),
     };
   }
 
-  private async stay(attempt: Attempt): Promise<WillStanding> {
+  async #stay(attempt: Attempt): Promise<WillStanding> {
     const { session, secret, owner } = this.handle;
-    if (!this.isOfCurrentLogin) return [false, 0];
+    if (!this.#isOfCurrentLogin) return [false, 0];
     try {
       return (await this.parts.links.call("stay", { session, secret, user: owner.user }, attempt)).value;
     } catch (error) {
@@ -120,23 +120,23 @@ export class RemoteWills {
     }
   }
 
-  private note({ answer: [hasWills, lapsedAt], sent }: Confirmation<WillStanding>): boolean {
+  #note({ answer: [hasWills, lapsedAt], sent }: Confirmation<WillStanding>): boolean {
     if (hasWills) this.handle.usedAt = sent;
-    this.areConfirmed = hasWills || (this.areConfirmed && this.mayBeNew);
-    this.wasStale = false;
-    this.lapsedAt = Math.max(this.lapsedAt, lapsedAt);
+    this.#areConfirmed = hasWills || (this.#areConfirmed && this.#mayBeNew);
+    this.#wasStale = false;
+    this.#lapsedAt = Math.max(this.#lapsedAt, lapsedAt);
     this.parts.onAnswer();
     return hasWills;
   }
 
-  private noteFailure(error: unknown): "soon" | "nextPeriod" {
+  #noteFailure(error: unknown): "soon" | "nextPeriod" {
     const { clock, isLive, onLoss } = this.parts;
-    this.wasStale ||= !isLive();
+    this.#wasStale ||= !isLive();
     if (msSince(this.handle.usedAt, clock) < WILL_MS.silence) return "soon";
     const isRefusal = judge(error) !== "again";
     // `connection` reports an outage. The wills may outlast it, because time without a leader doesn't count.
-    if (this.areConfirmed && (isRefusal || !this.wasStale)) {
-      this.areConfirmed = false;
+    if (this.#areConfirmed && (isRefusal || !this.#wasStale)) {
+      this.#areConfirmed = false;
       const message = `this client could not renew its wills, so it counts as gone: ${diagnosisOf(error)}`;
       onLoss(
         error instanceof AccessError
@@ -147,9 +147,9 @@ export class RemoteWills {
     return isRefusal ? "nextPeriod" : "soon";
   }
 
-  private end(): void {
-    this.renewals?.abort(null);
-    this.renewals = null;
+  #end(): void {
+    this.#renewals?.abort(null);
+    this.#renewals = null;
   }
 }
 

@@ -44,21 +44,21 @@ export class Replica {
   /** Emits a serial. A stream with a lower one may have a former grant, and must be replaced. */
   readonly superseded = new Subject<number>();
   /** The latest request that has brought a different view, and its view now. That is not `shown` if its index was too low. */
-  private newest: { readonly serial: number; readonly view?: unknown } = { serial: 0 };
+  #newest: { readonly serial: number; readonly view?: unknown } = { serial: 0 };
   /** True if the shown view may be that of a former grant. */
-  private isInDoubt = false;
-  private readonly codec = viewCodec<unknown>();
+  #isInDoubt = false;
+  readonly #codec = viewCodec<unknown>();
   /** When the view was last requested whatever its index. */
-  private wholeAt: number;
+  #wholeAt: number;
   /** Saves a client that polls from encoding the same values every second. */
-  private cached: { readonly of: Shown; readonly baseline: Baseline } | null = null;
+  #cached: { readonly of: Shown; readonly baseline: Baseline } | null = null;
 
   constructor(
     readonly queries: RemoteQueries,
     private readonly logins: Logins,
     private readonly settings: ClockAndRandom & { readonly hasState: boolean },
   ) {
-    this.wholeAt = settings.clock.now();
+    this.#wholeAt = settings.clock.now();
     logins.changes.subscribe(() => queries.followed.hideAnswers());
   }
 
@@ -80,13 +80,13 @@ export class Replica {
   /** True if the current user's view is shown, and includes the action at `index`. */
   includes(index: LogIndex): boolean {
     const { value } = this.shown;
-    return value?.login === this.logins.current && value.index >= index && !this.isInDoubt;
+    return value?.login === this.logins.current && value.index >= index && !this.#isInDoubt;
   }
 
   /** Asks for all that is wanted, and says which bytes of it are here already. */
   request(hasView = this.settings.hasState): ViewRequest {
     const { followed, list } = this.queries;
-    const baseline = this.baseline();
+    const baseline = this.#baseline();
     const has = baseline.signature.hashes.length > 0 && { has: baseline.signature };
     return {
       body: hasView && followed.size === 0 && !has ? {} : { following: { ...list, hasView, ...has } },
@@ -100,9 +100,9 @@ export class Replica {
     const request = this.request();
     const now = this.settings.clock.now();
     // The client's rights may have changed, and with them its view.
-    if (this.isComplete && now < this.wholeAt + RENEWAL_MS)
+    if (this.isComplete && now < this.#wholeAt + RENEWAL_MS)
       return { ...request, body: { ...request.body, known: request.floor } };
-    this.wholeAt = now;
+    this.#wholeAt = now;
     return request;
   }
 
@@ -122,8 +122,8 @@ export class Replica {
     const { login } = origin;
     const isBehind =
       (index < (this.shown.value?.index ?? 0) && index >= floor) || this.queries.wouldLeaveBehind(answers);
-    if (login !== this.logins.current || !this.hasNewestGrant(view, origin, isBehind) || isBehind) return false;
-    this.isInDoubt = false;
+    if (login !== this.logins.current || !this.#hasNewestGrant(view, origin, isBehind) || isBehind) return false;
+    this.#isInDoubt = false;
     const isMissed = this.queries.show(
       (id) => answers?.get(id),
       () => this.shown.next({ index, view, login }),
@@ -134,7 +134,7 @@ export class Replica {
 
   /** The request with this serial has given a stream its grant. Frames of a grant that is in doubt may still follow. */
   noteRenewal(stream: Origin, serial: number): void {
-    if (stream.serial >= this.newest.serial) stream.serial = Math.max(stream.serial, serial);
+    if (stream.serial >= this.#newest.serial) stream.serial = Math.max(stream.serial, serial);
   }
 
   /**
@@ -142,32 +142,32 @@ export class Replica {
    * whether two views differ because of them or because of an action. So an earlier request counts only if it agrees
    * with the latest one.
    */
-  private hasNewestGrant(view: unknown, origin: Origin, isBehind: boolean): boolean {
-    const { serial, view: newest } = this.newest;
+  #hasNewestGrant(view: unknown, origin: Origin, isBehind: boolean): boolean {
+    const { serial, view: newest } = this.#newest;
     if (!this.settings.hasState) return true; // a grant changes no answer of a query
     const isEarlier = origin.serial < serial;
     if (isEarlier && isBehind) return false;
     if (origin.serial === serial || patchBetween(newest, view).length === 0) {
       if (isEarlier) origin.serial = serial;
-      this.newest = { serial, view };
+      this.#newest = { serial, view };
       return true;
     }
-    if (!isEarlier) this.newest = { serial: origin.serial, view };
-    this.isInDoubt ||= isBehind;
-    if (isEarlier || isBehind) this.superseded.next(this.newest.serial);
+    if (!isEarlier) this.#newest = { serial: origin.serial, view };
+    this.#isInDoubt ||= isBehind;
+    if (isEarlier || isBehind) this.superseded.next(this.#newest.serial);
     return !isEarlier;
   }
 
-  private baseline(): Baseline {
+  #baseline(): Baseline {
     const shown = this.shown.value;
     // Members that name no user send no deltas either.
     if (shown?.login.user === undefined) return new Baseline([], 0);
-    if (this.cached?.of !== shown) {
+    if (this.#cached?.of !== shown) {
       const values = [shown.view, ...this.queries.followed.all.map(({ answer }) => answer)]
-        .map((value) => this.codec.encode(value ?? null))
+        .map((value) => this.#codec.encode(value ?? null))
         .filter(({ length }) => length >= MIN_BASELINE_BYTES);
-      this.cached = { of: shown, baseline: new Baseline(values, Math.floor(this.settings.random() * 2 ** 31)) };
+      this.#cached = { of: shown, baseline: new Baseline(values, Math.floor(this.settings.random() * 2 ** 31)) };
     }
-    return this.cached.baseline;
+    return this.#cached.baseline;
   }
 }

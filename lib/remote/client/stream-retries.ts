@@ -5,9 +5,9 @@ import { STREAM_PAUSE_MS as PAUSE_MS } from "./policies.js";
 
 /** Decides when a client opens its next stream, and when the members have refused it for good. */
 export class StreamRetries {
-  private failures = 0;
+  #failures = 0;
   /** The refusals so far. A round of the members without one ends the series. */
-  private refusals: { readonly count: number; readonly since: number; readonly failure: number } | null = null;
+  #refusals: { readonly count: number; readonly since: number; readonly failure: number } | null = null;
 
   constructor(
     private readonly linkCount: number,
@@ -15,8 +15,8 @@ export class StreamRetries {
   ) {}
 
   noteSuccess(): void {
-    this.failures = 0;
-    this.refusals = null;
+    this.#failures = 0;
+    this.#refusals = null;
   }
 
   /**
@@ -26,15 +26,15 @@ export class StreamRetries {
    */
   after(error: unknown, patienceMs: number): number | null {
     const { clock, random } = this.surroundings;
-    const failure = this.failures++;
+    const failure = this.#failures++;
     // Each member gets a quick try before the pauses grow.
     const longestMs = Math.min(PAUSE_MS.max, PAUSE_MS.first * 2 ** Math.floor(failure / this.linkCount));
     const judgement = judge(error);
     let leftMs = Infinity;
     if (judgement !== "again") {
-      const earlier = failure - (this.refusals?.failure ?? 0) <= this.linkCount ? this.refusals : null;
+      const earlier = failure - (this.#refusals?.failure ?? 0) <= this.linkCount ? this.#refusals : null;
       const refusals = { count: (earlier?.count ?? 0) + 1, since: earlier?.since ?? clock.now(), failure };
-      this.refusals = refusals;
+      this.#refusals = refusals;
       // Every member would forbid the same credentials, but the client's next ones may be others.
       const mayPass = judgement === "elsewhere" || error instanceof AccessError;
       leftMs = refusals.since + (mayPass ? patienceMs : 0) - clock.now();
