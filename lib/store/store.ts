@@ -279,13 +279,11 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     return this.queries.query(name, argument, options as ReadOptions | undefined) as Promise<AnswerOf<Q[Name]>>;
   }
 
-  /** Follows a query for a user. Only calls with an equal `user` share their answers. */
+  /** Follows a query while it has a subscriber. Only calls with an equal argument and `user` share their answers. */
   follow<Name extends keyof Q & string>(
     name: Name,
-    ...rest: [...ArgumentOf<Q[Name]>, options?: UserOptions]
-  ): LiveAnswer<AnswerOf<Q[Name]>>;
-  follow<Name extends keyof Q & string>(name: Name, ...argument: ArgumentOf<Q[Name]>): LiveAnswer<AnswerOf<Q[Name]>>;
-  follow(name: string, ...[argument, options]: readonly unknown[]): LiveAnswer<unknown> {
+    ...[argument, options]: ArgumentOf<Q[Name]> | [...ArgumentOf<Q[Name]>, options?: UserOptions]
+  ): LiveAnswer<AnswerOf<Q[Name]>> {
     return this.queries.followed.follow(name, argument, options);
   }
 

@@ -1,6 +1,7 @@
 import {
   catchError,
   combineLatest,
+  debounce,
   defer,
   distinctUntilChanged,
   EMPTY,
@@ -29,7 +30,7 @@ import type { ClockAndRandom } from "../../store/coordination/clock-and-random.j
 import type { Link } from "../member/protocol.js";
 import { type Feed, MissingQueryError } from "./feed.js";
 import type { Links } from "./links.js";
-import { HELLO_POLICY, PROBE_PAUSE_MS, STREAM_PAUSE_MS } from "./policies.js";
+import { HELLO_POLICY, PROBE_PAUSE_MS, RESUMED_PATIENCE_MS, STREAM_PAUSE_MS } from "./policies.js";
 import type { Replica, Shown } from "./replica.js";
 import { StreamRetries } from "./stream-retries.js";
 
@@ -64,7 +65,9 @@ export function contacts(parts: ContactParts): Observable<Contact> {
     hidden: of("the page is hidden"),
     feed: defer(() => ofFeed(parts, shownAtStart)),
   };
-  const changes = merge(replica.published, replica.queries.changes, links.logins.changes).pipe(startWith(null));
+  // A frame that shows another user brings that user's values along, so the store need not be stale in between.
+  const logins = links.logins.changes.pipe(debounce(() => from(Promise.resolve())));
+  const changes = merge(replica.published, replica.queries.changes, logins).pipe(startWith(null));
   const current = combineLatest([isShown, changes]).pipe(
     map(([isVisible]) => (!replica.isWanted ? "calls" : isVisible || !replica.isComplete ? "feed" : "hidden")),
     distinctUntilChanged(),
@@ -83,7 +86,9 @@ function ofCalls({ links, clock, random, backgroundClock = clock }: ContactParts
     after(Math.min(PROBE_PAUSE_MS.max, PROBE_PAUSE_MS.first * 2 ** failures) * (0.5 + random() / 2), backgroundClock);
   const probe = defer(() => {
     const signal = new Interruption();
-    const answer = links.call("hello", { needsLeader: true }, { timeoutMs: HELLO_POLICY.attemptMs, signal });
+    // The call that has failed may be that of a visitor with a bad token.
+    const attempt = { timeoutMs: HELLO_POLICY.attemptMs, signal, identify: links.identifyStore };
+    const answer = links.call("hello", { needsLeader: true }, attempt);
     return from(answer).pipe(finalize(() => signal.abort(null)));
   }).pipe(retry({ delay: (_, failures) => pause(failures) }));
   return links.answering.pipe(
@@ -118,8 +123,12 @@ function ofFeed(parts: ContactParts, shownAtStart: Shown | null): Observable<Con
     if (error instanceof MissingQueryError)
       return after(retries.after(error, 0) ?? 0, parts.clock).pipe(ignoreElements());
     links.answering.next(null);
-    // `connect` tells at once that its token or its URL is wrong, and so does a loop that starts again.
-    const pauseMs = retries.after(error, replica.shown.value === shownAtStart ? 0 : parts.requestTimeoutMs);
+    // `connect` tells at once that its token or its URL is wrong.
+    const firstPatienceMs = shownAtStart === null ? 0 : RESUMED_PATIENCE_MS;
+    const pauseMs = retries.after(
+      error,
+      replica.shown.value === shownAtStart ? firstPatienceMs : parts.requestTimeoutMs,
+    );
     if (pauseMs === null && parts.hasState) return throwError(() => error);
     if (pauseMs === null) queries.followed.show(() => ({ error })); // the store's calls may still work
     return race(after(pauseMs ?? 0, parts.clock), answered).pipe(ignoreElements(), startWith(links.diagnose()));

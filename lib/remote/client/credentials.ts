@@ -30,6 +30,8 @@ const KNOWN_BYTES = { all: 4 << 20, besideEach: 256 };
 const TOKEN_RULE = "the text of a token, without `Bearer`, spaces and line breaks";
 const HEADERS_RULE =
   "a plain object with a line of ASCII text for each header, except Rxraft-Protocol, those that describe the body, and Authorization beside `token`";
+/** These differ for each call, and would keep all calls from travelling together. */
+const TRACING_HEADER = /^((x-)?(request|correlation)-id|trace(parent|state)|sentry-trace|x-amzn-trace-id)$/i;
 const OWN_HEADER = /^(rxraft-protocol|content-(type|length|encoding)|transfer-encoding|accept-encoding)$/i;
 
 /** The values are secrets, so no problem shows them. */
@@ -51,7 +53,7 @@ export function identifier(credentials: Credentials): Identify {
   let bytes = 0;
   const identityOf = (token: unknown, given: unknown): Identity => {
     const headers = headersOf(token ?? null, given ?? {}, !hasCookies);
-    const key = JSON.stringify(headers);
+    const key = JSON.stringify(Object.entries(headers).filter(([name]) => !TRACING_HEADER.test(name)));
     if (bytes > KNOWN_BYTES.all) {
       known.clear();
       bytes = 0;
@@ -60,7 +62,7 @@ export function identifier(credentials: Credentials): Identify {
       bytes += KNOWN_BYTES.besideEach + 2 * key.length;
       known.set(key, { headers, hasCookies });
     }
-    return known.get(key) as Identity;
+    return Object.assign(known.get(key) as Identity, { headers });
   };
   const { token, headers } = credentials;
   if (typeof token === "function" || typeof headers === "function")

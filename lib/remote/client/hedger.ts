@@ -46,7 +46,9 @@ export class Hedger {
         cancelTimer();
         this.#requests -= 1;
         (own === original ? copy : original)?.abort(null);
-        if (own !== original) [this.#tokens, this.#overtakenAt] = [Infinity, this.clock.now()];
+        if (own === original) return;
+        this.#overtakenAt = this.clock.now();
+        this.#tokens = HEDGE_BUDGET.burst + 2 * this.#requests;
       };
       const start = (own: Interruption): void => {
         // The failure of a copy says nothing about the original.
@@ -82,7 +84,7 @@ export class Hedger {
     const { burst, periodMs } = HEDGE_BUDGET;
     const now = this.clock.now();
     const earned = Math.min(burst, this.#tokens + (now - this.#countedAt) / periodMs);
-    const tokens = Math.max(earned, Math.min(this.#tokens, burst + 2 * this.#requests));
+    const tokens = Math.max(earned, this.#tokens);
     this.#countedAt = now;
     this.#tokens = tokens < 1 ? tokens : tokens - 1;
     return tokens >= 1;

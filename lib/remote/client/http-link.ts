@@ -31,12 +31,13 @@ import {
 import { answerTo, BALANCED_MEMBERS, UnsentError } from "./links.js";
 import { ConnectionShare } from "./page-connections.js";
 import { clientClock, foreignPageAdvice, isPage, isPageHidden } from "./page.js";
+import { REPEATS_GAP_MS } from "./policies.js";
 import { queryBatcher } from "./query-batcher.js";
 
 /** A call waits for the end of a rest that is this near. Its next attempt could be too late to renew a lock. */
 const AWAITED_REST_MS = 350;
-/** Leaves a page connections for its locks while commits are slow. */
-const REPEATS_GAP_MS = 1_500;
+/** Credentials that no member has seen yet may be those of the user whom a rate limiter has stopped, or of any other. */
+const STRANGERS_REST_MS = 1_000;
 const PAGE_POLL_MS = 500;
 /** A link is taken to carry at least `bytes` in `ms`. */
 const SLOWEST_UPLOAD = { bytes: 8 << 10, ms: 1_000 };
@@ -67,7 +68,7 @@ export class HttpLink implements Link {
   readonly #query = queryBatcher(this.#sendBatch);
   readonly #hedger = new Hedger(clientClock);
   readonly #share: ConnectionShare;
-  /** A rate limiter may mean only one user. Credentials that no member has seen yet share the rests of the link. */
+  /** A rate limiter may mean only one user. The link's own rests are for strangers. */
   readonly #rests = new WeakMap<Identity | HttpLink, Rests>();
   /** The credentials with which a page looks for a free connection. */
   #latest: Identity | undefined;
@@ -242,7 +243,8 @@ export class HttpLink implements Link {
   /** Resolves with a successful response of the given type. */
   async #request(path: string, query: string, type: string, outgoing: Outgoing): Promise<HttpResponse> {
     const { signal, body, identity } = outgoing;
-    const limited = identity?.user === undefined ? this : identity;
+    const isStranger = identity?.user === undefined;
+    const limited = identity && (!isStranger || this.#rests.has(identity)) ? identity : this;
     const leftMs = (this.#rests.get(limited)?.[path]?.until ?? -Infinity) - clientClock.now();
     if (leftMs > 0 && leftMs <= AWAITED_REST_MS) await pause(leftMs + 1, clientClock, signal);
     const rest = this.#rests.get(limited)?.[path];
@@ -250,11 +252,10 @@ export class HttpLink implements Link {
     const response = await this.#send(this.name + path + query, outgoing);
     if (response.status === 200 && response.header("content-type").startsWith(type)) return response;
     const { error, restMs } = await refusalOf(response, this.name, body?.length ?? 0);
-    if (restMs > 0)
-      this.#rests.set(limited, {
-        ...this.#rests.get(limited),
-        [path]: { until: clientClock.now() + restMs, reason: error.message },
-      });
+    const impose = (on: Identity | HttpLink, ms: number): unknown =>
+      this.#rests.set(on, { ...this.#rests.get(on), [path]: { until: clientClock.now() + ms, reason: error.message } });
+    if (restMs > 0 && isStranger) impose(this, Math.min(restMs, STRANGERS_REST_MS));
+    if (restMs > 0) impose(identity ?? this, restMs);
     throw error;
   }
 

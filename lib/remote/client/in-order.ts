@@ -7,9 +7,13 @@ export class InOrder {
     return this.#last !== null;
   }
 
-  add<T>(value: Promise<T>): Promise<T> {
+  /** @param release lets later values pass before this one has come. */
+  add<T>(value: Promise<T>, release?: Promise<unknown>): Promise<T> {
     const own = Promise.allSettled([this.#last, value]).then(() => value);
-    const last: Promise<unknown> = Promise.allSettled([own]).then(() => this.#last === last && (this.#last = null));
+    const passed = release ? Promise.race([own, release]) : own;
+    const last: Promise<unknown> = Promise.allSettled([this.#last, passed]).then(
+      () => this.#last === last && (this.#last = null),
+    );
     this.#last = last;
     return own;
   }

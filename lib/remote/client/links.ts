@@ -8,6 +8,7 @@ import { diagnosisOf } from "../../store/coordination/retrying.js";
 import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
 import type { Answer, Call, CallFields, Calls, Identity, Link } from "../member/protocol.js";
 import { fromWire, isSlow } from "../member/wire-errors.js";
+import { inCurrentContext } from "./async-context.js";
 import { type Login, Logins } from "./logins.js";
 
 /** A link's error for a call that has certainly reached no member, such as after a refused connection. */
@@ -43,6 +44,8 @@ interface LinkAttempt extends Attempt {
   readonly deadline?: number;
   /** Default: `Links.identify`. */
   readonly identify?: Identify | undefined;
+  /** The login in whose time the credentials were taken. Unless it is still current, the answer shows no new one. */
+  readonly sentAs?: Login;
 }
 
 /** What was known when a request began. */
@@ -54,7 +57,7 @@ export interface Departure {
 }
 
 /** The value of a member's answer, and the login with which the request has arrived. */
-export interface Reply<T extends keyof Calls = keyof Calls> extends Omit<Departure, "identity"> {
+export interface Reply<T extends keyof Calls = keyof Calls> extends Departure, Pick<CallFields, "user"> {
   readonly value: Calls[T][1];
 }
 
@@ -72,6 +75,8 @@ export class Links {
   readonly answering = new BehaviorSubject<Link | null>(null);
   readonly logins: Logins;
   readonly identify: Identify;
+  /** Like `identify`, but in the async context of `connect`. */
+  readonly identifyStore: () => Promise<Identity>;
   /** The credentials of the latest request. A page that is being left can't wait for `identify`. */
   latest: Identity = { headers: {} };
   #serial = 0;
@@ -86,6 +91,7 @@ export class Links {
   ) {
     this.logins = new Logins(settings.clock);
     this.identify = settings.identify ?? (() => this.latest);
+    this.identifyStore = inCurrentContext(this.identify);
     this.#position = settings.firstLink ?? Math.floor(settings.random() * links.length); // spreads the clients over the members
   }
 
@@ -121,8 +127,11 @@ export class Links {
     const refusals: unknown[] = [];
     let round = this.count;
     for (let tried = 0; tried < round && (tried === 0 || clock.now() < deadline); tried += 1) {
-      const link = this.links[(first + tried) % this.count] as Link;
-      (attempt as PatientAttempt).whenSlow?.((afterMs) => this.#passOver(link, afterMs));
+      const position = (first + tried) % this.count;
+      const link = this.links[position] as Link;
+      // What every link refuses is the caller's own trouble. A move would put the actions of other callers out of order.
+      const moveHere = (): void => void (this.#position === first && (this.#position = position));
+      (attempt as PatientAttempt).whenSlow?.((afterMs) => (moveHere(), this.#passOver(link, afterMs)));
       const timeoutMs = tried === 0 ? attempt.timeoutMs : deadline - clock.now();
       let answer: Answer | undefined;
       try {
@@ -130,22 +139,21 @@ export class Links {
         const call = Object.assign({}, request, { type, timeoutMs: Math.ceil(MEMBER_SHARE * timeoutMs) }) as Call;
         let departure: Departure;
         [answer, departure] = await this.#send(link, call, { ...attempt, timeoutMs });
-        // Closing the session of a former user is no login.
-        const reply = this.#replyOf<T>(
-          answer,
-          type === "close" ? { ...departure, login: { user: answer.user } } : departure,
-        );
+        const reply = this.#replyOf<T>(answer, departure);
+        moveHere();
         this.noteSuccess(link);
         return reply;
       } catch (thrown) {
         const error = this.meaningOf(thrown);
-        const judgement = judge(error);
+        const judgement = answer !== undefined && error instanceof AccessError ? "giveUp" : judge(error);
         const isAborted = attempt.signal?.aborted === true;
         if (isAborted || (judgement === "again" && !(error instanceof UnsentError))) onDoubt?.(error);
         // A member's own refusal concerns one call. That of a middleware or of `authorize` shuts the client out.
         if (answer === undefined && error instanceof AccessError) this.#noteShutOut(link, error);
         if (isAborted || judgement === "giveUp") throw error;
-        this.noteFailure(link, error);
+        const isRefusal = judgement === "elsewhere" || error instanceof UnsentError;
+        if (!isRefusal) moveHere();
+        this.noteFailure(link, error, !isRefusal);
         if (this.count === 1) round = answer === undefined || isSlow(error) ? tried + 1 : BALANCED_MEMBERS;
         if (judgement === "elsewhere") refusals.push(error);
       }
@@ -172,7 +180,7 @@ export class Links {
   /** Begins a request for each subscriber, once its credentials are known. */
   request<T>(begin: (departure: Departure) => Observable<T>): Observable<T> {
     return defer(() => {
-      const departure = this.#depart(this.identify);
+      const departure = this.#depart();
       return isPromise(departure) ? departure : of(departure);
     }).pipe(switchMap(begin));
   }
@@ -193,10 +201,10 @@ export class Links {
   }
 
   /** Moves on to the next link, unless another failure has done that already. */
-  noteFailure(link: Link, error: unknown): void {
+  noteFailure(link: Link, error: unknown, movesOn = true): void {
     this.#problems.set(link, diagnosisOf(error) ?? messageOf(error));
     link.reconnect?.();
-    if (link === this.current) this.#position = (this.#position + 1) % this.count;
+    if (movesOn && link === this.current) this.#position = (this.#position + 1) % this.count;
   }
 
   diagnose(): string {
@@ -204,8 +212,8 @@ export class Links {
     return problems.length === 0 ? `${this.current.name} has not answered yet` : problems.join("; ");
   }
 
-  #depart(identify: Identify): Departure | Promise<Departure> {
-    const [login, serial] = [this.logins.current, (this.#serial += 1)];
+  #depart(identify = this.identify, login = this.logins.current): Departure | Promise<Departure> {
+    const serial = (this.#serial += 1);
     const departureOf = (identity: Identity): Departure => ({ identity: (this.latest = identity), login, serial });
     const identity = identify();
     return isPromise(identity) ? identity.then(departureOf) : departureOf(identity);
@@ -215,7 +223,7 @@ export class Links {
   #replyOf<T extends keyof Calls>(answer: Answer, { identity, login: sentAs, serial }: Departure): Reply<T> {
     const login = this.logins.note(answer.user, sentAs, identity);
     if ("error" in answer) throw fromWire(answer.error);
-    return { value: answer.value as Calls[T][1], login, serial };
+    return { value: answer.value as Calls[T][1], user: answer.user, identity, login, serial };
   }
 
   #noteShutOut(link: Link, error: AccessError): void {
@@ -231,7 +239,7 @@ export class Links {
   }
 
   #send(link: Link, call: Call, attempt: LinkAttempt): Promise<[Answer, Departure]> {
-    const { timeoutMs, signal, deadline = -Infinity, identify = this.identify } = attempt;
+    const { timeoutMs, signal, deadline = -Infinity, identify, sentAs } = attempt;
     const { clock } = this.settings;
     const ended = new Interruption();
     return new Promise((resolve, reject) => {
@@ -258,7 +266,7 @@ export class Links {
       const stopListening = listen(signal, () => end(signal?.reason));
       if (signal?.aborted === true) return end(signal.reason);
       const exchange = async (): Promise<void> => {
-        const departing = this.#depart(identify);
+        const departing = this.#depart(identify, sentAs);
         const departure = isPromise(departing) ? await departing : departing;
         ended.throwIfAborted();
         const answer = await link.call(call, ended, () => (movedAt = clock.now()), departure.identity);

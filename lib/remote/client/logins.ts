@@ -19,6 +19,8 @@ export class Logins {
   readonly changes = new Subject<void>();
   /** Emits at each further user, while users alternate so quickly that they must be sharing the client. */
   readonly alternations = new Subject<void>();
+  /** True once `alternations` has emitted. */
+  isShared = false;
   #times: number[] = [];
 
   constructor(private readonly clock: Pick<Clock, "now">) {}
@@ -44,6 +46,8 @@ export class Logins {
   #countLogin(): void {
     const now = this.clock.now();
     this.#times = [...this.#times, now].slice(-ALTERNATION.logins).filter((at) => now - at < ALTERNATION.ms);
-    if (this.#times.length === ALTERNATION.logins) this.alternations.next();
+    if (this.#times.length < ALTERNATION.logins) return;
+    this.isShared = true;
+    this.alternations.next();
   }
 }

@@ -13,6 +13,18 @@ export const HELLO_POLICY = { attemptMs: 2_000 };
 export const READ_POLICY = { attemptMs: 3_000 };
 /** A slow commit needs no longer attempt, because the next one waits for the same entry. */
 export const ACTION_POLICY = { attemptMs: 2_000, steadyAttempts: 2 };
+/** The shortest attempt to open a session, however little time its caller has. */
+export const MIN_OPENING_MS = 250;
+export const CLOSE_MS = 500;
+/** For a call that renews a stream, or changes its queries. */
+export const UPKEEP_MS = 2_000;
+
+/** The requests with queries of one user, of whom a member takes 32 by default. A page may have only six connections. */
+export const QUERY_REQUESTS = { first: 4, rest: 24, restInPage: 6 };
+/** After this time without a request, a `Batcher` may begin one more. It is the earliest second attempt at a claim. */
+export const SLOW_MS = 200;
+/** The same for repeated actions. It leaves a page connections for its locks while commits are slow. */
+export const REPEATS_GAP_MS = 1_500;
 
 /** The first copy of a request leaves after `first`. The next replaces it after `next`, and each gets more time. */
 export const HEDGE_MS = { first: 1_200, next: 400, growth: 1.25 };
@@ -25,6 +37,8 @@ export const SUSPICION_MS = 30_000;
 export const SILENCE_MS = 5_000;
 /** The pauses between streams that fail. An answer to any call shortens a pause to `afterAnswer`. */
 export const STREAM_PAUSE_MS = { first: 50, max: 5_000, afterAnswer: 250 };
+/** For how long a store bears refusals after they have ended its subscriptions once. It paces a `retry()`. */
+export const RESUMED_PATIENCE_MS = 1_000;
 /** The pauses between the probes of a stale store that follows nothing. */
 export const PROBE_PAUSE_MS = { first: 1_000, max: 5_000 };
 

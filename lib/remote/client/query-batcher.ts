@@ -2,9 +2,7 @@ import type { CallSignal } from "../../base/ports.js";
 import type { Answer, Identity, QueryCall } from "../member/protocol.js";
 import { type BatchClock, Batcher, type Send } from "./batcher.js";
 import { isPage } from "./page.js";
-
-/** For each user, of whom a member takes 32 by default. A page may have only six connections. */
-const MAX_REQUESTS = { first: 4, rest: 24, restInPage: 6 };
+import { QUERY_REQUESTS } from "./policies.js";
 
 /**
  * Lets the queries of a link travel together. A batch shares one read, which the member begins when the batch arrives.
@@ -38,8 +36,8 @@ function batchersOf(send: Send, clock?: BatchClock): Batchers {
     if (length < calls.length) rest.maxCalls = length;
     return answers;
   };
-  const rest = new Batcher(isPage() ? MAX_REQUESTS.restInPage : MAX_REQUESTS.rest, measuring, undefined, clock);
-  return { first: new Batcher(MAX_REQUESTS.first, measuring, undefined, clock), rest };
+  const rest = new Batcher(isPage() ? QUERY_REQUESTS.restInPage : QUERY_REQUESTS.rest, measuring, undefined, clock);
+  return { first: new Batcher(QUERY_REQUESTS.first, measuring, undefined, clock), rest };
 }
 
 function isAnswered(answer: Answer | undefined): boolean {

@@ -1,4 +1,4 @@
-import type { Applied } from "../../base/call.js";
+import { type Applied, Interruption } from "../../base/call.js";
 import {
   ActionRefusedError,
   messageOf,
@@ -9,7 +9,7 @@ import {
   TimeoutError,
 } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
-import { within } from "../../base/waits.js";
+import { pause, within } from "../../base/waits.js";
 import { defaultCommandCodec } from "../../base/codec/index.js";
 import type { Attempt } from "../../store/coordination/coordinator.js";
 import { retryUntil } from "../../store/coordination/retrying.js";
@@ -28,6 +28,8 @@ interface Delivery extends Answered {
 }
 
 const MAX_PENDING = { calls: 100_000, bytes: 64 << 20 };
+/** In a shared client, an action whose user is not known yet holds up later ones for this long. */
+const SHARED_HOLD_MS = 250;
 /** Beyond so many users, idle sessions are closed. The cluster has room for 10,000 of all clients. */
 const MAX_SESSIONS = 128;
 
@@ -70,10 +72,13 @@ export class RemoteActions {
   /** Only the first attempt holds up later actions, which may be those of other users. */
   #find(owner: CallOwner, limits: Limits): Promise<void> {
     const { clock, links } = this.parts;
+    const ended = new Interruption();
+    const release = pause(links.logins.isShared ? SHARED_HOLD_MS : Infinity, clock, ended);
     let attempts = 0;
     const attemptOnce = (attempt: Attempt): Promise<void> =>
-      attempts++ === 0 ? this.#order.add(owner.find(attempt)) : owner.find(attempt);
-    return within(retryUntil(attemptOnce, limits, this.parts, HELLO_POLICY), limits, clock, () => links.diagnose());
+      attempts++ === 0 ? this.#order.add(owner.find(attempt), release) : owner.find(attempt);
+    const found = retryUntil(attemptOnce, limits, this.parts, HELLO_POLICY);
+    return within(found, limits, clock, () => links.diagnose()).finally(() => ended.abort(null));
   }
 
   /**
@@ -93,7 +98,7 @@ export class RemoteActions {
         if (isUncertain) throw inDoubt(error, limits);
         if (!isLoginChanged(error)) throw error;
         const user = owner.identity?.user ?? owner.user;
-        if (!isFirst || owner.hasAsked || session.delays > delays || user === owner.user) throw loginChanged();
+        if (!isFirst || owner.stage === "found" || session.delays > delays || user === owner.user) throw loginChanged();
         owner.user = user;
         continue;
       }

@@ -2,7 +2,7 @@ import { LockLostError } from "../../base/errors.js";
 import type { Coordinator } from "../../store/coordination/coordinator.js";
 import { isLoginChanged } from "../member/wire-errors.js";
 import { CallOwner } from "./call-owner.js";
-import type { Links } from "./links.js";
+import type { Identify, Links } from "./links.js";
 
 /**
  * The calls of one claim, over the links of a client.
@@ -18,15 +18,17 @@ export function remoteCoordinator(links: Links): Coordinator {
       const isFirst = owner === undefined;
       const own = (owner ??= new CallOwner(links));
       if (!own.isKnown) await own.find(attempt);
-      const identity = isFirst && !own.hasAsked ? own.identity : undefined;
-      const sent = { user: identity ? undefined : own.user, isRepeat, ...request };
+      let first = isFirst && own.stage === "recognised" ? own.identity : undefined;
+      const sent = { user: first ? undefined : own.user, isRepeat, ...request };
+      const identify: Identify = () => {
+        const identity = first ?? links.identify();
+        [first, sent.user] = [undefined, own.user]; // for the next link
+        return identity;
+      };
       isRepeat = true;
       try {
-        const reply = await links.call("claim", sent, { identify: identity && (() => identity), ...attempt }, () => {
-          sent.user = own.user;
-          attempt.onDoubt?.();
-        });
-        if (sent.user === undefined) own.user = reply.login.user;
+        const reply = await links.call("claim", sent, { identify, ...attempt }, attempt.onDoubt);
+        own.user = reply.user ?? own.user;
         isRepeat = false;
         return reply.value;
       } catch (cause) {

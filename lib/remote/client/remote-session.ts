@@ -1,4 +1,5 @@
-import { ProposalIndeterminateError, TimeoutError } from "../../base/errors.js";
+import { ProposalIndeterminateError } from "../../base/errors.js";
+import { judge } from "../../base/judgement.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { isPromise } from "../../base/ports.js";
 import type { Attempt } from "../../store/coordination/coordinator.js";
@@ -13,7 +14,7 @@ import { WaitingLine } from "../../store/sessions/waiting-line.js";
 import { InOrder } from "./in-order.js";
 import type { Identify, Reply } from "./links.js";
 import type { Login } from "./logins.js";
-import { ACTION_POLICY } from "./policies.js";
+import { ACTION_POLICY, CLOSE_MS, MIN_OPENING_MS } from "./policies.js";
 import { RemoteWills, type SessionHandle, type WillsParts } from "./remote-wills.js";
 
 export interface SessionParts extends WillsParts {
@@ -45,9 +46,6 @@ export interface Answered {
   readonly login: Login;
   readonly wills: RemoteWills;
 }
-
-const MIN_ATTEMPT_MS = 250;
-const CLOSE_MS = 500;
 
 /**
  * The session of one user of a remote store. It opens at the first action. It sends no keep-alives unless it has wills,
@@ -100,7 +98,7 @@ export class RemoteSession {
         if ("handle" in opened) return await this.#deliverIn(opened, action, limits, onDoubt);
         // Other credentials may have more rights. And a call gives up at its own deadline, not at that of the opening.
         const { error } = opened;
-        if (opened.identity === identity && !(error instanceof TimeoutError)) throw error;
+        if (opened.identity === identity && judge(error) !== "again") throw error;
       }
     } finally {
       this.#calls -= 1;
@@ -125,10 +123,11 @@ export class RemoteSession {
   }
 
   /** Never rejects: a session that can't be freed expires. */
-  #free({ handle: { session, secret } }: Session, isLeaving = false): Promise<unknown> {
+  #free({ handle: { session, secret, owner } }: Session, isLeaving = false): Promise<unknown> {
     const { links } = this.parts;
     const attempt = { timeoutMs: CLOSE_MS, signal: undefined, identify: isLeaving ? () => links.latest : undefined };
-    return links.call("close", { session, secret }, attempt).catch(() => undefined);
+    // Closing the session of a former user is no login.
+    return links.call("close", { session, secret }, { sentAs: { ...owner }, ...attempt }).catch(() => undefined);
   }
 
   async #deliverIn(own: Session, call: Action, limits: Limits, onDoubt: () => void): Promise<Answered> {
@@ -186,13 +185,16 @@ export class RemoteSession {
   }
 
   /** Opens a session for the waiting calls, in the async context of the first. Never rejects. */
-  async #openForWaiting(identity: Identity | undefined, { timeoutMs }: Limits): Promise<void> {
+  async #openForWaiting(identity: Identity | undefined, { timeoutMs, deadline, signal }: Limits): Promise<void> {
     this.#isOpening = true;
     if (!this.#hasWills) this.#current = null;
     // The first attempt ends in time for the caller to learn a member's reason, such as a member that is not upgraded.
-    const retryPolicy = { attemptMs: Math.min(ACTION_POLICY.attemptMs, Math.max(MIN_ATTEMPT_MS, timeoutMs)) };
+    const attemptMs = Math.min(ACTION_POLICY.attemptMs, Math.max(MIN_OPENING_MS, timeoutMs));
+    // Once that caller has gone, its credentials may be gone too, so the next one takes over.
+    const isTemporary = (error: unknown): boolean =>
+      judge(error) === "again" && !signal?.aborted && this.parts.clock.now() < deadline;
     try {
-      this.#waiting.admitAll((this.#current = await this.#open(retryPolicy)));
+      this.#waiting.admitAll((this.#current = await this.#open({ attemptMs, isTemporary })));
       this.#openingProblem = undefined;
     } catch (error) {
       this.#waiting.admitAll({ error, identity });

@@ -50,7 +50,9 @@ export class RemoteState {
     const queries = new RemoteQueries(links.memberCount, { ended: this.ended, failures: events.failures });
     this.replica = new Replica(queries, links.logins, settings);
     this.#feed = new Feed(this.replica, links, settings.clock);
-    links.answering.subscribe((link) => link !== null && this.#refusal instanceof AccessError && this.#resume());
+    const isLoggedOut = (): boolean => this.#refusal instanceof AccessError && this.#refusal.reason === "unauthorized";
+    const accepted = links.answering.pipe(filter((link) => link !== null && isLoggedOut()));
+    merge(accepted, links.logins.changes).subscribe(() => this.#resume());
   }
 
   follow(): void {

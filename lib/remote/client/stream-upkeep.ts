@@ -24,6 +24,7 @@ import type { Clock } from "../../base/ports.js";
 import { after } from "../../base/waits.js";
 import { type Call, type Link, RENEWAL_MS } from "../member/protocol.js";
 import type { Links } from "./links.js";
+import { UPKEEP_MS } from "./policies.js";
 import type { RemoteQueries } from "./remote-queries.js";
 
 export interface UpkeepParts {
@@ -36,7 +37,6 @@ export interface UpkeepParts {
   readonly onRenewed: (serial: number) => void;
 }
 
-const CALL_MS = 2_000;
 /** For how long a renewal is tried. The member ends the stream a whole `RENEWAL_MS` after the first try. */
 const RENEWING_MS = (2 / 3) * RENEWAL_MS;
 const PAUSE_MS = { afterMiss: 500, afterFailure: 3_000 };
@@ -46,7 +46,7 @@ export function failedRenewals(parts: UpkeepParts): Observable<unknown> {
   const { clock, idOf } = parts;
   const againIn = (ms: number): Observable<boolean> => after(ms, clock).pipe(switchMap(() => isRenewed));
   const isRenewed: Observable<boolean> = defer(() =>
-    isTaken({ type: "renew", timeoutMs: 2 * CALL_MS, stream: idOf() }, parts),
+    isTaken({ type: "renew", timeoutMs: 2 * UPKEEP_MS, stream: idOf() }, parts),
   ).pipe(
     switchMap((taken) => (taken ? of(true) : againIn(PAUSE_MS.afterMiss))),
     catchError((error: unknown) => {
@@ -72,7 +72,7 @@ export function missedLists(
   parts: UpkeepParts,
 ): Observable<unknown> {
   // A member before 0.3.0 may give the list to a stream that this client has left.
-  const unanswered = after(CALL_MS, parts.clock).pipe(
+  const unanswered = after(UPKEEP_MS, parts.clock).pipe(
     switchMap(() => betweenFrames),
     filter(() => queries.hasUnanswered),
   );
@@ -81,7 +81,7 @@ export function missedLists(
     map(() => queries.list),
     switchMap((list) => {
       if (list.edition === edition) return EMPTY;
-      return isTaken({ type: "follow", timeoutMs: CALL_MS, stream: parts.idOf(), ...list }, parts).pipe(
+      return isTaken({ type: "follow", timeoutMs: UPKEEP_MS, stream: parts.idOf(), ...list }, parts).pipe(
         catchError(() => of(false)), // the new stream reports a failure that lasts
         switchMap((taken) => (taken ? unanswered : of(null))),
       );

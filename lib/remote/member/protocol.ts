@@ -162,7 +162,8 @@ export type Frame =
 
 /** The credentials of a request. Equal ones are the same object, and only their calls may share a request. */
 export interface Identity {
-  readonly headers: Readonly<Record<string, string>>;
+  /** Those of tracing are no credentials, and have the values of the latest call. */
+  headers: Readonly<Record<string, string>>;
   /** Whether a page sends its cookies to a foreign site too. */
   readonly hasCookies?: boolean;
   /** Whom a member has last named for these headers. In a page, that changes with the cookies. */

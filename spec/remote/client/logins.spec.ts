@@ -1,5 +1,6 @@
 /** What a page shows when its user or its grant changes, and after an outage. */
 import { combineLatest } from "rxjs";
+import { AccessError } from "../../../lib/index.js";
 import { openRemoteStore } from "../../../lib/remote/client/remote-store.js";
 import type { Link } from "../../../lib/remote/member/protocol.js";
 import { rightsOf } from "../../../lib/remote/member/rights.js";
@@ -82,6 +83,17 @@ describe("a page", () => {
     await world.cluster.run(store.query("sight"));
     expect(await world.cluster.until(() => store.connection.value === "live")).toBeLessThan(300);
   });
+});
+
+test("the calls of a store whose view is forbidden for good open no further streams", async () => {
+  const cluster = await StoreCluster.started();
+  const { store, network } = await cluster.connect();
+  network.streamError = new AccessError("forbidden", "no view");
+  network.breakStreams();
+  await cluster.clock.advance(11_000);
+  const { streams } = network;
+  await cluster.run(store.dispatch("one"));
+  expect(network.streams).toBe(streams);
 });
 
 describe("a read", () => {

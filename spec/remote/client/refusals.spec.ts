@@ -44,7 +44,7 @@ describe.each([[["a"]], [["a", "b", "c"]]])("a state that the members %j have be
       expect(notes).toEqual([[], "error: expired"]);
       const late = [recorded(store.state).notes, recorded(store.connection).notes];
       expect(late).toEqual([[[]], ["stale"]]);
-      await cluster.clock.advance(200); // it asks each member, because somebody may have logged in
+      await cluster.clock.advance(1_200); // it asks the members for a second, because somebody may have logged in
       expect(late).toEqual([notes, ["stale", "complete"]]);
     });
   });

@@ -56,13 +56,13 @@ test.each([
   const visitor = { login: "bob-1" };
   const calls = world.visitor.run(visitor, () => Promise.all([store.dispatch({ note: "tea" }), store.lock("door")]));
   await advance(200);
-  [visitor.login, world.conditions.status] = ["bob-2", null];
+  [visitor.login, world.conditions.status, world.conditions.statusFor] = ["bob-2", null, { "bob-1": 401 }];
   await run(calls);
   expect([world.state.notes.at(-1), world.holderOf("door")]).toEqual(["bob: tea", "bob"]);
   expect(jest.mocked(fetch).mock.lastCall?.[1]?.headers).toMatchObject({ "X-Visitor": "bob-2" });
 });
 
-test.each(["bob-1", "bob-2"])(
+test.each(["bob-1", "bob-2", "bob-expired"])(
   "an action and a claim of %s are refused if a retry brings another user's token",
   async (first) => {
     let login = "bob-1";
@@ -71,6 +71,7 @@ test.each(["bob-1", "bob-2"])(
     const calls = [store.dispatch({ note: "secret" }), store.lock("door")].map((call) => outcomeOf<unknown>(call));
     await advance(100);
     [login, world.conditions.status] = ["cy", null];
+    world.conditions.statusFor = { "bob-expired": 401 };
     await advance(3_000);
     expect(calls.map(({ error }) => error)).toEqual([expect.any(AccessError), expect.any(AccessError)]);
     expect([world.state.notes, world.holderOf("door")]).toEqual([[], undefined]);
@@ -82,7 +83,7 @@ test("actions keep their order, although each has other headers, and later ones 
   const headers = async () => {
     const id = (asked += 1);
     await pause(100 - 3 * id, world.cluster.clock);
-    return { "X-Request-Id": String(id) };
+    return { "X-Nonce": String(id) };
   };
   const { store } = await connect({ headers });
   const notes = [..."0123456789"];
@@ -105,21 +106,92 @@ test("a visitor whose token can't be found holds nobody up", async () => {
   expect(String(stranger.error)).toContain("no cookie");
 });
 
-test("a rate limiter that stops one user stops no other", async () => {
-  const { store, gateway } = await connect();
-  await run(world.as("bob", () => store.query("sight")));
-  world.conditions.status = 429;
+test.each([
+  ["known", true, 100],
+  ["new", false, 1_500],
+])("a rate limiter that stops a %s user stops no other for long", async (_, isKnown, limitMs) => {
+  const { store } = await connect();
+  if (isKnown) await run(world.as("bob", () => store.query("sight")));
+  world.conditions.statusFor = { bob: 429 };
   const limited = outcomeOf(world.as("bob", () => store.query("sight")));
-  await world.cluster.until(() => gateway.requestsOfVisitors === 1 + world.hosts.length);
-  await advance(10);
-  world.conditions.status = null;
+  await advance(500);
+  world.conditions.statusFor = {};
   expect(
     await run(
       world.as("cy", () => store.query("sight")),
-      100,
+      limitMs,
     ),
   ).toMatchObject({ user: "cy" });
+  await advance(5_000);
   expect(limited.state).toBe("pending");
+});
+
+test("a visitor with a bad token moves nobody to another member, and the store turns live again by itself", async () => {
+  const { store } = await connect();
+  Object.assign(world.conditions, { latencyMs: 50, statusFor: { eve: 401 } });
+  const refused = outcomeOf(world.as("eve", () => store.query("sight")));
+  while (refused.state === "pending") await run(store.query("sight"));
+  const others = jest.mocked(fetch).mock.calls.filter(([, init]) => !new Headers(init?.headers).has("X-Visitor"));
+  expect(new Set(others.map(([url]) => url)).size).toBe(1);
+  await expect(run(world.as("eve", () => store.read()))).rejects.toThrow(AccessError);
+  await advance(2_000);
+  expect(store.connection.value).toBe("live");
+});
+
+test("a slow token holds up the actions of other users only briefly", async () => {
+  const headers = async () => {
+    if (world.visitor.getStore()?.login === "slow") await pause(4_000, world.cluster.clock);
+    return world.forVisitors.headers();
+  };
+  const { store } = await connect({ headers });
+  await expectOwnCalls(store, 1);
+  const slow = outcomeOf(world.as("slow", () => store.dispatch({ note: "late" })));
+  await run(
+    world.as("bob", () => store.dispatch({ note: "tea" })),
+    400,
+  );
+  expect([slow.state, world.state.notes.at(-1)]).toEqual(["pending", "bob: tea"]);
+});
+
+test("the next caller opens the session if the first has gone, and its token with it", async () => {
+  const headers = () => {
+    if (world.visitor.getStore()?.login === "") throw new Error("the request has ended");
+    return world.forVisitors.headers();
+  };
+  const { store } = await connect({ headers });
+  const visitor = { login: "bob" };
+  await run(world.as("bob", () => store.query("sight")));
+  world.conditions.status = 502;
+  await expect(
+    run(world.visitor.run(visitor, () => store.dispatch({ note: "lost" }, { timeoutMs: 100 }))),
+  ).rejects.toThrow(TimeoutError);
+  [visitor.login, world.conditions.status] = ["", null];
+  await run(
+    world.as("bob", () => store.dispatch({ note: "tea" })),
+    1_000,
+  );
+  expect(world.state.notes).toEqual(["bob: tea"]);
+});
+
+test("calls travel together although each has its own request id and trace", async () => {
+  let id = 0;
+  const { store, gateway } = await connect({ headers: () => ({ "X-Request-Id": `${++id}`, traceparent: `${id}` }) });
+  await run(Promise.all(Array.from({ length: 100 }, () => store.dispatch({ tick: 0 }))));
+  expect(gateway.requests).toBe(["hello", "open", "dispatch"].length);
+  expect(jest.mocked(fetch).mock.lastCall?.[1]?.headers).toMatchObject({ "X-Request-Id": `${id}` });
+});
+
+test("a retry with the former user's token is no login", async () => {
+  let login = "bob-1";
+  const { store } = await connect({ presence: "here", headers: () => ({ "X-Visitor": login }) });
+  [login, world.conditions.statusFor] = ["bob-2", { "bob-2": 502 }];
+  const late = outcomeOf(store.dispatch({ note: "secret" }));
+  login = "cy";
+  await run(store.query("sight"));
+  await advance(1_000);
+  world.conditions.statusFor = {};
+  await advance(2_000);
+  expect([late.error, world.state]).toMatchObject([expect.any(AccessError), { online: ["cy"], departures: 1 }]);
 });
 
 test("the client keeps the sessions of 128 users at most, and stop() closes them", async () => {

@@ -10,6 +10,8 @@ export interface Conditions {
   isShared: boolean;
   /** A proxy answers every request with this status. */
   status: number | null;
+  /** The same for the requests of single visitors, by their login. Their 429 lasts for an hour. */
+  statusFor: Record<string, number>;
   /** True if even the URL of a member leads to another one for each request. */
   isBalanced: boolean;
   /** This member takes connections, and says nothing. */
@@ -52,8 +54,10 @@ export class Gateway {
 
   async fetch(url: URL, init: RequestInit): Promise<Response> {
     const { clock } = this.cluster;
-    const { status, latencyMs } = this.conditions;
-    const visitor = /^(\w+)/.exec(new Headers(init.headers).get("X-Visitor") ?? "")?.[1];
+    const { latencyMs, statusFor } = this.conditions;
+    const login = new Headers(init.headers).get("X-Visitor") ?? "";
+    const status = statusFor[login] ?? this.conditions.status;
+    const visitor = /^(\w+)/.exec(login)?.[1];
     const user = visitor ?? this.conditions.user;
     const count = (bytes: number): void => void (this.bytes += visitor === undefined ? bytes : 0);
     const { body = "", signal } = init as { body?: string; signal: AbortSignal };
@@ -68,7 +72,11 @@ export class Gateway {
       ? running[turn % running.length]
       : running.find(({ id }) => url.hostname === `${id}.test`);
     if (member === undefined && !isBalanced) throw Object.assign(new Error("refused"), { code: "ECONNREFUSED" });
-    if (member === undefined || status !== null) return new Response(null, { status: status ?? 502 });
+    if (member === undefined || status !== null)
+      return new Response(null, {
+        status: status ?? 502,
+        headers: login in statusFor ? { "Retry-After": "3600" } : {},
+      });
 
     const { readable, send } = this.pipeFrom(member, signal, count);
     const connection = { member, rights: rightsOf(this.grantOf(user)), signal, send };

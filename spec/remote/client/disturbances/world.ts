@@ -57,6 +57,7 @@ export class World {
     user: "ann",
     isShared: false,
     status: null,
+    statusFor: {},
     isBalanced: false,
     frozen: null,
     latencyMs: 1,
