@@ -64,7 +64,8 @@ export class CallOwner {
     }
     // Newer credentials may be the next user's. But they are the caller's own if the store itself still gets another user's.
     const { user } = await links.call("hello", request, attempt);
-    const ofStore = await links.identifyStore().catch(() => undefined);
+    const asStore = { identify: links.identifyStore, sentAs: { user }, ...attempt };
+    const ofStore = user === this.user ? undefined : await links.call("hello", request, asStore);
     return (ofStore?.user ?? user) === user ? undefined : user;
   }
 }
