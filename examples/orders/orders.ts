@@ -3,7 +3,7 @@ import { and, desc, eq, lt } from "drizzle-orm";
 import type { BetterSQLite3Database } from "drizzle-orm/better-sqlite3";
 import type { QueryContext, TransactionContext } from "rxraft/sqlite";
 import type * as schema from "./schema.js";
-import { type Order, orders, outbox, tabs } from "./schema.js";
+import { GUEST, type Order, orders, outbox, tabs } from "./schema.js";
 
 type Orm = BetterSQLite3Database<typeof schema>;
 type Writing = TransactionContext<Orm>;
@@ -13,17 +13,20 @@ const PAY_WITHIN_MS = Number(process.env.PAY_WITHIN_MS ?? 15 * 60_000);
 const KEEP_CANCELLED_MS = 30 * 24 * 3_600_000;
 
 export const transactions = {
-  place({ orm, now, at }: Writing, item: string): Order {
+  place({ orm, now, user, at }: Writing, item: string): Order {
     const number = (orm.select().from(orders).orderBy(desc(orders.number)).limit(1).get()?.number ?? 0) + 1;
-    const order = orm.insert(orders).values({ number, item, status: "unpaid", placedAt: now }).returning().get();
+    const row = { number, item, status: "unpaid", placedAt: now, user: customerOf(user) } as const;
+    const order = orm.insert(orders).values(row).returning().get();
     at(`expire/${order.id}`, now + PAY_WITHIN_MS, ["expire", order.id]);
     return order;
   },
-  pay({ orm, cancel }: Writing, id: string): Order {
+  pay({ orm, user, cancel }: Writing, id: string): Order {
+    requireOwner(orm, id, user);
     cancel(`expire/${id}`);
     return settle(orm, id, "paid");
   },
-  cancel({ orm, cancel }: Writing, id: string): Order {
+  cancel({ orm, user, cancel }: Writing, id: string): Order {
+    requireOwner(orm, id, user);
     cancel(`expire/${id}`);
     return settle(orm, id, "cancelled");
   },
@@ -52,6 +55,17 @@ export const queries = {
   online: ({ orm }: Reading) => orm.selectDistinct({ user: tabs.user }).from(tabs).orderBy(tabs.user).all(),
   nextMessage: ({ orm }: Reading) => orm.select().from(outbox).orderBy(outbox.id).limit(1).get(),
 };
+
+/** A call without a user has only the guest's rights; see `dispatchOptionsOf` in server.ts. */
+function customerOf(user: string): string {
+  return user === "" ? GUEST : user;
+}
+
+/** The transaction checks this, so it holds for routes and pages alike. */
+function requireOwner(orm: Orm, id: string, user: string): void {
+  const order = orm.select().from(orders).where(eq(orders.id, id)).get();
+  if (order !== undefined && order.user !== customerOf(user)) throw new Error(`order ${id} belongs to another user`);
+}
 
 /** The new status and the message for the webhook are committed together. */
 function settle(orm: Orm, id: string, status: "paid" | "cancelled"): Order {

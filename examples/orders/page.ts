@@ -11,6 +11,7 @@ addEventListener("error", ({ error }) => showProblem(error));
 const user = new URLSearchParams(location.search).get("user") ?? "ada";
 const store: StoreOf<typeof handler> = await connect("/store", { token: user, state: false, presence: ["arrive"] });
 
+find("#user").replaceChildren(`You are ${user}`);
 store.connection.subscribe({
   next: (now) => find("[role=status]").replaceChildren(now === "live" ? "Live" : "Reconnecting…"),
   error: showProblem,
@@ -39,14 +40,15 @@ find("form").onsubmit = (event) => {
 };
 find("form").hidden = false;
 
-function rowOf({ id, number, item, status, placedAt }: Order): HTMLElement {
+function rowOf({ id, number, item, status, placedAt, user: owner }: Order): HTMLElement {
+  const hidden = status !== "unpaid" || owner !== user;
   const button = (textContent: string, transaction: "pay" | "cancel") => {
     const onclick = () => store.dispatch([transaction, id]).catch(showProblem);
-    return Object.assign(document.createElement("button"), { textContent, onclick, hidden: status !== "unpaid" });
+    return Object.assign(document.createElement("button"), { textContent, onclick, hidden });
   };
   const time = new Date(placedAt).toLocaleTimeString();
   const row = Object.assign(document.createElement("tr"), { className: status });
-  for (const content of [item, `No. ${number}`, time, status, button("Pay", "pay"), button("Cancel", "cancel")])
+  for (const content of [item, `No. ${number}`, owner, time, status, button("Pay", "pay"), button("Cancel", "cancel")])
     row.insertCell().append(content);
   return row;
 }

@@ -2,6 +2,9 @@
 import { randomUUID } from "node:crypto";
 import { index, integer, sqliteTable, text } from "drizzle-orm/sqlite-core";
 
+/** The one user of all requests without a login. */
+export const GUEST = "guest";
+
 export const orders = sqliteTable(
   "orders",
   {
@@ -10,6 +13,7 @@ export const orders = sqliteTable(
     item: text().notNull(),
     status: text({ enum: ["unpaid", "paid", "cancelled"] }).notNull(),
     placedAt: integer("placed_at").notNull(),
+    user: text().notNull().default(GUEST),
   },
   (table) => [index("orders_by_time").on(table.placedAt), index("orders_by_number").on(table.number)],
 );

@@ -3,17 +3,20 @@
  *
  *   npx tsx examples/orders/server.ts
  *   curl http://127.0.0.1:8501/orders --json '{"item":"teapot"}'
+ *   curl http://127.0.0.1:8501/orders --json '{"item":"kettle"}' -H 'Authorization: Bearer ada'
  *
- * It has no login. Put yours in front of /orders, and into `authorize`.
+ * It has no real login. Put yours into login.ts.
  */
 import { readFile } from "node:fs/promises";
 import { fileURLToPath } from "node:url";
 import { build } from "esbuild";
 import Fastify from "fastify";
-import { ActionRefusedError, KeyReusedError, ProposalIndeterminateError, RaftError } from "rxraft";
+import { AccessError, ActionRefusedError, KeyReusedError, ProposalIndeterminateError, RaftError } from "rxraft";
 import { bearerTokens, opsHandler, storeHandler } from "rxraft/ops";
 import { db, ownUrl } from "./database.js";
 import { delivering, purging } from "./jobs.js";
+import { loginOf } from "./login.js";
+import { GUEST } from "./schema.js";
 
 const MAX_TEXT = 200;
 const app = Fastify();
@@ -22,29 +25,49 @@ const text = { type: "string", minLength: 1, maxLength: MAX_TEXT };
 const headers = { type: "object", properties: { "idempotency-key": text } };
 const body = { type: "object", properties: { item: text }, required: ["item"] };
 interface Route {
-  Headers: { "idempotency-key"?: string };
+  Headers: { authorization?: string; "idempotency-key"?: string };
   Params: { id: string };
   Body: { item: string };
 }
 
-app.get("/orders", () => db.query("newest"));
-app.get<Route>("/orders/:id", async ({ params }, reply) => {
-  return (await db.query("order", params.id)) ?? reply.code(404).send(new Error("there is no such order"));
+app.get<Route>("/orders", ({ headers }) => db.query("newest", undefined, { user: userOf(headers) }));
+app.get<Route>("/orders/:id", async ({ headers, params }, reply) => {
+  const order = await db.query("order", params.id, { user: userOf(headers) });
+  return order ?? reply.code(404).send(new Error("there is no such order"));
 });
 app.post<Route>("/orders", { schema: { headers, body } }, async ({ headers, body }, reply) => {
-  const { value: order } = await db.dispatch(["place", body.item], { key: headers["idempotency-key"] });
+  const { value: order } = await db.dispatch(["place", body.item], dispatchOptionsOf(headers));
   return reply.code(201).header("location", `/orders/${order.id}`).send(order);
 });
 app.post<Route>("/orders/:id/pay", { schema: { headers } }, async ({ headers, params }) => {
-  return (await db.dispatch(["pay", params.id], { key: headers["idempotency-key"] })).value;
+  return (await db.dispatch(["pay", params.id], dispatchOptionsOf(headers))).value;
+});
+app.post<Route>("/orders/:id/cancel", { schema: { headers } }, async ({ headers, params }) => {
+  return (await db.dispatch(["cancel", params.id], dispatchOptionsOf(headers))).value;
 });
 app.setErrorHandler((error, _request, reply) => {
   if (error instanceof RaftError) reply.code(statusOf(error));
   throw error;
 });
 
+function userOf(headers: Route["Headers"]): string {
+  const user = loginOf(headers);
+  if (user === null) throw new AccessError("unauthorized", "the login is invalid; send Authorization: Bearer <name>");
+  return user;
+}
+
+/**
+ * A key belongs to its user, but the guest uses the member's keys. Code without logins uses those too, so a retry that
+ * crosses a rollout from such code takes effect once. Nor are all guests together limited to one user's share of keys.
+ */
+function dispatchOptionsOf(headers: Route["Headers"]) {
+  const [user, key] = [userOf(headers), headers["idempotency-key"]];
+  return user === GUEST && key !== undefined ? { key } : { user, key };
+}
+
 /** After 504, the call may have taken effect: repeat it with the same key, on any member. */
 function statusOf(error: RaftError): number {
+  if (error instanceof AccessError) return error.reason === "unauthorized" ? 401 : 403;
   if (error instanceof ActionRefusedError) return 409;
   if (error instanceof KeyReusedError) return 422;
   return error instanceof ProposalIndeterminateError ? 504 : 503;
@@ -53,8 +76,8 @@ function statusOf(error: RaftError): number {
 export const handler = storeHandler(db, {
   basePath: "/store",
   authorize({ headers }) {
-    const user = /^Bearer ([a-z]{1,20})$/.exec(String(headers.authorization))?.[1];
-    return user === undefined ? null : { user, queries: ["newest", "online"], allow: isForPages };
+    const user = loginOf(headers);
+    return user === null ? null : { user, queries: ["newest", "online"], allow: isForPages };
   },
 });
 

@@ -41,7 +41,8 @@ describeInBrowser("the dashboard's list of actions", (openTab) => {
       await Promise.all([whenReady(a), whenReady(b)]);
       const items = ["Teapot", "Kettle", "Cups", "Saucers", "Spoons", "Tray", "Samovar", MARKUP];
       const ids: string[] = [];
-      for (const item of items) ids.push((await post(`${a}/orders`, { item })).order.id);
+      for (const item of items)
+        ids.push((await post(`${a}/orders`, { item }, undefined, item === "Samovar" ? "bob" : "ada")).order.id);
       const shop = await openTab();
       for (const [user, number, button] of [
         ["bob", 7, "Cancel"],
@@ -56,21 +57,23 @@ describeInBrowser("the dashboard's list of actions", (openTab) => {
           .filter({ hasNotText: "unpaid" })
           .waitFor();
       }
-      expect(await post(`${a}/orders/${ids[6]}/pay`, {})).toMatchObject({ status: 409 });
+      expect(await post(`${a}/orders/${ids[6]}/pay`, {}, undefined, "bob")).toMatchObject({ status: 409 });
+      expect(await post(`${a}/orders/${ids[6]}/pay`, {}, "a key of the member")).toMatchObject({ status: 409 });
 
       const tab = await openTab({ viewport: { width: 1400, height: 1000 } });
       await tab.goto(`${a}/raft/`);
       await tab.getByLabel("Token").fill(TOKEN);
       await tab.getByRole("button", { name: "Sign in" }).click();
       await tab.getByRole("button", { name: "Dismiss" }).click();
-      await actionsOf(tab).getByText("refused", { exact: true }).waitFor();
+      await actionsOf(tab).getByText("refused", { exact: true }).nth(1).waitFor();
       const answer = [["bob", `["cancel","${ids[6]}"]`, "applied", "update orders, insert outbox"]];
       expect(await filterBy(tab, "cancelled 7")).toEqual(answer);
       await actionsOf(tab).locator("summary").click();
       expect(await actionsOf(tab).locator(".lines").innerText()).toMatch(/update "orders" set "status".*"cancelled"/);
 
       expect(await filterBy(tab, "refused")).toEqual([
-        ["no user", `["pay","${ids[6]}"]`, "refused", `there is no unpaid order ${ids[6]}`],
+        ["no user", `["pay","${ids[6]}"]`, "refused", `order ${ids[6]} belongs to another user`],
+        ["bob", `["pay","${ids[6]}"]`, "refused", `there is no unpaid order ${ids[6]}`],
       ]);
       const [marked] = await filterBy(tab, "onerror");
       expect(marked?.[1]).toBe(JSON.stringify(["place", MARKUP]).replace("\u202e", "\\u202e"));

@@ -21,8 +21,9 @@ describeWithSqlite("the orders service", () => {
         await ada.locator("form").evaluate((form: HTMLFormElement) => [form.requestSubmit(), form.requestSubmit()]);
         await bob.getByText(item).waitFor();
       }
-      await bob.getByRole("row", { name: "Teapot" }).getByRole("button", { name: "Pay" }).click();
-      await ada.getByText("paid", { exact: true }).waitFor();
+      expect(await bob.getByRole("row").getByRole("button").count()).toBe(0);
+      await ada.getByRole("row", { name: "Teapot" }).getByRole("button", { name: "Pay" }).click();
+      for (const tab of [ada, bob]) await tab.getByText("paid", { exact: true }).waitFor();
       expect(await ada.locator("td:first-child").allTextContents()).toEqual(["Two <b>large</b> cups", "Teapot"]);
 
       await bob.close({ runBeforeUnload: true });

@@ -5,7 +5,7 @@ import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { BehaviorSubject, filter, firstValueFrom, skip, Subject } from "rxjs";
-import { connect } from "../../../lib/remote/client/index.js";
+import { ActionRefusedError, connect } from "../../../lib/remote/client/index.js";
 import { lineOf, useCopyOf } from "../../package/examples/copy.js";
 import type { Child } from "../../support/child.js";
 import { defined } from "../../support/defined.js";
@@ -35,6 +35,50 @@ describeWithSqlite("the orders service", () => {
     for (const action of [["expire", order.id], ["place", {}], null])
       await expect(page.dispatch(action)).rejects.toMatchObject({ name: "AccessError" });
     await page.stop();
+    await shutDown(member);
+  });
+
+  it("lets users pay and cancel only their own orders, and keeps their keys apart", async () => {
+    const member = await start("orders", { NODE_ID: "users" });
+    const origin = await copy.translate(URLS.a);
+    const url = `${origin}/orders`;
+    await whenReady(origin);
+    const place = async (user?: string) => (await post(url, { item: "teapot" }, "k", user)).order;
+    const [ofAda, ofBob, ofGuest] = await Promise.all([place("ada"), place("bob"), place()]);
+    expect([ofAda.user, ofBob.user, ofGuest.user]).toEqual(["ada", "bob", "guest"]);
+    expect(await post(url, { item: "teapot" }, "k", "Not A Name")).toMatchObject({ status: 401 });
+
+    const page = await connect(`${origin}/store`, { token: "bob", state: false });
+    expect(await page.dispatch(["place", "teapot"], { key: "k" })).toMatchObject({ value: ofBob });
+    for (const verb of ["pay", "cancel"]) {
+      await expect(page.dispatch([verb, ofAda.id])).rejects.toThrow(ActionRefusedError);
+      for (const [key, user] of [[verb, "bob"], [verb], []])
+        expect(await post(`${url}/${ofAda.id}/${verb}`, {}, key, user)).toMatchObject({ status: 409 });
+      expect(await post(`${url}/${ofGuest.id}/${verb}`, {}, verb, "ada")).toMatchObject({ status: 409 });
+    }
+    expect((await post(`${url}/${ofAda.id}/pay`, {}, undefined, "ada")).order.status).toBe("paid");
+    expect((await post(`${url}/${ofBob.id}/cancel`, {}, undefined, "bob")).order.status).toBe("cancelled");
+    await page.stop();
+    await shutDown(member);
+  });
+
+  it("gives the guest the orders and keys of a release without logins, and delivers its outbox", async () => {
+    writeReleaseWithoutLogins();
+    const origin = await copy.translate(URLS.a);
+    const url = `${origin}/orders`;
+    const old = await start("no-logins", { NODE_ID: "old" });
+    await whenReady(origin);
+    const { order: unpaid } = await post(url, { item: "teapot" }, "k");
+    const { order: paid } = await post(url, { item: "kettle" });
+    await post(`${url}/${paid.id}/pay`, {});
+    expect(unpaid).not.toHaveProperty("user");
+    await shutDown(old);
+
+    const member = await start("orders", { NODE_ID: "old" });
+    await whenReady(origin);
+    await lineOf(member, new RegExp(`${paid.id} is paid`));
+    expect((await post(url, { item: "teapot" }, "k")).order).toEqual(unpaid);
+    expect((await post(`${url}/${unpaid.id}/pay`, {})).order).toEqual({ ...unpaid, status: "paid", user: "guest" });
     await shutDown(member);
   });
 
@@ -94,7 +138,7 @@ describeWithSqlite("the orders service", () => {
     for (const id of IDS) {
       const file = new Database(join(dataOf(id), "state/db.sqlite"));
       const rows = file
-        .prepare("SELECT id, number, item, status, placed_at AS placedAt, note FROM orders ORDER BY id")
+        .prepare("SELECT id, number, item, status, placed_at AS placedAt, user, note FROM orders ORDER BY id")
         .all();
       file.close();
       expect(rows).toEqual(acknowledged.map((order) => ({ note: null, ...order })));
@@ -108,7 +152,7 @@ describeWithSqlite("the orders service", () => {
   }
 
   /** Each release is an edited copy of the one before, in a folder beside it. */
-  function writeReleases(): void {
+  function releaseEditor() {
     let folder = copy.directory;
     const begin = (release: string): void => {
       const next = join(folder, "..", release);
@@ -120,11 +164,28 @@ describeWithSqlite("the orders service", () => {
       expect(text).toMatch(old);
       writeFileSync(join(folder, file), text.replace(old, replacement));
     };
+    return { begin, edit, pathOf: (file: string) => join(folder, file) };
+  }
+
+  /** It has only the first migration, and leaves its messages in the outbox. */
+  function writeReleaseWithoutLogins(): void {
+    const { begin, edit } = releaseEditor();
+    begin("no-logins");
+    edit("drizzle/meta/_journal.json", /,\s*\{\s*"idx": 1[^]*\]/, "]");
+    edit("database.js", /timerMigrations: .*/, "");
+    edit("schema.js", /user: .*GUEST\)/, "");
+    edit("orders.js", /requireOwner\(.*\);/g, "");
+    edit("orders.js", /nextMessage: .*/, "nextMessage: () => null");
+    edit("server.js", /dispatchOptionsOf\((\w+)\)\)/g, '{ key: $1["idempotency-key"] })');
+  }
+
+  function writeReleases(): void {
+    const { begin, edit, pathOf } = releaseEditor();
     begin("added-column");
     edit("schema.js", /item: text/, "note: text(), $&");
-    edit("drizzle/meta/_journal.json", /\]\s*\}\s*$/, ', { "idx": 1, "tag": "0001_note" }$&');
-    writeFileSync(join(folder, "drizzle/0001_note.sql"), "ALTER TABLE `orders` ADD `note` text;");
-    edit("database.js", /\borm: /, "timerMigrations: { 2: (action) => action }, $&");
+    edit("drizzle/meta/_journal.json", /\]\s*\}\s*$/, ', { "idx": 2, "tag": "0002_note" }$&');
+    writeFileSync(pathOf("drizzle/0002_note.sql"), "ALTER TABLE `orders` ADD `note` text;");
+    edit("database.js", /timerMigrations: \{/, "$& 3: (action) => action,");
     begin("edited-place");
     edit("orders.js", /placedAt: now/, "placedAt: Date.now(), note: String(Math.random())");
     begin("deleted-pay");

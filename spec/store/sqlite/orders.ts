@@ -13,10 +13,20 @@ export interface Order {
   readonly item: string;
   readonly status: string;
   readonly placedAt: number;
+  readonly user: string;
 }
 
-export async function post(url: string, body: object, key?: string): Promise<{ status: number; order: Order }> {
-  const headers = { "content-type": "application/json", ...(key !== undefined && { "idempotency-key": key }) };
+export async function post(
+  url: string,
+  body: object,
+  key?: string,
+  user?: string,
+): Promise<{ status: number; order: Order }> {
+  const headers = {
+    "content-type": "application/json",
+    ...(key !== undefined && { "idempotency-key": key }),
+    ...(user !== undefined && { authorization: `Bearer ${user}` }),
+  };
   const response = await fetch(url, { method: "POST", headers, body: JSON.stringify(body) });
   return { status: response.status, order: (await response.json()) as Order };
 }

@@ -1,0 +1,1 @@
+ALTER TABLE `orders` ADD `user` text DEFAULT 'guest' NOT NULL;
