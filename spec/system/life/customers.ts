@@ -65,9 +65,10 @@ export class Customers {
 export function contradictions(orders: readonly Order[], receipts: readonly Order[]): string[] {
   const byItem = new Map(orders.map((order) => [order.item, order]));
   const doubled = orders.filter((order) => byItem.get(order.item) !== order);
-  const broken = receipts.filter(({ id, item, placedAt, status }) => {
+  const broken = receipts.filter(({ id, user, item, placedAt, status }) => {
     const order = byItem.get(item);
-    return order?.id !== id || order.placedAt !== placedAt || (status === "paid" && order.status !== "paid");
+    const isSame = order?.id === id && order.user === user && order.placedAt === placedAt;
+    return !isSame || (status === "paid" && order.status !== "paid");
   });
   return [
     ...doubled.map(({ item }) => `${item} is ordered twice`),

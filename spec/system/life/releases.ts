@@ -13,6 +13,7 @@ export function writeReleases(example: string, directory: string, kind: StateKin
     const folder = join(directory, `release-${version}`);
     cpSync(example, folder, { recursive: true });
     makeObservable(folder);
+    addOwnOrders(folder);
     if (kind !== "SQLite") useReducer(folder, version);
     else if (version > 0) addColumn(folder);
     return join(folder, "server.js");
@@ -27,6 +28,18 @@ function makeObservable(folder: string): void {
   edit(folder, "jobs.js", /"0 3 \* \* \*", .*"purge"\)/, `"* * * * * *", ({ slot, attempt }) => ${job}`);
 }
 
+/** The route `/mine` answers with the user's orders, from both `query` and `follow`. */
+function addOwnOrders(folder: string): void {
+  const query = "mine: ({ orm, user }) => orm.select().from(orders).where(eq(orders.user, user)).all()";
+  edit(folder, "orders.js", /newest: /, `${query}, $&`);
+  const route = `import { firstValueFrom } from "rxjs";
+    app.get("/mine", async ({ headers }) => {
+      const call = ["mine", undefined, { user: userOf(headers) }];
+      return { queried: await db.query(...call), followed: await firstValueFrom(db.follow(...call)) };
+    });`;
+  edit(folder, "server.js", /app\.setErrorHandler/, `${route} $&`);
+}
+
 function useReducer(folder: string, version: number): void {
   const source = readFileSync(join(__dirname, "table-orders.ts"), "utf8").replace("../../../lib/index.js", "rxraft");
   writeFileSync(join(folder, "orders.js"), transformSync(source, { loader: "ts", target: "node20" }).code);
@@ -38,8 +51,8 @@ function useReducer(folder: string, version: number): void {
 
 function addColumn(folder: string): void {
   edit(folder, "schema.js", /item: text/, "note: text(), $&");
-  edit(folder, "drizzle/meta/_journal.json", /\]\s*\}\s*$/, ', { "idx": 1, "tag": "0001_note" }$&');
-  writeFileSync(join(folder, "drizzle/0001_note.sql"), "ALTER TABLE `orders` ADD `note` text;");
+  edit(folder, "drizzle/meta/_journal.json", /\]\s*\}\s*$/, ', { "idx": 2, "tag": "0002_note" }$&');
+  writeFileSync(join(folder, "drizzle/0002_note.sql"), "ALTER TABLE `orders` ADD `note` text;");
 }
 
 function edit(folder: string, file: string, old: RegExp, replacement: string): void {

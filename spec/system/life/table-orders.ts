@@ -6,6 +6,7 @@ export interface Order {
   readonly item: string;
   readonly status: "unpaid" | "paid" | "cancelled";
   readonly placedAt: number;
+  readonly user: string;
   /** The migration adds it. */
   readonly note?: null;
 }
@@ -32,6 +33,7 @@ const initial: Shop = { orders: new Table(), outbox: new Table(), messagesEver: 
 
 export const queries = {
   all: ({ state }: { state: Shop }) => state.orders.range(),
+  mine: ({ state, user }: { state: Shop; user: string }) => state.orders.range().filter((order) => order.user === user),
   online: ({ state }: { state: Shop }) => [...new Set(state.tabs.range())].sort().map((user) => ({ user })),
   nextMessage: ({ state }: { state: Shop }) => state.outbox.range({ limit: 1 })[0],
 };
@@ -52,11 +54,19 @@ function reducerOf(version: number, payWithinMs: number) {
     switch (action[0]) {
       case "place": {
         const id = random().toString(36).slice(2);
-        const order: Order = { id, item: action[1], status: "unpaid", placedAt: now, ...(version > 0 && NO_NOTE) };
+        const order: Order = {
+          id,
+          user,
+          item: action[1],
+          status: "unpaid",
+          placedAt: now,
+          ...(version > 0 && NO_NOTE),
+        };
         at(`expire/${id}`, now + payWithinMs, ["expire", id]);
         return { ...shop, orders: shop.orders.with(id, order), changed: order };
       }
       case "pay":
+        requireOwner(shop, action[1], user);
         cancel(`expire/${action[1]}`);
         return settle(shop, action[1], "paid");
       case "expire":
@@ -72,6 +82,11 @@ function reducerOf(version: number, payWithinMs: number) {
         return shop; // no order gets old enough
     }
   };
+}
+
+function requireOwner({ orders }: Shop, id: string, user: string): void {
+  const order = orders.get(id);
+  if (order !== undefined && order.user !== user) throw new Error(`order ${id} belongs to another user`);
 }
 
 function settle(shop: Shop, id: string, status: "paid" | "cancelled"): Shop {

@@ -3,6 +3,7 @@ import { connect, type Lock, type RemoteStore } from "../../../lib/remote/client
 import { TTL_MS } from "../../../lib/store/coordination/claim.js";
 import { contradictions, Customers } from "./customers.js";
 import type { Patience } from "./patience.js";
+import { RouteUsers } from "./routes.js";
 import type { Service } from "./service.js";
 import type { Action, Order, queries } from "./table-orders.js";
 
@@ -15,6 +16,7 @@ const PATIENT = { timeoutMs: 600_000 };
 /** One page stays open behind the balancer for the whole life. It orders, follows two queries, and holds a lock. */
 export class Users {
   readonly customers: Customers;
+  readonly #routeUsers: RouteUsers;
   readonly #shopping: Promise<void>;
   #orders: readonly Order[] = [];
   #online: readonly string[] = [];
@@ -39,6 +41,7 @@ export class Users {
     const error = patience.fail;
     page.follow("all").subscribe({ next: (orders) => (this.#orders = orders), error });
     page.follow("online").subscribe({ next: (tabs) => (this.#online = tabs.map(({ user }) => user)), error });
+    this.#routeUsers = new RouteUsers(service, patience);
     this.customers = new Customers(page);
     this.#shopping = this.customers.shop(() => setTimeout(ORDER_GAP_MS)).catch(error);
     this.#greatestToken = lock.fencingToken;
@@ -54,7 +57,7 @@ export class Users {
   async check(): Promise<readonly Order[]> {
     this.#checks += 1;
     const begunAt = Date.now();
-    const [orders] = await Promise.all([this.#checkOrders(), this.#checkVisitor()]);
+    const [orders] = await Promise.all([this.#checkOrders(), this.#checkVisitor(), this.#routeUsers.check()]);
     await this.#checkSchedule(begunAt);
     return orders;
   }
