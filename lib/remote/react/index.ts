@@ -13,7 +13,8 @@ type Live<T> = Observable<unknown> & { readonly getValue: () => T };
  * Returns the current value of `store.state`, `store.connection`, `store.metrics` or a followed query, and renders the
  * component again when it changes. An error of the stream goes to the nearest error boundary.
  *
- * A query is undefined until its first answer, and always on the server.
+ * A query is undefined until its first answer, and always on the server. Other streams have their current value
+ * during hydration too. So if the server has rendered without a store, hydrate without one; see docs/guides/nextjs.md.
  *
  * @throws {ConfigError} if the argument has no current value, like the result of `pipe`.
  * @example
