@@ -8,15 +8,14 @@ export type Scheduler = Pick<Clock, "schedule">;
 
 /** Returns an error that is an instance of both `ConfigError` and `RangeError`, because programs catch either. */
 export function outOfRange(problems: readonly ConfigProblem[]): ConfigError {
-  return Object.setPrototypeOf(new ConfigError(problems), OUT_OF_RANGE) as ConfigError;
+  // `instanceof` finds the classes of rxraft by their marks, so the chain of prototypes is free for `RangeError`.
+  const prototype = Object.create(RangeError.prototype, {
+    [Symbol.for("rxraft.RaftError")]: { value: true },
+    [Symbol.for("rxraft.ConfigError")]: { value: true },
+    constructor: { value: ConfigError },
+  }) as object;
+  return Object.setPrototypeOf(new ConfigError(problems), prototype) as ConfigError;
 }
-
-/** `instanceof` finds the classes of rxraft by their marks, so the chain of prototypes is free for `RangeError`. */
-const OUT_OF_RANGE = Object.create(RangeError.prototype, {
-  [Symbol.for("rxraft.RaftError")]: { value: true },
-  [Symbol.for("rxraft.ConfigError")]: { value: true },
-  constructor: { value: ConfigError },
-}) as object;
 
 const PREPARE = Symbol.for("rxraft.prepare");
 

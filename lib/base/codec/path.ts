@@ -1,8 +1,8 @@
 /** A path into a state is written `state.users.ann.tags.0`. A key with other characters is quoted: `state["a.b"]`. */
 
-const BARE_KEY = String.raw`[\p{L}\p{N}_$@:/-]+`;
-const IS_BARE = new RegExp(`^${BARE_KEY}$`, "u");
-const STEP = new RegExp(String.raw`\.(\*|${BARE_KEY})|\[("(?:[^"\\]|\\.)*")\]`, "guy");
+// Literals, because a bundler drops only those if they are unused.
+const IS_BARE = /^[\p{L}\p{N}_$@:/-]+$/u;
+const STEP = /\.(\*|[\p{L}\p{N}_$@:/-]+)|\[("(?:[^"\\]|\\.)*")\]/guy;
 const ROOT = "state";
 
 /** The keys of a path. Null stands for any key. */

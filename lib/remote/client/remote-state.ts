@@ -101,8 +101,8 @@ export class RemoteState {
     if (feed.stream !== "none") await wait(LATE_MS);
     while (!done.aborted && replica.isWanted && limits.signal?.aborted !== true && clock.now() < limits.deadline) {
       // On a slow link, a whole view would only hold up the frame that is arriving.
-      if (feed.stream !== "receiving")
-        this.#fetching ??= this.#fetch({ ...limits, signal: this.#stopped }, replica.conditionalRequest())
+      if (feed.stream !== "receiving" && this.#fetching === null)
+        this.#fetching = this.#fetch({ ...limits, signal: this.#stopped }, replica.conditionalRequest())
           .catch(() => undefined) // the call has its outcome, and must not fail any more
           .finally(() => (this.#fetching = null));
       await wait(LATE_MS);
