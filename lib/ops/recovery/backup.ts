@@ -118,7 +118,8 @@ export async function writeBackup(
   const write = async (): Promise<BackupInfo> => {
     const handle = await open(temporary, "wx", 0o600);
     try {
-      await fill(handle, take, signal).finally(() => handle.close());
+      // A source that hangs must not keep the file open.
+      await unlessAbandoned(fill(handle, take, signal), signal).finally(() => handle.close());
       const { info } = await openBackup(temporary, signal);
       signal?.throwIfAborted();
       await rename(temporary, target);
