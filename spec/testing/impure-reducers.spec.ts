@@ -10,6 +10,7 @@ import {
 } from "../../lib/index.js";
 import { openTestNodes, openTestStores, simulate, SimulationError } from "../../lib/testing/index.js";
 import { DatabaseMachine, SimulatedDatabase } from "../../lib/testing/simulation/database.js";
+import type { TestClock } from "../../lib/testing/test-clock.js";
 import { defined } from "../support/defined.js";
 import { long } from "../support/long.js";
 
@@ -59,10 +60,15 @@ describe("a test cluster of stores", () => {
         node: { compare },
       });
       const store = await cluster.leader();
+      // A member applies fewer actions at a time after a slow one, so a busy machine would add emissions.
+      const { steady } = cluster.clock as TestClock;
+      const stoppedAt = steady.now();
+      const stopped = jest.spyOn(steady, "now").mockReturnValue(stoppedAt);
       await store.dispatch("milk");
       const states: Notes[] = [];
       store.state.subscribe((state) => states.push(state));
       await Promise.all(["tea", "stamped", "rice"].map((text) => store.dispatch(text)));
+      stopped.mockRestore();
       await cluster.caughtUp();
       return states;
     };
