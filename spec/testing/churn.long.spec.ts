@@ -5,7 +5,10 @@ import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
 import { MEMBERSHIP_OPERATION_NAMES } from "../../lib/testing/simulation/operators.js";
 import type { SimulatedNode } from "../../lib/testing/simulation/run.js";
 import type { SimulatedServer } from "../../lib/testing/simulation/server.js";
+import { KeptSeeds } from "../support/kept-seeds.js";
 import { CHURN } from "./random-simulations.js";
+
+const seeds = new KeptSeeds();
 
 describe("a simulation with frequent membership changes", () => {
   test("gives the same result when the same seed runs again", async () => {
@@ -98,12 +101,14 @@ describe("the membership invariants fail", () => {
 
 /** Simulates up to 12 seeds. Returns the error of the first seed that fails with a message of this kind. */
 async function failureOf(options: Omit<SimulationOptions, "seed">, kind = /./): Promise<SimulationError> {
-  for (let seed = 1; seed <= 12; seed += 1) {
+  for (const seed of seeds.upTo(12)) {
     try {
       await simulate({ seed, turns: 1000, plan: CHURN, ...options });
     } catch (error) {
       if (!(error instanceof SimulationError)) throw error;
-      if (kind.test(error.message)) return error;
+      if (!kind.test(error.message)) continue;
+      seeds.keep(seed);
+      return error;
     }
   }
   throw new Error("no seed failed");

@@ -1,9 +1,11 @@
 import type { EventOf, RaftEvent } from "../../lib/index.js";
 import { simulate, type SimulatedCluster, type SimulationOptions } from "../../lib/testing/index.js";
 import { long } from "../support/long.js";
+import { KeptSeeds } from "../support/kept-seeds.js";
 
 const STORES = { workload: "store", hasRollouts: false, lacksInitial: false, hasWrongReducer: false } as const;
 const RESTARTS = { faults: ["stop", "crash", "loss"], faultGapMs: [0, 2000], operations: ["snapshot"] } as const;
+const seeds = new KeptSeeds();
 
 /** Simulates three nodes by default, and collects their events and the notes of the transcript. */
 async function observed(options: SimulationOptions) {
@@ -69,12 +71,15 @@ describe("simulated members", () => {
   long(it)("migrate at one index while they crash, are upgraded and go back", async () => {
     const plan = { ...STORES, ...RESTARTS, hasRollouts: true };
     let migrations: EventOf<"StateMigrated">[] = [];
-    // Few seeds have a roll-back before a migration. The first one here has, unless the simulation has changed.
-    for (let seed = 8; seed <= 40 && migrations.length === 0; seed += 1) {
+    // Few seeds have a roll-back before a migration.
+    for (const seed of seeds.upTo(40)) {
       const { events, notes } = await observed({ seed, nodes: 4, turns: 1000, plan });
       const rolledBackAt = notes.findIndex((note) => note.includes("is rolled back"));
       if (rolledBackAt >= 0 && notes.slice(rolledBackAt).some((note) => note.includes("is migration")))
         migrations = events.filter((event) => event.type === "StateMigrated");
+      if (migrations.length === 0) continue;
+      seeds.keep(seed);
+      break;
     }
     expect(new Set(migrations.map(({ nodeId }) => nodeId)).size).toBe(4);
     expect(new Set(migrations.map(({ version, index }) => `${version} ${index}`)).size).toBe(

@@ -2,8 +2,11 @@ import type { PeerMessage } from "../../lib/base/ports.js";
 import { simulate, SimulationError, type SimulationOptions } from "../../lib/testing/simulate.js";
 import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
 import { long } from "../support/long.js";
+import { KeptSeeds } from "../support/kept-seeds.js";
 import { RANDOM_SIMULATIONS } from "./random-simulations.js";
 import { RARE_SITUATIONS } from "./rare-situations.js";
+
+const seeds = new KeptSeeds();
 
 long(test.each(Object.entries(RANDOM_SIMULATIONS)))(
   "a simulated cluster keeps every invariant after every turn, and converges once the faults end: %s",
@@ -245,12 +248,13 @@ describe("the invariants fail", () => {
 
 /** Simulates up to 10 seeds. Returns the error of the first seed that fails. */
 async function failureOf(options: Omit<SimulationOptions, "seed">): Promise<SimulationError> {
-  for (let seed = 1; seed <= 10; seed += 1) {
+  for (const seed of seeds.upTo(10)) {
     try {
       await simulate({ seed, ...options });
     } catch (error) {
-      if (error instanceof SimulationError) return error;
-      throw error;
+      if (!(error instanceof SimulationError)) throw error;
+      seeds.keep(seed);
+      return error;
     }
   }
   throw new Error("no seed failed");

@@ -1,10 +1,12 @@
 import { mutated } from "../mutants/find-failure.js";
 import { Child } from "../../support/child.js";
 import { transpile } from "../../support/transpile.js";
+import { KeptSeeds } from "../../support/kept-seeds.js";
 import { simulateLife } from "./simulation/simulate.js";
 
 const SCRIPT = "spec/system/life/children/first-failure.ts";
 const SEEDS = 12;
+const seeds = new KeptSeeds();
 
 describe("a simulated life", () => {
   test.each([1, 2, 3])("of seed %i keeps every invariant", async (seed) => {
@@ -31,8 +33,9 @@ describe("a simulated life", () => {
     },
   ] as const)("notices $name", async (mutant) => {
     const scripts = transpile([SCRIPT]).variant(mutant.file, mutated(mutant));
-    const end = await Child.node(scripts.file(SCRIPT), String(SEEDS), mutant.property).ended;
+    const end = await Child.node(scripts.file(SCRIPT), JSON.stringify(seeds.upTo(SEEDS)), mutant.property).ended;
     scripts.dispose();
-    expect(end).toMatchObject({ code: 0, lines: [expect.stringContaining(mutant.property)] });
+    expect(end).toMatchObject({ code: 0, lines: [expect.stringContaining(mutant.property), expect.any(String)] });
+    seeds.keep(Number(end.lines[1]));
   });
 });

@@ -8,9 +8,15 @@ import type { Circumstances, Mutant } from "./mutants.js";
 const ROOT = resolve(__dirname, "../../..");
 const SCRIPT = "spec/system/mutants/children/find-failure.ts";
 /** The number of seeds for each mutant. A mutant that survives all of them shows a missing check. */
-const SEEDS = 60;
+export const SEEDS = 60;
 /** No fixed settings: each seed chooses its own. */
 const ANY_CIRCUMSTANCES: Circumstances = { turns: 400, plan: {} };
+
+export interface Failure {
+  readonly seed: number;
+  /** The first line of the simulation's error. */
+  readonly said: string;
+}
 
 /** Returns the source with the mutant's mistake. */
 export function mutated({ file, edits }: Pick<Mutant, "file" | "edits">): string {
@@ -28,11 +34,11 @@ export function mutated({ file, edits }: Pick<Mutant, "file" | "edits">): string
 }
 
 /** Simulates the mutant, or the unchanged code. Returns the first failure of the expected kind, or null. */
-export async function findFailure(mutant: Mutant | null): Promise<string | null> {
+export async function findFailure(mutant: Mutant | null, seeds: readonly number[]): Promise<Failure | null> {
   const scripts = transpile([SCRIPT]);
   const mistaken = mutant === null ? scripts : scripts.variant(mutant.file, mutated(mutant));
   try {
-    return await simulate(mistaken, mutant?.circumstances ?? ANY_CIRCUMSTANCES, mutant?.expectedFailure ?? /./);
+    return await simulate(mistaken, seeds, mutant?.circumstances ?? ANY_CIRCUMSTANCES, mutant?.expectedFailure ?? /./);
   } finally {
     mistaken.dispose();
   }
@@ -40,14 +46,15 @@ export async function findFailure(mutant: Mutant | null): Promise<string | null>
 
 async function simulate(
   scripts: Transpiled,
+  seeds: readonly number[],
   { turns, plan, nodes }: Circumstances,
   expected: RegExp,
-): Promise<string | null> {
+): Promise<Failure | null> {
   const { stdout } = await promisify(execFile)(
     process.execPath,
     [
       scripts.file(SCRIPT),
-      String(SEEDS),
+      JSON.stringify(seeds),
       String(turns),
       JSON.stringify({ databaseShare: 0, ...plan }),
       expected.source,
@@ -55,6 +62,5 @@ async function simulate(
     ],
     { maxBuffer: 1 << 24 },
   );
-  const caught = JSON.parse(stdout) as { readonly said: string } | null;
-  return caught?.said ?? null;
+  return JSON.parse(stdout) as Failure | null;
 }

@@ -1,5 +1,6 @@
 import { defined } from "../../support/defined.js";
-import { findFailure, mutated } from "./find-failure.js";
+import { seedsUpTo } from "../../support/kept-seeds.js";
+import { findFailure, mutated, SEEDS } from "./find-failure.js";
 import { MUTANTS } from "./mutants.js";
 
 test("every text that a mutant replaces is in the current source", () => {
@@ -8,5 +9,5 @@ test("every text that a mutant replaces is in the current source", () => {
 
 test("the simulation notices the first mutant; `npm run test:all` tries all of them", async () => {
   const first = defined(MUTANTS[0]);
-  expect(await findFailure(first)).toMatch(first.expectedFailure);
+  expect((await findFailure(first, seedsUpTo(SEEDS)))?.said).toMatch(first.expectedFailure);
 });

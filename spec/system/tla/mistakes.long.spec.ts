@@ -4,11 +4,13 @@ import { mutated } from "../mutants/find-failure.js";
 import { type Mutant, MUTANTS } from "../mutants/mutants.js";
 import { defined } from "../../support/defined.js";
 import { transpile } from "../../support/transpile.js";
+import { KeptSeeds } from "../../support/kept-seeds.js";
 import { describeWithTlc } from "./describe-with-tlc.js";
 import { checkTrace } from "./trace.js";
 
 const SCRIPT = "spec/system/tla/children/record-failure.ts";
 const LAST_SEED = 100;
+const seeds = new KeptSeeds();
 
 /** Mutants that break a rule of the specification, and the kinds of event that can show the mistake first. */
 const MISTAKES: readonly (readonly [string, readonly EventType[]])[] = [
@@ -31,14 +33,17 @@ function firstRefusal(mutant: Mutant): RaftEvent | null {
   const scripts = transpile([SCRIPT]).variant(mutant.file, mutated(mutant));
   const plan = mutant.circumstances === undefined ? [] : [JSON.stringify(mutant.circumstances.plan)];
   try {
-    for (let seed = 1; ;) {
-      const args = [scripts.file(SCRIPT), String(seed), String(LAST_SEED), ...plan];
+    for (let untried = seeds.upTo(LAST_SEED); ;) {
+      const args = [scripts.file(SCRIPT), JSON.stringify(untried), ...plan];
       const output = execFileSync(process.execPath, args, { encoding: "utf8", maxBuffer: 2 ** 28 });
       const run = JSON.parse(output) as { readonly seed: number; readonly events: RaftEvent[] } | null;
       if (run === null) return null;
       const { refused } = checkTrace(run.events);
-      if (refused !== null) return refused;
-      seed = run.seed + 1;
+      if (refused !== null) {
+        seeds.keep(run.seed);
+        return refused;
+      }
+      untried = untried.slice(untried.indexOf(run.seed) + 1);
     }
   } finally {
     scripts.dispose();

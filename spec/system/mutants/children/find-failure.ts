@@ -1,19 +1,20 @@
 /**
  * Simulates one seed after the other until one breaks the expected invariant. In some seeds, a mistake breaks another
- * invariant first. Prints the seed and its message as JSON, or null. Arguments: the number of seeds, the turns of each,
+ * invariant first. Prints the seed and its message as JSON, or null. Arguments: the seeds as JSON, the turns of each,
  * the fixed part of their plans as JSON, a regular expression for the expected message, and optionally the number of
  * nodes.
  */
 import { simulate, SimulationError } from "../../../../lib/testing/simulate.js";
 import type { SimulationPlan } from "../../../../lib/testing/simulation/plan.js";
 
-const [seeds, turns] = process.argv.slice(2, 4).map(Number) as [number, number];
+const seeds = JSON.parse(process.argv[2] ?? "[]") as number[];
+const turns = Number(process.argv[3]);
 const plan = JSON.parse(process.argv[4] ?? "{}") as Partial<SimulationPlan>;
 const expected = new RegExp(process.argv[5] ?? "");
 const NODES = process.argv[6] === undefined ? [3, 5, 4] : [Number(process.argv[6])];
 
 async function findFailure(): Promise<{ readonly seed: number; readonly said: string } | null> {
-  for (let seed = 1; seed <= seeds; seed += 1) {
+  for (const seed of seeds) {
     try {
       await simulate({ seed, turns, plan, nodes: NODES[seed % NODES.length] ?? 3 });
     } catch (error) {

@@ -1,15 +1,15 @@
 /**
  * Records one seed after the other until the simulation fails. Prints that seed and its events as JSON, or null.
- * Arguments: the first seed, the last seed, and optionally the fixed part of their plans as JSON.
+ * Arguments: the seeds, and optionally the fixed part of their plans, both as JSON.
  */
 import type { SimulationPlan } from "../../../../lib/testing/index.js";
 import { record } from "../record.js";
 
-const [first, last] = process.argv.slice(2, 4).map(Number) as [number, number];
-const plan = process.argv[4] === undefined ? undefined : (JSON.parse(process.argv[4]) as Partial<SimulationPlan>);
+const seeds = JSON.parse(process.argv[2] ?? "[]") as number[];
+const plan = process.argv[3] === undefined ? undefined : (JSON.parse(process.argv[3]) as Partial<SimulationPlan>);
 
 async function recordFailure(): Promise<unknown> {
-  for (let seed = first; seed <= last; seed += 1) {
+  for (const seed of seeds) {
     const { events, failure } = await record(seed, 400, plan);
     if (failure !== null) return { seed, events };
   }
