@@ -219,8 +219,8 @@ describe.each([false, true])("a node with files (isolate: %p)", (isolate) => {
     await storeWords();
     let stop = (): void => undefined;
     const opening = openReplicated({
-      reducer: (count: number) => (stop(), count + 1),
-      initial: 0,
+      reducer: (all: string[], word: string) => (stop(), [...all, word.slice(0, 8)]),
+      initial: [],
       node: alone(),
       onCreated: (node) => (stop = () => void node.stop()),
     });

@@ -13,6 +13,7 @@ import { defined } from "../support/defined.js";
 import { long } from "../support/long.js";
 import { ManualClock } from "../support/manual-clock.js";
 import { outcomeOf } from "../support/memory-cluster.js";
+import { catchWarnings } from "../support/warnings.js";
 
 const TEXT_CODEC = { encode: JSON.stringify, decode: JSON.parse } as unknown as Codec<never>;
 const count = (sum: number, _action: unknown): number => sum + 1;
@@ -184,6 +185,7 @@ describe("a codec that returns text", () => {
   });
 
   test("is refused for the state, before it spoils a snapshot", async () => {
+    using _warnings = catchWarnings(/RXRAFT_NOT_COMPARED.*returned text/);
     await using cluster = await openTestStores<number, unknown>({
       ids: ["a"],
       reducer: count,

@@ -2,7 +2,10 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { createRequire } from "node:module";
 import { setFlagsFromString } from "node:v8";
 import vm from "node:vm";
+import type { Circus } from "@jest/types";
 import { TestEnvironment } from "jest-environment-node";
+// Jest loads an environment without the `moduleNameMapper`, so the import must name the TypeScript file.
+import { Leftovers } from "./leftovers.ts";
 
 // V8 optimizes the same functions again for each test file, and most files end before this pays off. This flag makes V8
 // wait longer, which saves about 15 % of a worker's processor time. Later versions of Node.js don't have the flag.
@@ -36,9 +39,11 @@ AsyncLocalStorage.prototype.run = new Proxy(Reflect.get(AsyncLocalStorage.protot
   },
 });
 
-/** Jest's Node.js environment, with faster globals and without its leak. */
+/** Jest's Node.js environment, with faster globals and without its leak. It fails a file that has leftovers. */
 // eslint-disable-next-line no-restricted-exports -- Jest requires a default export
 export default class Environment extends TestEnvironment {
+  readonly #leftovers: Leftovers;
+
   /**
    * Gives the sandbox an ordinary global object. Jest's global object is a proxy, which makes each use of a global a
    * slow lookup. This saves about 20 % in tests that compute. Without the proxy, Jest does not clear the globals
@@ -48,6 +53,15 @@ export default class Environment extends TestEnvironment {
     vm.createContext = () => createContext(vm.constants.DONT_CONTEXTIFY);
     super(...args);
     vm.createContext = createContext;
+    this.#leftovers = new Leftovers(args[1].console);
+  }
+
+  async handleTestEvent(event: Circus.Event, state: Circus.State): Promise<void> {
+    if (event.name === "test_start") this.#leftovers.test = event.test.name;
+    if (event.name !== "run_finish") return;
+    await new Promise((resolve) => process.nextTick(resolve)); // Node.js emits a warning in the next tick
+    const problems = this.#leftovers.problems();
+    if (problems.length > 0) state.unhandledErrors.push(new Error(problems.join("\n")));
   }
 
   /**
@@ -56,6 +70,7 @@ export default class Environment extends TestEnvironment {
    */
   override async teardown(): Promise<void> {
     await super.teardown();
+    await this.#leftovers.dispose();
     for (const storage of storages) storage.disable();
     storages.clear();
     resetSqliteErrors();
@@ -68,5 +83,5 @@ export default class Environment extends TestEnvironment {
  */
 function resetSqliteErrors(): void {
   for (const [path, module] of Object.entries(createRequire(__filename).cache))
-    if (path.endsWith("better_sqlite3.node")) (module?.exports as { isInitialized: boolean }).isInitialized = false;
+    if (/better-sqlite3.*\.node$/.test(path)) (module?.exports as { isInitialized: boolean }).isInitialized = false;
 }

@@ -12,7 +12,11 @@ module.exports = class LongOnlyEnvironment extends Environment {
   }
 
   handleTestEvent(event, state) {
-    if (this.#isLongFile) return;
+    if (!this.#isLongFile) this.#leaveOutQuickTests(event, state);
+    return super.handleTestEvent(event, state);
+  }
+
+  #leaveOutQuickTests(event, state) {
     if (event.name === "add_test" && this.global.RXRAFT_LONG_TESTS.depth === 0)
       this.#quickTests.add(state.currentDescribeBlock.children.at(-1));
     // Not earlier, because Jest refuses a `describe` that has hooks and no tests.

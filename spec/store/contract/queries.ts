@@ -2,7 +2,11 @@ import { BehaviorSubject, firstValueFrom, type Observable, switchMap } from "rxj
 import { ConfigError, EncodingError, OutdatedError } from "../../../lib/index.js";
 import type { Querying } from "../../../lib/store/queries/interface.js";
 import { recorded } from "../../support/recorded.js";
+import { catchWarnings } from "../../support/warnings.js";
 import type { Clause, PROGRAM } from "./stage.js";
+
+/** A member warns of a query that has failed for a client, unless its handler has `onError`. */
+const FRAGILE_HAS_FAILED = /the query "fragile" has failed/;
 
 const asking = (store: object) => store as Querying<(typeof PROGRAM)["queries"]>;
 
@@ -28,6 +32,7 @@ export function queries(test: Clause): void {
   });
 
   test("200 concurrent queries get their own answers, and one that throws fails alone", async ({ store, other }) => {
+    using _warnings = catchWarnings(FRAGILE_HAS_FAILED);
     await other.dispatch("apple");
     const positions = Array.from({ length: 200 }, (_, i) => i % 2);
     const [before, failed, after] = [0, 1, 2].map((part) =>
@@ -85,6 +90,7 @@ export function queries(test: Clause): void {
   });
 
   test("a query that throws ends alone", async ({ store }) => {
+    using _warnings = catchWarnings(FRAGILE_HAS_FAILED);
     const [fragile, count] = [asking(store).follow("fragile"), asking(store).follow("count")];
     const [broken, whole] = [recorded(fragile), recorded(count)];
     await Promise.all([firstValueFrom(fragile), firstValueFrom(count)]);

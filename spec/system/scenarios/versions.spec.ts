@@ -22,6 +22,7 @@ import {
 import { defined } from "../../support/defined.js";
 import { ManualClock } from "../../support/manual-clock.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
+import { catchWarnings } from "../../support/warnings.js";
 
 type State = readonly unknown[];
 type Store = ReplicatedStore<State, string>;
@@ -281,6 +282,7 @@ describe("the format of rxraft", () => {
     const { index } = await during(newer.propose(bytes));
     await during(newer.stop());
 
+    using _warnings = catchWarnings(/RXRAFT_STATES_DIFFER/); // the stand-in for a newer rxraft had another machine
     const stateMachine = withSessions(replicatedMachine(reducer, []), { resultCodec: msgpackCodec() });
     const node = createRaftNode({ ...wiring(), stateMachine, ...(commandCodec && { commandCodec }) });
     await during(node.start());

@@ -8,6 +8,7 @@ import { MemoryNetwork, type RaftEvent } from "../../../../lib/index.js";
 import { DatabaseMember } from "../../../../lib/store/sqlite/effects/member.js";
 import { settled, VirtualClock } from "../../../../lib/testing/index.js";
 import { defined } from "../../../support/defined.js";
+import { catchWarnings } from "../../../support/warnings.js";
 import { Callers, MAX_DELAY_MS, rowsOf } from "./callers.js";
 import { RELEASES } from "./releases.js";
 import { Server, type World } from "./server.js";
@@ -21,6 +22,8 @@ const FORBIDDEN_EVENTS: readonly RaftEvent["type"][] = ["StatesDiffer", "Transac
 
 /** Resolves with how often each situation has occurred. Rejects unless the members are equal and linearizable. */
 export async function simulateDatabases(seed: number) {
+  // The releases leave their timers as they are, so that new code gets old actions.
+  using _warnings = catchWarnings(/RXRAFT_TIMERS_NOT_MIGRATED/);
   const directory = mkdtempSync(join(tmpdir(), "rxraft-simulation-"));
   const simulation = new Simulation(seed, directory);
   const verdicts = jest.spyOn(DatabaseMember.prototype, "noteBasis");
