@@ -78,7 +78,7 @@ const USAGE = `npm run bench -- [part …] [options]
 Measures this library beside its peers, and prints its figures and budgets. The first run builds the peers in
 .build/peers, with Go, Rust, npm and apt. It names a peer that it can't build, and leaves it out.
 The parts orders and limiter start PostgreSQL and Redis, which must be installed: apt install postgresql redis-server.
-The part orders also needs npm run build:sqlite.
+The parts orders, data, database and sqlite need npm run build:sqlite.
 
 Parts (default: all but database and sqlite):
 ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}

@@ -7,6 +7,7 @@ import type { Stage } from "../stage.js";
 import { SQLITE_BASELINE } from "../tools.js";
 import { type Contestant, inTurns, type Results, run } from "../turns.js";
 import { startClient, startWorkloadCluster } from "../workload-cluster.js";
+import { requireOptimizedDriver } from "../sqlite-driver.js";
 
 /** There are many rows, so a turn gets only this share of `--seconds`. */
 const TURN_SHARE = 0.5;
@@ -26,6 +27,7 @@ interface Systems {
 }
 
 export function orders(stage: Stage): Promise<void> {
+  requireOptimizedDriver();
   return besideServer(stage, "orders", startPostgres);
 }
 

@@ -4,6 +4,7 @@ import type { Stage } from "../stage.js";
 import { SQLITE_BASELINE } from "../tools.js";
 import { type Contestant, inTurns, run } from "../turns.js";
 import { startWorkloadCluster } from "../workload-cluster.js";
+import { requireOptimizedDriver } from "../sqlite-driver.js";
 
 const WORKLOADS: readonly Workload[] = [
   { callers: 1, place: "follower" },
@@ -14,6 +15,7 @@ const TITLE = "orders in SQLite: one caller on a follower / 21 on each member / 
 
 /** What it costs that a transaction is tried first, and that members take turns. */
 export async function database(stage: Stage): Promise<void> {
+  requireOptimizedDriver();
   const own = await start(stage, "openDatabase", { opener: "openDatabase", build: stage.setting.build });
   const earlier = await stage.peer("openSqlite of 0.2.0", (name) =>
     start(stage, name, { opener: "openSqlite", build: stage.tool(SQLITE_BASELINE) }),
