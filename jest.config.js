@@ -1,3 +1,4 @@
+import { createHash } from "node:crypto";
 import { availableParallelism } from "node:os";
 
 // With this variable, Node.js 20 parses all root certificates at every start, which takes 0.1 s. The tests start
@@ -9,6 +10,12 @@ delete process.env.NODE_EXTRA_CA_CERTS;
  * Tests run as CommonJS through ts-jest, which doesn't check types. `spec/package/types/project.spec.ts` checks them once for all files.
  */
 export default {
+  // Names the folder of the cache. By default, jest.all.config.js would have another.
+  id: createHash("sha1")
+    .update(import.meta.url)
+    .digest("hex"),
+  globalSetup: "<rootDir>/spec/support/global-setup.js",
+  testResultsProcessor: "<rootDir>/spec/support/skipped-line.js",
   testEnvironment: "<rootDir>/spec/support/environment.ts",
   setupFilesAfterEnv: ["<rootDir>/spec/support/fixed-chance.ts"],
   testSequencer: "<rootDir>/spec/support/sequencer.js",
@@ -36,7 +43,7 @@ export default {
     "^(\\.{1,2}/.*)\\.js$": "$1",
   },
   transform: {
-    "^.+\\.tsx?$": ["ts-jest", { tsconfig: "<rootDir>/tsconfig.spec.json" }],
+    "^.+\\.tsx?$": ["<rootDir>/spec/support/transformer.js", { tsconfig: "<rootDir>/tsconfig.spec.json" }],
   },
   collectCoverageFrom: ["lib/**/*.ts"],
   coverageReporters: ["text-summary", "html"],

@@ -1,7 +1,7 @@
-import { execFileSync } from "node:child_process";
 import { existsSync } from "node:fs";
-import { resolve } from "node:path";
 import { type Browser, type BrowserContextOptions, chromium, type Page } from "playwright-core";
+import { needing } from "./skipping.js";
+import { outputOfBundler } from "./built-once.js";
 
 const executablePath = process.env["CHROMIUM"] ?? "/usr/bin/chromium";
 
@@ -13,10 +13,10 @@ export type OpenTab = (options?: BrowserContextOptions) => Promise<Page>;
  * variable `CHROMIUM` names its path, as in `.ci/run`.
  */
 export function describeInBrowser(name: string, defineTests: (openTab: OpenTab) => void): void {
-  const isAbsent = process.env["CHROMIUM"] === undefined && !existsSync(executablePath);
-  if (isAbsent) process.stderr.write(`skipped "${name}": ${executablePath} is absent; install it, or set CHROMIUM\n`);
+  const isPresent = process.env["CHROMIUM"] !== undefined || existsSync(executablePath);
+  const describeWithChromium = needing("Chromium (install it, or set CHROMIUM)", isPresent, describe);
 
-  (isAbsent ? describe.skip : describe)(name, () => {
+  describeWithChromium(name, () => {
     let browser: Browser;
     const errors: string[] = [];
     beforeAll(async () => {
@@ -42,6 +42,5 @@ export function describeInBrowser(name: string, defineTests: (openTab: OpenTab) 
 
 /** Returns the HTML of a page. `files` are its script and its style sheets, as paths from the root of the project. */
 export function bundlePage(title: string, files: readonly string[]): string {
-  const options = { cwd: resolve(__dirname, "../.."), encoding: "utf8", maxBuffer: Infinity } as const;
-  return execFileSync(process.execPath, ["scripts/page.mjs", title, ...files], options);
+  return outputOfBundler("scripts/page.mjs", title, ...files);
 }

@@ -1,5 +1,6 @@
 import { existsSync } from "node:fs";
 import { delimiter, join } from "node:path";
+import { needing } from "./skipping.js";
 
 /** Where a program is: in the environment variable of its name, such as NGINX, or else on the PATH or in /usr/sbin. */
 export function pathOfProgram(name: string): string | undefined {
@@ -9,7 +10,6 @@ export function pathOfProgram(name: string): string | undefined {
 
 /** Like `describe`, but skips the tests if the program is absent. `.ci/run` sets its variable, so they fail instead. */
 export function describeWith(program: string, name: string, defineTests: () => void): void {
-  if (pathOfProgram(program) !== undefined) return describe(name, defineTests);
-  process.stderr.write(`skipped "${name}": ${program} is absent; install it, or set ${program.toUpperCase()}\n`);
-  describe.skip(name, defineTests);
+  const what = `${program} (install it, or set ${program.toUpperCase()})`;
+  needing(what, pathOfProgram(program) !== undefined, describe)(name, defineTests);
 }

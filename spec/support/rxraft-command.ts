@@ -1,17 +1,15 @@
 import { spawn, type ChildProcess } from "node:child_process";
-import { transpile, type Transpiled } from "./transpile.js";
+import { dirname, join } from "node:path";
+import { sharedBuild } from "./built-once.js";
+import { installBundledRxjs } from "./transpile.js";
 
-const COMMAND = "lib/cli/main.ts";
-
-/** Transpiles the `rxraft` command, or a tool that uses it, and runs the program in child processes. */
+/** Runs the built `rxraft` command in child processes. It has few files, so it starts sooner than its sources. */
 export class RxraftCommand {
-  readonly #built: Transpiled;
-  readonly script: string;
+  readonly script = join(sharedBuild(), "cli/main.js");
   readonly #running = new Set<RunningCommand>();
 
-  constructor(program = COMMAND) {
-    this.#built = transpile([program, COMMAND]);
-    this.script = this.#built.file(program);
+  constructor() {
+    installBundledRxjs(dirname(sharedBuild()));
   }
 
   run(...args: string[]): RunningCommand {
@@ -27,7 +25,6 @@ export class RxraftCommand {
 
   dispose(): void {
     for (const { child } of this.#running) child.kill("SIGKILL");
-    this.#built.dispose();
   }
 }
 

@@ -4,7 +4,9 @@ import Sequencer from "@jest/test-sequencer";
 const SLOWEST = [
   ...["store/sqlite/contract", "node/contract", "store/contract/stores", "testing/simulation"],
   ...["package/docs/examples", "system/scenarios/ways-back", "cli/cluster", "system/scenarios/isolated"],
-  ...["system/mutants/mutants.long", "system/tla/mistakes.long", "testing/simulation.long", "testing/churn.long"],
+  ...["system/mutants/mutants.long", "system/tla/mistakes.long", "testing/simulation.long", "testing/faults.long"],
+  ...["system/life/life.long", "system/chaos/chaos.long", "store/sqlite/orders.long", "store/sqlite/simulation.long"],
+  ...["cli/check/main.long", "remote/client/disturbances/table.long", "store/sqlite/kills.long"],
 ];
 
 /**

@@ -64,7 +64,7 @@ function transpiledIn(directory: string, sources: ReadonlySet<string>): Transpil
   return {
     file: (source) => javaScriptOf(directory, resolve(ROOT, source)),
     variant: (changed, text) => {
-      const copy = mkdtempSync(`${CACHE}-variant-`);
+      const copy = mkdtempSync(join(CACHE, "variant-")); // where it finds the bundled RxJS
       linkSync(join(directory, "package.json"), join(copy, "package.json"));
       for (const source of sources) {
         const target = javaScriptOf(copy, source);

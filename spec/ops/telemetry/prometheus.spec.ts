@@ -13,6 +13,7 @@ import { MemoryCluster, type NodeRun, outcomeOf } from "../../support/memory-clu
 import { RolloutCluster } from "../../support/rollout-cluster.js";
 import { StoreCluster } from "../../support/store-cluster.js";
 import { started as startedWithTimers } from "../../store/time/support.js";
+import { needing } from "../../support/skipping.js";
 
 let cluster: MemoryCluster;
 let leader: NodeRun;
@@ -242,10 +243,10 @@ describe("the files for operators", () => {
   });
 
   const promtool = process.env["PROMTOOL"] ?? "/usr/bin/promtool";
-  const isAbsent = process.env["PROMTOOL"] === undefined && !existsSync(promtool);
-  if (isAbsent) process.stderr.write(`skipped the alerts: ${promtool} is absent; install it, or set PROMTOOL\n`);
+  const isPresent = process.env["PROMTOOL"] !== undefined || existsSync(promtool);
+  const itWithPromtool = needing("promtool (install it, or set PROMTOOL)", isPresent, it);
 
-  (isAbsent ? it.skip : it)("the alerts fire when their cases say so, and not before", () => {
+  itWithPromtool("the alerts fire when their cases say so, and not before", () => {
     const { status, stdout, stderr } = spawnSync(promtool, ["test", "rules", "examples/monitoring/alerts.test.yml"]);
     expect([status, `${String(stdout)}${String(stderr)}`]).toEqual([0, expect.stringContaining("SUCCESS")]);
   });

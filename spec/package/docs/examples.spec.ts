@@ -1,9 +1,10 @@
 import { readFileSync, readdirSync } from "node:fs";
 import { join } from "node:path";
-import { skipsSqlite } from "../../store/sqlite/support.js";
+import { describeWithSqlite, skipsSqlite } from "../../store/sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { long } from "../../support/long.js";
 import { describeOnPosix } from "../../support/platform.js";
+import { needing } from "../../support/skipping.js";
 import { isInstalled, isSetUp, problemWith, shellCommandsOf } from "./commands.js";
 import { EXAMPLE_CLIENTS } from "./example-clients.js";
 import { followGettingStarted } from "./getting-started.js";
@@ -56,6 +57,12 @@ long(describeOnPosix)("the examples of the documentation", () => {
   it.each(runnable)("print the documented output: $name", async (program) => {
     for (const printed of (await outputs.get(program)) ?? []) expect(printed).toMatch(patternOf(program.output ?? "…"));
   });
+
+  // These report as skipped what this machine can't run.
+  for (const { name } of programs.filter((program) => !runnable.includes(program)))
+    describeWithSqlite(name, () => it("prints the documented output", () => undefined));
+  for (const { path } of sessions.filter(({ commands }) => !commands.every(isInstalled)))
+    needing("curl and OpenSSL 3", false, it)(`run without errors as shell commands: ${path}`, () => undefined);
 
   it("lead a new user to three processes whose job survives the leader", async () => {
     await followGettingStarted(project, service, gettingStarted.commands);

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { build } from "esbuild";
 import { Child } from "../../support/child.js";
+import { copyBuildTo } from "../../support/built-once.js";
 import { Addresses } from "./addresses.js";
 import { ROOT, type Program } from "./markdown.js";
 
@@ -70,7 +71,7 @@ export async function emptyProject(): Promise<string> {
   const installed = join(project, "node_modules/rxraft");
   mkdirSync(installed, { recursive: true });
   writeFileSync(join(installed, "package.json"), readFileSync(join(ROOT, "package.json")));
-  await run(process.execPath, ["scripts/build.mjs", join(installed, "dist")], { cwd: ROOT });
+  copyBuildTo(join(installed, "dist"));
   writeFileSync(join(project, "package.json"), JSON.stringify({ type: "module" }));
   return project;
 }

@@ -1,34 +1,26 @@
-import { execFileSync } from "node:child_process";
 import { copyFileSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import Database from "better-sqlite3";
 import { installBundledRxjs } from "../../support/transpile.js";
+import { needing } from "../../support/skipping.js";
+import { copyBuildTo } from "../../support/built-once.js";
 
 const ROOT = resolve(__dirname, "../../..");
 
-/**
- * Like `describe`, for tests that need the native part of better-sqlite3. Skips the tests if it doesn't load, unless
- * the environment variable `RXRAFT_SQLITE` is `required`, as in `.ci/run`.
- */
+/** Like `describe`, for tests that need the native part of better-sqlite3. Jest's global setup tries to compile it. */
 export function describeWithSqlite(name: string, defineTests: () => void): void {
-  const isSkipped = skipsSqlite();
-  if (isSkipped)
-    process.stderr.write(`skipped "${name}": better-sqlite3 is not built for this Node.js; run npm run build:sqlite\n`);
-  (isSkipped ? describe.skip : describe)(name, defineTests);
+  const driver = "better-sqlite3, which did not compile (`npm run build:sqlite` says why)";
+  needing(driver, !skipsSqlite(), describe)(name, defineTests);
 }
 
 /** True if the tests that need better-sqlite3 are skipped. */
 export function skipsSqlite(): boolean {
-  return process.env["RXRAFT_SQLITE"] !== "required" && !isBuilt();
-}
-
-function isBuilt(): boolean {
   try {
     new Database(":memory:").close();
-    return true;
-  } catch {
     return false;
+  } catch {
+    return true;
   }
 }
 
@@ -51,7 +43,7 @@ export function builtPackage(): () => string {
     project = mkdtempSync(join(ROOT, "node_modules/.cache/sqlite-"));
     copyFileSync(join(ROOT, "package.json"), join(project, "package.json"));
     installBundledRxjs(project);
-    execFileSync(process.execPath, ["scripts/build.mjs", join(project, "dist")], { cwd: ROOT });
+    copyBuildTo(join(project, "dist"));
   });
   afterAll(() => rmSync(project, { recursive: true, force: true }));
   return () => join(project, "dist");

@@ -7,6 +7,7 @@ import { OperationReport, checkAfterCrash } from "../../node/storage/crashes/ver
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { SEED } from "../../support/seed.js";
 import { transpile } from "../../support/transpile.js";
+import { needing } from "../../support/skipping.js";
 import "../../support/without-disk-threads.js";
 
 const LIVE = "spec/node/storage/children/live-until-killed.ts";
@@ -15,15 +16,11 @@ const ROUNDS = Number(process.env["RXRAFT_STORAGE_ROUNDS"] ?? 1);
 const OPERATIONS = 40;
 const CUTS = 100;
 
-describe("power cuts", () => {
+const problem = whyNoRecording();
+const describeWithStrace = needing(`strace (${problem ?? ""})`, problem === null, describe);
+
+describeWithStrace("power cuts", () => {
   it("S64 S47 power cuts lose no acknowledged operation and leave no operation half done, whichever unsynced writes they drop", async () => {
-    const reason = whyNoRecording();
-    if (reason !== null) {
-      process.stdout.write(
-        `S64: power cuts were not tested, because file operations can't be recorded here (${reason})\n`,
-      );
-      return;
-    }
     const scripts = transpile([LIVE]);
     try {
       for (let round = 0; round < ROUNDS; round++) await cutPowerRepeatedly(scripts.file(LIVE), SEED + round);

@@ -1,9 +1,8 @@
 import { whyTlcIsMissing } from "./tlc.js";
+import { needing } from "../../support/skipping.js";
 
 /** Like `describe`, but skips the tests and says why if Java or TLC is missing. */
 export function describeWithTlc(name: string, tests: () => void): void {
   const missing = whyTlcIsMissing();
-  if (missing === null) return describe(name, tests);
-  process.stderr.write(`skipped the tests of ${name}: ${missing}\n`);
-  describe.skip(name, tests);
+  needing(`TLC (${missing ?? ""})`, missing === null, describe)(name, tests);
 }
