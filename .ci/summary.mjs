@@ -1,12 +1,31 @@
-// Says how the tests went. Usage: node .ci/summary.mjs <JSON report of Jest>…
+// Says how the tests went, and fails if one has failed or was skipped. Usage: node .ci/summary.mjs <JSON report of Jest>…
 import { readFileSync } from "node:fs";
+import { basename } from "node:path";
 
-const reports = process.argv.slice(2).map((file) => JSON.parse(readFileSync(file, "utf8")));
-const tests = reports.flatMap(({ testResults }) => testResults).flatMap(({ assertionResults }) => assertionResults);
-const count = (...statuses) => tests.filter(({ status }) => statuses.includes(status)).length;
+const SLOWEST_COUNT = 10;
+
+const reports = process.argv
+  .slice(2)
+  .map((path) => ({ step: basename(path, ".json"), ...JSON.parse(readFileSync(path, "utf8")) }));
+const files = reports.flatMap(({ step, testResults }) =>
+  testResults.map(({ name, startTime, endTime, assertionResults }) => ({
+    title: `${name.replace(/^.*\/spec\//, "spec/")} (${step})`,
+    seconds: Math.round((endTime - startTime) / 1000),
+    tests: assertionResults,
+  })),
+);
+const tests = files.flatMap((file) => file.tests.map((test) => ({ file: file.title, ...test })));
+const passed = tests.filter(({ status }) => status === "passed");
+const skipped = tests.filter(({ status }) => status !== "passed" && status !== "failed");
 // A file that does not even load has no tests to count: it counts as one failure.
 const failed = reports.reduce((sum, report) => sum + report.numFailedTests + report.numRuntimeErrorTestSuites, 0);
 
-process.exitCode = reports.every(({ success }) => success) && failed === 0 ? 0 : 1;
-console.log(`\nfinished; skipped ${count("pending", "skipped", "todo")}`);
-console.log(`tests: ${count("passed")} passed, ${failed} failed`);
+console.log("\nThe slowest files:");
+for (const { title, seconds } of files.toSorted((a, b) => b.seconds - a.seconds).slice(0, SLOWEST_COUNT))
+  console.log(`${String(seconds).padStart(6)} s  ${title}`);
+
+if (skipped.length > 0) console.log("\nCI must run every test, but these were skipped:");
+for (const { file, fullName } of skipped) console.log(`  ${file}: ${fullName}`);
+
+process.exitCode = reports.every(({ success }) => success) && failed === 0 && skipped.length === 0 ? 0 : 1;
+console.log(`\ntests: ${passed.length} passed, ${failed} failed, ${skipped.length} skipped`);

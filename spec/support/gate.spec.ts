@@ -1,0 +1,45 @@
+import { spawnSync, type SpawnSyncReturns } from "node:child_process";
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { join, resolve } from "node:path";
+import { long } from "./long.js";
+
+const FILES = {
+  warns: 'test("warns", () => process.emitWarning("on purpose"));',
+  leaks: 'test("leaks", async () => void (await require("node:fs/promises").open(__filename)));',
+  skips: `test("passes", () => {});
+    require("../../spec/support/skipping.js").needing("a tool", false, test)("skips", () => {});`,
+};
+
+long(describe)("a run of the tests", () => {
+  let directory: string;
+  beforeAll(() => {
+    mkdirSync(".build", { recursive: true });
+    directory = mkdtempSync(resolve(".build/gate-"));
+    for (const [name, text] of Object.entries(FILES)) writeFileSync(join(directory, `${name}.spec.ts`), text);
+  });
+  afterAll(() => rmSync(directory, { recursive: true }));
+
+  const runNode = (...args: string[]): SpawnSyncReturns<string> =>
+    spawnSync(process.execPath, args, { encoding: "utf8" });
+  const runJest = (...args: string[]): SpawnSyncReturns<string> =>
+    runNode("node_modules/jest/bin/jest.js", ...args, "--runInBand", "--globalSetup=", "--roots", directory);
+
+  it("fails a file that prints a warning, and one that leaves a file handle open", () => {
+    const { stderr } = runJest("warns.spec", "leaks.spec");
+    expect(stderr).toContain('the test "warns" has printed "Warning: on purpose"');
+    expect(stderr).toMatch(/the test "leaks" has left .*leaks.spec.ts open/);
+    expect(stderr).toContain("2 failed");
+  });
+
+  it("passes with a skipped test and says what it needs, but not in CI", () => {
+    const report = join(directory, "tests.json");
+    expect(runJest("skips.spec", "--json", `--outputFile=${report}`)).toMatchObject({
+      status: 0,
+      stderr: expect.stringContaining("Skipped: 1 test needs a tool."),
+    });
+    expect(runNode(".ci/summary.mjs", report)).toMatchObject({
+      status: 1,
+      stdout: expect.stringContaining("1 passed, 0 failed, 1 skipped"),
+    });
+  });
+});
