@@ -103,7 +103,8 @@ describeWithSqlite("the temporary files of SQLite", () => {
     await first.wipe("a");
     const before = openFiles();
     for (const bytes of [1_000, 999]) await db.run("fill", 400, bytes);
-    const temporary = openFiles().filter((file) => file.includes("etilqs_") && !before.includes(file));
+    // SQLite 3.54 opens them with O_TMPFILE, so Linux shows their inode in place of a name.
+    const temporary = openFiles().filter((file) => /\/(etilqs_|#\d+ )/.test(file) && !before.includes(file));
     expect(temporary.map((file) => dirname(file))).toEqual([fs.realpathSync(dirname(members.fileOf("a")))]);
     await members.stop("a");
     expect(setting()).toBeUndefined();
