@@ -57,6 +57,7 @@ export class KeyWatcher {
     const all: Listed[] = [];
     for (let after = ""; ;) {
       const reply = await ask(`${url}/kv?limit=1000&${this.query}${after}`);
+      if (!reply.startsWith("200 ")) throw new Error(`the listing has failed: ${reply}`);
       const { entries, next } = JSON.parse(reply.slice("200 ".length)) as { entries: Listed[]; next: string | null };
       all.push(...entries);
       if (next === null) return all;
