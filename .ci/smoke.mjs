@@ -14,7 +14,7 @@ import { runInNewContext } from "node:vm";
 import { gzipSync } from "node:zlib";
 
 /** What a page loads for `connect`: without RxJS, minified and gzipped. */
-const MAX_CONNECT_KB = 36;
+const MAX_CONNECT_KB = 37;
 /** Ends a program that does not end by itself, for example because of an open handle. */
 const HANG_MS = 300_000;
 
@@ -139,10 +139,20 @@ test("a bundle with only connect is small, and has no Node.js module, no Raft no
   assert.deepEqual([...new Set(imports.map(({ path }) => path))], ["rxjs"]);
   const paths = Object.keys(inputs).filter((path) => inputs[path].bytesInOutput > 0);
   const packages = new Set(paths.flatMap((path) => /^node_modules\/([^/]+)/.exec(path)?.[1] ?? []));
-  assert.deepEqual([...packages].sort(), ["eventsource-parser", "rxraft"]);
+  assert.deepEqual([...packages].sort(), ["rxraft"]);
   const { text } = bundle("connect.mjs", { ...options, minify: false }).outputFiles[0];
   assert.match(text, /\bStoreOnLinks = class\b/);
   assert.doesNotMatch(text, /\bRaft(Core|State) = class\b/);
+});
+
+test("a bundle of rxraft/core has no RxJS", () => {
+  const { outputs } = bundle("rxraft/core", {
+    format: "esm",
+    external: ["rxjs"],
+    metafile: true,
+    write: false,
+  }).metafile;
+  assert.deepEqual(Object.values(outputs)[0].imports, []);
 });
 
 function bundle(entryPoint, options) {

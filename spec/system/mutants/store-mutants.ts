@@ -87,8 +87,18 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     expectedFailure: /a stale query sees its store's writes/,
   },
   {
+    name: "sends the queries of several users with the credentials of the first",
+    file: "lib/remote/client/batcher.ts",
+    edits: [
+      ["? call.secret : identity;", "? call.secret : null;"],
+      [" && waiting.identity === batch[0]?.identity", ""],
+    ],
+    circumstances: QUERIES,
+    expectedFailure: /a call has its caller's credentials/,
+  },
+  {
     name: "repeats an action in a new session, although it may have taken effect in the old one",
-    file: "lib/remote/client/remote-session.ts",
+    file: "lib/remote/client/remote-actions.ts",
     edits: [["if (isUncertain && conditions.key === undefined)", "if (false)"]],
     circumstances: {
       ...STORES,
