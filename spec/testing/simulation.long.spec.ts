@@ -128,7 +128,9 @@ describe("many fixed seeds", () => {
     async (kind) => {
       const { inputs, checked } = await simulateSeeds(30, kind);
       expect(inputs["applied"]).toBeGreaterThan(0);
-      if (kind === "locks and remote stores") expect(checked["batch of queries"]).toBeGreaterThan(10);
+      if (kind !== "locks and remote stores") return;
+      expect(checked["batch of queries"]).toBeGreaterThan(10);
+      expect(checked["call of a shared client"]).toBeGreaterThan(10);
     },
   );
 });
