@@ -371,7 +371,7 @@ export class Engine {
     this.upgrades.settle(output, now);
     for (const { to, message } of output.messages) transport.send(to, message);
     this.answerApplied(now);
-    this.calls.settle(output);
+    this.calls.settle(output, now);
     // `calls.settle` replies to followers that have forwarded proposals. Flush after it, so that these replies go out
     // together with the appends.
     if (output.messages.length > 0) transport.flush();

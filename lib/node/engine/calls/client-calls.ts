@@ -181,7 +181,7 @@ export class ClientCalls {
   }
 
   /** Processes the core's decisions about proposals and reads. Called in each turn, after the core has run. */
-  settle(output: TurnOutput): void {
+  settle(output: TurnOutput, now: number): void {
     this.intake.settle();
     if (this.interruptions.size > 0) this.interruptions.clear();
     this.forwarder.followLeader();
@@ -189,6 +189,7 @@ export class ClientCalls {
     this.abandonUnreachable();
     for (const outcome of output.proposals) this.settleGroup(outcome);
     this.forwarder.sendWindow(); // also without new proposals, because timed-out calls may have freed room
+    this.forwarder.resendReads(now);
     for (const read of output.reads.length === 0 ? [] : this.reads.settle(output.reads))
       this.forwarder.forward(read, (_read, index) => this.reads.resume(read, index));
   }

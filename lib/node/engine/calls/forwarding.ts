@@ -46,7 +46,7 @@ interface ForwardedCall {
   count: number;
 }
 
-/** Has one call, or several proposals. */
+/** Has one call, several proposals, or the reads that are sent again. */
 interface SentRequest {
   readonly leaderId: NodeId;
   readonly calls: readonly ForwardedCall[];
@@ -69,6 +69,11 @@ const COST = { request: 32 << 10, command: 4 << 10 } as const;
  * window after window to a busy leader. But the request may be lost, so it counts only until it is this old.
  */
 const ORPHAN_MS = 1_000;
+/** A read is sent again once it has had no reply for this long. The `Forwarder` looks for such reads as often. */
+const RESEND_MS = 250;
+/** The replies to this many of the latest resends count, because a round trip may take longer than `RESEND_MS`. */
+const MAX_RESENDS = 16;
+const READ_INDEX = { operation: "readIndex", payload: EMPTY_PAYLOAD } as const;
 
 /** A membership change or a leadership transfer on its way to the leader. Resolves with the encoded outcome. */
 export class ForwardedAdminCall extends ClientCall<Uint8Array> {
@@ -90,7 +95,8 @@ export class ForwardedAdminCall extends ClientCall<Uint8Array> {
 /**
  * Forwards the calls of a follower to the leader, and matches the replies to the calls. A node never forwards a call
  * that another node has forwarded, so calls can't travel in a circle. If the connection breaks before the reply, a
- * forwarded read is rejected, and the outcome of a forwarded proposal is indeterminate.
+ * forwarded read is rejected, and the outcome of a forwarded proposal is indeterminate. A read whose request or reply
+ * is lost unnoticed is sent again.
  */
 export class Forwarder {
   /** Peers whose connection is down, each with the reason. The transport may drop requests to them. */
@@ -100,6 +106,9 @@ export class Forwarder {
   private readonly unsent = new Queue<ForwardedCall>();
   /** The slots in `pending` of the requests that nobody waits for. Some may have got their reply. */
   private readonly orphans = new Queue<number>();
+  /** The slots in `pending` of the requests that repeat reads, oldest first. */
+  private readonly resends: number[] = [];
+  private resendAt = -Infinity;
   /** The number of forwarded calls that have no reply yet. */
   count = 0;
   private sentBytes = 0;
@@ -163,6 +172,7 @@ export class Forwarder {
     const request = this.pending.get(slot);
     if (request?.leaderId !== from) return;
     this.forget(slot, request);
+    if (this.resends.includes(slot)) return answerResent(request, outcome);
     const total = request.calls.reduce((sum, { count }) => sum + count, 0);
     const accepted = outcome.ok ? total - (total > 1 ? decodeLeftOut(outcome.value) : 0) : 0;
     let offset = 0;
@@ -192,6 +202,34 @@ export class Forwarder {
     if (this.orphans.length > 0) this.forgetOrphans(this.node.clock.now() - ORPHAN_MS);
     if (this.node.core.founding !== null) return; // the leader may turn out to be a stranger (`core/strangers.ts`)
     while (this.sentBytes < WINDOW_BYTES && this.unsent.length > 0) this.send(this.takeCalls());
+  }
+
+  /**
+   * Called in each turn, so at least with each heartbeat. Asks for the read index of all overdue reads in one request.
+   * It has a new id, because the leader drops duplicates. The first requests stay pending: they may merely be slow.
+   */
+  resendReads(now: number): void {
+    if (now < this.resendAt || this.pending.size === 0) return;
+    this.resendAt = now + RESEND_MS;
+    const { leaderId } = this.node.core;
+    const calls = this.readsSentTo(leaderId, now - RESEND_MS);
+    const kept = calls.length === 0 ? 0 : MAX_RESENDS - 1;
+    for (const slot of this.resends.splice(0, this.resends.length - kept)) this.pending.delete(slot);
+    if (leaderId === null || calls.length === 0) return;
+    const slot = this.pending.add({ leaderId, calls, cost: 0, sentAt: now });
+    this.resends.push(slot);
+    const deadline = calls.reduce((latest, { call }) => Math.max(latest, call.deadline), now);
+    const timeoutMs = Math.max(1, Math.ceil(deadline - now));
+    this.node.transport.send(leaderId, { type: "forwardRequest", id: this.firstId + slot, timeoutMs, ...READ_INDEX });
+  }
+
+  /** The reads that have waited for this leader's reply since the time `since`, or longer. */
+  private readsSentTo(leaderId: NodeId | null, since: number): ForwardedCall[] {
+    const requests = this.pending.values().filter((each) => each.leaderId === leaderId && each.sentAt <= since);
+    const calls = requests
+      .flatMap((each) => each.calls)
+      .filter(({ call }) => call.operation === "read" && !call.isDone);
+    return [...new Set(calls)];
   }
 
   /** A proposal whose commands can't share a request is split into single ones. */
@@ -389,9 +427,18 @@ export class Forwarder {
   }
 }
 
+/**
+ * A read that ends here forgets its first request. A refusal ends no read, because the first request may still succeed,
+ * as on a leader whose `maxPendingReads` it has filled.
+ */
+function answerResent({ calls }: SentRequest, outcome: ForwardOutcome): void {
+  if (!outcome.ok) return;
+  for (const { call, onReply } of calls)
+    if (!call.isDone) onReply(call as never, outcome.index, outcome.term, outcome.value);
+}
+
 function contentOf(call: PendingRead | ForwardedAdminCall): Pick<ForwardRequest, "operation" | "payload"> {
-  if (call.operation === "admin") return { operation: "admin", payload: call.payload };
-  return { operation: "readIndex", payload: EMPTY_PAYLOAD };
+  return call.operation === "admin" ? { operation: "admin", payload: call.payload } : READ_INDEX;
 }
 
 /** The leader has a lower limit than this node, and has refused the whole request. */

@@ -4,6 +4,8 @@ import { MemoryNetwork } from "../../../../lib/node/transport/memory.js";
 
 /** Far more than any step needs. */
 const STEP_MS = 120_000;
+/** The share of the messages between members that is lost while their connection stays up. */
+const LOSS_RATE = 0.02;
 
 /** The virtual time and the network of one life. Time passes only inside `until`, `finish` and `advance`. */
 export class World {
@@ -17,7 +19,7 @@ export class World {
     this.payWithinMs = dice.pick([500, 3_000, 8_000]);
     this.network = new MemoryNetwork({ clock: this.clock, seed: dice.seedFor("network") });
     this.network.setFaults({
-      lossRate: 0, // messages are lost only with their servers, so that the limits on time can be tight
+      lossRate: LOSS_RATE,
       duplicateRate: dice.pick([0, 0.05]),
       delayMs: [0, dice.between([1, 20])],
     });
