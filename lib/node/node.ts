@@ -91,7 +91,9 @@ export interface Placement {
  * @throws {ConfigError} if an option is invalid. The error lists every invalid option.
  */
 export function createNode<C, R, Q = never, A = never>(
-  options: NodeOptions<C, R, Q, A> & FrontOptions<C, R, Q, A> & Pick<LocalBackendParts, "migrate" | "starter">,
+  options: NodeOptions<C, R, Q, A> &
+    FrontOptions<C, R, Q, A> &
+    Pick<LocalBackendParts, "migrate" | "starter" | "hasTestClock">,
   stateMachine = options.stateMachine,
 ): RaftNode<C, R, Q, A> {
   const resolved = resolveOptions(options);

@@ -1,4 +1,5 @@
 import { RaftError } from "../base/errors.js";
+import { type Clock, systemClock } from "../base/ports.js";
 import { soleListenMs } from "../core/founding.js";
 import { DEFAULT_CORE_OPTIONS } from "../core/options.js";
 import type { NodeOptions } from "../node/engine/options.js";
@@ -24,4 +25,9 @@ export async function awaitSoleFounding(node: ObservedNode, settings: Settings):
     // A member has called, or the node has ended. Its events and the next call say so.
     if (!(error instanceof RaftError)) throw error;
   }
+}
+
+/** True if the program decides when time passes. A clock that only has another `wallTime` runs by itself. */
+export function isTestClock(clock: Clock = systemClock): boolean {
+  return clock.now !== systemClock.now || clock.schedule !== systemClock.schedule;
 }

@@ -13,7 +13,7 @@ import { reportWarning } from "../events/warnings.js";
 import { createNode, type ReadWrapper } from "../node/node.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { checkCreateOptions, checkOnCreated, checkOpenOptions, checkStoreOptions } from "./checks.js";
-import { awaitSoleFounding } from "./first-start.js";
+import { awaitSoleFounding, isTestClock } from "./first-start.js";
 import { migrateBeforeThread, migrationFor } from "./migration.js";
 import { catchUp } from "../store/catch-up.js";
 import type { ReducerContext } from "../store/context.js";
@@ -54,7 +54,8 @@ export function nodeOnAdapters<C, R, Q, A>(
   checkCreateOptions(options);
   const complete = { ...options, commandCodec: options.commandCodec ?? defaultCommandCodec<C>() };
   const starter = mayReplayLater(options) ? localStarter(systemClock) : undefined;
-  return createNode({ ...complete, ...migrationFor(complete), wrapRead, starter }, engineMachine);
+  const hasTestClock = isTestClock(options.clock);
+  return createNode({ ...complete, ...migrationFor(complete), wrapRead, starter, hasTestClock }, engineMachine);
 }
 
 /** See `Replay`. A store must have its whole state when it opens. */
@@ -167,7 +168,8 @@ async function nodeIn<C, R, Q, A>(
   const transport = new TcpTransport({ listen, secret: options.secret, ...(tls === undefined ? {} : { tls }) });
   const clock = options.clock ?? realClock;
   const starter = mayReplayLater(options) ? localStarter(realClock) : undefined;
-  return createNode({ ...options, ...migration, clock, commandCodec, storage, transport, wrapRead, starter });
+  const time = { clock, starter, hasTestClock: isTestClock(options.clock) };
+  return createNode({ ...options, ...migration, ...time, commandCodec, storage, transport, wrapRead });
 }
 
 function addressOf(node: NewNode | undefined): string {

@@ -23,6 +23,8 @@ export interface MemoryClusterOptions<C = string, R = number> {
   readonly ids?: readonly NodeId[];
   /** True if the nodes belong to a cluster from the start. False if they start with empty disks and found it. Default true. */
   readonly isFounded?: boolean;
+  /** Default: `createRaftNode`. */
+  readonly createNode?: typeof createRaftNode;
   readonly settings?: NodeSettings<C, R> | ((id: NodeId) => NodeSettings<C, R>);
   /** Makes a node's state machine from its list. Needed if the commands and results are not those of the list. */
   readonly wrap?: (list: ListMachine) => ListNodeOptions<C, R>["stateMachine"];
@@ -95,7 +97,7 @@ export class MemoryCluster<C = string, R = number> {
       clock,
       runId: `${id}-${count + 1}`,
     };
-    const node = createRaftNode(options);
+    const node = (this.options.createNode ?? createRaftNode)(options);
     const run: NodeRun<C, R> = {
       id,
       node,

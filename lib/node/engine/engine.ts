@@ -68,6 +68,7 @@ interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "
    * without data then waits to be added to an existing cluster.
    */
   readonly founders: Configuration | null;
+  readonly hasTestClock?: boolean | undefined;
   /** What kind of snapshot the storage holds. Matters only if the state is in a database. */
   readonly base: Base;
   readonly inspector?: Inspector | null | undefined;
@@ -248,12 +249,13 @@ export class Engine {
     if (stateMachine.notices !== undefined)
       this.subscriptions.add(stateMachine.notices.subscribe((notice) => report({ ...notice, term: core.term })));
     if (founders !== null) {
+      const mayBeCalled = transport.acceptsOtherMachines === true && storage.isInMemory !== true;
       // This input comes first, because the founding must learn of every connection.
       this.loop.enqueue({
         type: "found",
         configuration: founders,
         isManual: this.options.resolved.founding === "manual",
-        ...(transport.acceptsOtherMachines === true && storage.isInMemory !== true && { mayBeCalled: true }),
+        ...(mayBeCalled && this.options.hasTestClock !== true && { mayBeCalled }),
       });
       if (core.configuration === NO_CONFIGURATION) this.setPeers(founders);
     }

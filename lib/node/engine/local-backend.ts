@@ -33,6 +33,8 @@ export interface LocalBackendParts extends Pick<
   readonly migrate?: (directory: string) => Promise<void>;
   /** Missing if `start` must finish the replay, as for a store. */
   readonly starter?: Starter | undefined;
+  /** True if the clock may stand still, so that a sole founder would listen for ever. */
+  readonly hasTestClock?: boolean | undefined;
   /** Missing if the state machine can't be compared. */
   readonly inspector?: Inspector | null;
   readonly resolved: ResolvedOptions;

@@ -3,16 +3,20 @@ import { join } from "node:path";
 import { commitHintOf, hintedCommit, isAnsweringHint } from "../../../lib/base/commit-hint.js";
 import { severityOf } from "../../../lib/events/text.js";
 import {
+  type Clock,
   createRaftNode,
+  msgpackCodec,
   type NodeId,
   openRaftNode,
   type RaftMetrics,
   type Storage,
+  systemClock,
   type Transport,
   waitFor,
 } from "../../../lib/index.js";
 import { Readiness } from "../../../lib/ops/http/status-routes.js";
 import { recoverLostMajority } from "../../../lib/ops/recovery/index.js";
+import { createNode } from "../../../lib/node/node.js";
 import { FileStorage } from "../../../lib/node/storage/file.js";
 import { MemoryStorage } from "../../../lib/node/storage/memory.js";
 import { MemoryNetwork, MemoryTransport } from "../../../lib/node/transport/memory.js";
@@ -162,13 +166,19 @@ describe("a sole founder", () => {
   /** A storage that does not say that it is in memory. */
   const durable = (storage: MemoryStorage): Storage => Object.assign(storage, { isInMemory: false });
   const reachable = (transport: Transport): Transport => Object.assign(transport, { acceptsOtherMachines: true });
+  /** Unlike `createRaftNode`, this takes a test's clock for the machine's. */
+  const asInProduction: typeof createRaftNode = (options) => createNode({ ...options, commandCodec: msgpackCodec() });
+  /** Some of these nodes have an open port. */
+  let warnings: jest.SpyInstance;
+  beforeEach(() => (warnings = jest.spyOn(process, "emitWarning").mockImplementation()));
+  afterEach(() => warnings.mockRestore());
 
   /** When a node without data founds its cluster, in ms after its start. */
   async function foundsAfterMs(storage: Storage, transport: Transport, settings: NodeSettings = {}): Promise<number> {
     const clock = new ManualClock();
     const startedAt = clock.now();
     let foundedAt = Infinity;
-    const node = createRaftNode({
+    const node = asInProduction({
       ...{ id: "a", peers: { a: "a:1" }, stateMachine: new ListMachine(), storage, transport, clock, ...settings },
       reporter: ({ type, at }) => void (type === "ClusterBootstrapped" && (foundedAt = at)),
     });
@@ -194,7 +204,7 @@ describe("a sole founder", () => {
     ["127.0.0.1:0", ["a"]],
   ])("with files, at %s, starts with the voters %j", async (listen, voters) => {
     const root = temporaryDirectory();
-    const node = createRaftNode({
+    const node = asInProduction({
       ...{ id: "a", peers: { a: "127.0.0.1:1" }, stateMachine: new ListMachine(), clock: new ManualClock() },
       storage: new FileStorage({ path: join(root, "a") }),
       transport: new TcpTransport({ listen }),
@@ -205,6 +215,30 @@ describe("a sole founder", () => {
     await node.stop();
     rmSync(root, { recursive: true });
     expect(effective.voters).toEqual(voters ?? []);
+  });
+
+  describe("with a clock of the program", () => {
+    const standing: Clock = { ...systemClock, now: () => 0, schedule: () => () => undefined };
+    const settings = { id: "a", peers: { a: "0.0.0.0:0" }, drainTimeoutMs: 0 };
+
+    test.each([
+      ["founds at once if the clock stands still", standing, ["a"]],
+      ["listens if only the wall time differs", { ...systemClock, wallTime: () => Date.now() + 1_000 }, []],
+    ])("%s", async (_, clock, voters) => {
+      const adapters = { storage: durable(new MemoryStorage()), transport: reachable(new MemoryNetwork().transport()) };
+      await using node = createRaftNode({ ...settings, ...adapters, clock, stateMachine: new ListMachine() });
+      await node.start();
+      expect(node.metrics.value.membership.effective.voters).toEqual(voters);
+    });
+
+    test("founds at once in a dataDir, too", async () => {
+      const dataDir = temporaryDirectory();
+      const node = await openRaftNode({ ...settings, dataDir, clock: standing, stateMachine: new ListMachine() });
+      const { effective } = node.metrics.value.membership;
+      await node.stop();
+      rmSync(dataDir, { recursive: true });
+      expect(effective.voters).toEqual(["a"]);
+    });
   });
 
   test("is opened only once it has listened, so that its first calls have their whole time", async () => {
@@ -224,7 +258,7 @@ describe("a sole founder", () => {
 
     /** Lets the cluster of `a` grow, and starts `a` again with an empty disk and its first `peers`. */
     async function growAndEmpty(added: readonly NodeId[], autoPromote: boolean): Promise<void> {
-      cluster = await MemoryCluster.started({ ids: ["a"], isFounded: false });
+      cluster = await MemoryCluster.started({ ids: ["a"], isFounded: false, createNode: asInProduction });
       const { node } = await cluster.leader();
       await node.propose("first");
       for (const id of added) await cluster.join(id);
