@@ -42,6 +42,10 @@ export function describeEvent(event: RaftEvent): string {
 export const EXPOSURE_ADVICE =
   'anybody who reaches it can read and change all data; give all nodes a secret (the option secret, or --secret-file), and remove any "none" from it';
 
+export function describeExposure(node: string, address: string): string {
+  return `the Raft port of ${node} at ${address} is open: ${EXPOSURE_ADVICE}`;
+}
+
 /** For example "unfit, because its disk is full". Also accepts a reason from a newer version of rxraft. */
 export function describeUnfit(reason: string): string {
   return Object.hasOwn(UNFIT, reason) ? `unfit, because ${UNFIT[reason as UnfitReason]}` : `unfit: ${reason}`;
@@ -334,7 +338,7 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
     (e, node) =>
       e.exposedAddress === null
         ? `the Raft port of ${node} is protected now`
-        : `the Raft port of ${node} at ${e.exposedAddress} is open: ${EXPOSURE_ADVICE}`,
+        : describeExposure(node, e.exposedAddress),
   ],
   MessagesDropped: [
     "debug",

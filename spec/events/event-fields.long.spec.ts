@@ -30,10 +30,12 @@ const OF_SQLITE = [
 
 /** If this fails for a new field, add a run that fills it: to `EVENT_SCENARIOS`, or to `FIELD_SCENARIOS`. */
 test("every field of every event takes a real value in some run", async () => {
+  const warnings = jest.spyOn(process, "emitWarning").mockImplementation(); // one node has an open port
   const unfilled = new Set(declaredFields());
   expect(unfilled).toContain("NewLeader.previousLeaderId");
   for (const play of Object.values<() => Promise<RaftEvent[]>>({ ...EVENT_SCENARIOS, ...FIELD_SCENARIOS }))
     for (const event of await play())
       for (const [field, value] of Object.entries(event)) if (isReal(value)) unfilled.delete(`${event.type}.${field}`);
+  warnings.mockRestore();
   expect([...unfilled]).toEqual(OF_SQLITE);
 });

@@ -12,6 +12,7 @@ import { hintedCommit, isAnsweringHint } from "../../base/commit-hint.js";
 import { databaseOf } from "../../base/database.js";
 import { CorruptLogError, OutdatedError, StorageError } from "../../base/errors.js";
 import type { Inbound, RecoveredState, Transport } from "../../base/ports.js";
+import { warn } from "../../base/warning.js";
 import { type Configuration, membersOf, NO_CONFIGURATION } from "../../core/configuration.js";
 import { entriesOf } from "../../core/entries.js";
 import type { Entry, LogIndex, NodeId } from "../../core/entry.js";
@@ -21,6 +22,7 @@ import type { DurableWrite, HealthInput, Input, LogRead, TurnOutput } from "../.
 import { NO_VERSIONS } from "../../core/versions.js";
 import type { LogReader } from "../../events/log-readers.js";
 import type { Turn } from "../../events/stream.js";
+import { describeExposure } from "../../events/text.js";
 import { Applier, readEntries } from "./applier.js";
 import type { AdminCalls } from "./calls/admin-calls.js";
 import { ClientCalls } from "./calls/client-calls.js";
@@ -234,11 +236,7 @@ export class Engine {
         report({ type: "MessagesDropped", term: core.term, count, queue: "outbound" }),
       ),
     );
-    this.subscriptions.add(
-      exposureOf(transport)
-        ?.pipe(skipWhile((address) => address === null))
-        .subscribe((exposedAddress) => report({ type: "ExposureChanged", term: core.term, exposedAddress })),
-    );
+    this.watchExposure();
     this.snapshots.noteReplayed({ index: applied, term: core.termAt(applied) ?? 0 }, bytes);
     this.snapshots.isSnapshotDamaged = damage !== null;
     this.applier.inherited = unfinished;
@@ -268,6 +266,21 @@ export class Engine {
     this.copies?.dropSpare();
     if (damage !== null)
       this.repairs.repairSnapshot(damage, "log").catch((error: unknown) => this.fail("saveSnapshot", error));
+  }
+
+  /** Each change is an event. The first is also a process warning, because a program may not log its events. */
+  private watchExposure(): void {
+    const { core, transport } = this.options;
+    let hasWarned = false;
+    const changes = exposureOf(transport)?.pipe(skipWhile((address) => address === null));
+    this.subscriptions.add(
+      changes?.subscribe((exposedAddress) => {
+        this.loop.report({ type: "ExposureChanged", term: core.term, exposedAddress });
+        if (hasWarned || exposedAddress === null) return;
+        hasWarned = true;
+        warn("RXRAFT_PORT_EXPOSED", describeExposure(core.id, exposedAddress));
+      }),
+    );
   }
 
   /** Queues an input such as `stepDown`. The core gets it after all earlier proposals, and before all later ones. */

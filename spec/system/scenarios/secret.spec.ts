@@ -6,8 +6,16 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import tls from "node:tls";
 import { inspect } from "node:util";
+import { BehaviorSubject } from "rxjs";
 import { parseAddress } from "../../../lib/base/address.js";
-import { ConfigError, openReplicated, type RaftEvent, severityOf } from "../../../lib/index.js";
+import {
+  ConfigError,
+  MemoryNetwork,
+  MemoryStorage,
+  openReplicated,
+  type RaftEvent,
+  severityOf,
+} from "../../../lib/index.js";
 import { transportSuite } from "../../../lib/testing/transport-suite.js";
 import { type SecretSource, TcpTransport, type TcpTransportOptions } from "../../../lib/node/transport/tcp.js";
 import { Authority } from "../../support/certificates.js";
@@ -258,6 +266,23 @@ describe("a secret that looks like something else", () => {
 });
 
 describe("an open port", () => {
+  let warnings: jest.SpyInstance;
+  beforeEach(() => (warnings = jest.spyOn(process, "emitWarning").mockImplementation()));
+  afterEach(() => warnings.mockRestore());
+
+  it("is a process warning, but only the first time that it opens", async () => {
+    const exposure = new BehaviorSubject<string | null>(null);
+    const transport = Object.assign(new MemoryNetwork().transport(), { exposure });
+    const node = { id: "a", peers: { a: "" }, storage: new MemoryStorage(), transport };
+    const store = await openReplicated({ node, reducer: (sum, add: number) => sum + add, initial: 0 });
+    cleanups.push(() => store.stop());
+    expect(warnings).not.toHaveBeenCalled();
+    for (const address of ["0.0.0.0:7101", null, "0.0.0.0:7101"]) exposure.next(address);
+    expect(warnings.mock.calls).toEqual([
+      [expect.stringContaining("the Raft port of a at 0.0.0.0:7101 is open"), { code: "RXRAFT_PORT_EXPOSED" }],
+    ]);
+  });
+
   it.each([
     ["127.0.0.1:0", undefined, false],
     ["0.0.0.0:0", undefined, true],
@@ -274,8 +299,10 @@ describe("an open port", () => {
     const events: RaftEvent[] = [];
     const reporter = (event: RaftEvent): void => void events.push(event);
     const node = { id: "a", peers: { a: "0.0.0.0:0" }, dataDir, secret: () => secret, reporter };
+    const warned = new Promise((resolve) => warnings.mockImplementation(resolve));
     const store = await openReplicated({ node, reducer: (sum, add: number) => sum + add, initial: 0 });
     cleanups.push(() => store.stop());
+    expect(await warned).toContain("the Raft port of a at 0.0.0.0:");
     await first(store.metrics, ({ exposedAddress }) => exposedAddress?.startsWith("0.0.0.0:") === true);
     secret = NEW;
     await first(store.events, ({ type }) => type === "ExposureChanged");

@@ -1,4 +1,5 @@
 import { type Exchange, HttpProblem } from "../exchange.js";
+import type { ForwardedHosts } from "./forwarded-host.js";
 
 export function isOrigin(value: unknown): boolean {
   return (
@@ -13,12 +14,17 @@ export function isOrigin(value: unknown): boolean {
  * preflight, which only these pages pass. Returns true if the request was such a preflight, and is answered.
  * @param shared the response's Access-Control-Allow-Origin, if a middleware has set it.
  */
-export function handleOrigin(exchange: Exchange, allowedOrigins: readonly string[], shared: unknown): boolean {
+export function handleOrigin(
+  exchange: Exchange,
+  allowedOrigins: readonly string[],
+  shared: unknown,
+  forwardedHosts: ForwardedHosts,
+): boolean {
   const { incoming, outgoing } = exchange;
   const origin = exchange.header("origin");
   const isPreflight = incoming.method === "OPTIONS" && origin !== undefined;
   if (origin === undefined || !allowedOrigins.includes(origin)) {
-    if (!isPreflight && !isForeign(exchange, shared)) {
+    if (!isPreflight && !isForeign(exchange, shared, forwardedHosts)) {
       // The service's own page needs no permission to read. A foreign one may have sent X-Forwarded-Host itself.
       if (shared !== undefined && !outgoing.headersSent) outgoing.removeHeader("Access-Control-Allow-Origin");
       return false;
@@ -42,7 +48,7 @@ export function handleOrigin(exchange: Exchange, allowedOrigins: readonly string
 }
 
 /** The application may answer the preflights of all its routes, so the request itself must be judged too. */
-function isForeign(exchange: Exchange, shared: unknown): boolean {
+function isForeign(exchange: Exchange, shared: unknown, forwardedHosts: ForwardedHosts): boolean {
   const [site, origin] = [exchange.header("sec-fetch-site"), exchange.header("origin")];
   if (site !== undefined) return site === "cross-site" || site === "same-site";
   if (origin === undefined) return false;
@@ -52,6 +58,5 @@ function isForeign(exchange: Exchange, shared: unknown): boolean {
   // Over plain HTTP, a browser sends only the origin. It may differ from the host merely because a proxy has changed
   // that, so it counts only if a middleware would let a foreign page in.
   if (shared !== origin && shared !== "*") return false;
-  const hosts = [exchange.host, ...(exchange.header("x-forwarded-host")?.split(",") ?? [])];
-  return !hosts.some(isOwn);
+  return !isOwn(exchange.host) && !forwardedHosts.admits(exchange, isOwn);
 }

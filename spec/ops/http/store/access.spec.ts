@@ -145,6 +145,10 @@ describe("allowedOrigins", () => {
       return url;
     }
 
+    let warnings: jest.SpyInstance;
+    beforeEach(() => (warnings = jest.spyOn(process, "emitWarning").mockImplementation()));
+    afterEach(() => warnings.mockRestore());
+
     it.each([
       ["keeps a foreign page out", PAGE, {}, 403],
       ["keeps it out if all origins are let in", "*", {}, 403],
@@ -155,6 +159,34 @@ describe("allowedOrigins", () => {
       ["leaves all to the preflight without the middleware", null, {}, 200],
     ])("%s", async (_, shared, headers, status) => {
       expect((await put(await behind(shared), headers)).resume().statusCode).toBe(status);
+    });
+
+    it.each([
+      ["refuses X-Forwarded-Host from a browser on the internet", "203.0.113.7", {}, 403],
+      ["refuses it over IPv6", "2001:db8::7", {}, 403],
+      ["refuses it beside other forged headers", "::ffff:203.0.113.7", { "X-Forwarded-For": "10.0.0.7" }, 403],
+      ["takes it from a proxy in a private network", "::ffff:10.0.0.7", {}, 200],
+      ["takes it from a proxy on this machine", "::1", {}, 200],
+      ["takes it from a public proxy that sends Via", "203.0.113.7", { Via: "1.1 cdn" }, 200],
+      ["takes it from a public proxy that closes its connections", "203.0.113.7", { Connection: "close" }, 200],
+    ])("%s", async (_, address, more, status) => {
+      const handler = storeHandler(served.member, { authorize });
+      const { url } = await served.listen((request, response) => {
+        Object.defineProperty(request.socket, "remoteAddress", { value: address });
+        handler(request, response.setHeader("Access-Control-Allow-Origin", PAGE));
+      });
+      const headers = { "X-Forwarded-Host": "todo.example", Connection: "keep-alive", ...more };
+      expect((await put(url, headers)).resume().statusCode).toBe(status);
+    });
+
+    it("warns once if only X-Forwarded-Host lets a page in", async () => {
+      const [url, headers] = [await behind(PAGE), { "X-Forwarded-Host": "todo.example" }];
+      (await put(url, { ...headers, Host: "todo.example" })).resume();
+      (await put(url, { ...headers, "Sec-Fetch-Site": "same-origin" })).resume();
+      (await put(await behind(null), headers)).resume();
+      expect(warnings).not.toHaveBeenCalled();
+      for (let count = 0; count < 2; count++) (await put(url, headers)).resume();
+      expect(warnings.mock.calls).toEqual([[expect.stringContaining("Use HTTPS"), { code: "RXRAFT_FORWARDED_HOST" }]]);
     });
 
     it("lets only a listed page read across origins", async () => {
