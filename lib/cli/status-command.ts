@@ -1,3 +1,4 @@
+import { printable } from "../base/printable.js";
 import type { Configuration } from "../core/configuration.js";
 import { ofNode } from "../core/entry.js";
 import type { Comparison, UnfitReason } from "../core/events.js";
@@ -38,6 +39,8 @@ interface NodeStatus {
   readonly unfitReason: UnfitReason | null;
   /** The address of the Raft port, if the node says that it is open without a secret or certificates. */
   readonly exposedAddress: string | null;
+  /** Says why the cluster still follows the rules of `openSqlite`, if the node runs `openDatabase`. */
+  readonly changeoverDelay: string | null;
   /** What the node knows of the members' states; null if it compares nothing, is no member, or is not reachable. */
   readonly comparison: Comparison | null;
 }
@@ -137,13 +140,14 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
     error: null,
     unfitReason: metrics.unfitReason ?? null,
     exposedAddress: metrics.exposedAddress ?? null,
+    changeoverDelay: metrics.changeoverDelay ?? null,
     comparison: member === undefined || isRemoved ? null : (metrics.comparison ?? null),
   };
 }
 
 function unreachable(id: string, role: string, address: string | null, http: string | null, error: string): NodeStatus {
   const unknown = { term: null, leader: null, commit: null, applied: null, lag: null, snapshot: null };
-  const findings = { unfitReason: null, exposedAddress: null, comparison: null };
+  const findings = { unfitReason: null, exposedAddress: null, changeoverDelay: null, comparison: null };
   return { id, role, ...unknown, address, http, reachable: false, error, ...findings };
 }
 
@@ -169,6 +173,8 @@ function show(context: ClientContext, nodes: readonly NodeStatus[]): number {
   const exposed = nodes.filter(({ exposedAddress }) => exposedAddress !== null).map(({ id }) => id);
   if (exposed.length > 0 && context.flags.json !== true)
     context.notes.line(`Warning: the Raft port is open on ${exposed.join(", ")}: ${EXPOSURE_ADVICE}.`);
+  for (const delay of new Set(nodes.map(({ changeoverDelay }) => changeoverDelay)))
+    if (delay !== null && context.flags.json !== true) context.notes.line(`Warning: ${printable(delay)}.`);
   return nodes.some(({ id, role }) => role === "leader" && nodes.some(({ leader }) => leader === id))
     ? EXIT.ok
     : EXIT.unavailable;

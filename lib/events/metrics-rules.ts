@@ -103,8 +103,6 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodi
   StateMigrated: changesNothing,
   MigrationFailed: changesNothing,
   TimersNotMigrated: changesNothing,
-  ChangeoverDelayed: changesNothing,
-  ChangedOver: changesNothing,
   TransactionDiverged: changesNothing,
   InitialIgnored: changesNothing,
 
@@ -286,6 +284,12 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodi
   },
   MessageRejected(draft) {
     draft.counters.messagesRejected += 1;
+  },
+  ChangeoverDelayed(draft, event) {
+    draft.changeoverDelay = event.message;
+  },
+  ChangedOver(draft) {
+    draft.changeoverDelay = null;
   },
   ExposureChanged(draft, event) {
     draft.exposedAddress = event.exposedAddress;

@@ -77,6 +77,11 @@ export interface RaftMetrics {
    */
   readonly exposedAddress?: string | null;
   /**
+   * Says why the cluster of this member of `openDatabase` still follows the rules of `openSqlite`; otherwise null.
+   * Missing only in metrics that an older version of rxraft has produced.
+   */
+  readonly changeoverDelay?: string | null;
+  /**
    * The peers that still run the old cluster beside this restored node (`HistoryConflictChanged`); otherwise null.
    * Missing only in metrics that an older version of rxraft has produced.
    */
@@ -242,6 +247,7 @@ export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
     replication: Object.freeze({}),
     unreachable: Object.freeze({}),
     exposedAddress: null,
+    changeoverDelay: null,
     foreignPeers: null,
     lastQuorumAckAt: null,
     application: NO_APPLICATION_METRICS,

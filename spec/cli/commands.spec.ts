@@ -104,6 +104,14 @@ describe("the commands for a running cluster", () => {
     expect((await run("status")).notes.join()).toContain("Warning: the Raft port is open on a: anybody");
   });
 
+  it("status warns once of an unfinished changeover", async () => {
+    const changeoverDelay = "the cluster has not changed over to openDatabase, because it waits for c";
+    const warnings = async () => (await run("status")).notes.filter((note) => note.includes("changed over"));
+    expect(await warnings()).toEqual([]);
+    for (const { node } of [a, b]) node.set({ changeoverDelay });
+    expect(await warnings()).toEqual([expect.stringContaining(`Warning: ${changeoverDelay}.`)]);
+  });
+
   it("status says what to do about unknown and wrong HTTP addresses", async () => {
     expect((await run("status")).notes.join()).toContain("rxraft member set-address d h:4 --http");
     expect((await run("status", [], {}, ["127.0.0.1:1"])).notes.join()).toContain("an HTTP port, not a Raft port");

@@ -204,7 +204,8 @@ export class Comparer implements Inspector {
     if (this.isReplayCovered) this.acceptReplay();
     if (counters.snapshotsReceived > (this.installsBefore ?? Infinity)) this.checkAnew();
     if ((this.context.migrator?.timelessAt ?? 0) > this.harmlessThrough) this.reportLackOfTime();
-    if (this.needsSnapshot !== this.standing?.needsSnapshot) this.tellStanding();
+    if (this.needsSnapshot !== this.standing?.needsSnapshot || this.defersLearners !== this.standing.defersLearners)
+      this.tellStanding();
     if (leaderId !== this.leaderId) this.followLeader(leaderId);
     if (this.cancelAsk === null && this.comparisonLeader === null && leaderId !== null && this.wantsCheck)
       this.askLater();
@@ -249,6 +250,10 @@ export class Comparer implements Inspector {
   /** A snapshot would keep the state of a changed replay for good. */
   private get needsSnapshot(): boolean {
     return this.changedAt === null && this.context.migrator?.needsSnapshot === true;
+  }
+
+  private get defersLearners(): boolean {
+    return this.context.migrator?.defersLearners === true;
   }
 
   private followLeader(leaderId: NodeId | null): void {
@@ -367,7 +372,7 @@ export class Comparer implements Inspector {
   private tellStanding(): void {
     const { fold, order } = this.context;
     const { difference, outvoted, changedReplays } = this.known.comparison;
-    const { isOutvoted, needsSnapshot, differedThrough } = this;
+    const { isOutvoted, needsSnapshot, defersLearners, differedThrough } = this;
     const { voters } = fold.current.membership.effective;
     const majority = isOutvoted ? voters.filter((id) => !outvoted.includes(id) && !changedReplays.includes(id)) : [];
     const standing = {
@@ -378,6 +383,7 @@ export class Comparer implements Inspector {
       doStatesDiffer: difference !== null,
       differedThrough,
       needsSnapshot,
+      defersLearners,
     };
     const isNews = digestOf(standing).text !== digestOf(this.standing).text;
     this.standing = standing;

@@ -40,6 +40,8 @@ export interface Migrator {
   readonly renewals?: readonly CommandPattern[] | undefined;
   /** See `Standing.needsSnapshot`. */
   readonly needsSnapshot: boolean;
+  /** See `Standing.defersLearners`. */
+  readonly defersLearners?: boolean;
   /** The entry that has replaced the whole state in this run; 0 for none. The replay before it no longer matters. */
   readonly replacedAt: LogIndex;
   /** The latest action of this run for which the reducer has read a `now` that the log lacks; 0 for none. */

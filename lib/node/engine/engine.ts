@@ -174,7 +174,6 @@ export class Engine {
     const node = { core, clock, storage, transport, stateMachine, commandCodec, limits, loop, fail };
     this.calls = new ClientCalls(node, resolved, this.writes);
     this.admin = this.calls.admin;
-    this.upgrades = new Upgrades(node, resolved.core.versions ?? NO_VERSIONS, () => this.calls.diagnose());
     this.clocks = new ClockPoll(node);
     this.hints = new HintExchange(node, loop);
     this.foundCalls = new FoundCalls(node, () => this.calls.diagnose());
@@ -198,6 +197,7 @@ export class Engine {
     });
     this.sources = new SnapshotSources(node, resolved, this.snapshots, this.sender, this.admin);
     const { applier, calls, snapshots: keeper, sources } = this;
+    this.upgrades = new Upgrades(node, resolved.core.versions ?? NO_VERSIONS, () => this.calls.diagnose(), sources);
     const { inspector = null, note } = options;
     const isStrict = resolved.compare?.strict === true;
     const onNote = (): void => {

@@ -125,6 +125,7 @@ const metrics = like(initialMetrics(), {
   unreachable: byNode(text),
   storage: optional(orNull(fields({ logBytes: number, snapshotBytes: number, stateBytes: number }))),
   exposedAddress: optional(orNull(text)),
+  changeoverDelay: optional(orNull(text)),
   foreignPeers: optional(orNull(names)),
   lastQuorumAckAt: orNull(number),
   application: optional(

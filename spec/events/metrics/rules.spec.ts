@@ -82,6 +82,8 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
       unchecked: {},
     },
   },
+  ChangeoverDelayed: { changeoverDelay: "the cluster has not changed over to openDatabase, because it waits for b" },
+  ChangedOver: { changeoverDelay: null },
   ExposureChanged: { exposedAddress: "0.0.0.0:7101" },
   HistoryConflictChanged: { foreignPeers: ["b", "c"] },
   StorageMeasured: { storage: { logBytes: 262_144, snapshotBytes: 0, stateBytes: 0 } },

@@ -46,6 +46,7 @@ export class Upgrades {
     private readonly node: Pick<NodeContext, "clock" | "core" | "limits" | "loop" | "transport">,
     private readonly own: Versions,
     private readonly diagnoseCluster: () => string,
+    private readonly sources: { readonly defersLearners: boolean },
   ) {}
 
   /** Resolves with the agreed versions, once they include the needed ones. */
@@ -130,8 +131,9 @@ export class Upgrades {
       if (!hasWish && (core.isLeader || !core.isReportNeeded)) return;
     }
     this.last = { to: leaderId, at: now, wanted };
-    if (core.isLeader) loop.enqueue({ type: "versionReport", from: core.id, own: this.own, wanted });
-    else this.send(leaderId, wanted);
+    if (!core.isLeader) return this.send(leaderId, wanted);
+    const { defersLearners } = this.sources;
+    loop.enqueue({ type: "versionReport", from: core.id, own: this.own, wanted, defersLearners });
   }
 
   /** The next step for each number, so that a call which needs a high version does not hold up the others. */

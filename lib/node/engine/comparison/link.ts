@@ -2,6 +2,7 @@ import { DivergedError } from "../../../base/errors.js";
 import type { ForwardReply, ForwardRequest } from "../../../base/ports.js";
 import { isMember } from "../../../core/configuration.js";
 import type { LogIndex, NodeId, Term } from "../../../core/entry.js";
+import { isRestoredAlone } from "../../../core/restored.js";
 import type { Applier } from "../applier.js";
 import type { ClientCalls } from "../calls/client-calls.js";
 import type { NodeContext } from "../context.js";
@@ -63,7 +64,10 @@ export class ComparisonLink {
   ) {
     this.noteText = noteText(note);
     this.isEmpty = parts.inspector !== null && node.core.lastIndex === 0;
-    parts.sources.follow({ ...NO_STANDING, isOutvoted: note.isOutvoted });
+    // The first standing may come from another thread, and a learner must not get in before it.
+    const { id, configuration, lastIndex } = node.core;
+    const defersLearners = parts.inspector !== null && isRestoredAlone(id, configuration, lastIndex);
+    parts.sources.follow({ ...NO_STANDING, isOutvoted: note.isOutvoted, defersLearners });
     this.refuseCallsIfUnfit();
   }
 

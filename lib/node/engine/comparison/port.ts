@@ -79,4 +79,6 @@ export interface Standing {
   readonly differedThrough: LogIndex;
   /** True if `initial` is not in the log, so that only snapshots keep it from mattering. */
   readonly needsSnapshot: boolean;
+  /** True while a restored sole voter must log something before the other members may have its state. */
+  readonly defersLearners: boolean;
 }

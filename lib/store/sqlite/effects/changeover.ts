@@ -20,8 +20,12 @@ export function obstacleToChangeover(lead: Lead, machine: SqliteMachine): string
   );
   if (awaited.length > 0)
     return `it waits for ${awaited.sort().join(", ")}; start each of them with openDatabase, or remove a member that is gone for good`;
-  if (lead.comparison.verdict === "differ")
-    return "the members differ; run `rxraft compare`, and replace the wrong member";
+  return obstacleInData(lead.comparison, machine);
+}
+
+/** Says what prevents the changeover even if no member is missing; null if nothing does. */
+export function obstacleInData(comparison: Lead["comparison"] | null, machine: SqliteMachine): string | null {
+  if (comparison?.verdict === "differ") return "the members differ; run `rxraft compare`, and replace the wrong member";
   // Afterwards, every member with that text would refuse all calls.
   if (machine.refusal !== null) return `migration ${machine.version + 1} was refused; correct or remove it`;
   return machine.hasTimersTable ? "rxraft needs the name raft_timers; rename that table with openSqlite" : null;

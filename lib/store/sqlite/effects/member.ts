@@ -1,4 +1,4 @@
-import { distinctUntilChanged, exhaustMap, filter, map, takeWhile } from "rxjs";
+import { exhaustMap } from "rxjs";
 import type { Applied, CallOptions } from "../../../base/call.js";
 import {
   ActionRefusedError,
@@ -22,6 +22,7 @@ import { type Call, transactionIn } from "../entries.js";
 import type { Divergence } from "../machine.js";
 import { Member, type MemberParts } from "../member.js";
 import { logChangeover, obstacleToChangeover } from "./changeover.js";
+import { ChangeoverWatch } from "./changeover-watch.js";
 import type { Job } from "./job-queue.js";
 import { SqliteMigrator } from "./migrator.js";
 import { Rounds } from "./rounds.js";
@@ -36,6 +37,7 @@ export class DatabaseMember extends Member {
   readonly logsEffects = true;
   private readonly rounds: Rounds;
   private readonly migrator: SqliteMigrator;
+  private readonly changeover: ChangeoverWatch;
 
   constructor(parts: MemberParts) {
     super(parts);
@@ -45,10 +47,14 @@ export class DatabaseMember extends Member {
     const bounds = { maxPendingBytes, maxPendingProposals, maxCommandBytes: internals.encoded.maxCommandBytes };
     const hasLeader = (): boolean => internals.stream.fold.current.leaderId !== null;
     const rounds = (this.rounds = new Rounds(host, machine, clock, hasLeader, bounds));
-    const hooks = { requireTrusted: () => this.requireTrusted(), onFailure: () => this.review() };
+    this.changeover = new ChangeoverWatch(parts, internals, lifetime);
+    const hooks = {
+      changesOverAtOnce: () => this.changeover.isImmediate,
+      requireTrusted: () => this.requireTrusted(),
+      onFailure: () => this.review(),
+    };
     this.migrator = new SqliteMigrator({ host, machine, program, internals, lifetime, rounds, ...hooks });
     lifetime.add(() => rounds.end(new StoppedError(host.node.metrics.value.runningState)));
-    lifetime.add(machine.changedOver.subscribe((index) => this.noteChangeover(index)));
     lifetime.add(machine.diverged.subscribe((divergence) => this.reportDivergence(divergence)));
     lifetime.add(machine.diverged.pipe(exhaustMap((divergence) => this.compareAfter(divergence))).subscribe());
     requireCoordinationService(host.node.metrics).unreadyReason = () => this.unreadyReason;
@@ -60,7 +66,11 @@ export class DatabaseMember extends Member {
   }
 
   get hasWork(): boolean {
-    return !this.parts.machine.logsEffects && !this.isNewCluster;
+    return this.changeover.needsAllMembers;
+  }
+
+  get defersLearners(): boolean {
+    return this.changeover.followsRestore;
   }
 
   /** Until the changeover, only the calls that need a migration wait for it, as with `openSqlite`. */
@@ -76,7 +86,10 @@ export class DatabaseMember extends Member {
       this.rounds.wake();
     };
     this.lifetime.add(machine.current.subscribe(wake));
-    this.reportDelays();
+    this.changeover.start(() => {
+      this.migrator.wake();
+      this.review();
+    });
   }
 
   override check(): void {
@@ -144,10 +157,10 @@ export class DatabaseMember extends Member {
   protected diagnose(): string {
     const { host, machine } = this.parts;
     const metrics = host.node.metrics.value;
-    const need = `the call needs migration ${machine.version + 1}`;
+    const need = `the call needs ${this.changeover.followsRestore ? "the changeover to openDatabase" : `migration ${machine.version + 1}`}`;
     if (metrics.leaderId === null) return `${need}; ${diagnoseMetrics(metrics)}`;
     if (this.hasWork)
-      return `${need}, which begins once the cluster has changed over to openDatabase; ${this.delay ?? "that is under way"}`;
+      return `${need}, which begins once the cluster has changed over to openDatabase; ${this.changeover.delay ?? "that is under way"}`;
     return `${need}; ${this.migrator.obstacle ?? "it is under way, so allow more time"}`;
   }
 
@@ -188,11 +201,7 @@ export class DatabaseMember extends Member {
   }
 
   private get isMigrating(): boolean {
-    return (this.parts.machine.pending !== null || this.isNewCluster) && this.problem === null;
-  }
-
-  private get isNewCluster(): boolean {
-    return !this.parts.machine.logsEffects && this.parts.machine.version === 0;
+    return (this.parts.machine.pending !== null || this.changeover.isImmediate) && this.problem === null;
   }
 
   /** Why this member's code doesn't fit the database; null if it does, or will. */
@@ -221,39 +230,6 @@ export class DatabaseMember extends Member {
     throw new DivergedError(
       `a majority has other rows than ${id}, so it runs no transaction; use another member, and replace this one`,
     );
-  }
-
-  /** Why the changeover waits. A leader that runs `openSqlite` doesn't say. */
-  private get delay(): string | null {
-    const { comparer, id } = this.parts.host.node;
-    const { leaderId } = this.internals.stream.fold.current;
-    if (!this.hasWork || leaderId === null || !comparer.wasChecked) return null;
-    return (
-      comparer.delay?.reason ??
-      (leaderId === id ? null : `it waits for the leader ${leaderId}; start it with openDatabase`)
-    );
-  }
-
-  private reportDelays(): void {
-    const { machine, host } = this.parts;
-    const messages = this.internals.stream.published.pipe(
-      takeWhile(() => !machine.logsEffects),
-      map(() => this.delay),
-      distinctUntilChanged(),
-      filter((reason) => reason !== null),
-      map((reason) => `the cluster has not changed over to openDatabase, because ${reason}`),
-    );
-    this.lifetime.add(
-      messages.subscribe((message) => host.node.comparer.report({ type: "ChangeoverDelayed", message })),
-    );
-  }
-
-  /** After the checkpoint, no start replays a call of `openSqlite`, whose code may now be deleted. */
-  private noteChangeover(index: LogIndex): void {
-    const { host, machine } = this.parts;
-    if (machine.version === 0 || !host.node.comparer.isRunning) return;
-    host.node.comparer.report({ type: "ChangedOver", index });
-    this.internals.clock.yield(() => void host.node.takeSnapshot().catch(() => undefined)); // `SnapshotFailed` reports it
   }
 
   private reportDivergence(divergence: Divergence): void {

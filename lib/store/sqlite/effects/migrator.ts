@@ -22,6 +22,7 @@ interface MigratorParts extends Pick<MemberParts, "host" | "machine" | "program"
   readonly rounds: Rounds;
   /** @throws if this member must log nothing. */
   readonly requireTrusted: () => void;
+  readonly changesOverAtOnce: () => boolean;
   readonly onFailure: () => void;
 }
 
@@ -54,7 +55,7 @@ export class SqliteMigrator {
   private get hasWork(): boolean {
     const { machine } = this.parts;
     if (this.ended.signal.aborted || this.failure !== null) return false;
-    return machine.logsEffects ? machine.pending !== null : machine.version === 0;
+    return machine.logsEffects ? machine.pending !== null : this.parts.changesOverAtOnce();
   }
 
   private async run(): Promise<void> {
@@ -79,7 +80,7 @@ export class SqliteMigrator {
     const { host, machine, internals, rounds, requireTrusted } = this.parts;
     await host.node.read(NO_QUERY, { timeoutMs: STEP_MS }); // the cluster may have had the migration long ago
     if (!this.hasWork) return;
-    if (!machine.logsEffects) return logChangeover(host, internals); // a new cluster has nothing to keep
+    if (!machine.logsEffects) return logChangeover(host, internals);
     const limits = limitsOf("upgrade", {}, STEP_MS, internals.clock);
     if (!host.stamps.isReady) await host.stamps.whenReady(limits);
     requireTrusted();
