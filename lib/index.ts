@@ -8,6 +8,8 @@
  *
  * @module rxraft
  */
+// eslint-disable-next-line @typescript-eslint/triple-slash-reference -- lets users' declarations name its types
+/// <reference path="./core/index.ts" preserve="true" />
 
 // Each line that begins with "// #" opens a group of the API reference (scripts/typedoc-groups.mjs).
 
@@ -179,3 +181,42 @@ export {
 export { MemoryDisk } from "./node/storage/memory-disk.js";
 export { MemoryStorage } from "./node/storage/memory.js";
 export { MemoryNetwork, MemoryTransport } from "./node/transport/memory.js";
+
+// # Types that the signatures above name
+export type { NodeOrStore } from "./base/check.js";
+export type { Key as TableKey } from "./base/codec/rows.js";
+export type {
+  ForwardErrorCode,
+  ForwardOutcome,
+  ForwardReply,
+  ForwardRequest,
+  IdentifiedState,
+  MachineNotice,
+  TermStart,
+  Versioning,
+} from "./base/ports.js";
+export type { Denial, TableSizes } from "./core/application-events.js";
+export type { Comparison } from "./core/events.js";
+export type { Move } from "./core/move.js";
+export type { ApplicationMetrics } from "./events/application-metrics.js";
+export type { VersionMetrics } from "./events/metrics.js";
+export type { OwnMetrics } from "./events/own-metrics.js";
+export type { CommittedMembership } from "./node/engine/calls/admin-calls.js";
+export type { CompareOptions } from "./node/engine/comparison/options.js";
+export type { SnapshotPolicy } from "./node/engine/options.js";
+export type { MemoryOperation } from "./node/storage/memory-disk.js";
+export type { WithContext } from "./open/open.js";
+export type { RemoteMetrics, Serving, StoreMetrics } from "./store/interface.js";
+export type { LockingStore } from "./store/jobs/while-holding.js";
+export type { Dispatcher } from "./store/propose-to.js";
+export type {
+  AnswerOf,
+  ArgumentOf,
+  LiveAnswer,
+  NoQueries,
+  Queries,
+  UnknownQueries,
+} from "./store/queries/interface.js";
+export type { LastMigration, Migration, Migrations } from "./store/reducer/migrations.js";
+export type { Stamped } from "./store/sessions/session-command.js";
+export type { Range as TableRange } from "./store/table/keys.js";

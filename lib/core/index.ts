@@ -113,3 +113,19 @@ export type {
   VersionReportInput,
   WithdrawChangeInput,
 } from "./turn.js";
+
+// Types that the signatures above name
+export type {
+  JobRun,
+  LockChange,
+  OwnLockChange,
+  ScheduleSlot,
+  SlotChange,
+  SlotProgress,
+  StreamChange,
+} from "./application-events.js";
+export type { LockWait } from "./configuration.js";
+export type { Difference } from "./events.js";
+export type { Addressable } from "./identity.js";
+export type { MembershipSteps, WholeMembership } from "./membership.js";
+export type { EmptyPeersInput, HealthInput, ReplaceStateInput, StorageSpaceInput, WantsStateInput } from "./turn.js";

@@ -24,7 +24,7 @@ export type NewNode = string | NodeInfo;
  */
 export type MembershipChange = WholeMembership | MembershipSteps;
 
-interface WholeMembership {
+export interface WholeMembership {
   readonly voters: readonly NodeId[];
   readonly learners?: readonly NodeId[];
   /**
@@ -34,7 +34,7 @@ interface WholeMembership {
   readonly nodes?: Readonly<Record<NodeId, NewNode>>;
 }
 
-interface MembershipSteps {
+export interface MembershipSteps {
   readonly add?: Readonly<Record<NodeId, NewNode>>;
   readonly promote?: readonly NodeId[];
   readonly demote?: readonly NodeId[];

@@ -11,7 +11,7 @@ import { estimateBytes, PendingBytes } from "./pending-bytes.js";
 export type Proposer<C, R> = Pick<RaftNode<C, R>, "propose">;
 
 /** The store of a member, or a remote store. Its `dispatch` resolves with a `D`. */
-interface Dispatcher<A, D> {
+export interface Dispatcher<A, D> {
   dispatch(action: A, options?: CallOptions): Promise<D>;
 }
 

@@ -21,7 +21,7 @@ export type JournalOperation =
   { readonly type: "append"; readonly id: number; readonly bytes: number } | { readonly type: "read" };
 
 /** The last index of a journal, the number of its commands, and a digest of all of them in order. */
-interface JournalState {
+export interface JournalState {
   readonly index: LogIndex;
   readonly count: number;
   readonly digest: number;

@@ -3,6 +3,8 @@
  * test suites for adapters and state machines, a virtual clock, reproducible simulations of clusters with faults, and a
  * linearizability checker.
  */
+// eslint-disable-next-line @typescript-eslint/triple-slash-reference -- lets users' declarations name its types
+/// <reference path="../index.ts" preserve="true" />
 export { journalModel, type JournalOperation, type KnownJournal } from "./deprecated.js";
 export { type DiskMachineFixture, diskMachineSuite } from "./disk-machine-suite.js";
 export { FakeNode, type FakeNodeOptions } from "./fake-node.js";
@@ -59,3 +61,11 @@ export { openTestDatabases, type TestDatabases, type TestDatabasesOptions } from
 export { testEvent } from "./test-event.js";
 export { type TransportFixture, transportSuite } from "./transport-suite.js";
 export { settled, VirtualClock, type VirtualClockOptions } from "./virtual-clock.js";
+
+// Types that the signatures above name
+export type { BodyOf } from "../events/metrics-rules.js";
+export type { JournalState } from "./deprecated.js";
+export type { InvariantsOptions } from "./invariants.js";
+export type { SearchLimits } from "./linearizability-search.js";
+export type { AnyMachine } from "./simulation/machines.js";
+export type { Range } from "./simulation/plan.js";

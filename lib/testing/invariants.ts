@@ -60,7 +60,7 @@ export interface ObservedRun {
   readonly metrics: () => RaftMetrics;
 }
 
-interface InvariantsOptions {
+export interface InvariantsOptions {
   /**
    * Set to false if clocks may drift apart by more than `leaseDriftMargin`. Two leaders can then hold a lease at the
    * same time, so the lease check is skipped. Default true.

@@ -11,14 +11,15 @@ const BUILT_BY_USERS = [
   /^(StateMachine|Clock|Codec|RaftReporter|CallSignal|Model|SimulatedMachine|RaftError)$/,
   /^(RaftNode|OpsNode|ObservedNode|ScheduleNode|SessionNode|Proposer|Store|Lock|LiveValue|ObservableValue)$/,
   /^(DiskMachine|SessionMachine|Grant|SimulationPlan|StoredCommit)$/,
+  /^(RemoteStore|ReducerContext|TransactionContext|QueryContext|Context|StoreLimits|OpsHandler|StoreHandler)$/,
 ];
 /** These types only repeat the members of another exported type. */
 const REPEATS = /^(EventOf|EventBodies|RaftEventBody|StreamItem|EventType)$/;
 /** Members are listed down to `member.inner`. */
 const MAX_DEPTH = 1;
 
-/** Yields `[kind, owner, name]`. */
-export async function* namesInTypes(isBrief) {
+/** `exported` has `{ entryPoint, name, symbol }` for each export of the build. */
+export function compileExports() {
   const entryPoints = Object.entries(manifestOf(ROOT).exports)
     .filter(([, { types }]) => types !== undefined)
     .map(([key, { types }]) => ({ entryPoint: `rxraft${key.slice(1)}`, file: join(ROOT, types) }));
@@ -31,6 +32,12 @@ export async function* namesInTypes(isBrief) {
       symbol: symbol.flags & ts.SymbolFlags.Alias ? checker.getAliasedSymbol(symbol) : symbol,
     })),
   );
+  return { checker, exported };
+}
+
+/** Yields `[kind, owner, name]`. */
+export async function* namesInTypes(isBrief) {
+  const { checker, exported } = compileExports();
   const context = { checker, listedElsewhere: new Set(isBrief ? exported.map(({ symbol }) => symbol) : []) };
 
   for (const { entryPoint, name, symbol } of exported) {

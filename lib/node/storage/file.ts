@@ -24,6 +24,8 @@ import { forSnapshot, type PreparedSnapshot, prepareSnapshot, SnapshotReaders } 
 import { Space } from "./file/space.js";
 import { userPath } from "./user-path.js";
 
+export type { AroundWrite } from "./file/log-writer.js";
+
 export interface FileStorageOptions {
   /**
    * The directory for the files of this node. It must be on a local file system, and no other node may use it. It is

@@ -2,7 +2,20 @@
  * A SQLite database that every member of a cluster has. Needs the package better-sqlite3.
  * @module rxraft/sqlite
  */
+// eslint-disable-next-line @typescript-eslint/triple-slash-reference -- lets users' declarations name its types
+/// <reference path="../../index.ts" preserve="true" />
 export { openSqlite, type SqliteOptions } from "./open-legacy.js";
 export { type DatabaseOptions, openDatabase } from "./open.js";
 export type { Context, QueryContext, Sql, TransactionContext, Transactions } from "../../store/sqlite/program.js";
 export { type DatabaseStore, type SqliteStore, TransactionRefusedError } from "../../store/sqlite/store.js";
+
+// Types that the signatures above name
+export type { OnCreated } from "./options.js";
+export type {
+  ActionOf,
+  AnyTransactions,
+  ArgumentsOf,
+  DatabaseTransactions,
+  SqliteState,
+} from "../../store/sqlite/program.js";
+export type { TypedDispatch } from "../../store/sqlite/store.js";

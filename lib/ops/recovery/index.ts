@@ -4,6 +4,8 @@
  *
  * @module rxraft/recovery
  */
+// eslint-disable-next-line @typescript-eslint/triple-slash-reference -- lets users' declarations name its types
+/// <reference path="../../index.ts" preserve="true" />
 export { type BackupInfo, checkBackup, saveBackup } from "./backup.js";
 export {
   recoverAddresses,
@@ -12,3 +14,6 @@ export {
   restoreBackup,
   type RestoreOptions,
 } from "./offline.js";
+
+// Types that the signatures above name
+export type { NewHistoryOptions } from "./offline.js";

@@ -43,7 +43,7 @@ export interface RecoveryOptions {
   readonly confirm?: (statement: string) => boolean | Promise<boolean>;
 }
 
-interface NewHistoryOptions extends RecoveryOptions {
+export interface NewHistoryOptions extends RecoveryOptions {
   /**
    * For this long after its start, the new cluster grants no lock, because the data may not know its holder. From 0 to
    * 3 600 000. Default: the longest TTL in the data, and at least 10 000.

@@ -38,6 +38,8 @@ import {
   samplesOf,
 } from "./instruments.js";
 
+export type { ReadNode } from "./instruments.js";
+
 export type { MeasuredNode };
 
 export interface RecordMetricsOptions {

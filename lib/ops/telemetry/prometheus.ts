@@ -21,6 +21,8 @@ import {
   recordDurations,
 } from "./instruments.js";
 
+export type { Measured } from "./instruments.js";
+
 export type { MeasuredNode };
 
 export interface PrometheusOptions {

@@ -4,6 +4,8 @@
  *
  * @module rxraft/client
  */
+// eslint-disable-next-line @typescript-eslint/triple-slash-reference -- lets users' declarations name its types
+/// <reference path="../../index.ts" preserve="true" />
 export {
   AccessError,
   ActionRefusedError,

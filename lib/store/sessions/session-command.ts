@@ -52,7 +52,7 @@ export type SessionCommand<C> =
     }
   | ScheduleCommand;
 
-interface Stamped {
+export interface Stamped {
   /**
    * The format of rxraft by whose rules this command and all later ones are applied. Only a `command` has 1 or 3.
    * @internal

@@ -53,7 +53,7 @@ Object.setPrototypeOf(TransactionRefusedError.prototype, ActionRefusedError.prot
 type ResultOf<T extends AnyTransactions> = ReturnType<T[keyof T]>;
 
 /** A `dispatch` whose `value` has the type that the named transaction returns. */
-interface TypedDispatch<T extends AnyTransactions> {
+export interface TypedDispatch<T extends AnyTransactions> {
   dispatch<const Action extends ActionOf<T>>(
     action: Action,
     options?: DispatchOptions,

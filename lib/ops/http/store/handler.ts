@@ -30,7 +30,7 @@ type ViewIn<Given> = Given extends { readonly view?: infer F }
 type SeenState<S, View> = [View] extends [never] ? S : unknown extends View ? S : View;
 
 /** What the compiler learns from a store about its results and its queries. */
-interface TypesOf<Outcome, Q, Dispatch> {
+export interface TypesOf<Outcome, Q, Dispatch> {
   readonly dispatch?: (action: never) => Promise<Outcome>;
   readonly "~queries"?: Q;
   readonly "~calls"?: { readonly dispatch: Dispatch };
