@@ -131,7 +131,7 @@ export function ticketsOnDisk(dataDir, onApply) {
  * A store with the context. Version 0 keeps its posts in an array, and version 1 in a Table.
  * `rung` lists the timers and wills that have fired.
  */
-export function openBoard(node, { version = 1, title = "as founded" } = {}) {
+export function openBoard(node, { version = 1, title = "as founded", movesTimers = false } = {}) {
   const reducerWith =
     (put) =>
     (state, { type, key, value, name, time }, { now, user, client, random, at, whenGone, cancel }) => {
@@ -151,6 +151,7 @@ export function openBoard(node, { version = 1, title = "as founded" } = {}) {
   const [before, result] = [reducerWith((posts, key, row) => [...posts, [key, row]]), ({ last }) => last];
   const first = { node, context: true, result, reducer: before, initial: { title, posts: [], rung: [], last: null } };
   const up = (old) => ({ ...old, posts: new Table(old.posts) });
+  const timers = (action, name) => (name === "a 0" ? null : { ...action, name: `${name}, moved` });
   return openReplicated(
     version === 0
       ? first
@@ -159,7 +160,7 @@ export function openBoard(node, { version = 1, title = "as founded" } = {}) {
           version,
           reducer: reducerWith((posts, key, row) => posts.with(key, row)),
           initial: up(first.initial),
-          migrations: { 1: { before, up, result } },
+          migrations: { 1: { before, up, result, ...(movesTimers && { timers }) } },
         },
   );
 }
@@ -184,6 +185,53 @@ export const library = {
     lend:
       sql`SELECT 1 FROM sqlite_schema WHERE name = 'loans'`.length > 0 ? sql`SELECT * FROM loans ORDER BY book` : [],
   }),
+};
+
+/** The options of `openDatabase` with `count` migrations. The rows depend on the time and chance of logged statements. */
+export const shop = {
+  migrations: [
+    `CREATE TABLE orders (id INTEGER PRIMARY KEY AUTOINCREMENT, item TEXT NOT NULL UNIQUE, value, who TEXT, code TEXT DEFAULT (hex(randomblob(8))),
+       dice INTEGER DEFAULT (random()), at TEXT DEFAULT (strftime('%Y-%m-%d %H:%M:%f', 'now')), day TEXT DEFAULT CURRENT_TIMESTAMP);
+     CREATE TABLE rung (name TEXT);
+     CREATE VIRTUAL TABLE search USING fts5(item);
+     CREATE TRIGGER listed AFTER INSERT ON orders BEGIN INSERT INTO search (rowid, item) VALUES (new.id, 'order ' || new.item); END`,
+    "PRAGMA foreign_keys = OFF; BEGIN; CREATE TABLE salt (value TEXT); INSERT INTO salt VALUES (hex(randomblob(8)) || unixepoch('subsec')); COMMIT; ANALYZE; VACUUM",
+    "CREATE TABLE later (id INTEGER)",
+  ],
+  program: (count, edited = {}) => ({
+    migrations: shop.migrations.slice(0, count),
+    timerMigrations: {
+      ...(count > 1 && { 2: ([, name]) => (name === "a 0" ? null : ["ring", `${name}, moved`]) }),
+      ...(count > 2 && { 3: (action) => action }),
+    },
+    orm: (connection) => connection,
+    transactions: {
+      place: ({ sql, user }, item, value = null) =>
+        show(
+          sql`INSERT INTO orders (item, value, who) VALUES (${item}, ${value}, ${user}) RETURNING *, typeof(value) AS type`[0],
+        ),
+      /** Logs named parameters, a caught error, and a savepoint that is rolled back. */
+      haggle({ sql, orm }, item) {
+        const insert = (name) =>
+          orm.prepare("INSERT INTO orders (item, value) VALUES (@name, @value)").run({ name, value: Math.random() });
+        const { lastInsertRowid } = insert(item);
+        try {
+          orm.transaction(() => ["undone", item].map(insert))();
+        } catch (error) {
+          assert.match(error.message, /UNIQUE/);
+        }
+        return show(sql`SELECT *, typeof(value) AS type FROM orders WHERE id = ${lastInsertRowid}`[0]);
+      },
+      salt: ({ sql }) => sql`SELECT value FROM salt`[0].value,
+      timer: ({ at }, name, time) => at(name, time, ["ring", name]),
+      will: ({ whenGone }, name) => whenGone(name, ["ring", name]),
+      cancel: ({ cancel }, name) => cancel(name),
+      ring: ({ sql }, name) => void sql`INSERT INTO rung VALUES (${name})`,
+      ...edited,
+    },
+  }),
+  rows: (sql) => sql`SELECT *, typeof(value) AS type FROM orders`.map(show).sort(),
+  rung: (sql) => sql`SELECT name FROM rung ORDER BY rowid`.map(({ name }) => name),
 };
 
 /** Encodes the value at once, because later commands change it. */

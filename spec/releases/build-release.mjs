@@ -1,6 +1,6 @@
 // Builds earlier releases from the history of the repository, each with its own packages.
 import { exec, execFileSync, spawnSync } from "node:child_process";
-import { existsSync, mkdirSync, renameSync } from "node:fs";
+import { cpSync, existsSync, mkdirSync, renameSync, symlinkSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { promisify } from "node:util";
 import { manifestOf, ROOT, scratch } from "./common.mjs";
@@ -32,10 +32,22 @@ export async function builtReleases() {
   return built;
 }
 
-/** Locks came with the client. Wills, TTLs, watches and comparisons came with queries, as did `rxraft/sqlite`. */
+/**
+ * Locks came with the client. Wills, TTLs, watches and comparisons came with queries, as did `rxraft/sqlite`.
+ * Commit hints and `rxraft/react` came with `openDatabase`.
+ */
 export function abilitiesOf(root) {
   const { exports } = manifestOf(root);
-  return { hasClient: "./client" in exports, hasQueries: "./sqlite" in exports };
+  return { hasClient: "./client" in exports, hasQueries: "./sqlite" in exports, hasDatabase: "./react" in exports };
+}
+
+/** Returns a copy of a build that can use SQLite. Only this repository's better-sqlite3 is compiled. */
+export function withDriver(root) {
+  if (root === ROOT) return root;
+  const copy = scratch();
+  for (const name of ["package.json", "dist"]) cpSync(join(root, name), join(copy, name), { recursive: true });
+  symlinkSync(join(ROOT, "node_modules"), join(copy, "node_modules"), "junction");
+  return copy;
 }
 
 function hasCommit(commit) {

@@ -5,10 +5,11 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { abilitiesOf, builtReleases } from "./build-release.mjs";
+import { abilitiesOf, builtReleases, withDriver } from "./build-release.mjs";
 import { OF_A_STORE, OF_AN_UPGRADE, OF_THE_SERVICE } from "./client-cases.mjs";
 import { cliOf, FinalError, finish, freePorts, PATIENCE_MS, ROOT, scratch, serve, start, until } from "./common.mjs";
 import { load } from "./load.mjs";
+import { OF_AN_UPGRADE_OF_ORDERS, OF_ORDERS, OF_ORDERS_FOR_NEWER_CLIENTS } from "./orders-cases.mjs";
 import { OF_AN_UPGRADE_OF_ROOMS, OF_ROOMS } from "./rooms-cases.mjs";
 
 const NEW = { release: "this build", root: ROOT, ...abilitiesOf(ROOT) };
@@ -22,17 +23,38 @@ const directions = (await builtReleases()).flatMap((old) => [
   [NEW, old],
 ]);
 
-// Each group has members of its own, and many cases wait for timers.
-describe("clients and members of different builds", { concurrency: 3 }, () => {
-  for (const [client, member] of directions) {
-    const who = `clients of ${client.release} call`;
-    if (client.hasClient && member.hasClient)
-      describe(`${who} a store of ${member.release}`, IN_TURN, () => testStore(client, member, SHOP));
-    if (client.hasQueries && member.hasQueries)
-      describe(`${who} the queries of ${member.release}`, IN_TURN, () => testStore(client, member, ROOMS));
-    describe(`${who} the service of ${member.release}`, IN_TURN, () => testService(client, member));
-  }
+// Each group has members of its own. Those of stores mostly wait for timers, so the longest begin first. Those of the
+// service mostly start processes, and keep the cores busy meanwhile.
+describe("clients and members of different builds", { concurrency: true }, () => {
+  describe("stores", { concurrency: 7 }, () => {
+    describeEach(
+      "the queries",
+      (client, member) => client.hasQueries && member.hasQueries,
+      (...pair) => testStore(...pair, ROOMS),
+    );
+    describeEach("a database", (client, member) => client.hasQueries && member.hasDatabase, testDatabase);
+    describeEach(
+      "a store",
+      (client, member) => client.hasClient && member.hasClient,
+      (...pair) => testStore(...pair, SHOP),
+    );
+  });
+  describe("services", { concurrency: 2 }, () => describeEach("the service", () => true, testService));
 });
+
+function describeEach(what, isPossible, defineTests) {
+  for (const [client, member] of directions)
+    if (isPossible(client, member))
+      describe(`clients of ${client.release} call ${what} of ${member.release}`, IN_TURN, () =>
+        defineTests(client, member),
+      );
+}
+
+function testDatabase(client, member) {
+  const cases = { ...OF_ORDERS, ...(client.hasDatabase && OF_ORDERS_FOR_NEWER_CLIENTS) };
+  const program = { script: "orders-member.mjs", cases, upgrades: OF_AN_UPGRADE_OF_ORDERS };
+  testStore(client, { ...member, root: withDriver(member.root) }, program);
+}
 
 function testStore(client, member, { script, cases, upgrades }) {
   const dataDir = scratch();
@@ -52,7 +74,7 @@ function testStore(client, member, { script, cases, upgrades }) {
 
   const shop = { stop: () => run.stop(), startThisBuild: () => up(ROOT) };
   // Only the upgrade is promised. This build may have founded its cluster at a format that the release can't read.
-  for (const [name, check] of Object.entries({ ...cases, ...(member === NEW ? {} : upgrades) }))
+  for (const [name, check] of Object.entries({ ...cases, ...(member.root === ROOT ? {} : upgrades) }))
     test(name, LIMIT, (t) => {
       const url = `http://127.0.0.1:${ports[1]}/shop`;
       return check({ ...clientsOf(t, client, member, url, url), port: ports[1], shop });

@@ -15,13 +15,13 @@ export const ROOT = join(import.meta.dirname, "../..");
 export const PATIENCE_MS = 60_000;
 
 // The system takes the ports of outgoing connections from a higher range, so these stay free until a node listens.
-const SPARE_PORTS = range(20000, 20899);
-const FIXTURE_PORTS = range(20900, 20998);
-const LOCK_PORT = 20999;
+const SPARE_PORTS = range(20000, 20898);
+const FIXTURE_PORTS = range(20900, 20999);
+const LOCK_PORT = 20899;
 
 const children = new Set();
 const folders = [];
-let nextPort = randomInt(SPARE_PORTS.length);
+let nextPort = Number(process.env.RXRAFT_PORT_OFFSET ?? randomInt(SPARE_PORTS.length));
 process.on("exit", () => {
   for (const child of children) child.kill("SIGKILL");
   for (const folder of folders) rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
@@ -51,6 +51,13 @@ export async function freePorts(count) {
     if (ports.length === count) return ports;
   }
   throw new Error(`fewer than ${count} ports are free from ${SPARE_PORTS[0]} to ${SPARE_PORTS.at(-1)}`);
+}
+
+/** The environment for a process that runs beside others, and takes up to `count` ports that none of them takes. */
+export function envWithPorts(count) {
+  const offset = nextPort;
+  nextPort += count;
+  return { ...process.env, RXRAFT_PORT_OFFSET: String(offset) };
 }
 
 /**
@@ -83,8 +90,10 @@ function range(first, last) {
 }
 
 /** Starts Node.js, and collects its output. `ended` and `stop()` give the exit code or the signal. */
-export function start(args, { env } = {}) {
-  const child = spawn(process.execPath, args, { env, stdio: ["ignore", "pipe", "pipe"] });
+export function start(args, { env = process.env, cwd } = {}) {
+  // No check needs further authorities, and Node.js takes longer to load them than to start.
+  env = { ...env, NODE_EXTRA_CA_CERTS: undefined };
+  const child = spawn(process.execPath, args, { env, cwd, stdio: ["ignore", "pipe", "pipe"] });
   children.add(child);
   const run = { out: "", err: "", isOver: false };
   child.stdout.setEncoding("utf8").on("data", (text) => (run.out += text));

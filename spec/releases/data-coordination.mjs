@@ -24,11 +24,17 @@ export function checkStoreCoordination(store, expected, round) {
   });
 }
 
-export function checkDatabaseCoordination(db, { locks, keyed }, round) {
+/** A fixture has either one key of ann as `keyed`, or `keys`, among which a UNIQUE constraint has refused one. */
+export function checkDatabaseCoordination(db, { locks, keyed, keys = [keyed] }, round) {
   return whileServed(db, { state: false }, async (port, ann) => {
     await checkLocks(port, locks, round);
-    const { index, value } = await ann.dispatch(keyed.action, { key: keyed.key, ...PATIENT });
-    assert.equal(show({ index, value }), keyed.outcome, "the outcome of the key");
+    for (const { user, key, action, outcome } of keys) {
+      const answer = await (user === null ? db : ann).dispatch(action, { key, ...PATIENT }).then(
+        ({ index, value }) => show({ index, value }),
+        ({ code, message }) => (message.includes("UNIQUE") ? code : message),
+      );
+      assert.equal(answer, outcome, `the outcome of the key ${key}`);
+    }
   });
 }
 

@@ -2,8 +2,9 @@
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
+import { systemClock } from "rxraft";
 import { restoreBackup } from "rxraft/recovery";
-import { PATIENCE_MS } from "./common.mjs";
+import { PATIENCE_MS, until } from "./common.mjs";
 
 /** With this, a node does not start if its replay differs from the stored digest. */
 export const STRICT = { compare: { strict: true } };
@@ -32,6 +33,21 @@ export function watchInitial() {
     reporter: ({ type, message }) => type === "InitialIgnored" && messages.push(message),
     check: () => assert.deepEqual(messages, []),
   };
+}
+
+/** A clock that runs on from this wall time. */
+export function clockAt(wallTime) {
+  const aheadMs = wallTime - Date.now();
+  return { ...systemClock, wallTime: () => Date.now() + aheadMs };
+}
+
+/** `read` gives the names of the timers and wills that have fired. Those that were `due` may fire in any order. */
+export async function checkFired({ node }, read, [earlier, due, later]) {
+  const wanted = [...earlier, ...due, ...later];
+  await until(`the timers and wills on ${node.id}`, async () => (await read()).length >= wanted.length);
+  const rung = await read();
+  const [from, to] = [earlier.length, earlier.length + due.length];
+  assert.deepEqual([...rung.slice(0, from), ...rung.slice(from, to).sort(), ...rung.slice(to)], wanted);
 }
 
 /** Stops the nodes, stores or processes, and empties the list. */

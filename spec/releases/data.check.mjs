@@ -27,6 +27,7 @@ import {
 import { checkBoard } from "./data-board.mjs";
 import { checkServiceCoordination, checkStoreCoordination } from "./data-coordination.mjs";
 import { restoreAnyBackup, stopAll, STRICT, watchInitial } from "./data-members.mjs";
+import { checkShop } from "./data-shop.mjs";
 import { checkDatabase } from "./data-sqlite.mjs";
 import { pathIn, releases } from "./releases.mjs";
 
@@ -34,6 +35,7 @@ const CHECKS = {
   store: checkStore,
   board: checkBoard,
   sqlite: checkDatabase,
+  shop: checkShop,
   machine: checkMachine,
   kv: checkService,
   recording: checkRecording,
@@ -42,28 +44,40 @@ const PATIENT = { timeoutMs: PATIENCE_MS };
 
 const alarms = [];
 process.on("warning", ({ code, message }) => {
-  if (/^RXRAFT_(STATES_DIFFER|MIGRATION_EDITED|DATABASE_DAMAGED)$/.test(code)) alarms.push(message);
+  if (/^RXRAFT_(STATES_DIFFER|MIGRATION_EDITED|MIGRATION_SKIPPED|DATABASE_DAMAGED)$/.test(code)) alarms.push(message);
 });
 
 await reserveFixturePorts();
 
-// The fixtures of one release have different ports, and mostly wait for elections.
-for (const release of releases())
-  describe(`the data of ${release}`, { concurrency: 3 }, () => {
+/** For each port, the end of the latest check that needs it. Fixtures of different releases share their ports. */
+const portUsers = new Map();
+
+// The fixtures mostly wait for elections and wills.
+describe("the data", { concurrency: 8 }, () => {
+  for (const release of releases())
     for (const file of readdirSync(pathIn(release, "fixtures")))
-      test(`${basename(file, ".tar.gz")} opens whole`, { timeout: 5 * PATIENCE_MS }, async (t) => {
+      test(`of ${release}: ${basename(file, ".tar.gz")} opens whole`, { timeout: 5 * PATIENCE_MS }, async (t) => {
         const folder = scratch();
         // GNU tar would take the drive letter of a Windows path for a host.
         const input = readFileSync(pathIn(release, "fixtures", file));
         execFileSync("tar", ["-xzf", "-", "--no-same-owner"], { cwd: folder, input });
         const expected = JSON.parse(readFileSync(join(folder, "expected.json"), "utf8"));
         const running = [];
-        t.after(() => stopAll(running));
+        const stopped = new Promise((resolve) => t.after(() => stopAll(running).finally(resolve)));
+        await takePorts(expected, stopped);
         await CHECKS[expected.kind](folder, expected, running);
       });
-  });
+});
 
 test("no fixture has raised a false alarm", () => assert.deepEqual(alarms, []));
+
+/** Waits until the ports of a fixture are free, and keeps them until `stopped`. */
+function takePorts({ peers, joined, nodes }, stopped) {
+  const ports = JSON.stringify([peers, joined, nodes]).match(/\d{5}/g) ?? [];
+  const earlier = ports.map((port) => portUsers.get(port));
+  for (const port of ports) portUsers.set(port, stopped);
+  return Promise.all(earlier);
+}
 
 /** Compares the state of every node, writes once more, restarts the nodes, and compares again. */
 async function checkStore(folder, expected, stores) {

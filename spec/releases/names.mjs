@@ -1,5 +1,6 @@
 // Finds the public names of the build: in its types, in the help of the command, and in the answers of a running node.
 import assert from "node:assert/strict";
+import { from, mergeMap } from "rxjs";
 import { call, cliOf, finish, freePorts, request, ROOT, scratch, serve } from "./common.mjs";
 import { namesInTypes } from "./names-in-types.mjs";
 
@@ -27,6 +28,8 @@ const OTHER_ROUTES = [
   "/metrics",
   "/init",
   "/upgrade",
+  "/compare",
+  "/reset-schedule",
   "/store",
   "/store/calls",
   "/store/stream",
@@ -40,21 +43,29 @@ const OTHER_ROUTES = [
  */
 export async function publicNames({ isBrief = false } = {}) {
   const kinds = {};
-  for (const source of [namesInTypes(isBrief), namesInHelp([]), namesInService()])
+  async function collect(source) {
     for await (const [kind, owner, name] of source)
       ((kinds[kind] ??= {})[owner] ??= new Set()).add(name.replaceAll(" ", "_"));
+  }
+  await collect(namesInTypes(isBrief));
+  await Promise.all([namesInHelp([]).then(collect), collect(namesInService())]);
   return mapSorted(kinds, (owners) => mapSorted(owners, (names) => [...names].sort().join(" ").trim()));
 }
 
-async function* namesInHelp(words) {
+async function namesInHelp(words) {
   const { code, out, err } = await finish([cliOf(ROOT), ...words, "--help"]);
   assert.equal(code, 0, err);
-  if (words.length > 0) yield ["commands", "rxraft", words.join(" ")];
+  const names = words.length > 0 ? [["commands", "rxraft", words.join(" ")]] : [];
   for (const [, flag] of out.matchAll(/^ {2}(?:-\w, )?(--[\w-]+)/gm))
-    if (flag !== "--help") yield ["flags", ["rxraft", ...words].join(" "), flag];
+    if (flag !== "--help") names.push(["flags", ["rxraft", ...words].join(" "), flag]);
   const [commands] = (out.split(/^Commands:\n/m)[1] ?? "").split("\n\n");
-  for (const [, word] of commands.matchAll(/^ {2}([a-z][\w-]*)/gm))
-    if (word !== "help") yield* namesInHelp([...words, word]);
+  const below = [...commands.matchAll(/^ {2}([a-z][\w-]*)/gm)]
+    .map(([, word]) => word)
+    .filter((word) => word !== "help");
+  await from(below)
+    .pipe(mergeMap((word) => namesInHelp([...words, word]), 3))
+    .forEach((more) => names.push(...more));
+  return names;
 }
 
 async function* namesInService() {

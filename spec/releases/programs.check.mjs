@@ -1,9 +1,10 @@
 // The programs that were written for a release still run, and its TypeScript still compiles.
 import assert from "node:assert/strict";
+import { availableParallelism } from "node:os";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import ts from "typescript";
-import { finish, ROOT } from "./common.mjs";
+import { envWithPorts, finish, ROOT } from "./common.mjs";
 import { compile } from "./compiler.mjs";
 import { pathIn, releases, rulingsOf } from "./releases.mjs";
 
@@ -12,20 +13,25 @@ const FORMAT = { getCurrentDirectory: () => ROOT, getCanonicalFileName: (name) =
 // Load all programs before the first test, because --test-force-exit ends the process once the known tests are done.
 const loaded = await Promise.all(releases().map(async (name) => [name, await import(`./${name}/programs.mjs`)]));
 
-for (const [release, { default: programs }] of loaded) {
-  const rulings = rulingsOf(release);
+const PORTS_OF_A_PROGRAM = 16;
 
-  describe(`the programs of ${release}`, () => {
-    for (const name of Object.keys(programs))
-      test(name, { skip: rulings.programs[name] }, async () => {
-        const { code, out, err } = await finish([join(import.meta.dirname, "run-program.mjs"), release, name]);
+// Some programs have election timeouts of 200 ms, so each needs a core.
+describe("the programs", { concurrency: Math.min(4, availableParallelism()) }, () => {
+  for (const [release, { default: programs }] of loaded) {
+    const rulings = rulingsOf(release);
+    for (const name of Object.keys(programs).filter((each) => !(each in rulings.programs)))
+      test(`of ${release}: ${name}`, async () => {
+        const args = [join(import.meta.dirname, "run-program.mjs"), release, name];
+        const { code, out, err } = await finish(args, { env: envWithPorts(PORTS_OF_A_PROGRAM) });
         assert.equal(code, 0, `the program ended with ${code}:\n${err}`);
         assert.match(out, /^done$/m);
       });
+  }
+});
 
-    test("the TypeScript compiles", () => {
-      const errors = ts.getPreEmitDiagnostics(compile([pathIn(release, "types.ts")]));
-      assert.equal(ts.formatDiagnostics(errors, FORMAT), "");
-    });
-  });
-}
+test("the TypeScript of each release compiles", () => {
+  for (const release of releases()) {
+    const errors = ts.getPreEmitDiagnostics(compile([pathIn(release, "types.ts")]));
+    assert.equal(ts.formatDiagnostics(errors, FORMAT), "");
+  }
+});

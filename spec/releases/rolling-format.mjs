@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { connect } from "rxraft/client";
 import { cliOf, FinalError, finish, PATIENCE_MS, ROOT, sleep, until } from "./common.mjs";
-import { IDS, othersOf } from "./rolling-cluster.mjs";
+import { IDS, othersOf } from "./three-nodes.mjs";
 
 /** The format that locks, keys and the actions of remote stores need. */
 export const LOCK_FORMAT = 2;
@@ -27,9 +27,10 @@ export async function checkRefusals(cluster) {
     });
   await Promise.all(Object.entries(calls).map(([what, call]) => failsNamingC(what, call)));
   if (isStore) {
-    const keys = Object.keys(await remote.read(PATIENT));
+    const keysIn = (groups) => Object.values(groups).flatMap(Object.keys);
+    const keys = keysIn(await remote.read(PATIENT));
     assert.ok(!keys.includes(REFUSED.key), "a refused action has taken effect");
-    await until("the remote state to follow the writes", () => Object.keys(remote.state.value).length > keys.length);
+    await until("the remote state to follow the writes", () => keysIn(remote.state.value).length > keys.length);
   }
   await remote.stop();
 }

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { until } from "./common.mjs";
-import { IDS } from "./rolling-cluster.mjs";
+import { IDS } from "./three-nodes.mjs";
 
 const NAME = "rolling";
 const [HOLDER, WAITER] = ["holder-0123456789", "waiter-0123456789"];

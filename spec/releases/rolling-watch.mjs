@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { cliOf, PATIENCE_MS, start, until } from "./common.mjs";
-import { IDS } from "./rolling-cluster.mjs";
+import { IDS } from "./three-nodes.mjs";
 
 const PREFIX = "a-";
 

@@ -1,6 +1,6 @@
 /**
  * Upgrades three processes of an earlier release to this build, one by one, while clients write through all of them.
- * It does so for `rxraft serve` and for a store. Usage: node spec/releases/rolling.mjs [release]...
+ * It does so for `rxraft serve`, a store and a database. Usage: node spec/releases/rolling.mjs [release]...
  *
  * While the versions are mixed, each must lead once, and must accept the writes that the other forwards. Each upgraded
  * node must catch up from a snapshot. A node that goes back must read the snapshot and the log that this build has
@@ -9,8 +9,9 @@
 import assert from "node:assert/strict";
 import { defer, lastValueFrom, merge } from "rxjs";
 import { builtReleases } from "./build-release.mjs";
-import { ROOT, until } from "./common.mjs";
-import { IDS, othersOf, RollingCluster } from "./rolling-cluster.mjs";
+import { ROOT } from "./common.mjs";
+import { RollingCluster } from "./rolling-cluster.mjs";
+import { rollDatabase } from "./rolling-database.mjs";
 import {
   checkFirstLock,
   checkOldBuild,
@@ -20,26 +21,43 @@ import {
   LOCK_FORMAT,
   OldSession,
 } from "./rolling-format.mjs";
+import { checkCommitHints } from "./rolling-hints.mjs";
 import { OldLock } from "./rolling-lock.mjs";
 import { OldWatch } from "./rolling-watch.mjs";
+import { IDS, othersOf } from "./three-nodes.mjs";
 
 /** The clusters mostly wait for elections, but more than these would starve each other on two cores. */
 const CLUSTERS_AT_ONCE = 4;
 
-const checks = (await builtReleases()).flatMap((old) =>
-  ["service", "store"].map((kind) => defer(() => check(old, kind))),
-);
-await lastValueFrom(merge(...checks, CLUSTERS_AT_ONCE), { defaultValue: undefined });
+const checks = (await builtReleases()).flatMap(checksOf).sort((a, b) => b.seconds - a.seconds);
+await lastValueFrom(merge(...checks.map((check) => defer(() => run(check))), CLUSTERS_AT_ONCE), {
+  defaultValue: undefined,
+});
 
-async function check({ release, root, hasClient }, kind) {
+/** `seconds` is a rough duration, by which the longest checks begin first. */
+function checksOf(old) {
   // Secrets came with the same release as the client.
-  const hasSecret = hasClient && kind === "service";
-  const name = `${release}, ${kind}${hasSecret ? " with a secret" : ""}`;
-  await roll(new RollingCluster(kind, { hasSecret }), root, (text) => console.log(`${name}: ${text}`)).catch(
-    (cause) => {
-      throw new Error(`${name}: the upgrade has failed`, { cause });
-    },
+  const { release, root, hasClient: hasSecret, hasQueries, hasDatabase } = old;
+  const checks = [];
+  const add = (name, seconds, work) => checks.push({ name: `${release}, ${name}`, seconds, work });
+  add(hasSecret ? "service with a secret" : "service", 30, (say) =>
+    roll(new RollingCluster("service", { hasSecret }), root, say),
   );
+  add("store", 35, (say) => roll(new RollingCluster("store"), root, say));
+  if (hasQueries) add("database", 45, (say) => rollDatabase(old, say));
+  if (hasDatabase) {
+    add("hints to this build", 20, (say) => checkCommitHints(root, { intact: root, behind: ROOT }, say));
+    add("hints from this build", 20, (say) => checkCommitHints(root, { intact: ROOT, behind: root }, say));
+  }
+  return checks;
+}
+
+async function run({ name, work }) {
+  try {
+    await work((text) => console.log(`${name}: ${text}`));
+  } catch (cause) {
+    throw new Error(`${name}: the check has failed`, { cause });
+  }
 }
 
 async function roll(cluster, oldRoot, say) {
@@ -101,9 +119,5 @@ async function leadInTurn(cluster, leaders, checkMixed) {
 
 /** A build may leave a member of another build unchecked, but must raise no false alarm. */
 async function checkNoDifference(cluster) {
-  const { verdict } = await until(
-    "a comparison",
-    async () => (await cluster.send("a", "POST", "/compare", {})).json.comparison,
-  );
-  assert.notEqual(verdict, "differ", "the members take their states for different");
+  assert.notEqual(await cluster.compare(), "differ", "the members take their states for different");
 }

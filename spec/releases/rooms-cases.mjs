@@ -66,6 +66,26 @@ export const OF_ROOMS = {
     await store.stop();
     await until("the will", () => visits.answers.at(-1).join() === "here,gone", 6000);
   },
+  async "concurrent queries get their own answers, and a list that shifts arrives right"({ own }) {
+    const store = await own.open({ token: "fay" });
+    const answers = await Promise.all(
+      Array.from({ length: 24 }, (_, i) => store.query(i === 7 ? "hidden" : "echo", i).catch(({ code }) => code)),
+    );
+    assert.deepEqual(
+      answers,
+      answers.map((_, i) => (i === 7 ? "RAFT_ACCESS" : i)),
+    );
+    const mine = await follow(store, "mine", 0);
+    for (const [id, row] of [
+      ...[9, 8, 7, 6, 5].map((id) => [id, { id, ...RICH }]),
+      [9, null],
+      [1, { id: 1, ...RICH }],
+      [7, null],
+    ]) {
+      await store.dispatch({ id, row });
+      assert.deepEqual(mine.answers.at(-1), await store.query("mine", 0));
+    }
+  },
   async "a user's actions are limited"({ own }) {
     const store = await own.open({ token: "di", state: false });
     const refusals = (
@@ -98,7 +118,7 @@ export const OF_AN_UPGRADE_OF_ROOMS = {
 };
 
 /** Subscribes to a query, and waits for its first answer or its error. */
-async function follow(store, ...query) {
+export async function follow(store, ...query) {
   const seen = { answers: [] };
   seen.subscription = store
     .follow(...query)

@@ -11,11 +11,18 @@ import { load } from "./load.mjs";
 const { onSchedule, openReplicated } = load(process.argv[2], "rxraft");
 const { opsHandler, storeHandler } = load(process.argv[2], "rxraft/ops");
 
+/** Keeps the keys in small groups. With one object, each write would cost more than the last, until a slow machine lags. */
+function reducer(groups, { key, value }) {
+  const name = `ends with ${key.slice(-1)}, begins with ${key[0]}`;
+  const revision = (groups[name]?.[key]?.revision ?? 0) + 1;
+  return { ...groups, [name]: { ...groups[name], [key]: { value, revision } } };
+}
+
 const { port, ...node } = JSON.parse(process.argv[3]);
 const store = await openReplicated({
   node,
   initial: {},
-  reducer: (keys, { key, value }) => ({ ...keys, [key]: { value, revision: (keys[key]?.revision ?? 0) + 1 } }),
+  reducer,
   sessions: { sessionTimeoutMs: 6000 },
 });
 onSchedule(store, "* * * * * *", () => undefined, { name: "tick" });
@@ -26,7 +33,12 @@ const ROUTES = {
   "PUT kv": (value, key) => store.dispatch({ key, value }).then(() => ({ revision: 1 })),
   async "GET kv"() {
     const entryOf = ([key, { value, revision }]) => ({ key, value: Buffer.from(value).toString("base64"), revision });
-    return { entries: Object.entries(await store.read()).map(entryOf), next: null };
+    return {
+      entries: Object.values(await store.read())
+        .flatMap(Object.entries)
+        .map(entryOf),
+      next: null,
+    };
   },
   "POST lock": (options, name) => store.lock(name, JSON.parse(options)).then((lock) => lock.release()),
   "POST dispatch": (args) => store.dispatch(...JSON.parse(args)),

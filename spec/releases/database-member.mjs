@@ -1,0 +1,70 @@
+/**
+ * The application of rolling-database.mjs, on the library of any release. An order takes the next number, so two members
+ * that wrote on the same rows would clash. From the second migration on, it has random bytes and a timer.
+ *
+ * Usage: node spec/releases/database-member.mjs <built checkout> <JSON of id, nodes, dataDir, open and count>
+ */
+import { createServer } from "node:http";
+import { load } from "./load.mjs";
+
+const { opsHandler, storeHandler } = load(process.argv[2], "rxraft/ops");
+const sqlite = load(process.argv[2], "rxraft/sqlite");
+
+const { id, nodes, dataDir, open, count } = JSON.parse(process.argv[3]);
+const peers = Object.fromEntries(
+  Object.entries(nodes).map(([id, [raft, http]]) => [
+    id,
+    { address: "127.0.0.1:" + raft, metadata: { http: "127.0.0.1:" + http } },
+  ]),
+);
+const reporter = ({ type }) => /^(ChangedOver|StatesDiffer|TransactionDiverged)$/.test(type) && console.log(type);
+const db = await sqlite[open]({
+  node: {
+    id,
+    peers,
+    dataDir,
+    reporter,
+    electionTimeoutMinMs: 1000,
+    electionTimeoutMaxMs: 2000,
+    requestTimeoutMs: 40000,
+  },
+  migrations: [
+    "CREATE TABLE orders (number INTEGER, item TEXT PRIMARY KEY, code TEXT, at TEXT DEFAULT CURRENT_TIMESTAMP, due INTEGER DEFAULT 0)",
+    "",
+    "ALTER TABLE orders ADD note TEXT",
+    "CREATE INDEX numbers ON orders (number)",
+  ].slice(0, count),
+  transactions: {
+    place(context, item) {
+      const { sql, seed, now } = context;
+      const [{ last }] = sql`SELECT count(*) AS last FROM orders`;
+      if (count === 1)
+        return sql`INSERT INTO orders (number, item, code) VALUES (${last + 1}, ${item}, ${seed}) RETURNING number, item, code, at`[0];
+      context.at(item, now + 1000, ["confirm", item]);
+      return sql`INSERT INTO orders (number, item, code, due) VALUES (${last + 1}, ${item}, hex(randomblob(4)) || ${Math.random()}, 1) RETURNING number, item, code, at`[0];
+    },
+    confirm: ({ sql }, item) => void sql`UPDATE orders SET due = due - 1 WHERE item = ${item}`,
+  },
+  queries: {
+    newest: ({ sql }, limit) => sql`SELECT number, item, code, at, due FROM orders ORDER BY number DESC LIMIT ${limit}`,
+  },
+});
+
+const [ops, store] = [
+  opsHandler(db, { authorize: () => "admin" }),
+  storeHandler(db, { authorize: () => "write", basePath: "/store" }),
+];
+const server = createServer((request, response) => {
+  const [, first, item] = request.url.split("/");
+  if (first !== "orders") return (first === "store" ? store : ops)(request, response);
+  (item ? db.run("place", item) : db.query("newest", -1)).then(
+    (value) => response.end(JSON.stringify(value)),
+    (error) => response.writeHead(500).end(error.name + ": " + error.message),
+  );
+}).listen(nodes[id][1], "127.0.0.1");
+
+process.once("SIGTERM", async () => {
+  server.close();
+  await db.stop();
+  process.exit(0);
+});

@@ -1,0 +1,81 @@
+// The rolling upgrade of an application with rxraft/sqlite.
+import assert from "node:assert/strict";
+import { isDeepStrictEqual } from "node:util";
+import { withDriver } from "./build-release.mjs";
+import { PATIENCE_MS, ROOT, until } from "./common.mjs";
+import { DatabaseCluster } from "./database-cluster.mjs";
+import { load } from "./load.mjs";
+import { IDS } from "./three-nodes.mjs";
+
+/**
+ * No call of a running member fails, no row is lost or doubled, and each timer fires once. A client of the release keeps
+ * its lock, its key and its query. A release without `openDatabase` runs `openSqlite`, and changes over at the end.
+ */
+export async function rollDatabase({ root, hasDatabase }, say) {
+  const oldRoot = withDriver(root);
+  const cluster = new DatabaseCluster(
+    hasDatabase ? { open: "openDatabase", count: 2 } : { open: "openSqlite", count: 1 },
+  );
+  await cluster.start(oldRoot);
+  const urls = IDS.map((id) => `${cluster.urlOf(id)}/store`);
+  const client = await load(root, "rxraft/client").connect(urls, {
+    timeoutMs: PATIENCE_MS,
+    requestTimeoutMs: PATIENCE_MS,
+  });
+  const [newest, errors] = [client.follow("newest", 5), []];
+  newest.subscribe({ error: (error) => errors.push(error) });
+  const lock = await client.lock("kept", { ttlMs: 600_000 });
+  const placeKeyed = () => client.dispatch(["place", "keyed"], { key: "first" });
+  const keyed = await placeKeyed();
+
+  cluster.beginWrites(client);
+  await upgrade(cluster, oldRoot);
+  if (!hasDatabase) await changeOver(cluster);
+  await cluster.endWrites();
+
+  assert.deepEqual(await placeKeyed(), keyed);
+  cluster.acknowledged.push((await client.dispatch(["place", "fenced"], { lock })).value);
+  for (const id of IDS) {
+    const rows = await checkRows(cluster, id);
+    await until("the client's query", () => isDeepStrictEqual(newest.value, rows.slice(0, 5)));
+  }
+  assert.deepEqual(errors, []);
+  await cluster.checkEqual();
+  await client.stop();
+  await cluster.stop();
+  say(`all members hold all ${cluster.acknowledged.length} acknowledged rows, and no call has failed`);
+}
+
+/** Each build leads, logs a migration, and sends its database to an emptied member of the other. One member goes back. */
+async function upgrade(cluster, oldRoot) {
+  await cluster.restart("a", ROOT, { migrates: true });
+  await cluster.makeLeader("a");
+  await cluster.restart("c", oldRoot, { isEmptied: true, migrates: true });
+  await cluster.makeLeader("c");
+  await cluster.restart("b", ROOT, { isEmptied: true });
+  assert.notEqual(await cluster.compare(), "differ", "the members take their rows for different");
+  await cluster.restart("a", oldRoot, { signal: "SIGKILL" });
+  await cluster.makeLeader("b");
+  await cluster.restart("a", ROOT);
+  await cluster.restart("c", ROOT, { signal: "SIGKILL" });
+  await until("the upgrade", () => cluster.send("a", "POST", "/upgrade", {}));
+}
+
+async function changeOver(cluster) {
+  cluster.program.open = "openDatabase";
+  for (const id of IDS) await cluster.restart(id, ROOT);
+  await until("the changeover", () => IDS.every((id) => cluster.runs[id].out.includes("ChangedOver")));
+  await cluster.restart("a", ROOT, { migrates: true });
+}
+
+/** Returns the member's rows, the newest first. */
+async function checkRows(cluster, id) {
+  const rows = await until(`each timer to have fired once on ${id}`, async () => {
+    const { json } = await cluster.send(id, "GET", "/orders");
+    return json.every(({ due }) => due === 0) && json;
+  });
+  for (const [i, { number }] of rows.entries()) assert.equal(number, rows.length - i, `${id} has a gap or a repeat`);
+  for (const row of cluster.acknowledged)
+    assert.deepEqual(rows.at(-row.number), { ...row, due: 0 }, `${id} has lost the order ${row.item}`);
+  return rows;
+}
