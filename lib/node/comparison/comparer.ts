@@ -16,7 +16,7 @@ import type { EventStream } from "../../events/stream.js";
 import { describeDoubtedBackup, type Doubt, doubtOf } from "../../events/verdict.js";
 import type { Context, Migrator } from "./context.js";
 import { ComparisonLeader } from "./comparison-leader.js";
-import { type Delay, MessageCodec, type Numbered, type Verdict } from "./messages.js";
+import { type Delay, isTrial, MessageCodec, type Numbered, type Verdict } from "./messages.js";
 import { NOT_COMPARED } from "./pass.js";
 import { StateSampler } from "./state-sampler.js";
 
@@ -166,6 +166,8 @@ export class Comparer implements Inspector {
     if (message.type === "answer" || message.type === "busy")
       return this.comparisonLeader?.inquiry.handle(from, message);
     const { term, id } = message;
+    if (term === this.latest.term && id === this.latest.id && isTrial(message))
+      this.sampler.repeatAnswer(from, message);
     if (term < this.latest.term || (term === this.latest.term && id <= this.latest.id)) return;
     this.latest = { term, id };
     if (message.type !== "verdict") return this.sampler.handle(from, message, index);

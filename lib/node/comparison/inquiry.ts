@@ -1,13 +1,23 @@
 import type { Waits } from "../../base/waits.js";
 import type { LogIndex, NodeId, Term } from "../../core/entry.js";
 import type { Context } from "./context.js";
-import { type Answers, type CheckAnswer, isAnswer, type Message, type Request, type Verdict } from "./messages.js";
+import {
+  type Answers,
+  type CheckAnswer,
+  isAnswer,
+  isTrial,
+  type Message,
+  type Request,
+  type Verdict,
+} from "./messages.js";
 import { searchPath } from "./search.js";
 
 /** A member that says nothing for this long, or for two election timeouts, has missed the request. */
 const SILENCE_MS = 2_000;
 /** The time limit of a member that keeps saying that it is busy. */
 const MAX_BUSY_MS = 600_000;
+/** Commands wait during a trial, so its checks are sent again this often to the members that have not answered. */
+const RESEND_MS = 500;
 
 /** What the members have said of one page. */
 export interface Check {
@@ -118,8 +128,7 @@ export class Inquiry {
     const { clock, fold, resolved } = this.context;
     const to = members.filter((id) => !Object.hasOwn(fold.current.unreachable, id));
     const { requestTimeoutMs } = resolved.limits;
-    const holdMs =
-      request.type === "check" && request.trial !== null && this.holdsUntil === null ? requestTimeoutMs : 0;
+    const holdMs = isTrial(request) && this.holdsUntil === null ? requestTimeoutMs : 0;
     if (holdMs > 0) this.holdsUntil = clock.now() + holdMs;
     const answers = await this.collect(to, request, holdMs);
     this.workMs += this.slowestMs;
@@ -138,6 +147,7 @@ export class Inquiry {
     const deadline = this.holdsUntil ?? clock.now() + MAX_BUSY_MS;
     const answers = new Map<NodeId, unknown>();
     let cancelTimer = (): void => undefined;
+    let cancelResend = cancelTimer;
     const collected = new Promise<typeof answers>((resolve) => {
       const end = (): void => resolve(answers);
       const extend = (): void => {
@@ -150,12 +160,19 @@ export class Inquiry {
       if (to.length === 0) return end();
       const id = (this.lastId += 1);
       const payload = codec.encode({ ...request, term: this.term, id });
-      this.open = { id, awaited: new Set(to), answers, extend, end };
+      const awaited = new Set(to);
+      const send = (holdMs: number): void => {
+        const to = [...awaited];
+        if (isTrial(request)) cancelResend = clock.schedule(RESEND_MS, () => send(0));
+        order(request.type === "check" ? { type: "check", to, payload, holdMs } : { type: "send", to, payload });
+      };
+      this.open = { id, awaited, answers, extend, end };
       extend();
-      order(request.type === "check" ? { type: "check", to, payload, holdMs } : { type: "send", to, payload });
+      send(holdMs);
     });
     return this.waits.unlessEnded(collected).finally(() => {
       cancelTimer();
+      cancelResend();
       this.open = null;
     });
   }

@@ -211,3 +211,8 @@ function orMissing(test: Test): Test {
 function oneOf(...texts: readonly string[]): Test {
   return (value) => texts.includes(value as string);
 }
+
+/** True for a check that tries a migration. */
+export function isTrial(message: Request | Message): boolean {
+  return message.type === "check" && message.trial !== null;
+}

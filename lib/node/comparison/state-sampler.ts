@@ -27,6 +27,7 @@ export class StateSampler {
   firstIndex: LogIndex = Infinity;
   /** Null once the leader has moved on. The work on a sample ends with it. */
   private sample: Sample | null = null;
+  private lastAnswer: (Numbered & { readonly payload: Uint8Array }) | null = null;
   private readonly cache: DigestCache = new WeakMap();
 
   constructor(
@@ -50,9 +51,17 @@ export class StateSampler {
     this.answer(request, index, effort)
       .then((answer) => {
         const payload = codec.encode({ type: "answer", term, id, answer, workMs: Math.ceil(effort.workMs) });
+        this.lastAnswer = { term, id, payload };
         order({ type: "send", to: [leader], payload });
       })
       .catch(onError);
+  }
+
+  /** Called when a request comes again, so its answer may be lost. Does nothing while the work on it goes on. */
+  repeatAnswer(leader: NodeId, { term, id }: Numbered): void {
+    const last = this.lastAnswer;
+    if (last?.term === term && last.id === id)
+      this.context.order({ type: "send", to: [leader], payload: last.payload });
   }
 
   /** Computes the digest of the state as it is during this call. Resolves with null if that says nothing about `shared`. */

@@ -181,15 +181,16 @@ describe("a migration", () => {
     const program = { ...NEW, node: { requestTimeoutMs: 3_000 } };
     await cluster.rollOut(program, ["a", "b"]);
     await cluster.lead("a");
-    let isTrialLost = true;
+    let hasBegun = false;
+    const isSilent = () => cluster.eventsOf("MigrationFailed").length === 0;
     const isTrial = (payload: Uint8Array) => Buffer.from(payload).includes(Buffer.from("trial\x01"));
     cluster.network.intercept((_from, to, message) =>
-      isTrialLost && to === "c" && message.type === "forwardRequest" && isTrial(message.payload)
-        ? ((isTrialLost = false), "drop")
+      isSilent() && to === "c" && message.type === "forwardRequest" && isTrial(message.payload)
+        ? ((hasBegun = true), "drop")
         : "deliver",
     );
     await cluster.start("c", program);
-    await cluster.until(() => !isTrialLost);
+    await cluster.until(() => hasBegun);
     const heldAt = cluster.clock.now();
     await cluster.run(cluster.store("b").dispatch(add("tea"), { timeoutMs: 10_000 }));
     expect(cluster.clock.now() - heldAt).toBeGreaterThan(2_900);
