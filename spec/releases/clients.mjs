@@ -8,6 +8,7 @@ import { after, before, describe, test } from "node:test";
 import { abilitiesOf, builtReleases, withDriver } from "./build-release.mjs";
 import { OF_A_STORE, OF_AN_UPGRADE, OF_THE_SERVICE } from "./client-cases.mjs";
 import { cliOf, FinalError, finish, freePorts, PATIENCE_MS, ROOT, scratch, serve, start, until } from "./common.mjs";
+import { Lanes } from "./lanes.mjs";
 import { load } from "./load.mjs";
 import { OF_AN_UPGRADE_OF_ORDERS, OF_ORDERS, OF_ORDERS_FOR_NEWER_CLIENTS } from "./orders-cases.mjs";
 import { OF_AN_UPGRADE_OF_ROOMS, OF_ROOMS } from "./rooms-cases.mjs";
@@ -23,31 +24,24 @@ const directions = (await builtReleases()).flatMap((old) => [
   [NEW, old],
 ]);
 
-// Each group has members of its own. Those of stores mostly wait for timers, so the longest begin first. Those of the
-// service mostly start processes, and keep the cores busy meanwhile.
+const lanes = new Lanes({ min: 3, max: 12 });
+
+// Each group has members of its own. Those that wait longest for timers begin first, and the others run meanwhile.
 describe("clients and members of different builds", { concurrency: true }, () => {
-  describe("stores", { concurrency: 7 }, () => {
-    describeEach(
-      "the queries",
-      (client, member) => client.hasQueries && member.hasQueries,
-      (...pair) => testStore(...pair, ROOMS),
-    );
-    describeEach("a database", (client, member) => client.hasQueries && member.hasDatabase, testDatabase);
-    describeEach(
-      "a store",
-      (client, member) => client.hasClient && member.hasClient,
-      (...pair) => testStore(...pair, SHOP),
-    );
-  });
-  describe("services", { concurrency: 2 }, () => describeEach("the service", () => true, testService));
+  const both = (ability) => (client, member) => client[ability] && member[ability];
+  describeEach("the queries", both("hasQueries"), (client, member) => testStore(client, member, ROOMS));
+  describeEach("a database", (client, member) => client.hasQueries && member.hasDatabase, testDatabase);
+  describeEach("a store", both("hasClient"), (client, member) => testStore(client, member, SHOP));
+  describeEach("the service", () => true, testService);
 });
 
 function describeEach(what, isPossible, defineTests) {
-  for (const [client, member] of directions)
-    if (isPossible(client, member))
-      describe(`clients of ${client.release} call ${what} of ${member.release}`, IN_TURN, () =>
-        defineTests(client, member),
-      );
+  for (const [client, member] of directions.filter((pair) => isPossible(...pair)))
+    describe(`clients of ${client.release} call ${what} of ${member.release}`, IN_TURN, () => {
+      before(() => lanes.enter());
+      after(() => lanes.leave());
+      defineTests(client, member);
+    });
 }
 
 function testDatabase(client, member) {

@@ -3,11 +3,11 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { basename, join } from "node:path";
-import { describe, test } from "node:test";
+import { after, describe, test } from "node:test";
 import { firstValueFrom, skip, timeout } from "rxjs";
 import { initialMetrics, openRaftNode, reduceMetrics, waitFor } from "rxraft";
 import { APPS, openStore, show, tickets, ticketsOnDisk } from "./apps.mjs";
-import { withDashboard } from "./browser.mjs";
+import { closeBrowser, withDashboard } from "./browser.mjs";
 import {
   allKeys,
   call,
@@ -54,6 +54,7 @@ const portUsers = new Map();
 
 // The fixtures mostly wait for elections and wills.
 describe("the data", { concurrency: 8 }, () => {
+  after(closeBrowser);
   for (const release of releases())
     for (const file of readdirSync(pathIn(release, "fixtures")))
       test(`of ${release}: ${basename(file, ".tar.gz")} opens whole`, { timeout: 5 * PATIENCE_MS }, async (t) => {

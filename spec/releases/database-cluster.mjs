@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
-import { sleep, start, until } from "./common.mjs";
+import { start, until } from "./common.mjs";
 import { IDS, othersOf, ThreeNodes } from "./three-nodes.mjs";
 
 /** Three processes of database-member.mjs, while a client and two callers on each member place orders. */
@@ -77,7 +77,7 @@ export class DatabaseCluster extends ThreeNodes {
 
   /** A call may fail only if its member was stopped meanwhile. */
   async #keepWriting(id, place) {
-    for (let i = 0; this.#isWriting; i++, await sleep(100)) {
+    for (let i = 0; this.#isWriting; i++, await this.pause()) {
       const run = this.runs[id] ?? { isUp: true };
       if (!run.isUp) continue;
       try {

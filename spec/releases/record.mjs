@@ -2,6 +2,7 @@
 import { execFileSync } from "node:child_process";
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { closeBrowser } from "./browser.mjs";
 import { reserveFixturePorts, scratch } from "./common.mjs";
 import { publicNames } from "./names.mjs";
 import { CHECKSUMS, checksumsOf, pathIn } from "./releases.mjs";
@@ -26,6 +27,7 @@ for (const [name, make] of Object.entries({ ...STORE_FIXTURES, ...SERVICE_FIXTUR
   writeFileSync(file, execFileSync("tar", ["-czf", "-", ...flags, "."], { cwd: folder, maxBuffer: Infinity }));
   console.log(`Wrote ${file}`);
 }
+await closeBrowser();
 
 writeFileSync(pathIn(release, CHECKSUMS), checksumsOf(release));
 

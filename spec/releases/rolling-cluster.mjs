@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { allKeys, lockRoutes, serve, sleep, start, until } from "./common.mjs";
+import { allKeys, lockRoutes, serve, start, until } from "./common.mjs";
 import { IDS, ThreeNodes } from "./three-nodes.mjs";
 
 export class RollingCluster extends ThreeNodes {
@@ -66,9 +66,8 @@ export class RollingCluster extends ThreeNodes {
     const acknowledged = this.#writes.filter(isAcknowledged);
     for (const { key, value, revision } of acknowledged)
       assert.deepEqual(first[key], [Buffer.from(value).toString("base64"), revision], `the write of ${key} is lost`);
-    const longestPauseMs = Math.max(...acknowledged.slice(1).map(({ atMs }, i) => atMs - acknowledged[i].atMs));
     const failed = this.#writes.length - acknowledged.length;
-    return `all nodes hold all ${acknowledged.length} acknowledged writes; ${failed} failed, and the longest pause was ${longestPauseMs} ms`;
+    return `all nodes hold all ${acknowledged.length} acknowledged writes; ${failed} failed`;
   }
 
   keysOf(id) {
@@ -80,10 +79,10 @@ export class RollingCluster extends ThreeNodes {
   }
 
   async #keepWriting(id) {
-    for (let i = 0; this.#isWriting; i++, await sleep(100)) {
+    for (let i = 0; this.#isWriting; i++, await this.pause()) {
       const write = { id, key: `${id}-${i}`, value: `written through ${id} as ${i}` };
       const outcome = await this.send(id, "PUT", `/kv/${write.key}`, write.value).then(
-        ({ json }) => ({ revision: json.revision, atMs: Date.now() }),
+        ({ json }) => ({ revision: json.revision }),
         (error) => ({ error }),
       );
       this.#writes.push({ ...write, ...outcome });

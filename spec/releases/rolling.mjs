@@ -7,9 +7,9 @@
  * written, and must lead. Then the format rises. In the end, all nodes must hold every acknowledged write.
  */
 import assert from "node:assert/strict";
-import { defer, lastValueFrom, merge } from "rxjs";
 import { builtReleases } from "./build-release.mjs";
 import { ROOT } from "./common.mjs";
+import { Lanes } from "./lanes.mjs";
 import { RollingCluster } from "./rolling-cluster.mjs";
 import { rollDatabase } from "./rolling-database.mjs";
 import {
@@ -26,13 +26,9 @@ import { OldLock } from "./rolling-lock.mjs";
 import { OldWatch } from "./rolling-watch.mjs";
 import { IDS, othersOf } from "./three-nodes.mjs";
 
-/** The clusters mostly wait for elections, but more than these would starve each other on two cores. */
-const CLUSTERS_AT_ONCE = 4;
-
+const lanes = new Lanes({ min: 2, max: 4 });
 const checks = (await builtReleases()).flatMap(checksOf).sort((a, b) => b.seconds - a.seconds);
-await lastValueFrom(merge(...checks.map((check) => defer(() => run(check))), CLUSTERS_AT_ONCE), {
-  defaultValue: undefined,
-});
+await Promise.all(checks.map(run));
 
 /** `seconds` is a rough duration, by which the longest checks begin first. */
 function checksOf(old) {
@@ -53,11 +49,13 @@ function checksOf(old) {
 }
 
 async function run({ name, work }) {
+  await lanes.enter();
   try {
     await work((text) => console.log(`${name}: ${text}`));
   } catch (cause) {
     throw new Error(`${name}: the check has failed`, { cause });
   }
+  lanes.leave();
 }
 
 async function roll(cluster, oldRoot, say) {

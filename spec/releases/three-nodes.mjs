@@ -1,4 +1,4 @@
-import { call, FinalError, freePorts, scratch, until } from "./common.mjs";
+import { call, FinalError, freePorts, request, scratch, sleep, until } from "./common.mjs";
 
 export const IDS = ["a", "b", "c"];
 
@@ -24,12 +24,23 @@ export class ThreeNodes {
   }
 
   /** Starts a node, and waits until it is ready. */
-  up(id, root) {
+  async up(id, root) {
     const run = this.launch(id, root);
-    return until(`${id} to be ready`, () => {
+    const ask = (how) => () => {
       if (run.isOver) throw new FinalError(`${id} has ended: ${run.err || run.out}`);
-      return this.send(id, "GET", "/readyz");
-    });
+      return how(this.ports[id][1], "GET", "/readyz");
+    };
+    run.isLoading = true;
+    await until(`${id} to answer`, ask(request));
+    run.isLoading = false;
+    await until(`${id} to be ready`, ask(call));
+  }
+
+  /** A writer's pause: 100 ms, or up to a second while a process starts. More writes would only slow its start down. */
+  async pause() {
+    let steps = 0;
+    do await sleep(100);
+    while (++steps < 10 && IDS.some((id) => this.runs[id].isLoading));
   }
 
   makeLeader(id) {
