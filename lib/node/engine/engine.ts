@@ -12,6 +12,7 @@ import { hintedCommit, isAnsweringHint } from "../../base/commit-hint.js";
 import { databaseOf } from "../../base/database.js";
 import { CorruptLogError, OutdatedError, StorageError } from "../../base/errors.js";
 import type { Inbound, RecoveredState, Transport } from "../../base/ports.js";
+import { warn } from "../../base/warning.js";
 import { type Configuration, membersOf, NO_CONFIGURATION } from "../../core/configuration.js";
 import { entriesOf } from "../../core/entries.js";
 import type { Entry, LogIndex, NodeId } from "../../core/entry.js";
@@ -21,6 +22,7 @@ import type { DurableWrite, HealthInput, Input, LogRead, TurnOutput } from "../.
 import { NO_VERSIONS } from "../../core/versions.js";
 import type { LogReader } from "../../events/log-readers.js";
 import type { Turn } from "../../events/stream.js";
+import { describeExposure } from "../../events/text.js";
 import { Applier, readEntries } from "./applier.js";
 import type { AdminCalls } from "./calls/admin-calls.js";
 import { ClientCalls } from "./calls/client-calls.js";
@@ -68,6 +70,7 @@ interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "
    * without data then waits to be added to an existing cluster.
    */
   readonly founders: Configuration | null;
+  readonly hasTestClock?: boolean | undefined;
   /** What kind of snapshot the storage holds. Matters only if the state is in a database. */
   readonly base: Base;
   readonly inspector?: Inspector | null | undefined;
@@ -171,7 +174,6 @@ export class Engine {
     const node = { core, clock, storage, transport, stateMachine, commandCodec, limits, loop, fail };
     this.calls = new ClientCalls(node, resolved, this.writes);
     this.admin = this.calls.admin;
-    this.upgrades = new Upgrades(node, resolved.core.versions ?? NO_VERSIONS, () => this.calls.diagnose());
     this.clocks = new ClockPoll(node);
     this.hints = new HintExchange(node, loop);
     this.foundCalls = new FoundCalls(node, () => this.calls.diagnose());
@@ -195,6 +197,7 @@ export class Engine {
     });
     this.sources = new SnapshotSources(node, resolved, this.snapshots, this.sender, this.admin);
     const { applier, calls, snapshots: keeper, sources } = this;
+    this.upgrades = new Upgrades(node, resolved.core.versions ?? NO_VERSIONS, () => this.calls.diagnose(), sources);
     const { inspector = null, note } = options;
     const isStrict = resolved.compare?.strict === true;
     const onNote = (): void => {
@@ -233,11 +236,7 @@ export class Engine {
         report({ type: "MessagesDropped", term: core.term, count, queue: "outbound" }),
       ),
     );
-    this.subscriptions.add(
-      exposureOf(transport)
-        ?.pipe(skipWhile((address) => address === null))
-        .subscribe((exposedAddress) => report({ type: "ExposureChanged", term: core.term, exposedAddress })),
-    );
+    this.watchExposure();
     this.snapshots.noteReplayed({ index: applied, term: core.termAt(applied) ?? 0 }, bytes);
     this.snapshots.isSnapshotDamaged = damage !== null;
     this.applier.inherited = unfinished;
@@ -248,12 +247,13 @@ export class Engine {
     if (stateMachine.notices !== undefined)
       this.subscriptions.add(stateMachine.notices.subscribe((notice) => report({ ...notice, term: core.term })));
     if (founders !== null) {
+      const mayBeCalled = transport.acceptsOtherMachines === true && storage.isInMemory !== true;
       // This input comes first, because the founding must learn of every connection.
       this.loop.enqueue({
         type: "found",
         configuration: founders,
         isManual: this.options.resolved.founding === "manual",
-        ...(transport.acceptsOtherMachines === true && storage.isInMemory !== true && { mayBeCalled: true }),
+        ...(mayBeCalled && this.options.hasTestClock !== true && { mayBeCalled }),
       });
       if (core.configuration === NO_CONFIGURATION) this.setPeers(founders);
     }
@@ -266,6 +266,21 @@ export class Engine {
     this.copies?.dropSpare();
     if (damage !== null)
       this.repairs.repairSnapshot(damage, "log").catch((error: unknown) => this.fail("saveSnapshot", error));
+  }
+
+  /** Each change is an event. The first is also a process warning, because a program may not log its events. */
+  private watchExposure(): void {
+    const { core, transport } = this.options;
+    let hasWarned = false;
+    const changes = exposureOf(transport)?.pipe(skipWhile((address) => address === null));
+    this.subscriptions.add(
+      changes?.subscribe((exposedAddress) => {
+        this.loop.report({ type: "ExposureChanged", term: core.term, exposedAddress });
+        if (hasWarned || exposedAddress === null) return;
+        hasWarned = true;
+        warn("RXRAFT_PORT_EXPOSED", describeExposure(core.id, exposedAddress));
+      }),
+    );
   }
 
   /** Queues an input such as `stepDown`. The core gets it after all earlier proposals, and before all later ones. */
@@ -371,7 +386,7 @@ export class Engine {
     this.upgrades.settle(output, now);
     for (const { to, message } of output.messages) transport.send(to, message);
     this.answerApplied(now);
-    this.calls.settle(output);
+    this.calls.settle(output, now);
     // `calls.settle` replies to followers that have forwarded proposals. Flush after it, so that these replies go out
     // together with the appends.
     if (output.messages.length > 0) transport.flush();

@@ -130,7 +130,9 @@ export class Links {
       const position = (first + tried) % this.count;
       const link = this.links[position] as Link;
       // What every link refuses is the caller's own trouble. A move would put the actions of other callers out of order.
-      const moveHere = (): void => void (this.#position === first && (this.#position = position));
+      const moveHere = (): void => {
+        if (this.#position === first) this.#position = position;
+      };
       (attempt as PatientAttempt).whenSlow?.((afterMs) => (moveHere(), this.#passOver(link, afterMs)));
       const timeoutMs = tried === 0 ? attempt.timeoutMs : deadline - clock.now();
       let answer: Answer | undefined;
