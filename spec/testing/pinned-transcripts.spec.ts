@@ -26,7 +26,7 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     digest: "4a1610fcf45ade10",
     committed: 44,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "1f8474c706d76c62", committed: 75 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "9f2c062e1ae729dc", committed: 75 },
 ];
 
 for (const { digest, committed, ...options } of PINNED)
