@@ -16,7 +16,10 @@ import { searchPath } from "./search.js";
 const SILENCE_MS = 2_000;
 /** The time limit of a member that keeps saying that it is busy. */
 const MAX_BUSY_MS = 600_000;
-/** Commands wait during a trial, so its checks are sent again this often to the members that have not answered. */
+/**
+ * Commands wait during a trial, so after this time its check is sent again to the members that have not answered. The
+ * time doubles, because a member of 0.3.0 begins anew to wait for the index of each copy.
+ */
 const RESEND_MS = 500;
 
 /** What the members have said of one page. */
@@ -161,14 +164,14 @@ export class Inquiry {
       const id = (this.lastId += 1);
       const payload = codec.encode({ ...request, term: this.term, id });
       const awaited = new Set(to);
-      const send = (holdMs: number): void => {
+      const send = (holdMs: number, resendMs: number): void => {
         const to = [...awaited];
-        if (isTrial(request)) cancelResend = clock.schedule(RESEND_MS, () => send(0));
+        if (isTrial(request)) cancelResend = clock.schedule(resendMs, () => send(0, 2 * resendMs));
         order(request.type === "check" ? { type: "check", to, payload, holdMs } : { type: "send", to, payload });
       };
       this.open = { id, awaited, answers, extend, end };
       extend();
-      send(holdMs);
+      send(holdMs, RESEND_MS);
     });
     return this.waits.unlessEnded(collected).finally(() => {
       cancelTimer();

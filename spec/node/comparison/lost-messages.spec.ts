@@ -32,3 +32,20 @@ test.each(["check", "answer"])("a lost %s in the trial of a migration holds writ
   await cluster.run(leader.dispatch(1, { timeoutMs: 1_000 }));
   expect([leader.state.value, cluster.warnings]).toEqual([21, []]);
 });
+
+test("a check that is sent again on a slow network doesn't move on with the renewals of locks", async () => {
+  const node = { electionTimeoutMinMs: 4_000, electionTimeoutMaxMs: 6_000 };
+  const cluster = await RolloutCluster.started({ reducer, initial: 1, node });
+  await cluster.dispatch(1);
+  await cluster.rollOut({ ...NEXT, node }, ["a", "b"]);
+  await cluster.lead("a");
+  for (const id of ["a", "b"]) {
+    await cluster.run(cluster.store(id).lock(id, { ttlMs: 4_000 }));
+    await cluster.clock.advance(650);
+  }
+  await cluster.stop("c");
+  cluster.network.setFaults({ delayMs: [550, 550] });
+  await cluster.start("c", { ...NEXT, node });
+  await cluster.clock.advance(20_000);
+  expect([cluster.states, cluster.eventsOf("MigrationFailed")]).toEqual([[20, 20, 20], []]);
+});

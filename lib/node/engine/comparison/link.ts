@@ -1,3 +1,4 @@
+import { isEqual } from "../../../base/codec/patch.js";
 import { DivergedError } from "../../../base/errors.js";
 import type { ForwardReply, ForwardRequest } from "../../../base/ports.js";
 import { isMember } from "../../../core/configuration.js";
@@ -55,6 +56,8 @@ export class ComparisonLink {
   /** True until a node that has started without data gets its first entries. */
   private isEmpty: boolean;
   private wantsState = false;
+  /** The latest check that had to wait for its index. */
+  private awaited: { readonly index: LogIndex; readonly payload: Uint8Array } | null = null;
   private hold: { readonly term: Term; readonly cancel: () => void } | null = null;
 
   constructor(
@@ -184,9 +187,14 @@ export class ComparisonLink {
     };
     if (index === 0 || inspector === null) return deliver(null);
     const applied = keeper.applied.index;
+    // A check that is sent again names a later index if locks were renewed. A slow member would never reach it.
+    if (this.awaited?.index === applier.stop?.index && isEqual(this.awaited?.payload, payload, 0)) return;
     if (this.node.core.restoring !== null || index < Math.max(applied, applier.begunThrough)) deliver(null);
     else if (index === applied) deliver(index);
-    else applier.stop = { index, onReached: () => deliver(index) };
+    else {
+      this.awaited = { index, payload };
+      applier.stop = { index, onReached: () => deliver(index) };
+    }
   }
 
   private follow(standing: Standing): void {
