@@ -40,13 +40,19 @@ export class ForwardedHosts {
     return true;
   }
 
-  /** A proxy in Node.js may send the same headers as a browser, so they count only from a public address. */
+  /** A proxy may send the same headers as a browser, so they count only from a public address. */
   #isStraightFromBrowser(exchange: Exchange): boolean {
     if (exchange.header("connection") !== "keep-alive" || exchange.header("via") !== undefined) return false;
+    if (isRespelled(exchange.incoming.rawHeaders)) return false;
     const { remoteAddress = "", localAddress } = exchange.incoming.socket;
     if (isIP(remoteAddress) === 0 || remoteAddress === localAddress) return false;
     return !this.#inner.check(remoteAddress, familyOf(remoteAddress));
   }
+}
+
+/** A browser writes `Origin`, whereas a proxy in Node.js passes the names of headers on in lower case. */
+function isRespelled(rawHeaders: readonly string[]): boolean {
+  return !rawHeaders.includes("Origin");
 }
 
 function familyOf(address: string): "ipv4" | "ipv6" {

@@ -168,6 +168,7 @@ describe("allowedOrigins", () => {
       ["takes it from a proxy in a private network", "::ffff:10.0.0.7", {}, 200],
       ["takes it from a proxy on this machine", "::1", {}, 200],
       ["takes it from a public proxy that sends Via", "203.0.113.7", { Via: "1.1 cdn" }, 200],
+      ["takes it from a public proxy in Node.js", "2001:db8::7", { origin: PAGE }, 200],
       ["takes it from a public proxy that closes its connections", "203.0.113.7", { Connection: "close" }, 200],
     ])("%s", async (_, address, more, status) => {
       const handler = storeHandler(served.member, { authorize });
