@@ -153,7 +153,8 @@ export class Links {
         // A member's own refusal concerns one call. That of a middleware or of `authorize` shuts the client out.
         if (answer === undefined && error instanceof AccessError) this.#noteShutOut(link, error);
         if (isAborted || judgement === "giveUp") throw error;
-        const isRefusal = judgement === "elsewhere" || error instanceof UnsentError;
+        // One caller's token can also cause a status such as 500, if it makes `authorize` throw.
+        const isRefusal = judgement === "elsewhere" || (answer === undefined && error instanceof TransportError);
         if (!isRefusal) moveHere();
         this.noteFailure(link, error, !isRefusal);
         if (this.count === 1) round = answer === undefined || isSlow(error) ? tried + 1 : BALANCED_MEMBERS;

@@ -126,17 +126,24 @@ test.each([
   expect(limited.state).toBe("pending");
 });
 
-test("a visitor with a bad token moves nobody to another member, and the store turns live again by itself", async () => {
-  const { store } = await connect();
-  Object.assign(world.conditions, { latencyMs: 50, statusFor: { eve: 401 } });
-  const refused = outcomeOf(world.as("eve", () => store.query("sight")));
-  while (refused.state === "pending") await run(store.query("sight"));
-  const others = jest.mocked(fetch).mock.calls.filter(([, init]) => !new Headers(init?.headers).has("X-Visitor"));
-  expect(new Set(others.map(([url]) => url)).size).toBe(1);
-  await expect(run(world.as("eve", () => store.read()))).rejects.toThrow(AccessError);
-  await advance(2_000);
-  expect(store.connection.value).toBe("live");
-});
+test.each([
+  [401, AccessError],
+  [431, TimeoutError],
+  [500, TimeoutError],
+])(
+  "a visitor who gets status %i moves nobody to another member, and the store turns live again",
+  async (status, error) => {
+    const { store } = await connect();
+    Object.assign(world.conditions, { latencyMs: 50, statusFor: { eve: status } });
+    const refused = outcomeOf(world.as("eve", () => store.query("sight")));
+    while (refused.state === "pending") await run(store.query("sight"));
+    const others = jest.mocked(fetch).mock.calls.filter(([, init]) => !new Headers(init?.headers).has("X-Visitor"));
+    expect(new Set(others.map(([url]) => url)).size).toBe(1);
+    await expect(run(world.as("eve", () => store.read()))).rejects.toThrow(error);
+    await advance(2_000);
+    expect(store.connection.value).toBe("live");
+  },
+);
 
 test("a slow token holds up the actions of other users only briefly", async () => {
   const headers = async () => {
