@@ -123,8 +123,9 @@ describe("a trial that waits for a lost answer", () => {
       const locks = await cluster.run(Promise.all(holders.map((store) => store.lock(store.node.id, { ttlMs: 2_000 }))));
       await cluster.run(Promise.all(holders.map((store) => store.dispatch(["will", 9, store.node.id]))));
       let hasBegun = false;
+      let isSilent = true;
       cluster.network.intercept((_from, to, message) =>
-        !hasBegun &&
+        isSilent &&
         to === "c" &&
         message.type === "forwardRequest" &&
         Buffer.from(message.payload).includes("trial\x01")
@@ -141,6 +142,7 @@ describe("a trial that waits for a lost answer", () => {
       await cluster.settle(9_000);
       expect(cluster.states[0]).toEqual([100]);
       await cluster.run(Promise.all(actions));
+      isSilent = false;
       await cluster.until(isMigrated(cluster), 200_000);
       expect(locks.map(({ held }) => held)).toEqual([true, true]);
       expect(cluster.eventsOf("ClientsGone")).toEqual([]);

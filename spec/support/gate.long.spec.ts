@@ -1,7 +1,6 @@
 import { spawnSync, type SpawnSyncReturns } from "node:child_process";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { long } from "./long.js";
 
 const FILES = {
   warns: 'test("warns", () => process.emitWarning("on purpose"));',
@@ -10,7 +9,7 @@ const FILES = {
     require("../../spec/support/skipping.js").needing("a tool", false, test)("skips", () => {});`,
 };
 
-long(describe)("a run of the tests", () => {
+describe("a run of the tests", () => {
   let directory: string;
   beforeAll(() => {
     mkdirSync(".build", { recursive: true });
