@@ -1,5 +1,5 @@
-import type { Observable } from "rxjs";
-import { openReplicated, type ReplicatedStore, type Store, Table } from "../../../lib/index.js";
+import { firstValueFrom, type Observable } from "rxjs";
+import { type ArgumentOf, openReplicated, type ReplicatedStore, type Store, Table } from "../../../lib/index.js";
 import { connect, type StoreOf } from "../../../lib/remote/client/index.js";
 import { storeHandler } from "../../../lib/ops/http/index.js";
 import { MemoryStorage } from "../../../lib/node/storage/memory.js";
@@ -58,4 +58,27 @@ it("types reach from the queries of a test cluster to its members and clients", 
   expect(answers).toEqual([["milk"], ["milk"]]);
   // @ts-expect-error -- there is no such query
   await expect(client.query("typo")).rejects.toThrow("no query");
+});
+
+it("a wrapper of follow passes its arguments between a member and a client", async () => {
+  const queries = { greet: ({ user }: { user: string }, word: string) => `${word} ${user}`, one: () => 1 };
+  await using cluster = await openTestStores({ reducer: (count: number) => count + 1, initial: 0, queries });
+  const member = cluster.member("a");
+  const client = await cluster.connect({ state: false });
+  const toClient: typeof member.follow = (name, ...rest) => client.follow(name, ...rest);
+  const toMember: typeof client.follow = (name, ...rest) => member.follow(name, ...rest);
+  const generic = <Name extends keyof typeof queries>(name: Name, ...rest: ArgumentOf<(typeof queries)[Name]>) =>
+    member.follow(name, ...rest);
+  for (const answers of [
+    toClient("one"),
+    toMember("one"),
+    generic("one"),
+    member.follow("one", undefined, { user: 7 }),
+  ])
+    expect(await firstValueFrom(answers)).toBe(1);
+  expect(await firstValueFrom(member.follow("greet", "hello", { user: "ann" }))).toBe("hello ann");
+  // @ts-expect-error -- a client can't name its user
+  await expect(firstValueFrom(client.follow("greet", "hello", { user: "ann" }))).rejects.toThrow("user");
+  // @ts-expect-error -- there is no such option
+  await expect(firstValueFrom(member.follow("greet", "hello", { usr: "ann" }))).rejects.toThrow("usr");
 });
