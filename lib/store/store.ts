@@ -30,7 +30,7 @@ import type { SessionMachine } from "./sessions/session-machine.js";
 import { StoreSession } from "./sessions/store-session.js";
 import { storeStreams, until } from "./streams.js";
 import type { Transition } from "./transitions.js";
-import type { UserOptions, WithUser } from "./user-option.js";
+import type { UserOptions } from "./user-option.js";
 import { waitingRead } from "./waiting-read.js";
 
 /** The node of a replicated store. */
@@ -282,7 +282,10 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   /** Follows a query while it has a subscriber. Only calls with an equal argument and `user` share their answers. */
   follow<Name extends keyof Q & string>(
     name: Name,
-    ...[argument, options]: ArgumentOf<WithUser<Q[Name]>>
+    // Unlike a longer tuple, the intersection lets generic code pass these arguments to a client's `follow`.
+    ...[argument, options]: ArgumentOf<
+      Q[Name] & ((context: never, ...rest: [...ArgumentOf<Q[Name]>, options?: UserOptions]) => unknown)
+    >
   ): LiveAnswer<AnswerOf<Q[Name]>> {
     return this.queries.followed.follow(name, argument, options);
   }

@@ -1,6 +1,5 @@
 import { ConfigError } from "../base/errors.js";
 import { isName, MAX_NAME } from "./coordination/fields.js";
-import type { ArgumentOf } from "./queries/interface.js";
 
 /** Lets a member's `dispatch`, `query` or `follow` act for a user. A remote store gets its user from its grant instead. */
 export interface UserOptions {
@@ -11,12 +10,6 @@ export interface UserOptions {
    */
   readonly user?: string | number;
 }
-
-/**
- * A query whose argument may be followed by `UserOptions`. Unlike a longer tuple, the intersection lets generic code
- * pass the arguments of a member's `follow` to a client's.
- */
-export type WithUser<F> = F & ((context: never, ...rest: [...ArgumentOf<F>, options?: UserOptions]) => unknown);
 
 export const USER_RULE = `a number, or 1 to ${MAX_NAME} characters`;
 
