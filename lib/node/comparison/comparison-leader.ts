@@ -158,7 +158,8 @@ export class ComparisonLeader {
 
   private async confirm(pass: Pass, first: Check, from: unknown): Promise<void> {
     await this.rest(PAGE_REST_MS);
-    pass.outvote(first, await this.inquiry.check(pass.heard, from));
+    const second = await this.inquiry.check(pass.heard, from);
+    pass.outvote(first, second, this.context.fold.current.membership.effective);
     if (first.next !== undefined) this.announce(pass);
   }
 

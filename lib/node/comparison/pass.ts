@@ -68,9 +68,9 @@ export class Pass {
     return check.groups.flat().filter((id) => !majority.includes(id) && !this.outvoted.has(id));
   }
 
-  /** Takes two checks of the same page in a row. */
-  outvote(first: Check, second: Check): void {
-    const again = this.suspectsOf(second);
+  /** Takes two checks of the same page in a row. The voters may have changed since, so the majority must hold in `latest` too. */
+  outvote(first: Check, second: Check, latest: Configuration): void {
+    const again = this.isMajority(this.trustedMajorityOf(second), latest) ? this.suspectsOf(second) : [];
     for (const id of this.suspectsOf(first)) if (again.includes(id)) this.outvoted.add(id);
     this.majority = []; // the members have dropped their first samples
   }
@@ -117,8 +117,8 @@ export class Pass {
     );
   }
 
-  private isMajority(group: readonly NodeId[]): boolean {
-    return voteResult(this.configuration, (id) => group.includes(id)) === "won";
+  private isMajority(group: readonly NodeId[], configuration: Configuration = this.configuration): boolean {
+    return voteResult(configuration, (id) => group.includes(id)) === "won";
   }
 }
 
