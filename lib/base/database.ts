@@ -1,8 +1,9 @@
 /** How a node reaches the database of `onDisk`, through any wrappers of the state machine and across threads. */
 import type { Incarnation, LogId, LogIndex } from "../core/entry.js";
 import { MACHINE_PACE_BYTES, PACE_BYTES } from "./chunks.js";
+import type { DatabaseFiles, Shrunk } from "./database-files.js";
 import { ConfigError } from "./errors.js";
-import type { StorageIdentity } from "./ports.js";
+import type { CallSignal, StorageIdentity } from "./ports.js";
 
 export const DATABASE = Symbol.for("rxraft.database");
 
@@ -26,13 +27,18 @@ export type SnapshotKind = "checkpoint" | "copy" | "still copy";
  * has nothing to do but to pass on this object.
  */
 export interface Database {
+  /** Missing in a database of the application. */
+  readonly files?: DatabaseFiles | undefined;
   /** From now on, `apply` leaves out the commands that the returned mark covers. */
   open(owner: Owner): Promise<Mark | null>;
   expectSnapshot(kind: SnapshotKind): Promise<void>;
   /** Ends the latest copy. A wrapper's stream that is closed early may never have touched the database's. */
   endCopy(): Promise<void>;
-  /** @param last the last entry of the snapshot; null if the database has that state, and must stay as it is. */
-  expectRestore(last: LogId | null): Promise<void>;
+  /**
+   * @param last the last entry of the snapshot; null if the database has that state, and must stay as it is.
+   * @param isReceived true if `files.receive` has the state, and the snapshot is only a checkpoint.
+   */
+  expectRestore(last: LogId | null, isReceived?: boolean): Promise<void>;
   /** Makes the state durable. It must include the entry `last`, and may be further. */
   sync(last: LogId, keepResultsAfter: LogIndex): Promise<void>;
   /** Waits for the running call, and refuses all later ones. Does nothing unless the database is open. */
@@ -44,11 +50,17 @@ export interface LocalDatabase extends Database {
   readonly hasResults: boolean;
   /** True if a wrapper sees each batch first. */
   isWrapped: boolean;
+  /** Gives the free pages of the file back to the disk. Only for a database with `files`. */
+  shrink(signal: CallSignal): Promise<Shrunk>;
 }
 
 /** Null unless the state machine keeps its state on disk. */
 export function databaseOf(machine: object | undefined): Database | null {
   return (machine as { readonly [DATABASE]?: Database } | undefined)?.[DATABASE] ?? null;
+}
+
+export function hasFiles<D extends Database>(database: D | null): database is D & { readonly files: DatabaseFiles } {
+  return database?.files !== undefined;
 }
 
 /**

@@ -8,7 +8,7 @@ import { type Cell, type ClientCommand, type ClientContext, print, table } from 
 import { unknownAddress } from "./cluster-client.js";
 import { tailEvents } from "./event-tail.js";
 import { joinObstacle } from "./join-obstacle.js";
-import { PROBE_TIMEOUT_MS, statusOf, survey } from "./status-command.js";
+import { PROBE_TIMEOUT_MS } from "./status-command.js";
 import { CliError, EXIT, messageOf, unlessInterrupted } from "./terminal.js";
 
 export const initCommand: ClientCommand = {
@@ -387,49 +387,4 @@ function electionsCommand(name: string, paused: boolean, summary: string, result
       return EXIT.ok;
     },
   };
-}
-
-export const snapshotCommand: ClientCommand = {
-  name: "snapshot",
-  arguments: "",
-  summary: "Take a snapshot on every node that answers.",
-  options: ["node", "compact"],
-  examples: [
-    ["rxraft snapshot", ""],
-    ["rxraft snapshot --node b --compact", "on node b only; also delete the log entries that the snapshot covers"],
-  ],
-  run: async (context) => {
-    const { flags, terminal } = context;
-    const ids = flags.node ?? (await answeringNodes(context));
-    const results = await Promise.all(ids.map((id) => takeSnapshot(id, context)));
-    const lines = results.map((result) =>
-      "error" in result
-        ? terminal.style("bad", `${result.node}  ${result.error}`)
-        : `${result.node}  through ${result.last.index}@${result.last.term}, ${result.bytes} bytes`,
-    );
-    print(context, results, () => lines);
-    if (results.length === 0) return EXIT.unavailable;
-    return results.some((result) => "error" in result) ? EXIT.failed : EXIT.ok;
-  },
-};
-
-/** Returns the ids of the nodes that answer, and prints a note for each node that is left out. */
-async function answeringNodes({ cluster, notes }: ClientContext): Promise<string[]> {
-  const nodes = statusOf(await survey(cluster));
-  for (const { id, http, error } of nodes)
-    if (error !== null) notes.line(`skipped ${id}${http === null ? "" : ` at ${http}`}: ${error}`);
-  return nodes.filter(({ reachable }) => reachable).map(({ id }) => id);
-}
-
-type SnapshotResult =
-  | { readonly node: string; readonly last: { readonly index: number; readonly term: number }; readonly bytes: number }
-  | { readonly node: string; readonly error: string };
-
-async function takeSnapshot(id: string, { cluster, flags }: ClientContext): Promise<SnapshotResult> {
-  const body = { compact: flags.compact === true };
-  try {
-    return await cluster.json<SnapshotResult>(cluster.node(id, "POST", "/snapshot", body));
-  } catch (error) {
-    return { node: id, error: messageOf(error) };
-  }
 }

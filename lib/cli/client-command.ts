@@ -109,6 +109,7 @@ export interface ClientFlags {
   readonly expected?: number;
   readonly force?: boolean;
   readonly compact?: boolean;
+  readonly shrink?: boolean;
   readonly limit?: number;
   readonly after?: string;
   readonly offset?: number;
@@ -249,6 +250,10 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
       "make the change even if too few of the new voters are up; the cluster then waits for them, perhaps for ever",
   },
   compact: { flags: "--compact", description: "also delete the log entries that the snapshot covers" },
+  shrink: {
+    flags: "--shrink",
+    description: `also shrink the SQLite files, one member at a time; --timeout-s is then ${DEFAULT_WAIT_S} by default, for each`,
+  },
   limit: {
     flags: "--limit <keys>",
     description: `the greatest number of keys or items to list (default: ${DEFAULT_LIST_LIMIT})`,

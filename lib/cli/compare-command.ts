@@ -39,6 +39,8 @@ The exit code is 0 if the states are equal, 5 if they differ, and 6 if not all m
     const timeoutMs = Math.max(1, Math.ceil(deadline - context.now()));
     const compared = await compareAt(member, context.cluster, timeoutMs).finally(() => context.notes.progress(""));
     print(context, compared, () => linesOf(compared, context.terminal.style));
+    if (member.sqliteConflict !== null && context.flags.json !== true)
+      context.notes.line(`Warning: ${printable(member.sqliteConflict)}.`);
     return VERDICT_EXIT[compared.comparison.verdict];
   },
 };
@@ -46,6 +48,7 @@ The exit code is 0 if the states are equal, 5 if they differ, and 6 if not all m
 interface Member {
   readonly node: string;
   readonly endpoint: string;
+  readonly sqliteConflict: string | null;
 }
 
 /** Returns the member to ask. A cluster that is down, or that has no leader, doesn't get the long time limit. */
@@ -69,7 +72,8 @@ function bestOf({ answers }: Survey): Member | null {
     .sort((a, b) => b.metrics.term - a.metrics.term);
   const best = led.find(({ metrics }) => metrics.nodeId === led[0]?.metrics.leaderId) ?? led[0];
   if (best === undefined) return null;
-  if (best.metrics.comparison !== undefined) return { node: best.metrics.nodeId, endpoint: best.endpoint };
+  if (best.metrics.comparison !== undefined)
+    return { node: best.metrics.nodeId, endpoint: best.endpoint, sqliteConflict: best.metrics.sqliteConflict ?? null };
   const problem = `node ${best.metrics.nodeId} runs an older rxraft, which compares nothing; upgrade all members`;
   throw new CliError(printable(problem), EXIT.unchecked);
 }

@@ -12,7 +12,6 @@ import {
   memberSetAddressCommand,
   pauseCommand,
   resumeCommand,
-  snapshotCommand,
   stepDownCommand,
   transferCommand,
 } from "./admin-commands.js";
@@ -40,6 +39,7 @@ import { lockCommand, locksCommand } from "./lock-commands.js";
 import { backupCommand, type RecoverFlags, type RestoreFlags } from "./recovery-commands.js";
 import { resetScheduleCommand } from "./schedule-command.js";
 import type { ServeFlags } from "./serve.js";
+import { snapshotCommand } from "./snapshot-command.js";
 import { statusCommand } from "./status-command.js";
 import { EXIT, messageOf } from "./terminal.js";
 import { pathOf } from "./text-file.js";
@@ -518,7 +518,8 @@ export async function runClient(
   processContext: ProcessContext,
   env: NodeJS.ProcessEnv = process.env,
 ): Promise<number> {
-  const { defaultTimeoutS = flags.wait === true ? DEFAULT_WAIT_S : DEFAULT_TIMEOUT_S } = command;
+  const { defaultTimeoutS = flags.wait === true || flags.shrink === true ? DEFAULT_WAIT_S : DEFAULT_TIMEOUT_S } =
+    command;
   const timeoutMs = (flags.timeoutS ?? defaultTimeoutS) * 1000;
   const http = new HttpClient(SOCKETS_PER_NODE, timeoutMs + REPLY_MARGIN_MS, await credentialsOf(flags, env));
   try {

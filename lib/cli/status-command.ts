@@ -5,6 +5,7 @@ import type { Comparison, UnfitReason } from "../core/events.js";
 import { verdictAmong, verdictLine } from "../ops/dashboard/verdict.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { describeUnfit, EXPOSURE_ADVICE } from "../events/text.js";
+import { describeBytes } from "../events/words.js";
 import { httpOf } from "../ops/http/member-report.js";
 import {
   type Cell,
@@ -41,6 +42,10 @@ interface NodeStatus {
   readonly exposedAddress: string | null;
   /** Says why the cluster still follows the rules of `openSqlite`, if the node runs `openDatabase`. */
   readonly changeoverDelay: string | null;
+  /** Only with SQLite: the size of the database, the free space of its disk, and whether that is full. */
+  readonly disk?: { readonly databaseBytes: number; readonly freeBytes: number | null; readonly isFull: boolean };
+  /** Only while the members' versions of SQLite differ. */
+  readonly sqliteConflict?: string;
   /** What the node knows of the members' states; null if it compares nothing, is no member, or is not reachable. */
   readonly comparison: Comparison | null;
 }
@@ -123,6 +128,7 @@ export function statusOf({ answers, errors, configuration }: Survey): readonly N
 function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: number): NodeStatus {
   const { role, term, leaderId, committed, applied, snapshot, membership, runningState } = metrics;
   const member = ofNode(membership.effective.nodes, id);
+  const { databaseBytes, freeBytes = null } = metrics.storage ?? {};
   const isRemoved = metrics.isRemoved === true;
   const standing = isRemoved ? "removed" : member === undefined ? `${role} (not a member)` : role;
   return {
@@ -141,6 +147,8 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
     unfitReason: metrics.unfitReason ?? null,
     exposedAddress: metrics.exposedAddress ?? null,
     changeoverDelay: metrics.changeoverDelay ?? null,
+    ...(databaseBytes !== undefined && { disk: { databaseBytes, freeBytes, isFull: metrics.isStorageFull } }),
+    ...(typeof metrics.sqliteConflict === "string" && { sqliteConflict: metrics.sqliteConflict }),
     comparison: member === undefined || isRemoved ? null : (metrics.comparison ?? null),
   };
 }
@@ -173,11 +181,19 @@ function show(context: ClientContext, nodes: readonly NodeStatus[]): number {
   const exposed = nodes.filter(({ exposedAddress }) => exposedAddress !== null).map(({ id }) => id);
   if (exposed.length > 0 && context.flags.json !== true)
     context.notes.line(`Warning: the Raft port is open on ${exposed.join(", ")}: ${EXPOSURE_ADVICE}.`);
-  for (const delay of new Set(nodes.map(({ changeoverDelay }) => changeoverDelay)))
-    if (delay !== null && context.flags.json !== true) context.notes.line(`Warning: ${printable(delay)}.`);
+  for (const warning of new Set(nodes.flatMap((node) => [node.changeoverDelay, node.sqliteConflict ?? null])))
+    if (warning !== null && context.flags.json !== true) context.notes.line(`Warning: ${printable(warning)}.`);
+  if (context.flags.json !== true) for (const line of nodes.flatMap(diskNotes)) context.notes.line(line);
   return nodes.some(({ id, role }) => role === "leader" && nodes.some(({ leader }) => leader === id))
     ? EXIT.ok
     : EXIT.unavailable;
+}
+
+function diskNotes({ id, disk }: NodeStatus): string[] {
+  if (disk === undefined) return [];
+  const free = disk.freeBytes === null ? "" : `, ${describeBytes(disk.freeBytes)} free`;
+  const advice = disk.isFull ? " It is full: delete rows, or enlarge the volume." : "";
+  return [`Disk of ${printable(id)}: database ${describeBytes(disk.databaseBytes)}${free}.${advice}`];
 }
 
 function comparisonNote(comparison: Comparison, { style }: Terminal): string {

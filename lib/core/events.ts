@@ -418,6 +418,8 @@ export interface EventBodies extends ApplicationEventBodies {
     /** All members were equal at this entry; 0 if none is known. The cause is after it. */
     readonly equalIndex: LogIndex;
     readonly isReplay: boolean;
+    /** `metrics.sqliteConflict`, if there is one. It is the likely cause. */
+    readonly sqliteConflict?: string;
   };
   /**
    * This member can't show its state to a check, so a difference would go unnoticed. It reports this once in each run.
@@ -472,12 +474,21 @@ export interface EventBodies extends ApplicationEventBodies {
    * two had different rows. This member has rolled the transaction back, although its caller may have got a result.
    */
   TransactionDiverged: { readonly index: LogIndex; readonly message: string };
+  /** The members run different versions of SQLite, or no longer do. */
+  SqliteVersionsChanged: {
+    /** Names the versions, and the members that have lost writes because of them; null if all is well again. */
+    readonly conflict: string | null;
+  };
 
   // — Storage, network and reporter —
   /** A write has been waiting for the disk for `ms`, which is at least `storageStallMs`. */
   StorageStalled: { readonly ms: number };
-  /** The disk has no space for the log to grow. The node refuses commands until `StorageFreed`. */
-  StorageFull: { readonly error: string };
+  /** The disk has no space for the log or the SQLite database to grow. The node refuses commands until `StorageFreed`. */
+  StorageFull: {
+    readonly error: string;
+    /** True if the log still has space. Only transactions that need more are refused, once no majority has it. */
+    readonly isOnlyGrowthRefused?: boolean;
+  };
   /** The disk has space again after `StorageFull`. */
   StorageFreed: object;
   /** The files in the data directory have a new size. Only `FileStorage`, which `dataDir` uses, measures itself. */
@@ -488,6 +499,12 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly snapshotBytes: number;
     /** The encoded state, as of the latest snapshot; 0 before the first. */
     readonly stateBytes: number;
+    /** Only with SQLite: the size of the database, which is no part of the snapshot. */
+    readonly databaseBytes?: number;
+    /** Only with SQLite: the free space of the disk. */
+    readonly freeBytes?: number;
+    /** Only with SQLite: true while even the log has no space, so that the node refuses all commands. */
+    readonly isLogFull?: boolean;
   };
   /**
    * The node has migrated its data directory from the version `fromFormat`, with `entries` entries of the log. The old

@@ -25,6 +25,8 @@ export function describeDifference(event: EventBodies["StatesDiffer"], node: Nod
       "Put the code back and restart, before a snapshot makes the new state last. To change a reducer, add a migration; while you develop, delete the data"
     );
   const since = equalIndex > 0 ? `; they were equal at entry ${equalIndex}` : "";
+  if (event.sqliteConflict !== undefined)
+    return `the members' states differ ${placeOf(event)} (entry ${index}${since}); ${event.sqliteConflict}`;
   return `the members' states differ ${placeOf(event)} (entry ${index}${since}). They run different code, or code that is not deterministic; \`rxraft compare\` shows the values`;
 }
 

@@ -1,5 +1,6 @@
 import type { BehaviorSubject, Observable } from "rxjs";
 import type { Applied } from "../base/call.js";
+import type { Shrunk } from "../base/database-files.js";
 import type { Limits } from "../base/limits.js";
 import type { CallSignal, Clock } from "../base/ports.js";
 import type { NodeId } from "../core/entry.js";
@@ -34,6 +35,8 @@ export interface NodeInternals {
   readonly whenVersion?: (version: number, limits: Limits) => Promise<unknown> | null;
   /** Lets the members compare their states at once. Missing if the state machine has no `comparable`. */
   readonly compareNow?: ((limits: Limits) => Promise<Compared>) | undefined;
+  /** Gives the free pages of the SQLite database back to the disk. Missing for any other state. */
+  readonly shrink?: ((signal: CallSignal) => Promise<Shrunk>) | undefined;
   /** False if the node would refuse even a stale read. Asks no other thread, and copies no metrics. */
   readonly isServing?: () => boolean;
   readonly time?: ClusterTime;

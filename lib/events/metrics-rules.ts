@@ -82,8 +82,14 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodi
   StorageFreed(draft) {
     draft.isStorageFull = false;
   },
-  StorageMeasured(draft, { logBytes, snapshotBytes, stateBytes }) {
-    draft.storage = Object.freeze({ logBytes, snapshotBytes, stateBytes });
+  StorageMeasured(draft, { logBytes, snapshotBytes, stateBytes, databaseBytes, freeBytes, isLogFull = false }) {
+    draft.storage = Object.freeze({
+      logBytes,
+      snapshotBytes,
+      stateBytes,
+      ...(databaseBytes !== undefined && { databaseBytes, isLogFull }),
+      ...(freeBytes !== undefined && { freeBytes }),
+    });
   },
   StorageStalled(draft) {
     draft.counters.storageStalls += 1;
@@ -287,6 +293,9 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodi
   },
   ChangeoverDelayed(draft, event) {
     draft.changeoverDelay = event.message;
+  },
+  SqliteVersionsChanged(draft, event) {
+    draft.sqliteConflict = event.conflict;
   },
   ChangedOver(draft) {
     draft.changeoverDelay = null;

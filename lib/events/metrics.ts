@@ -39,7 +39,7 @@ export interface RaftMetrics {
    * its log has ended before its removal. Missing only in metrics that an older version of rxraft has produced.
    */
   readonly isRemoved?: boolean;
-  /** True from `StorageFull` until `StorageFreed`. The node refuses commands meanwhile. */
+  /** True from `StorageFull` until `StorageFreed`. The node refuses commands meanwhile, or the growth of its database. */
   readonly isStorageFull: boolean;
   /**
    * The sizes of the log, the snapshots and the state. Null unless the node has a data directory. Missing only in
@@ -81,6 +81,11 @@ export interface RaftMetrics {
    * Missing only in metrics that an older version of rxraft has produced.
    */
   readonly changeoverDelay?: string | null;
+  /**
+   * Names the members' versions of SQLite while they differ (`SqliteVersionsChanged`); otherwise null.
+   * Missing only in metrics that an older version of rxraft has produced.
+   */
+  readonly sqliteConflict?: string | null;
   /**
    * The peers that still run the old cluster beside this restored node (`HistoryConflictChanged`); otherwise null.
    * Missing only in metrics that an older version of rxraft has produced.
@@ -247,6 +252,7 @@ export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
     replication: Object.freeze({}),
     unreachable: Object.freeze({}),
     exposedAddress: null,
+    sqliteConflict: null,
     changeoverDelay: null,
     foreignPeers: null,
     lastQuorumAckAt: null,

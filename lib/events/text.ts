@@ -290,13 +290,20 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
   ChangeoverDelayed: ["warn", (e) => e.message],
   ChangedOver: ["info", (e) => `the database logs what its transactions write, after entry ${e.index}`],
   TransactionDiverged: ["error", (e) => e.message],
+  SqliteVersionsChanged: [
+    (e) => (e.conflict === null ? "info" : "warn"),
+    (e) => e.conflict ?? "the connected members run one version of SQLite",
+  ],
   InitialIgnored: ["warn", (e) => e.message],
 
   // — Storage, network and reporter —
   StorageStalled: ["warn", (e, node) => `${node} has been waiting ${ms(e.ms)} for a write to its disk`],
   StorageFull: [
     "error",
-    (e, node) => `${node} refuses commands, because its disk is full (${e.error}); free space or enlarge the volume`,
+    (e, node) =>
+      e.isOnlyGrowthRefused === true
+        ? `the disk of ${node} is full (${e.error}); delete rows, free space or enlarge the volume`
+        : `${node} refuses commands, because its disk is full (${e.error}); free space or enlarge the volume`,
   ],
   StorageFreed: ["info", (_, node) => `${node} has disk space again`],
   StorageMeasured: [

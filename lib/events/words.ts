@@ -30,3 +30,7 @@ export function timeText(time: number): string {
 export function claimantText(owner: string, user?: string | null): string {
   return printable(user ? `user ${user} (${JSON.stringify(owner)})` : owner);
 }
+
+export function describeBytes(bytes: number): string {
+  return bytes < 2 ** 30 ? `${(bytes / 2 ** 20).toFixed(1)} MiB` : `${(bytes / 2 ** 30).toFixed(1)} GiB`;
+}

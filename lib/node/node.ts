@@ -14,6 +14,7 @@ import { refuseWithout } from "../base/check.js";
 import { closeChunks } from "../base/chunks.js";
 import { type CommandGate, type CommandView, nodeHookOf } from "../base/node-hook.js";
 import { comparableOf } from "../base/comparable.js";
+import { databaseOf, hasFiles, type LocalDatabase } from "../base/database.js";
 import { ConfigError, StoppedError } from "../base/errors.js";
 import { type Limits, limitsOf } from "../base/limits.js";
 import { type Clock, type Committed, type ExportedSnapshot, prepareCommand, systemClock } from "../base/ports.js";
@@ -163,10 +164,12 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     const { maxPendingProposals } = resolved.limits;
     const compareNow = comparer?.compareNow.bind(comparer);
     const time = clusterTimeOf(stream, backend);
+    const database = databaseOf(options.stateMachine) as LocalDatabase | null;
     const others = {
       ...this.waits(),
       ended,
       compareNow,
+      shrink: hasFiles(database) ? database.shrink.bind(database) : undefined,
       isServing: () => this.state === "running" && !stream.fold.current.isOutdated && !isBarred(stream.fold.current),
       maxPendingProposals,
       stream,

@@ -3,11 +3,10 @@ import { hintedCommit } from "../base/commit-hint.js";
 import { textOf } from "../base/errors.js";
 import type { PeerMessage } from "../base/ports.js";
 import { msgpackCodec } from "../base/codec/index.js";
+import { channelOf } from "../base/side-channels.js";
 import { type Configuration, configurationOf, isMember, membersOf } from "../core/configuration.js";
 import type { NodeId, Term } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
-import { isAboutVersions } from "../node/engine/calls/upgrades.js";
-import { isAboutClocks } from "../node/engine/clock-poll.js";
 import { compareOptionsOf } from "../node/engine/comparison/options.js";
 import type { ObservedTurn } from "../node/engine/turn-loop.js";
 import { MemoryNetwork } from "../node/transport/memory.js";
@@ -271,7 +270,7 @@ export class SimulatedCluster {
     );
     if (!this.faults.isOver || type === "heartbeat" || type === "heartbeatReply" || hintedCommit(message) !== null)
       return;
-    if (type === "forwardRequest" && (isAboutVersions(message) || isAboutClocks(message))) return;
+    if (type === "forwardRequest" && (channelOf(message) === "versions" || channelOf(message) === "clocks")) return;
     if (isMember(this.configuration, from) && isMember(this.configuration, to))
       this.lastTraffic = { at: this.clock.now(), text: `${from} sends ${to} a ${type}` };
   }

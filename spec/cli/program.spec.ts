@@ -1,4 +1,4 @@
-import { snapshotCommand } from "../../lib/cli/admin-commands.js";
+import { snapshotCommand } from "../../lib/cli/snapshot-command.js";
 import { putCommand } from "../../lib/cli/kv-commands.js";
 import { CLIENT_COMMANDS, type ClusterFlags, runClient, runProgram } from "../../lib/cli/program.js";
 import { type ClientFlags, type ProcessContext } from "../../lib/cli/client-command.js";

@@ -401,9 +401,11 @@ export class Comparer implements Inspector {
     return { index, path: "state", groups: [[this.context.resolved.core.id]], equalIndex: 0, isReplay: true };
   }
 
-  private reportDifference(difference: EventBodies["StatesDiffer"]): void {
+  private reportDifference(found: EventBodies["StatesDiffer"]): void {
     const { core, compare } = this.context.resolved;
     if (compare === null) return;
+    const { sqliteConflict } = this.context.fold.current;
+    const difference = typeof sqliteConflict === "string" ? { ...found, sqliteConflict } : found;
     this.report({ type: "StatesDiffer", ...difference });
     this.warn("RXRAFT_STATES_DIFFER", `${core.id}: ${describeDifference(difference, core.id)}`);
   }

@@ -1,18 +1,17 @@
 import { steadyWallTime } from "../../base/calendar.js";
 import type { ForwardReply, ForwardRequest } from "../../base/ports.js";
+import { requestOn } from "../../base/side-channels.js";
 import { isMember, membersOf, quorumReached } from "../../core/configuration.js";
 import type { NodeId } from "../../core/entry.js";
 import type { NodeContext } from "./context.js";
 
 /**
- * A message travels as a forwarded `admin` call, which every transport carries. All have this id, which no call has. So
- * an older node refuses the first, and drops the others as duplicates. NaN stands for a time that is not known:
+ * NaN stands for a time that is not known:
  *
  *     question   u8 2 · f64 the asker's monotonic time
  *     answer     u8 2 · f64 that time again · f64 the wall clock · f64 the cluster's time
  *     slowed     u8 2 · f64 NaN · f64 the slowed time. Releases before 0.3.0 ignore it
  */
-const MESSAGE_ID = 2;
 const TAG = 2;
 
 const POLL_MS = 1_000;
@@ -32,11 +31,6 @@ export const SPEED_AHEAD = 1 / 2;
 
 /** Gets the offset of the cluster's time, and that of the slowed time; -Infinity if no member has told of one. */
 export type TimeListener = (offsetMs: number, slowedOffsetMs: number) => void;
-
-/** True for a message about the clocks, and for an older node's refusal of one. */
-export function isAboutClocks(message: ForwardRequest | ForwardReply): boolean {
-  return message.id === MESSAGE_ID && (message.type === "forwardReply" || message.operation === "admin");
-}
 
 /**
  * Finds the cluster's time: the time that a majority of the voters' wall clocks has reached. So one wrong clock, even the
@@ -189,7 +183,7 @@ export class ClockPoll {
     const view = new DataView(payload.buffer);
     payload[0] = TAG;
     numbers.forEach((number, i) => view.setFloat64(1 + 8 * i, number));
-    this.node.transport.send(to, { type: "forwardRequest", id: MESSAGE_ID, operation: "admin", payload, timeoutMs: 0 });
+    this.node.transport.send(to, requestOn("clocks", payload));
   }
 }
 

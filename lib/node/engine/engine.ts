@@ -9,9 +9,10 @@ import {
   spaceOf,
 } from "../../base/abilities.js";
 import { hintedCommit, isAnsweringHint } from "../../base/commit-hint.js";
-import { databaseOf } from "../../base/database.js";
+import { databaseOf, hasFiles } from "../../base/database.js";
 import { CorruptLogError, OutdatedError, StorageError } from "../../base/errors.js";
 import type { Inbound, RecoveredState, Transport } from "../../base/ports.js";
+import { channelOf } from "../../base/side-channels.js";
 import { warn } from "../../base/warning.js";
 import { type Configuration, membersOf, NO_CONFIGURATION } from "../../core/configuration.js";
 import { entriesOf } from "../../core/entries.js";
@@ -28,16 +29,19 @@ import type { AdminCalls } from "./calls/admin-calls.js";
 import { ClientCalls } from "./calls/client-calls.js";
 import { FoundCalls } from "./calls/found-calls.js";
 import type { AppliedRange } from "./calls/proposals.js";
-import { isAboutVersions, Upgrades } from "./calls/upgrades.js";
-import { ClockPoll, isAboutClocks } from "./clock-poll.js";
-import { ComparisonLink, isAboutComparison } from "./comparison/link.js";
+import { Upgrades } from "./calls/upgrades.js";
+import { ClockPoll } from "./clock-poll.js";
+import { ComparisonLink } from "./comparison/link.js";
 import type { Note } from "./comparison/note.js";
 import type { Inspector } from "./comparison/port.js";
 import { SnapshotSources } from "./comparison/sources.js";
 import type { NodeContext } from "./context.js";
 import { Checkpoints } from "./databases/checkpoints.js";
 import { Copies } from "./databases/copies.js";
+import { DiskWatch } from "./databases/disk-watch.js";
+import { FileCopies } from "./databases/file-copies.js";
 import type { Base } from "./databases/start.js";
+import { FactExchange } from "./fact-exchange.js";
 import { HintExchange } from "./hint-exchange.js";
 import type { ResolvedOptions } from "./options.js";
 import type { Replay } from "./replay.js";
@@ -115,6 +119,9 @@ export class Engine {
   private readonly loop: TurnLoop;
   private readonly applier: Applier;
   private readonly hints: HintExchange;
+  private readonly facts: FactExchange;
+  /** Null unless the state is in a database of rxraft itself. */
+  private readonly disk: DiskWatch | null;
   private readonly writes: WriteWatch;
   private readonly snapshots: SnapshotKeeper;
   private readonly sender: SnapshotSender;
@@ -154,7 +161,7 @@ export class Engine {
     this.loop = new TurnLoop({
       core,
       clock,
-      publish: options.publish,
+      publish: (turn) => this.publish(turn),
       observer: options.turnObserver,
       stallThresholdMs: limits.stallThresholdMs,
       carryOut: (output, now) => this.carryOut(output, now),
@@ -188,11 +195,17 @@ export class Engine {
     const checkpoints = database && new Checkpoints(node, database, options.base);
     this.snapshots = new SnapshotKeeper(node, this.applier, resolved.snapshotPolicy, checkpoints);
     this.copies = checkpoints && new Copies(node, this.snapshots, checkpoints, 2 * electionTimeoutMaxMs);
+    this.facts = new FactExchange(node, () => this.disk?.survey());
+    this.disk = hasFiles(database) ? new DiskWatch(node, database.files, this.facts) : null;
+    const copies =
+      checkpoints !== null && hasFiles(database)
+        ? new FileCopies(node, this.snapshots, checkpoints, database, 2 * electionTimeoutMaxMs)
+        : this.copies;
     this.repairs = new Repairs(node, this.snapshots);
-    this.exports = new SnapshotExports(node, this.snapshots, this.repairs, this.copies, () => this.sources.isInDoubt);
-    this.sender = new SnapshotSender(node, this.repairs, electionTimeoutMaxMs, this.copies);
-    this.receiver = new SnapshotReceiver(node, this.applier, this.snapshots, (snapshot) => {
-      this.copies?.noteReceived(snapshot);
+    this.exports = new SnapshotExports(node, this.snapshots, this.repairs, copies, () => this.sources.isInDoubt);
+    this.sender = new SnapshotSender(node, this.repairs, electionTimeoutMaxMs, copies);
+    this.receiver = new SnapshotReceiver(node, this.applier, this.snapshots, (snapshot, isCopy) => {
+      this.copies?.noteReceived(snapshot, isCopy);
       this.comparison.endNewness();
     });
     this.sources = new SnapshotSources(node, resolved, this.snapshots, this.sender, this.admin);
@@ -206,7 +219,17 @@ export class Engine {
     };
     this.comparison = new ComparisonLink(
       node,
-      { inspector, loop, applier, calls, keeper, sources, isStrict, onNote },
+      {
+        inspector,
+        loop,
+        applier,
+        calls,
+        keeper,
+        sources,
+        isStrict,
+        onNote,
+        versionConflict: () => this.disk?.versionConflict ?? null,
+      },
       note,
     );
   }
@@ -222,6 +245,7 @@ export class Engine {
     this.subscriptions.add(
       transport.connections.subscribe((change) => {
         if (change.up) this.hints.tell(change.peer);
+        this.facts.handleConnection(change);
         this.calls.handleConnection(change);
         this.sender.handleConnection(change.peer, change.up);
         this.progressed.next();
@@ -242,7 +266,11 @@ export class Engine {
     this.applier.inherited = unfinished;
     this.subscriptions.add(fullOf(storage)?.subscribe((error) => this.handleSpace(error)));
     this.subscriptions.add(
-      spaceOf(storage)?.usage.subscribe((usage) => report({ type: "StorageMeasured", term: core.term, ...usage })),
+      spaceOf(storage)?.usage.subscribe((usage) =>
+        this.disk === null
+          ? report({ type: "StorageMeasured", term: core.term, ...usage })
+          : this.disk.noteLogUsage(usage),
+      ),
     );
     if (stateMachine.notices !== undefined)
       this.subscriptions.add(stateMachine.notices.subscribe((notice) => report({ ...notice, term: core.term })));
@@ -264,6 +292,7 @@ export class Engine {
     this.reportHealth();
     this.loop.run();
     this.copies?.dropSpare();
+    this.disk?.survey();
     if (damage !== null)
       this.repairs.repairSnapshot(damage, "log").catch((error: unknown) => this.fail("saveSnapshot", error));
   }
@@ -350,7 +379,7 @@ export class Engine {
 
   /** Ends leadership, settles all pending calls, and publishes the last events. */
   end(reason: "stopped" | "fatalError", cause: unknown, lastEvents: readonly RaftEventBody[]): void {
-    const { core, clock, publish } = this.options;
+    const { core, clock } = this.options;
     this.hasEnded = true;
     this.loop.close();
     this.applier.close();
@@ -359,6 +388,7 @@ export class Engine {
     this.sources.cancelAll();
     this.comparison.close();
     this.clocks.close();
+    this.disk?.close();
     this.sender.cancelAll();
     const now = clock.now();
     this.answerApplied(now);
@@ -369,9 +399,13 @@ export class Engine {
     this.foundCalls.end(reason === "stopped" ? "stopped" : "failed");
     this.receiver.close();
     this.snapshots.close();
-    publish({ events: [...halted, ...this.loop.takeReports(), ...lastEvents], at: now });
+    this.publish({ events: [...halted, ...this.loop.takeReports(), ...lastEvents], at: now });
     if (reason === "fatalError") this.progressed.error(cause);
     else this.progressed.complete();
+  }
+
+  private publish(turn: Turn): void {
+    this.options.publish(this.disk === null ? turn : { ...turn, events: this.disk.joined(turn.events) });
   }
 
   /**
@@ -496,9 +530,9 @@ export class Engine {
     if (message.type === "forwardRequest" || message.type === "forwardReply") {
       const hinted = hintedCommit(message);
       if (hinted !== null) return this.hints.handle(from, message.history ?? 0, hinted, isAnsweringHint(message));
-      if (isAboutVersions(message)) return this.upgrades.handle(from, message);
-      if (isAboutComparison(message)) return this.comparison.handle(from, message);
-      if (isAboutClocks(message)) return this.clocks.handle(from, message);
+      const channel = channelOf(message);
+      if (channel === "versions") return this.upgrades.handle(from, message);
+      if (channel !== null && channel !== "commitHints") return this[channel].handle(from, message);
       this.calls.handleForwarded(from, message);
       this.progressed.next();
     } else if (this.queuedMessages >= this.options.resolved.limits.maxQueuedMessages) {

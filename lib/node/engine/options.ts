@@ -1,7 +1,7 @@
 import { maxPayloadBytesOf, versioningOf } from "../../base/abilities.js";
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { nearestName, unknownOptions } from "../../base/check.js";
-import { databaseOf } from "../../base/database.js";
+import { databaseOf, hasFiles } from "../../base/database.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
 import type { Clock, Codec, StateMachine, Storage, Transport } from "../../base/ports.js";
 import type { NodeInfo } from "../../core/configuration.js";
@@ -151,6 +151,8 @@ export interface ResolvedOptions {
   readonly founding: "auto" | "manual";
   readonly clusterId: string;
   readonly runId: string;
+  /** True if the state is in a database that has `files`. */
+  readonly hasDatabaseFiles?: true;
 }
 
 /** Every numeric option except `seed`. */
@@ -268,6 +270,7 @@ export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): Re
     founding: options.founding ?? "auto",
     clusterId: options.clusterId ?? "rxraft",
     runId: options.runId ?? randomUuid(),
+    ...(hasFiles(databaseOf(options.stateMachine)) && { hasDatabaseFiles: true }),
   };
 }
 

@@ -15,7 +15,7 @@ import { NO_NOTE, type Note, parseNote } from "./comparison/note.js";
 import type { Inspector } from "./comparison/port.js";
 import type { NodeContext } from "./context.js";
 import { checkpointOf, neededResultsAfter } from "./databases/checkpoints.js";
-import { type Base, judgeStart, needsDatabase, type Start } from "./databases/start.js";
+import { type Base, judgeStart, needsDatabase, requireOwner, type Start } from "./databases/start.js";
 import { type Starter, watchSlice } from "./starter.js";
 
 /**
@@ -141,6 +141,13 @@ export class Replay {
     if (state.compacted.index === 0) this.damage = await findSnapshotDamage(storage, (chunks) => paced(chunks, clock));
     const snapshot = this.damage === null ? await storage.readSnapshot() : null;
     if (snapshot !== null) this.base = (await isCheckpoint(snapshot.chunks)) ? "checkpoint" : "copy";
+    // See `SnapshotInstaller`. A refused start must change nothing, so the owner comes first.
+    if (mark !== null) requireOwner(mark, owner);
+    const checkpoint = this.base === "checkpoint" ? (snapshot?.meta.last ?? null) : null;
+    if (database.files !== undefined && (await database.files.keepReceived(checkpoint))) {
+      await database.expectRestore(checkpoint, true);
+      return "copy";
+    }
     const { reached, needs } = judgeStart(mark, owner, state, this.base);
     this.committed = Math.max(this.committed, reached);
     if (snapshot === null || needs === "log") this.applied = state.compacted.index;

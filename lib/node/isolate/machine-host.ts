@@ -1,6 +1,7 @@
 import { Subscription } from "rxjs";
 import { paced, pacedSnapshot } from "../../base/chunks.js";
-import { type Database, databaseOf, type Mark, paceBytesOf } from "../../base/database.js";
+import type { DatabaseFiles } from "../../base/database-files.js";
+import { type Database, databaseOf, paceBytesOf } from "../../base/database.js";
 import { type Clock, type Codec, isPromise, type StateMachine } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
 import { Run } from "../../core/run.js";
@@ -40,7 +41,9 @@ export class MachineHost {
     this.subscription.add(machine.notices?.subscribe((notice) => post({ type: "notice", notice })));
   }
 
-  handle(message: Extract<ToApplication, { type: "apply" | "machine" | "database" | "deliver" | "resume" }>): void {
+  handle(
+    message: Extract<ToApplication, { type: "apply" | "machine" | "database" | "files" | "deliver" | "resume" }>,
+  ): void {
     switch (message.type) {
       case "apply":
         return this.apply(message.runs);
@@ -48,6 +51,8 @@ export class MachineHost {
         return this.operate(message.request, message.operation);
       case "database":
         return this.callDatabase(message);
+      case "files":
+        return this.callFiles(message);
       case "deliver":
         return this.options.inspector?.deliver(message.delivery);
       case "resume":
@@ -138,13 +143,30 @@ export class MachineHost {
 
   private callDatabase({ request, method, args }: Extract<ToApplication, { type: "database" }>): void {
     const database = databaseOf(this.options.machine) as Database; // the node's thread calls only one that exists
-    const call = database[method].bind(database) as (...given: unknown[]) => Promise<Mark | null | undefined>;
+    const call = database[method].bind(database) as (...given: unknown[]) => Promise<unknown>;
     if (method === "close") this.openDatabase = null;
     call(...args).then(
-      (mark = null) => {
+      (value) => {
         if (method === "open") this.openDatabase = database;
-        this.options.post({ type: "machineDone", request, error: null, mark });
+        this.options.post({ type: "machineDone", request, error: null, value });
       },
+      (error: unknown) => this.failed(request, error),
+    );
+  }
+
+  private callFiles({ request, method, args }: Extract<ToApplication, { type: "files" }>): void {
+    const { clock, machine, post, streams } = this.options;
+    const files = databaseOf(machine)?.files as DatabaseFiles;
+    const call = files[method].bind(files) as (...given: unknown[]) => unknown;
+    if (method === "readCopy" || method === "receive") {
+      const input = method === "receive" ? [streams.receive(request)] : [];
+      async function* output(): AsyncGenerator<Uint8Array> {
+        yield* call(...input, ...args) as AsyncIterable<Uint8Array>;
+      }
+      return void streams.send(request, paced(output(), clock)); // sends any error to the node
+    }
+    (call(...args) as Promise<unknown>).then(
+      (value) => post({ type: "machineDone", request, error: null, value }),
       (error: unknown) => this.failed(request, error),
     );
   }

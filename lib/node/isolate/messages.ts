@@ -1,5 +1,6 @@
 import type { ReadOptions } from "../../base/call.js";
-import type { Database, Mark } from "../../base/database.js";
+import type { DatabaseFiles } from "../../base/database-files.js";
+import type { Database } from "../../base/database.js";
 import type { MachineNotice } from "../../base/ports.js";
 import type { Entry, LogIndex } from "../../core/entry.js";
 import type { BackendRequest, Order } from "../engine/backend.js";
@@ -51,14 +52,14 @@ export type ToWorker =
   /**
    * This message has two uses:
    * - A `reset`, a `restore` or a call of the database has ended. `request` is the number from the message that asked
-   *   for it. `mark` is the result of the database's `open`.
+   *   for it. `value` is the result of the database's call.
    * - The state machine has failed to apply a batch. `request` is 0.
    */
   | {
       readonly type: "machineDone";
       readonly request: number;
       readonly error: EncodedError | null;
-      readonly mark?: Mark | null;
+      readonly value?: unknown;
     }
   | { readonly type: "notice"; readonly notice: MachineNotice }
   /** Asks for applied entries. The answer is `entries` or `readFailed`. */
@@ -91,7 +92,14 @@ export type ToApplication =
    */
   | { readonly type: "machine"; readonly request: number; readonly operation: "reset" | "snapshot" | "restore" }
   /** Calls the database of a state machine on disk. The answer is `machineDone`. */
-  | { readonly type: "database"; readonly request: number; readonly method: keyof Database; readonly args: unknown[] }
+  | {
+      readonly type: "database";
+      readonly request: number;
+      readonly method: Exclude<keyof Database, "files">;
+      readonly args: unknown[];
+    }
+  /** Likewise. The bytes that a method takes or returns are in the streams with the number `request`. */
+  | { readonly type: "files"; readonly request: number; readonly method: keyof DatabaseFiles; readonly args: unknown[] }
   /** The calls of an `Inspector`. They keep their places between the batches. The answer to `resume` is `machineDone`. */
   | { readonly type: "deliver"; readonly delivery: Delivery }
   | { readonly type: "resume"; readonly request: number; readonly note: Note }

@@ -261,6 +261,7 @@ class ThreadBackend implements Backend {
       case "apply":
       case "machine":
       case "database":
+      case "files":
       case "deliver":
       case "resume":
         return this.host.handle(message);

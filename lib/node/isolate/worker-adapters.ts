@@ -1,5 +1,6 @@
 import { type Observable, Subject, Subscription } from "rxjs";
-import { DATABASE, type Database, type Mark } from "../../base/database.js";
+import type { DatabaseFiles } from "../../base/database-files.js";
+import { DATABASE, type Database } from "../../base/database.js";
 import type {
   ConnectionChange,
   ForwardOutcome,
@@ -29,10 +30,11 @@ interface MachineProxyOptions {
   /** Sends a batch of commands to the application. */
   readonly postBatch: (runs: readonly CommandRun[]) => void;
   readonly isStateOnDisk: boolean;
+  readonly hasDatabaseFiles?: boolean;
 }
 
 interface PendingRequest {
-  readonly resolve: (mark: Mark | null) => void;
+  readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
 }
 
@@ -104,7 +106,7 @@ export class MachineProxy implements RemoteMachine, Inspector {
     }
     const waiting = this.#waiting.get(request);
     this.#waiting.delete(request);
-    if (error === null) waiting?.resolve(message.mark ?? null);
+    if (error === null) waiting?.resolve(message.value);
     else waiting?.reject(this.options.errors.decode(error));
   }
 
@@ -115,25 +117,49 @@ export class MachineProxy implements RemoteMachine, Inspector {
     return this.#whenDone(request);
   }
 
-  #whenDone(request: number): Promise<void> {
-    return new Promise((resolve, reject) => this.#waiting.set(request, { resolve: () => resolve(), reject }));
+  #whenDone<T = void>(request: number): Promise<T> {
+    return new Promise((resolve, reject) =>
+      this.#waiting.set(request, { resolve: (value) => resolve(value as T), reject }),
+    );
   }
 
   #remoteDatabase(): Database {
-    const call = (method: keyof Database, ...args: unknown[]): Promise<Mark | null> => {
+    const call = <T>(method: Exclude<keyof Database, "files">, ...args: unknown[]): Promise<T> => {
       const request = this.#nextRequest++;
       this.options.post({ type: "database", request, method, args });
-      return new Promise((resolve, reject) => this.#waiting.set(request, { resolve, reject }));
+      return this.#whenDone(request);
     };
-    const order = (method: keyof Database, ...args: unknown[]): Promise<void> =>
-      call(method, ...args).then(() => undefined);
     return {
+      files: this.options.hasDatabaseFiles === true ? this.#remoteFiles() : undefined,
       open: (owner) => call("open", owner),
-      expectSnapshot: (kind) => order("expectSnapshot", kind),
-      endCopy: () => order("endCopy"),
-      expectRestore: (last) => order("expectRestore", last),
-      sync: (last, keepResultsAfter) => order("sync", last, keepResultsAfter),
-      close: () => order("close"),
+      expectSnapshot: (kind) => call("expectSnapshot", kind),
+      endCopy: () => call("endCopy"),
+      expectRestore: (last, isReceived) => call("expectRestore", last, isReceived),
+      sync: (last, keepResultsAfter) => call("sync", last, keepResultsAfter),
+      close: () => call("close"),
+    };
+  }
+
+  #remoteFiles(): DatabaseFiles {
+    const { post, streams } = this.options;
+    const ask = (method: keyof DatabaseFiles, ...args: unknown[]): number => {
+      const request = this.#nextRequest++;
+      post({ type: "files", request, method, args });
+      return request;
+    };
+    return {
+      beginCopy: (id, purpose) => this.#whenDone(ask("beginCopy", id, purpose)),
+      endCopy: (id) => this.#whenDone(ask("endCopy", id)),
+      keepReceived: (last) => this.#whenDone(ask("keepReceived", last)),
+      survey: (cluster) => this.#whenDone(ask("survey", cluster)),
+      async *readCopy(id, offset) {
+        yield* streams.receive(ask("readCopy", id, offset));
+      },
+      async *receive(chunks, last, bytes) {
+        const request = ask("receive", last, bytes);
+        void streams.send(request, chunks);
+        yield* streams.receive(request);
+      },
     };
   }
 }

@@ -89,6 +89,7 @@ export class WorkerNode {
       streams: this.#streams,
       postBatch: (runs) => this.#postBatch(runs),
       isStateOnDisk: resolved.core.isStateOnDisk === true,
+      hasDatabaseFiles: resolved.hasDatabaseFiles === true,
     });
     const transport = new BackpressureTransport({
       inner: adapters.transport,

@@ -1,6 +1,6 @@
 import { type Observable, Subject } from "rxjs";
 import { refuseUnknownOptions } from "../../base/check.js";
-import { hintedCommit } from "../../base/commit-hint.js";
+import { channelOf } from "../../base/side-channels.js";
 import { outOfRange } from "../../base/deprecated.js";
 import { TransportError } from "../../base/errors.js";
 import {
@@ -185,7 +185,8 @@ export class MemoryNetwork {
     const fromId = from.identity?.nodeId ?? "";
     const receiver = this.#receiver(from, to);
     if (receiver === null) return;
-    if (hintedCommit(message) !== null) return receiver.receive(fromId, message); // a part of connecting
+    const channel = channelOf(message);
+    if (channel === "commitHints" || channel === "facts") return receiver.receive(fromId, message); // a part of connecting
     const faults = this.#linkFaults.get(`${fromId}/${to}`) ?? this.#faults;
     const decision = this.#intercept?.(fromId, to, message) ?? "deliver";
     if (decision === "drop") return;

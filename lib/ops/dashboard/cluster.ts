@@ -276,7 +276,9 @@ export function healthOf(cluster: ClusterView, metrics: ReadonlyMap<NodeId, Raft
     detail: [...troubles, last].join(" "),
   });
   if (leader !== null && metrics.get(leader)?.isStorageFull === true)
-    return report("error", `Node ${named(leader)} leads, but refuses writes`, "Free some space.");
+    return metrics.get(leader)?.storage?.isLogFull === false
+      ? report("error", `Node ${named(leader)} leads, but its database can't grow`, "Delete rows, or free some space.")
+      : report("error", `Node ${named(leader)} leads, but refuses writes`, "Free some space.");
   const isNew = [...metrics.values()].every(({ committed, lastLog }) => committed.index === 0 && lastLog.index <= 2);
   const isComplete = [...nodes.values()].every(({ absence }) => absence === null);
   if (leader !== null && isNew && isComplete && having("waiting").length > 0)

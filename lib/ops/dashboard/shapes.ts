@@ -123,8 +123,20 @@ const metrics = like(initialMetrics(), {
   }),
   replication: byNode(fields({ state: text, matched: number, next: number, rttMs: orNull(number) })),
   unreachable: byNode(text),
-  storage: optional(orNull(fields({ logBytes: number, snapshotBytes: number, stateBytes: number }))),
+  storage: optional(
+    orNull(
+      fields({
+        logBytes: number,
+        snapshotBytes: number,
+        stateBytes: number,
+        databaseBytes: optional(number),
+        freeBytes: optional(number),
+        isLogFull: optional(flag),
+      }),
+    ),
+  ),
   exposedAddress: optional(orNull(text)),
+  sqliteConflict: optional(orNull(text)),
   changeoverDelay: optional(orNull(text)),
   foreignPeers: optional(orNull(names)),
   lastQuorumAckAt: orNull(number),

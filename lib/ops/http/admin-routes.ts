@@ -22,6 +22,7 @@ import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf } from
 import type { Handler, ServedNode, OpsService, Routes } from "./handler.js";
 import { configurationReport, httpOf, leaderReport, membersReport } from "./member-report.js";
 import { resetSchedule } from "./schedule-reset.js";
+import { shrinkDatabase } from "./shrink.js";
 
 const COMPARE_TIMEOUT_MS = 300_000;
 const MAX_TIMEOUT_MS = 86_400_000;
@@ -136,18 +137,22 @@ export const ADMIN_ROUTES: Routes = {
     }),
   },
   "/snapshot": {
-    help: 'POST: this node takes a snapshot; {"compact":true} also deletes the log entries that the snapshot covers',
+    help: 'POST: this node takes a snapshot; {"compact":true} also deletes the log entries that the snapshot covers; {"shrink":true} first shrinks its SQLite file',
     POST: command(async (body, exchange, { node }) => {
-      const { compact = false } = checked(body, { compact: flag }) as { compact?: boolean };
+      const { compact = false, shrink = false } = checked(body, { compact: flag, shrink: flag }) as {
+        compact?: boolean;
+        shrink?: boolean;
+      };
       requireApplied(node);
       // Turns off the idle timeout, which could close the connection while a large snapshot is taken.
       exchange.outgoing.socket?.setTimeout(0);
       const { snapshot, compacted } = node.metrics.value;
       // On a full disk, this makes room for the new snapshot.
       if (compact && snapshot.index > compacted.index) node.compactLog(snapshot.index);
+      const shrunk = shrink ? await shrinkDatabase(node, exchange.gone) : undefined;
       const { last, bytes } = await node.takeSnapshot();
       if (compact) node.compactLog(last.index);
-      exchange.json({ node: node.id, last, bytes });
+      exchange.json({ node: node.id, last, bytes, shrunk });
     }),
   },
   "/backup": {

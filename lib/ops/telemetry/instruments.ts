@@ -112,6 +112,8 @@ export const READINGS: readonly Reading[] = [
   size("log.size", "The files of the log.", "logBytes"),
   size("snapshot.size", "The latest snapshot, and a new one while it is saved.", "snapshotBytes"),
   size("state.size", "The encoded state, as of the latest snapshot.", "stateBytes"),
+  size("database.size", "The SQLite database.", "databaseBytes"),
+  size("disk.free", "The free space beside the SQLite database.", "freeBytes"),
   gauge(
     "backup.last_timestamp",
     "s",
@@ -292,8 +294,14 @@ function gauge(name: string, unit: string, help: string, read: (metrics: RaftMet
 }
 
 /** A gauge without a value, unless the node has a data directory. */
-function size(name: string, help: string, field: keyof StorageUsage): Reading {
-  return { type: "gauge", name, unit: "By", help, read: ({ storage }) => (storage ? [[storage[field]]] : []) };
+function size(name: string, help: string, field: Exclude<keyof StorageUsage, "isLogFull">): Reading {
+  return {
+    type: "gauge",
+    name,
+    unit: "By",
+    help,
+    read: ({ storage }) => (storage?.[field] === undefined ? [] : [[storage[field]]]),
+  };
 }
 
 /** A gauge without a value, unless the node compares its state. */

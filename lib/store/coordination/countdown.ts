@@ -128,6 +128,6 @@ export class Countdown<T extends Expirable> {
   }
 }
 
-function takesRenewals({ runningState, leaderId, isStorageFull }: RaftMetrics): boolean {
-  return runningState === "running" && leaderId !== null && !isStorageFull;
+function takesRenewals({ runningState, leaderId, isStorageFull, storage }: RaftMetrics): boolean {
+  return runningState === "running" && leaderId !== null && !(storage?.isLogFull ?? isStorageFull);
 }

@@ -1,9 +1,8 @@
 /** Finds damaged pages. SQLite has no checksums, so only a walk over all of its trees does that. */
-import { execFile } from "node:child_process";
 import { statSync } from "node:fs";
-import { pathToFileURL } from "node:url";
 import { messageOf } from "../../base/errors.js";
 import { codeOf, type Database, type Driver } from "./driver.js";
+import { runOnFile, SMALL_BYTES } from "./other-process.js";
 
 /**
  * A virtual table reports an application's mistakes as damage, so only the tables that hold its data are checked.
@@ -24,14 +23,10 @@ const SOUND = "ok";
 const BAD_VALUE = /^(SQLITE_ERROR|SQLITE_TOOBIG|)$/;
 const DAMAGE = /^SQLITE_(CORRUPT(?!_VTAB)|NOTADB)/;
 
-/** The check of a file of this size blocks the thread no longer than the start of a process takes. */
-const SMALL_BYTES = 16 << 20;
-
-/** `immutable` ignores the node's lock and its write-ahead log. A thread can't do this: it would release that lock. */
 const CHECKER = `
-  const [, driver, url, tables, check] = process.argv;
+  const [tables, check] = args;
   try {
-    const db = new (require(driver))(url + "?immutable=1", { readonly: true });
+    const db = open();
     db.pragma("ignore_check_constraints = ON");
     let verdict = "${SOUND}";
     for (const { name, scan } of db.prepare(tables).all())
@@ -54,27 +49,18 @@ export function isDamage(error: unknown): boolean {
 /** Resolves with the first problem in the file of `db`, or with null. The file must stand still meanwhile. */
 export async function findDamage(db: Database, driver: Driver, signal?: AbortSignal): Promise<string | null> {
   const isLarge = statSync(db.name).size > SMALL_BYTES;
-  // Early versions of the driver take no URL, and a program may be forbidden to start processes.
-  const found = isLarge && canStartNode() ? await checkInAProcess(db.name, driver, signal).catch(() => null) : null;
+  const found = isLarge ? await runOnFile(driver, db.name, CHECKER, [TABLES, CHECK], signal) : null;
   signal?.throwIfAborted();
-  const verdict = found === null || found === "" ? checkHere(db) : found;
+  return found === null || found === "" ? findDamageHere(db) : problemOf(found);
+}
+
+/** Blocks the thread, but also sees the write-ahead log. */
+export function findDamageHere(db: Database): string | null {
+  return problemOf(checkHere(db));
+}
+
+function problemOf(verdict: string): string | null {
   return verdict === SOUND ? null : verdict.replaceAll("\n", " ").slice(0, 200);
-}
-
-/** In a single executable, `execPath` is the application, which would start once more. Bun and Deno make them too. */
-function canStartNode(): boolean {
-  if ("pkg" in process || "bun" in process.versions || "deno" in process.versions) return false;
-  return !process.getBuiltinModule("node:sea").isSea();
-}
-
-function checkInAProcess(file: string, driver: Driver, signal: AbortSignal | undefined): Promise<string> {
-  const env = { ...process.env, NODE_OPTIONS: "", ELECTRON_RUN_AS_NODE: "1", SQLITE_USE_URI: "1" };
-  const args = ["-e", CHECKER, driver.path, pathToFileURL(file).href, TABLES, CHECK];
-  return new Promise((resolve, reject) => {
-    execFile(process.execPath, args, { env, signal, windowsHide: true }, (error, stdout) =>
-      error === null ? resolve(stdout) : reject(error as Error),
-    );
-  });
 }
 
 function checkHere(db: Database): string {

@@ -1,5 +1,6 @@
 import type BetterSqlite3 from "better-sqlite3";
-import { messageOf, StorageError } from "../../base/errors.js";
+import { messageOf, StorageError, StorageFullError } from "../../base/errors.js";
+import { isOutOfSpace } from "../../node/storage/file/shortages.js";
 
 export type Database = BetterSqlite3.Database;
 
@@ -77,6 +78,11 @@ function unusable(problem: string, cause?: unknown): StorageError {
 export function codeOf(error: unknown): string {
   const code = (error as { readonly code?: unknown } | null | undefined)?.code;
   return typeof code === "string" && code.startsWith("SQLITE_") ? code : "";
+}
+
+/** True if SQLite, the file system or rxraft says that the disk is full. */
+export function isOutOfRoom(error: unknown): boolean {
+  return codeOf(error) === "SQLITE_FULL" || error instanceof StorageFullError || isOutOfSpace(error);
 }
 
 /** Like `messageOf`. In Jest, an error of SQLite may be of the realm of an earlier test file, and then passes for no error. */

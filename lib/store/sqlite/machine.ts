@@ -6,7 +6,7 @@ import { messageOf, StoppedError, StorageError } from "../../base/errors.js";
 import type { Clock, Committed } from "../../base/ports.js";
 import { TimerTable } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
-import type { EntryRules } from "../../node/engine/databases/on-disk.js";
+import type { OwnDatabase } from "../../node/engine/databases/own-database.js";
 import { REJOIN } from "../../node/engine/databases/start.js";
 import { TIMER_BYTES } from "../context.js";
 import type { Shown } from "../reducer/shown-state.js";
@@ -14,9 +14,10 @@ import { RecentExceptions } from "../recent-exceptions.js";
 import type { Reduced, StoreEntry } from "../reducer/replicated-machine.js";
 import { TransitionFeed } from "../transitions.js";
 import { isDamage } from "./damage.js";
-import { codeOf, type Database, type Driver } from "./driver.js";
+import { DatabaseDisk } from "./disk/disk.js";
+import { codeOf, type Database, type Driver, reasonOf } from "./driver.js";
 import { Access } from "./effects/access.js";
-import { applyEffects, loggedOutcomeOf, type ApplyContext } from "./effects/apply.js";
+import { applyEffects, loggedOutcomeOf, type ApplyContext, type Divergence } from "./effects/apply.js";
 import { type EffectEntry, isEffectEntry, isKind } from "./effects/entries.js";
 import { OpenTransaction } from "./effects/open-transaction.js";
 import { type Execute, readerOf } from "./effects/statements.js";
@@ -36,6 +37,7 @@ import type { MemberProgram, Sql, SqliteState } from "./program.js";
 import { definitionsOf, refusedTimeIn, storedDateFunctions } from "./schema.js";
 import { ownSql } from "./sql.js";
 import { transitionOf } from "./transitions.js";
+import { VersionWatch } from "./versions.js";
 
 /** Without a function, the answer is the `SqliteState`. */
 export type Query = ((sql: Sql) => unknown) | undefined;
@@ -49,15 +51,11 @@ interface MachineParts {
   readonly compares?: boolean;
 }
 
-/** See `ApplyContext.onDiverged`. */
-export interface Divergence {
-  readonly index: LogIndex;
-  readonly difference: string;
-}
-
 interface Files {
   readonly file: DatabaseFile;
   readonly calendar: Database;
+  readonly disk: DatabaseDisk;
+  readonly versions: VersionWatch;
 }
 
 /** What exists while the database is open. */
@@ -68,7 +66,7 @@ type Logged = Entry | EffectEntry;
 type News = Pick<Shown<SqliteState>, "hasNewRows">;
 
 /** SQLite as a state machine. It applies the log by the rules in `legacy/` until the changeover, and then by `effects/`. */
-export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknown>, EntryRules<Logged, Reduced> {
+export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknown>, OwnDatabase<Logged, Reduced> {
   /** Emits after each batch, and after each restore. The state is the same object until the version changes. */
   readonly current = new BehaviorSubject<Shown<SqliteState>>({ state: Object.freeze({ version: 0 }), index: 0 });
   /** The logged migrations. A change emits before `current` does. */
@@ -84,6 +82,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   readonly diverged = new Subject<Divergence>();
   /** May repeat itself. */
   readonly warnings = new Subject<{ readonly code: `RXRAFT_${string}`; readonly message: string }>();
+  /** Warnings about the disk and the driver. Each is news, even if its text is not. */
+  readonly alerts = new Subject<{ readonly code: `RXRAFT_${string}`; readonly message: string }>();
   readonly timers = new TimerTable(TIMER_BYTES);
   readonly access: Access;
   /** The tag of all queries. It outlasts a restore. */
@@ -107,6 +107,14 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   get isOpen(): boolean {
     return this.place !== null;
+  }
+
+  get disk(): DatabaseDisk {
+    return this.opened.disk;
+  }
+
+  get sqliteVersions(): VersionWatch {
+    return this.opened.versions;
   }
 
   get version(): number {
@@ -141,13 +149,13 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     const calendar = new driver.Database(":memory:");
     try {
       new OwnTables(file.db).open();
-      const { tables } = this.attach({ file, calendar });
+      const { tables } = this.attach(this.filesOf(file, calendar));
       this.showAll(tables.index);
       return tables.mark;
     } catch (error) {
       this.place = null;
       calendar.close();
-      await file.close();
+      file.close();
       throw this.noted(error);
     }
   }
@@ -159,12 +167,18 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   /** Lets `work` try transactions, and rolls them back. Call it only after the changeover. */
   rehearse<T>(now: number, maxEntryBytes: number, work: (trial: Trial) => T): T {
-    this.opened.file.keepRoom();
-    const trial = this.reading((place) => new Trial(place as ApplyContext, now, maxEntryBytes));
+    const { upkeep } = this.disk;
+    const room = this.reading(() => upkeep.makeRoom());
+    const admission = this.reading(() => upkeep.beginTrial(room));
+    const trial = this.reading((place) => new Trial(place as ApplyContext, now, maxEntryBytes, admission));
     try {
       return work(trial);
     } finally {
-      trial.end();
+      try {
+        trial.end();
+      } finally {
+        upkeep.endTrial(admission, trial.hasFilledDisk);
+      }
     }
   }
 
@@ -212,10 +226,10 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   }
 
   sync(mark: string, keepResultsAfter: LogIndex): void {
-    const { file, tables } = this.opened;
     this.commit();
     this.withRoom(() =>
-      file.commitDurably(() => {
+      this.opened.file.commitDurably(() => {
+        const { tables } = this.opened;
         tables.mark = mark;
         tables.dropResults(keepResultsAfter);
         if (this.doubtedAt === null && tables.doubtedAt !== null) tables.doubtedAt = null;
@@ -243,35 +257,34 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     return this.reading(({ file }) => pageOf(file.db, this.version, from as Parameters<typeof pageOf>[2]));
   }
 
+  /** The node reads its copies from `disk`, with ids above 0. */
   snapshot(): AsyncIterable<Uint8Array> {
-    this.commit();
-    return this.reading(({ file }) => file.copy((problem) => this.damaged(problem)));
+    const { disk } = this;
+    const begun = disk.beginCopy(0, "transfer");
+    begun.catch(() => undefined); // the reader gets the error
+    return (async function* () {
+      try {
+        await begun;
+        yield* disk.readCopy(0, 0);
+      } finally {
+        disk.endCopy(0);
+      }
+    })();
   }
 
   async restore(chunks: AsyncIterable<Uint8Array>, mark: string): Promise<void> {
-    const amend = (db: Database): void => {
-      const tables = new OwnTables(db);
-      tables.mark = mark;
-      tables.dropResults(Infinity);
-    };
-    this.commit();
-    await this.opened.file.replace(chunks, amend, () => {
-      this.damage.next(null);
-      const { index } = this.attach(this.opened).tables;
-      if (index > 0 && this.transitions.isObserved) this.transitions.note({ index, origin: "snapshot" });
-      this.showAll(index, { hasNewRows: true });
-      this.transitions.publish();
-    });
+    await this.disk.restore(chunks, mark);
   }
 
   async close(): Promise<void> {
-    const { file, calendar } = this.opened;
+    const { file, calendar, disk } = this.opened;
     try {
+      disk.expectClose();
       this.transaction?.close();
     } finally {
       this.place = null;
       calendar.close();
-      await file.close();
+      file.close();
     }
   }
 
@@ -298,12 +311,11 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   /** The first migration already follows the strict rules. A replaced function stays so as long as its connection. */
   private migrate(entry: Committed<Migration>, mark: string): Reduced[] {
-    const { file } = this.opened;
     if (this.rules === "strict") return applyMigration(this.opened as LegacyApplyContext, entry, mark);
-    file.reconnect();
+    this.reconnect();
     const outcomes = applyMigration(this.attach(this.opened, "strict") as LegacyApplyContext, entry, mark);
     if (outcomes.every(({ ok }) => ok)) return outcomes;
-    file.reconnect();
+    this.reconnect();
     this.attach(this.opened);
     return outcomes;
   }
@@ -316,34 +328,87 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       tables.changeOver();
       tables.advance(mark, index);
     });
-    if (this.rules === "example") file.reconnect();
+    if (this.rules === "example") this.reconnect();
     this.attach(this.opened);
     return [loggedOutcomeOf(null)];
   }
 
-  /** Takes the file's connection into use. */
-  private attach({ file, calendar }: Files, rules?: Rules): Opened {
-    const { db } = file;
-    const { program } = this.parts;
-    const tables = new OwnTables(db);
-    const common = { file, calendar, tables, program, read: readerOf(db) };
+  private filesOf(file: DatabaseFile, calendar: Database): Files {
+    const warn = (code: `RXRAFT_${string}`, message: string): void => this.alerts.next({ code, message });
+    const versions = new VersionWatch(calendar.prepare("SELECT sqlite_version()").pluck().get() as string, warn);
+    const disk = new DatabaseDisk({
+      file,
+      versions,
+      warn,
+      clock: this.parts.clock,
+      rules: () => this.rules,
+      commit: () => this.commit(),
+      reopen: () => this.reopen(),
+      onReplaced: (rows) => (rows === "same" ? this.reattach() : this.takeNewRows()),
+      damaged: (problem) => this.damaged(problem),
+      noted: (error) => this.noted(error),
+    });
+    return { file, calendar, disk, versions };
+  }
+
+  private takeNewRows(): void {
+    this.damage.next(null);
+    const { index } = this.attach(this.opened).tables;
+    if (index > 0 && this.transitions.isObserved) this.transitions.note({ index, origin: "snapshot" });
+    this.showAll(index, { hasNewRows: true });
+    this.transitions.publish();
+  }
+
+  /** The example's transactions may depend on what earlier ones have left in the connection, so it keeps that. */
+  private reopen(): void {
+    if (this.rules === "example") return void this.opened.file.checkpoint();
+    this.reconnect();
+    this.reattach();
+  }
+
+  private reconnect(): void {
+    const { disk, file } = this.opened;
+    disk.copies.giveUp("frozen");
+    file.reconnect();
+  }
+
+  /** Takes a new connection to the same rows into use. The batches that wait for their commit hold the old `place`. */
+  private reattach(): void {
+    const { opened, transaction } = this;
+    transaction?.moveTo(opened.file.db);
+    Object.assign(opened, this.placeOf(opened, transaction));
+  }
+
+  /** Takes the file's connection into use, and reads what its rows say. */
+  private attach(files: Files, rules?: Rules): Opened {
+    const tables = new OwnTables(files.file.db);
     this.rules = tables.logsEffects ? "effects" : (rules ?? rulesAfter(tables.migrations));
     this.doubtedAt = this.parts.compares === true ? tables.doubtedAt : null;
+    files.versions.lacksWritesOf = tables.lacksWritesOf;
+    const place = this.placeOf(files, null);
+    if ("timers" in place) place.timers.refreshAll();
+    return (this.place = place);
+  }
+
+  /** Makes all that belongs to one connection, such as its statements and what is known of its root pages. */
+  private placeOf({ file, calendar, disk, versions }: Files, transaction: OpenTransaction | null): Opened {
+    const { db } = file;
+    const { program } = this.parts;
+    const common = { file, calendar, disk, versions, tables: new OwnTables(db), program, read: readerOf(db) };
     if (this.rules !== "effects") {
       const connection = new Connection(db, this.rules, calendar, (hazard) => this.warnOfHazard(hazard));
-      return (this.place = { ...common, connection, exceptions: this.exceptions });
+      return { ...common, connection, exceptions: this.exceptions };
     }
     this.requireOpenDatabase();
-    return (this.place = {
+    return {
       ...common,
       access: this.access,
       sql: ownSql(db),
       writer: new Writer(db, calendar),
-      // During a copy, `keepRoom` may need a checkpoint of SQLite at any time.
-      transaction: new OpenTransaction(db, this.parts.clock, () => !file.isCopying),
+      transaction: transaction ?? new OpenTransaction(db, this.parts.clock, (error) => this.warnOfCommit(error)),
       timers: new TimerRows(db, this.timers, program.transactions, (reason) => this.warnOfTimer(reason)),
-      onDiverged: (index, difference) => this.diverged.next({ index, difference }),
-    });
+      onDiverged: (divergence) => this.diverged.next(divergence),
+    };
   }
 
   private requireOpenDatabase(): void {
@@ -352,6 +417,11 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       "open",
       "the cluster has changed over to openDatabase, whose log openSqlite can't apply; call openDatabase with the same options",
     );
+  }
+
+  private warnOfCommit(error: unknown): void {
+    const message = `a commit to the database has failed (${reasonOf(error)}). The log has the writes, and the member tries again; check its disk`;
+    this.alerts.next({ code: "RXRAFT_COMMIT_FAILED", message });
   }
 
   private warnOfTimer(reason: string): void {
@@ -376,15 +446,17 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       this.warnings.next({ code: "RXRAFT_SQL_HAZARD", message: `${problem}; use CURRENT_TIMESTAMP, and stay in UTC` });
   }
 
-  /** A copy is optional work, and must not take the room that a write needs. */
-  private withRoom<T>(write: () => T): T {
-    const { file } = this.opened;
+  /** If `write` finds the disk full, frees what can be freed, and tries once more. */
+  private withRoom<T>(write: () => T, isRetry = false): T {
+    const { upkeep } = this.disk;
     try {
-      file.keepRoom();
+      upkeep.keepRoom();
       return write();
     } catch (error) {
-      if (codeOf(error) === "SQLITE_FULL" && file.freeRoom()) return this.withRoom(write);
-      throw this.noted(error);
+      if (codeOf(error) !== "SQLITE_FULL") throw this.noted(error);
+      upkeep.freeRoom();
+      if (isRetry) throw error;
+      return this.withRoom(write, true);
     }
   }
 

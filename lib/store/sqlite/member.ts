@@ -58,6 +58,9 @@ export abstract class Member implements Migrator, CommandGate {
     lifetime.add(() => this.gate.close(node.metrics.value.runningState));
     lifetime.add(machine.current.subscribe(() => this.gate.review()));
     lifetime.add(machine.warnings.subscribe(({ code, message }) => this.warnOnce(code, message)));
+    lifetime.add(
+      machine.alerts.subscribe(({ code, message }) => warnerOf(node.metrics)(code, `${node.id}: ${message}`)),
+    );
     lifetime.add(machine.migrations.subscribe((logged) => this.warnOfEdits(logged)));
     lifetime.add(machine.migrated.subscribe((migration) => this.report(migration)));
     lifetime.add(machine.damage.pipe(distinctUntilChanged()).subscribe((problem) => this.reportDamage(problem)));

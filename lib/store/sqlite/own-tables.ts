@@ -45,6 +45,7 @@ interface Additions {
   readonly layout?: number;
   readonly applied?: LogIndex;
   readonly inherited?: number;
+  readonly lacks_writes_of?: string | null;
   readonly doubted_at?: LogIndex | null;
 }
 
@@ -110,6 +111,16 @@ export class OwnTables {
   set doubtedAt(index: LogIndex | null) {
     if (this.additions.doubted_at === undefined) this.db.exec("ALTER TABLE raft ADD doubted_at INTEGER");
     this.sql`UPDATE raft SET doubted_at = ${index}`;
+  }
+
+  /** See `MemberFacts`. */
+  get lacksWritesOf(): string | null {
+    return this.additions.lacks_writes_of ?? null;
+  }
+
+  set lacksWritesOf(version: string | null) {
+    if (this.additions.lacks_writes_of === undefined) this.db.exec("ALTER TABLE raft ADD lacks_writes_of TEXT");
+    this.sql`UPDATE raft SET lacks_writes_of = ${version}`;
   }
 
   /** Gives the tables the layout of `openDatabase`. */

@@ -1,5 +1,5 @@
 import { isTrial, MessageCodec } from "../../../lib/node/comparison/messages.js";
-import { isAboutComparison } from "../../../lib/node/engine/comparison/link.js";
+import { channelOf } from "../../../lib/base/side-channels.js";
 import { RolloutCluster } from "../../support/rollout-cluster.js";
 
 const HEAD_BYTES = 9;
@@ -20,7 +20,7 @@ test.each(["check", "answer"])("a lost %s in the trial of a migration holds writ
   const codec = new MessageCodec();
   let [hasBegun, isLost] = [false, false];
   cluster.network.intercept((_from, _to, request) => {
-    if (isLost || request.type !== "forwardRequest" || !isAboutComparison(request)) return "deliver";
+    if (isLost || request.type !== "forwardRequest" || channelOf(request) !== "comparison") return "deliver";
     const message = codec.decode(request.payload.subarray(HEAD_BYTES));
     hasBegun ||= message !== null && isTrial(message);
     isLost = hasBegun && message?.type === type;

@@ -7,7 +7,7 @@ import {
   TimeoutError,
 } from "../../../lib/base/errors.js";
 import type { ForwardRequest } from "../../../lib/base/ports.js";
-import { isAboutVersions } from "../../../lib/node/engine/calls/upgrades.js";
+import { channelOf } from "../../../lib/base/side-channels.js";
 import { refusalOf } from "../../../lib/node/engine/calls/forwarded-requests.js";
 import { defined } from "../../support/defined.js";
 import { MemoryCluster, type NodeRun, outcomeOf } from "../../support/memory-cluster.js";
@@ -96,7 +96,7 @@ describe("S59 a forwarded proposal", () => {
     const other = defined(cluster.others(leader)[1], "the other follower");
     let requests = 0;
     cluster.network.intercept((_from, _to, message) => {
-      if (message.type === "forwardRequest" && !isAboutVersions(message)) requests += 1;
+      if (message.type === "forwardRequest" && channelOf(message) !== "versions") requests += 1;
       return "deliver";
     });
     for (const [one, another] of [

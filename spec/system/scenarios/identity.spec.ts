@@ -1,5 +1,5 @@
+import { channelOf } from "../../../lib/base/side-channels.js";
 import type { MembershipChange } from "../../../lib/core/index.js";
-import { isAboutVersions } from "../../../lib/node/engine/calls/upgrades.js";
 import type { NodeId, PeerMessage } from "../../../lib/index.js";
 import { MemoryTransport } from "../../../lib/node/transport/memory.js";
 import { defined } from "../../support/defined.js";
@@ -71,7 +71,7 @@ describe("S80 a member that restarts with an empty disk", () => {
     await cluster.until(() => cluster.node("b").metrics.value.leaderId === "a");
     const forwarded: PeerMessage[] = [];
     cluster.network.intercept((_from, to, message) => {
-      if (message.type === "forwardRequest" && !isAboutVersions(message)) forwarded.push(message);
+      if (message.type === "forwardRequest" && channelOf(message) !== "versions") forwarded.push(message);
       return to === "b" ? "drop" : "deliver";
     });
     await cluster.advance(5_000);

@@ -2,6 +2,7 @@ import { scheduleLimit } from "../../../base/calendar.js";
 import { PendingCall } from "../../../base/call.js";
 import { OverloadedError, StoppedError, TimeoutError } from "../../../base/errors.js";
 import type { CallSignal, ForwardReply, ForwardRequest } from "../../../base/ports.js";
+import { replyOn, requestOn } from "../../../base/side-channels.js";
 import { isMember, isVersions, type Versions } from "../../../core/configuration.js";
 import { isValidId, type NodeId } from "../../../core/entry.js";
 import type { TurnOutput } from "../../../core/turn.js";
@@ -17,17 +18,7 @@ export interface UpgradeRequest {
   readonly timeoutMs: number;
 }
 
-/**
- * A report travels as a forwarded `admin` call, which every transport carries. All reports have this id, which no call
- * has. So an older leader refuses the first, and drops the others as duplicates.
- */
-const REPORT_ID = 0;
 const MAX_REPORT_BYTES = 64 << 10;
-
-/** True for a report of versions, and for its answer. */
-export function isAboutVersions(message: ForwardRequest | ForwardReply): boolean {
-  return message.id === REPORT_ID && (message.type === "forwardReply" || message.operation === "admin");
-}
 
 /**
  * Tells the leader which versions this node reads, and which ones its callers wait for. The leader's core decides
@@ -107,11 +98,7 @@ export class Upgrades {
     if (!core.isLeader || covers(NO_VERSIONS, wanted)) return;
     // The core has not seen this report yet. Its sender reads what it asks for.
     const value = toJson({ heldBackBy: core.membersBelow(wanted).filter((id) => id !== from) });
-    transport.send(from, {
-      type: "forwardReply",
-      id: REPORT_ID,
-      outcome: { ok: true, index: 0, term: core.term, value },
-    });
+    transport.send(from, replyOn("versions", { index: 0, term: core.term }, value));
   }
 
   end(state: "stopped" | "failed"): void {
@@ -149,8 +136,7 @@ export class Upgrades {
 
   private send(to: NodeId, wanted: Versions): void {
     const payload = toJson({ type: "versions", own: this.own, wanted });
-    const timeoutMs = REPORT_INTERVAL_MS;
-    this.node.transport.send(to, { type: "forwardRequest", id: REPORT_ID, operation: "admin", payload, timeoutMs });
+    this.node.transport.send(to, requestOn("versions", payload, REPORT_INTERVAL_MS));
   }
 
   private diagnose(needed: Versions): string {

@@ -1,6 +1,7 @@
 import { isEqual } from "../../../base/codec/patch.js";
 import { DivergedError } from "../../../base/errors.js";
 import type { ForwardReply, ForwardRequest } from "../../../base/ports.js";
+import { requestOn } from "../../../base/side-channels.js";
 import { isMember } from "../../../core/configuration.js";
 import type { LogIndex, NodeId, Term } from "../../../core/entry.js";
 import { isRestoredAlone } from "../../../core/restored.js";
@@ -13,21 +14,11 @@ import { type Note, noteText } from "./note.js";
 import type { ComparisonOrder, Inspector, Standing } from "./port.js";
 import { NO_STANDING, type SnapshotSources } from "./sources.js";
 
-/**
- * A message travels as a forwarded `admin` call, which every transport carries. All have this id, which no call has. So
- * an older node refuses the first, and drops the others as duplicates.
- */
-const MESSAGE_ID = 1;
 /** A message begins with `TAG`, and the index of its check as a float64; 0 if it is no check. */
 const HEAD_BYTES = 9;
 /** A first byte of 0 would mean joined commands (`calls/joined-commands.ts`). */
 const TAG = 1;
 const MAX_MESSAGE_BYTES = 64 << 10;
-
-/** True for a message of the comparison, and for an older node's refusal of one. */
-export function isAboutComparison(message: ForwardRequest | ForwardReply): boolean {
-  return message.id === MESSAGE_ID && (message.type === "forwardReply" || message.operation === "admin");
-}
 
 interface LinkParts {
   /** Null if the state machine can't be compared. */
@@ -38,6 +29,8 @@ interface LinkParts {
   readonly keeper: Pick<SnapshotKeeper, "applied">;
   readonly sources: SnapshotSources;
   readonly isStrict: boolean;
+  /** See the event `SqliteVersionsChanged`. */
+  readonly versionConflict: () => string | null;
   /** Called when `noteText` or `trouble` may have changed. */
   readonly onNote: () => void;
 }
@@ -173,9 +166,7 @@ export class ComparisonLink {
     new DataView(payload.buffer).setFloat64(1, index);
     payload.set(body, HEAD_BYTES);
     const fits = payload.length <= Math.min(MAX_MESSAGE_BYTES, transport.maxPayloadBytes ?? Infinity);
-    for (const to of members)
-      if (to !== core.id && fits)
-        transport.send(to, { type: "forwardRequest", id: MESSAGE_ID, operation: "admin", payload, timeoutMs: 0 });
+    for (const to of members) if (to !== core.id && fits) transport.send(to, requestOn("comparison", payload));
     if (members.includes(core.id)) this.deliver(core.id, index, body);
   }
 
@@ -213,7 +204,10 @@ export class ComparisonLink {
   }
 
   private refuseCallsIfUnfit(): void {
-    const message = `a majority has another state than ${this.node.core.id}, so this node refuses calls; use another member, run \`rxraft compare\`, and put the code back or replace this node`;
+    const advice =
+      this.parts.versionConflict() ??
+      "use another member, run `rxraft compare`, and put the code back or replace this node";
+    const message = `a majority has another state than ${this.node.core.id}, so this node refuses calls; ${advice}`;
     this.parts.calls.refuseDiverged(this.trouble === "outvoted" ? new DivergedError(message) : null);
   }
 }

@@ -61,7 +61,8 @@ export class Checkpoints {
     const keepAfter = neededResultsAfter(this.stored, core.compactedIndex);
     const sync = (): Promise<void> =>
       this.database.sync(last, keepAfter).catch((error: unknown) => {
-        fail("sync", error); // after a failed sync, a second one proves nothing
+        const mayRetry = this.database.files !== undefined && error instanceof StorageFullError;
+        if (!mayRetry) fail("sync", error); // after a failed sync, a second one proves nothing
         throw error;
       });
     return isCopy ? this.whileRoom(this.copy(), sync) : checkpointOf(this.node, this.database, sync);
@@ -138,7 +139,7 @@ export function checkpointOf(
   })();
 }
 
-function snapshotOf(
+export function snapshotOf(
   { clock, stateMachine }: Pick<NodeContext, "clock" | "stateMachine">,
   database: Database,
   kind: SnapshotKind,

@@ -12,8 +12,10 @@ const LAST_CHECKPOINT_MS = 1_000;
 /** After a copy has failed, the next one waits this many times as long as the failed one took. */
 const BACKOFF_FACTOR = 4;
 
-/** The stored copy, for one transfer. */
+/** A copy, for one transfer. */
 export interface BorrowedCopy {
+  /** Rises whenever `readSnapshot` has opened other bytes. */
+  readonly generation: number;
   /** Like `Storage.readSnapshot`, but never a checkpoint. */
   readSnapshot(offset: number): Promise<ExportedSnapshot>;
   end(): void;
@@ -27,6 +29,8 @@ export interface BorrowedCopy {
  *
  * While a peer uses the copy, the policy takes no checkpoint, so the peer can resume after a lost connection, and finds
  * the log after the copy. `Policy.isDue` limits how much log that may be.
+ *
+ * A database of rxraft itself serves them with `FileCopies`. Its storage holds a copy only after a restore.
  */
 export class Copies {
   private users = 0;
@@ -40,10 +44,6 @@ export class Copies {
     private readonly pauseMs: number,
   ) {}
 
-  get generation(): number {
-    return this.checkpoints.generation;
-  }
-
   lend(): BorrowedCopy {
     const { checkpoints, keeper, node } = this;
     const lent = { index: Infinity };
@@ -54,6 +54,9 @@ export class Copies {
       this.release();
     };
     return {
+      get generation() {
+        return checkpoints.generation;
+      },
       readSnapshot: async (offset) => {
         const startedAt = node.clock.now();
         try {
@@ -74,9 +77,9 @@ export class Copies {
     return await this.open("manual", this.keeper.applied.index, 0).finally(() => this.release());
   }
 
-  /** Records that the database was restored from this copy of the leader. */
-  noteReceived(copy: SnapshotMeta): void {
-    this.checkpoints.noteStored(copy, true);
+  /** Records that the database was restored from the leader's snapshot, which storage holds as a copy or a checkpoint. */
+  noteReceived(snapshot: SnapshotMeta, isCopy: boolean): void {
+    this.checkpoints.noteStored(snapshot, isCopy);
     this.dropSpare();
   }
 

@@ -35,7 +35,7 @@ export function judgeStart(mark: Mark | null, owner: Owner, state: RecoveredStat
   );
 }
 
-function requireOwner(mark: Mark, { clusterId, nodeId, incarnation }: Owner): void {
+export function requireOwner(mark: Mark, { clusterId, nodeId, incarnation }: Owner): void {
   const isSameNode = mark.clusterId === clusterId && mark.nodeId === nodeId;
   if (isSameNode && mark.incarnation === incarnation) return;
   const whose = isSameNode

@@ -5,6 +5,7 @@ import type { Waits } from "../../../base/waits.js";
 import type { SnapshotMeta } from "../../../core/messages.js";
 import type { NodeContext } from "../context.js";
 import type { Copies } from "../databases/copies.js";
+import { FileCopies } from "../databases/file-copies.js";
 import type { SnapshotKeeper } from "./keeper.js";
 import type { Repairs } from "./repairs.js";
 
@@ -51,7 +52,7 @@ export class SnapshotExports {
     private readonly node: Pick<NodeContext, "clock" | "core" | "fail" | "stateMachine" | "storage">,
     private readonly keeper: SnapshotKeeper,
     private readonly repairs: Repairs,
-    private readonly copies: Copies | null,
+    private readonly copies: Copies | FileCopies | null,
     private readonly isInDoubt: () => boolean,
   ) {}
 
@@ -88,6 +89,7 @@ export class SnapshotExports {
   /** Returns null if no snapshot can or may be stored. A database is never replayed, so its copy changes nothing. */
   private async fromDisk(): Promise<ExportedSnapshot | null> {
     const { core, storage } = this.node;
+    if (this.copies instanceof FileCopies) return await this.copies.export(); // it needs no room
     if (core.isStorageFull || (this.copies === null && this.isInDoubt())) return null;
     const needed = this.keeper.applied.index;
     try {

@@ -1,13 +1,13 @@
-import { ByteQueue, crc32, paced } from "../../../base/chunks.js";
-import { databaseOf, paceBytesOf } from "../../../base/database.js";
+import { ByteQueue, crc32 } from "../../../base/chunks.js";
 import { messageOf, StorageFullError } from "../../../base/errors.js";
 import type { StateMachine, Storage, Transport } from "../../../base/ports.js";
 import type { LogId, NodeId, Term } from "../../../core/entry.js";
 import type { InstallSnapshot, SnapshotMeta } from "../../../core/messages.js";
 import type { RaftCore } from "../../../core/raft.js";
 import type { SnapshotChunk } from "../../../core/turn.js";
-import { type Applier, restoreMachine } from "../applier.js";
+import type { Applier } from "../applier.js";
 import { checkStorage, type NodeContext } from "../context.js";
+import { SnapshotInstaller } from "./installer.js";
 import type { SnapshotKeeper } from "./keeper.js";
 
 /**
@@ -67,6 +67,7 @@ interface ReceiverContext extends Pick<NodeContext, "clock" | "fail" | "loop"> {
  */
 export class SnapshotReceiver {
   private current: Reception | null = null;
+  private readonly installer: SnapshotInstaller;
   private isClosed = false;
   private pausedUntil = -Infinity;
 
@@ -74,8 +75,10 @@ export class SnapshotReceiver {
     private readonly node: ReceiverContext,
     private readonly applier: Pick<Applier, "whenIdle">,
     private readonly keeper: Pick<SnapshotKeeper, "noteRestored" | "savingIndex">,
-    private readonly onRestored: (snapshot: SnapshotMeta) => void = () => undefined,
-  ) {}
+    private readonly onRestored: (snapshot: SnapshotMeta, isCopy: boolean) => void = () => undefined,
+  ) {
+    this.installer = new SnapshotInstaller(node);
+  }
 
   /** The time at which the current snapshot began to arrive, monotonic ms; Infinity if there is none. */
   get startedAt(): number {
@@ -141,9 +144,8 @@ export class SnapshotReceiver {
       if (reception.acknowledged < reception.received || reception.hasUnreportedGap)
         this.acknowledge(reception, reception.attempt, reception.hasUnreportedGap);
     });
-    const { last, configuration, configurationIndex } = snapshot;
     const reception: Reception = {
-      last,
+      last: snapshot.last,
       from,
       totalBytes: snapshot.bytes,
       startedAt: this.node.clock.now(),
@@ -156,7 +158,7 @@ export class SnapshotReceiver {
       isComplete: false,
     };
     this.current = reception;
-    this.node.storage.saveSnapshot({ last, configuration, configurationIndex }, bytes, { replaceLog: true }).then(
+    this.installer.store(snapshot, bytes).then(
       (saved) => this.install(reception, saved),
       (error: unknown) => this.abandon(reception, error),
     );
@@ -196,7 +198,7 @@ export class SnapshotReceiver {
 
   /** Restores the state machine, after storage has replaced the log with the snapshot. */
   private async install(reception: Reception, saved: SnapshotMeta): Promise<void> {
-    const { storage, stateMachine, clock, loop, fail } = this.node;
+    const { storage, stateMachine, loop, fail } = this.node;
     try {
       if (this.hasEnded()) return; // the next start restores the snapshot
       const snapshot = await storage.readSnapshot();
@@ -204,13 +206,12 @@ export class SnapshotReceiver {
       if (this.hasEnded()) return;
       await stateMachine.reset();
       if (this.hasEnded()) return;
-      void databaseOf(stateMachine)?.expectRestore(saved.last);
-      const outdated = await restoreMachine(stateMachine, paced(snapshot.chunks, clock, paceBytesOf(stateMachine)));
+      const outdated = await this.installer.restore(saved, snapshot.chunks);
       if (outdated !== null) fail("restore", outdated); // not fatal: the node stops applying but keeps replicating
       this.keeper.noteRestored(saved.last);
       loop.enqueue({ type: "snapshotInstalled", snapshot: saved });
       if (this.current === reception) this.current = null;
-      this.onRestored(saved);
+      this.onRestored(saved, !this.installer.isCheckpoint);
     } catch (error) {
       fail("restore", error);
     }
@@ -228,6 +229,7 @@ export class SnapshotReceiver {
   private abandon(reception: Reception, error: unknown): void {
     if (this.current !== reception) return;
     this.current = null;
+    reception.bytes.fail(new Error("the snapshot is abandoned")); // a reader may still wait, for another thread
     this.node.loop.enqueue({ type: "snapshotAbandoned" });
     if (error === CAUGHT_UP) return;
     if (error instanceof StorageFullError) this.pausedUntil = this.node.clock.now() + FULL_DISK_PAUSE_MS;

@@ -8,7 +8,7 @@ import { Queue } from "../../../core/queue.js";
 import type { RaftCore } from "../../../core/raft.js";
 import type { Input } from "../../../core/turn.js";
 import type { NodeContext } from "../context.js";
-import type { Copies } from "../databases/copies.js";
+import type { BorrowedCopy, Copies } from "../databases/copies.js";
 import type { Repairs } from "./repairs.js";
 
 /**
@@ -45,7 +45,7 @@ export class SnapshotSender {
     },
     private readonly repairs: Pick<Repairs, "generation" | "repairSnapshot">,
     private readonly stallMs: number,
-    private readonly copies: Pick<Copies, "generation" | "lend"> | null = null,
+    private readonly copies: Pick<Copies, "lend"> | null = null,
   ) {}
 
   send(peer: NodeId): void {
@@ -54,7 +54,7 @@ export class SnapshotSender {
     const transfer = new SnapshotTransfer(peer, core.term, clock.now(), () => (this.attempts += 1));
     this.transfers.set(peer, transfer);
     // The peer may hold bytes from before this node's restart. A snapshot has outlived that, but a copy is made anew.
-    if (!this.generations.has(peer) && this.copies === null) this.generations.set(peer, this.generation);
+    if (!this.generations.has(peer) && this.copies === null) this.generations.set(peer, this.generationOf());
     this.run(transfer).then(
       (ending) => this.finish(transfer, ending),
       (error: unknown) => this.fail(transfer, error),
@@ -92,8 +92,8 @@ export class SnapshotSender {
   }
 
   /** Changes whenever the stored bytes may change while their last entry and their length stay the same. */
-  private get generation(): number {
-    return this.repairs.generation + (this.copies?.generation ?? 0);
+  private generationOf(loan?: BorrowedCopy): number {
+    return this.repairs.generation + (loan?.generation ?? 0);
   }
 
   private cancel(peer: NodeId, outcome: EventBodies["SnapshotSent"]["outcome"]): void {
@@ -127,9 +127,9 @@ export class SnapshotSender {
         const snapshot = await (loan ?? this.node.storage).readSnapshot(offset);
         if (snapshot === null) return "failed";
         source = new SnapshotSource(snapshot.meta, paced(snapshot.chunks, this.node.clock), offset);
-        if (this.generations.get(transfer.peer) !== this.generation) {
+        if (this.generations.get(transfer.peer) !== this.generationOf(loan)) {
           const isNewCopy = loan !== undefined && transfer.meta === null;
-          const ending = await this.startOver(transfer, snapshot.meta);
+          const ending = await this.startOver(transfer, snapshot.meta, this.generationOf(loan));
           if (ending !== "superseded" || !isNewCopy) return ending;
           transfer.restartWith(snapshot.meta); // nothing was sent in vain, so this is still the same transfer
         }
@@ -150,8 +150,7 @@ export class SnapshotSender {
    * Makes the peer drop what it has received of an earlier generation, because it can't tell the old bytes from the new
    * ones. A probe for a snapshot of another length does that.
    */
-  private async startOver(transfer: SnapshotTransfer, meta: SnapshotMeta): Promise<Ending> {
-    const { generation } = this;
+  private async startOver(transfer: SnapshotTransfer, meta: SnapshotMeta, generation: number): Promise<Ending> {
     transfer.restartWith({ ...meta, bytes: meta.bytes + 1 });
     if (!transfer.isOver) this.probe(transfer);
     while (!transfer.isOver && !transfer.isAttemptAnswered) if (!(await this.waitForReply(transfer))) return "failed";

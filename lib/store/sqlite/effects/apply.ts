@@ -9,6 +9,7 @@ import { codeOf, reasonOf } from "../driver.js";
 import { accepted } from "../entries.js";
 import type { OwnTables } from "../own-tables.js";
 import type { MemberProgram, Sql } from "../program.js";
+import type { VersionWatch } from "../versions.js";
 import type { Access } from "./access.js";
 import { type Circumstances, type Effect, isKind, type TriedMigration, type WriteOutcome } from "./entries.js";
 import type { OpenTransaction } from "./open-transaction.js";
@@ -16,7 +17,9 @@ import { changesOf, failureOf, OF_THE_DATA } from "./recording.js";
 import type { TimerRows } from "./timer-rows.js";
 import type { Writer } from "./writer.js";
 
+/** A new connection replaces the parts, so what outlasts a batch must keep the whole. */
 export interface ApplyContext {
+  readonly versions: VersionWatch;
   readonly program: MemberProgram;
   readonly access: Access;
   readonly writer: Writer;
@@ -26,7 +29,14 @@ export interface ApplyContext {
   /** For rxraft's own statements. */
   readonly sql: Sql;
   /** Hears of an entry that this member has rolled back, because it had another outcome than in its trial. */
-  readonly onDiverged: (index: LogIndex, difference: string) => void;
+  readonly onDiverged: (divergence: Divergence) => void;
+}
+
+export interface Divergence {
+  readonly index: LogIndex;
+  readonly difference: string;
+  /** The version of SQLite in the trial. */
+  readonly sqlite: string;
 }
 
 /** The clients that an entry has found silent, with the names of their wills. */
@@ -54,7 +64,7 @@ export function applyEffects(
   const { writer, tables, timers, transaction } = place;
   const last = batch.at(-1) as StoreEntry<unknown>;
   const schema = tables.version;
-  const differences = new Map<LogIndex, string>();
+  const differences = new Map<LogIndex, Divergence>();
   const dueWills = new Map<LogIndex, DueWills>();
   const run = (entry: StoreEntry<unknown>): Reduced => {
     const { index, command, firing } = entry;
@@ -64,7 +74,7 @@ export function applyEffects(
     const difference = repeat(place, entry, schema);
     if (difference === null) return loggedOutcomeOf(command);
     // The proposer may be the wrong one, and must not stop a healthy majority.
-    differences.set(index, difference);
+    differences.set(index, { index, difference, sqlite: (command as Circumstances).sqlite });
     rollBack(writer.db);
     return DIVERGED;
   };
@@ -72,13 +82,16 @@ export function applyEffects(
     runBatch(writer.db, batch, () => transaction.begin(), {
       run,
       record({ index }, outcome) {
-        if (outcome === DIVERGED) tables.addResult(index, outcome);
+        if (outcome !== DIVERGED) return;
+        tables.addResult(index, outcome);
+        const { sqlite } = differences.get(index) as Divergence;
+        if (sqlite !== writer.sqliteVersion) tables.lacksWritesOf = sqlite;
       },
       finish: () =>
         transaction.add({
           bytes: differences.size > 0 ? Infinity : batch.reduce((sum, entry) => sum + bytesToKeep(writer, entry), 0),
           redo: () => redo(place, batch, schema),
-          storeMark: () => tables.advance(mark, last.index),
+          storeMark: () => place.tables.advance(mark, last.index),
         }),
     });
   const isMigration = isKind("migration", last.command);
@@ -86,7 +99,8 @@ export function applyEffects(
   const outcomes = isMigration ? writer.migrating(apply) : apply();
   for (const entry of batch) mirrorTimers(timers, entry, dueWills.get(entry.index));
   timers.mirror.publish();
-  for (const [index, difference] of differences) place.onDiverged(index, difference);
+  if (differences.size > 0) place.versions.lacksWritesOf = tables.lacksWritesOf;
+  for (const divergence of differences.values()) place.onDiverged(divergence);
   return outcomes;
 }
 
@@ -115,6 +129,7 @@ function makeWillsDue(timers: TimerRows, { firing, entryContext }: StoreEntry<un
 /** Says how the outcome differs from that of the trial; null if it doesn't. @throws if this member can't go on. */
 function repeat(place: ApplyContext, { index, command: entry }: StoreEntry<unknown>, schema: number): string | null {
   if (!isKind("effect", entry) && !isKind("migration", entry)) return null;
+  place.versions.noteEntry(entry.sqlite);
   if (entry.schema !== schema) return `it was tried after migration ${entry.schema}, but this member has had ${schema}`;
   try {
     return entry.kind === "effect" ? repeatWrites(place, entry) : repeatMigration(place, entry);

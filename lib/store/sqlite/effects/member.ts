@@ -19,14 +19,15 @@ import { isOutvoted } from "../../../events/verdict.js";
 import { estimateBytes } from "../../pending-bytes.js";
 import { type Basis, isStale } from "../../sessions/basis.js";
 import { type Call, transactionIn } from "../entries.js";
-import type { Divergence } from "../machine.js";
 import { Member, type MemberParts } from "../member.js";
+import type { Divergence } from "./apply.js";
 import { logChangeover, obstacleToChangeover } from "./changeover.js";
 import { ChangeoverWatch } from "./changeover-watch.js";
 import type { Job } from "./job-queue.js";
 import { SqliteMigrator } from "./migrator.js";
 import { Rounds } from "./rounds.js";
 import type { Caller, Trial, Tried } from "./trial.js";
+import { WaitingTimers } from "./waiting-timers.js";
 
 /** Calls wait behind the timers that fire at once. */
 const MAX_FIRED = 128;
@@ -38,6 +39,7 @@ export class DatabaseMember extends Member {
   private readonly rounds: Rounds;
   private readonly migrator: SqliteMigrator;
   private readonly changeover: ChangeoverWatch;
+  private readonly waitingTimers = new WaitingTimers();
 
   constructor(parts: MemberParts) {
     super(parts);
@@ -150,8 +152,9 @@ export class DatabaseMember extends Member {
         if (error instanceof CommandTooLargeError || error instanceof EncodingError) return fire(name, error);
         throw error;
       });
-    const due = machine.timers.dueNames(host.stamps.next().clusterTime, Math.min(limit, MAX_FIRED));
-    return (await Promise.all(due.map(fireOrDrop))).findLast((applied) => applied !== null)?.index ?? null;
+    const due = (count: number): string[] => machine.timers.dueNames(host.stamps.next().clusterTime, count);
+    const fired = await this.waitingTimers.fire(due, Math.min(limit, MAX_FIRED), fireOrDrop);
+    return fired.findLast((applied) => applied !== null)?.index ?? null;
   }
 
   protected diagnose(): string {
@@ -227,9 +230,8 @@ export class DatabaseMember extends Member {
   private requireTrusted(): void {
     const { id } = this.parts.host.node;
     if (!isOutvoted(this.internals.stream.fold.current)) return;
-    throw new DivergedError(
-      `a majority has other rows than ${id}, so it runs no transaction; use another member, and replace this one`,
-    );
+    const advice = this.parts.machine.sqliteVersions.conflict ?? "use another member, and replace this one";
+    throw new DivergedError(`a majority has other rows than ${id}, so it runs no transaction; ${advice}`);
   }
 
   private reportDivergence(divergence: Divergence): void {
@@ -237,13 +239,19 @@ export class DatabaseMember extends Member {
     node.comparer.report({
       type: "TransactionDiverged",
       index: divergence.index,
-      message: describe(node.id, divergence),
+      message: this.describe(divergence),
     });
+  }
+
+  private describe({ index, difference, sqlite }: Divergence): string {
+    const { host, machine } = this.parts;
+    const advice = machine.sqliteVersions.explainRollback(sqlite) ?? "So the members differ; run `rxraft compare`";
+    return `${host.node.id} has rolled back entry ${index}, which may have been acknowledged: ${difference}. ${advice}`;
   }
 
   private async compareAfter(divergence: Divergence): Promise<void> {
     const { compareNow, clock } = this.internals;
-    warn("RXRAFT_STATES_DIFFER", describe(this.parts.host.node.id, divergence));
+    warn("RXRAFT_STATES_DIFFER", this.describe(divergence));
     // The verdict comes as an event. Without a leader, the next one compares by itself.
     await compareNow?.(limitsOf("compare", {}, COMPARE_MS, clock)).catch(() => undefined);
   }
@@ -253,8 +261,4 @@ function callerOf(envelope: Job["envelope"], { user = "" }: Call): Caller {
   if (envelope.type !== "command") return { user, payer: user, client: null };
   const isRenewing = envelope.terms?.secret === undefined || envelope.terms.isRenewing === true;
   return { user, payer: user, client: { id: envelope.session, isRenewing } };
-}
-
-function describe(id: string, { index, difference }: Divergence): string {
-  return `${id} has rolled back entry ${index}, which may have been acknowledged: ${difference}. So the members differ; run \`rxraft compare\``;
 }

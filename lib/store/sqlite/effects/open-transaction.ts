@@ -8,6 +8,7 @@ import { ownSql } from "../sql.js";
 
 /** A batch is committed after this time, or once the uncommitted entries have this size. */
 const COMMIT_AFTER = { ms: 200, bytes: 1 << 20 };
+const RETRY_MS = 1_000;
 
 /** A batch that has been applied inside the open transaction. */
 export interface AppliedBatch {
@@ -27,32 +28,39 @@ export interface AppliedBatch {
  * batches are kept until their commit, and `recover` must come before every use of the connection.
  */
 export class OpenTransaction {
-  private readonly sql: Sql;
+  private sql: Sql;
   private batches: AppliedBatch[] = [];
   private bytes = 0;
+  private hasFailed = false;
   /** A `damaged` trial ends with a rollback of the whole transaction; see `noteDamage`. */
   private trial: "none" | "running" | "damaged" = "none";
   private cancelTimer: (() => void) | null = null;
 
-  /** @param mayWait false while each batch needs a commit of its own. */
+  /** @param onFailure hears of the first in a row of failed commits that nobody has waited for. */
   constructor(
-    private readonly db: Database,
+    private db: Database,
     private readonly clock: Pick<Clock, "schedule">,
-    private readonly mayWait: () => boolean,
+    private readonly onFailure: (error: unknown) => void,
   ) {
+    this.sql = ownSql(db);
+  }
+
+  /** Goes on with a new connection. Closing the old one has rolled the batches back. */
+  moveTo(db: Database): void {
+    this.db = db;
     this.sql = ownSql(db);
   }
 
   /** Comes before the statements of a batch. */
   begin(): void {
     if (this.db.inTransaction) return;
-    this.commit();
-    this.sql`BEGIN`;
+    this.restore();
+    if (this.batches.length === 0) this.sql`BEGIN`;
   }
 
   /** Comes after the statements of a batch. If it throws, the batch is rolled back and forgotten. */
   add(batch: AppliedBatch): void {
-    if (this.bytes + batch.bytes >= COMMIT_AFTER.bytes || !this.mayWait()) return this.commitThrough(batch);
+    if (this.bytes + batch.bytes >= COMMIT_AFTER.bytes) return this.commitThrough(batch);
     this.batches.push(batch);
     this.bytes += batch.bytes;
     this.cancelTimer ??= this.clock.schedule(COMMIT_AFTER.ms, () => this.commitOnTime());
@@ -63,7 +71,7 @@ export class OpenTransaction {
    * @throws {StorageError | StorageFullError} for as long as that fails.
    */
   recover(): void {
-    if (!this.db.inTransaction) this.flush();
+    if (!this.db.inTransaction) this.orRollBack(() => this.restore());
   }
 
   /** Like `commit`, but throws like `recover`. */
@@ -117,8 +125,19 @@ export class OpenTransaction {
     }
     this.batches = [];
     this.bytes = 0;
+    this.hasFailed = false;
     this.cancelTimer?.();
     this.cancelTimer = null;
+  }
+
+  /** If the disk has no room for the batches, they stay in SQLite's cache, so that queries go on. */
+  private restore(): void {
+    try {
+      this.commit();
+    } catch (error) {
+      if (codeOf(error) !== "SQLITE_FULL") throw error;
+      this.redo();
+    }
   }
 
   private redo(): void {
@@ -141,10 +160,13 @@ export class OpenTransaction {
   }
 
   private commitOnTime(): void {
+    this.cancelTimer = null;
     try {
       this.commit();
-    } catch {
-      // Nobody waits here. The next use of the connection tries again, and throws if the cause has lasted.
+    } catch (error) {
+      if (!this.hasFailed) this.onFailure(error);
+      this.hasFailed = true;
+      this.cancelTimer = this.clock.schedule(RETRY_MS, () => this.commitOnTime());
     }
   }
 }

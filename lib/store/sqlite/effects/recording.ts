@@ -57,6 +57,12 @@ export class Recording {
     this.watched(() => this.write(write, statement, values));
   }
 
+  /** If `check` throws, the transaction ends with that error. */
+  require(check: () => void): void {
+    this.insistOn(check);
+    if (this.fatal !== null) throw this.fatal;
+  }
+
   end(): void {
     this.hasEnded = true;
   }

@@ -33,7 +33,6 @@ export class TimerRows {
     this.setting = db.prepare("REPLACE INTO raft_timers VALUES (?, ?, ?, ?, ?, ?)").safeIntegers();
     this.removal = db.prepare("DELETE FROM raft_timers WHERE name = ?").safeIntegers();
     this.rewriting = db.prepare("UPDATE raft_timers SET payload = ? WHERE name = ?");
-    this.refreshAll();
   }
 
   /** @param write one of `TIMER_WRITES`. */

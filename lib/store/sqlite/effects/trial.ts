@@ -1,5 +1,4 @@
 import { randomUUID } from "node:crypto";
-import { statfsSync } from "node:fs";
 import {
   ActionRefusedError,
   CommandTooLargeError,
@@ -8,11 +7,11 @@ import {
   StorageFullError,
 } from "../../../base/errors.js";
 import { bytesOf, type WillOwner, type Timer, type TimerEdit } from "../../coordination/timer-table.js";
-import { HEADROOM_BYTES } from "../../../node/engine/databases/checkpoints.js";
 import { timerCalls, type TimerScope } from "../../context.js";
 import { timerEdits } from "../../reducer/timer-edits.js";
 import type { Reduced } from "../../reducer/replicated-machine.js";
 import { rollBack } from "../batch.js";
+import type { Admission } from "../disk/admission.js";
 import { codeOf, reasonOf } from "../driver.js";
 import { accepted, actionCodec, callOf } from "../entries.js";
 import { invoke } from "../invoke.js";
@@ -47,6 +46,8 @@ export interface Tried {
  * A trial is synchronous, so no query sees them. A method that throws has written nothing.
  */
 export class Trial {
+  /** True once SQLite has run out of room. */
+  hasFilledDisk = false;
   private readonly schema: number;
   /** By how much the timers have grown in this trial. */
   private timerBytes = 0;
@@ -55,6 +56,7 @@ export class Trial {
     private readonly place: ApplyContext,
     readonly now: number,
     private readonly maxEntryBytes: number,
+    private readonly admission: Pick<Admission, "admit">,
   ) {
     this.schema = place.tables.version;
     place.transaction.beginTrial();
@@ -111,6 +113,7 @@ export class Trial {
       try {
         transaction.beginTrial();
         this.runMigration(entry);
+        this.admission.admit();
         const timers = this.timerEdits();
         return { entry: timers.length === 0 ? entry : { ...entry, timers } };
       } catch (error) {
@@ -134,6 +137,7 @@ export class Trial {
       recording.watched(() => sql`SAVEPOINT raft_call`);
       const outcome = accepted(code(recording));
       recording.watched(() => sql`RELEASE raft_call`);
+      if (recording.writes.length > 0) recording.require(() => this.admission.admit());
       return { entry: effect(recording, outcome) };
     } catch (thrown) {
       const error = recording.fatal ?? thrown;
@@ -226,10 +230,14 @@ export class Trial {
 
   /** A refusal would be logged, and an idempotency key would remember it. */
   private throwIfLocal(cause: unknown): void {
-    if (cause instanceof CommandTooLargeError) throw cause;
+    if (cause instanceof CommandTooLargeError || cause instanceof StorageFullError) throw cause;
     const code = codeOf(cause);
-    if (code === "SQLITE_FULL" && !this.hasRunOutOfIds())
-      throw new StorageFullError("the database has no room for the transaction", { cause });
+    if (code === "SQLITE_FULL" && !this.hasRunOutOfIds()) {
+      this.hasFilledDisk = true;
+      throw new StorageFullError("the database has no room for the transaction; change fewer rows at a time", {
+        cause,
+      });
+    }
     if (OF_THIS_MEMBER.test(code))
       throw new StorageError("transaction", `this member's database has failed (${reasonOf(cause)}); check its disk`, {
         cause,
@@ -239,7 +247,15 @@ export class Trial {
   /** A table with AUTOINCREMENT says "full" after the largest id. */
   private hasRunOutOfIds(): boolean {
     const { db } = this.place.writer;
-    const { bavail, bsize } = statfsSync(db.name);
-    return bavail * bsize > HEADROOM_BYTES && definitionsOf(db).some(({ name }) => name === "sqlite_sequence");
+    if (!definitionsOf(db).some(({ name }) => name === "sqlite_sequence")) return false;
+    try {
+      this.place.transaction.recover(); // the error has rolled back the latest batches too
+      return db.prepare("SELECT 1 FROM sqlite_sequence WHERE seq > 1 << 62").get() !== undefined;
+    } catch (error) {
+      if (error instanceof StorageFullError) return false;
+      throw error;
+    } finally {
+      rollBack(db);
+    }
   }
 }

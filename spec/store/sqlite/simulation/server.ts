@@ -124,9 +124,17 @@ export class Server {
   }
 
   private watchSyncs(machine: SqliteMachine): void {
-    const [sync, restore] = [machine.sync.bind(machine), machine.restore.bind(machine)];
+    const { disk } = machine;
+    const [sync, receive, adopt] = [machine.sync.bind(machine), disk.receive.bind(disk), disk.adopt.bind(disk)];
     const note = (): void => void (this.durable = this.readFiles());
-    machine.restore = (...args) => restore(...args).then(note);
+    disk.receive = async function* (...args) {
+      yield* receive(...args);
+      note();
+    };
+    disk.adopt = (last) => {
+      adopt(last);
+      note();
+    };
     machine.sync = (...args) => {
       sync(...args);
       note();

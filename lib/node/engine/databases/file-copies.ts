@@ -1,0 +1,145 @@
+import type { CopyPurpose, DatabaseFiles } from "../../../base/database-files.js";
+import type { Database } from "../../../base/database.js";
+import { messageOf } from "../../../base/errors.js";
+import type { ExportedSnapshot } from "../../../base/ports.js";
+import type { SnapshotMeta } from "../../../core/messages.js";
+import type { NodeContext } from "../context.js";
+import type { SnapshotKeeper } from "../snapshots/keeper.js";
+import { type Checkpoints, snapshotOf } from "./checkpoints.js";
+import type { BorrowedCopy } from "./copies.js";
+
+/** A snapshot that is stored nowhere: `head` is that of the wrappers, and the database has the rest under `id`. */
+interface FileCopy {
+  readonly id: number;
+  readonly meta: SnapshotMeta;
+  readonly head: readonly Uint8Array[];
+  users: number;
+  hasFailed: boolean;
+}
+
+/** Serves peers and backups straight from the file of a database. The bytes are those of a stored copy. */
+export class FileCopies {
+  private lastId = 0;
+  /** The copy of the latest transfer, while it has users. A transfer that begins again resumes on it. */
+  private latest: FileCopy | null = null;
+
+  /** @param pauseMs how long a copy outlasts a transfer, and how long the next transfer waits after a failure. */
+  constructor(
+    private readonly node: Pick<NodeContext, "clock" | "core" | "fail" | "loop" | "stateMachine">,
+    private readonly keeper: SnapshotKeeper,
+    private readonly checkpoints: Checkpoints,
+    private readonly database: Database & { readonly files: DatabaseFiles },
+    private readonly pauseMs: number,
+  ) {}
+
+  lend(): BorrowedCopy {
+    const { checkpoints, keeper } = this;
+    // The peer must get at least what the core has decided to send.
+    const needed = keeper.stored?.last.index ?? 0;
+    const lent = { index: keeper.applied.index };
+    let copy: FileCopy | null = null;
+    const isUsable = (each: FileCopy | null): each is FileCopy =>
+      each?.hasFailed === false && each.meta.last.index >= Math.max(needed, this.node.core.compactedIndex);
+    const drop = (): void => {
+      if (copy !== null) this.release(copy);
+      copy = null;
+    };
+    const giveBack = (): void => {
+      checkpoints.lent.delete(lent);
+      drop();
+    };
+    checkpoints.lent.add(lent);
+    return {
+      get generation() {
+        return copy?.id ?? 0;
+      },
+      readSnapshot: async (offset) => {
+        if (!isUsable(copy)) {
+          drop();
+          if (!isUsable(this.latest))
+            this.latest = await this.begin("transfer").catch((error: unknown) => this.backOff(error));
+          copy = this.latest;
+          copy.users += 1;
+        }
+        lent.index = copy.meta.last.index;
+        checkpoints.copyBytes = copy.meta.bytes;
+        return { meta: copy.meta, chunks: this.forTransfer(copy, offset) };
+      },
+      end: () => void keeper.waits.pause(this.pauseMs).then(giveBack, giveBack),
+    };
+  }
+
+  /** Opens a copy that includes every applied entry. */
+  async export(): Promise<ExportedSnapshot> {
+    const copy = await this.begin("backup");
+    return { meta: copy.meta, chunks: this.forBackup(copy) };
+  }
+
+  private begin(purpose: CopyPurpose): Promise<FileCopy> {
+    return this.keeper.whenStill(async (meta) => {
+      const id = (this.lastId += 1);
+      const [file, head] = await Promise.allSettled([
+        this.database.files.beginCopy(id, purpose),
+        this.snapshotOfWrappers(),
+      ]);
+      if (file.status === "rejected") throw file.reason;
+      if (head.status === "rejected") {
+        this.end(id);
+        throw head.reason;
+      }
+      const bytes = head.value.reduce((sum, { length }) => sum + length, file.value);
+      return { id, meta: { ...meta, bytes }, head: head.value, users: 0, hasFailed: false };
+    });
+  }
+
+  private async snapshotOfWrappers(): Promise<Uint8Array[]> {
+    const chunks: Uint8Array[] = [];
+    for await (const chunk of snapshotOf(this.node, this.database, "checkpoint")) chunks.push(new Uint8Array(chunk));
+    return chunks;
+  }
+
+  private async *forTransfer(copy: FileCopy, offset: number): AsyncGenerator<Uint8Array> {
+    try {
+      yield* this.read(copy, offset);
+    } catch (error) {
+      copy.hasFailed = true;
+      await this.backOff(error);
+    }
+  }
+
+  private async *forBackup(copy: FileCopy): AsyncGenerator<Uint8Array> {
+    try {
+      yield* this.read(copy, 0);
+    } finally {
+      this.end(copy.id);
+    }
+  }
+
+  private async *read({ id, head }: FileCopy, offset: number): AsyncGenerator<Uint8Array> {
+    for (const chunk of head) {
+      if (offset < chunk.length) yield chunk.subarray(offset);
+      offset = Math.max(0, offset - chunk.length);
+    }
+    yield* this.database.files.readCopy(id, offset);
+  }
+
+  /** The core begins the next transfer as soon as this one has failed. */
+  private async backOff(error: unknown): Promise<never> {
+    const { core, loop } = this.node;
+    this.keeper.waits.throwIfEnded();
+    loop.report({ type: "SnapshotFailed", term: core.term, error: messageOf(error) });
+    await this.keeper.waits.pause(this.pauseMs);
+    throw error;
+  }
+
+  private release(copy: FileCopy): void {
+    copy.users -= 1;
+    if (copy.users > 0) return;
+    if (this.latest === copy) this.latest = null;
+    this.end(copy.id);
+  }
+
+  private end(id: number): void {
+    this.database.files.endCopy(id).catch((error: unknown) => this.node.fail("snapshot", error));
+  }
+}

@@ -1,0 +1,106 @@
+import { fstatSync, statfsSync } from "node:fs";
+import { describeBytes } from "../../../events/words.js";
+import type { DatabaseFile } from "../file.js";
+
+export const MIB = 1 << 20;
+
+/** The reserve is `bytes` and a share of the database, but at most a share of the disk. */
+const RESERVE = { bytes: 32 * MIB, ofDatabase: 1 / 50, ofDisk: 1 / 5 };
+/** The write-ahead log grows to this size between two checkpoints. */
+export const USUAL_WAL_BYTES = 4 * MIB;
+/** The warning comes when the free space is less than this many databases, beside the reserve. */
+const WARNING_FACTOR = 1.25;
+/** SQLite writes far less than the reserve in this time, so a measurement of the disk stays good. */
+const FRESH_MS = 2;
+
+/**
+ * How a member's disk is shared out:
+ *
+ *     rows · free pages │ journals and copies │ room for growth │ reserve │ the log, and other programs' files
+ *     ─────────────────────── capacity ────────────────────────
+ *
+ * Journals and copies give way to rows. Rows never take the reserve: it is for the journals of deletes and for the log,
+ * which takes its snapshots earlier as the free space runs out (`snapshots/policy.ts`).
+ */
+export interface Balance {
+  readonly databaseBytes: number;
+  readonly usedBytes: number;
+  /** Infinity if the file system doesn't tell. */
+  readonly freeBytes: number;
+  /** What stays free once the file has taken in its write-ahead log. May be negative. */
+  readonly spareBytes: number;
+  /** The write-ahead log, and the compacted files of backups. */
+  readonly reclaimableBytes: number;
+  readonly reserveBytes: number;
+  /** See `MemberFacts`. */
+  readonly capacityBytes: number;
+  readonly workBytes: number;
+}
+
+/** The one place that measures the disk of a database. */
+export class DiskAccount {
+  private volume = { freeBytes: Infinity, totalBytes: Infinity, measuredAt: -Infinity };
+
+  constructor(
+    private readonly file: DatabaseFile,
+    private readonly draftBytes: () => number,
+  ) {}
+
+  /** Cheap enough for each transaction. The time is the machine's, like the disk. */
+  get freeBytes(): number {
+    if (performance.now() - this.volume.measuredAt > FRESH_MS) this.measureVolume();
+    return this.volume.freeBytes;
+  }
+
+  balance(): Balance {
+    const { file } = this;
+    this.measureVolume();
+    const { freeBytes, totalBytes } = this.volume;
+    const { bytes: databaseBytes, usedBytes } = file.size;
+    const fileBytes = fstatSync(file.descriptor).size;
+    const reserveBytes = Math.floor(
+      Math.min(RESERVE.bytes + RESERVE.ofDatabase * databaseBytes, RESERVE.ofDisk * totalBytes),
+    );
+    const draftBytes = this.draftBytes();
+    const reclaimableBytes = file.walBytes + draftBytes;
+    const spareBytes = freeBytes - Math.max(0, databaseBytes - fileBytes);
+    const capacityBytes = databaseBytes + Math.max(0, spareBytes + reclaimableBytes - reserveBytes);
+    // The write-ahead log doesn't count, because the file must grow before it can be given back.
+    const workBytes = Math.max(0, spareBytes + draftBytes);
+    return {
+      databaseBytes,
+      usedBytes,
+      freeBytes,
+      spareBytes,
+      reclaimableBytes,
+      reserveBytes,
+      capacityBytes,
+      workBytes,
+    };
+  }
+
+  private measureVolume(): void {
+    const measuredAt = performance.now();
+    this.volume = { freeBytes: Infinity, totalBytes: Infinity, measuredAt };
+    try {
+      const { blocks, bavail, bsize } = statfsSync(this.file.directory);
+      if (blocks > 0) this.volume = { freeBytes: bavail * bsize, totalBytes: blocks * bsize, measuredAt };
+    } catch {
+      // The runtime, its permissions or the file system don't tell. The member then acts once the disk is full.
+    }
+  }
+}
+
+/** True if another file of this size leaves the log and the journals the least that they need. */
+export function hasRoomFor({ spareBytes, reserveBytes }: Balance, bytes: number): boolean {
+  return spareBytes - bytes >= reserveBytes / 4;
+}
+
+/** How much the disk has beyond what the warning asks for. */
+export function marginOf({ databaseBytes, spareBytes, reclaimableBytes, reserveBytes }: Balance): number {
+  return spareBytes + reclaimableBytes - reserveBytes - WARNING_FACTOR * databaseBytes;
+}
+
+export function describeBalance({ databaseBytes, freeBytes }: Balance): string {
+  return `the database has ${describeBytes(databaseBytes)}, and its disk has ${describeBytes(freeBytes)} free`;
+}

@@ -1,0 +1,223 @@
+import { renameSync, truncateSync } from "node:fs";
+import { open } from "node:fs/promises";
+import { listen } from "../../../base/call.js";
+import type { ClusterFacts, CopyPurpose, DiskSurvey, Shrunk } from "../../../base/database-files.js";
+import { StoppedError, StorageFullError } from "../../../base/errors.js";
+import type { CallSignal } from "../../../base/ports.js";
+import { pause } from "../../../base/waits.js";
+import type { LogId } from "../../../core/entry.js";
+import { describeBytes } from "../../../events/words.js";
+import type { OwnDisk } from "../../../node/engine/databases/own-database.js";
+import { findDamage } from "../damage.js";
+import { isOutOfRoom, reasonOf } from "../driver.js";
+import { syncDirectory } from "../file.js";
+import { SMALL_BYTES } from "../other-process.js";
+import type { VersionWatch } from "../versions.js";
+import { describeBalance, hasRoomFor, MIB } from "./account.js";
+import { compactElsewhere, compactHere } from "./compaction.js";
+import { OpenCopies } from "./copies.js";
+import type { CopyContext } from "./copy.js";
+import { checkpointFrom, writeIncoming } from "./incoming.js";
+import { createDraft, keepReceived, receivedPath, removeDraft, removeDrafts } from "./side-files.js";
+import { Upkeep, type UpkeepContext } from "./upkeep.js";
+
+const POLL_MS = 250;
+/** An entry that waits for room is tried again after this time, even if the free space has not grown. */
+const RETRY_MS = 30_000;
+
+/** What the disk needs of the state machine. */
+interface DiskContext extends Omit<CopyContext, "onReleased">, Pick<UpkeepContext, "reopen" | "warn"> {
+  readonly versions: VersionWatch;
+  readonly rules: () => "example" | "strict" | "effects";
+  /** Leaves no transaction open. */
+  readonly commit: () => void;
+  /** Is called before anything else can use the new file. */
+  readonly onReplaced: (rows: "same" | "new") => void;
+  /** Returns the error to throw for one of SQLite. */
+  readonly noted: (error: unknown) => unknown;
+}
+
+/** Copies, receives and shrinks the file of an open database, as far as the `DiskAccount` has room. */
+export class DatabaseDisk implements OwnDisk {
+  readonly upkeep: Upkeep;
+  readonly copies: OpenCopies;
+  private readonly closing = new AbortController();
+  /** The room that files which are being written may take. */
+  private promisedBytes = 0;
+  private isWaitingForRoom = false;
+  /** False during the start. */
+  private isRunning = false;
+
+  constructor(private readonly context: DiskContext) {
+    removeDrafts(context.file.directory);
+    this.copies = new OpenCopies(context);
+    this.upkeep = new Upkeep({ ...context, copies: this.copies });
+  }
+
+  survey(cluster: ClusterFacts): DiskSurvey {
+    const { versions } = this.context;
+    const { balance, isFull } = this.upkeep.survey(cluster);
+    const { databaseBytes, freeBytes, capacityBytes, workBytes } = balance;
+    if (this.promisedBytes === 0) this.upkeep.warnIfLow(balance);
+    const room = this.isWaitingForRoom ? { capacityBytes: 0, workBytes: 0 } : { capacityBytes, workBytes };
+    const shortage = isFull || this.isWaitingForRoom ? describeBalance(balance) : null;
+    const versionConflict = versions.compareWith(cluster);
+    this.isRunning = true;
+    return { facts: { ...versions.facts, ...room }, databaseBytes, freeBytes, shortage, versionConflict };
+  }
+
+  async beginCopy(id: number, purpose: CopyPurpose): Promise<number> {
+    const { commit, rules } = this.context;
+    try {
+      commit();
+      if (purpose === "transfer") return await this.copies.begin(id, "plain");
+      const { usedBytes, spareBytes, reserveBytes } = this.upkeep.account.balance();
+      // The example's transactions may read `last_insert_rowid()`, which `VACUUM` changes.
+      const mayCompact = rules() !== "example" && usedBytes + this.promisedBytes <= spareBytes - reserveBytes;
+      return await (mayCompact
+        ? this.promising(usedBytes, () => this.copies.begin(id, "compacted"))
+        : this.copies.begin(id, "zeroed"));
+    } catch (error) {
+      throw this.context.noted(asShortage(error, "the latest writes"));
+    }
+  }
+
+  readCopy(id: number, offset: number): AsyncIterable<Uint8Array> {
+    return this.copies.read(id, offset);
+  }
+
+  endCopy(id: number): void {
+    this.copies.end(id);
+  }
+
+  receive(chunks: AsyncIterable<Uint8Array>, last: LogId, bytes: number, mark: string): AsyncIterable<Uint8Array> {
+    const { driver, directory } = this.context.file;
+    const advice = "this member keeps its own until then, so it needs less if it starts with an empty directory";
+    return checkpointFrom(chunks, (database) => {
+      this.requireRoom(bytes, "the leader's database", advice);
+      return this.withDraft(bytes, async (draft) => {
+        await writeIncoming(driver, draft, database, mark, this.closing.signal);
+        renameSync(draft, receivedPath(directory, last));
+        syncDirectory(directory);
+      });
+    });
+  }
+
+  keepReceived(last: LogId | null): boolean {
+    return keepReceived(this.context.file.directory, last);
+  }
+
+  adopt(last: LogId): void {
+    this.replaceWith(receivedPath(this.context.file.directory, last), "new");
+  }
+
+  /** For a copy that the storage holds, as after `rxraft restore`. */
+  restore(chunks: AsyncIterable<Uint8Array>, mark: string): Promise<void> {
+    return this.withDraft(0, async (draft) => {
+      await writeIncoming(this.context.file.driver, draft, chunks, mark, this.closing.signal);
+      this.replaceWith(draft, "new");
+    });
+  }
+
+  async whenThawed(signal: CallSignal): Promise<void> {
+    while (this.copies.isFrozen && !signal.aborted) await pause(POLL_MS, this.context.clock, signal);
+    signal.throwIfAborted();
+  }
+
+  async shrink(signal: CallSignal): Promise<Shrunk | null> {
+    signal.throwIfAborted();
+    if (this.copies.isFrozen) return null;
+    const { file, commit, noted, reopen } = this.context;
+    const ended = new AbortController();
+    const listeners = [signal, this.closing.signal].map((each) => listen(each, () => ended.abort(each.reason)));
+    try {
+      commit();
+      reopen();
+      file.db.pragma("wal_checkpoint(TRUNCATE)");
+      const { bytes: beforeBytes, usedBytes } = file.size;
+      this.requireRoom(usedBytes, "the shrunk database", "it needs less after more rows are deleted");
+      this.upkeep.isShrinking = true;
+      await this.withDraft(usedBytes, async (draft) => {
+        await this.compactInto(draft, ended.signal);
+        this.replaceWith(draft, "same");
+      });
+      return { beforeBytes, afterBytes: file.size.bytes };
+    } catch (error) {
+      throw noted(asShortage(error, "the latest writes"));
+    } finally {
+      this.upkeep.isShrinking = false;
+      for (const stopListening of listeners) stopListening();
+    }
+  }
+
+  /** A start must not hang. And with `openSqlite`, the cause may be a transaction that no trial has kept out. */
+  isOutOfRoom(error: unknown): boolean {
+    return this.isRunning && this.context.rules() === "effects" && isOutOfRoom(error);
+  }
+
+  async whenRoomier(): Promise<void> {
+    const { account } = this.upkeep;
+    const { signal } = this.closing;
+    const wantedBytes = account.balance().freeBytes + MIB;
+    this.isWaitingForRoom = true;
+    for (let waitedMs = 0; waitedMs < RETRY_MS && !signal.aborted; waitedMs += POLL_MS) {
+      await pause(POLL_MS, this.context.clock, signal);
+      if (account.freeBytes >= wantedBytes) break;
+    }
+    this.isWaitingForRoom = false;
+  }
+
+  expectClose(): void {
+    this.closing.abort(new StoppedError("stopped"));
+    this.copies.giveUp("all");
+  }
+
+  /** No batch is applied meanwhile, so the file stands still. */
+  private async compactInto(draft: string, signal: AbortSignal): Promise<void> {
+    const { file, damaged } = this.context;
+    const problem = await findDamage(file.db, file.driver, signal);
+    if (problem !== null) throw damaged(problem);
+    if (file.size.usedBytes <= SMALL_BYTES || !(await compactElsewhere(file, draft, signal))) {
+      truncateSync(draft);
+      compactHere(file, draft);
+    }
+    const handle = await open(draft, "r+");
+    await handle.sync().finally(() => handle.close());
+    signal.throwIfAborted();
+  }
+
+  private replaceWith(path: string, rows: "same" | "new"): void {
+    const { file, commit, onReplaced } = this.context;
+    this.copies.giveUp("frozen");
+    commit();
+    file.replaceWith(path);
+    onReplaced(rows);
+  }
+
+  private requireRoom(bytes: number, what: string, advice: string): void {
+    const balance = this.upkeep.account.balance();
+    if (hasRoomFor(balance, bytes + this.promisedBytes)) return;
+    throw new StorageFullError(
+      `${what} needs ${describeBytes(bytes)} beside a reserve, but ${describeBalance(balance)}; ${advice}`,
+    );
+  }
+
+  private async withDraft(bytes: number, fill: (draft: string) => Promise<void>): Promise<void> {
+    try {
+      const draft = createDraft(this.context.file.directory);
+      await this.promising(bytes, () => fill(draft)).finally(() => removeDraft(draft));
+    } catch (error) {
+      throw asShortage(error, "a second database");
+    }
+  }
+
+  private promising<T>(bytes: number, write: () => Promise<T>): Promise<T> {
+    this.promisedBytes += bytes;
+    return write().finally(() => (this.promisedBytes -= bytes));
+  }
+}
+
+function asShortage(cause: unknown, what: string): unknown {
+  if (cause instanceof StorageFullError || !isOutOfRoom(cause)) return cause;
+  return new StorageFullError(`there is no room for ${what} (${reasonOf(cause)})`, { cause });
+}

@@ -1,0 +1,96 @@
+/** Takes the database of a snapshot into a file beside this member's own. */
+import { open } from "node:fs/promises";
+import { CHECKPOINT_HEADER } from "../../../base/checkpoint.js";
+import { ByteReader, concatBytes } from "../../../base/chunks.js";
+import { OutdatedError, StorageError } from "../../../base/errors.js";
+import { decodeTable } from "../../sessions/table-codec.js";
+import { findDamage } from "../damage.js";
+import type { Driver } from "../driver.js";
+import { connect } from "../file.js";
+import { OwnTables } from "../own-tables.js";
+
+/** One large sync at the end would stall the writes of the log, and leave the disk idle until then. */
+const SYNC_BYTES = 32 << 20;
+
+/** See `DatabaseFiles.receive`. @param store takes the bytes of the database, which follow the table of sessions. */
+export async function* checkpointFrom(
+  snapshot: AsyncIterable<Uint8Array>,
+  store: (database: AsyncIterable<Uint8Array>) => Promise<void>,
+): AsyncGenerator<Uint8Array> {
+  let seen: Uint8Array[] | null = [];
+  async function* watched(): AsyncGenerator<Uint8Array> {
+    for await (const chunk of snapshot) {
+      seen?.push(chunk);
+      yield chunk;
+    }
+  }
+  const reader = new ByteReader(watched());
+  try {
+    const isKnown = await skipTable(reader);
+    const read = concatBytes(seen);
+    const head = read.subarray(0, read.length - reader.bufferedBytes);
+    seen = null;
+    if (isKnown) await store(reader.rest());
+    yield* isKnown ? [CHECKPOINT_HEADER, head] : [head];
+    if (!isKnown) yield* reader.rest();
+  } finally {
+    await reader.close();
+  }
+}
+
+/** Leaves a durable database with this member's mark in `draft`. */
+export async function writeIncoming(
+  driver: Driver,
+  draft: string,
+  chunks: AsyncIterable<Uint8Array>,
+  mark: string,
+  signal: AbortSignal,
+): Promise<void> {
+  await writeDurably(draft, chunks, signal);
+  const db = connect(driver, draft);
+  try {
+    // An old backup, or a member that runs the example of rxraft 0.1.0, has not checked its copy.
+    const problem = await findDamage(db, driver, signal);
+    if (problem !== null)
+      throw new StorageError(
+        "restore",
+        `the snapshot holds a damaged database (${problem}); use another backup, or make another member the leader`,
+      );
+    const tables = new OwnTables(db);
+    tables.mark = mark;
+    tables.dropResults(Infinity);
+    db.pragma("wal_checkpoint(TRUNCATE)"); // `close` does this too, but ignores errors
+  } finally {
+    db.close();
+  }
+}
+
+/** Resolves with false if the table has a newer layout, whose end this build can't find. */
+async function skipTable(reader: ByteReader): Promise<boolean> {
+  try {
+    await decodeTable(reader);
+    return true;
+  } catch (error) {
+    if (error instanceof OutdatedError) return false;
+    throw error;
+  }
+}
+
+async function writeDurably(path: string, chunks: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<void> {
+  const handle = await open(path, "r+");
+  try {
+    let unsynced = 0;
+    for await (const chunk of chunks) {
+      signal.throwIfAborted();
+      await handle.writeFile(chunk);
+      unsynced += chunk.length;
+      if (unsynced < SYNC_BYTES) continue;
+      unsynced = 0;
+      await handle.datasync();
+    }
+    await handle.sync();
+  } finally {
+    await handle.close();
+  }
+  signal.throwIfAborted();
+}
