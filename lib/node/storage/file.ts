@@ -209,7 +209,7 @@ export class FileStorage implements Storage {
       return saved;
     } catch (error) {
       if (options.replaceLog && error instanceof StorageFullError)
-        shortages.noteNoSpace("snapshot", error.cause as Error);
+        shortages.noteNoSpace("snapshot", (error.cause ?? error) as Error);
       throw error;
     }
   }

@@ -94,14 +94,14 @@ describeBoth("the disk of a SQLite store", (opener) => {
   long(it)("gives up a slow copy before the writes meanwhile fill it, and goes on", async () => {
     const members = await cluster("a");
     const db = await members.open("a", PROGRAM, { compare: false });
+    await db.run("fill", 16, 1 << 20);
     const logBytes = () => fs.statSync(`${members.fileOf("a")}-wal`).size;
-    // The disk has 48 MiB for the write-ahead log, and so no room for a stored copy.
+    // The disk has 48 MiB for the write-ahead log, and so no room for a compacted copy.
     const { statfsSync } = fs;
     const { statfs } = fs.promises;
     const short = <T extends { bsize: number }>(real: T, free: number) => ({ ...real, bavail: free / real.bsize });
     jest.spyOn(fs, "statfsSync").mockImplementation((path) => short(statfsSync(path), (48 << 20) - logBytes()));
     jest.spyOn(fs.promises, "statfs").mockImplementation(async (path) => short(await statfs(path), 30 << 20));
-    await db.run("fill", 16, 1 << 20);
 
     const chunks = (await db.node.exportSnapshot()).chunks[Symbol.asyncIterator]();
     await chunks.next();

@@ -46,6 +46,12 @@ export class Admission {
     return freeBytes === Infinity ? 0 : Math.max(0, freeBytes - this.account.freeBytes);
   }
 
+  /** True if even a sort of all rows is known to fit. A sort that has filled the disk leaves no trace of that. */
+  get isDiskAmple(): boolean {
+    const { spareBytes, databaseBytes, reserveBytes } = this.account.balance();
+    return spareBytes < Infinity && spareBytes > reserveBytes + 2 * databaseBytes;
+  }
+
   /** Call it after each transaction that has written. @throws {StorageFullError} if that must be rolled back. */
   admit(): void {
     const { room, journalBytes } = this;

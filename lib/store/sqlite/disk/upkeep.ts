@@ -30,6 +30,8 @@ export class Upkeep {
   readonly account: DiskAccount;
   /** True while another process reads the file to shrink it. */
   isShrinking = false;
+  /** By how much the rows of a majority could grow at the latest measurement. */
+  leewayBytes = 0;
   private cluster: ClusterFacts | null = null;
   private latest: { readonly balance: Balance; readonly room: Room } | null = null;
   /** The number of surveys since large work; null if the connection has done none. */
@@ -47,7 +49,7 @@ export class Upkeep {
     this.cluster = cluster;
     this.keepRoom();
     if (this.bloatedFor !== null) this.bloatedFor += 1;
-    if (this.bloatedFor !== null || this.context.file.walBytes > LARGE_BYTES) this.afterLargeWork();
+    if (this.bloatedFor !== null || this.isWalLarge) this.afterLargeWork();
     const { balance } = this.measure();
     const roomBytes = balance.workBytes < FULL_BYTES ? 0 : balance.capacityBytes - balance.usedBytes;
     if (roomBytes < FULL_BYTES) this.wantedBytes ??= 2 * FULL_BYTES;
@@ -73,7 +75,7 @@ export class Upkeep {
     this.keepRoom();
     const isRoomy = latest !== null && latest.balance.spareBytes > latest.balance.reserveBytes + ROOMY_BYTES;
     if (isRoomy && this.account.freeBytes >= latest.balance.freeBytes - LARGE_BYTES) return latest.room;
-    if (this.context.file.walBytes > LARGE_BYTES) this.afterLargeWork();
+    if (this.isWalLarge) this.afterLargeWork();
     return this.measure().room;
   }
 
@@ -105,6 +107,12 @@ export class Upkeep {
     this.reopen();
   }
 
+  /** On a very small disk, even the usual size would take the room that deletes need. */
+  private get isWalLarge(): boolean {
+    const { spareBytes, reserveBytes } = this.account.balance();
+    return this.context.file.walBytes > Math.min(LARGE_BYTES, Math.max(reserveBytes / 4, spareBytes / 2));
+  }
+
   private afterLargeWork(): void {
     this.bloatedFor ??= 0;
     const balance = this.account.balance();
@@ -121,6 +129,8 @@ export class Upkeep {
 
   private measure(): NonNullable<Upkeep["latest"]> {
     const balance = this.account.balance();
-    return (this.latest = { balance, room: roomOfMajority(balance, this.cluster) });
+    const room = roomOfMajority(balance, this.cluster);
+    this.leewayBytes = Math.max(0, room.capacityBytes - balance.usedBytes);
+    return (this.latest = { balance, room });
   }
 }

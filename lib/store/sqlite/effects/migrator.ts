@@ -1,5 +1,5 @@
 import type { Subscription } from "rxjs";
-import { ActionRefusedError, messageOf, StorageError } from "../../../base/errors.js";
+import { ActionRefusedError, messageOf, StorageError, StorageFullError } from "../../../base/errors.js";
 import { fieldsOf } from "../../../base/fields.js";
 import { judge } from "../../../base/judgement.js";
 import { limitsOf } from "../../../base/limits.js";
@@ -15,6 +15,8 @@ import type { Trial, Tried } from "./trial.js";
 
 const STEP_MS = 10_000;
 const PAUSE_MS = { first: 50, max: 5_000 };
+/** A migration that has found no room is tried again once the room has grown by this much. */
+const MORE_ROOM = { factor: 1.25, bytes: 8 << 20, pollMs: 1_000 };
 
 interface MigratorParts extends Pick<MemberParts, "host" | "machine" | "program"> {
   readonly internals: Required<NodeInternals>;
@@ -87,7 +89,11 @@ export class SqliteMigrator {
     let tried = { version: 0, timers: 0 };
     const run = (trial: Trial): Tried | null => {
       tried = { version: machine.version + 1, timers: machine.timers.size };
-      return machine.pending && trial.migrate(machine.pending.text);
+      try {
+        return machine.pending && trial.migrate(machine.pending.text);
+      } catch (cause) {
+        throw cause instanceof StorageFullError ? new ActionRefusedError(cause.message, { cause }) : cause;
+      }
     };
     const applied = await rounds.add({
       envelope: { type: "plain" },
@@ -116,5 +122,20 @@ export class SqliteMigrator {
     this.parts.host.node.comparer.report({ type: "MigrationFailed", version, reason: "threw", message });
     warn("RXRAFT_MIGRATION_FAILED", message);
     this.parts.onFailure();
+    if (error instanceof ActionRefusedError && error.cause instanceof StorageFullError) void this.retryWithMoreRoom();
+  }
+
+  /** Each attempt blocks the thread and may fill the disk, so time alone is no reason for another. */
+  private async retryWithMoreRoom(): Promise<void> {
+    const { machine, internals } = this.parts;
+    const { failed } = this;
+    const { signal } = this.ended;
+    const isOver = (): boolean => signal.aborted || this.failed !== failed || this.failure === null;
+    if (isOver()) return;
+    const { upkeep } = machine.disk;
+    const wanted = MORE_ROOM.factor * upkeep.leewayBytes + MORE_ROOM.bytes;
+    do await pause(MORE_ROOM.pollMs, internals.clock, signal);
+    while (!isOver() && upkeep.leewayBytes <= wanted);
+    if (!isOver()) this.tryAgain();
   }
 }

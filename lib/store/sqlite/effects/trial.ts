@@ -56,7 +56,7 @@ export class Trial {
     private readonly place: ApplyContext,
     readonly now: number,
     private readonly maxEntryBytes: number,
-    private readonly admission: Pick<Admission, "admit">,
+    private readonly admission: Pick<Admission, "admit" | "isDiskAmple">,
   ) {
     this.schema = place.tables.version;
     place.transaction.beginTrial();
@@ -246,16 +246,8 @@ export class Trial {
 
   /** A table with AUTOINCREMENT says "full" after the largest id. */
   private hasRunOutOfIds(): boolean {
-    const { db } = this.place.writer;
-    if (!definitionsOf(db).some(({ name }) => name === "sqlite_sequence")) return false;
-    try {
-      this.place.transaction.recover(); // the error has rolled back the latest batches too
-      return db.prepare("SELECT 1 FROM sqlite_sequence WHERE seq > 1 << 62").get() !== undefined;
-    } catch (error) {
-      if (error instanceof StorageFullError) return false;
-      throw error;
-    } finally {
-      rollBack(db);
-    }
+    return (
+      this.admission.isDiskAmple && definitionsOf(this.place.writer.db).some(({ name }) => name === "sqlite_sequence")
+    );
   }
 }

@@ -74,10 +74,10 @@ describeWithSqlite("the commits of openDatabase", () => {
   }
 
   /** Lets each statement with this text fail as SQLite does when it can't write: it rolls back the transaction. */
-  function failing(text: string, code: string) {
+  function failing(text: string, code: string, method: "run" | "all" = "run") {
     const statements = Object.getPrototypeOf(member.connection.prepare("SELECT 1")) as Database.Statement;
-    const { run } = statements;
-    return jest.spyOn(statements, "run").mockImplementation(function (this: Database.Statement, ...values) {
+    const run = statements[method] as (...values: unknown[]) => never;
+    return jest.spyOn(statements, method).mockImplementation(function (this: Database.Statement, ...values) {
       if (!this.source.startsWith(text)) return run.apply(this, values);
       this.database.exec("ROLLBACK");
       throw new Database.SqliteError("the disk has failed", code);
@@ -147,9 +147,11 @@ describeWithSqlite("the commits of openDatabase", () => {
     expect(member.machine.query(texts)).toEqual([...ACKNOWLEDGED, "three"]);
   });
 
-  it("follow each batch while the database is copied", async () => {
+  it("stay shared while the database is copied, when each one makes the write-ahead log longer", async () => {
     const chunks = member.machine.snapshot();
     member.run("add", "three");
+    expect(await afterKill()).toMatchObject({ mark: "mark 4" });
+    await member.clock.advance(200);
     expect(await afterKill()).toMatchObject({ mark: "mark 5" });
     await buffer(chunks);
   });
@@ -256,13 +258,24 @@ describeWithSqlite("the commits of openDatabase", () => {
 
   it("let queries, trials and checkpoints fail for as long as the batches can't be written again", async () => {
     member.try(...OR_ROLLBACK);
-    const fault = failing("COMMIT", "SQLITE_FULL");
+    const fault = failing("INSERT", "SQLITE_FULL", "all");
     expect(() => member.machine.query(texts)).toThrow(StorageFullError);
     expect(() => member.try("add", "three")).toThrow(StorageFullError);
     expect(() => member.machine.sync("synced", 0)).toThrow("the disk has failed");
     fault.mockRestore();
     expect(await afterKill()).toEqual({ mark: "mark 2", texts: [] });
     expect(member.machine.query(texts)).toEqual(ACKNOWLEDGED);
+  });
+
+  it("warn once while they fail for lack of room, let queries go on, and are made up for", async () => {
+    const codes: string[] = [];
+    member.machine.alerts.subscribe(({ code }) => codes.push(code));
+    const fault = failing("COMMIT", "SQLITE_FULL");
+    await member.clock.advance(5_000);
+    expect([codes, member.machine.query(texts)]).toEqual([["RXRAFT_COMMIT_FAILED"], ACKNOWLEDGED]);
+    fault.mockRestore();
+    await member.clock.advance(1_000);
+    expect(await afterKill()).toEqual({ mark: "mark 4", texts: ACKNOWLEDGED });
   });
 
   it("throw if a batch has another outcome the second time", () => {
@@ -274,7 +287,8 @@ describeWithSqlite("the commits of openDatabase", () => {
 
   it("apply a batch once whose first commit has failed because a copy had the room", async () => {
     const chunks = member.machine.snapshot();
-    const entry = member.try("add", "three");
+    const large = " ".repeat(1 << 20); // is committed at once
+    const entry = member.try("add", large);
     const fault = failing("COMMIT", "SQLITE_FULL");
     const { pragma } = member.connection;
     jest.spyOn(member.connection, "pragma").mockImplementation((text) => {
@@ -283,7 +297,7 @@ describeWithSqlite("the commits of openDatabase", () => {
     });
     member.apply(entry);
     member.try(...OR_ROLLBACK);
-    expect(member.machine.query(texts)).toEqual([...ACKNOWLEDGED, "three"]);
+    expect(member.machine.query(texts)).toEqual([...ACKNOWLEDGED, large]);
     await expect(buffer(chunks)).rejects.toThrow(StorageFullError);
   });
 

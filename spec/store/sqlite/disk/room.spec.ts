@@ -1,0 +1,129 @@
+import { basename } from "node:path";
+import Database from "better-sqlite3";
+import { StorageFullError } from "../../../../lib/index.js";
+import type { TransactionContext } from "../../../../lib/open/sqlite/index.js";
+import { Trial } from "../../../../lib/store/sqlite/effects/trial.js";
+import { openTestDatabases } from "../../../../lib/testing/test-databases.js";
+import { clusters, until } from "../members.js";
+import { describeWithSqlite } from "../support.js";
+import { DOCS, MIB, names, smallDisks } from "./support.js";
+
+const PROGRAM = {
+  ...DOCS,
+  transactions: {
+    ...DOCS.transactions,
+    plan: ({ at, now }: TransactionContext, name: string, ms: number, action: [string, ...unknown[]]) =>
+      at(name, now + ms, action),
+  },
+};
+
+describeWithSqlite("a database on a small disk", () => {
+  const cluster = clusters();
+  /** The MiB of each member's disk. */
+  let sizes: number[];
+  beforeEach(() => {
+    sizes = [10, 10, 10];
+    smallDisks((directory) => MIB * (sizes[Number(basename(directory)) || 0] ?? 0));
+  });
+  afterEach(() => jest.restoreAllMocks());
+
+  /** The rows take 7 of the 8 MiB that a disk of 10 MiB allows. */
+  async function nearlyFull() {
+    const members = await openTestDatabases(PROGRAM);
+    for (let count = 0; count < 14; count += 1) {
+      await members.member("a").run("add", "old", MIB / 2);
+      await members.advance(1_000);
+    }
+    return members;
+  }
+
+  it("refuses growth without logging it, and takes the same key once rows are deleted", async () => {
+    await using members = await nearlyFull();
+    const a = members.member("a");
+    const add = () => a.dispatch(["add", "new", MIB], { key: "once" });
+    const seen: unknown[] = [];
+    a.transitions.subscribe((transition) => seen.push(transition));
+    await expect(add()).rejects.toThrow(StorageFullError);
+    await members.advance(1_000);
+    expect(seen).toEqual([]);
+    await members.member("b").run("remove", "old");
+    await add();
+    expect(await members.member("c").read(names)).toEqual(["new"]);
+  });
+
+  it("grows as long as a majority has room, whichever member is asked", async () => {
+    await using members = await nearlyFull();
+    sizes = [100, 10, 10];
+    await members.advance(1_000);
+    await expect(members.member("a").run("add", "new", MIB)).rejects.toThrow(StorageFullError);
+    sizes = [100, 100, 10];
+    await members.advance(1_500);
+    await members.member("c").run("add", "new", MIB);
+    expect(await members.member("c").read(names)).toContain("new");
+  });
+
+  it("lets timers wait for room, while a later one deletes rows", async () => {
+    await using members = await nearlyFull();
+    const a = members.member("a");
+    for (let count = 0; count < 5; count += 1) await a.run("plan", `grow ${count}`, 1_000, ["add", "new", MIB]);
+    await a.run("plan", "purge", 5_000, ["remove", "old"]);
+    await members.advance(3_000);
+    expect(await a.read(names)).not.toContain("new");
+    await members.advance(10_000);
+    expect(await a.read(names)).toEqual(["new", "new", "new", "new", "new"]);
+  });
+
+  it("tries a migration that doesn't fit once, and again when the disks are larger", async () => {
+    await using members = await nearlyFull();
+    const trials = jest.spyOn(Trial.prototype, "migrate");
+    const migrations = [...DOCS.migrations, "CREATE INDEX bodies ON docs (body)"];
+    await members.restart("a", { migrations });
+    await members.advance(30_000);
+    expect(trials).toHaveBeenCalledTimes(1);
+    expect(cluster.warnings).toContainEqual(expect.stringMatching(/^RXRAFT_MIGRATION_FAILED.*out of disk space/));
+    sizes = [100, 100, 100];
+    await members.advance(5_000);
+    expect(await members.member("b").read()).toEqual({ version: 2 });
+  });
+
+  it("lets a committed entry wait on the member that has no room for it, and can stop meanwhile", async () => {
+    await using members = await openTestDatabases(PROGRAM);
+    await members.member("a").run("add", "first", 10);
+    await members.advance(1_000);
+    const probe = new Database(":memory:");
+    const statements = Object.getPrototypeOf(probe.prepare("SELECT 1")) as Database.Statement;
+    probe.close();
+    const { run } = statements;
+    jest.spyOn(statements, "run").mockImplementation(function (this: Database.Statement, ...values) {
+      const isFull = /2.db\.sqlite$/.test(this.database.name) && sizes[2] === 10 && this.source.startsWith("INSERT");
+      if (isFull) throw new Database.SqliteError("database or disk is full", "SQLITE_FULL");
+      return run.apply(this, values);
+    });
+    await members.member("a").run("add", "second", 10);
+    await members.advance(2_000);
+    expect(await members.member("c").read(names, { consistency: "stale" })).toEqual(["first"]);
+    sizes[2] = 100;
+    expect(await members.member("c").read(names)).toEqual(["first", "second"]);
+    await members.advance(1_000);
+    sizes[2] = 10;
+    await members.member("a").run("add", "third", 10);
+    await members.advance(1_000);
+  });
+
+  it("warns while a second database fits, reports that it is full, and still grants locks", async () => {
+    sizes = [40];
+    const db = await (await cluster("a")).database("a", PROGRAM);
+    for (let count = 0; count < 15; count += 1) await db.run("add", "old", MIB);
+    const { storage, isStorageFull } = await until(db, (now) => (now.storage?.databaseBytes ?? 0) > 15 * MIB);
+    expect([cluster.warnings, isStorageFull]).toEqual([[expect.stringMatching(/^RXRAFT_DISK_LOW: a: /)], false]);
+    expect(storage?.freeBytes).toBeGreaterThan(15 * MIB);
+
+    await expect(async () => {
+      for (;;) await db.run("add", "old", MIB);
+    }).rejects.toThrow(StorageFullError);
+    expect((await until(db, (now) => now.isStorageFull)).storage?.isLogFull).toBe(false);
+    await (await db.lock("job")).release();
+    await db.run("remove", "old");
+    await until(db, (now) => !now.isStorageFull);
+  });
+});
