@@ -39,6 +39,8 @@ export interface NodeInternals {
   readonly shrink?: ((signal: CallSignal) => Promise<Shrunk>) | undefined;
   /** False if the node would refuse even a stale read. Asks no other thread, and copies no metrics. */
   readonly isServing?: () => boolean;
+  /** True while a node that has started empty knows a leader, but has never caught up. */
+  readonly isJoining?: () => boolean;
   readonly time?: ClusterTime;
   /** The node's option `seed`, as 32 bits. */
   readonly seed?: number;

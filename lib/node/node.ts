@@ -54,6 +54,7 @@ import { EventStream } from "../events/stream.js";
 import { isBarred } from "../events/verdict.js";
 import { viewsOf } from "../events/views.js";
 import { clusterTimeOf } from "./cluster-time.js";
+import { watchJoining } from "./joining.js";
 import { PendingCalls } from "./pending-calls.js";
 import type { RaftNode } from "./raft-node.js";
 
@@ -171,6 +172,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
       compareNow,
       shrink: hasFiles(database) ? database.shrink.bind(database) : undefined,
       isServing: () => this.state === "running" && !stream.fold.current.isOutdated && !isBarred(stream.fold.current),
+      isJoining: watchJoining(stream, () => this.stalenessMs),
       maxPendingProposals,
       stream,
       time,

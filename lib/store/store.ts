@@ -220,6 +220,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       isMutable: this.served.isMutable,
       read: (options) => this.read(options),
       isReadable: this.served.isReadable,
+      isJoining: internalsOf(node.metrics)?.isJoining,
       clock,
       ended,
       failures,
@@ -399,8 +400,9 @@ function readabilityOf(
   node: Pick<RaftNode<never, unknown>, "metrics" | "stalenessMs">,
   isStateReady: () => boolean,
 ): Served<unknown, unknown>["isReadable"] {
-  const isServing = internalsOf(node.metrics)?.isServing;
+  const { isServing, isJoining } = internalsOf(node.metrics) ?? {};
   return (maxStalenessMs) => {
+    if (isJoining?.() === true) return false;
     try {
       return (
         isServing?.() === true && (maxStalenessMs === undefined || node.stalenessMs <= maxStalenessMs) && isStateReady()

@@ -1,4 +1,7 @@
 import { ConfigError, DivergedError, OutdatedError, StoppedError, TimeoutError } from "../../lib/index.js";
+import { MemoryDisk } from "../../lib/node/storage/memory.js";
+import type { QueryCall } from "../../lib/remote/member/protocol.js";
+import { needsRead } from "../../lib/remote/member/query-batch.js";
 import type { Querying, UnknownQueries } from "../../lib/store/queries/interface.js";
 import { outcomeOf } from "../support/memory-cluster.js";
 import { type Program, RolloutCluster } from "../support/rollout-cluster.js";
@@ -98,4 +101,58 @@ it("an outvoted member refuses a stale query with `strict`", async () => {
   await cluster.dispatch(1);
   await cluster.settle();
   await expect(sumOn("c")).rejects.toThrow(DivergedError);
+});
+
+describe("a stale query on a member that has started empty", () => {
+  beforeEach(async () => {
+    cluster = await RolloutCluster.started(SUM);
+    await cluster.lead("a");
+    await cluster.run(cluster.store("a").dispatch(1));
+    await cluster.clock.advance(200);
+  });
+
+  /** Empties c, and lets it hear of the leader, but gives it no entries. */
+  async function replaceSlowly(): Promise<void> {
+    await cluster.stop("c");
+    cluster.disks.set("c", new MemoryDisk());
+    const { metrics } = await cluster.start("c", SUM);
+    cluster.network.intercept((_, to, { type }) =>
+      to === "c" && ["append", "installSnapshot"].includes(type) ? "drop" : "deliver",
+    );
+    await cluster.until(() => metrics.value.leaderId === "a");
+    expect(cluster.store("c").state.value).toBe(0);
+  }
+
+  it("waits until the member has caught up, also for a client", async () => {
+    await replaceSlowly();
+    const clientNeedsRead = () => needsRead({ minIndex: 0 } as QueryCall, cluster.store("c").served);
+    const answer = sumOn("c");
+    await cluster.clock.advance(200);
+    expect(clientNeedsRead()).toBe(true);
+    cluster.network.intercept(null);
+    expect([await cluster.run(answer), clientNeedsRead()]).toEqual([1, false]);
+  });
+
+  it("is answered at once if the member has lost its leader", async () => {
+    await replaceSlowly();
+    cluster.network.isolate("c");
+    await cluster.until(() => cluster.store("c").metrics.value.leaderId === null);
+    expect(await cluster.run(sumOn("c"))).toBe(0);
+  });
+
+  it("is answered by a learner that is cut off, although it still names its leader", async () => {
+    const { metrics } = await cluster.start("d", { ...SUM, node: { peers: undefined } });
+    await cluster.run(cluster.store("a").node.changeMembership({ add: { d: { address: "d", autoPromote: false } } }));
+    await cluster.clock.advance(500);
+    cluster.network.isolate("d");
+    await cluster.clock.advance(1);
+    expect([metrics.value.leaderId, await cluster.run(sumOn("d"))]).toEqual(["a", 1]);
+  });
+
+  it.each(["a founder", "a replaced member"])("needs no message on %s that has caught up", async (kind) => {
+    if (kind !== "a founder") await cluster.replace("c", SUM);
+    await cluster.clock.advance(200);
+    cluster.network.intercept(() => "drop");
+    expect(await cluster.run(sumOn("c"))).toBe(1);
+  });
 });

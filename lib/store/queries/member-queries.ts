@@ -24,6 +24,8 @@ interface MemberQueriesParts {
   readonly read: (options?: ReadOptions) => Promise<unknown>;
   /** See `Served.isReadable`. */
   readonly isReadable: (maxStalenessMs?: number) => boolean;
+  /** See `NodeInternals.isJoining`. */
+  readonly isJoining: (() => boolean) | undefined;
   readonly clock: Clock;
   readonly ended: Observable<never>;
   readonly failures: ListenerFailures | undefined;
@@ -60,7 +62,7 @@ export class MemberQueries {
   }
 
   async query(name: unknown, argument: unknown, given: ReadOptions & UserOptions = {}): Promise<unknown> {
-    const { runner, read, isReadable } = this.parts;
+    const { runner, read, isReadable, isJoining } = this.parts;
     const question = questionOf(name, argument, this.argumentCodec);
     runner.require(question.name);
     timeoutOf(given, Infinity, QUERY_OPTIONS);
@@ -73,7 +75,8 @@ export class MemberQueries {
       // Even a stale read goes to the node's thread and back, which takes ten times as long as a small query.
       if (isReadable(options.maxStalenessMs)) return this.answerTo(question, user);
     }
-    await read(options);
+    const mustCatchUp = options.consistency === "stale" && isJoining?.() === true;
+    await read(mustCatchUp ? { ...options, maxStalenessMs: 0 } : options);
     return this.answerTo(question, user);
   }
 
