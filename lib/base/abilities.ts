@@ -38,10 +38,18 @@ export function exposureOf({ exposure }: Pick<Transport, "exposure">): Transport
   return hasMethod(exposure, "subscribe") && hasMethod(exposure, "pipe") ? exposure : undefined;
 }
 
+export function certificateExpiryOf({ certificateExpiryChanges: changes }: Transport): typeof changes {
+  return hasMethod(changes, "subscribe") ? changes : undefined;
+}
+
 export function socketAddressesOf({
   socketAddresses,
 }: Pick<Transport, "socketAddresses">): SocketAddresses | undefined {
   return hasMethod(socketAddresses, "addressFault") ? socketAddresses : undefined;
+}
+
+export function hasInbound(transport: Pick<Transport, "hasInbound">, peer: NodeId): boolean {
+  return hasMethod(transport, "hasInbound") && transport.hasInbound?.(peer) === true;
 }
 
 export function hasOnlyInbound(transport: Pick<Transport, "hasOnlyInbound">, peer: NodeId): boolean {

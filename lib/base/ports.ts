@@ -513,6 +513,11 @@ export interface Transport {
    */
   send(to: NodeId, message: PeerMessage): void;
   /**
+   * True while a node that is not among the peers has a connection to this one.
+   * @internal
+   */
+  hasInbound?(peer: NodeId): boolean;
+  /**
    * True if the peer can't be dialed, but messages reach it over a connection that it has opened.
    * @internal
    */
@@ -535,6 +540,12 @@ export interface Transport {
    * current value on subscription, and then each change.
    */
   readonly exposure?: Observable<string | null> | undefined;
+  /**
+   * See `CertificateExpiryChanged`. With certificates, emits the current value on subscription, and then each change.
+   * @internal
+   */
+  readonly certificateExpiryChanges?:
+    Observable<{ readonly expiryTime: number; readonly warning: string | null }> | undefined;
   /** Closes every connection. A second call does nothing. */
   stop(): Promise<void>;
 }

@@ -13,6 +13,7 @@ import {
 } from "../ops/http/access.js";
 import type { OpsRequest } from "../ops/http/exchange.js";
 import type { KeyPair } from "./kv-service/http.js";
+import { certificateBlocksIn, needsRenewal, validityOf } from "../node/transport/tcp/certificate-expiry.js";
 import { parseSecrets, SECRET_RULE } from "../node/transport/tcp/secret.js";
 import { checkKeyOf, checkNodeTls, type TlsOptions } from "../node/transport/tcp/tls.js";
 import type { Log } from "./serve-log.js";
@@ -21,11 +22,6 @@ import { CliError, EXIT, messageOf } from "./terminal.js";
 import { pathOf, readTextFile } from "./text-file.js";
 
 const HOUR_MS = 3_600_000;
-/**
- * Warnings begin this long before a certificate expires. For a short-lived certificate they begin later, when a quarter
- * of its lifetime is left.
- */
-const EXPIRY_WARNING_MS = 30 * 24 * HOUR_MS;
 
 /** The secret, certificates and tokens of `rxraft serve`. A field is null if its options are not given. */
 export type Credentials = Readonly<{
@@ -165,9 +161,9 @@ class Credential<T> {
   }
 
   #warnOfExpiry(nowMs: number): void {
-    for (const { subject, validFrom, validTo } of this.parsed.certificates) {
-      const endMs = Date.parse(validTo);
-      if (endMs - nowMs > Math.min(EXPIRY_WARNING_MS, (endMs - Date.parse(validFrom)) / 4)) continue;
+    for (const validity of this.parsed.certificates.map(validityOf)) {
+      if (!needsRenewal(validity, nowMs)) continue;
+      const { subject, expiryTime: endMs } = validity;
       const fields = { options: optionsOf(this.files), subject, validUntil: new Date(endMs).toISOString() };
       if (endMs > nowMs) this.log.warn("a certificate expires soon; replace its file", fields);
       else this.log.error("a certificate has expired; replace its file", fields);
@@ -198,8 +194,7 @@ function optionsOf(files: Files): string {
 }
 
 function certificatesIn(pem: string): X509Certificate[] {
-  const blocks = pem.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [];
-  return blocks.map((block) => new X509Certificate(block));
+  return certificateBlocksIn(pem).map((block) => new X509Certificate(block));
 }
 
 /**

@@ -8,11 +8,21 @@
  *
  * Nobody waits for a hint, because its sender may be down. A hint is not stored, so a restart ends the wait for a member
  * that is gone for good. It never advances the commit index, because the receiver's log may differ from the sender's.
+ *
+ * The configuration on an old disk is old too, so the intact server may be a guest: a server of the same history that the
+ * configuration does not list. No operator can remove a guest. So its hint counts only while it is connected, and only
+ * until this server first knows a leader, from which it learns the present members.
  */
 import { isMember } from "./configuration.js";
 import { isAtLeastAsUpToDate, type LogId, type NodeId } from "./entry.js";
 import type { RaftState } from "./state.js";
 import type { CommitHintInput } from "./turn.js";
+
+/** The most guests whose hints count at one time. */
+export const MAX_HINTING_GUESTS = 16;
+
+/** In a healthy cluster, a hint may cost one candidate its election. Only a wait of this many timeouts is reported. */
+const TIMEOUTS_BEFORE_REPORT = 3;
 
 export interface CommitHint {
   readonly committed: LogId;
@@ -20,25 +30,39 @@ export interface CommitHint {
   isReported: boolean;
 }
 
-/** Keeps the highest hint of each member. A member's commit index may be lower after a crash, although its log is whole. */
+/** Keeps the highest hint of each server. A server's commit index may be lower after a crash, although its log is whole. */
 export function handleCommitHint(raft: RaftState, { from, committed }: CommitHintInput): void {
   const { commitHints, configuration } = raft;
   if (committed.index > (commitHints.get(from)?.committed.index ?? 0))
     commitHints.set(from, { committed, isReported: false });
-  for (const id of commitHints.keys()) if (!isMember(configuration, id)) commitHints.delete(id);
+  const guests = [...commitHints.keys()].filter((id) => !isMember(configuration, id));
+  for (const id of guests.slice(heedsGuests(raft) ? MAX_HINTING_GUESTS : 0)) commitHints.delete(id);
+}
+
+/** Called when the connection to `peer` has ended. The hint of a member stays. */
+export function dropGuestHint({ commitHints, configuration }: RaftState, peer: NodeId): void {
+  if (!isMember(configuration, peer)) commitHints.delete(peer);
+}
+
+export function heedsGuests({ lastLeaderId }: RaftState): boolean {
+  return lastLeaderId === null;
 }
 
 /**
- * True if a log that ends with `lastLog` lacks an entry that a member has committed. Then reports that member, once for
- * each hint. Ask this last, so that the report comes only if the hint decides.
+ * True if a log that ends with `lastLog` lacks an entry that another server has committed. If the wait lasts, reports that
+ * server, once for each hint. Ask this last, so that the report comes only if the hint decides.
  */
 export function lacksCommitted(raft: RaftState, lastLog: LogId): boolean {
-  for (const [member, hint] of raft.commitHints) {
+  for (const [sender, hint] of raft.commitHints) {
+    const isHeeded = heedsGuests(raft) || isMember(raft.configuration, sender);
     // Through its own commit index, this server's log is the measure.
-    const counts = hint.committed.index > raft.commitIndex && isMember(raft.configuration, member);
+    const counts = isHeeded && hint.committed.index > raft.commitIndex;
     if (!counts || isAtLeastAsUpToDate(lastLog, hint.committed)) continue;
-    if (!hint.isReported) reportDelay(raft, member, hint.committed);
-    hint.isReported = true;
+    // A message from a leader ends a wait, so a later refusal begins a new one.
+    if (raft.electionDelayedAt <= raft.lastLeaderContactAt) raft.electionDelayedAt = raft.now;
+    const hasLasted = raft.now - raft.electionDelayedAt >= TIMEOUTS_BEFORE_REPORT * raft.options.electionTimeoutMaxMs;
+    if (hasLasted && !hint.isReported) reportDelay(raft, sender, hint.committed);
+    hint.isReported ||= hasLasted;
     return true;
   }
   return false;

@@ -155,9 +155,9 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly reason: VoteRejection;
   };
   /**
-   * This node has refused to elect a candidate, or itself, because that log lacks the entry `committed`, which `member`
-   * has committed. The election waits for `member`, or for another voter with the entry. If none comes, a majority may
-   * have started from old copies of their data. `message` says what to do.
+   * For three election timeouts, this node has refused to elect a candidate, or itself, because that log lacks the entry
+   * `committed`, which `member` has committed. The election waits for `member`, or for another voter with the entry. If
+   * none comes, a majority may have started from old copies of their data. `message` says what to do.
    */
   ElectionDelayed: { readonly member: NodeId; readonly committed: LogId; readonly message: string };
   /** A server answered this node's vote request or pre-vote request. */
@@ -557,6 +557,12 @@ export interface EventBodies extends ApplicationEventBodies {
    * reaches that port can read and change all data. `exposedAddress` is null once this has ended.
    */
   ExposureChanged: { readonly exposedAddress: string | null };
+  /**
+   * The node has started with certificates for its Raft port, they were renewed, or one nears or passes its end.
+   * `expiryTime` is when the first certificate in `cert` and `ca` expires, in ms since 1970. `warning` names a certificate
+   * that has less than 30 days and less than a quarter of its lifetime left; it is null if there is none.
+   */
+  CertificateExpiryChanged: { readonly expiryTime: number; readonly warning: string | null };
   /** ⊞ A queue was full, so messages were dropped. */
   MessagesDropped: { readonly count: number; readonly queue: "inbound" | "outbound" };
   /**

@@ -1,5 +1,5 @@
 import { applicableIndex, applyCommitted, handleApplied } from "./commit.js";
-import { handleCommitHint } from "./commit-hints.js";
+import { dropGuestHint, handleCommitHint, heedsGuests } from "./commit-hints.js";
 import { type Configuration, isOnlyVoter, isVoter, type Membership, type Versions } from "./configuration.js";
 import {
   checkElectionTimeout,
@@ -269,6 +269,14 @@ export class RaftCore {
     return isFoundedAlone(this.#raft) ? 0 : historyOf(this.#raft);
   }
 
+  /**
+   * True while the commit hints of servers outside the configuration count.
+   * @internal
+   */
+  get heedsGuests(): boolean {
+    return heedsGuests(this.#raft);
+  }
+
   get isStorageFull(): boolean {
     return this.#raft.isStorageFull;
   }
@@ -348,6 +356,7 @@ function step(raft: RaftState, input: Input): void {
     case "entriesRead":
       return handleEntriesRead(raft, input);
     case "connection":
+      if (!input.up) dropGuestHint(raft, input.peer);
       if (!input.up) rescheduleElection(raft, input.peer);
       if (!input.up) raft.versions.reports.delete(input.peer); // the peer may come back with an older version
       if (raft.founding !== null) noteConnection(raft, raft.founding, input);

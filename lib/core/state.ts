@@ -109,8 +109,10 @@ export class RaftState {
   termsWithoutLeader = 0;
   /** This server refuses leadership until this time, because it was asked to step down, or was unfit repeatedly. */
   noLeadershipBefore = -Infinity;
-  /** What the members have said to be committed. */
+  /** What other servers have said to be committed. */
   readonly commitHints = new Map<NodeId, CommitHint>();
+  /** When a hint first kept this server from electing a candidate, in the latest wait for a leader. */
+  electionDelayedAt = -Infinity;
 
   /** The ongoing transfer of leadership, which this server began as leader; null for none. */
   transfer: LeadershipTransfer | null = null;

@@ -275,7 +275,7 @@ export interface FoundInput {
   readonly mayBeCalled?: boolean;
 }
 
-/** A member of this server's history has named its last committed entry (see `commit-hints.ts`). */
+/** A server of this server's history has named its last committed entry (see `commit-hints.ts`). */
 export interface CommitHintInput {
   readonly type: "commitHint";
   readonly from: NodeId;

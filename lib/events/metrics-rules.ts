@@ -300,6 +300,9 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodi
   ChangedOver(draft) {
     draft.changeoverDelay = null;
   },
+  CertificateExpiryChanged(draft, event) {
+    draft.certificateExpiryTime = event.expiryTime;
+  },
   ExposureChanged(draft, event) {
     draft.exposedAddress = event.exposedAddress;
   },

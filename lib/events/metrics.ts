@@ -72,6 +72,11 @@ export interface RaftMetrics {
   /** Peers to which the connection was lost or could not be made, each with the reason. */
   readonly unreachable: Readonly<Record<NodeId, string>>;
   /**
+   * When the first certificate of the Raft port expires, in ms since 1970; null without certificates. Missing only in
+   * metrics that an older version of rxraft has produced.
+   */
+  readonly certificateExpiryTime?: number | null;
+  /**
    * The address of the Raft port, if it is open to other machines without a secret or certificates; otherwise null.
    * Missing only in metrics that an older version of rxraft has produced.
    */
@@ -251,6 +256,7 @@ export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
     versions: NO_VERSION_METRICS,
     replication: Object.freeze({}),
     unreachable: Object.freeze({}),
+    certificateExpiryTime: null,
     exposedAddress: null,
     sqliteConflict: null,
     changeoverDelay: null,

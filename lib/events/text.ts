@@ -347,6 +347,10 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
         ? `the Raft port of ${node} is protected now`
         : describeExposure(node, e.exposedAddress),
   ],
+  CertificateExpiryChanged: [
+    (e) => warnIf(e.warning !== null),
+    (e, node) => e.warning ?? `the certificates of ${node} are valid until ${new Date(e.expiryTime).toUTCString()}`,
+  ],
   MessagesDropped: [
     "debug",
     (e, node) => `${node} dropped ${some(e.count, "message")}, which did not fit into its ${e.queue} queue`,

@@ -186,6 +186,7 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
   DataRepaired: { damaged: "snapshot", index: 1, from: "memory" },
   CorruptionDetected: { where: "log", action: "stopped" },
   MessageRejected: { from: "b", reason: "unknown type" },
+  CertificateExpiryChanged: { expiryTime: 2_000_000_000_000, warning: null },
   ExposureChanged: { exposedAddress: "0.0.0.0:7101" },
   MessagesDropped: { count: 5, queue: "outbound" },
   SubscriberFailed: { error: "boom", count: 1 },

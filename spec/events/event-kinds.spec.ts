@@ -5,8 +5,8 @@ import { EVENT_TYPES } from "../support/events.js";
 
 /** These need files, so spec/open/directory-v2/directories.spec.ts and spec/node/disk-use.spec.ts check them. */
 type OnFiles = "DataMigrated" | "StorageMeasured";
-/** Needs a port, so spec/system/scenarios/secret.spec.ts checks it. */
-type OnTcp = "ExposureChanged";
+/** These need a port, so secret.spec.ts and certificate-expiry.spec.ts in spec/system/scenarios check them. */
+type OnTcp = "ExposureChanged" | "CertificateExpiryChanged";
 /** Needs a wrong clock, so spec/store/time/context.spec.ts checks it. */
 type OfClocks = "ClockDiffers";
 /** These need SQLite, so the tests in spec/store/sqlite check them. */

@@ -27,6 +27,7 @@ describe("a field of the application's own is not taken for an optional ability"
     ["storage", "full"],
     ["storage", "saveCommit"],
     ["transport", "exposure"],
+    ["transport", "certificateExpiryChanges"],
     ["transport", "socketAddresses"],
     ["transport", "maxPayloadBytes"],
     ["stateMachine", "versioning"],

@@ -1,8 +1,19 @@
 import { connect } from "node:net";
 import { firstValueFrom } from "rxjs";
-import { msgpackCodec, ofType, openRaftNode, OutdatedError, type RaftEvent, waitFor } from "../../lib/index.js";
+import {
+  createRaftNode,
+  MemoryStorage,
+  msgpackCodec,
+  ofType,
+  openRaftNode,
+  OutdatedError,
+  type RaftEvent,
+  waitFor,
+} from "../../lib/index.js";
+import { TcpTransport } from "../../lib/node/transport/tcp.js";
 import { oldDirectory } from "../open/directory-v2/old-directory.js";
 import { started } from "../store/time/support.js";
+import { Authority } from "./certificates.js";
 import { defined } from "./defined.js";
 import { stopAndCollect } from "./event-scenarios.js";
 import { ListMachine } from "./list-machine.js";
@@ -18,6 +29,21 @@ export const FIELD_SCENARIOS = {
     await cluster.start("b", { peers: { a: "a:1", b: "b:1" } });
     await cluster.advance(3_000);
     return stopAndCollect(cluster);
+  },
+
+  "a certificate has expired": async () => {
+    const events: RaftEvent[] = [];
+    const tls = new Authority("ca").issue({ name: "a", uris: ["rxraft://rxraft/a"], validUntil: new Date() });
+    const node = createRaftNode({
+      id: "a",
+      storage: new MemoryStorage(),
+      transport: new TcpTransport({ listen: "127.0.0.1:0", tls }),
+      stateMachine: new ListMachine(),
+      reporter: (event) => void events.push(event),
+    });
+    await node.start();
+    await node.stop();
+    return events;
   },
 
   "a clock is wrong": async () => {

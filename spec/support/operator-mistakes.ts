@@ -20,7 +20,7 @@ export async function withOldDisks(
   return cluster;
 }
 
-function copyOf({ image: { incarnation, hardState, entries } }: MemoryDisk): MemoryDisk {
+export function copyOf({ image: { incarnation, hardState, entries } }: MemoryDisk): MemoryDisk {
   const copy = new MemoryDisk({ incarnation });
   copy.image.apply({ type: "append", write: { id: 0, hardState, truncateAfter: null, entries: [...entries] } });
   return copy;

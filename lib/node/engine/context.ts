@@ -9,7 +9,10 @@ export interface NodeContext {
   readonly core: RaftCore;
   readonly clock: Clock;
   readonly storage: Storage;
-  readonly transport: Pick<Transport, "send" | "hasOnlyInbound" | "flush" | "maxPayloadBytes" | "socketAddresses">;
+  readonly transport: Pick<
+    Transport,
+    "send" | "hasInbound" | "hasOnlyInbound" | "flush" | "maxPayloadBytes" | "socketAddresses"
+  >;
   readonly stateMachine: StateMachine<unknown, unknown, unknown, unknown> | RemoteMachine;
   readonly commandCodec: Codec<unknown>;
   readonly limits: NodeLimits;

@@ -1,7 +1,7 @@
-import { type Observable, skipWhile, Subject, Subscription } from "rxjs";
+import { type Observable, Subject, Subscription } from "rxjs";
 import {
-  exposureOf,
   fullOf,
+  hasInbound,
   hasOnlyInbound,
   maxPayloadBytesOf,
   savesCommit,
@@ -13,7 +13,6 @@ import { databaseOf, hasFiles } from "../../base/database.js";
 import { CorruptLogError, OutdatedError, StorageError } from "../../base/errors.js";
 import type { Inbound, RecoveredState, Transport } from "../../base/ports.js";
 import { channelOf } from "../../base/side-channels.js";
-import { warn } from "../../base/warning.js";
 import { type Configuration, membersOf, NO_CONFIGURATION } from "../../core/configuration.js";
 import { entriesOf } from "../../core/entries.js";
 import type { Entry, LogIndex, NodeId } from "../../core/entry.js";
@@ -23,7 +22,6 @@ import type { DurableWrite, HealthInput, Input, LogRead, TurnOutput } from "../.
 import { NO_VERSIONS } from "../../core/versions.js";
 import type { LogReader } from "../../events/log-readers.js";
 import type { Turn } from "../../events/stream.js";
-import { describeExposure } from "../../events/text.js";
 import { Applier, readEntries } from "./applier.js";
 import type { AdminCalls } from "./calls/admin-calls.js";
 import { ClientCalls } from "./calls/client-calls.js";
@@ -44,6 +42,7 @@ import type { Base } from "./databases/start.js";
 import { FactExchange } from "./fact-exchange.js";
 import { HintExchange } from "./hint-exchange.js";
 import type { ResolvedOptions } from "./options.js";
+import { watchCertificates, watchExposure } from "./port-warnings.js";
 import type { Replay } from "./replay.js";
 import { SnapshotExports } from "./snapshots/exports.js";
 import { SnapshotKeeper } from "./snapshots/keeper.js";
@@ -174,6 +173,7 @@ export class Engine {
       send: (to, message) => options.transport.send(to, core.address(to, message)),
       maxPayloadBytes: maxPayloadBytesOf(options.transport),
       socketAddresses: socketAddressesOf(options.transport),
+      hasInbound: (peer) => hasInbound(options.transport, peer),
       hasOnlyInbound: (peer) => hasOnlyInbound(options.transport, peer),
       flush: () => options.transport.flush(),
     };
@@ -260,7 +260,8 @@ export class Engine {
         report({ type: "MessagesDropped", term: core.term, count, queue: "outbound" }),
       ),
     );
-    this.watchExposure();
+    this.subscriptions.add(watchExposure(transport, core, this.loop));
+    this.subscriptions.add(watchCertificates(transport, core, this.loop));
     this.snapshots.noteReplayed({ index: applied, term: core.termAt(applied) ?? 0 }, bytes);
     this.snapshots.isSnapshotDamaged = damage !== null;
     this.applier.inherited = unfinished;
@@ -295,21 +296,6 @@ export class Engine {
     this.disk?.survey();
     if (damage !== null)
       this.repairs.repairSnapshot(damage, "log").catch((error: unknown) => this.fail("saveSnapshot", error));
-  }
-
-  /** Each change is an event. The first is also a process warning, because a program may not log its events. */
-  private watchExposure(): void {
-    const { core, transport } = this.options;
-    let hasWarned = false;
-    const changes = exposureOf(transport)?.pipe(skipWhile((address) => address === null));
-    this.subscriptions.add(
-      changes?.subscribe((exposedAddress) => {
-        this.loop.report({ type: "ExposureChanged", term: core.term, exposedAddress });
-        if (hasWarned || exposedAddress === null) return;
-        hasWarned = true;
-        warn("RXRAFT_PORT_EXPOSED", describeExposure(core.id, exposedAddress));
-      }),
-    );
   }
 
   /** Queues an input such as `stepDown`. The core gets it after all earlier proposals, and before all later ones. */
@@ -443,6 +429,7 @@ export class Engine {
       if (this.progressed.observed) this.progressed.next();
     }
     this.reportStalls(now);
+    this.hints.dropDepartedGuests();
     if (core.isStorageFull && (this.writes.isSlow || this.receiver.isOutOfSpace)) this.calls.refuseBlockedReads();
     else if (this.writes.isStalled) this.calls.refuseStalledReads(now);
     this.reportHealth();

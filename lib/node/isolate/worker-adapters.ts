@@ -184,6 +184,7 @@ export class BackpressureTransport implements Transport {
   readonly rejections: Observable<Rejection>;
   readonly drops: Observable<number>;
   readonly exposure: Transport["exposure"];
+  readonly certificateExpiryChanges: Transport["certificateExpiryChanges"];
 
   readonly #inbound = new Subject<Inbound>();
   readonly #subscription = new Subscription();
@@ -197,6 +198,7 @@ export class BackpressureTransport implements Transport {
     this.rejections = inner.rejections;
     this.drops = inner.drops;
     this.exposure = inner.exposure;
+    this.certificateExpiryChanges = inner.certificateExpiryChanges;
     this.#subscription.add(
       inner.messages.subscribe({ next: (inbound) => this.#receive(inbound), complete: () => this.#inbound.complete() }),
     );
@@ -228,6 +230,10 @@ export class BackpressureTransport implements Transport {
     // leadership transfer and stopped its `whileLeader` jobs. Otherwise a job could run on both nodes at once.
     if (message.type === "timeoutNow") void whenInformed().then(() => inner.send(to, message));
     else inner.send(to, message);
+  }
+
+  hasInbound(peer: NodeId): boolean {
+    return this.options.inner.hasInbound?.(peer) === true;
   }
 
   hasOnlyInbound(peer: NodeId): boolean {

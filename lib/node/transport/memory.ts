@@ -295,6 +295,11 @@ export class MemoryTransport implements Transport {
   readonly guests = new Map<NodeId, Route>();
   #identity: TransportIdentity | null = null;
   #isStopped = false;
+  /**
+   * The hints that have come before the first `setPeers`, when the node did not listen yet; null afterwards. A peer repeats
+   * its hint in answer to this node's, but a guest is never asked.
+   */
+  #earlyHints: Map<NodeId, PeerMessage> | null = new Map();
   readonly #messages = new Broadcast<Inbound>();
   readonly #connections = new Subject<ConnectionChange>();
   readonly #rejections = new Subject<Rejection>();
@@ -342,7 +347,10 @@ export class MemoryTransport implements Transport {
       if (id !== this.#identity?.nodeId && !this.routes.has(id)) this.routes.set(id, { up: false, direct: null });
     }
     for (const id of removed) this.#connections.next({ peer: id, up: false, error: "no longer a peer" });
+    const earlyHints = this.#earlyHints ?? [];
+    this.#earlyHints = null;
     this.network.refresh();
+    for (const [from, hint] of earlyHints) if (this.hasInbound(from)) this.receive(from, hint);
   }
 
   send(to: NodeId, message: PeerMessage): void {
@@ -353,12 +361,18 @@ export class MemoryTransport implements Transport {
     else this.network.transmit(this, to, message);
   }
 
+  /** @internal */
+  hasInbound(peer: NodeId): boolean {
+    return this.guests.get(peer)?.up === true;
+  }
+
   flush(): void {
     // Nothing to do: `send` does not queue messages.
   }
 
   /** For `MemoryNetwork`: delivers a message. @internal */
   receive(from: NodeId, message: PeerMessage): void {
+    if (this.#earlyHints !== null && hintedCommit(message) !== null) this.#earlyHints.set(from, message);
     this.#messages.next({ from, message });
   }
 

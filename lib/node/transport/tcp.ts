@@ -1,4 +1,4 @@
-import { BehaviorSubject, distinctUntilChanged, type Observable, Subject } from "rxjs";
+import { BehaviorSubject, distinctUntilChanged, type Observable, ReplaySubject, Subject } from "rxjs";
 import { parseAddress, SOCKET_ADDRESSES } from "../../base/address.js";
 import { TransportError } from "../../base/errors.js";
 import type {
@@ -10,6 +10,7 @@ import type {
   TransportIdentity,
 } from "../../base/ports.js";
 import { isValidId, type NodeId } from "../../core/entry.js";
+import { type CertificateExpiry, expiryOf } from "./tcp/certificate-expiry.js";
 import { Dialer, Listener, type TransportContext } from "./tcp/connections.js";
 import { FRAME_HEADER_BYTES, FRAME_TYPE, PIECE_BYTES, sealFrame, splitIntoPieces } from "./tcp/frames.js";
 import type { Link } from "./tcp/link.js";
@@ -70,12 +71,18 @@ export class TcpTransport implements Transport {
   readonly #rejections = new Subject<Rejection>();
   readonly #drops = new Subject<number>();
   readonly #exposure = new BehaviorSubject<string | null>(null);
+  readonly #expiry = new ReplaySubject<CertificateExpiry>(1);
 
   readonly messages: Observable<Inbound> = this.#messages.asObservable();
   readonly connections: Observable<ConnectionChange> = this.#connections.asObservable();
   readonly rejections: Observable<Rejection> = this.#rejections.asObservable();
   readonly drops: Observable<number> = this.#drops.asObservable();
   readonly exposure: Observable<string | null> = this.#exposure.pipe(distinctUntilChanged());
+
+  /** @internal */
+  readonly certificateExpiryChanges: Transport["certificateExpiryChanges"] = this.#expiry.pipe(
+    distinctUntilChanged((a, b) => a.expiryTime === b.expiryTime && a.warning === b.warning),
+  );
 
   /** @internal */
   readonly socketAddresses: Transport["socketAddresses"] = SOCKET_ADDRESSES;
@@ -139,13 +146,13 @@ export class TcpTransport implements Transport {
       throw new TransportError("the transport was stopped while it was starting");
     }
     const pinger = setInterval(() => {
-      this.#followRenewals(context.sockets);
+      this.#followRenewals(context);
       for (const { link } of this.#dialers.values()) link?.ping();
       for (const link of listener.links()) link.ping();
     }, this.#settings.pingIntervalMs);
     this.#state = { type: "running", context, listener, pinger };
     this.#fallbackAddresses = new Map(identity.fallbackAddresses);
-    this.#followRenewals(context.sockets);
+    this.#followRenewals(context);
     this.setPeers(this.#addresses);
   }
 
@@ -188,6 +195,11 @@ export class TcpTransport implements Transport {
   }
 
   /** @internal */
+  hasInbound(peer: NodeId): boolean {
+    return this.#state.type === "running" && this.#state.listener.linkFrom(peer) !== undefined;
+  }
+
+  /** @internal */
   hasOnlyInbound(peer: NodeId): boolean {
     if (this.#state.type !== "running") return false;
     // When a peer dies, its own connection may outlive ours for a moment. So wait for one more failed attempt.
@@ -227,13 +239,15 @@ export class TcpTransport implements Transport {
   }
 
   /** Lets renewed certificates and secrets take effect while no connection opens: `Link.ping` checks against them. */
-  #followRenewals(sockets: Sockets): void {
+  #followRenewals({ sockets, identity }: TransportContext): void {
     try {
       sockets.refresh();
     } catch {
       // Open connections keep working. Each new connection fails with this error, and reports it.
     }
     this.#exposure.next(!sockets.isProtected && this.acceptsOtherMachines ? this.address : null);
+    const expiry = expiryOf(sockets.validities ?? [], identity.nodeId, Date.now());
+    if (expiry !== null) this.#expiry.next(expiry);
   }
 
   #isStopped(): boolean {
@@ -253,6 +267,7 @@ export class TcpTransport implements Transport {
     this.#connections.complete();
     this.#drops.complete();
     this.#exposure.complete();
+    this.#expiry.complete();
   }
 
   /** Gives the sockets a short time to send their buffered data, then closes them. */

@@ -135,6 +135,7 @@ const metrics = like(initialMetrics(), {
       }),
     ),
   ),
+  certificateExpiryTime: optional(orNull(number)),
   exposedAddress: optional(orNull(text)),
   sqliteConflict: optional(orNull(text)),
   changeoverDelay: optional(orNull(text)),

@@ -76,6 +76,12 @@ export const READINGS: readonly Reading[] = [
     "1 while the Raft port is open to other machines without a secret or certificates.",
     (m) => (m.exposedAddress ?? null) !== null,
   ),
+  gauge(
+    "certificate.expiry_timestamp",
+    "s",
+    "When the first certificate of the Raft port expires, in Unix time; 0 without certificates.",
+    (m) => (m.certificateExpiryTime ?? 0) / 1000,
+  ),
   compared(
     "differs",
     "",

@@ -277,6 +277,10 @@ export class ProcessTransport implements Transport {
     this.transport.send(to, message);
   }
 
+  hasInbound(peer: NodeId): boolean {
+    return this.transport.hasInbound?.(peer) === true;
+  }
+
   flush(): void {
     this.transport.flush();
   }

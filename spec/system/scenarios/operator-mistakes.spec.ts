@@ -27,7 +27,7 @@ import { ListMachine } from "../../support/list-machine.js";
 import { long } from "../../support/long.js";
 import { ManualClock } from "../../support/manual-clock.js";
 import { MemoryCluster, type NodeSettings } from "../../support/memory-cluster.js";
-import { restore, withOldDisks } from "../../support/operator-mistakes.js";
+import { copyOf, restore, withOldDisks } from "../../support/operator-mistakes.js";
 import "../../support/without-disk-threads.js";
 
 let cluster: MemoryCluster;
@@ -79,6 +79,50 @@ describe("a majority that starts from old copies of its disks", () => {
     expect(cluster.eventsOf("a", "CommitAdvanced")).toEqual([]);
     await start("c");
     await cluster.until(() => wordsOf("a", "b").every((words) => words === "first second"));
+  });
+
+  test("gives no advice if the wait is short", async () => {
+    cluster = await withOldDisks(["a", "b"]);
+    await start("a", "b");
+    await cluster.start("c", SLOW);
+    const eventsOf = (type: "VoteRejected" | "ElectionDelayed") =>
+      ["a", "b"].flatMap((id) => cluster.eventsOf(id, type));
+    await cluster.until(() =>
+      eventsOf("VoteRejected").some((event) => "reason" in event && event.reason === "lacksCommitted"),
+    );
+    cluster.node("c").campaign();
+    await cluster.advance(5_000);
+    expect([metricsOf("a").leaderId, eventsOf("ElectionDelayed")]).toEqual(["c", []]);
+  });
+
+  describe("that were made before the intact member joined", () => {
+    beforeEach(async () => {
+      cluster = await MemoryCluster.started();
+      await (await cluster.leader()).node.propose("first");
+      await cluster.advance(300);
+      const copies = ["a", "b"].map((id) => [id, copyOf(cluster.disk(id))] as const);
+      await cluster.join("d");
+      for (const change of [{ add: { d: "d:1" } }, { remove: ["c"] }])
+        await Promise.all([cluster.node("a").changeMembership(change), cluster.advance(2_000)]);
+      await Promise.all([cluster.node("a").propose("second"), cluster.advance(300)]);
+      for (const id of "abcd") cluster.crash(id);
+      for (const [id, copy] of copies) cluster.disks.set(id, copy);
+      await cluster.start("d", SLOW);
+      await start("a", "b");
+    });
+
+    test("elects that member", async () => {
+      expect((await cluster.leader(["a", "b", "d"])).id).toBe("d");
+      await cluster.advance(500);
+      expect(wordsOf("a", "b")).toEqual(["first second", "first second"]);
+    });
+
+    test("waits for it only while it is connected", async () => {
+      await cluster.advance(2_500);
+      expect(cluster.eventsOf("a", "ElectionDelayed", "NewLeader")).toMatchObject([{ member: "d" }]);
+      cluster.crash("d");
+      await cluster.until(() => metricsOf("a").leaderId !== null, "a leader", 3_000);
+    });
   });
 
   test("remembers the entry although the member has forgotten its commit index in a crash", async () => {
@@ -145,6 +189,56 @@ describe("a hint of an entry that no log has", () => {
     if (node.id === "d") throw new Error("this seed elects the sender");
     await Promise.all([node.changeMembership({ remove: ["d"] }), cluster.advance(1_000)]);
     expect(await electsAgain()).toBe(true);
+  });
+});
+
+describe("connected servers outside the configuration", () => {
+  const FAR_AHEAD = { index: 1e6, term: 1e6 };
+  beforeEach(async () => {
+    cluster = await withOldDisks([]);
+    await start("a", "b");
+  });
+  afterEach(() => cluster.stop());
+
+  async function guest(nodeId: NodeId): Promise<MemoryTransport> {
+    const { clusterId = "" } = (cluster.run("a").options.transport as MemoryTransport).identity ?? {};
+    const transport = cluster.network.transport();
+    await transport.start({ clusterId, nodeId });
+    transport.setPeers(new Map([["a", "a:1"]]));
+    return transport;
+  }
+
+  test.each([
+    [16, 1, false],
+    [17, 1, true],
+    [1, 2, true],
+  ])("count up to 16, and only in the same history: number %i of history %i", async (count, history, elects) => {
+    const guests = await Promise.all(Array.from({ length: count }, (_, i) => guest(`g${i}`)));
+    for (const each of guests) each.send("a", { ...commitHintOf(FAR_AHEAD), history });
+    for (const each of guests.slice(0, -1)) await each.stop();
+    await cluster.advance(3_000);
+    expect(metricsOf("a").leaderId !== null).toBe(elects);
+  });
+
+  test("delay no election once the node has known a leader", async () => {
+    const transport = await guest("x");
+    transport.send("a", { ...commitHintOf(FAR_AHEAD), history: 1 });
+    await start("c");
+    const { id } = await cluster.leader();
+    await cluster.advance(300);
+    transport.send("a", { ...commitHintOf(FAR_AHEAD), history: 1 });
+    cluster.crash(id);
+    await cluster.until(() => ![null, id].includes(metricsOf("a").leaderId), "the next leader", 3_000);
+  });
+
+  test("get an answer if they are behind, because their old disks may list them as voters", async () => {
+    await cluster.leader();
+    await cluster.advance(300);
+    const transport = await guest("x");
+    const hints: unknown[] = [];
+    transport.messages.subscribe(({ message }) => hints.push(hintedCommit(message)));
+    transport.send("a", { ...commitHintOf({ index: 1, term: 1 }), history: 1 });
+    expect(hints).toEqual([metricsOf("a").committed]);
   });
 });
 

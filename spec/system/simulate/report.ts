@@ -129,6 +129,7 @@ export function coverageOf(counts: SimulationCounts): Coverage {
         ![
           "ApplyingStopped",
           "BackupTaken",
+          "CertificateExpiryChanged",
           "DataMigrated",
           "DataRepaired",
           "ElectionDelayed",

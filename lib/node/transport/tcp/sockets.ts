@@ -1,10 +1,13 @@
 import net, { type LookupFunction, type Socket } from "node:net";
 import type { NodeId } from "../../../core/entry.js";
+import type { Validity } from "./certificate-expiry.js";
 
 /** Opens sockets: unprotected (`plainSockets`), with certificates (`TlsSockets`) or with a secret (`SecretSockets`). */
 export interface Sockets {
   /** True if the other side of every connection must prove that it belongs to the cluster. */
   readonly isProtected: boolean;
+  /** The lifetimes of the certificates in use, those of the authorities included. */
+  readonly validities?: readonly Validity[];
   /** The ways to connect to a peer. If the peer hangs up on one of them, the dialer tries the next. */
   readonly dials: readonly [Dial, ...Dial[]];
   /**

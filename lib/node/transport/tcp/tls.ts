@@ -5,6 +5,7 @@ import { messageOf, TransportError } from "../../../base/errors.js";
 import type { TransportIdentity } from "../../../base/ports.js";
 import { decodeText } from "../../../base/text.js";
 import type { NodeId } from "../../../core/entry.js";
+import { validitiesIn, type Validity } from "./certificate-expiry.js";
 import { Handshakes } from "./handshakes.js";
 import type { AcceptOutcome, Dial, Sockets, VerifyName } from "./sockets.js";
 
@@ -16,6 +17,7 @@ import type { AcceptOutcome, Dial, Sockets, VerifyName } from "./sockets.js";
 export class TlsSockets implements Sockets {
   readonly isProtected = true;
   dials: Sockets["dials"];
+  validities: readonly Validity[];
   readonly #source: TlsSource;
   readonly #identity: TransportIdentity;
   readonly #server: tls.Server;
@@ -31,6 +33,7 @@ export class TlsSockets implements Sockets {
     this.#options = readTls(source);
     this.dials = [this.#dialWith(this.#options)];
     this.#trusted = trustedBy(this.#options);
+    this.validities = validitiesOf(this.#options);
     // `rejectUnauthorized` is false, because the `Listener` refuses invalid certificates itself (see `#verifierOf`) and
     // tells the other side why.
     const verification = { requestCert: true, rejectUnauthorized: false, handshakeTimeout: handshakeTimeoutMs };
@@ -49,6 +52,7 @@ export class TlsSockets implements Sockets {
     this.#server.setSecureContext(contextOptions(options));
     this.#options = options;
     this.#trusted = trustedBy(options);
+    this.validities = validitiesOf(options);
   }
 
   accept(raw: Socket, outcome: AcceptOutcome): (reason: string) => void {
@@ -101,6 +105,10 @@ export class TlsSockets implements Sockets {
 function trustedBy({ ca }: TlsOptions): string[] {
   const pem = authorities(ca).join("").replaceAll(/\s/g, "");
   return pem.match(/(?<=CERTIFICATE-----)[^-]+(?=-----END)/g) ?? [];
+}
+
+function validitiesOf({ ca, cert }: TlsOptions): Validity[] {
+  return validitiesIn([cert, ...authorities(ca)].map(pemText).join(""));
 }
 
 /** The content of a PEM file, not its path. */

@@ -1,0 +1,27 @@
+/** What is wrong with the Raft port is an event, and also a process warning, because a program may not log its events. */
+import { skipWhile, type Subscription } from "rxjs";
+import { certificateExpiryOf, exposureOf } from "../../base/abilities.js";
+import type { Transport } from "../../base/ports.js";
+import { warn } from "../../base/warning.js";
+import type { RaftCore } from "../../core/raft.js";
+import { describeExposure } from "../../events/text.js";
+import type { TurnLoop } from "./turn-loop.js";
+
+/** Reports each change, and warns the first time that the port is open. */
+export function watchExposure(transport: Transport, core: RaftCore, loop: TurnLoop): Subscription | undefined {
+  let hasWarned = false;
+  const changes = exposureOf(transport)?.pipe(skipWhile((address) => address === null));
+  return changes?.subscribe((exposedAddress) => {
+    loop.report({ type: "ExposureChanged", term: core.term, exposedAddress });
+    if (hasWarned || exposedAddress === null) return;
+    hasWarned = true;
+    warn("RXRAFT_PORT_EXPOSED", describeExposure(core.id, exposedAddress));
+  });
+}
+
+export function watchCertificates(transport: Transport, core: RaftCore, loop: TurnLoop): Subscription | undefined {
+  return certificateExpiryOf(transport)?.subscribe(({ expiryTime, warning }) => {
+    loop.report({ type: "CertificateExpiryChanged", term: core.term, expiryTime, warning });
+    if (warning !== null) warn("RXRAFT_CERTIFICATE_EXPIRES", warning);
+  });
+}
