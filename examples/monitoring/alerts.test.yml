@@ -2,6 +2,41 @@
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
+  - name: a cluster alerts while all its members are down, although a client and another cluster run
+    interval: 1m
+    input_series:
+      - { series: 'rxraft_running{job="shop",node_id="a"}', values: 1x4 stale }
+      - { series: 'rxraft_running{job="shop",node_id="b"}', values: 1x9 stale _x9 1x5 }
+      - { series: 'rxraft_store_live{job="shop",node_id="r1"}', values: 0x25 }
+      - { series: 'rxraft_running{job="blog",node_id="a"}', values: 1x25 }
+    alert_rule_test:
+      - { eval_time: 9m, alertname: RxraftClusterDown }
+      - eval_time: 11m
+        alertname: RxraftClusterDown
+        exp_alerts:
+          - exp_labels: { severity: critical, job: shop }
+            exp_annotations:
+              summary: No member of shop reports its metrics
+              description: All members are down, or Prometheus can't reach them.
+      - { eval_time: 21m, alertname: RxraftClusterDown }
+
+  - name: a certificate alerts from 14 days before its end until its renewal, and a node without one never does
+    interval: 1m
+    input_series:
+      - series: 'rxraft_certificate_expiry_timestamp_seconds{job="shop",node_id="a"}'
+        values: 1209900x9 9000000x5
+      - { series: 'rxraft_certificate_expiry_timestamp_seconds{job="blog",node_id="a"}', values: 0x15 }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: RxraftCertificateExpires }
+      - eval_time: 6m
+        alertname: RxraftCertificateExpires
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop, node_id: a }
+            exp_annotations:
+              summary: A certificate of a has less than 14 days left
+              description: Renew the certificate of the node, or that of its authority.
+      - { eval_time: 10m, alertname: RxraftCertificateExpires }
+
   - name: three failures of a job alert, two don't, and the alert ends
     interval: 1m
     input_series:

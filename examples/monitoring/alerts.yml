@@ -1,7 +1,14 @@
-# A process that is down reports nothing, so also alert on `up == 0` for your job.
 groups:
   - name: rxraft
     rules:
+      # Unlike `up == 0`, this also fires if the targets have vanished. It ends a day after the last member was seen.
+      - alert: RxraftClusterDown
+        expr: count by (job) (count_over_time(rxraft_running[1d])) unless count by (job) (rxraft_running)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No member of {{ $labels.job }} reports its metrics"
+          description: All members are down, or Prometheus can't reach them.
       - alert: RxraftNoLeader
         expr: rxraft_has_leader == 0 and rxraft_running == 1
         for: 1m
@@ -74,6 +81,13 @@ groups:
         annotations:
           summary: "Proposals keep failing on {{ $labels.node_id }}"
           description: The events ProposalRejected and ProposalsDropped have the reasons.
+      # Shorten the 14 days if you renew your certificates later than that.
+      - alert: RxraftCertificateExpires
+        expr: (rxraft_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "A certificate of {{ $labels.node_id }} has less than 14 days left"
+          description: Renew the certificate of the node, or that of its authority.
       - alert: RxraftPortExposed
         expr: rxraft_port_exposed == 1
         for: 1h
