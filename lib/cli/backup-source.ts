@@ -1,22 +1,57 @@
 import { isMember } from "../core/configuration.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { describeDoubtedBackup, type Doubt, doubtOf } from "../events/verdict.js";
-import type { ClusterClient } from "./cluster-client.js";
-import { survey } from "./status-command.js";
+import type { ClientContext } from "./client-command.js";
+import { ClusterClient } from "./cluster-client.js";
+import { askEndpoints, byHistory, conflictOf, describeSplit, hasMajority } from "./split-brain.js";
+import { PROBE_TIMEOUT_MS, survey } from "./status-command.js";
+import { CliError } from "./terminal.js";
 
 /** The best source first. */
 const RANKS: readonly (Doubt | null)[] = [null, "disputed", "changedReplay", "outvoted"];
 
 export interface BackupSource {
   readonly node: string;
-  /** Null unless the state of every member that answers is in doubt. */
+  /** Null unless the state of every member that answers is in doubt, or the node's peers run another history. */
   readonly warning: string | null;
 }
 
-/** Chooses the member that a backup comes from: the leader, unless another one's state is less in doubt. */
-export async function backupSource(cluster: ClusterClient): Promise<BackupSource> {
+/**
+ * If the endpoints lead to several histories, returns a client for the one with the majority.
+ * @throws {CliError} unless exactly one history has a majority.
+ */
+export async function clusterToSave({ cluster, notes }: ClientContext): Promise<ClusterClient> {
+  if (cluster.options.endpoints.length === 1) return cluster;
+  const answers = await askEndpoints(cluster, PROBE_TIMEOUT_MS);
+  const [split, sides] = [describeSplit(answers), byHistory(answers)];
+  if (split === null || sides.length === 1) return cluster;
+  const [chosen, ...rivals] = sides.filter(hasMajority);
+  if (chosen === undefined || rivals.length > 0)
+    throw new CliError(`no backup was taken, because ${split}. Give only the members of one history in --endpoint`);
+  notes.line(`Warning: ${split}. The backup comes from the history that has the majority.`);
+  return new ClusterClient({ ...cluster.options, endpoints: chosen.map(({ endpoint }) => endpoint) });
+}
+
+/**
+ * Chooses the member that a backup comes from: the leader, unless another one's state is less in doubt.
+ * @throws {CliError} if most of that member's peers run another history, unless the backup may be stale.
+ */
+export async function backupSource(cluster: ClusterClient, mayBeStale: boolean): Promise<BackupSource> {
   const { node } = await cluster.members();
-  const { comparison, leaderId } = await cluster.json<RaftMetrics>(cluster.node(node, "GET", "/metrics.json"));
+  const metrics = await cluster.json<RaftMetrics>(cluster.node(node, "GET", "/metrics.json"));
+  const conflict = conflictOf(metrics);
+  if (conflict === null) return leastInDoubt(cluster, node, metrics);
+  if (mayBeStale) return { node, warning: conflict };
+  throw new CliError(
+    `no backup was taken, because ${conflict}. To save the old cluster, give its members in --endpoint. To save the new history, add --consistency stale`,
+  );
+}
+
+async function leastInDoubt(
+  cluster: ClusterClient,
+  node: string,
+  { comparison, leaderId }: RaftMetrics,
+): Promise<BackupSource> {
   const own = doubtOf(node, comparison);
   if (own === null) return { node, warning: null };
   // A member that is cut off has an old verdict, and one that has just restarted knows more than the leader.

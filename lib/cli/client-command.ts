@@ -18,6 +18,8 @@ export interface ClientCommand {
   readonly options: readonly (keyof ClientFlags)[];
   /** The default of --timeout-s, if it is not `DEFAULT_TIMEOUT_S`. */
   readonly defaultTimeoutS?: number;
+  /** True if the command looks for a split brain itself. For the others, `runCheckingHistories` does. */
+  readonly checksHistories?: boolean;
   /** A paragraph of the help, before the exit codes. */
   readonly details?: string;
   /** Example command lines, each with a short explanation. */

@@ -2,7 +2,7 @@ import { systemClock } from "../base/ports.js";
 import { printable, shellWord } from "../base/printable.js";
 import { pause } from "../base/waits.js";
 import { isOwnMachine } from "../ops/dashboard/origins.js";
-import type { LeaderReport, MembersReport } from "../ops/http/member-report.js";
+import { FORWARD_HEADER, type LeaderReport, type MembersReport } from "../ops/http/member-report.js";
 import { endpointUrl } from "./addresses.js";
 import { type HttpCall, type HttpClient, type HttpReply, UnsentError } from "./http-client.js";
 import { LearnedAddresses } from "./learned-addresses.js";
@@ -28,6 +28,8 @@ export const REPLY_MARGIN_MS = 1_000;
 const MAX_REQUEST_MS = 10_000 + REPLY_MARGIN_MS;
 /** How long a listed address is tried, before the node is sought behind the given endpoints. */
 const HEAD_START_MS = 1_000;
+/** The requests that a follower can pass to the leader over the Raft connection. */
+const FORWARDED_PATHS: readonly string[] = ["/members", "/transfer"];
 
 export interface ClusterClientOptions {
   readonly http: HttpClient;
@@ -128,13 +130,25 @@ export class ClusterClient {
    */
   leader(method: string, path: string, body?: unknown): Promise<HttpReply> {
     return this.#retry(method !== "GET", async (endpoint, until) => {
-      const reply = await this.#attempt(endpoint, method, path, jsonCall(body), until);
+      const call = jsonCall(body);
+      const reply = await this.#attempt(endpoint, method, path, call, until);
       const leader = reply.status === 421 ? refusalOf(reply).leader : null;
       if (!leader) return reply;
-      const next = await this.#find(leader.id, until, leader.http);
-      if (next === null)
-        throw new UnsentError(`${endpoint}: only the leader can do this, but ${unknownAddress(leader.id)}`);
-      return this.#attempt(next, method, path, { ...jsonCall(body), node: leader.id }, until);
+      const askLeader = async (deadline: number): Promise<HttpReply> => {
+        const next = await this.#find(leader.id, deadline, leader.http);
+        if (next === null)
+          throw new UnsentError(`${endpoint}: only the leader can do this, but ${unknownAddress(leader.id)}`);
+        return this.#attempt(next, method, path, { ...call, node: leader.id }, deadline);
+      };
+      if (!FORWARDED_PATHS.includes(path)) return askLeader(until);
+      return askLeader(this.#endOfShare(until, 2)).catch(async (error: unknown) => {
+        if (!(error instanceof UnsentError)) throw error;
+        // The leader's listed address may be the very one that this request corrects.
+        const headers = { ...call.headers, [FORWARD_HEADER]: "true" };
+        const forwarded = await this.#attempt(endpoint, method, path, { ...call, headers }, until);
+        if (forwarded.status === 421) throw error;
+        return forwarded;
+      });
     });
   }
 

@@ -40,6 +40,7 @@ import { backupCommand, type RecoverFlags, type RestoreFlags } from "./recovery-
 import { resetScheduleCommand } from "./schedule-command.js";
 import type { ServeFlags } from "./serve.js";
 import { snapshotCommand } from "./snapshot-command.js";
+import { runCheckingHistories } from "./split-brain.js";
 import { statusCommand } from "./status-command.js";
 import { EXIT, messageOf } from "./terminal.js";
 import { pathOf } from "./text-file.js";
@@ -525,7 +526,7 @@ export async function runClient(
   try {
     const endpoints = flags.endpoint ?? DEFAULT_ENDPOINTS;
     const cluster = new ClusterClient({ http, endpoints, timeoutMs, now: () => processContext.now() });
-    return await command.run({ ...processContext, args, flags, cluster });
+    return await runCheckingHistories(command, { ...processContext, args, flags, cluster });
   } finally {
     http.close();
   }

@@ -3,7 +3,7 @@ import { ConfigError } from "../base/errors.js";
 import { type BackupInfo, relayBackup, writeBackup } from "../ops/recovery/backup.js";
 import { recoverAddresses, recoverLostMajority, type RecoveryOptions, restoreBackup } from "../ops/recovery/offline.js";
 import type { Peer } from "./addresses.js";
-import { backupSource } from "./backup-source.js";
+import { backupSource, clusterToSave } from "./backup-source.js";
 import { type ClientCommand, type ClientContext, print, type ProcessContext } from "./client-command.js";
 import { nodesOf } from "./serve.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
@@ -63,19 +63,21 @@ export const backupCommand: ClientCommand = {
   arguments: "<file>",
   summary: "Save the state of a running cluster to a file, for `rxraft restore`. The file - is standard output.",
   options: ["consistency", "yes"],
+  checksHistories: true,
   examples: [
     ["rxraft backup monday.backup", "has every write that was acknowledged so far"],
     ["rxraft backup -", "for a pipe; in a script, use `set -o pipefail` to notice a failure"],
     ["rxraft backup last.backup --consistency stale", "works without a leader, but may lack writes"],
   ],
   async run(context) {
-    const { args, flags, cluster, notes } = context;
+    const { args, flags, notes } = context;
     const { consistency = "linearizable", yes } = flags;
     const file = args[0] === "-" ? null : pathOf("<file>", args[0] ?? "");
     if (file === null) checkStandardOutput(context);
     else if (existsSync(file) && statSync(file).isFile())
       await asking(context, yes).confirm(`${file} exists. The backup will overwrite it.`);
-    const { node, warning } = await backupSource(cluster);
+    const cluster = await clusterToSave(context);
+    const { node, warning } = await backupSource(cluster, consistency === "stale");
     const download: Download = () => cluster.download(node, `/backup?consistency=${consistency}`);
     const info = await (file === null ? toStandardOutput(download, context) : toFile(download, file, context));
     const { last, bytes } = info;

@@ -7,6 +7,7 @@ import type { RaftMetrics } from "../events/metrics.js";
 import { describeUnfit, EXPOSURE_ADVICE } from "../events/text.js";
 import { describeBytes } from "../events/words.js";
 import { httpOf } from "../ops/http/member-report.js";
+import { historyIn } from "../remote/watch/identity.js";
 import {
   type Cell,
   type ClientCommand,
@@ -16,6 +17,7 @@ import {
   table,
 } from "./client-command.js";
 import { AccessError, type ClusterClient, jsonOf, refusalError, setAddressCommand } from "./cluster-client.js";
+import { type NodeAnswer, warnOfSplit } from "./split-brain.js";
 import { CliError, EXIT, interruptedExit, messageOf, type Terminal, unlessInterrupted } from "./terminal.js";
 import { adviceOnVersions } from "./upgrade-command.js";
 
@@ -27,7 +29,7 @@ interface NodeStatus {
   readonly leader: string | null;
   readonly commit: number | null;
   readonly applied: number | null;
-  /** How many committed entries the node has not applied yet: the highest `commit` of all rows, minus `applied`. */
+  /** How many committed entries the node has not applied yet: the highest `commit` in its history, minus `applied`. */
   readonly lag: number | null;
   /** The index of the last entry in the node's snapshot; 0 without a snapshot. */
   readonly snapshot: number | null;
@@ -55,6 +57,7 @@ export const statusCommand: ClientCommand = {
   arguments: "",
   summary: "Show role, term, leader and progress of every node. The exit code is 3 while there is no leader.",
   options: ["watch", "interval"],
+  checksHistories: true,
   examples: [
     ["rxraft status", "the three nodes of `rxraft cluster`"],
     ["rxraft status --endpoint 10.0.0.1:8101", "asks one node and finds the others"],
@@ -68,6 +71,7 @@ export const statusCommand: ClientCommand = {
     const found = await survey(context.cluster);
     const nodes = statusOf(found);
     const exitCode = show(context, nodes);
+    warnOfSplit(found.allAnswers, context.notes);
     for (const advice of [adviceOn(nodes), adviceOnVersions([...found.answers.values()].map(({ metrics }) => metrics))])
       if (advice !== null && context.flags.json !== true) context.notes.line(advice);
     return exitCode;
@@ -98,6 +102,7 @@ async function watchStatus(context: ClientContext, intervalMs: number): Promise<
     // The escape codes clear the screen.
     if (context.terminal.isInteractive && context.flags.json !== true) context.write("\u001b[H\u001b[2J");
     show(context, statusOf(found));
+    warnOfSplit(found.allAnswers, context.notes);
     await context.pause(intervalMs, interrupt);
   }
   return interruptedExit(interrupt);
@@ -109,9 +114,10 @@ async function watchStatus(context: ClientContext, intervalMs: number): Promise<
  */
 export function statusOf({ answers, errors, configuration }: Survey): readonly NodeStatus[] {
   if (configuration === null) return [...errors].map(([http, error]) => unreachable("?", "?", null, http, error));
-  const commit = Math.max(...[...answers.values()].map(({ metrics }) => metrics.committed.index));
   const term = Math.max(...[...answers.values()].map(({ metrics }) => metrics.term));
-  const rows = [...answers].map(([id, { endpoint, metrics }]) => reachable(id, endpoint, metrics, commit));
+  const rows = [...answers].map(([id, { endpoint, metrics }]) =>
+    reachable(id, endpoint, metrics, highestCommit(metrics, answers)),
+  );
   for (const [id, info] of Object.entries(configuration.nodes)) {
     if (answers.has(id)) continue;
     const http = httpOf(info);
@@ -123,6 +129,12 @@ export function statusOf({ answers, errors, configuration }: Survey): readonly N
     rows.push(unreachable(id, role, info.address, http, error));
   }
   return rows.sort((a, b) => (a.id < b.id ? -1 : 1));
+}
+
+/** The indexes of two histories can't be compared. A node without data lags behind any of them. */
+function highestCommit(own: RaftMetrics, answers: Survey["answers"]): number {
+  const peers = [...answers.values()].filter(({ metrics }) => [0, historyIn(metrics)].includes(historyIn(own)));
+  return Math.max(...peers.map(({ metrics }) => metrics.committed.index));
 }
 
 function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: number): NodeStatus {
@@ -221,7 +233,9 @@ export const PROBE_TIMEOUT_MS = 5000;
 /** The state of a cluster, according to the nodes that answered. */
 export interface Survey {
   /** The nodes that answered, by node id. `endpoint` is the HTTP address at which the node answered. */
-  readonly answers: ReadonlyMap<string, { readonly endpoint: string; readonly metrics: RaftMetrics }>;
+  readonly answers: ReadonlyMap<string, NodeAnswer>;
+  /** Also has the nodes that share their id with a node of another history. */
+  readonly allAnswers: readonly NodeAnswer[];
   /** The endpoints that did not answer, each with the reason. */
   readonly errors: ReadonlyMap<string, string>;
   /** The latest configuration among the answers; null when no node answered. */
@@ -234,13 +248,15 @@ export interface Survey {
  * @throws {AccessError} when a node denies access, and no other node answers.
  */
 export async function survey(cluster: ClusterClient): Promise<Survey> {
-  const answers = new Map<string, { endpoint: string; metrics: RaftMetrics }>();
+  const answers = new Map<string, NodeAnswer>();
+  const byHistoryAndId = new Map<string, NodeAnswer>();
   const errors = new Map<string, string>();
   const denials: AccessError[] = [];
   const ask = async (endpoint: string): Promise<void> => {
     try {
       await cluster.learned.check(endpoint, PROBE_TIMEOUT_MS);
       const metrics = await metricsAt(endpoint, cluster);
+      byHistoryAndId.set(`${historyIn(metrics)} ${metrics.nodeId}`, { endpoint, metrics });
       // Prefer the node's own address. Another endpoint may be a load balancer, which picks a node for each connection.
       const isOwn = endpoint === httpOf(ofNode(metrics.membership.effective.nodes, metrics.nodeId));
       if (isOwn || !answers.has(metrics.nodeId)) answers.set(metrics.nodeId, { endpoint, metrics });
@@ -257,12 +273,14 @@ export async function survey(cluster: ClusterClient): Promise<Survey> {
   for (const { membership } of [...answers.values()].map(({ metrics }) => metrics))
     if (membership.effectiveIndex >= (latest?.effectiveIndex ?? 0)) latest = membership;
   const found = { answers, errors, configuration: latest?.effective ?? null };
-  return { ...found, answers: new Map([...answers, ...(await behindBalancers(found, cluster))]) };
+  const hidden = await behindBalancers(found, cluster);
+  const allAnswers = [...byHistoryAndId.values(), ...hidden.values()];
+  return { ...found, allAnswers, answers: new Map([...answers, ...hidden]) };
 }
 
 /** Seeks the members that have not answered behind the given endpoints, because each may be a load balancer. */
 async function behindBalancers(
-  { answers, errors, configuration }: Survey,
+  { answers, errors, configuration }: Omit<Survey, "allAnswers">,
   cluster: ClusterClient,
 ): Promise<Survey["answers"]> {
   const members = Object.entries(configuration?.nodes ?? {});

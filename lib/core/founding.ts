@@ -136,10 +136,10 @@ function reportDifferences(raft: RaftState, peers: Configuration): void {
     sentence(
       "Different addresses",
       moved,
-      "to move one member, use `rxraft member set-address`; if most have moved, run `rxraft recover --addresses` on every node",
+      "if a stored address fails, this node dials the one in `peers`. Store each new address with `rxraft member set-address`. Only if no leader is elected, run `rxraft recover --addresses` on every node",
     );
   if (differences === "") return;
-  const message = `\`peers\` applies only at the first start, so this node uses its stored members.${differences}`;
+  const message = `\`peers\` sets the members only at the first start, so this node uses its stored members.${differences}`;
   raft.emit({ type: "PeersIgnored", term: raft.term, message });
 }
 

@@ -169,3 +169,17 @@ describeOnPosix("the command as a process", () => {
     expect((await checkBackup(join(folder, newest))).bytes).toBeGreaterThan(0);
   });
 });
+
+it.each(["saveBackup", "rxraft backup"])("restore points out that a file of %s has another cluster id", async (way) => {
+  const file = stored([whole]);
+  if (way === "saveBackup") await saveBackup(cluster.server().node, file);
+  const statements: string[] = [];
+  const confirm = (statement: string): boolean => (statements.push(statement), false);
+  const options = { id: "a", peers: { a: "127.0.0.1:0" }, dataDir: join(root, "new"), confirm };
+  await restoreBackup(file, options);
+  await restoreBackup(file, { ...options, clusterId: "c" });
+  expect(statements).toEqual([
+    expect.stringContaining('comes from the cluster "c", but the new clusterId is "rxraft"'),
+    expect.stringContaining('The clusterId stays "c"'),
+  ]);
+});

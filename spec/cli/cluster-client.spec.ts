@@ -203,6 +203,15 @@ describe("ClusterClient", () => {
     expect(asked).toEqual(["POST /step-down", "GET /members", "GET /members", "POST /step-down?node=b"]);
   });
 
+  it("asks no follower to forward a change that the leader may have made", async () => {
+    const leader = await serve("broken");
+    const follower = await serve([421, refused("not_leader", { leader: { id: "b", address: "h:2", http: leader } })]);
+    await expect(fixture.client([follower, leader]).leader("POST", "/members", {})).rejects.toMatchObject({
+      exitCode: 4,
+    });
+    expect(asked).toEqual(["POST /members", "POST /members?node=b"]);
+  });
+
   describe("if the listed address of a node works only elsewhere", () => {
     const report = (node: string): [number, unknown] => [
       200,

@@ -33,7 +33,6 @@ describe.each([false, true])(
 
     long(
       it.each([
-        ["member remove", ["c"]],
         ["step-down", []],
         ["pause", ["c"]],
       ]),
@@ -47,6 +46,13 @@ describe.each([false, true])(
         role: "leader",
         membership: { effective: { voters: ["a", "b", "c"] } },
       });
+    });
+
+    it("a change of the members goes through the tunnel, and changes nothing there", async () => {
+      const address = `moved-${String(isOld)}:1`;
+      expect(await run("member set-address", ["c", address], { timeoutS: 600 })).toMatchObject({ code: 0 });
+      const addressIn = (sites: Map<string, Site>) => metricsOf(sites).membership.effective.nodes["c"]?.address;
+      expect([addressIn(clusters.far), addressIn(clusters.near)]).toEqual([address, ""]);
     });
 
     it("`status` shows only the node at the tunnel", async () => {
@@ -127,4 +133,11 @@ it.each([
       () => false,
     ),
   ).toBe(isVouched);
+});
+
+it("`set-address` works through a follower if no listed address answers any more", async () => {
+  for (const id of "abc") clusters.routes.delete(id);
+  const flags = { http: clusters.urls.get("a"), timeoutS: 600 };
+  expect(await run("member set-address", ["a", "moved:1"], flags)).toMatchObject({ code: 0 });
+  expect(metricsOf(clusters.far).membership.effective.nodes["a"]?.address).toBe("moved:1");
 });

@@ -3,7 +3,7 @@ import { ClusterClient } from "../../lib/cli/cluster-client.js";
 import { type ClientCredentials, HttpClient } from "../../lib/cli/http-client.js";
 import { readInput } from "../../lib/cli/input.js";
 import { CLIENT_COMMANDS } from "../../lib/cli/program.js";
-import { type ClientContext, type ClientFlags } from "../../lib/cli/client-command.js";
+import { type ClientCommand, type ClientContext, type ClientFlags } from "../../lib/cli/client-command.js";
 import { CliError, createTerminal } from "../../lib/cli/terminal.js";
 
 /** The output and the exit code of a command. */
@@ -28,6 +28,7 @@ export class ClientFixture {
   readonly delivered: Uint8Array[] = [];
   deliver = (data: Uint8Array): Promise<void> => Promise.resolve(void this.delivered.push(data));
   whenWritten: () => Promise<void> = () => Promise.resolve();
+  execute = (command: ClientCommand, context: ClientContext): Promise<number> => command.run(context);
   /** Called with each note that a command prints. */
   onNote: (text: string) => void = () => undefined;
   /** Called with the whole output so far, each time a command prints something. */
@@ -80,7 +81,7 @@ export class ClientFixture {
       },
     };
     try {
-      return { code: await command.run(context), out, notes, error: null };
+      return { code: await this.execute(command, context), out, notes, error: null };
     } catch (error) {
       if (!(error instanceof CliError)) throw error;
       return { code: error.exitCode, out, notes, error: error.message };

@@ -11,12 +11,12 @@ import { long } from "../support/long.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "eedcde248e326ed1", committed: 115 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "7e6f0d6db03bb1c1", committed: 115 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "d4fb6441b1e342df",
+    digest: "e72dfe5bf0498677",
     committed: 109,
   },
   {
@@ -26,7 +26,7 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     digest: "4a1610fcf45ade10",
     committed: 44,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "9f2c062e1ae729dc", committed: 75 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "8b7264a58fe94364", committed: 75 },
 ];
 
 for (const { digest, committed, ...options } of PINNED)

@@ -1,5 +1,6 @@
 import { type Observable, Subject } from "rxjs";
 import { refuseUnknownOptions } from "../../base/check.js";
+import { hintedCommit } from "../../base/commit-hint.js";
 import { channelOf } from "../../base/side-channels.js";
 import { outOfRange } from "../../base/deprecated.js";
 import { TransportError } from "../../base/errors.js";

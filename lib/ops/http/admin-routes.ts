@@ -16,11 +16,11 @@ import { isValidId } from "../../core/entry.js";
 import type { MembershipChange } from "../../core/membership.js";
 import { REMOVED } from "../../events/diagnosis.js";
 import { internalsOf } from "../../events/internals.js";
-import { reportBackup } from "../recovery/backup-report.js";
+import { clusterIdOf, reportBackup } from "../recovery/backup-report.js";
 import { encodeBackup } from "../recovery/backup.js";
 import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf } from "./exchange.js";
 import type { Handler, ServedNode, OpsService, Routes } from "./handler.js";
-import { configurationReport, httpOf, leaderReport, membersReport } from "./member-report.js";
+import { configurationReport, FORWARD_HEADER, httpOf, leaderReport, membersReport } from "./member-report.js";
 import { resetSchedule } from "./schedule-reset.js";
 import { shrinkDatabase } from "./shrink.js";
 
@@ -30,7 +30,7 @@ const MAX_TIMEOUT_MS = 86_400_000;
 /**
  * The routes that administer the cluster. Only the leader can change members, transfer leadership or step down, so a
  * follower answers these requests with 421 and the leader's HTTP address. There is one exception: if that address is
- * unknown, the follower forwards a membership change or a transfer to the leader over the Raft connection.
+ * unknown, or the client asks for it, the follower forwards a membership change or a transfer over the Raft connection.
  */
 export const ADMIN_ROUTES: Routes = {
   "/members": {
@@ -41,7 +41,7 @@ export const ADMIN_ROUTES: Routes = {
     },
     POST: command(async (body, exchange, { node, limits }) => {
       const { expected, force = false, ...change } = membershipChangeOf(body);
-      referToLeader(node);
+      referToLeader(node, exchange);
       // If too few of the new voters are up, the leader waits for them until the timeout, and then refuses the change.
       // Use half of `callTimeoutMs`, so that the refusal arrives before the client gives up.
       const options = { timeoutMs: limits.callTimeoutMs / 2, signal: exchange.gone, force };
@@ -69,7 +69,7 @@ export const ADMIN_ROUTES: Routes = {
     help: 'POST: the leader transfers leadership; {"to":"b"} names the new leader; without a body, the most up-to-date voter takes over',
     POST: command(async (body, exchange, { node }) => {
       const { to = null } = checked(body, { to: nodeId }) as { to?: string };
-      const from = referToLeader(node);
+      const from = referToLeader(node, exchange);
       const startedAt = performance.now();
       const leader = await node.transferLeadership(to, { signal: exchange.gone });
       exchange.json({ from, to: leader, ms: Math.round(performance.now() - startedAt) });
@@ -167,7 +167,10 @@ export const ADMIN_ROUTES: Routes = {
         const snapshot = await node.exportSnapshot({ ...options, signal: exchange.gone });
         outgoing.socket?.setTimeout(limits.streamStallMs);
         const time = Date.now();
-        await pipeline(encodeBackup(snapshot), outgoing.writeHead(200, { "Content-Type": "application/octet-stream" }));
+        await pipeline(
+          encodeBackup(snapshot, clusterIdOf(node)),
+          outgoing.writeHead(200, { "Content-Type": "application/octet-stream" }),
+        );
         reportBackup(node, snapshot.meta, time);
       }),
   },
@@ -215,14 +218,15 @@ function command(run: (body: Fields, exchange: Exchange, service: OpsService) =>
 }
 
 /**
- * On a follower, throws a 421 that points the client to the leader's HTTP address. If that address is unknown, lets the
- * request proceed, so that the node forwards it to the leader.
+ * On a follower, throws a 421 that points the client to the leader's HTTP address. If that address is unknown, or the
+ * client can't reach it and says so, lets the request proceed, so that the node forwards it to the leader.
  * @returns the leader's id.
  * @throws {HttpProblem} 421, or 503 if no leader is known.
  */
-function referToLeader(node: ServedNode): string {
+function referToLeader(node: ServedNode, exchange: Exchange): string {
   const { leaderId, membership } = node.metrics.value;
-  if (leaderId !== null && httpOf(membership.effective.nodes[leaderId]) === null) return leaderId;
+  const isAskedToForward = exchange.header(FORWARD_HEADER) === "true";
+  if (leaderId !== null && (isAskedToForward || httpOf(membership.effective.nodes[leaderId]) === null)) return leaderId;
   requireLeader(node);
   return node.id;
 }

@@ -95,3 +95,6 @@ export function httpUrlOf(info: NodeInfo, scheme: "http" | "https"): string | nu
   const { origin, pathname } = new URL(text);
   return origin + pathname.replace(/\/$/, "");
 }
+
+/** With the value `true`, asks a follower to forward a request, instead of naming the leader. Earlier releases ignore it. */
+export const FORWARD_HEADER = "x-raft-forward";

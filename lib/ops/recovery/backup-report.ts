@@ -1,6 +1,12 @@
 import type { Observable } from "rxjs";
 import type { LogId } from "../../core/entry.js";
-import { outboxOf } from "../../events/internals.js";
+import { internalsOf, outboxOf } from "../../events/internals.js";
+
+/** The cluster that the node's backups name. A test's double of a node may have none. */
+export function clusterIdOf(node: object): string | undefined {
+  const { metrics } = node as { readonly metrics?: Observable<unknown> };
+  return metrics && internalsOf(metrics)?.clusterId;
+}
 
 /** Publishes `BackupTaken` in the node's stream. A test's double of a node may have no stream. */
 export function reportBackup(

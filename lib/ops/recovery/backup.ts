@@ -8,17 +8,17 @@ import { nodeOf, type NodeOrStore } from "../../base/check.js";
 import { messageOf, OutdatedError, StorageError, TimeoutError } from "../../base/errors.js";
 import { type CallSignal, type ExportedSnapshot, systemClock } from "../../base/ports.js";
 import { decodeText } from "../../base/text.js";
-import type { LogId } from "../../core/entry.js";
+import { isValidId, type LogId } from "../../core/entry.js";
 import { versionsOf } from "../../core/versions.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { syncDirectory } from "../../node/storage/file/directory.js";
 import { userPath } from "../../node/storage/user-path.js";
-import { reportBackup } from "./backup-report.js";
+import { clusterIdOf, reportBackup } from "./backup-report.js";
 
 /*
  * A backup is one file:
  *
- *   header    one line of JSON: format, version, the fields of BackupInfo, and agreedFormat unless it is 0
+ *   header    one line of JSON: format, version, the fields of BackupInfo, agreedFormat unless it is 0, and clusterId
  *   state     the snapshot of the state machine
  *   checksum  SHA-256 of header and state
  */
@@ -42,6 +42,8 @@ interface Header {
   readonly info: BackupInfo;
   /** The format of rxraft that the cluster had agreed on; 0 in a backup of a release before 0.3.0. */
   readonly agreedFormat: number;
+  /** Null in an imported database, and in a backup of a release up to 0.4.0. */
+  readonly clusterId: string | null;
 }
 
 /**
@@ -70,7 +72,11 @@ export async function saveBackup(
   const timeOut = (): void => limit.abort(new TimeoutError("saveBackup", timeoutMs));
   const cancelTimer = timeoutMs === Infinity ? undefined : systemClock.schedule(timeoutMs, timeOut);
   try {
-    const info = await writeBackup(path, async () => encodeBackup(await node.exportSnapshot(options)), limit.signal);
+    const info = await writeBackup(
+      path,
+      async () => encodeBackup(await node.exportSnapshot(options), clusterIdOf(node)),
+      limit.signal,
+    );
     reportBackup(node, info, Date.parse(info.takenAt));
     return info;
   } catch (error) {
@@ -88,10 +94,13 @@ function fileError(error: unknown, message: string): unknown {
 }
 
 /** The bytes of a backup file. */
-export async function* encodeBackup({ meta, chunks }: ExportedSnapshot): AsyncGenerator<Uint8Array> {
+export async function* encodeBackup(
+  { meta, chunks }: ExportedSnapshot,
+  clusterId?: string,
+): AsyncGenerator<Uint8Array> {
   const info: BackupInfo = { last: meta.last, takenAt: new Date().toISOString(), bytes: meta.bytes };
   const agreedFormat = versionsOf(meta.configuration).format;
-  const fields = { format: FORMAT, version: VERSION, ...info, ...(agreedFormat > 0 && { agreedFormat }) };
+  const fields = { format: FORMAT, version: VERSION, ...info, ...(agreedFormat > 0 && { agreedFormat }), clusterId };
   let header = Buffer.from(`${JSON.stringify(fields)}\n`);
   const hash = createHash("sha256").update(header);
   // Yield the header together with the first chunk, not before the loop. If the consumer stops at a `yield` inside the
@@ -248,9 +257,9 @@ export async function openBackup(
   });
   const header = start.subarray(0, start.indexOf("\n") + 1);
   refuseIfRewritten(file, start, header);
-  const { info, agreedFormat } = parseHeader(file, header.toString());
+  const { info, agreedFormat, clusterId } = parseHeader(file, header.toString());
   for await (const _ of readState(file, header, info.bytes)) signal?.throwIfAborted();
-  return { info, agreedFormat, state: () => readState(file, header, info.bytes) };
+  return { info, agreedFormat, clusterId, state: () => readState(file, header, info.bytes) };
 }
 
 async function readStart(file: string): Promise<Buffer> {
@@ -272,13 +281,17 @@ function refuseIfRewritten(file: string, start: Buffer, header: Buffer): void {
 function parseHeader(file: string, line: string): Header {
   if (!line.startsWith(SIGNATURE))
     throw new StorageError("backup", `${file} is not a backup; use a file that rxraft backup has written`);
-  let header: Partial<BackupInfo> & { readonly version?: unknown; readonly agreedFormat?: unknown };
+  let header: Partial<BackupInfo> & {
+    readonly version?: unknown;
+    readonly agreedFormat?: unknown;
+    readonly clusterId?: unknown;
+  };
   try {
     header = JSON.parse(line) as typeof header;
   } catch {
     throw damaged(file);
   }
-  const { version, last, takenAt, bytes, agreedFormat = 0 } = header;
+  const { version, last, takenAt, bytes, agreedFormat = 0, clusterId = null } = header;
   if (isCount(version) && version > VERSION) throw new OutdatedError(VERSION, version, null, file);
   if (version !== VERSION)
     throw new StorageError(
@@ -290,10 +303,11 @@ function parseHeader(file: string, line: string): Header {
     !isCount(last.term) ||
     !isCount(bytes) ||
     !isCount(agreedFormat) ||
+    (clusterId !== null && (typeof clusterId !== "string" || !isValidId(clusterId))) ||
     typeof takenAt !== "string"
   )
     throw damaged(file);
-  return { info: { last: { index: last.index, term: last.term }, takenAt, bytes }, agreedFormat };
+  return { info: { last: { index: last.index, term: last.term }, takenAt, bytes }, agreedFormat, clusterId };
 }
 
 async function* readState(file: string, header: Buffer, bytes: number): AsyncGenerator<Uint8Array> {

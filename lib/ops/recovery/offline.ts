@@ -264,7 +264,7 @@ export async function restoreBackup(file: string, options: RestoreOptions): Prom
     throw new ConfigError([{ option: "clusterId", value: clusterId, allowed: "1–64 of A–Z a–z 0–9 . _ -" }]);
   const owner = await readIdentity(join(dataDir, IDENTITY_FILE));
   if (owner !== null) await withStorage(dataDir, owner, async (_, state) => requireEmpty(dataDir, state));
-  const { info, agreedFormat, state: chunks } = await openBackup(file);
+  const { info, agreedFormat, clusterId: savedId, state: chunks } = await openBackup(file);
   const tables = await tablesInSnapshot(chunks());
   // Agreeing on the format anew would need every member. An older backup shows it only by its data.
   const versions = { machine: 0, format: Math.min(FORMAT, Math.max(agreedFormat, tables.format)) };
@@ -273,7 +273,7 @@ export async function restoreBackup(file: string, options: RestoreOptions): Prom
   const statement = [
     `Node ${id} in ${dataDir} begins a new cluster with the state of ${file}.`,
     `The backup was taken at ${takenAt}. It ends with entry ${last.index} of term ${last.term}.`,
-    `Its clusterId is "${clusterId}". If your nodes run with another, give that as --cluster-id, or as the option clusterId.`,
+    describeClusterId(clusterId, savedId),
     "LOST: every write after this entry. If a node still has newer data, rxraft recover --lost-majority loses less.",
     "Stop all nodes of the old cluster first.",
     ...howOthersJoin(others),
@@ -291,6 +291,16 @@ export async function restoreBackup(file: string, options: RestoreOptions): Prom
     });
   });
   return true;
+}
+
+function describeClusterId(id: string, savedId: string | null): string {
+  if (savedId === null)
+    return `The new clusterId is "${id}". If your nodes run with another, give that as --cluster-id, or as the option clusterId.`;
+  if (savedId === id) return `The clusterId stays "${id}".`;
+  return (
+    `ANOTHER CLUSTER ID: the backup comes from the cluster "${savedId}", but the new clusterId is "${id}". Check that this is the right backup. ` +
+    `If your nodes run with "${savedId}", give that as --cluster-id, or as the option clusterId.`
+  );
 }
 
 function requireEmpty(dataDir: string, { lastLog }: RecoveredState): void {
