@@ -45,7 +45,7 @@ export const EVENT_SCENARIOS = {
     const cluster = await withOldDisks(["a", "b"]);
     for (const id of ["c", "a", "b"]) await cluster.start(id);
     cluster.network.isolate("c");
-    await cluster.advance(3_000);
+    await cluster.until(() => cluster.eventsOf("a", "ElectionDelayed").length > 0);
     return stopAndCollect(cluster);
   },
 

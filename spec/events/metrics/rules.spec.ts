@@ -84,7 +84,7 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
   },
   ChangeoverDelayed: { changeoverDelay: "the cluster has not changed over to openDatabase, because it waits for b" },
   ChangedOver: { changeoverDelay: null },
-  CertificateExpiryChanged: { expiryTime: 2_000_000_000_000, warning: null },
+  CertificateExpiryChanged: { certificateExpiryTime: 2_000_000_000_000 },
   ExposureChanged: { exposedAddress: "0.0.0.0:7101" },
   HistoryConflictChanged: { foreignPeers: ["b", "c"] },
   StorageMeasured: { storage: { logBytes: 262_144, snapshotBytes: 0, stateBytes: 0 } },

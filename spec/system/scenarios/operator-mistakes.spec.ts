@@ -107,7 +107,7 @@ describe("a majority that starts from old copies of its disks", () => {
       await Promise.all([cluster.node("a").propose("second"), cluster.advance(300)]);
       for (const id of "abcd") cluster.crash(id);
       for (const [id, copy] of copies) cluster.disks.set(id, copy);
-      await cluster.start("d", SLOW);
+      await cluster.start("d", { electionTimeoutMinMs: 10_000, electionTimeoutMaxMs: 11_000 });
       await start("a", "b");
     });
 
@@ -118,7 +118,7 @@ describe("a majority that starts from old copies of its disks", () => {
     });
 
     test("waits for it only while it is connected", async () => {
-      await cluster.advance(2_500);
+      await cluster.advance(8_000);
       expect(cluster.eventsOf("a", "ElectionDelayed", "NewLeader")).toMatchObject([{ member: "d" }]);
       cluster.crash("d");
       await cluster.until(() => metricsOf("a").leaderId !== null, "a leader", 3_000);
