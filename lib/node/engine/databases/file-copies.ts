@@ -69,9 +69,11 @@ export class FileCopies {
     };
   }
 
-  /** Opens a copy that includes every applied entry. */
+  /** Opens a copy that includes every applied entry, and takes a checkpoint. */
   async export(): Promise<ExportedSnapshot> {
     const copy = await this.begin("backup");
+    // The caller may go on to compact the log. The backup is good without that, and `SnapshotFailed` reports an error.
+    if (!this.node.core.isStorageFull) await this.keeper.take("manual").catch(() => undefined);
     return { meta: copy.meta, chunks: this.forBackup(copy) };
   }
 

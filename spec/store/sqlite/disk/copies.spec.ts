@@ -141,6 +141,7 @@ describeWithSqlite("the file of openDatabase", () => {
     await using members = await openTestDatabases(program);
     const db = members.member("a");
     smallDisks(() => 1_000 * MIB); // other tests write to the real one
+    await db.migrate(1);
     const closings = jest.spyOn(Database.prototype, "close");
     await db.run("add", "large", 10 * MIB);
     for (let count = 0; count < 100; count += 1) await db.run("add", "small", 10).then(() => members.advance(70));
