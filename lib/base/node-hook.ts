@@ -1,3 +1,4 @@
+import type { BusyNotices } from "./busy-notice.js";
 import type { MonoTypeOperatorFunction, Observable } from "rxjs";
 import type { Applied, CallOptions } from "./call.js";
 import type { Limits } from "./limits.js";
@@ -11,6 +12,7 @@ export interface CommandPath {
   readonly submit: (command: unknown, options: CallOptions) => Promise<Applied<unknown>>;
   /** See `Backend.awaitEntries`. */
   readonly awaitEntries: (isWaiting: boolean) => void;
+  readonly busyNotices: BusyNotices;
 }
 
 /** Turns the commands of the log into those that `committed()` emits. */

@@ -25,6 +25,7 @@ import { Comparer } from "./comparison/comparer.js";
 import type { Versions } from "../core/configuration.js";
 import type { LogIndex, NodeId } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
+import { placeholder } from "../base/busy-notice.js";
 import type { MembershipChange } from "../core/membership.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import { covers, FORMAT } from "../core/versions.js";
@@ -204,6 +205,10 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
       commandCodec: options.commandCodec,
       submit: (command, call) => this.proposeThrough(null, command as C, call),
       awaitEntries: (isWaiting) => backend.awaitEntries?.(isWaiting),
+      busyNotices: {
+        prepare: (commandOf) => backend.prepareBusyNotice?.(options.commandCodec.encode(commandOf(placeholder()) as C)),
+        setWork: (label) => backend.setWork?.(label),
+      },
     });
     this.commandView = (hook?.commandView ?? identity) as CommandView<C>;
     this.gate = hook?.gate ?? null;

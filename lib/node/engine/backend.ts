@@ -1,3 +1,4 @@
+import type { WorkLabel } from "../../base/busy-notice.js";
 import type { CallSignal } from "../../base/ports.js";
 import type { Term } from "../../core/entry.js";
 import type { CampaignInput, CompactInput, PauseElectionsInput, StepDownInput } from "../../core/turn.js";
@@ -41,6 +42,9 @@ export interface Backend {
    * caller waits for them. As the leader, it also tells them at once when its own entries are committed.
    */
   awaitEntries?(isWaiting: boolean): void;
+  /** These two are for a backend with a thread of its own. See `BusyNotices`. */
+  prepareBusyNotice?(payload: Uint8Array): void;
+  setWork?(label: WorkLabel | null): void;
   tell(order: Order): void;
   /** Does nothing once the engine has ended. */
   compare(order: ComparisonOrder): void;

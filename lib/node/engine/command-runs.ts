@@ -3,7 +3,7 @@ import type { Codec, Committed } from "../../base/ports.js";
 import type { Entries } from "../../core/entries.js";
 import type { LogIndex, Term } from "../../core/entry.js";
 import { Run } from "../../core/run.js";
-import type { BatchPart, Callers, Proposal } from "./calls/proposal.js";
+import { type BatchPart, type Callers, NO_CALLERS, type Proposal } from "./calls/proposal.js";
 
 /**
  * Committed commands on their way to the state machine. A node decodes each command once. Those that it has proposed
@@ -37,7 +37,7 @@ export function commandRunsOf(entries: Entries, appended: Iterable<Proposal>): C
     if (last === null || term > last.term || (term === last.term && proposed > last.index)) break;
     const index = Math.max(next, proposed);
     const count = countOfTerm(entries, index, proposed + pending, term);
-    if (count === 0) continue;
+    if (count === 0 || batch === NO_CALLERS) continue;
     addEncoded(index);
     runs.push({ index, term, batch, position: position + index - proposed, count });
     next = index + count;

@@ -46,6 +46,8 @@ export type ToWorker =
   /** Asks for `time`, now and at each correction. */
   | { readonly type: "followTime" }
   | { readonly type: "slowedTime"; readonly offsetMs: number }
+  /** See `BusyNotices`. */
+  | { readonly type: "busyNotice"; readonly payload: Uint8Array }
   | { readonly type: "abort"; readonly id: number }
   /** The state machine has returned `count` results. It blocked the application's thread for `blockedMs`. */
   | { readonly type: "applied"; readonly count: number; readonly blockedMs: number }

@@ -1,3 +1,4 @@
+import type { WorkLabel } from "../../base/busy-notice.js";
 import type { Term } from "../../core/entry.js";
 
 const LEASE_TERM = 0;
@@ -7,6 +8,7 @@ const HANDLED_EVENTS = 0;
 const IS_HEARD = 1;
 const POSTED_EVENTS = 2;
 const AWAITS_ENTRIES = 3;
+const WORK_NUMBER = 4;
 
 /** Stands for Infinity, in µs. */
 const FOREVER = 2 ** 62;
@@ -18,12 +20,15 @@ const FOREVER = 2 ** 62;
 export class SharedCells {
   readonly #longs: BigInt64Array;
   readonly #ints: Int32Array;
+  readonly #label: Float64Array;
+  #workNumber = 0;
   #term: Term = 0;
   #deadline = -Infinity;
 
-  constructor(readonly memory = new SharedArrayBuffer(40)) {
+  constructor(readonly memory = new SharedArrayBuffer(64)) {
     this.#longs = new BigInt64Array(memory, 0, 3);
-    this.#ints = new Int32Array(memory, 24, 4);
+    this.#ints = new Int32Array(memory, 24, 5);
+    this.#label = new Float64Array(memory, 48, 2);
   }
 
   /** Called by the node's thread before it posts the events of a turn. */
@@ -76,6 +81,22 @@ export class SharedCells {
 
   set awaitsEntries(isWaiting: boolean) {
     Atomics.store(this.#ints, AWAITS_ENTRIES, Number(isWaiting));
+  }
+
+  /** See `BusyNotices`. */
+  setWork(label: WorkLabel | null): void {
+    if (label === null) return void Atomics.store(this.#ints, WORK_NUMBER, 0);
+    this.#label[0] = label[0];
+    this.#label[1] = label[1];
+    this.#workNumber = (this.#workNumber % 2 ** 30) + 1;
+    Atomics.store(this.#ints, WORK_NUMBER, this.#workNumber);
+  }
+
+  /** Each piece of work has another number. That is read last, so the label is right if the number is not new. */
+  get work(): { readonly number: number; readonly label: WorkLabel } | null {
+    const [first = 0, second = 0] = this.#label;
+    const number = Atomics.load(this.#ints, WORK_NUMBER);
+    return number === 0 ? null : { number, label: [first, second] };
   }
 
   /** True while the application has a reporter or a subscriber of `events`. */

@@ -1,3 +1,4 @@
+import type { WorkLabel } from "../../base/busy-notice.js";
 import { PendingCall } from "../../base/call.js";
 import { EncodingError, FatalError, OverloadedError, StoppedError, textOf } from "../../base/errors.js";
 import { type CallSignal, type Clock, isPromise } from "../../base/ports.js";
@@ -247,6 +248,14 @@ class ThreadBackend implements Backend {
 
   awaitEntries(isWaiting: boolean): void {
     this.turns.sharedCells.awaitsEntries = isWaiting;
+  }
+
+  prepareBusyNotice(payload: Uint8Array): void {
+    this.post({ type: "busyNotice", payload });
+  }
+
+  setWork(label: WorkLabel | null): void {
+    this.turns.sharedCells.setWork(label);
   }
 
   leaseDeadline(term: Term): number {

@@ -9,6 +9,7 @@ import { LocalBackend, type LocalBackendParts } from "../engine/local-backend.js
 import type { TurnObserver } from "../engine/turn-loop.js";
 import type { Turn } from "../../events/stream.js";
 import { ApplicationWatch } from "./application-watch.js";
+import { watchBusyApplication } from "./busy-watch.js";
 import { SharedCells } from "./shared-cells.js";
 import { ByteStreams } from "./byte-streams.js";
 import { Channel, type FramePort, pacedPort } from "./channel.js";
@@ -54,6 +55,7 @@ export class WorkerNode {
   #batch: Extract<ToApplication, { type: "apply" }> | null = null;
   #isBatchLazy = false;
   #isStopping = false;
+  #endBusyWatch: (() => void) | null = null;
   /** The signals that abort the application's unanswered calls, by call id. */
   readonly #aborters = new Map<number, Interruption>();
   /** The refusals that are not posted yet, oldest first. */
@@ -146,6 +148,8 @@ export class WorkerNode {
         );
       case "slowedTime":
         return this.#backend.shareSlowedTime(message.offsetMs);
+      case "busyNotice":
+        return this.#watchBusy(message.payload);
       case "abort":
         return this.#aborters.get(message.id)?.abort(ABORTED);
       case "applied":
@@ -187,6 +191,17 @@ export class WorkerNode {
     } catch (error) {
       proposal.reject(error);
     }
+  }
+
+  #watchBusy(notice: Uint8Array): void {
+    if (this.#isStopping) return;
+    this.#endBusyWatch = watchBusyApplication(notice, this.#sharedCells, this.#clock, (proposal) => {
+      try {
+        this.#backend.submit(proposal);
+      } catch (error) {
+        proposal.reject(error);
+      }
+    });
   }
 
   #read(message: Extract<ToWorker, { type: "read" }>): void {
@@ -315,6 +330,7 @@ export class WorkerNode {
   #stop(): void {
     if (this.#isStopping) return;
     this.#isStopping = true;
+    this.#endBusyWatch?.();
     this.#postOutcome("closed", this.#backend.stop());
   }
 }

@@ -20,6 +20,9 @@ export interface Callers {
   failed(position: number, count: number, error: unknown): void;
 }
 
+/** For a command whose outcome nobody needs. It reaches the state machine like that of another node. */
+export const NO_CALLERS: Callers = Object.freeze({ applied: () => undefined, failed: () => undefined });
+
 /**
  * Commands that were proposed together, and share their time limit, their signal and, mostly, their fate. The engine
  * settles them from the front. Where their fates part, as when the log has room for only some, it splits the proposal.

@@ -8,6 +8,8 @@ import type { Trial, Tried } from "./trial.js";
 
 /** A call, a due timer or a migration. */
 export interface Job {
+  /** Jobs of one name run the same code, so they may be equally slow. The program bounds the number of names. */
+  readonly name: string;
   /** The session's command, whose `command` the trial replaces. */
   readonly envelope: NumberedCommand<unknown> | { readonly type: "plain" };
   readonly limits: Limits;
@@ -15,7 +17,7 @@ export interface Job {
   readonly attemptMs?: number;
   readonly traceparent: string | null;
   readonly bytes: number;
-  /** True if it must begin its trial. */
+  /** True for a migration, which must begin its trial. */
   readonly isAlone?: boolean;
   /** Returns null if nothing is left to do. */
   run(trial: Trial): Tried | null;

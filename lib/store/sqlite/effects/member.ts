@@ -83,6 +83,7 @@ export class DatabaseMember extends Member {
   override start(): void {
     const { machine } = this.parts;
     this.requireFittingMigrations();
+    this.rounds.start();
     const wake = (): void => {
       this.migrator.wake();
       this.rounds.wake();
@@ -141,6 +142,7 @@ export class DatabaseMember extends Member {
     this.requireTrusted();
     const fire = (name: string, failure?: Error): Promise<Applied<unknown> | null> =>
       this.rounds.add({
+        name: "(timer)",
         envelope: { type: "plain" },
         limits,
         traceparent: null,
@@ -193,6 +195,7 @@ export class DatabaseMember extends Member {
     const timeoutMs = Math.max(attemptMs, options.commitTimeoutMs ?? 0);
     const whole = { operation, deadline: deadline + timeoutMs - attemptMs, timeoutMs, signal };
     const job = {
+      name: call.name as string,
       envelope,
       limits: whole,
       attemptMs,

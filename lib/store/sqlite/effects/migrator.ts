@@ -96,6 +96,7 @@ export class SqliteMigrator {
       }
     };
     const applied = await rounds.add({
+      name: "(migration)",
       envelope: { type: "plain" },
       limits,
       traceparent: null,

@@ -9,6 +9,7 @@ import type { Host } from "../../sessions/hosting.js";
 import type { SqliteMachine } from "../machine.js";
 import { type EffectEntry, PROBE } from "./entries.js";
 import { type Job, JobQueue, type Pending, type QueueBounds } from "./job-queue.js";
+import { SlowWork } from "./slow-work.js";
 import type { Trial } from "./trial.js";
 import { type Turn, Turns } from "./turns.js";
 
@@ -35,10 +36,13 @@ type Table = NonNullable<ReturnType<Host["table"]>>;
 export class Rounds {
   private readonly queue: JobQueue;
   private readonly turns: Turns;
+  private readonly slowWork: SlowWork;
   private readonly turnTimeouts: Deadlines;
   /** With a counter, it makes the names of heads. */
   private readonly run = randomBytes(9).toString("base64");
   private heads = 0;
+  /** True from a reservation until the step after it. */
+  private hasReserved = false;
   private phase: "idle" | "due" | "proposing" = "idle";
   /** Null while the node runs. */
   private ending: Error | null = null;
@@ -59,10 +63,16 @@ export class Rounds {
       diagnose: () => diagnoseMetrics(host.node.metrics.value),
     });
     this.turns = new Turns(host.node.id, clock);
+    this.slowWork = new SlowWork(host.node.id, this.turns, host.busyNotices, clock);
     this.turnTimeouts = new Deadlines(clock, () => {
       this.wake();
       return Infinity;
     });
+  }
+
+  /** Call it once the node runs. */
+  start(): void {
+    this.slowWork.start();
   }
 
   /** Resolves with the result of the job's entry; null if it needed none. Throws like `propose`, or what the job throws. */
@@ -76,6 +86,7 @@ export class Rounds {
   noteBasis({ turn }: Basis, wasStale: boolean): void {
     if (turn === undefined) return;
     this.turns.note(turn, wasStale);
+    this.slowWork.note(turn, wasStale);
     this.host.awaitEntries(this.turns.isInLine);
     this.wake();
   }
@@ -112,12 +123,17 @@ export class Rounds {
 
   /** Returns null if this member must wait. */
   private nextStep(): Promise<unknown> | null {
-    const { turns } = this;
+    const { turns, hasReserved } = this;
+    this.hasReserved = false;
     const table = this.hasLeader() ? this.host.table() : null;
-    const hasJobs = this.queue.first !== undefined;
+    const job = this.queue.first?.job;
     const waitsUntil = table === null ? this.clock.now() + PATIENCE_MS.min : turns.waitsUntil();
-    if (table !== null && waitsUntil === null) return hasJobs ? this.playRound(table) : this.passTurn();
-    if (table !== null && hasJobs && !turns.isInLine) return this.announce("always");
+    if (table !== null && waitsUntil === null) {
+      if (job === undefined) return this.passTurn();
+      const mustReserve = !hasReserved && this.slowWork.needsReservation(job) && !isAnswered(job, table, new Set());
+      return mustReserve ? this.reserve(job, table) : this.playRound(table);
+    }
+    if (table !== null && job !== undefined && !turns.isInLine) return this.announce("always");
     this.turnTimeouts.watch(waitsUntil as number);
     return null;
   }
@@ -129,14 +145,29 @@ export class Rounds {
     return this.announce("never").finally(() => this.host.awaitEntries(this.turns.isInLine));
   }
 
-  /** If the entry is lost, the patience of the line ends, and the next round meets the cause. */
-  private async announce(wanted: Turn[2]): Promise<void> {
-    const basis = { after: null, turn: this.turnOf(wanted) };
+  /** If another member was quicker, this one lines up, and reserves again in its turn. */
+  private async reserve(job: Job, { head: after }: Table): Promise<void> {
+    const sentAt = this.clock.now();
+    const basis = { after, head: this.newHead(), turn: this.slowWork.reservationFor(job) };
+    const applied = await this.probe(basis, ENTRY_MS.max);
+    this.last.commitMs = this.clock.now() - sentAt;
+    this.hasReserved = applied === null || !isStale(applied.value);
+    if (!this.hasReserved) await this.announce("always");
+  }
+
+  private announce(wanted: Turn[2]): Promise<unknown> {
+    return this.probe({ after: null, turn: this.turnOf(wanted) }, ENTRY_MS.min);
+  }
+
+  /** Resolves with null if the entry may be lost. The patience of the others then ends, and the next round meets the cause. */
+  private async probe(basis: Basis, commitTimeoutMs: number): Promise<Applied<unknown> | null> {
+    const options = { timeoutMs: ENTRY_MS.min, commitTimeoutMs, traceparent: null };
     try {
-      await this.host.submit({ type: "plain", command: PROBE, basis }, { timeoutMs: ENTRY_MS.min, traceparent: null });
+      return await this.host.submit({ type: "plain", command: PROBE, basis }, options);
     } catch (error) {
       if (!(error instanceof RaftError)) throw error;
       await pause(PATIENCE_MS.min, this.clock);
+      return null;
     }
   }
 
@@ -177,7 +208,7 @@ export class Rounds {
     let after = table.head;
     for (let pending = queue.first; pending !== undefined; pending = queue.first) {
       const { job } = pending;
-      if (job.isAlone === true && round.length > 0) break;
+      if (round.length > 0 && this.slowWork.needsReservation(job)) break;
       queue.take(pending);
       try {
         if (isAnswered(job, table, seen)) round.push({ pending, entry: PROBE, basis: { after: null } });
@@ -193,14 +224,14 @@ export class Rounds {
 
   /** Adds the job's entry to the round, and returns the head after it. */
   private tryJob(pending: Pending, trial: Trial, after: string, round: Proposal[]): string {
-    const tried = pending.job.run(trial);
+    const tried = this.slowWork.run(pending.job, () => pending.job.run(trial));
     if (tried === null) {
       pending.resolve(null);
       return after;
     }
     const { entry, error } = tried;
     const hasWritten = entry.kind !== "effect" || entry.writes.length > 0;
-    const basis: Basis = hasWritten ? { after, head: `${this.run}${(this.heads += 1)}` } : { after };
+    const basis: Basis = hasWritten ? { after, head: this.newHead() } : { after };
     round.push({ pending, entry, error, basis });
     return basis.head ?? after;
   }
@@ -226,6 +257,10 @@ export class Rounds {
         return null;
       },
     );
+  }
+
+  private newHead(): string {
+    return `${this.run}${(this.heads += 1)}`;
   }
 
   private turnOf(wanted: Turn[2]): Turn {

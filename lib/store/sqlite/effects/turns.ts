@@ -16,6 +16,8 @@ export class Turns {
   /** In their order, with the patience that each has asked for. */
   private readonly line = new Map<NodeId, number>();
   private firstSince = 0;
+  /** Goes before the line, until the next `Turn` of its member. See `SlowWork`. */
+  private reserved: { readonly member: NodeId; readonly until: number } | null = null;
 
   constructor(
     private readonly self: NodeId,
@@ -23,21 +25,26 @@ export class Turns {
   ) {}
 
   get isInLine(): boolean {
-    return this.line.has(this.self);
+    return this.line.has(this.self) || this.reserved?.member === this.self;
   }
 
   get areOthersInLine(): boolean {
-    return this.line.size > Number(this.isInLine);
+    return this.line.size > Number(this.line.has(this.self));
   }
 
   /** Takes the `turn` of an applied entry. */
   note(turn: unknown, isStale: boolean): void {
     if (!Array.isArray(turn) || !isCount(turn[1])) return;
     const [member, patienceMs, wanted] = turn as unknown as Turn;
+    if (this.reserved?.member === member) this.endReservation();
     const [first = member] = this.line.keys();
     if (first === member) this.firstSince = this.clock.now();
     this.line.delete(member);
     if (wanted === "always" || (wanted === "ifStale" && isStale)) this.line.set(member, patienceMs);
+  }
+
+  reserve(member: NodeId, ms: number): void {
+    this.reserved = { member, until: this.clock.now() + ms };
   }
 
   /** Leaves the line as this member sees it. */
@@ -48,6 +55,13 @@ export class Turns {
   /** Until when this member should wait for the first in the line; null if it may write. Drops members that are late. */
   waitsUntil(): number | null {
     const now = this.clock.now();
+    if (this.reserved !== null) {
+      const { member, until } = this.reserved;
+      if (member === this.self) return null;
+      if (now < until) return until;
+      this.line.delete(member);
+      this.endReservation();
+    }
     for (const [member, patienceMs] of this.line) {
       if (member === this.self) break;
       if (now < this.firstSince + patienceMs) return this.firstSince + patienceMs;
@@ -55,5 +69,10 @@ export class Turns {
       this.firstSince = now;
     }
     return null;
+  }
+
+  private endReservation(): void {
+    this.reserved = null;
+    this.firstSince = this.clock.now();
   }
 }

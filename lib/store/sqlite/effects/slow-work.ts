@@ -1,0 +1,98 @@
+import { type BusyNotices, decodeLabel, type WorkLabel } from "../../../base/busy-notice.js";
+import { ProposalIndeterminateError } from "../../../base/errors.js";
+import { fieldsOf, isCount } from "../../../base/fields.js";
+import type { Clock } from "../../../base/ports.js";
+import type { NodeId } from "../../../core/entry.js";
+import { PROBE } from "./entries.js";
+import type { Job } from "./job-queue.js";
+import type { Turns } from "./turns.js";
+
+/** A trial of this length is worth the commit that a reservation costs. */
+const SLOW_MS = 250;
+/** How long a member counts as busy after its latest sign of life. */
+const GRACE_MS = 2_000;
+/** The label of a call is its session and its sequence number. No session has the number 0. */
+const MIGRATION: WorkLabel = [0, 0];
+
+/** Takes the place of a `Turn` in a basis, as a notice does. Earlier releases ignore both, because they are no arrays. */
+export interface Reservation {
+  readonly member: NodeId;
+  readonly reservedMs: number;
+}
+
+/**
+ * Keeps slow work from being tried in vain. Only speed depends on it.
+ *
+ * - Before a migration, or a transaction that was slow last time, a member logs a *reservation*. That entry changes the
+ *   head, so the entries that others have under way become stale, and not the slow one. The others then wait.
+ * - During any slow trial, the node's thread logs *notices*. They prolong the reservation of a migration. They also tell
+ *   the others not to try a call whose client has failed over to them.
+ */
+export class SlowWork {
+  /** By the name of a job: how long its latest trial took, if that was slow. */
+  private readonly slowMs = new Map<string, number>();
+  /** The calls that other members are trying. */
+  private readonly elsewhere = new Map<NodeId, { readonly label: WorkLabel; readonly until: number }>();
+
+  constructor(
+    private readonly self: NodeId,
+    private readonly turns: Turns,
+    private readonly notices: BusyNotices,
+    private readonly clock: Pick<Clock, "now">,
+  ) {}
+
+  start(): void {
+    this.notices.prepare((busyWith) => {
+      return { type: "plain", command: PROBE, basis: { after: null, turn: { member: this.self, busyWith } } };
+    });
+  }
+
+  /** Takes the `turn` of an applied entry. */
+  note(turn: unknown, isStale: boolean): void {
+    const { member, reservedMs, busyWith } = fieldsOf(turn);
+    if (typeof member !== "string") return;
+    if (isCount(reservedMs) && !isStale) return this.turns.reserve(member, reservedMs);
+    const label = decodeLabel(busyWith);
+    if (label === null || member === this.self) return;
+    if (label[0] === MIGRATION[0]) this.turns.reserve(member, GRACE_MS);
+    else this.elsewhere.set(member, { label, until: this.clock.now() + GRACE_MS });
+  }
+
+  /** A reservation for the copy of a call would make the trial of its original stale. */
+  needsReservation(job: Job): boolean {
+    return job.isAlone === true || (this.slowMs.has(job.name) && this.memberTrying(labelOf(job)) === null);
+  }
+
+  reservationFor({ name }: Job): Reservation {
+    return { member: this.self, reservedMs: Math.ceil(GRACE_MS + 2 * (this.slowMs.get(name) ?? 0)) };
+  }
+
+  /** Runs the trial of a job. @throws {ProposalIndeterminateError} if another member is trying it. Its client asks again. */
+  run<T>(job: Job, trial: () => T): T {
+    const [label, startedAt] = [labelOf(job), this.clock.now()];
+    const other = this.memberTrying(label);
+    if (other !== null)
+      throw new ProposalIndeterminateError("timeout", { diagnosis: `${other} is still running the transaction` });
+    this.notices.setWork(label);
+    try {
+      return trial();
+    } finally {
+      this.notices.setWork(null);
+      const ms = this.clock.now() - startedAt;
+      if (ms >= SLOW_MS) this.slowMs.set(job.name, ms);
+      else this.slowMs.delete(job.name);
+    }
+  }
+
+  private memberTrying(wanted: WorkLabel | null): NodeId | null {
+    for (const [member, { label, until }] of this.elsewhere)
+      if (this.clock.now() >= until) this.elsewhere.delete(member);
+      else if (label[0] === wanted?.[0] && label[1] === wanted[1]) return member;
+    return null;
+  }
+}
+
+function labelOf({ envelope, isAlone }: Job): WorkLabel | null {
+  if (envelope.type === "command") return [envelope.session, envelope.sequence];
+  return isAlone === true ? MIGRATION : null;
+}
