@@ -33,6 +33,17 @@ export const BASIS_FORMAT = 4;
 export const TIMER_EDITS_FORMAT = 4;
 
 /**
+ * For `openDatabase`, the name of a table is neither a constraint nor a function, and a migration skips the tables that
+ * SQLite creates by itself. No call raises the format to this one. To the sessions, it is like `PROTOTYPE_FORMAT`.
+ */
+export const SCHEMA_RULES_FORMAT = 5;
+
+/** True if the sessions treat a `command` of this format by the rules of format 3. */
+export function hasPrototypeRules(format: unknown): boolean {
+  return format === PROTOTYPE_FORMAT || format === SCHEMA_RULES_FORMAT;
+}
+
+/**
  * Every command of a format above 0 has the field `format`. An unknown command without it is malformed for every build,
  * so all nodes refuse it alike. With the field, a newer node would apply it, so this node must not skip it.
  * @throws {OutdatedError} if the command has a format that this build does not read.

@@ -47,6 +47,8 @@ export interface ReplicatedStoreParts<S, A> {
   readonly queries?: Queries | undefined;
   /** Makes the first argument of a query. Default: `{ state, user }`. See `QueryRunner`. */
   readonly queryContext?: (user: string) => unknown;
+  /** Runs each query that is not followed. */
+  readonly answerOnce?: (query: () => unknown) => unknown;
   /** The node's clock. */
   readonly clock?: Clock | undefined;
   /**
@@ -167,6 +169,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     hasSessionCodec = false,
     queries = {},
     queryContext = (user) => ({ state: this.state.value, user }),
+    answerOnce,
     commandOf = (action) => action,
     answersVersion = () => this.served.version,
     isStateReady = () => (reduced.query?.(undefined as never), true),
@@ -204,7 +207,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       version,
       answersVersion,
       commandOf,
-      queries: new QueryRunner(queries, queryContext, clock, warnerOf(node.metrics)),
+      queries: new QueryRunner(queries, queryContext, clock, warnerOf(node.metrics), answerOnce),
       isReadable: readabilityOf(node, isStateReady),
     };
     this.surroundings = { clock, random, requestTimeoutMs };

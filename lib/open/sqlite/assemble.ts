@@ -39,6 +39,7 @@ export async function openMember(
     program,
     clock: node.clock ?? systemClock,
     compares: node.compare !== false,
+    cluster: { now: () => member.now, agreedFormat: () => member.agreedFormat },
   });
   let member!: Member; // exists as soon as the node does
   const hosting: Hosting<Reduced> = {
@@ -79,6 +80,7 @@ export async function openMember(
       actionCodec: actionCodec as never,
       commandOf: (action, user) => callOf(program, action, user),
       queryContext: (user) => (hasContext ? { sql, orm: access.orm, user } : { sql, user }),
+      answerOnce: (query) => machine.answerOnce(query),
       isStateReady: () => !member.isWaiting && (member.check(), true),
       answersVersion: () => Math.min(machine.version, program.migrations.length),
     },

@@ -1,10 +1,11 @@
 /** Checks a database that has grown up outside a cluster. */
+import { SCHEMA_RULES_FORMAT } from "../../base/formats.js";
 import { findDamage } from "../../store/sqlite/damage.js";
 import { codeOf, type Database, type Driver, reasonOf } from "../../store/sqlite/driver.js";
 import { WriteGuard } from "../../store/sqlite/effects/write-guard.js";
 import { problemIn } from "../../store/sqlite/migration-check.js";
 import { OwnTables, RESERVED_NAMES } from "../../store/sqlite/own-tables.js";
-import { definitionsOf, refusedTimeIn, storedDateFunctions } from "../../store/sqlite/schema.js";
+import { definitionsOf, functionsWithoutNow, refusedTimeIn } from "../../store/sqlite/schema.js";
 import { quoted, wordsOf } from "../../store/sqlite/syntax.js";
 
 /** Unlike a member's quick check, this one also holds each index against its table. */
@@ -31,9 +32,10 @@ export function obstacleIn(db: Database): string | null {
 /** What works in SQLite, and fails in a cluster until a migration replaces it. */
 export function warningsAbout(db: Database): string[] {
   const definitions = definitionsOf(db);
-  const withoutNow = definitions.flatMap(({ sql }) => storedDateFunctions(sql));
+  const withoutNow = functionsWithoutNow(definitions, SCHEMA_RULES_FORMAT);
   return definitions.flatMap((definition) => {
     const { type, name, sql } = definition;
+    if (type === "view") return []; // reading it is free of these rules
     const [, local] = /\b(LAST_INSERT_ROWID|CHANGES|TOTAL_CHANGES) \( \)/.exec([...wordsOf(sql)].join(" ")) ?? [];
     if (local === undefined) return refusedTimeIn([definition], withoutNow) ?? [];
     return `the ${type} ${name} has ${local.toLowerCase()}(), so each statement that needs it fails`;

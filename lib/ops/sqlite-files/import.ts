@@ -5,6 +5,7 @@ import { TIME_FORMAT } from "../../base/formats.js";
 import type { ExportedSnapshot } from "../../base/ports.js";
 import { NO_CONFIGURATION } from "../../core/configuration.js";
 import { ORIGIN } from "../../core/entry.js";
+import { FORMAT, withVersions } from "../../core/versions.js";
 import { encodeBackup, writeBackup } from "../recovery/backup.js";
 import { SessionTable } from "../../store/sessions/session-table.js";
 import { encodeTable } from "../../store/sessions/table-codec.js";
@@ -53,5 +54,6 @@ function snapshotOf(database: string): ExportedSnapshot {
     yield* createReadStream(database, { highWaterMark: CHUNK_BYTES });
   }
   const bytes = table.length + statSync(database).size;
-  return { meta: { last: ORIGIN, configuration: NO_CONFIGURATION, configurationIndex: 0, bytes }, chunks: chunks() };
+  const configuration = withVersions(NO_CONFIGURATION, { machine: 0, format: FORMAT }); // like any new cluster
+  return { meta: { last: ORIGIN, configuration, configurationIndex: 0, bytes }, chunks: chunks() };
 }

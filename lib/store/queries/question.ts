@@ -7,6 +7,8 @@ import { isName, MAX_NAME } from "../coordination/fields.js";
 export interface Question {
   readonly name: string;
   readonly argument: Uint8Array;
+  /** Only a followed query has an id. */
+  readonly id?: number;
 }
 
 /** What one remote store may follow at once. Any argument must fit `bytes` alone. */

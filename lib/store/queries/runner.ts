@@ -21,6 +21,7 @@ export class QueryRunner {
     private readonly contextOf: (user: string) => unknown,
     private readonly clock: Pick<Clock, "now">,
     private readonly warn: Warn,
+    private readonly answerOnce = (query: () => unknown): unknown => query(),
   ) {}
 
   get names(): string[] {
@@ -42,7 +43,9 @@ export class QueryRunner {
     const { name } = question;
     this.require(name);
     const startedAt = this.clock.now();
-    const answer = this.queries[name]?.(this.contextOf(user) as never, this.argumentOf(question) as never);
+    const query = (): unknown =>
+      this.queries[name]?.(this.contextOf(user) as never, this.argumentOf(question) as never);
+    const answer = question.id === undefined ? this.answerOnce(query) : query();
     const ms = Math.round(this.clock.now() - startedAt);
     if (ms >= SLOW_MS && !this.slow.has(name)) {
       this.slow.add(name);

@@ -1,5 +1,5 @@
 import { fieldsOf, isCount } from "../../base/fields.js";
-import { COORDINATION_FORMAT, EVOLUTION_FORMAT, PROTOTYPE_FORMAT, TIME_FORMAT } from "../../base/formats.js";
+import { COORDINATION_FORMAT, EVOLUTION_FORMAT, hasPrototypeRules, TIME_FORMAT } from "../../base/formats.js";
 import { isOptionalCount, isSecret } from "../coordination/fields.js";
 import { isScheduleStep, type ScheduleCommand, type ScheduleProgress } from "../coordination/schedule-table.js";
 import { type CoordinationCommand, type CoordinationResult, isCoordinationCommand } from "../coordination/tables.js";
@@ -185,12 +185,12 @@ export function termsOf(command: Stamped): CommandMeta | undefined {
 
 /** True if the rules of format 2 hold for this command. */
 export function isCoordinated({ type, format }: { readonly type?: unknown; readonly format?: unknown }): boolean {
-  return format === COORDINATION_FORMAT || (format === PROTOTYPE_FORMAT && type === "command");
+  return format === COORDINATION_FORMAT || (hasPrototypeRules(format) && type === "command");
 }
 
 /** True if the bounds on the results of clients hold for this command. They came with format 3. */
 export function isBounded(command: NumberedCommand<unknown>): boolean {
-  return command.format === PROTOTYPE_FORMAT && command.terms?.secret !== undefined;
+  return hasPrototypeRules(command.format) && command.terms?.secret !== undefined;
 }
 
 /** The format that a command gives the table. The rules of a `command` of format 3 hold for itself alone. */

@@ -22,6 +22,9 @@ const REFUSED = {
   fts5_source_id: WITHOUT,
 };
 
+/** These describe the build of SQLite, so any connection gives the same. */
+const OF_THE_BUILD = /_(version|source_id|compileoption_\w+)$/;
+
 /** Without an argument, each of these means the present time, in the form of that function. */
 const CLOCKS = {
   current_date: "date",
@@ -43,16 +46,29 @@ const MAX_RANDOM_BYTES = 64 << 20;
 /** A statement has called a function that would differ between members. */
 export class ImpureCallError extends Error {}
 
+/** What the functions of these names say of the writes of the running transaction. */
+export type Counters = Readonly<Record<"changes" | "total_changes" | "last_insert_rowid", number | bigint>>;
+
+/** A statement that no other member repeats. It may use what differs between members. */
+export interface Reading {
+  /** Null if it must not read the clock. */
+  readonly now: number | null;
+  readonly counters: Counters;
+}
+
 /** What statements may also use if the log holds the statements themselves. */
 interface Repeatable {
   randomBytes(length: number): Buffer;
+  randomInteger(): bigint;
+  /** Null unless such a statement is running. */
+  reading(): Reading | null;
   /** See `storedDateFunctions`. */
   allowsNow(name: string): boolean;
 }
 
 /**
  * @param calendar another connection, which still has SQLite's own functions.
- * @param now the time of the entry that is being applied; null outside of entries.
+ * @param now the time of the running statement; null if it has none.
  */
 export function replaceImpureFunctions(
   db: Database,
@@ -61,30 +77,54 @@ export function replaceImpureFunctions(
   repeatable?: Repeatable,
 ): void {
   const original = callerOf(calendar);
-  const present = (name: string): string => {
+  const timeFor = (name: string): number => {
     const time = now();
-    if (time !== null) return new Date(time).toISOString();
+    if (time !== null) return time;
+    const query = repeatable === undefined ? "a query" : "a followed query";
     throw new Error(
-      `${name} has no time in a query, which runs again only after a write; pass the time as an argument`,
+      `${name} has no time in ${query}, which runs again only after a write; pass the time as an argument`,
     );
   };
+  const present = (name: string): string => new Date(timeFor(name)).toISOString();
+  // SQLite calls these for each row. Declaring them deterministic would stop that, but also let them into an index.
+  const clockOf = (name: string, form: string): ((format?: unknown) => unknown) => {
+    let last: { time: number; format: unknown; value: unknown } | undefined;
+    return (format) => {
+      const time = timeFor(name);
+      if (time !== last?.time || !Object.is(format, last.format))
+        last = {
+          time,
+          format,
+          value: original(form, format === undefined ? [present(name)] : [format, present(name)]),
+        };
+      return last.value;
+    };
+  };
   for (const [name, advice] of Object.entries(REFUSED))
-    db.function(name, { varargs: true }, () => {
-      throw new ImpureCallError(`${name}() differs between members; ${advice}`);
+    db.function(name, { varargs: true }, (...args: unknown[]) => {
+      const counters = repeatable?.reading()?.counters;
+      if (counters !== undefined && name in counters) return BigInt(counters[name as keyof Counters]);
+      if (counters !== undefined && OF_THE_BUILD.test(name)) return original(name, args);
+      const instead = repeatable !== undefined && advice === RETURNING ? `${advice}, or SELECT it first` : advice;
+      throw new ImpureCallError(`${name}() differs between members; ${instead}`);
     });
-  for (const [name, form] of Object.entries(CLOCKS)) db.function(name, () => original(form, [present(name)]));
-  db.function("strftime", (format: unknown) => original("strftime", [format, present("strftime")]));
+  for (const [name, form] of Object.entries(CLOCKS)) {
+    const clock = clockOf(name, form);
+    db.function(name, () => clock()); // the driver counts the parameters
+  }
+  db.function("strftime", clockOf("strftime", "strftime"));
   if (repeatable !== undefined) replaceRandom(db, repeatable);
   for (const name of DATE_FUNCTIONS)
     db.function(name, { varargs: true, deterministic: true, safeIntegers: true }, (...given: unknown[]) => {
-      const args = repeatable?.allowsNow(name) === true ? withPresent(name, given, present) : given;
-      checkDateArguments(name, args);
+      const isRead = (repeatable?.reading() ?? null) !== null;
+      const args = isRead || repeatable?.allowsNow(name) === true ? withPresent(name, given, present) : given;
+      checkDateArguments(name, args, isRead);
       return original(name, args);
     });
 }
 
 function replaceRandom(db: Database, repeatable: Repeatable): void {
-  db.function("random", () => repeatable.randomBytes(8).readBigInt64BE());
+  db.function("random", () => repeatable.randomInteger());
   db.function("randomblob", (wanted: unknown) => {
     const length = Math.max(1, Math.trunc(Number(wanted)) || 1);
     if (length > MAX_RANDOM_BYTES) throw new ImpureCallError(`randomblob() gives at most ${MAX_RANDOM_BYTES} bytes`);
@@ -104,14 +144,14 @@ function isTimeArgument(name: string, at: number): boolean {
   return name === "timediff" || at === (name === "strftime" ? 1 : 0);
 }
 
-function checkDateArguments(name: string, args: readonly unknown[]): void {
+function checkDateArguments(name: string, args: readonly unknown[], allowsZone: boolean): void {
   for (const [at, value] of args.entries()) {
     const text = ArrayBuffer.isView(value) ? (value as Buffer).toString("latin1", 0, 10) : value;
     const isFormat = name === "strftime" && at === 0;
     if (typeof text !== "string" || isFormat) continue;
     const isTime = isTimeArgument(name, at);
     const [, word] = (isTime ? CLOCK : TIME_ZONE).exec(text) ?? [];
-    if (word === undefined) continue;
+    if (word === undefined || (allowsZone && !isTime)) continue;
     const advice = isTime ? "use CURRENT_TIMESTAMP, unixepoch(), or the transaction's `now`" : "stay in UTC";
     throw new ImpureCallError(`'${word}' in ${name}() differs between members; ${advice}`);
   }

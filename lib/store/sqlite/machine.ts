@@ -3,6 +3,7 @@ import { BehaviorSubject, Subject } from "rxjs";
 import type { Page } from "../../base/comparable.js";
 import type { DiskMachine } from "../../base/disk-machine.js";
 import { messageOf, StoppedError, StorageError } from "../../base/errors.js";
+import { SCHEMA_RULES_FORMAT } from "../../base/formats.js";
 import type { Clock, Committed } from "../../base/ports.js";
 import { TimerTable } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -20,7 +21,7 @@ import { Access } from "./effects/access.js";
 import { applyEffects, loggedOutcomeOf, type ApplyContext, type Divergence } from "./effects/apply.js";
 import { type EffectEntry, isEffectEntry, isKind } from "./effects/entries.js";
 import { OpenTransaction } from "./effects/open-transaction.js";
-import { type Execute, readerOf } from "./effects/statements.js";
+import { type Execute, type Executed, readerOf } from "./effects/statements.js";
 import { TimerRows } from "./effects/timer-rows.js";
 import { Trial } from "./effects/trial.js";
 import { Writer } from "./effects/writer.js";
@@ -34,7 +35,7 @@ import { type Conflict, conflictBetween } from "./migration-list.js";
 import { type LoggedMigration, OwnTables } from "./own-tables.js";
 import { pageOf } from "./pages.js";
 import type { MemberProgram, Sql, SqliteState } from "./program.js";
-import { definitionsOf, refusedTimeIn, storedDateFunctions } from "./schema.js";
+import { definitionsOf, refusedTimesIn } from "./schema.js";
 import { ownSql } from "./sql.js";
 import { transitionOf } from "./transitions.js";
 import { VersionWatch } from "./versions.js";
@@ -49,6 +50,8 @@ interface MachineParts {
   readonly clock: Pick<Clock, "wallTime" | "schedule">;
   /** False if no comparison could end a doubt. */
   readonly compares?: boolean;
+  /** What the member knows of its cluster. No applied entry may depend on it. */
+  readonly cluster?: { now(): number; agreedFormat(): number };
 }
 
 interface Files {
@@ -99,7 +102,14 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   constructor(private readonly parts: MachineParts) {
     const { orm, logsEffects } = parts.program;
-    this.access = new Access((text, values, shape) => this.answering(({ read }) => read(text, values, shape)), orm);
+    this.access = new Access(
+      (text, values, shape) =>
+        this.answering((place) => {
+          const run = (): Executed => place.read(text, values, shape);
+          return "writer" in place ? place.writer.read(this.access.reading, run) : run();
+        }),
+      orm,
+    );
     const legacySql: Sql = (text, ...values) =>
       this.answering((place) => (place as LegacyApplyContext).connection.querySql(text, ...values));
     this.sql = logsEffects === true ? this.access.sql : legacySql;
@@ -170,7 +180,9 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     const { upkeep } = this.disk;
     const room = this.reading(() => upkeep.makeRoom());
     const admission = this.reading(() => upkeep.beginTrial(room));
-    const trial = this.reading((place) => new Trial(place as ApplyContext, now, maxEntryBytes, admission));
+    const trial = this.reading(
+      (place) => new Trial(place as ApplyContext, now, maxEntryBytes, admission, this.agreedFormat),
+    );
     try {
       return work(trial);
     } finally {
@@ -240,7 +252,12 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   query(query: Query): unknown {
     if (query === undefined) return this.current.value.state;
     if (typeof query !== "function") throw new TypeError("a query is a function, such as (sql) => sql`SELECT 1`");
-    return query(this.sql);
+    return this.answerOnce(() => query(this.sql));
+  }
+
+  /** Runs a query that nobody follows. */
+  answerOnce<T>(query: () => T): T {
+    return this.access.once(this.parts.cluster?.now() ?? this.parts.clock.wallTime(), query);
   }
 
   /** @throws {DivergedError} while this member may lack acknowledged writes. */
@@ -438,12 +455,13 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     const definitions = definitionsOf(this.opened.file.db);
     if (this.rules === "strict") for (const hazard of hazardsIn(definitions)) this.warnOfHazard(hazard);
     if (!this.logsEffects || this.pending !== null) return;
-    const problem = refusedTimeIn(
-      definitions,
-      definitions.flatMap(({ sql }) => storedDateFunctions(sql)),
-    );
-    if (problem !== null)
-      this.warnings.next({ code: "RXRAFT_SQL_HAZARD", message: `${problem}; use CURRENT_TIMESTAMP, and stay in UTC` });
+    // A member that starts doesn't know the agreed format yet.
+    const [refused] = refusedTimesIn(definitions, this.agreedFormat || SCHEMA_RULES_FORMAT);
+    if (refused !== undefined) this.warnings.next({ code: "RXRAFT_SQL_HAZARD", message: refused.message });
+  }
+
+  private get agreedFormat(): number {
+    return this.parts.cluster?.agreedFormat() ?? 0;
   }
 
   /** If `write` finds the disk full, frees what can be freed, and tries once more. */

@@ -80,6 +80,16 @@ export abstract class Member implements Migrator, CommandGate {
     return this.parts.machine.version;
   }
 
+  /** The cluster's time, or this member's own until it knows that. */
+  get now(): number {
+    const { stamps } = this.parts.host;
+    return stamps.isKnown ? stamps.next().clusterTime : this.internals.clock.wallTime();
+  }
+
+  get agreedFormat(): number {
+    return this.internals.stream.fold.current.versions.agreed.format;
+  }
+
   /** Emits when `isWaiting` or `check` may have changed, although the database has not. */
   get changes(): Observable<void> {
     return this.reviewed;

@@ -72,6 +72,15 @@ describeWithSqlite("rxraft import and rxraft export", () => {
     expect(exported("PRAGMA user_version")).toEqual([7]);
   });
 
+  it("begin a cluster with the newest format, in which a table may be named check", async () => {
+    const schema = `CREATE TABLE notes (text, at DEFAULT (date('now'))); CREATE TABLE "check" (at DEFAULT (date('now')))`;
+    create(schema).close();
+    await runImport();
+    const db = await open(await restored("a"), "a", [schema]);
+    await db.run("add", "first");
+    expect([await db.read(texts), newCluster.warnings]).toEqual([["first"], []]);
+  });
+
   it("make a member warn if the count of migrations exceeds its list", async () => {
     create(SCHEMA).close();
     await runImport(2);

@@ -1,5 +1,7 @@
+import type { Reading } from "../functions.js";
 import type { Sql } from "../program.js";
 import { OrmConnection } from "./orm-connection.js";
+import { FOLLOWED, NO_WRITES } from "./reading.js";
 import { type Execute, tagMaker } from "./statements.js";
 
 /** Gives the application's code its `sql` and its ORM. Both outlast a restore of the database. */
@@ -8,6 +10,8 @@ export class Access {
   readonly sql: Sql;
   /** Writes while a transaction runs, and otherwise only reads. */
   readonly orm: unknown;
+  /** What the statements of the running query may use. */
+  reading: Reading = FOLLOWED;
   private readonly tagOf = tagMaker();
   private transaction: Execute | null = null;
 
@@ -15,6 +19,17 @@ export class Access {
     const execute: Execute = (text, values, shape) => (this.transaction ?? read)(text, values, shape);
     this.sql = this.tagOf(read);
     this.orm = makeOrm?.(new OrmConnection({ execute, isInTransaction: () => this.transaction !== null }) as never);
+  }
+
+  /** Runs a query that is answered once, and so may read the clock. */
+  once<T>(now: number, query: () => T): T {
+    const outer = this.reading;
+    this.reading = { now, counters: NO_WRITES };
+    try {
+      return query();
+    } finally {
+      this.reading = outer;
+    }
   }
 
   inTransaction<T>(execute: Execute, code: (sql: Sql, orm: unknown) => T): T {

@@ -23,6 +23,8 @@ export interface Circumstances {
   readonly schema: number;
   /** The version of SQLite in the trial. */
   readonly sqlite: string;
+  /** `SCHEMA_RULES_FORMAT` if its rules hold. Missing where they make no difference to a transaction. */
+  readonly format?: number;
 }
 
 /** What a transaction did on the member that ran it. */

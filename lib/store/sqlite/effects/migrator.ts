@@ -34,6 +34,8 @@ export class SqliteMigrator {
   obstacle: string | null = null;
   private failed: { readonly version: number; readonly message: string } | null = null;
   private isRunning = false;
+  /** Null until the member has started. */
+  private beganEmpty: boolean | null = null;
   private readonly ended = new AbortController();
 
   constructor(private readonly parts: MigratorParts) {
@@ -51,6 +53,7 @@ export class SqliteMigrator {
   }
 
   wake(): void {
+    this.beganEmpty ??= this.parts.machine.version === 0;
     if (!this.isRunning && this.hasWork) void this.run();
   }
 
@@ -90,7 +93,7 @@ export class SqliteMigrator {
     const run = (trial: Trial): Tried | null => {
       tried = { version: machine.version + 1, timers: machine.timers.size };
       try {
-        return machine.pending && trial.migrate(machine.pending.text);
+        return machine.pending && trial.migrate(machine.pending.text, this.beganEmpty === true);
       } catch (cause) {
         throw cause instanceof StorageFullError ? new ActionRefusedError(cause.message, { cause }) : cause;
       }

@@ -3,8 +3,9 @@ import { CommandTooLargeError } from "../../../base/errors.js";
 import { codeOf } from "../driver.js";
 import { ImpureCallError } from "../functions.js";
 import type { Circumstances, Write } from "./entries.js";
-import type { Execute, Executed, Shape } from "./statements.js";
-import type { Writer } from "./writer.js";
+import { NO_WRITES } from "./reading.js";
+import { execute, type Execute, type Executed, type Shape } from "./statements.js";
+import type { Prepared, Writer } from "./writer.js";
 
 /** SQLite's errors that follow from the statement and the rows. Every member gets them alike. */
 export const OF_THE_DATA = /^SQLITE_(ERROR|CONSTRAINT|MISMATCH|RANGE|TOOBIG|CORRUPT_VTAB|LOCKED)/;
@@ -20,6 +21,7 @@ export class Recording {
   /** The entry will have at least this size. */
   private bytes = 0;
   private hasEnded = false;
+  private counters = NO_WRITES;
 
   constructor(
     private readonly writer: Writer,
@@ -35,14 +37,20 @@ export class Recording {
     this.watched(() => {
       const { writer } = this;
       const prepared = writer.prepare(text);
-      if (prepared.kind === "read") return writer.run(prepared.statement, values, this.entry, null, shape);
+      if (prepared.kind === "read")
+        return writer.read({ now: this.entry.now, counters: this.counters }, () =>
+          execute(prepared.statement, values, shape),
+        );
       if (!this.positions.has(text)) this.positions.set(text, this.positions.size);
       const position = this.positions.get(text) as number;
       if (prepared.kind === "savepoint") return this.write(position, prepared.statement, values);
       const check = (prepared.check ??= writer.guard.admit(text, values));
       try {
-        return this.write(position, prepared.statement, values, shape);
+        const executed = this.write(position, prepared.statement, values, shape);
+        this.count(prepared, executed);
+        return executed;
       } catch (error) {
+        this.counters = { ...this.counters, changes: 0 };
         // The code may catch the error, and `OR FAIL` keeps the rows before it.
         const failure = failureOf(error);
         if (failure !== null) this.writes.push([position, values, failure]);
@@ -87,6 +95,13 @@ export class Recording {
     const executed = this.writer.run(statement, values, this.entry, this.writes.length, shape);
     this.writes.push([text, values, changesOf(statement, executed)]);
     return executed;
+  }
+
+  /** The connection's own counters also count rxraft's writes, and those of other transactions. */
+  private count({ statement, mayInsert }: Prepared, { changes, lastInsertRowid }: Executed): void {
+    const { total_changes: total, last_insert_rowid: previous } = this.counters;
+    const rowid = !mayInsert || changes === 0 ? previous : statement.reader ? this.writer.lastRowid : lastInsertRowid;
+    this.counters = { changes, total_changes: Number(total) + changes, last_insert_rowid: rowid };
   }
 
   private insistOn(check: () => void): void {

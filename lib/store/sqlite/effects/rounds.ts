@@ -245,7 +245,9 @@ export class Rounds {
       traceparent,
       ...(limits.signal && { signal: limits.signal }),
     };
-    return this.host.submit(Object.assign({}, envelope, { command: entry, basis }), options).then(
+    // An earlier release looks for the format only here. It must stop, rather than apply the entry by its own rules.
+    const format = "format" in entry ? { format: entry.format } : null;
+    return this.host.submit(Object.assign({}, envelope, { command: entry, basis }, format), options).then(
       (applied) => {
         if (isStale(applied.value)) return pending;
         if (error !== undefined) this.machine.exceptions.set(applied.index, error);

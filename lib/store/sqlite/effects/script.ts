@@ -1,4 +1,6 @@
 /** Which statements of a migration run. Logged migrations depend on this, so a rule may only turn a refusal into a success. */
+import type { Database } from "../driver.js";
+import { unquoted } from "../schema.js";
 import { checkBeginning, statementsOf, wordsOf } from "../syntax.js";
 
 /** They tune the file or the connection, which rxraft manages, or only report something. */
@@ -26,6 +28,21 @@ export function statementsToRun(migration: string): string[] {
     if (!ALSO_ALLOWED.test(beginning)) checkBeginning(statement, "migration");
     return true;
   });
+}
+
+/**
+ * True if the statement creates a table that SQLite makes by itself. The output of `.schema` lists those too.
+ * Only a migration of `SCHEMA_RULES_FORMAT` skips them.
+ */
+export function createsInternalTable(db: Database, statement: string): boolean {
+  const [create, table, ...rest] = wordsOf(statement);
+  if (create !== "CREATE" || table !== "TABLE") return false;
+  const name = unquoted(rest[rest[0] === "IF" ? 3 : 0] ?? "");
+  if (/^SQLITE_(SEQUENCE|STAT[1-4])$/.test(name)) return true;
+  // SQLite quotes the names of its shadow tables. A table of the application that collides with one must still fail.
+  if (rest[0] !== "IF" && name === rest[0]) return false;
+  const shadows = db.prepare<[], string>("SELECT name FROM pragma_table_list WHERE type = 'shadow'").pluck().all();
+  return shadows.some((shadow) => shadow.toUpperCase() === name);
 }
 
 function beginningOf(statement: string): string {

@@ -6,6 +6,7 @@ import {
   StorageError,
   StorageFullError,
 } from "../../../base/errors.js";
+import { SCHEMA_RULES_FORMAT } from "../../../base/formats.js";
 import { bytesOf, type WillOwner, type Timer, type TimerEdit } from "../../coordination/timer-table.js";
 import { timerCalls, type TimerScope } from "../../context.js";
 import { timerEdits } from "../../reducer/timer-edits.js";
@@ -19,6 +20,7 @@ import { problemIn } from "../migration-check.js";
 import type { AnyTransactions, TransactionContext } from "../program.js";
 import { definitionsOf } from "../schema.js";
 import type { ApplyContext } from "./apply.js";
+import { hasRows, requireWorkingDefaults } from "./default-check.js";
 import { type Circumstances, type Effect, TIMER_WRITES, type TriedMigration } from "./entries.js";
 import { requireFinished } from "./orm-connection.js";
 import { Recording } from "./recording.js";
@@ -57,6 +59,7 @@ export class Trial {
     readonly now: number,
     private readonly maxEntryBytes: number,
     private readonly admission: Pick<Admission, "admit" | "isDiskAmple">,
+    private readonly agreedFormat: number,
   ) {
     this.schema = place.tables.version;
     place.transaction.beginTrial();
@@ -102,19 +105,24 @@ export class Trial {
 
   /**
    * Must be the first step of a trial, and ends it.
+   * @param beganEmpty true if the member has started without a schema. While it has no rows either, the migration may be
+   * an old one that a new cluster repeats, so a broken default is only warned of.
    * @throws {ActionRefusedError} if the migration fails. Also throws like `call`.
    */
-  migrate(text: string): Tried {
+  migrate(text: string, beganEmpty = false): Tried {
     const { writer, transaction } = this.place;
-    const entry = { kind: "migration", text, ...this.circumstances() } as const;
+    const entry = { kind: "migration", text, ...this.circumstances(true) } as const;
     this.end();
     transaction.flush();
     return writer.migrating(() => {
       try {
         transaction.beginTrial();
+        const [before, isInUse] = [definitionsOf(writer.db), !beganEmpty || hasRows(writer.db)];
         this.runMigration(entry);
         this.admission.admit();
         const timers = this.timerEdits();
+        if (isInUse)
+          requireWorkingDefaults(writer, entry, before, this.place.program.migrations.slice(this.schema + 1));
         return { entry: timers.length === 0 ? entry : { ...entry, timers } };
       } catch (error) {
         this.throwIfLocal(error);
@@ -128,10 +136,11 @@ export class Trial {
   private record(action: readonly unknown[], code: (recording: Recording) => unknown): Tried & { entry: Effect } {
     const { writer, sql } = this.place;
     const { timerBytes } = this;
-    const recording = new Recording(writer, this.circumstances(), this.maxEntryBytes);
-    const { now, seed, schema, sqlite } = recording.entry;
+    const recording = new Recording(writer, this.circumstances(writer.dependsOnFormat), this.maxEntryBytes);
+    const { now, seed, schema, sqlite, format } = recording.entry;
     const effect = ({ texts, writes }: Pick<Effect, "texts" | "writes">, outcome: Reduced): Effect => {
-      return { kind: "effect", action, now, seed, schema, sqlite, texts, writes, outcome };
+      const entry = { kind: "effect", action, now, seed, schema, sqlite, texts, writes, outcome } as const;
+      return format === undefined ? entry : { format, ...entry };
     };
     try {
       recording.watched(() => sql`SAVEPOINT raft_call`);
@@ -224,8 +233,11 @@ export class Trial {
     }
   }
 
-  private circumstances(): Circumstances {
-    return { now: this.now, seed: randomUUID(), schema: this.schema, sqlite: this.place.writer.sqliteVersion };
+  private circumstances(dependsOnFormat: boolean): Circumstances {
+    const always = { now: this.now, seed: randomUUID(), schema: this.schema, sqlite: this.place.writer.sqliteVersion };
+    return dependsOnFormat && this.agreedFormat >= SCHEMA_RULES_FORMAT
+      ? { format: SCHEMA_RULES_FORMAT, ...always }
+      : always;
   }
 
   /** A refusal would be logged, and an idempotency key would remember it. */

@@ -1,12 +1,14 @@
 import { createHash, randomBytes } from "node:crypto";
 import type { Statement } from "better-sqlite3";
+import { SCHEMA_RULES_FORMAT } from "../../../base/formats.js";
 import { rollBack, withoutForeignKeys } from "../batch.js";
 import type { Database } from "../driver.js";
-import { replaceImpureFunctions } from "../functions.js";
-import { definitionsOf, dropSamples, storedDateFunctions } from "../schema.js";
+import { type Reading, replaceImpureFunctions } from "../functions.js";
+import { definitionsOf, dropSamples, functionsWithoutNow, storedDateFunctions } from "../schema.js";
 import { checkBeginning, wordsOf } from "../syntax.js";
 import type { Circumstances } from "./entries.js";
-import { statementsToRun } from "./script.js";
+import { RandomIntegers } from "./reading.js";
+import { createsInternalTable, statementsToRun } from "./script.js";
 import { execute, type Executed, explains, type Shape, StatementCache } from "./statements.js";
 import { WriteGuard } from "./write-guard.js";
 
@@ -14,6 +16,7 @@ import { WriteGuard } from "./write-guard.js";
 export interface Prepared {
   readonly statement: Statement;
   readonly kind: "read" | "write" | "savepoint";
+  readonly mayInsert: boolean;
   /** What `WriteGuard.admit` has returned, once a trial has asked. */
   check?: () => void;
 }
@@ -22,7 +25,8 @@ export interface Prepared {
 interface OfSchema {
   readonly statements: StatementCache<Prepared>;
   readonly guard: WriteGuard;
-  readonly withoutNow: Set<string>;
+  /** By the rules before `SCHEMA_RULES_FORMAT`, and by those since. The first set includes the second. */
+  readonly withoutNow: Readonly<Record<"before" | "since", Set<string>>>;
 }
 
 /** Runs statements so that they write the same rows in a trial and on every member. */
@@ -30,7 +34,9 @@ export class Writer {
   readonly sqliteVersion: string;
   private ofSchema: OfSchema;
   /** Null unless a statement of an entry is running. */
-  private running: { readonly entry: Circumstances; readonly position: number | null; draws: number } | null = null;
+  private running: { readonly entry: Circumstances; readonly position: number; draws: number } | null = null;
+  private reading: Reading | null = null;
+  private readonly noStatement: Statement;
 
   /** @param calendar see `replaceImpureFunctions`. */
   constructor(
@@ -38,8 +44,12 @@ export class Writer {
     calendar: Database,
   ) {
     this.sqliteVersion = calendar.prepare("SELECT sqlite_version()").pluck().get() as string;
-    replaceImpureFunctions(db, calendar, () => this.running?.entry.now ?? null, {
-      allowsNow: (name) => !this.ofSchema.withoutNow.has(name),
+    this.noStatement = db.prepare("SELECT 1").safeIntegers();
+    const integers = new RandomIntegers();
+    replaceImpureFunctions(db, calendar, () => (this.running?.entry ?? this.reading)?.now ?? null, {
+      allowsNow: (name) => !this.withoutNowFor(this.running?.entry).has(name),
+      reading: () => this.reading,
+      randomInteger: () => (this.running === null ? integers.next() : this.draw(8).readBigInt64BE()),
       randomBytes: (length) => this.draw(length),
     });
     this.ofSchema = this.readSchema();
@@ -49,16 +59,37 @@ export class Writer {
     return this.ofSchema.guard;
   }
 
+  /** True if `SCHEMA_RULES_FORMAT` allows a transaction more than the formats before it. */
+  get dependsOnFormat(): boolean {
+    const { before, since } = this.ofSchema.withoutNow;
+    return before.size !== since.size;
+  }
+
+  /** The function of SQL is replaced, but the driver tells the rowid after any `run`. */
+  get lastRowid(): bigint {
+    return this.noStatement.run().lastInsertRowid as bigint;
+  }
+
+  /** Runs a statement that no other member repeats. */
+  read(reading: Reading, run: () => Executed): Executed {
+    this.reading = reading;
+    try {
+      return run();
+    } finally {
+      this.reading = null;
+    }
+  }
+
   prepare(text: string): Prepared {
     return this.ofSchema.statements.get(text);
   }
 
-  /** @param position of the statement among those of its entry; null if it is not logged. */
+  /** @param position of the statement among those of its entry. */
   run(
     statement: Statement,
     values: readonly unknown[],
     entry: Circumstances,
-    position: number | null,
+    position: number,
     shape?: Shape,
   ): Executed {
     this.running = { entry, position, draws: 0 };
@@ -72,8 +103,9 @@ export class Writer {
   /** Call it inside `migrating`. @param beforeEach may refuse a statement by throwing. */
   runScript(text: string, entry: Circumstances, beforeEach?: (statement: string) => void): void {
     for (const [position, statement] of statementsToRun(text).entries()) {
+      if (entry.format === SCHEMA_RULES_FORMAT && createsInternalTable(this.db, statement)) continue;
       beforeEach?.(statement);
-      for (const name of storedDateFunctions(statement)) this.ofSchema.withoutNow.add(name);
+      for (const name of storedDateFunctions(statement, entry.format)) this.withoutNowFor(entry).add(name);
       this.run(this.db.prepare(statement).safeIntegers(), [], entry, position);
       if (/\b(analyze|sqlite_stat4)\b/i.test(statement)) dropSamples(this.db);
     }
@@ -91,8 +123,16 @@ export class Writer {
     }
   }
 
+  private withoutNowFor(entry: Circumstances | undefined): Set<string> {
+    return this.ofSchema.withoutNow[entry?.format === SCHEMA_RULES_FORMAT ? "since" : "before"];
+  }
+
   private readSchema(): OfSchema {
-    const withoutNow = new Set(definitionsOf(this.db).flatMap(({ sql }) => storedDateFunctions(sql)));
+    const definitions = definitionsOf(this.db);
+    const withoutNow = {
+      before: new Set(functionsWithoutNow(definitions)),
+      since: new Set(functionsWithoutNow(definitions, SCHEMA_RULES_FORMAT)),
+    };
     return {
       statements: new StatementCache((text) => prepared(this.db, text)),
       guard: new WriteGuard(this.db),
@@ -103,7 +143,7 @@ export class Writer {
   /** Logged entries depend on these bytes, so nothing here may change. */
   private draw(outputLength: number): Buffer {
     const { running } = this;
-    if (typeof running?.position !== "number") return randomBytes(outputLength);
+    if (running === null) return randomBytes(outputLength);
     running.draws += 1;
     return createHash("shake128", { outputLength })
       .update(`${running.entry.seed} ${running.position} ${running.draws}`)
@@ -118,5 +158,11 @@ function prepared(db: Database, text: string): Prepared {
   const isExplanation = explains(text);
   if (!isSavepoint && !isExplanation) checkBeginning(text, "transaction");
   const statement = db.prepare(text).safeIntegers();
-  return { statement, kind: isSavepoint ? "savepoint" : statement.readonly || isExplanation ? "read" : "write" };
+  const mayInsert =
+    first === "INSERT" || first === "REPLACE" || (first === "WITH" && [...wordsOf(text)].includes("INTO"));
+  return {
+    statement,
+    mayInsert,
+    kind: isSavepoint ? "savepoint" : statement.readonly || isExplanation ? "read" : "write",
+  };
 }

@@ -1,0 +1,75 @@
+import { placeholder, withLabel, type WorkLabel } from "../../../../lib/base/busy-notice.js";
+import { ProposalIndeterminateError } from "../../../../lib/index.js";
+import type { Job } from "../../../../lib/store/sqlite/effects/job-queue.js";
+import { SlowWork } from "../../../../lib/store/sqlite/effects/slow-work.js";
+import { Trial } from "../../../../lib/store/sqlite/effects/trial.js";
+import { Turns } from "../../../../lib/store/sqlite/effects/turns.js";
+import { openTestDatabases } from "../../../../lib/testing/index.js";
+import { describeWithSqlite } from "../support.js";
+import { NOTES, PROGRAM } from "./support.js";
+
+describeWithSqlite("a migration beside two members that write", () => {
+  afterEach(() => jest.restoreAllMocks());
+
+  it("is tried once", async () => {
+    await using test = await openTestDatabases(PROGRAM);
+    await Promise.all(test.members.map((db) => db.run("add", "first")));
+    test.network.setFaults({ delayMs: [10, 10] });
+    const trials = jest.spyOn(Trial.prototype, "migrate");
+    const write = async (id: string): Promise<void> => {
+      while (test.member(id).state.value.version < 2) await test.member(id).run("add", id);
+    };
+    await Promise.all([write("b"), write("c"), test.restart("a", { migrations: [NOTES, "ALTER TABLE notes ADD n"] })]);
+    expect(trials).toHaveBeenCalledTimes(1);
+  });
+});
+
+describe("slow work", () => {
+  const call = (sequence: number) => ({ name: "purge", envelope: { type: "command", session: 7, sequence } }) as Job;
+  const noticeOf = (label: WorkLabel) => ({ member: "a", busyWith: withLabel(placeholder(), label) });
+  let now: number;
+  let turns: Turns;
+  let work: SlowWork;
+
+  beforeEach(() => {
+    const clock = { now: () => now };
+    now = 0;
+    turns = new Turns("b", clock);
+    work = new SlowWork("b", turns, { prepare: jest.fn(), setWork: jest.fn() }, clock);
+  });
+
+  it("makes the others wait during a migration, until 2 s after its last notice", () => {
+    work.note({ member: "a", reservedMs: 2_000 }, false);
+    expect(turns.waitsUntil()).toBe(2_000);
+    now = 1_500;
+    work.note(noticeOf([0, 0]), true);
+    expect(turns.waitsUntil()).toBe(3_500);
+    now = 3_500;
+    expect(turns.waitsUntil()).toBeNull();
+  });
+
+  it("makes nobody wait after a stale reservation, or once its member has passed the turn", () => {
+    work.note({ member: "a", reservedMs: 2_000 }, true);
+    expect(turns.waitsUntil()).toBeNull();
+    work.note({ member: "a", reservedMs: 2_000 }, false);
+    turns.note(["a", 50, "never"], true);
+    expect(turns.waitsUntil()).toBeNull();
+  });
+
+  it("gets a reservation for as long as its transaction stays slow", () => {
+    work.run(call(1), () => (now += 4_000));
+    expect([work.needsReservation(call(2)), work.reservationFor(call(2)).reservedMs]).toEqual([true, 10_000]);
+    work.run(call(2), () => (now += 1));
+    expect(work.needsReservation(call(3))).toBe(false);
+  });
+
+  it("is not begun again by another member while its notices come, and holds up no other call", () => {
+    work.run(call(1), () => (now += 4_000));
+    work.note(noticeOf([7, 2]), true);
+    expect([work.needsReservation(call(2)), turns.waitsUntil()]).toEqual([false, null]);
+    expect(() => work.run(call(2), () => "tried")).toThrow(ProposalIndeterminateError);
+    expect(work.run(call(3), () => "tried")).toBe("tried");
+    now += 2_000;
+    expect(work.run(call(2), () => "tried")).toBe("tried");
+  });
+});
