@@ -10,7 +10,7 @@ type Writing = TransactionContext<Orm>;
 type Reading = QueryContext<Orm>;
 
 const PAY_WITHIN_MS = Number(process.env.PAY_WITHIN_MS ?? 15 * 60_000);
-const KEEP_CANCELLED_MS = 30 * 24 * 3_600_000;
+const KEEP_CANCELLED_MS = Number(process.env.KEEP_CANCELLED_MS ?? 30 * 24 * 3_600_000);
 
 export const transactions = {
   place({ orm, now, user, at }: Writing, item: string): Order {

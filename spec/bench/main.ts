@@ -21,6 +21,7 @@ import { regression } from "./parts/regression.js";
 import { release } from "./parts/release.js";
 import { requests } from "./parts/requests.js";
 import { service } from "./parts/service.js";
+import { soak } from "./parts/soak.js";
 import { sqlite } from "./parts/sqlite.js";
 import { presence, stamps, testDay, timers } from "./parts/time.js";
 import { transitions } from "./parts/transitions.js";
@@ -70,17 +71,19 @@ const PARTS = [
     title: "only on request: orders with openDatabase, beside openSqlite of 0.2.0",
   },
   { name: "sqlite", measure: sqlite, title: "only on request: rxraft/sqlite with a small and a large database" },
+  { name: "soak", measure: soak, title: "only on request: the memory of the orders service over 30 minutes" },
 ];
 const NAMES = PARTS.map(({ name }) => name);
+const ON_REQUEST = ["database", "sqlite", "soak"];
 
 const USAGE = `npm run bench -- [part …] [options]
 
 Measures this library beside its peers, and prints its figures and budgets. The first run builds the peers in
 .build/peers, with Go, Rust, npm and apt. It names a peer that it can't build, and leaves it out.
 The parts orders and limiter start PostgreSQL and Redis, which must be installed: apt install postgresql redis-server.
-The parts orders, data, database and sqlite need npm run build:sqlite.
+The parts orders, data, database, sqlite and soak need npm run build:sqlite.
 
-Parts (default: all but database and sqlite):
+Parts (default: all but those on request):
 ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
 
   --rounds <count>      how many turns each system gets; the tables show medians (default 5)
@@ -88,6 +91,7 @@ ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
   --warm-up <seconds>   how long a new cluster runs before its first turn (default 12)
   --state-mb <size>     the size of the state in the part "state" (default: 1, then 10, then 100)
   --rows-mb <size>      the size of the large database in the part "sqlite"; the small one has a tenth (default 2000)
+  --minutes <count>     how long the part "soak" lasts (default 30)
   --only <words>        in the parts orders and limiter, measure only the rows with all these words, such as
                         read,remote,64. May be given more than once. The words are write, read or stale; follower,
                         remote or spread; 1, 3 or 64 callers; and budget, for a row that has one.
@@ -112,6 +116,7 @@ function parseFlags(args: readonly string[]): Setting | null {
       "warm-up": text,
       "state-mb": text,
       "rows-mb": text,
+      minutes: text,
       only: { type: "string", multiple: true },
       "no-peers": { type: "boolean" },
       build: text,
@@ -123,7 +128,7 @@ function parseFlags(args: readonly string[]): Setting | null {
   for (const name of positionals)
     if (!NAMES.includes(name)) throw new Error(`there is no part "${name}"; the parts are ${NAMES.join(", ")}`);
   return {
-    parts: positionals.length === 0 ? NAMES.filter((name) => name !== "database" && name !== "sqlite") : positionals,
+    parts: positionals.length === 0 ? NAMES.filter((name) => !ON_REQUEST.includes(name)) : positionals,
     only: (values.only ?? []).map((words) => namingFlag("only", () => checkSelector(words))),
     rounds: integerFlag("rounds", values.rounds, 1, 1000, 5),
     seconds: secondsFlag("seconds", values.seconds ?? "1"),
@@ -131,6 +136,7 @@ function parseFlags(args: readonly string[]): Setting | null {
     stateMegabytes:
       values["state-mb"] === undefined ? [1, 10, 100] : [integerFlag("state-mb", values["state-mb"], 1, 10_000, 1)],
     rowsMegabytes: integerFlag("rows-mb", values["rows-mb"], 10, 1_000_000, 2000),
+    minutes: integerFlag("minutes", values.minutes, 1, 10_000, 30),
     hasPeers: values["no-peers"] !== true,
     against: (values.against ?? []).map((build) => buildFlag("against", build)),
     build: buildFlag("build", values.build ?? "dist"),

@@ -28,6 +28,10 @@ const TABLES = {
     title: "Locks and remote stores",
     header: ["workload", "system", "measured"],
   },
+  soak: {
+    title: "Memory of the orders service, MiB of a / b / c; c collects its garbage before each sample",
+    header: ["minute", "orders", "rows", "resident", "heap", "its young generation", "heap in use", "external"],
+  },
   alone: { title: "rxraft alone", header: ["what", "measured"] },
 } as const;
 
@@ -44,6 +48,7 @@ export class Report {
     light: [],
     delays: [],
     clients: [],
+    soak: [],
     alone: [],
   };
   readonly #notes: string[] = [];

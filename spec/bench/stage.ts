@@ -22,6 +22,8 @@ export interface Setting {
   readonly warmUpSeconds: number;
   readonly stateMegabytes: readonly number[];
   readonly rowsMegabytes: number;
+  /** The length of the part `soak`. */
+  readonly minutes: number;
 }
 
 /** What a part of the benchmark runs on. It owns the part's processes, ports and directories. */
