@@ -23,15 +23,15 @@ import { keyProblem, KV_LIMITS } from "./kv-machine.js";
  *   keys     a whole snapshot of version 1
  *
  * Version 3 has the layout of version 2, and says that the tables have what only format 3 of rxraft knows. From the
- * first put with a TTL on, that includes `expiry`.
+ * first put with a TTL on, that includes `expiry`. Version 5 says the same of format 5.
  *
  * Integers that may exceed 32 bits are float64, which is exact up to 2^53. Nodes with equal state write equal bytes.
  */
 const MAGIC = 0x52584b56;
 const KEYS_VERSION = 1;
 /** The same numbers as the formats of rxraft. */
-const TABLES_VERSIONS = [2, 3];
-const NEWEST_VERSION = 3;
+const TABLES_VERSIONS = [2, 3, 5];
+const NEWEST_VERSION = 5;
 const PREFIX_BYTES = 8;
 const HEADER_BYTES = 24;
 const RECORD_HEADER_BYTES = 16;
@@ -106,7 +106,7 @@ function* withChecksum(pieces: Iterable<Uint8Array>): IterableIterator<Uint8Arra
 }
 
 function* tablesOf(tables: Tables): IterableIterator<Uint8Array> {
-  yield prefixOf(tables.expiry === undefined ? formatOfTables(tables) : TIME_FORMAT);
+  yield prefixOf(Math.max(formatOfTables(tables), tables.expiry === undefined ? 0 : TIME_FORMAT));
   yield* encodeSection(tables);
 }
 

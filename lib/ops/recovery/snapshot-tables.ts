@@ -2,6 +2,7 @@ import { watchForCheckpoint } from "../../base/checkpoint.js";
 import { ByteReader } from "../../base/chunks.js";
 import { EncodingError, OutdatedError } from "../../base/errors.js";
 import { BASIS_FORMAT } from "../../base/formats.js";
+import { CLEAN_STOP_FORMAT, hasCleanStops } from "../../store/coordination/schedule-table.js";
 import { decodeSection } from "../../store/coordination/section.js";
 import type { CoordinationView } from "../../store/coordination/tables.js";
 import { decodeTable } from "../../store/sessions/table-codec.js";
@@ -39,7 +40,13 @@ async function tablesOf(reader: ByteReader): Promise<SnapshotTables> {
     const { claims = [] } = (await decodeSection(reader)) as Partial<CoordinationView>;
     return { claims, format: version };
   }
-  const { claims = [], format = 0, head } = await decodeTable(new ByteReader(rejoined(prefix, reader.rest())));
+  const {
+    claims = [],
+    format = 0,
+    head,
+    schedules,
+  } = await decodeTable(new ByteReader(rejoined(prefix, reader.rest())));
+  if (hasCleanStops(schedules)) return { claims, format: CLEAN_STOP_FORMAT };
   return { claims, format: head === undefined ? format : BASIS_FORMAT };
 }
 

@@ -224,7 +224,7 @@ export class CoordinationService {
     return limitsOf(operation, signal === undefined ? {} : { signal }, timeoutMs, this.clock);
   }
 
-  private get agreedFormat(): number {
+  get agreedFormat(): number {
     return this.node.metrics.value.versions?.agreed.format ?? 0;
   }
 

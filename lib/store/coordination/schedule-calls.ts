@@ -4,7 +4,7 @@ import { COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
 import type { Limits } from "../../base/limits.js";
 import { timeText } from "../../events/words.js";
 import type { CoordinationService } from "./coordination-service.js";
-import { MAX_SCHEDULES, type ScheduleProgress, type ScheduleStep } from "./schedule-table.js";
+import { CLEAN_STOP_FORMAT, MAX_SCHEDULES, type ScheduleProgress, type ScheduleStep } from "./schedule-table.js";
 import type { ScheduleRequest } from "./tables.js";
 import type { Capacity } from "./user-counts.js";
 
@@ -14,10 +14,12 @@ const MAX_AHEAD_MS = 300_000;
 /** Proposes a step, which must be valid, and returns the schedule's progress. */
 export async function recordStep(
   coordinationService: CoordinationService,
-  { step, claim, next }: ScheduleRequest,
+  { step, claim, next, stopped }: ScheduleRequest,
   user: string,
   limits: Limits,
 ): Promise<ScheduleProgress> {
+  const afterStop = stopped && (await recordCleanStop(coordinationService, step.name, stopped, limits));
+  if (afterStop) return afterStop;
   refuseIfFarAhead(step, coordinationService);
   // Copy field by field, so that nothing else from a client enters the log.
   const { type, name, slot, attempt, term } = step as typeof step & Partial<ScheduleProgress>;
@@ -31,6 +33,18 @@ export async function recordStep(
   );
   if (progress === null) throw tooManySchedules(limit ?? "all", format === COORDINATION_CLEANUP_FORMAT);
   return progress;
+}
+
+/** Resolves with null if there is no such schedule, or if a member or a wrapper may not know the command. */
+export async function recordCleanStop(
+  coordinationService: CoordinationService,
+  name: string,
+  { slot, attempt, term }: ScheduleProgress,
+  limits: Limits,
+): Promise<ScheduleProgress | null> {
+  if (coordinationService.agreedFormat < CLEAN_STOP_FORMAT || coordinationService.isWrapped) return null;
+  const step = { type: "stopSlot", name, slot, attempt, term } as const;
+  return (await coordinationService.apply({ type: "slots", format: CLEAN_STOP_FORMAT, step }, limits)).progress;
 }
 
 /** A `ConfigError` sends a client on to the other members, in case this one has the wrong clock. */

@@ -37,8 +37,22 @@ interface TakeSlot {
 
 export type ScheduleStep = ScheduleCommand | TakeSlot;
 
+/** Schedules count their clean stops. No stop raises the format to this one. */
+export const CLEAN_STOP_FORMAT = 5;
+
+/** Says that this attempt has ended only because its job or its store was stopped. */
+export interface StopSlot extends ScheduleProgress {
+  readonly type: "stopSlot";
+  readonly name: string;
+}
+
+export interface ProgressWithStops extends ScheduleProgress {
+  /** The attempts at the unfinished slot that a `StopSlot` has ended. Missing if there are none. */
+  readonly cleanStops?: { readonly count: number; readonly lastAttempt: number };
+}
+
 /** A schedule in the table. It never changes, so a snapshot can share it. */
-export interface ScheduleRow extends ScheduleProgress {
+export interface ScheduleRow extends ProgressWithStops {
   /** The slot after this one, for the dashboard. */
   readonly next?: number;
   /** Whose share the row counts towards. Only an entry of `COORDINATION_CLEANUP_FORMAT` says so. */
@@ -54,10 +68,24 @@ export function isScheduleName(name: unknown): name is string {
 }
 
 export function isScheduleStep(value: unknown): value is ScheduleStep {
-  const { type, name, slot, attempt, term } = fieldsOf(value);
+  const { type, name, slot, term } = fieldsOf(value);
   if (!isScheduleName(name) || !isCount(slot)) return false;
-  if (type === "startSlot") return isCount(attempt) && isCount(term);
+  if (type === "startSlot") return isProgress(value);
   return type === "takeSlot" ? isCount(term) : type === "openSchedule" || type === "finishSlot";
+}
+
+export function isProgress(value: unknown): value is ScheduleProgress {
+  const { slot, attempt, term } = fieldsOf(value);
+  return isCount(slot) && isCount(attempt) && isCount(term);
+}
+
+export function isSameAttempt(one: ScheduleProgress, other: ScheduleProgress): boolean {
+  return one.slot === other.slot && one.attempt === other.attempt && one.term === other.term;
+}
+
+/** True if only a member with `CLEAN_STOP_FORMAT` can read these rows. */
+export function hasCleanStops(rows: readonly (readonly [name: string, row: ScheduleRow])[]): boolean {
+  return rows.some(([, row]) => row.cleanStops !== undefined);
 }
 
 /** The lock under which a schedule with `anywhere` runs. */
@@ -114,8 +142,8 @@ export class ScheduleTable {
   apply(
     step: ScheduleStep,
     starter: number | null,
-    notes: Omit<ScheduleRow, keyof ScheduleProgress>,
-  ): ScheduleProgress {
+    notes: Omit<ScheduleRow, keyof ProgressWithStops>,
+  ): ProgressWithStops {
     const before = this.byName.get(step.name) ?? {
       slot: step.type === "takeSlot" ? 0 : step.slot,
       attempt: 0,
@@ -123,7 +151,19 @@ export class ScheduleTable {
     };
     const { slot, attempt, term } = progressAfter(before, step, starter);
     invariant(slot >= before.slot, () => `the schedule ${JSON.stringify(step.name)} would go back to the slot ${slot}`);
-    this.set(step.name, { slot, attempt, term, ...notes });
+    const { cleanStops } = before;
+    const progress = { slot, attempt, term, ...(attempt > 0 && cleanStops && { cleanStops }) };
+    this.set(step.name, { ...progress, ...notes });
+    return progress;
+  }
+
+  /** Counts the stop once, and only if its attempt is the latest. Returns null if there is no such schedule. */
+  countStop(step: StopSlot): ScheduleProgress | null {
+    const row = this.byName.get(step.name);
+    if (row === undefined) return null;
+    const { slot, attempt, term, cleanStops: { count, lastAttempt } = { count: 0, lastAttempt: 0 } } = row;
+    if (isSameAttempt(step, row) && attempt > lastAttempt)
+      this.set(step.name, { ...row, cleanStops: { count: count + 1, lastAttempt: attempt } });
     return { slot, attempt, term };
   }
 

@@ -5,6 +5,9 @@ import type { ClaimState } from "./claim.js";
 import { type CoordinationFormat, isOptionalCount, isUser } from "./fields.js";
 import { isLockStep, type LockStep, type LocksView, LockTable, type LockListener } from "./lock-table.js";
 import {
+  CLEAN_STOP_FORMAT,
+  hasCleanStops,
+  isProgress,
   isScheduleName,
   isScheduleStep,
   lockOfSchedule,
@@ -13,6 +16,7 @@ import {
   type ScheduleRow,
   type ScheduleStep,
   ScheduleTable,
+  type StopSlot,
 } from "./schedule-table.js";
 import type { Capacity } from "./user-counts.js";
 
@@ -22,11 +26,14 @@ export interface ScheduleRequest {
   /** For `startSlot`: the id of the claim that holds the schedule's lock. */
   readonly claim?: string;
   readonly next?: number;
+  /** An attempt that was stopped cleanly. A member that can't record that applies `step` instead, as earlier releases do. */
+  readonly stopped?: ScheduleProgress;
 }
 
 export type CoordinationCommand =
   | { readonly type: "locks"; readonly format: CoordinationFormat; readonly steps: readonly LockStep[] }
   | SlotsCommand
+  | { readonly type: "slots"; readonly format: typeof CLEAN_STOP_FORMAT; readonly step: StopSlot }
   /** An operator's step, which no client can ask for. `slot` is the time of the reset. */
   | {
       readonly type: "slots";
@@ -34,7 +41,7 @@ export type CoordinationCommand =
       readonly step: { readonly type: "resetSchedule"; readonly name: string; readonly slot: number };
     };
 
-type SlotsCommand = { readonly type: "slots" } & ScheduleRequest &
+type SlotsCommand = { readonly type: "slots" } & Omit<ScheduleRequest, "stopped"> &
   (
     | { readonly format: typeof COORDINATION_FORMAT }
     | { readonly format: typeof COORDINATION_CLEANUP_FORMAT; readonly user: string }
@@ -58,6 +65,7 @@ interface TablesListener extends LockListener {
 
 export function isCoordinationCommand(value: unknown): value is CoordinationCommand {
   const { format, type, steps, step, user } = fieldsOf(value);
+  if (format === CLEAN_STOP_FORMAT) return type === "slots" && isStop(step);
   if (format !== COORDINATION_FORMAT && format !== COORDINATION_CLEANUP_FORMAT) return false;
   if (type === "locks") return Array.isArray(steps) && steps.every(isLockStep);
   if (type !== "slots") return false;
@@ -66,8 +74,14 @@ export function isCoordinationCommand(value: unknown): value is CoordinationComm
 }
 
 export function isScheduleRequest(value: unknown): value is ScheduleRequest {
-  const { step, claim = "", next } = fieldsOf(value);
+  const { step, claim = "", next, stopped } = fieldsOf(value);
+  if (stopped !== undefined && !isProgress(stopped)) return false;
   return isScheduleStep(step) && typeof claim === "string" && claim.length <= 64 && isOptionalCount(next);
+}
+
+function isStop(step: unknown): boolean {
+  const { type, name } = fieldsOf(step);
+  return type === "stopSlot" && isScheduleName(name) && isProgress(step);
 }
 
 function isReset(step: unknown): boolean {
@@ -76,7 +90,8 @@ function isReset(step: unknown): boolean {
 }
 
 /** The lowest format of rxraft whose members know all that is in these tables. */
-export function formatOfTables({ released, schedules }: CoordinationView): CoordinationFormat {
+export function formatOfTables({ released, schedules }: CoordinationView): number {
+  if (hasCleanStops(schedules)) return CLEAN_STOP_FORMAT;
   return released !== undefined || schedules.some(([, row]) => "user" in row)
     ? COORDINATION_CLEANUP_FORMAT
     : COORDINATION_FORMAT;
@@ -105,6 +120,7 @@ export class CoordinationTables {
       return { type: "locks", states: this.locks.apply(command.steps, index, command.format) };
     const { step } = command;
     if (step.type === "resetSchedule") return { type: "slots", progress: this.schedules.reset(step.name, step.slot) };
+    if (step.type === "stopSlot") return { type: "slots", progress: this.schedules.countStop(step) };
     return this.applyRequest(command as SlotsCommand);
   }
 

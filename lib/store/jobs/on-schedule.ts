@@ -12,10 +12,11 @@ import {
   whole,
 } from "../../base/check.js";
 import { ConfigError, type ConfigProblem, JobError } from "../../base/errors.js";
-import type { Limits } from "../../base/limits.js";
+import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
 import { coordinationServiceOf } from "../coordination/coordination-service.js";
 import { type Locker, lockerOf, TTL_OPTION } from "../coordination/locker.js";
+import { recordCleanStop } from "../coordination/schedule-calls.js";
 import {
   isScheduleName,
   lockOfSchedule,
@@ -58,7 +59,10 @@ export interface ScheduleOptions extends JobOptions {
   readonly name?: string;
   /** The IANA time zone of the expression, such as `Europe/Berlin`. Default `UTC`, not the machine's zone. */
   readonly timeZone?: string;
-  /** A slot is given up after this many failed or interrupted attempts. With 1, no slot starts twice. Default 5. */
+  /**
+   * A slot is given up after this many failed or interrupted attempts. With 1, no slot starts twice. Default 5, not
+   * counting the attempts that `stop()` has ended. A number that you set counts those too.
+   */
   readonly maxAttempts?: number;
   /**
    * How late a slot may start, in ms. A slot that is later than this is skipped if the time of the next slot has also
@@ -149,7 +153,14 @@ export function onSchedule(
   const locker = anywhere ? lockerOf(source) : null;
   const timed = { ...given, clock: clock ?? calendarOf(locker?.surroundings.clock ?? given.clock) };
   const outbox = locker === null ? outboxOf(nodeOf(source as ScheduleNode, "events").metrics) : locker.outbox;
-  const settings = { ...timed, ...jobSettings(`the schedule "${name}"`, timed, { name, outbox }), name, outbox };
+  const ignoresStops = options.maxAttempts === undefined;
+  const settings = {
+    ...timed,
+    ...jobSettings(`the schedule "${name}"`, timed, { name, outbox }),
+    name,
+    outbox,
+    ignoresStops,
+  };
   const releaseName = reserveName(source, name, slots);
   const runner =
     locker === null
@@ -175,7 +186,13 @@ function runnerOf<G extends { readonly fencingToken: number }>(
   settings: ScheduleSettings,
 ): Job {
   const schedule = new Schedule(ledger, slots, job as (context: unknown) => unknown, settings);
-  return new JobRunner(mandate, (context) => schedule.lead(context), settings);
+  const runner = new JobRunner(mandate, (context) => schedule.lead(context), settings);
+  return {
+    stop() {
+      schedule.noteStop();
+      return runner.stop();
+    },
+  };
 }
 
 function onLeader(node: ScheduleNode, clock: Clock): Venue<Omit<JobContext, "signal">> {
@@ -187,6 +204,14 @@ function onLeader(node: ScheduleNode, clock: Clock): Venue<Omit<JobContext, "sig
       const { result } = await retrier.retry((attempt) => node.propose(command, attempt), limits);
       if (result.value?.type !== "schedule") throw noSessionsError(node);
       return result.value;
+    },
+    async recordStop(name, stopped, signal) {
+      const service = coordinationServiceOf(metrics);
+      if (service === undefined) return;
+      const limits: Limits = { operation: "schedule", deadline: Infinity, timeoutMs: Infinity, signal };
+      const attemptOnce = (attempt: CallOptions): Promise<unknown> =>
+        recordCleanStop(service, name, stopped, limitsOf("schedule", attempt, ATTEMPT_MS, service.clock));
+      await retrier.retry(attemptOnce, limits);
     },
     check: () => checkLease(node),
     hasEnded: () => metrics.value.runningState !== "running",
@@ -210,6 +235,10 @@ function underLock(
         mandate.standBack(error);
         throw signal.aborted ? signal.reason : error;
       });
+    },
+    async recordStop(name, stopped, signal) {
+      const [step, next] = [{ type: "openSchedule", name, slot: stopped.slot } as const, slots.after(stopped.slot)];
+      await locker.record({ step, stopped, ...(next < Infinity && { next }) }, { signal, timeoutMs: Infinity });
     },
     check: () => mandate.check(),
     hasEnded: () => locker.stopped.aborted,

@@ -2,7 +2,12 @@ import { concat, isObservable, Observable, Subscription } from "rxjs";
 import { canJump } from "../../base/calendar.js";
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { JobError } from "../../base/errors.js";
-import type { ScheduleCommand, ScheduleProgress } from "../coordination/schedule-table.js";
+import {
+  isSameAttempt,
+  type ProgressWithStops,
+  type ScheduleCommand,
+  type ScheduleProgress,
+} from "../coordination/schedule-table.js";
 import { aborted } from "../../events/operators.js";
 import type { Outbox } from "../../events/outbox.js";
 import { timeText } from "../../events/words.js";
@@ -14,6 +19,8 @@ import type { Slots } from "./slots.js";
 export interface ScheduleSettings extends JobSettings {
   readonly name: string;
   readonly maxAttempts: number;
+  /** True if clean stops don't count against `maxAttempts`. */
+  readonly ignoresStops: boolean;
   readonly catchUpMs: number;
   readonly handoverMs: number;
   readonly outbox: Outbox | undefined;
@@ -28,7 +35,9 @@ export interface Tenure {
 /** Where a schedule keeps its progress. */
 export interface SlotProgress<G extends Tenure> {
   /** Repeats a command until it is applied, or the signal aborts. */
-  record(command: ScheduleCommand, tenure: G, signal: AbortSignal): Promise<ScheduleProgress>;
+  record(command: ScheduleCommand, tenure: G, signal: AbortSignal): Promise<ProgressWithStops>;
+  /** Like `record`, for an attempt that was stopped cleanly. Has no effect in a cluster that doesn't count those. */
+  recordStop(name: string, stopped: ScheduleProgress, signal: AbortSignal): Promise<void>;
   /** Aborts the tenure's signal, if the tenure has ended. */
   check(): void;
   /** True once the node or the store has stopped. */
@@ -55,6 +64,8 @@ const LOOK_AGAIN_MS = 100;
 const REFUSED_MS = 250;
 /** A process that has lost its tenure gives up recording a slot as finished after trying for this long. */
 const FINISH_MS = 5_000;
+/** How long a process that stops tries to record that. */
+const RECORD_STOP_MS = 2_000;
 /** If a run has kept the next slot waiting for this long, `onError` receives a `JobError`. */
 const OVERRUN_MS = 60_000;
 
@@ -67,6 +78,9 @@ export class Schedule<G extends Tenure> {
   private teardown: (() => unknown) | null = null;
   /** Resolves when the last call of a teardown has ended. */
   private tornDown: Promise<unknown> = Promise.resolve();
+  /** The attempt that is starting or running; null once it has returned, or has failed by itself. */
+  private current: ScheduleProgress | null = null;
+  private isStopped = false;
 
   constructor(
     private readonly ledger: SlotProgress<G>,
@@ -81,11 +95,24 @@ export class Schedule<G extends Tenure> {
   async lead(context: G): Promise<void> {
     // The work must end with the tenure, but `runSlots` may go on recording the end of a slot for seconds.
     context.signal.addEventListener("abort", () => void this.tearDown());
+    // The loss of a tenure counts against the attempt, because the job may have caused it by blocking the thread.
+    context.signal.addEventListener("abort", () => {
+      if (!this.isStopped && !this.ledger.hasEnded()) this.current = null;
+    });
     try {
       await this.runSlots(context);
     } finally {
       await this.tearDown();
+      const interrupted = this.current;
+      this.current = null;
+      if (interrupted !== null && context.signal.aborted && this.settings.ignoresStops)
+        await this.recordStop(interrupted);
     }
+  }
+
+  /** Says that the next abort is a clean stop. */
+  noteStop(): void {
+    this.isStopped = true;
   }
 
   private async runSlots(context: G): Promise<void> {
@@ -95,7 +122,8 @@ export class Schedule<G extends Tenure> {
       const { slot, attempt } = progress; // `attempt` is 0 if no slot is unfinished
       if (attempt === 0) progress = await this.runAfter(slot, context);
       else if (slot === this.completedSlot) progress = await this.finish(slot, context);
-      else if (attempt < this.settings.maxAttempts) progress = await this.run(slot, attempt + 1, context);
+      else if (this.countedAttempts(progress) < this.settings.maxAttempts)
+        progress = await this.run(slot, attempt + 1, context);
       else {
         this.report(
           "gaveUp",
@@ -106,11 +134,15 @@ export class Schedule<G extends Tenure> {
     }
   }
 
+  private countedAttempts({ attempt, cleanStops }: ProgressWithStops): number {
+    return attempt - (this.settings.ignoresStops ? (cleanStops?.count ?? 0) : 0);
+  }
+
   /**
    * Reads the schedule's progress from the replicated state. If a slot is unfinished, gives the former tenure
    * `handoverMs` to finish it.
    */
-  private async takeOver(context: G): Promise<ScheduleProgress> {
+  private async takeOver(context: G): Promise<ProgressWithStops> {
     const { clock, handoverMs } = this.settings;
     const { signal } = context;
     const deadline = clock.now() + handoverMs;
@@ -122,14 +154,14 @@ export class Schedule<G extends Tenure> {
   }
 
   /** Creates the schedule if need be, and returns its progress. */
-  private open(context: G): Promise<ScheduleProgress> {
+  private open(context: G): Promise<ProgressWithStops> {
     const { clock, name } = this.settings;
     const slot = Math.min(this.createdAt, Math.floor(clock.wallTime())); // the clock may have been corrected
     return this.ledger.record({ type: "openSchedule", name, slot }, context, context.signal);
   }
 
   /** Runs the next slot. While `finished` lies in the future, watches for an operator's reset instead. */
-  private async runAfter(finished: number, context: G): Promise<ScheduleProgress> {
+  private async runAfter(finished: number, context: G): Promise<ProgressWithStops> {
     const { clock, name, report } = this.settings;
     const doubt = (): JobError | null => futureProgressError(name, finished, clock.wallTime());
     const error = doubt();
@@ -158,14 +190,17 @@ export class Schedule<G extends Tenure> {
   }
 
   /** Makes one attempt at a slot. */
-  private async run(slot: number, attempt: number, context: G): Promise<ScheduleProgress> {
+  private async run(slot: number, attempt: number, context: G): Promise<ProgressWithStops> {
     const { name, maxAttempts, callOnError, retryDelayMs, outbox, clock } = this.settings;
     const { signal, fencingToken: term } = context;
     await this.tearDown();
-    const progress = await this.ledger.record({ type: "startSlot", name, slot, attempt, term }, context, signal);
+    const own = { slot, attempt, term };
+    if (!signal.aborted) this.current = own;
+    const progress = await this.ledger.record({ type: "startSlot", name, ...own }, context, signal);
     this.ledger.check(); // another job may have blocked the thread since the slot was recorded
     if (signal.aborted) return progress;
-    if (progress.slot !== slot || progress.attempt !== attempt || progress.term !== term) {
+    if (!isSameAttempt(progress, own)) {
+      this.current = null;
       await this.pause(REFUSED_MS, signal);
       return progress;
     }
@@ -175,11 +210,14 @@ export class Schedule<G extends Tenure> {
       await this.callJob({ ...context, slot: new Date(slot), attempt });
       run.end("finished");
     } catch (error) {
+      if (!signal.aborted) this.current = null;
       run.fail(error);
       if (!isAbort(error, signal)) callOnError(error);
-      if (attempt < maxAttempts) await this.pause(retryDelayMs(attempt), signal);
+      const counted = this.countedAttempts(progress);
+      if (counted < maxAttempts) await this.pause(retryDelayMs(counted), signal);
       return progress;
     }
+    this.current = null;
     this.completedSlot = slot;
     return await this.finish(slot, context);
   }
@@ -245,7 +283,7 @@ export class Schedule<G extends Tenure> {
    * Records the end of a slot. Keeps trying for a while even if the signal aborts, so that the next tenure does not
    * repeat the slot.
    */
-  private async finish(slot: number, context: G): Promise<ScheduleProgress> {
+  private async finish(slot: number, context: G): Promise<ProgressWithStops> {
     const { name } = this.settings;
     const givingUp = new AbortController();
     const watch = concat(this.delay(FINISH_MS), aborted(context.signal)).subscribe({ error: () => givingUp.abort() });
@@ -257,6 +295,19 @@ export class Schedule<G extends Tenure> {
       throw new JobError("unrecorded", message);
     } finally {
       watch.unsubscribe();
+    }
+  }
+
+  /** If the cluster can't be told in time, the attempt counts, like that of a process that has crashed. */
+  private async recordStop(stopped: ScheduleProgress): Promise<void> {
+    const givingUp = new AbortController();
+    const cancel = this.settings.clock.schedule(RECORD_STOP_MS, () => givingUp.abort());
+    try {
+      await this.ledger.recordStop(this.settings.name, stopped, givingUp.signal);
+    } catch (error) {
+      if (!givingUp.signal.aborted && !this.ledger.hasEnded()) throw error;
+    } finally {
+      cancel();
     }
   }
 

@@ -1,6 +1,7 @@
 import { EncodingError, OutdatedError } from "../../base/errors.js";
 import { COORDINATION_FORMAT, PROTOTYPE_FORMAT, TIMER_EDITS_FORMAT } from "../../base/formats.js";
 import type { Codec } from "../../base/ports.js";
+import { CLEAN_STOP_FORMAT } from "../coordination/schedule-table.js";
 import { boundedEncode, encodeCommand, msgpackCodec, ownCodec } from "../../base/codec/index.js";
 import { isStamped } from "../coordination/stamps.js";
 import { FORMAT } from "../../core/versions.js";
@@ -26,6 +27,7 @@ import { LIMITS } from "./session-limits.js";
  *   any other    12  like 10, for all else that needs format 3
  *   a `Stamp`    13  clusterTime  randomSeed u32  a `command` or `plain` that has no `terms`
  *   migrate      14  like 10, with `format` 4
+ *   slots        15  like 10, with `format` 5
  *
  * A build that doesn't know a type stops applying. Type 10 is for the commands of locks and of expiry, and for all with
  * `terms`. The types 1 to 4 add 64 to their first byte if they have `format` 2.
@@ -53,6 +55,7 @@ const COMMAND_OF_FORMAT_3 = 11;
 const GENERAL_OF_FORMAT_3 = 12;
 const STAMP = 13;
 const GENERAL_OF_FORMAT_4 = 14;
+const GENERAL_OF_FORMAT_5 = 15;
 const GENERAL_HEAD_BYTES = 5;
 const OF_FORMAT_2 = 64;
 const FIELDS = {
@@ -149,7 +152,12 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
     }),
     decode(bytes) {
       const first = bytes[0] ?? 0;
-      if (first === GENERAL || first === GENERAL_OF_FORMAT_3 || first === GENERAL_OF_FORMAT_4)
+      if (
+        first === GENERAL ||
+        first === GENERAL_OF_FORMAT_3 ||
+        first === GENERAL_OF_FORMAT_4 ||
+        first === GENERAL_OF_FORMAT_5
+      )
         return decoded(decodeGeneral(bytes));
       return decoded(first === STAMP ? decodeStamped(bytes) : decodeFixed(bytes));
     },
@@ -185,6 +193,7 @@ function encodeGeneral<C>(
 
 function generalKindOf(logged: LoggedCommand<unknown>): number {
   if (logged.type === "migrate" && logged.format === TIMER_EDITS_FORMAT) return GENERAL_OF_FORMAT_4;
+  if (logged.type === "slots" && logged.format === CLEAN_STOP_FORMAT) return GENERAL_OF_FORMAT_5;
   return isCoordinated(logged) && !isStamped(logged) ? GENERAL : GENERAL_OF_FORMAT_3;
 }
 

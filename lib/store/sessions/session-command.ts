@@ -1,5 +1,11 @@
 import { fieldsOf, isCount } from "../../base/fields.js";
-import { COORDINATION_FORMAT, EVOLUTION_FORMAT, hasPrototypeRules, TIME_FORMAT } from "../../base/formats.js";
+import {
+  COORDINATION_CLEANUP_FORMAT,
+  COORDINATION_FORMAT,
+  EVOLUTION_FORMAT,
+  hasPrototypeRules,
+  TIME_FORMAT,
+} from "../../base/formats.js";
 import { isOptionalCount, isSecret } from "../coordination/fields.js";
 import { isScheduleStep, type ScheduleCommand, type ScheduleProgress } from "../coordination/schedule-table.js";
 import { type CoordinationCommand, type CoordinationResult, isCoordinationCommand } from "../coordination/tables.js";
@@ -195,7 +201,8 @@ export function isBounded(command: NumberedCommand<unknown>): boolean {
 
 /** The format that a command gives the table. The rules of a `command` of format 3 hold for itself alone. */
 export function formatOf(command: LoggedCommand<unknown>): number {
-  if (command.type === "locks" || command.type === "slots") return command.format;
+  if (command.type === "locks" || command.type === "slots")
+    return Math.min(command.format, COORDINATION_CLEANUP_FORMAT);
   if (command.type === "fire" || command.type === "stay") return TIME_FORMAT;
   if (isCoordinated(command)) return COORDINATION_FORMAT;
   if (command.type === "initial" || command.type === "migrate") return EVOLUTION_FORMAT;

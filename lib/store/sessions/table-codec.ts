@@ -1,7 +1,7 @@
 import type { ByteReader } from "../../base/chunks.js";
 import { EncodingError, OutdatedError } from "../../base/errors.js";
 import { COORDINATION_FORMAT, EVOLUTION_FORMAT } from "../../base/formats.js";
-import type { ScheduleProgress } from "../coordination/schedule-table.js";
+import { hasCleanStops, type ScheduleProgress } from "../coordination/schedule-table.js";
 import { decodeSection, encodeSection } from "../coordination/section.js";
 import type { CoordinationView } from "../coordination/tables.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -33,12 +33,15 @@ import { META_REFUSALS } from "./command-meta.js";
  *
  * Version 7 adds the `head` of format 4 to the section.
  *
+ * Version 8 has the layout of version 7, and says that a schedule has the `cleanStops` of format 5.
+ *
  * In a `result` row, a length of 2^32 − 1 means that the result could not be encoded. The lengths just below it stand for
  * the `META_REFUSALS`. The table has no checksum, because the storage adds one. Two nodes in the same state write the
  * same bytes.
  */
 const MAGIC = 0x52585345;
-const VERSION = 7;
+const VERSION = 8;
+const VERSION_OF_FORMAT_4 = 7;
 const VERSION_OF_FORMAT_3 = 6;
 const VERSION_OF_FORMAT_2 = 5;
 const VERSION_OF_FORMAT_1 = 4;
@@ -79,7 +82,7 @@ export function* encodeTable({
   keys = { minute: 0, keys: [] },
 }: TableView): IterableIterator<Uint8Array> {
   const chunk = new Chunk();
-  const version = head === undefined ? versionFor(format, schedules.length > 0) : VERSION;
+  const version = versionFor(format, schedules, head);
   chunk.u32(MAGIC).u32(version).f64(neededVersion).f64(time).f64(skippedFrom).u32(skipped.length).u32(sessions.length);
   for (const index of skipped) {
     if (!chunk.hasRoomFor(8)) yield chunk.take();
@@ -117,11 +120,13 @@ export function* encodeTable({
 }
 
 /** The oldest version that can hold the table, so that older builds read it for as long as possible. */
-function versionFor(format: number, hasSchedules: boolean): number {
+function versionFor(format: number, schedules: TableView["schedules"], head: string | undefined): number {
+  if (hasCleanStops(schedules)) return VERSION;
+  if (head !== undefined) return VERSION_OF_FORMAT_4;
   if (format >= EVOLUTION_FORMAT) return VERSION_OF_FORMAT_3;
   if (format === COORDINATION_FORMAT) return VERSION_OF_FORMAT_2;
   if (format === 1) return VERSION_OF_FORMAT_1;
-  return hasSchedules ? VERSION_OF_FORMAT_0 : VERSION_WITHOUT_SCHEDULES;
+  return schedules.length > 0 ? VERSION_OF_FORMAT_0 : VERSION_WITHOUT_SCHEDULES;
 }
 
 function* encodeSchedules(schedules: TableView["schedules"]): IterableIterator<Uint8Array> {

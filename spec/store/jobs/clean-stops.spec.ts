@@ -1,0 +1,141 @@
+import { NEVER } from "rxjs";
+import { KvMachine } from "../../../lib/cli/kv-service/kv-machine.js";
+import {
+  type Job,
+  JobError,
+  msgpackCodec,
+  onSchedule,
+  type ScheduleOptions,
+  sessionCodec,
+} from "../../../lib/index.js";
+import { tablesInSnapshot } from "../../../lib/ops/recovery/snapshot-tables.js";
+import { CoordinationService } from "../../../lib/store/coordination/coordination-service.js";
+import { type CoordinationCommand, isScheduleRequest } from "../../../lib/store/coordination/tables.js";
+import { type Client, StoreCluster } from "../../support/store-cluster.js";
+
+describe("a schedule that is stopped during a run", () => {
+  let cluster: StoreCluster;
+  let firstSlot: number | undefined;
+  /** At the first slot. */
+  let attempts: number[];
+  let errors: string[];
+  let work: () => unknown;
+
+  beforeEach(async () => {
+    cluster = await StoreCluster.started();
+    [firstSlot, attempts, errors, work] = [undefined, [], [], () => NEVER];
+  });
+  afterEach(() => jest.restoreAllMocks());
+
+  function run({ slot, attempt }: { slot: Date; attempt: number }): unknown {
+    if ((firstSlot ??= slot.getTime()) !== slot.getTime()) return undefined;
+    attempts.push(attempt);
+    return work();
+  }
+  const onError = (error: unknown) => errors.push(error instanceof JobError ? error.reason : String(error));
+  const common = { name: "invoices", handoverMs: 0, retryDelayMs: 10, onError };
+
+  async function replica(options: ScheduleOptions = {}): Promise<Client & { job: Job }> {
+    const client = await cluster.connect({ hasState: false });
+    const job = onSchedule(client.store, "* * * * * *", run, { ...common, ...options, anywhere: true, ttlMs: 1_000 });
+    await cluster.clock.advance(2_000);
+    return { ...client, job };
+  }
+  async function rollOut(count: number, options?: ScheduleOptions): Promise<void> {
+    for (let i = 0; i < count; i += 1) await cluster.run((await replica(options)).job.stop());
+  }
+  const upTo = (last: number) => Array.from({ length: last }, (_, at) => at + 1);
+
+  it("runs the slot again, with a rising attempt, however many replicas stop their jobs", async () => {
+    await rollOut(7);
+    expect([attempts, errors]).toEqual([upTo(7), []]);
+  });
+
+  it("runs it again if the replicas stop only their stores", async () => {
+    for (let i = 0; i < 7; i += 1) await cluster.run((await replica()).store.stop());
+    expect([attempts, errors]).toEqual([upTo(7), []]);
+  });
+
+  it("runs it again on one leader after another", async () => {
+    for (let i = 0; i < 7; i += 1) {
+      const { store, clock } = await cluster.leader();
+      const job = onSchedule(store, "* * * * * *", run, { ...common, clock });
+      await cluster.clock.advance(2_000);
+      await cluster.run(job.stop().then(() => store.node.transferLeadership()));
+    }
+    expect([attempts, errors]).toEqual([upTo(7), []]);
+  });
+
+  it("still has five attempts that fail, also after a snapshot and a restart", async () => {
+    await rollOut(3);
+    for (const { store } of cluster.running) await cluster.run(store.node.takeSnapshot());
+    for (const id of cluster.ids) cluster.crash(id);
+    for (const id of cluster.ids) await cluster.start(id);
+    await cluster.leader();
+    work = () => Promise.reject(new Error("no"));
+    await replica();
+    expect([attempts, errors.at(-1)]).toEqual([upTo(8), "gaveUp"]);
+  });
+
+  it("counts an attempt that had failed before the stop", async () => {
+    work = () => Promise.reject(new Error("no"));
+    await rollOut(6, { retryDelayMs: 20_000 });
+    expect([attempts, errors.at(-1)]).toEqual([upTo(5), "gaveUp"]);
+  });
+
+  it("counts the attempts of replicas that are cut off, and still lets them stop", async () => {
+    for (let i = 0; i < 6; i += 1) {
+      const { job, network } = await replica();
+      network.isUp = false;
+      await cluster.run(job.stop(), 4_000);
+    }
+    expect([attempts, errors]).toEqual([upTo(5), ["gaveUp"]]);
+  });
+
+  it.each([1, 5])("counts the stops against an explicit maxAttempts of %d", async (maxAttempts) => {
+    await rollOut(maxAttempts + 1, { maxAttempts });
+    expect([attempts, errors]).toEqual([upTo(maxAttempts), ["gaveUp"]]);
+  });
+
+  it("counts the stops before format 5", async () => {
+    jest.spyOn(CoordinationService.prototype, "agreedFormat", "get").mockReturnValue(4);
+    await rollOut(6);
+    expect([attempts, errors]).toEqual([upTo(5), ["gaveUp"]]);
+  });
+});
+
+describe("the entry of a clean stop", () => {
+  const attempt = { name: "invoices", slot: 2, attempt: 1, term: 1 };
+  const stop = (changes = {}): CoordinationCommand => ({
+    type: "slots",
+    format: 5,
+    step: { type: "stopSlot", ...attempt, ...changes },
+  });
+  function machineAfter(...commands: CoordinationCommand[]): KvMachine {
+    const machine = new KvMachine();
+    machine.coordination.applyOfLeader({ type: "openSchedule", name: "invoices", slot: 1 }, 1, 1);
+    machine.coordination.applyOfLeader({ type: "startSlot", ...attempt }, 1, 2);
+    machine.apply(commands.map((command, at) => ({ index: 3 + at, term: 1, command })));
+    return machine;
+  }
+  const stopsIn = (machine: KvMachine) => machine.coordination.schedules.get("invoices")?.cleanStops?.count;
+
+  it("counts once, only for the latest attempt, and only until the slot ends", () => {
+    const finish = { type: "slots", format: 2, step: { type: "finishSlot", name: "invoices", slot: 2 } } as const;
+    expect(stopsIn(machineAfter(stop(), stop()))).toBe(1);
+    expect(stopsIn(machineAfter(stop({ slot: 1 }), stop({ attempt: 2 }), stop({ term: 2 })))).toBeUndefined();
+    expect(stopsIn(machineAfter(stop(), finish, stop({ attempt: 0 })))).toBeUndefined();
+  });
+
+  it("stops an earlier release, as does the snapshot after it", async () => {
+    const [machine, copy] = [machineAfter(stop()), new KvMachine()];
+    expect(sessionCodec(msgpackCodec()).encode(stop() as never)[0]).toBe(15);
+    expect((await tablesInSnapshot(machine.snapshot())).format).toBe(5);
+    await copy.restore(machine.snapshot());
+    expect(stopsIn(copy)).toBe(1);
+  });
+
+  it.each([null, {}, { ...attempt, term: -1 }])("is not made from a client's %j", (stopped) => {
+    expect(isScheduleRequest({ step: { type: "openSchedule", name: "invoices", slot: 1 }, stopped })).toBe(false);
+  });
+});
