@@ -1,7 +1,11 @@
-import { dirname } from "node:path";
+import { closeSync, mkdtempSync, openSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
 import { Child } from "../support/child.js";
 import { long } from "../support/long.js";
+import { needing } from "../support/skipping.js";
 import { transpile, type Transpiled } from "../support/transpile.js";
+import { bytesBesideLog } from "./disk-usage.js";
 import { closedLoop, type Load, median } from "./load.js";
 import { Report } from "./report.js";
 import { BUDGETS, selectRows, wordsOf } from "./rows.js";
@@ -39,6 +43,21 @@ describe("closedLoop", () => {
 
 test("the median of an even number of values is the mean of the middle two", () => {
   expect([median([3, 1, 2]), median([4, 1, 3, 2])]).toEqual([2, 2.5]);
+});
+
+needing(
+  "Linux",
+  process.platform === "linux",
+  test,
+)("the bytes beside the log include deleted files that are open", () => {
+  const directory = mkdtempSync(join(tmpdir(), "rxraft-usage-"));
+  const files = ["snapshot", "deleted", "log-0000000001"].map((name) => openSync(join(directory, name), "w"));
+  for (const file of files) writeFileSync(file, Buffer.alloc(1 << 16, 1));
+  rmSync(join(directory, "deleted"));
+  const bytes = bytesBesideLog({ directory, pid: process.pid });
+  for (const file of files) closeSync(file);
+  rmSync(directory, { recursive: true });
+  expect(bytes).toBe(2 << 16);
 });
 
 describe("the report", () => {

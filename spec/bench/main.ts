@@ -18,6 +18,7 @@ import { largeCommands, library, manyKeys } from "./parts/library.js";
 import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
 import { largeState, restart } from "./parts/recovery.js";
 import { regression } from "./parts/regression.js";
+import { rejoin } from "./parts/rejoin.js";
 import { release } from "./parts/release.js";
 import { requests } from "./parts/requests.js";
 import { service } from "./parts/service.js";
@@ -71,17 +72,18 @@ const PARTS = [
     title: "only on request: orders with openDatabase, beside openSqlite of 0.2.0",
   },
   { name: "sqlite", measure: sqlite, title: "only on request: rxraft/sqlite with a small and a large database" },
+  { name: "rejoin", measure: rejoin, title: "only on request: the disk space and the time to replace a SQLite member" },
   { name: "soak", measure: soak, title: "only on request: the memory of the orders service over 30 minutes" },
 ];
 const NAMES = PARTS.map(({ name }) => name);
-const ON_REQUEST = ["database", "sqlite", "soak"];
+const ON_REQUEST = ["database", "sqlite", "rejoin", "soak"];
 
 const USAGE = `npm run bench -- [part …] [options]
 
 Measures this library beside its peers, and prints its figures and budgets. The first run builds the peers in
 .build/peers, with Go, Rust, npm and apt. It names a peer that it can't build, and leaves it out.
 The parts orders and limiter start PostgreSQL and Redis, which must be installed: apt install postgresql redis-server.
-The parts orders, data, database, sqlite and soak need npm run build:sqlite.
+The parts orders, data, database, sqlite, rejoin and soak need npm run build:sqlite.
 
 Parts (default: all but those on request):
 ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
@@ -90,7 +92,7 @@ ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
   --seconds <count>     how long a turn lasts (default 1)
   --warm-up <seconds>   how long a new cluster runs before its first turn (default 12)
   --state-mb <size>     the size of the state in the part "state" (default: 1, then 10, then 100)
-  --rows-mb <size>      the size of the large database in the part "sqlite"; the small one has a tenth (default 2000)
+  --rows-mb <size>      the size of the database in the part "rejoin", and of the large one in "sqlite" (default 2000)
   --minutes <count>     how long the part "soak" lasts (default 30)
   --only <words>        in the parts orders and limiter, measure only the rows with all these words, such as
                         read,remote,64. May be given more than once. The words are write, read or stale; follower,
@@ -99,8 +101,8 @@ ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
   --build <directory>   the build to measure (default: dist)
   --against <build>     another build, such as ../other-clone/dist, which takes turns with this one in the parts
                         spread, light, orders, limiter, dispatch, propose, memory, service, handover, live, remote,
-                        held, large and transitions. May be given more than once. "--against dist" shows how much the
-                        ratios vary by chance.
+                        held, large, transitions and rejoin. May be given more than once. "--against dist" shows how
+                        much the ratios vary by chance.
   --help                this text
 `;
 

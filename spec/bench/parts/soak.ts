@@ -1,9 +1,11 @@
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
-import { cpSync } from "node:fs";
+import { cpSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
+import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
 import { messageOf } from "../../../lib/cli/terminal.js";
 import { bundle } from "../../store/sqlite/bundle.js";
 import { post } from "../../store/sqlite/orders.js";
@@ -46,8 +48,10 @@ export async function soak(stage: Stage): Promise<void> {
 
 async function start(stage: Stage, webhookUrl: string): Promise<Service> {
   const directory = stage.emptyDirectory();
-  cpSync("examples/orders", directory, { recursive: true }); // for the migrations and the page
-  const script = await bundle("spec/bench/programs/orders-service.ts", stage.setting.build, directory);
+  cpSync("examples/orders", directory, { recursive: true });
+  writeFileSync(join(directory, "service.ts"), 'import "./server.js"; export { db } from "./database.js";');
+  const service = await bundle(join(directory, "service.ts"), stage.setting.build, directory);
+  const script = fileURLToPath(new URL("../programs/orders-service.js", import.meta.url));
   const [raftPorts, httpPorts] = [await stage.ports(IDS.length), await stage.ports(IDS.length)];
   const env = {
     PEERS: IDS.map((id, at) => `${id}=${addressOf(raftPorts[at])}/${httpPorts[at] ?? 0}`).join(),
@@ -56,7 +60,7 @@ async function start(stage: Stage, webhookUrl: string): Promise<Service> {
   };
   const cluster = await Cluster.start<ServiceOrders>("the orders service", IDS.length, (at) => {
     const own = { NODE_ID: IDS[at], DATA_DIR: stage.emptyDirectory(), ...env };
-    return stage.start<ServiceOrders>(process.execPath, ["--expose-gc", script], own).ready();
+    return stage.start<ServiceOrders>(process.execPath, ["--expose-gc", script, service], own).ready();
   });
   return { cluster, origins: httpPorts.map((port) => `http://${addressOf(port)}`) };
 }

@@ -1,15 +1,16 @@
-// A process of `examples/orders`, which also tells its memory.
+// A process of `examples/orders`, which also tells its memory. The argument is a script that starts it, and exports `db`.
 import { getHeapSpaceStatistics } from "node:v8";
+import type { DatabaseStore } from "rxraft/sqlite";
 import { obey } from "../orders.js";
 
 export type ServiceOrders = typeof ORDERS;
+type OrdersDatabase = DatabaseStore<{ purge(): void }>;
 
 // The server prints its address as it starts, but the standard output is for answers.
 const { log } = console;
 console.log = console.error;
-await import("../../../examples/orders/server.js");
+const { db } = (await import(process.argv[2] ?? "")) as { readonly db: OrdersDatabase };
 console.log = log;
-const { db } = await import("../../../examples/orders/database.js");
 
 const ORDERS = {
   leads: () => db.node.metrics.value.leadership?.established === true,

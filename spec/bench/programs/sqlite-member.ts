@@ -1,4 +1,5 @@
 // The process of an application with `rxraft/sqlite`. The callers are in the same process.
+import { filter, firstValueFrom, map } from "rxjs";
 import { type EventOf, ofType, openSession } from "rxraft";
 import { openDatabase } from "rxraft/sqlite";
 import { closedLoop } from "../load.js";
@@ -37,6 +38,18 @@ const ORDERS = {
   startMs: () => startMs,
   transfers: () => transfers,
   usage,
+  async compact() {
+    const { index } = (await db.node.takeSnapshot()).last;
+    db.node.compactLog(index);
+    await firstValueFrom(db.node.metrics.pipe(filter(({ compacted }) => compacted.index >= index)));
+  },
+  whenVoter: () =>
+    firstValueFrom(
+      db.node.metrics.pipe(
+        map(({ role }) => role !== "learner"),
+        filter(Boolean),
+      ),
+    ),
   stop: () => db.stop(),
 
   async fill({ bytes }: { bytes: number }) {
