@@ -14,16 +14,16 @@ export function driverLoads() {
 
 /**
  * Compiles better-sqlite3 against the headers of the running Node.js. Without optimization, this takes a third of the time.
- * @param {{ isOptimized: boolean }} options
+ * @param {{ isOptimized: boolean, directory?: string }} options `directory` has another version of the package.
  * @returns {string | null} why it has failed, with the compiler's output; null if it has worked.
  */
-export function compileDriver({ isOptimized }) {
+export function compileDriver({ isOptimized, directory = PACKAGE }) {
   const prefix = resolve(process.execPath, "../..");
   if (!existsSync(join(prefix, "include/node/node.h")))
     return `${prefix} has no include/node/node.h; install the headers of Node.js (on Debian: libnode-dev)`;
 
   const { status, stdout, stderr, error } = spawnSync("npm", ["run", "build-release", "--", `--nodedir=${prefix}`], {
-    cwd: PACKAGE,
+    cwd: directory,
     env: { JOBS: "max", ...process.env, ...(isOptimized ? {} : { CFLAGS: "-O0", CXXFLAGS: "-O0" }) },
     encoding: "utf8",
   });
@@ -31,6 +31,6 @@ export function compileDriver({ isOptimized }) {
     return `${error?.message ?? stdout + stderr}\nbetter-sqlite3 did not compile; it needs Python, make and a C++ compiler`;
 
   // The benchmarks ask for this file. Each compilation begins by removing its folder.
-  if (isOptimized) writeFileSync(join(PACKAGE, "build/optimized"), "");
+  if (isOptimized) writeFileSync(join(directory, "build/optimized"), "");
   return null;
 }

@@ -14,12 +14,12 @@ export class Child {
   readonly process: ChildProcessWithoutNullStreams;
   readonly ended: Promise<ProcessEnd>;
   readonly lines: string[] = [];
+  stderr = "";
   #waiting: { count: number; resolve: () => void }[] = [];
 
   constructor(command: string, args: readonly string[], options: SpawnOptionsWithoutStdio = {}) {
     this.process = spawn(command, args, options);
-    let stderr = "";
-    this.process.stderr.on("data", (data: Buffer) => (stderr += data.toString()));
+    this.process.stderr.on("data", (data: Buffer) => (this.stderr += data.toString()));
     createInterface(this.process.stdout).on("line", (line) => {
       this.lines.push(line);
       this.#wake(this.lines.length);
@@ -27,7 +27,7 @@ export class Child {
     this.ended = new Promise((resolve) => {
       this.process.once("close", (code, signal) => {
         this.#wake(Infinity);
-        resolve({ code, signal, lines: this.lines, stderr });
+        resolve({ code, signal, lines: this.lines, stderr: this.stderr });
       });
     });
   }

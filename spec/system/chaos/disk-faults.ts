@@ -1,4 +1,4 @@
-import { execFile } from "node:child_process";
+import { execFile, spawnSync } from "node:child_process";
 import {
   cpSync,
   existsSync,
@@ -12,6 +12,7 @@ import {
   truncateSync,
   writeFileSync,
 } from "node:fs";
+import { tmpdir } from "node:os";
 import { basename, join, resolve } from "node:path";
 import { promisify } from "node:util";
 import type { Dice } from "../../../lib/testing/simulation/plan.js";
@@ -272,6 +273,11 @@ const run = promisify(execFile);
 const ROOMY_BYTES = 256 << 20;
 /** The node writes while the used space is measured, so a resize may fail a few times. */
 const MAX_TRIES = 20;
+
+/** Tries it in a mount namespace that ends at once. */
+export function canMountSmallDisk(): boolean {
+  return spawnSync("unshare", ["--mount", "mount", "-t", "tmpfs", "rxraft-probe", tmpdir()]).status === 0;
+}
 
 /** A tmpfs mounted on a node's directory. The files are copied to it at the start, and back at the end. */
 export class SmallDisk {

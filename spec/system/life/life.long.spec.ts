@@ -10,6 +10,10 @@ import { useCopyOf } from "../../package/examples/copy.js";
 import { describeWithSqlite } from "../../store/sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { describeWith } from "../../support/programs.js";
+import { needing } from "../../support/skipping.js";
+import { canMountSmallDisk } from "../chaos/disk-faults.js";
+import { DISK_STEPS, DiskSteps, mountSmallDisks } from "./disk-steps.js";
+import { DRIVER_STEPS, DriverSteps, EARLIER_SQLITE, installDriver } from "./driver-steps.js";
 import { Patience } from "./patience.js";
 import type { StateKind } from "./releases.js";
 import { Service } from "./service.js";
@@ -31,31 +35,80 @@ describeWith("HAProxy", "the life of a service", () => {
   it("loses nothing and keeps every feature working, on a reducer with tables", () => live("a reducer with tables"));
   describeWithSqlite("with a database", () => {
     it("loses nothing and keeps every feature working, on SQLite", () => live("SQLite"));
+
+    needing(
+      "the right to mount a tmpfs",
+      canMountSmallDisk(),
+      it,
+    )("loses nothing on disks that fill up", async () => {
+      const parts = await begin("SQLite", async (service) => {
+        service.release = 1;
+        await mountSmallDisks(service, atEnd);
+      });
+      await takeSteps(new DiskSteps(...parts), DISK_STEPS, parts);
+    });
+
+    const itWithTwoDrivers = needing(
+      "an earlier better-sqlite3 (see CONTRIBUTING.md)",
+      EARLIER_SQLITE !== undefined,
+      it,
+    );
+    itWithTwoDrivers("loses nothing when better-sqlite3 is upgraded", async () => {
+      const parts = await begin("SQLite", (service) => {
+        service.release = 1;
+        installDriver(service, "earlier");
+        atEnd(() => installDriver(service, "current"));
+      });
+      await takeSteps(new DriverSteps(...parts), DRIVER_STEPS, parts);
+    });
   });
 
   async function live(kind: StateKind): Promise<void> {
+    const [service, users, patience] = await begin(kind);
+    expect((await users.check())[0]).not.toHaveProperty("note");
+    await takeSteps(new Life(service, users, patience), STEPS, [service, users, patience]);
+  }
+
+  /** @param prepare runs before the founders start. */
+  async function begin(kind: StateKind, prepare?: (service: Service) => unknown): Promise<Parts> {
     const patience = new Patience();
     const { url: webhookUrl, keys } = await openWebhook(atEnd);
     const service = await Service.open({ copy, kind, patience, webhookUrl, atEnd });
     service.place(...FOUNDERS);
+    await prepare?.(service);
     await service.start(...FOUNDERS);
     await service.ready(...FOUNDERS);
     const users = await Users.arrive(service, patience, keys);
     atEnd(() => users.leave());
-    expect((await users.check())[0]).not.toHaveProperty("note");
-
-    const life = new Life(service, users, patience);
-    for (const step of STEPS) {
-      try {
-        await life[step]();
-        await life.check();
-      } catch (cause) {
-        throw new Error(`the life has failed at the step ${step}`, { cause });
-      }
-    }
-    await service.kill(...FOUNDERS);
+    return [service, users, patience];
   }
 });
+
+type Parts = readonly [Service, Users, Patience];
+
+async function takeSteps<Step extends string>(
+  operator: Record<NoInfer<Step>, () => Promise<void>>,
+  steps: readonly Step[],
+  [service, users, patience]: Parts,
+): Promise<void> {
+  for (const step of steps) {
+    try {
+      await operator[step]();
+      await check(service, users, patience);
+    } catch (cause) {
+      throw new Error(`the life has failed at the step ${step}`, { cause });
+    }
+  }
+  await service.kill(...FOUNDERS);
+}
+
+async function check(service: Service, users: Users, patience: Patience): Promise<void> {
+  expect((await users.check()).filter((order) => !("note" in order))).toEqual([]);
+  if (service.running.size < service.peers.size) return;
+  const ids = [...service.peers.keys()];
+  await patience.until(async () => expect(votersIn(await service.members())).toEqual(ids));
+  await service.online("compare");
+}
 
 const STEPS = [
   "releaseWithMigration",
@@ -80,15 +133,6 @@ class Life {
     private readonly users: Users,
     private readonly patience: Patience,
   ) {}
-
-  async check(): Promise<void> {
-    const { service, users } = this;
-    expect((await users.check()).filter((order) => !("note" in order))).toEqual([]);
-    if (service.running.size < service.peers.size) return;
-    const ids = [...service.peers.keys()];
-    await this.patience.until(async () => expect(votersIn(await service.members())).toEqual(ids));
-    await service.online("compare");
-  }
 
   async releaseWithMigration(): Promise<void> {
     const { service } = this;

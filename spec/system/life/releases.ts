@@ -1,7 +1,8 @@
 /** Turns a copy of `examples/orders` into two releases of a service. The second has a migration that adds `note`. */
-import { cpSync, readFileSync, writeFileSync } from "node:fs";
+import { appendFileSync, cpSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { transformSync } from "esbuild";
+import { ATTACHMENTS } from "./attachments.js";
 
 export type StateKind = "SQLite" | "a reducer with tables";
 
@@ -15,7 +16,10 @@ export function writeReleases(example: string, directory: string, kind: StateKin
     makeObservable(folder);
     addOwnOrders(folder);
     if (kind !== "SQLite") useReducer(folder, version);
-    else if (version > 0) addColumn(folder);
+    else if (version > 0) {
+      addColumn(folder);
+      addAttachments(folder);
+    }
     return join(folder, "server.js");
   });
 }
@@ -53,6 +57,13 @@ function addColumn(folder: string): void {
   edit(folder, "schema.js", /item: text/, "note: text(), $&");
   edit(folder, "drizzle/meta/_journal.json", /\]\s*\}\s*$/, ', { "idx": 2, "tag": "0002_note" }$&');
   writeFileSync(join(folder, "drizzle/0002_note.sql"), "ALTER TABLE `orders` ADD `note` text;");
+}
+
+function addAttachments(folder: string): void {
+  appendFileSync(join(folder, "drizzle/0002_note.sql"), ATTACHMENTS.table);
+  edit(folder, "orders.js", /const transactions = \{/, `$& ${ATTACHMENTS.transactions}`);
+  edit(folder, "orders.js", /newest: /, `${ATTACHMENTS.query} $&`);
+  edit(folder, "server.js", /\], allow: /, ', "attachments"$&user === "operator" || ');
 }
 
 function edit(folder: string, file: string, old: RegExp, replacement: string): void {

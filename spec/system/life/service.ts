@@ -1,6 +1,7 @@
-import { mkdirSync, renameSync } from "node:fs";
+import { mkdirSync, mkdtempSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import { EXIT } from "../../../lib/cli/terminal.js";
+import type { RaftMetrics } from "../../../lib/index.js";
 import type { MembersReport } from "../../../lib/ops/http/member-report.js";
 import { EXAMPLE_TOKEN } from "../../package/docs/user-project.js";
 import { type Copy, lineOf } from "../../package/examples/copy.js";
@@ -54,10 +55,15 @@ export class Service {
     readonly url: string,
   ) {
     const { copy, kind, atEnd } = parts;
-    this.#directory = join(copy.directory, "..", kind.replaceAll(" ", "-"));
+    this.#directory = mkdtempSync(join(this.project, "service-"));
     this.#scripts = writeReleases(copy.directory, this.#directory, kind);
     mkdirSync(this.pathOf("data"));
     atEnd(() => this.kill(...this.running.keys()));
+  }
+
+  /** The directory whose `node_modules` has rxraft. */
+  get project(): string {
+    return join(this.parts.copy.directory, "..");
   }
 
   pathOf(name: string): string {
@@ -110,6 +116,11 @@ export class Service {
       await this.parts.patience.until(async () =>
         expect(await ask(`${this.originOf(id)}/raft/readyz`)).toMatch(/^200/),
       );
+  }
+
+  /** Resolves once the member has applied all that was acknowledged before. */
+  caughtUp(id: string): Promise<void> {
+    return this.parts.patience.until(async () => expect(await ask(`${this.originOf(id)}/orders`)).toMatch(/^200/));
   }
 
   stop(...ids: string[]): Promise<void> {
@@ -167,6 +178,27 @@ export class Service {
 
   members(): Promise<MembersReport> {
     return this.online("member", "list");
+  }
+
+  /** The lines that `rxraft status` shows to a person. */
+  async status(): Promise<string[]> {
+    const { lines, stderr } = await this.#rxraft(["status", "--endpoint", `${this.url}/raft`]);
+    return [...lines, ...stderr.split("\n")];
+  }
+
+  metricsOf(id: string): Promise<RaftMetrics> {
+    return this.#request(id, "metrics.json");
+  }
+
+  async compactLog(id: string): Promise<void> {
+    await this.#request(id, "snapshot", { method: "POST", body: JSON.stringify({ compact: true }) });
+  }
+
+  async #request<T>(id: string, path: string, init?: RequestInit): Promise<T> {
+    const headers = { authorization: `Bearer ${EXAMPLE_TOKEN}`, "content-type": "application/json" };
+    const response = await fetch(`${this.originOf(id)}/raft/${path}`, { headers, ...init });
+    if (!response.ok) throw new Error(`${id} has answered /${path} with ${await response.text()}`);
+    return (await response.json()) as T;
   }
 
   #throughBalancer(args: readonly string[]): Promise<ProcessEnd> {

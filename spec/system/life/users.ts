@@ -1,4 +1,5 @@
 import { setTimeout } from "node:timers/promises";
+import { StorageFullError } from "../../../lib/index.js";
 import { connect, type Lock, type RemoteStore } from "../../../lib/remote/client/index.js";
 import { TTL_MS } from "../../../lib/store/coordination/claim.js";
 import { contradictions, Customers } from "./customers.js";
@@ -22,6 +23,9 @@ export class Users {
   #online: readonly string[] = [];
   #checks = 0;
   #greatestToken: number;
+  #mayDisksBeFull = false;
+  /** What the page does in its next gap between two orders. */
+  #interlude: (() => Promise<void>) | null = null;
 
   /** @param delivered the idempotency keys that the webhook has got. */
   static async arrive(service: Service, patience: Patience, delivered: ReadonlySet<string>): Promise<Users> {
@@ -42,8 +46,8 @@ export class Users {
     page.follow("all").subscribe({ next: (orders) => (this.#orders = orders), error });
     page.follow("online").subscribe({ next: (tabs) => (this.#online = tabs.map(({ user }) => user)), error });
     this.#routeUsers = new RouteUsers(service, patience);
-    this.customers = new Customers(page);
-    this.#shopping = this.customers.shop(() => setTimeout(ORDER_GAP_MS)).catch(error);
+    this.customers = new Customers({ dispatch: (...call) => this.#dispatch(...call) });
+    this.#shopping = this.customers.shop(() => this.#interlude?.() ?? setTimeout(ORDER_GAP_MS)).catch(error);
     this.#greatestToken = lock.fencingToken;
   }
 
@@ -51,6 +55,36 @@ export class Users {
     this.customers.leave();
     await this.page.stop();
     await this.#shopping;
+  }
+
+  /** The page orders nothing meanwhile. Timers and jobs go on. */
+  async whilePaused(work: () => Promise<void>): Promise<void> {
+    let isDone = false;
+    this.#interlude = async () => {
+      this.#interlude = null;
+      await work();
+      isDone = true;
+    };
+    await this.patience.until(() => expect(isDone).toBe(true));
+  }
+
+  /** Meanwhile, the page repeats a call that is refused for lack of room. At any other time, that fails the life. */
+  async whileDisksMayBeFull(work: () => Promise<void>): Promise<void> {
+    this.#mayDisksBeFull = true;
+    await work();
+    this.#mayDisksBeFull = false;
+  }
+
+  async #dispatch(...call: Parameters<Page["dispatch"]>): ReturnType<Page["dispatch"]> {
+    for (;;) {
+      const couldBeFull = this.#mayDisksBeFull;
+      try {
+        return await this.page.dispatch(...call);
+      } catch (error) {
+        if (!(error instanceof StorageFullError && (couldBeFull || this.#mayDisksBeFull))) throw error;
+      }
+      await setTimeout(ORDER_GAP_MS);
+    }
   }
 
   /** Checks that every feature works, and that nothing acknowledged is missing. Resolves with the orders. */
