@@ -132,3 +132,18 @@ tests:
               summary: shop has had no backup for over 26 hours
               description: Check the job that runs `rxraft backup` or saveBackup(), and take a backup now.
       - { eval_time: 41h, alertname: RxraftBackupOld }
+
+  - name: a disk alerts while a second database still fits
+    interval: 1m
+    input_series:
+      - { series: 'rxraft_database_size_bytes{job="shop",node_id="a"}', values: 1e9x20 }
+      - { series: 'rxraft_disk_free_bytes{job="shop",node_id="a"}', values: 1.5e9x9 1.2e9x10 }
+    alert_rule_test:
+      - { eval_time: 9m, alertname: RxraftDiskLow }
+      - eval_time: 16m
+        alertname: RxraftDiskLow
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop, node_id: a }
+            exp_annotations:
+              summary: The disk of a is getting too small for its database
+              description: Enlarge the volume, or delete rows and run rxraft snapshot --shrink.

@@ -23,6 +23,7 @@ function isReal(value: unknown): boolean {
 /** These need the compiled driver, so the tests in spec/store/sqlite/database check each of their fields. */
 const OF_SQLITE = [
   "ChangeoverDelayed.message",
+  "SqliteVersionsChanged.conflict",
   "ChangedOver.index",
   "TransactionDiverged.index",
   "TransactionDiverged.message",

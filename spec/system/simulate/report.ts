@@ -141,6 +141,7 @@ export function coverageOf(counts: SimulationCounts): Coverage {
           "BackupInDoubt",
           "ActionLacksTime",
           "ChangeoverDelayed",
+          "SqliteVersionsChanged",
           "ChangedOver",
           "TransactionDiverged",
           "WarningRaised",
