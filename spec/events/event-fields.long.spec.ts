@@ -20,10 +20,15 @@ function isReal(value: unknown): boolean {
   return typeof value === "object" && value !== null ? Object.values(value).some(isReal) : Boolean(value);
 }
 
-/** These need the compiled driver, so the tests in spec/store/sqlite/database check each of their fields. */
+/** These need the compiled driver, so the tests in spec/store/sqlite check each of their fields. */
 const OF_SQLITE = [
   "ChangeoverDelayed.message",
   "SqliteVersionsChanged.conflict",
+  "StatesDiffer.sqliteConflict",
+  "StorageFull.isOnlyGrowthRefused",
+  "StorageMeasured.databaseBytes",
+  "StorageMeasured.freeBytes",
+  "StorageMeasured.isLogFull",
   "ChangedOver.index",
   "TransactionDiverged.index",
   "TransactionDiverged.message",

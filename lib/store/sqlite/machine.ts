@@ -379,6 +379,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   /** The example's transactions may depend on what earlier ones have left in the connection, so it keeps that. */
   private reopen(): void {
     if (this.rules === "example") return void this.opened.file.checkpoint();
+    this.transaction?.commitIfRoom();
     this.reconnect();
     this.reattach();
   }
@@ -468,7 +469,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   private withRoom<T>(write: () => T, isRetry = false): T {
     const { upkeep } = this.disk;
     try {
-      upkeep.keepRoom();
+      upkeep.makeRoom();
       return write();
     } catch (error) {
       if (codeOf(error) !== "SQLITE_FULL") throw this.noted(error);

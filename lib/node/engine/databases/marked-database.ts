@@ -156,7 +156,10 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
     const { own } = this;
     const alone = own === null ? -1 : batch.findIndex(({ command }) => own.isAlone(command));
     if (alone < 0 || batch.length === 1) return this.applyPart(batch);
-    const end = Math.max(alone, 1);
+    return this.applyInTwo(batch, Math.max(alone, 1));
+  }
+
+  private applyInTwo(batch: readonly Committed<C>[], end: number): readonly R[] | Promise<readonly R[]> {
     const applyRest = (first: readonly R[]): readonly R[] | Promise<readonly R[]> => {
       const rest = this.applyNew(batch.slice(end));
       return isPromise(rest) ? rest.then((late) => [...first, ...late]) : [...first, ...rest];
@@ -183,6 +186,7 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
       return this.machine.apply(batch, mark);
     } catch (error) {
       if (this.own?.disk.isOutOfRoom(error) !== true) throw error;
+      if (batch.length > 1) return this.applyInTwo(batch, batch.length >> 1); // a part needs smaller journals
       return this.disk.whenRoomier().then(() => this.applyWhenRoom(batch, last));
     }
   }

@@ -27,6 +27,8 @@ export interface Balance {
   readonly usedBytes: number;
   /** Infinity if the file system doesn't tell. */
   readonly freeBytes: number;
+  /** By how much the file has yet to grow. Those pages go through the write-ahead log. */
+  readonly pendingBytes: number;
   /** What stays free once the file has taken in its write-ahead log. May be negative. */
   readonly spareBytes: number;
   /** The write-ahead log, and the compacted files of backups. */
@@ -63,7 +65,8 @@ export class DiskAccount {
     );
     const draftBytes = this.draftBytes();
     const reclaimableBytes = file.walBytes + draftBytes;
-    const spareBytes = freeBytes - Math.max(0, databaseBytes - fileBytes);
+    const pendingBytes = Math.max(0, databaseBytes - fileBytes);
+    const spareBytes = freeBytes - pendingBytes;
     const capacityBytes = databaseBytes + Math.max(0, spareBytes + reclaimableBytes - reserveBytes);
     // The write-ahead log doesn't count, because the file must grow before it can be given back.
     const workBytes = Math.max(0, spareBytes + draftBytes);
@@ -71,6 +74,7 @@ export class DiskAccount {
       databaseBytes,
       usedBytes,
       freeBytes,
+      pendingBytes,
       spareBytes,
       reclaimableBytes,
       reserveBytes,

@@ -69,7 +69,7 @@ export class Upkeep {
     );
   }
 
-  /** Frees what a trial may need, and returns the room that a majority then has. */
+  /** Frees what a trial or a batch may need, and returns the room that a majority then has. */
   makeRoom(): Room {
     const { latest } = this;
     this.keepRoom();
@@ -93,7 +93,7 @@ export class Upkeep {
   }
 
   /** A copy is optional work, and must not take the room that a write needs. */
-  keepRoom(): void {
+  private keepRoom(): void {
     if (this.context.copies.isEmpty) return;
     const balance = this.account.balance();
     // If the file can't take in its write-ahead log, giving up a backup gains nothing.
@@ -109,8 +109,11 @@ export class Upkeep {
 
   /** On a very small disk, even the usual size would take the room that deletes need. */
   private get isWalLarge(): boolean {
-    const { spareBytes, reserveBytes } = this.account.balance();
-    return this.context.file.walBytes > Math.min(LARGE_BYTES, Math.max(reserveBytes / 4, spareBytes / 2));
+    const { pendingBytes, spareBytes, reserveBytes } = this.account.balance();
+    return (
+      Math.max(this.context.file.walBytes, pendingBytes) >
+      Math.min(LARGE_BYTES, Math.max(reserveBytes / 4, spareBytes / 2))
+    );
   }
 
   private afterLargeWork(): void {

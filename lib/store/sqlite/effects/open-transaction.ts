@@ -85,6 +85,17 @@ export class OpenTransaction {
     if (last !== undefined) this.commitThrough(last);
   }
 
+  /** Like `commit`, but returns false if the disk is full. */
+  commitIfRoom(): boolean {
+    try {
+      this.commit();
+      return true;
+    } catch (error) {
+      if (codeOf(error) === "SQLITE_FULL") return false;
+      throw error;
+    }
+  }
+
   /** Throws like `recover`. No transaction of the application may name this savepoint; see `Writer`. */
   beginTrial(): void {
     this.recover();
@@ -132,12 +143,7 @@ export class OpenTransaction {
 
   /** If the disk has no room for the batches, they stay in SQLite's cache, so that queries go on. */
   private restore(): void {
-    try {
-      this.commit();
-    } catch (error) {
-      if (codeOf(error) !== "SQLITE_FULL") throw error;
-      this.redo();
-    }
+    if (!this.commitIfRoom()) this.redo();
   }
 
   private redo(): void {
