@@ -4,6 +4,7 @@ import { mkdir } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { codeOf, type Database, type Driver } from "./driver.js";
 import { offerTemporaryDirectory } from "./temporary-files.js";
+import { trimWal } from "./wal.js";
 
 /** The size of a database as its connection sees it, with the open transaction. */
 export interface Size {
@@ -80,8 +81,13 @@ export class DatabaseFile {
 
   /** Replaces `db` with a new connection, which has no functions, settings, journals or temporary tables of the old one. */
   reconnect(): void {
+    const pageBytes = this.db.pragma("page_size", { simple: true }) as number;
     this.db.close();
+    // SQLite deletes the write-ahead log only after a checkpoint, which may need the room that a rollback has left there.
+    const isStuck = this.walBytes > 0;
+    if (isStuck) trimWal(`${this.path}-wal`, pageBytes);
     this.connectAgain();
+    if (isStuck) this.checkpoint();
   }
 
   /** Replaces the database with another file, which must be durable. A crash leaves the old or the new one. */

@@ -1,4 +1,4 @@
-import { fstatSync, statfsSync } from "node:fs";
+import { existsSync, fstatSync, statfsSync, statSync } from "node:fs";
 import { describeBytes } from "../../../events/words.js";
 import type { DatabaseFile } from "../file.js";
 
@@ -12,6 +12,7 @@ export const USUAL_WAL_BYTES = 4 * MIB;
 const WARNING_FACTOR = 1.25;
 /** SQLite writes far less than the reserve in this time, so a measurement of the disk stays good. */
 const FRESH_MS = 2;
+const UNKNOWN = { freeBytes: Infinity, totalBytes: Infinity };
 
 /**
  * How a member's disk is shared out:
@@ -41,17 +42,31 @@ export interface Balance {
 
 /** The one place that measures the disk of a database. */
 export class DiskAccount {
-  private volume = { freeBytes: Infinity, totalBytes: Infinity, measuredAt: -Infinity };
+  private volume = UNKNOWN;
+  /** The free space of `otherVolume`. */
+  private otherFreeBytes = 0;
+  private measuredAt = -Infinity;
+  /** Where SQLite keeps its temporary files; null if they are on the disk of the database. */
+  private readonly otherVolume: string | null;
 
   constructor(
     private readonly file: DatabaseFile,
     private readonly draftBytes: () => number,
-  ) {}
+  ) {
+    const temporary = process.env["SQLITE_TMPDIR"] ?? "";
+    this.otherVolume =
+      existsSync(temporary) && statSync(temporary).dev !== fstatSync(file.descriptor).dev ? temporary : null;
+  }
 
   /** Cheap enough for each transaction. The time is the machine's, like the disk. */
   get freeBytes(): number {
-    if (performance.now() - this.volume.measuredAt > FRESH_MS) this.measureVolume();
+    if (performance.now() - this.measuredAt > FRESH_MS) this.measureVolume();
     return this.volume.freeBytes;
+  }
+
+  /** Falls by what a transaction writes, on whichever disk. */
+  get freeForJournals(): number {
+    return this.freeBytes + this.otherFreeBytes;
   }
 
   balance(): Balance {
@@ -84,14 +99,18 @@ export class DiskAccount {
   }
 
   private measureVolume(): void {
-    const measuredAt = performance.now();
-    this.volume = { freeBytes: Infinity, totalBytes: Infinity, measuredAt };
-    try {
-      const { blocks, bavail, bsize } = statfsSync(this.file.directory);
-      if (blocks > 0) this.volume = { freeBytes: bavail * bsize, totalBytes: blocks * bsize, measuredAt };
-    } catch {
-      // The runtime, its permissions or the file system don't tell. The member then acts once the disk is full.
-    }
+    this.measuredAt = performance.now();
+    this.volume = volumeOf(this.file.directory);
+    if (this.otherVolume !== null) this.otherFreeBytes = volumeOf(this.otherVolume).freeBytes;
+  }
+}
+
+function volumeOf(directory: string): typeof UNKNOWN {
+  try {
+    const { blocks, bavail, bsize } = statfsSync(directory);
+    return blocks > 0 ? { freeBytes: bavail * bsize, totalBytes: blocks * bsize } : UNKNOWN;
+  } catch {
+    return UNKNOWN; // the runtime, its permissions or the file system don't tell; the member acts once the disk is full
   }
 }
 

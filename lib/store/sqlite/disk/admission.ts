@@ -2,7 +2,7 @@ import type { ClusterFacts } from "../../../base/database-files.js";
 import { StorageFullError } from "../../../base/errors.js";
 import { quorumReached } from "../../../core/configuration.js";
 import { describeBytes } from "../../../events/words.js";
-import type { DatabaseFile } from "../file.js";
+import type { DatabaseFile, Size } from "../file.js";
 import { type Balance, type DiskAccount, MIB } from "./account.js";
 
 /** SQLite keeps this much of a trial's changed pages in memory. A commit writes them too. */
@@ -11,6 +11,17 @@ const CACHE_BYTES = 16 * MIB;
 const MIN_WORK_BYTES = MIB / 4;
 
 export type Room = Pick<Balance, "capacityBytes" | "workBytes">;
+
+/** By how much the rows of a majority can grow, and what it has for the journals. */
+export interface Leeway {
+  readonly growthBytes: number;
+  readonly workBytes: number;
+}
+
+/** True if work that was refused with the leeway `before` is worth another trial. The journals' room varies by some MiB. */
+export function isRoomier(now: Leeway, before: Leeway): boolean {
+  return now.growthBytes > 1.25 * before.growthBytes + MIB || now.workBytes > 1.25 * before.workBytes + 8 * MIB;
+}
 
 /** The room that a majority of the voters has. A voter that has not told its room counts like the one with the least. */
 export function roomOfMajority(own: Room, cluster: ClusterFacts | null): Room {
@@ -26,8 +37,9 @@ export function roomOfMajority(own: Room, cluster: ClusterFacts | null): Room {
 
 /** Keeps the transactions of one trial out of the log if no majority could apply them. */
 export class Admission {
-  private readonly atStart: { readonly usedBytes: number; readonly freeBytes: number };
-  private usedBytes: number;
+  private readonly atStart: Size & { readonly freeBytes: number };
+  /** After the latest transaction that was admitted. */
+  private size: Size;
 
   /** @param onRefused gets the growth that was refused. */
   constructor(
@@ -36,14 +48,14 @@ export class Admission {
     readonly room: Room,
     private readonly onRefused: (growthBytes: number) => void,
   ) {
-    this.usedBytes = file.size.usedBytes;
-    this.atStart = { usedBytes: this.usedBytes, freeBytes: account.freeBytes };
+    this.size = file.size;
+    this.atStart = { ...this.size, freeBytes: account.freeForJournals };
   }
 
   /** What the trial has taken of the disk. The journals have no names, so only the free space shows them. */
   get journalBytes(): number {
     const { freeBytes } = this.atStart;
-    return freeBytes === Infinity ? 0 : Math.max(0, freeBytes - this.account.freeBytes);
+    return freeBytes === Infinity ? 0 : Math.max(0, freeBytes - this.account.freeForJournals);
   }
 
   /** True if even a sort of all rows is known to fit. A sort that has filled the disk leaves no trace of that. */
@@ -55,20 +67,26 @@ export class Admission {
   /** Call it after each transaction that has written. @throws {StorageFullError} if that must be rolled back. */
   admit(): void {
     const { room, journalBytes } = this;
-    const { usedBytes } = this.file.size;
-    if (usedBytes > this.usedBytes && usedBytes > room.capacityBytes) {
-      this.onRefused(usedBytes - this.usedBytes);
+    const { size } = this.file;
+    // A table that is rebuilt leaves as many rows, but a larger file. A delete may add a few pages to an index.
+    const takenBytes =
+      size.bytes - this.size.bytes > MIB ? size.bytes : size.usedBytes > this.size.usedBytes ? size.usedBytes : 0;
+    if (takenBytes > room.capacityBytes) {
+      this.onRefused(growthOf(this.size, size));
       throw new StorageFullError(
-        `the rows would take ${describeBytes(usedBytes)}, and no majority of the members has room for more than ${describeBytes(room.capacityBytes)}; deleting rows makes room`,
+        `the database would take ${describeBytes(takenBytes)}, and no majority of the members has room for more than ${describeBytes(room.capacityBytes)}; deleting rows makes room`,
       );
     }
-    const growthBytes = Math.max(0, usedBytes - this.atStart.usedBytes);
-    const changedBytes = journalBytes + growthBytes;
+    const changedBytes = journalBytes + growthOf(this.atStart, size);
     const workBytes = MIN_WORK_BYTES + changedBytes + Math.min(CACHE_BYTES, changedBytes);
     if (workBytes > room.workBytes)
       throw new StorageFullError(
         `the transaction needs ${describeBytes(workBytes)} while it runs, and no majority of the members has more than ${describeBytes(room.workBytes)}; change fewer rows at a time`,
       );
-    this.usedBytes = usedBytes;
+    this.size = size;
   }
+}
+
+function growthOf(before: Size, after: Size): number {
+  return Math.max(0, after.usedBytes - before.usedBytes, after.bytes - before.bytes);
 }

@@ -4,16 +4,16 @@ import type { Clock } from "../../../base/ports.js";
 import { isOutOfRoom } from "../driver.js";
 import type { DatabaseFile } from "../file.js";
 import { SMALL_BYTES } from "../other-process.js";
-import { compactElsewhere, compactHere } from "./compaction.js";
+import { compactElsewhere, compactHere, completerOf } from "./compaction.js";
 import { withoutDeletedRows } from "./free-pages.js";
 import type { FrozenFile, Image } from "./frozen-file.js";
 import { createDraft, removeDraft } from "./side-files.js";
-import { readInto } from "./wal.js";
+import { readInto } from "../wal.js";
 
 /** A multiple of every page size. */
 const CHUNK_BYTES = 256 << 10;
-/** A copy whose readers get no further for this long no longer keeps the file frozen. */
-const MAX_STALL_MS = 60_000;
+/** A copy whose readers get no further for this long is ended. A frozen file costs more with each write. */
+const MAX_STALL_MS = { frozen: 60_000, compacted: 3_600_000 };
 
 export interface CopyContext {
   readonly file: DatabaseFile;
@@ -82,7 +82,7 @@ export class Copy {
     this.dropDraft();
   }
 
-  /** Resolves with false if that needs more room, or would block the thread for long. */
+  /** Resolves with false if that needs more room, changes the schema, or would block the thread for long. */
   private async compact(): Promise<boolean> {
     const { file } = this.context;
     const isSmall = file.size.usedBytes <= SMALL_BYTES;
@@ -91,11 +91,13 @@ export class Copy {
       const path = createDraft(file.directory);
       const { descriptor } = (this.draft = { path, descriptor: openSync(path, "r") });
       void this.frozen?.findDamage();
+      const complete = completerOf(file);
       if (isSmall) compactHere(file, path);
-      if (isSmall || (await compactElsewhere(file, path, this.ended.signal))) {
+      if ((isSmall || (await compactElsewhere(file, path, this.ended.signal))) && complete(path)) {
         await this.requireSound();
         this.image = imageOf(descriptor, this.image.pageBytes);
         this.release(undefined);
+        this.watchProgress();
         return true;
       }
     } catch (error) {
@@ -114,9 +116,10 @@ export class Copy {
 
   private watchProgress(): void {
     this.cancelTimer();
-    if (!this.isFrozen) return;
-    this.cancelTimer = this.context.clock.schedule(MAX_STALL_MS, () => {
-      const message = `a copy comes straight from the database, and was ended because nobody has read on for ${MAX_STALL_MS} ms; try again, and read without long pauses`;
+    if (this.ended.signal.aborted) return;
+    const ms = MAX_STALL_MS[this.isFrozen ? "frozen" : "compacted"];
+    this.cancelTimer = this.context.clock.schedule(ms, () => {
+      const message = `a copy of the database was ended, because nobody has read on for ${ms} ms; try again, and read without long pauses`;
       this.end(new StorageError("snapshot", message));
     });
   }

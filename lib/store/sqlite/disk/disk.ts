@@ -2,7 +2,7 @@ import { renameSync, truncateSync } from "node:fs";
 import { open } from "node:fs/promises";
 import { listen } from "../../../base/call.js";
 import type { ClusterFacts, CopyPurpose, DiskSurvey, Shrunk } from "../../../base/database-files.js";
-import { StoppedError, StorageFullError } from "../../../base/errors.js";
+import { StoppedError, StorageError, StorageFullError } from "../../../base/errors.js";
 import type { CallSignal } from "../../../base/ports.js";
 import { pause } from "../../../base/waits.js";
 import type { LogId } from "../../../core/entry.js";
@@ -14,7 +14,7 @@ import { syncDirectory } from "../file.js";
 import { SMALL_BYTES } from "../other-process.js";
 import type { VersionWatch } from "../versions.js";
 import { describeBalance, hasRoomFor, MIB } from "./account.js";
-import { compactElsewhere, compactHere } from "./compaction.js";
+import { compactElsewhere, compactHere, completerOf } from "./compaction.js";
 import { OpenCopies } from "./copies.js";
 import type { CopyContext } from "./copy.js";
 import { checkpointFrom, writeIncoming } from "./incoming.js";
@@ -127,6 +127,9 @@ export class DatabaseDisk implements OwnDisk {
   async shrink(signal: CallSignal): Promise<Shrunk | null> {
     signal.throwIfAborted();
     if (this.copies.isFrozen) return null;
+    // The example's transactions may depend on what earlier ones have left in the connection.
+    if (this.context.rules() === "example")
+      throw new StorageError("shrink", "the cluster has logged no migration yet; add one, or change to openDatabase");
     const { file, commit, noted, reopen } = this.context;
     const ended = new AbortController();
     const listeners = [signal, this.closing.signal].map((each) => listen(each, () => ended.abort(each.reason)));
@@ -150,14 +153,16 @@ export class DatabaseDisk implements OwnDisk {
     }
   }
 
-  /** A start must not hang. And with `openSqlite`, the cause may be a transaction that no trial has kept out. */
+  /** With `openSqlite`, the cause may be a transaction that no trial has kept out. */
   isOutOfRoom(error: unknown): boolean {
-    return this.isRunning && this.context.rules() === "effects" && isOutOfRoom(error);
+    return this.context.rules() === "effects" && isOutOfRoom(error);
   }
 
   async whenRoomier(): Promise<void> {
     const { account } = this.upkeep;
     const { signal } = this.closing;
+    if (!this.isRunning)
+      throw new StorageFullError(`the start can't apply the log: ${describeBalance(account.balance())}`);
     const wantedBytes = account.balance().freeBytes + MIB;
     this.isWaitingForRoom = true;
     for (let waitedMs = 0; waitedMs < RETRY_MS && !signal.aborted; waitedMs += POLL_MS) {
@@ -175,12 +180,15 @@ export class DatabaseDisk implements OwnDisk {
   /** No batch is applied meanwhile, so the file stands still. */
   private async compactInto(draft: string, signal: AbortSignal): Promise<void> {
     const { file, damaged } = this.context;
+    const complete = completerOf(file);
     const problem = await findDamage(file.db, file.driver, signal);
     if (problem !== null) throw damaged(problem);
     if (file.size.usedBytes <= SMALL_BYTES || !(await compactElsewhere(file, draft, signal))) {
       truncateSync(draft);
       compactHere(file, draft);
     }
+    if (!complete(draft))
+      throw new StorageError("shrink", "SQLite would change the schema, so the file stays as it is");
     const handle = await open(draft, "r+");
     await handle.sync().finally(() => handle.close());
     signal.throwIfAborted();

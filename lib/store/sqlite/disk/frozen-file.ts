@@ -1,6 +1,6 @@
 import { findDamage, findDamageHere } from "../damage.js";
 import type { DatabaseFile } from "../file.js";
-import { readInto, WalReader } from "./wal.js";
+import { readInto, WalReader } from "../wal.js";
 
 /** SQLite's default. With pages of 4 KiB, the write-ahead log then has about 4 MiB. */
 const CHECKPOINT_PAGES = 1_000;

@@ -2,7 +2,7 @@ import type { ClusterFacts } from "../../../base/database-files.js";
 import { StorageFullError } from "../../../base/errors.js";
 import type { DatabaseFile } from "../file.js";
 import { type Balance, describeBalance, DiskAccount, hasRoomFor, marginOf, MIB, USUAL_WAL_BYTES } from "./account.js";
-import { Admission, type Room, roomOfMajority } from "./admission.js";
+import { Admission, type Leeway, type Room, roomOfMajority } from "./admission.js";
 import type { OpenCopies } from "./copies.js";
 
 /** Work whose journals are larger than this is followed by a new connection. */
@@ -13,6 +13,7 @@ const REOPEN_AFTER_SURVEYS = 10;
 const FULL_BYTES = MIB / 2;
 /** While the disk has this much to spare, and its free space has not moved, a trial uses the previous balance. */
 const ROOMY_BYTES = 256 * MIB;
+const TIGHT_BYTES = 48 * MIB;
 
 export interface UpkeepContext {
   readonly file: DatabaseFile;
@@ -30,14 +31,18 @@ export class Upkeep {
   readonly account: DiskAccount;
   /** True while another process reads the file to shrink it. */
   isShrinking = false;
-  /** By how much the rows of a majority could grow at the latest measurement. */
-  leewayBytes = 0;
+  /** As of the latest measurement. */
+  leeway: Leeway = { growthBytes: 0, workBytes: 0 };
+  /** True if the pages in SQLite's cache might not fit on the disk. Writes must then not wait for their commit. */
+  isTight = false;
   private cluster: ClusterFacts | null = null;
   private latest: { readonly balance: Balance; readonly room: Room } | null = null;
   /** The number of surveys since large work; null if the connection has done none. */
   private bloatedFor: number | null = null;
   /** The room that ends the shortage; null if there is none. */
   private wantedBytes: number | null = null;
+  /** Null unless the file had no room for its write-ahead log. With the same free space, it still has none. */
+  private freeAfterReopening: number | null = null;
   private isWarned = false;
 
   constructor(private readonly context: UpkeepContext) {
@@ -120,7 +125,8 @@ export class Upkeep {
     this.bloatedFor ??= 0;
     const balance = this.account.balance();
     if (this.context.copies.isFrozen) return this.keepRoom();
-    if (this.bloatedFor >= REOPEN_AFTER_SURVEYS || marginOf(balance) < ROOMY_BYTES) this.reopen();
+    const isUrgent = marginOf(balance) < ROOMY_BYTES && balance.freeBytes !== this.freeAfterReopening;
+    if (isUrgent || this.bloatedFor >= REOPEN_AFTER_SURVEYS) this.reopen();
   }
 
   private reopen(): void {
@@ -128,12 +134,15 @@ export class Upkeep {
     this.bloatedFor = null;
     this.latest = null;
     this.context.reopen();
+    const { spareBytes, freeBytes } = this.account.balance();
+    this.freeAfterReopening = spareBytes < 0 ? freeBytes : null;
   }
 
   private measure(): NonNullable<Upkeep["latest"]> {
     const balance = this.account.balance();
     const room = roomOfMajority(balance, this.cluster);
-    this.leewayBytes = Math.max(0, room.capacityBytes - balance.usedBytes);
+    this.leeway = { growthBytes: Math.max(0, room.capacityBytes - balance.usedBytes), workBytes: room.workBytes };
+    this.isTight = balance.spareBytes < TIGHT_BYTES;
     return (this.latest = { balance, room });
   }
 }

@@ -5,6 +5,7 @@ import type { LogIndex } from "../../../core/entry.js";
 import { estimateBytes } from "../../pending-bytes.js";
 import type { Reduced, StoreEntry } from "../../reducer/replicated-machine.js";
 import { rollBack, runBatch } from "../batch.js";
+import type { Upkeep } from "../disk/upkeep.js";
 import { codeOf, reasonOf } from "../driver.js";
 import { accepted } from "../entries.js";
 import type { OwnTables } from "../own-tables.js";
@@ -20,6 +21,7 @@ import type { Writer } from "./writer.js";
 /** A new connection replaces the parts, so what outlasts a batch must keep the whole. */
 export interface ApplyContext {
   readonly versions: VersionWatch;
+  readonly disk: { readonly upkeep: Pick<Upkeep, "isTight"> };
   readonly program: MemberProgram;
   readonly access: Access;
   readonly writer: Writer;
@@ -89,7 +91,7 @@ export function applyEffects(
       },
       finish: () =>
         transaction.add({
-          bytes: differences.size > 0 ? Infinity : batch.reduce((sum, entry) => sum + bytesToKeep(writer, entry), 0),
+          bytes: differences.size > 0 ? Infinity : batch.reduce((sum, entry) => sum + bytesToKeep(place, entry), 0),
           redo: () => redo(place, batch, schema),
           storeMark: () => place.tables.advance(mark, last.index),
         }),
@@ -104,10 +106,16 @@ export function applyEffects(
   return outcomes;
 }
 
-/** A migration is committed at once. So is a savepoint, because one that stays open would be visible to the next trial. */
-function bytesToKeep(writer: Writer, { command }: StoreEntry<unknown>): number {
+/**
+ * A migration is committed at once. So is a savepoint, because one that stays open would be visible to the next trial.
+ * So is any write on a tight disk, because a batch that doesn't fit can only be split while it is applied.
+ */
+function bytesToKeep({ writer, disk }: ApplyContext, { command }: StoreEntry<unknown>): number {
   const mustCommit = isKind("effect", command)
-    ? command.writes.some(([text]) => text >= 0 && writer.prepare(command.texts[text] as string).kind === "savepoint")
+    ? command.writes.some(
+        ([text]) =>
+          disk.upkeep.isTight || (text >= 0 && writer.prepare(command.texts[text] as string).kind === "savepoint"),
+      )
     : isKind("migration", command);
   return mustCommit ? Infinity : estimateBytes(command);
 }

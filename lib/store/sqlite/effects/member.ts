@@ -39,7 +39,7 @@ export class DatabaseMember extends Member {
   private readonly rounds: Rounds;
   private readonly migrator: SqliteMigrator;
   private readonly changeover: ChangeoverWatch;
-  private readonly waitingTimers = new WaitingTimers();
+  private readonly waitingTimers = new WaitingTimers(this.internals.clock, () => this.parts.machine.disk.upkeep.leeway);
 
   constructor(parts: MemberParts) {
     super(parts);
@@ -147,7 +147,7 @@ export class DatabaseMember extends Member {
         limits,
         traceparent: null,
         bytes: 0,
-        run: (trial) => trial.fire(name, failure),
+        run: (trial) => this.waitingTimers.attempt(name, () => trial.fire(name, failure)),
       });
     const fireOrDrop = (name: string): Promise<Applied<unknown> | null> =>
       fire(name).catch((error: unknown) => {
@@ -155,7 +155,7 @@ export class DatabaseMember extends Member {
         throw error;
       });
     const due = (count: number): string[] => machine.timers.dueNames(host.stamps.next().clusterTime, count);
-    const fired = await this.waitingTimers.fire(due, Math.min(limit, MAX_FIRED), fireOrDrop);
+    const fired = await Promise.all(this.waitingTimers.next(due, Math.min(limit, MAX_FIRED)).map(fireOrDrop));
     return fired.findLast((applied) => applied !== null)?.index ?? null;
   }
 

@@ -8,6 +8,7 @@ import { warn } from "../../../base/warning.js";
 import { NO_QUERY } from "../../../node/engine/calls/reads.js";
 import type { NodeInternals } from "../../../events/internals.js";
 import { timersNotMigrated } from "../../reducer/timer-edits.js";
+import { isRoomier } from "../disk/admission.js";
 import { type MemberParts, refusalOf } from "../member.js";
 import { logChangeover } from "./changeover.js";
 import type { Rounds } from "./rounds.js";
@@ -15,8 +16,7 @@ import type { Trial, Tried } from "./trial.js";
 
 const STEP_MS = 10_000;
 const PAUSE_MS = { first: 50, max: 5_000 };
-/** A migration that has found no room is tried again once the room has grown by this much. */
-const MORE_ROOM = { factor: 1.25, bytes: 8 << 20, pollMs: 1_000 };
+const ROOM_POLL_MS = 1_000;
 
 interface MigratorParts extends Pick<MemberParts, "host" | "machine" | "program"> {
   readonly internals: Required<NodeInternals>;
@@ -137,9 +137,9 @@ export class SqliteMigrator {
     const isOver = (): boolean => signal.aborted || this.failed !== failed || this.failure === null;
     if (isOver()) return;
     const { upkeep } = machine.disk;
-    const wanted = MORE_ROOM.factor * upkeep.leewayBytes + MORE_ROOM.bytes;
-    do await pause(MORE_ROOM.pollMs, internals.clock, signal);
-    while (!isOver() && upkeep.leewayBytes <= wanted);
+    const { leeway } = upkeep;
+    do await pause(ROOM_POLL_MS, internals.clock, signal);
+    while (!isOver() && !isRoomier(upkeep.leeway, leeway));
     if (!isOver()) this.tryAgain();
   }
 }

@@ -137,6 +137,17 @@ describeWithSqlite("the file of openDatabase", () => {
     expect(await db.read(names)).toEqual(["renamed"]);
   });
 
+  it("keeps the table of sequences when it shrinks, although no table uses it any more", async () => {
+    const dropped = "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE t";
+    await using members = await openTestDatabases({ ...program, migrations: [dropped] });
+    const db = members.member("a");
+    await db.run("execute", "INSERT INTO sqlite_sequence (rowid, name, seq) VALUES (7, 'later', 100)");
+    await shrink(db);
+    expect(await db.read((sql) => sql`SELECT rowid, * FROM sqlite_sequence`)).toEqual([
+      { rowid: 7, name: "later", seq: 100 },
+    ]);
+  });
+
   it("gets a new connection after large work, which frees the journals and keeps the latest writes", async () => {
     await using members = await openTestDatabases(program);
     const db = members.member("a");

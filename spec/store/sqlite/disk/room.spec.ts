@@ -3,6 +3,7 @@ import Database from "better-sqlite3";
 import { StorageFullError } from "../../../../lib/index.js";
 import type { TransactionContext } from "../../../../lib/open/sqlite/index.js";
 import { Trial } from "../../../../lib/store/sqlite/effects/trial.js";
+import { SqliteMachine } from "../../../../lib/store/sqlite/machine.js";
 import { openTestDatabases } from "../../../../lib/testing/test-databases.js";
 import { clusters, until } from "../members.js";
 import { describeWithSqlite } from "../support.js";
@@ -67,16 +68,21 @@ describeWithSqlite("a database on a small disk", () => {
     const a = members.member("a");
     for (let count = 0; count < 5; count += 1) await a.run("plan", `grow ${count}`, 1_000, ["add", "new", MIB]);
     await a.run("plan", "purge", 5_000, ["remove", "old"]);
+    const trials = jest.spyOn(Trial.prototype, "fire");
     await members.advance(3_000);
+    expect(trials.mock.calls.length).toBeLessThanOrEqual(3 * 5); // at most once on each member
     expect(await a.read(names)).not.toContain("new");
     await members.advance(10_000);
     expect(await a.read(names)).toEqual(["new", "new", "new", "new", "new"]);
   });
 
-  it("tries a migration that doesn't fit once, and again when the disks are larger", async () => {
+  it.each([
+    ["an index", "CREATE INDEX bodies ON docs (body)"],
+    ["a rebuilt table", "CREATE TABLE next AS SELECT * FROM docs; DROP TABLE docs"],
+  ])("tries a migration with %s that doesn't fit once, and again when the disks are larger", async (_, text) => {
     await using members = await nearlyFull();
     const trials = jest.spyOn(Trial.prototype, "migrate");
-    const migrations = [...DOCS.migrations, "CREATE INDEX bodies ON docs (body)"];
+    const migrations = [...DOCS.migrations, text];
     await members.restart("a", { migrations });
     await members.advance(30_000);
     expect(trials).toHaveBeenCalledTimes(1);
@@ -108,6 +114,23 @@ describeWithSqlite("a database on a small disk", () => {
     sizes[2] = 10;
     await members.member("a").run("add", "third", 10);
     await members.advance(1_000);
+  });
+
+  it("applies a batch in parts if its journals don't fit", async () => {
+    await using members = await openTestDatabases(PROGRAM);
+    const { apply } = SqliteMachine.prototype;
+    const batches = jest.spyOn(SqliteMachine.prototype, "apply").mockImplementation(function (
+      this: SqliteMachine,
+      batch,
+      mark,
+    ) {
+      if (batch.length > 1) throw new Database.SqliteError("database or disk is full", "SQLITE_FULL");
+      return apply.call(this, batch, mark);
+    });
+    const all = ["one", "two", "three", "four", "five"];
+    await Promise.all(all.map((name) => members.member("a").run("add", name, 10)));
+    expect(await members.member("b").read(names)).toEqual(all);
+    expect(batches.mock.results.map(({ type }) => type)).toContain("throw");
   });
 
   it("warns while a second database fits, reports that it is full, and still grants locks", async () => {

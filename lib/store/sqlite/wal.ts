@@ -1,4 +1,4 @@
-import { closeSync, openSync, readSync } from "node:fs";
+import { closeSync, openSync, readSync, truncateSync } from "node:fs";
 
 const HEADER_BYTES = 32;
 const FRAME_HEADER_BYTES = 24;
@@ -49,6 +49,11 @@ export class WalReader {
     return new Map(this.offsets);
   }
 
+  /** The length of the log through the latest commit that was read. */
+  get committedBytes(): number {
+    return this.end?.offset ?? 0;
+  }
+
   pageAt(offset: number): Buffer {
     return this.bytesAt(offset, this.pageBytes);
   }
@@ -70,6 +75,17 @@ export class WalReader {
     const bytes = Buffer.allocUnsafe(length);
     return bytes.subarray(0, readInto(bytes, this.descriptor, position));
   }
+}
+
+/** Cuts off the frames that a rollback has left. No connection may be open. */
+export function trimWal(path: string, pageBytes: number): void {
+  const wal = new WalReader(path, pageBytes);
+  try {
+    wal.committedPages();
+  } finally {
+    wal.close();
+  }
+  truncateSync(path, wal.committedBytes);
 }
 
 /** Returns the number of bytes, which is less than the length of `target` only at the end of the file. */

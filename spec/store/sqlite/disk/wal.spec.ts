@@ -1,0 +1,27 @@
+import { cpSync, statSync } from "node:fs";
+import { join } from "node:path";
+import { loadDriver } from "../../../../lib/store/sqlite/driver.js";
+import { connect } from "../../../../lib/store/sqlite/file.js";
+import { trimWal } from "../../../../lib/store/sqlite/wal.js";
+import { describeWithSqlite, scratchDirectories } from "../support.js";
+import { MIB } from "./support.js";
+
+describeWithSqlite("the write-ahead log", () => {
+  const emptyDirectory = scratchDirectories();
+
+  it("gives back the room of a rollback without a checkpoint, and keeps the commits before and after it", () => {
+    const [directory, copy] = [emptyDirectory(), emptyDirectory()];
+    const db = connect(loadDriver(), join(directory, "db"));
+    db.exec("PRAGMA cache_size = 10; CREATE TABLE t (value); INSERT INTO t VALUES ('before')");
+    db.exec(`BEGIN; INSERT INTO t VALUES (zeroblob(${3 * MIB})); ROLLBACK; INSERT INTO t VALUES ('after')`);
+    cpSync(directory, copy, { recursive: true });
+    db.close();
+    const wal = join(copy, "db-wal");
+    expect(statSync(wal).size).toBeGreaterThan(2 * MIB);
+    trimWal(wal, 4096);
+    expect(statSync(wal).size).toBeLessThan(MIB / 10);
+    const trimmed = connect(loadDriver(), join(copy, "db"));
+    expect(trimmed.prepare("SELECT value FROM t").pluck().all()).toEqual(["before", "after"]);
+    trimmed.close();
+  });
+});
