@@ -37,6 +37,8 @@ export interface DiskSurvey {
   readonly databaseBytes: number;
   /** Infinity if the file system doesn't tell. */
   readonly freeBytes: number;
+  /** True if the database is close to its reserve, so that the log should stay short. */
+  readonly needsLogSpace: boolean;
   /** Why the database can't grow; null if it can. */
   readonly shortage: string | null;
   /** See the event `SqliteVersionsChanged`. */

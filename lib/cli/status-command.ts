@@ -204,7 +204,7 @@ function show(context: ClientContext, nodes: readonly NodeStatus[]): number {
 function diskNotes({ id, disk }: NodeStatus): string[] {
   if (disk === undefined) return [];
   const free = disk.freeBytes === null ? "" : `, ${describeBytes(disk.freeBytes)} free`;
-  const advice = disk.isFull ? " It is full: delete rows, or enlarge the volume." : "";
+  const advice = disk.isFull ? " It lacks room; its event StorageFull says for what." : "";
   return [`Disk of ${printable(id)}: database ${describeBytes(disk.databaseBytes)}${free}.${advice}`];
 }
 

@@ -196,7 +196,7 @@ export class Engine {
     this.snapshots = new SnapshotKeeper(node, this.applier, resolved.snapshotPolicy, checkpoints);
     this.copies = checkpoints && new Copies(node, this.snapshots, checkpoints, 2 * electionTimeoutMaxMs);
     this.facts = new FactExchange(node, () => this.disk?.survey());
-    this.disk = hasFiles(database) ? new DiskWatch(node, database.files, this.facts) : null;
+    this.disk = hasFiles(database) ? new DiskWatch(node, database.files, this.facts, this.snapshots) : null;
     const copies =
       checkpoints !== null && hasFiles(database)
         ? new FileCopies(node, this.snapshots, checkpoints, database, 2 * electionTimeoutMaxMs)

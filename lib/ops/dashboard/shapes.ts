@@ -131,7 +131,7 @@ const metrics = like(initialMetrics(), {
         stateBytes: number,
         databaseBytes: optional(number),
         freeBytes: optional(number),
-        isLogFull: optional(flag),
+        isLogFull: optional(like(false)),
       }),
     ),
   ),

@@ -227,9 +227,10 @@ describe("the numbers of the application", () => {
 });
 
 describe("the files for operators", () => {
-  /** `/metrics` of `rxraft serve`, which has every metric. */
+  /** `/metrics` of `rxraft serve`, which has every metric if its node reports a database. */
   async function served(): Promise<string> {
     const node = new FakeKvNode();
+    node.set({ storage: { logBytes: 1, snapshotBytes: 1, stateBytes: 1, databaseBytes: 1, freeBytes: 1 } });
     const { ops } = new HttpService(node, { quota: new Quota(node.machine) });
     ops.close();
     return ops.registry.metrics();

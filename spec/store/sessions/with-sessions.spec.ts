@@ -333,7 +333,7 @@ describe("the snapshot of a machine with sessions", () => {
     await expect(restore(new TextEncoder().encode("a list of words, without sessions"))).rejects.toThrow(
       "the snapshot has no session table",
     );
-    await expect(restore(newer)).rejects.toThrow("version 9, but this build reads up to version 7");
+    await expect(restore(newer)).rejects.toThrow("version 9, but this build reads up to version 8");
     await expect(restore(whole.slice(0, -1))).rejects.toThrow("truncated");
     await expect(restore(new Uint8Array())).rejects.toThrow("truncated");
     expect(await machine.applyOne(word(1, 1, "a"))).toEqual(applied(2, 1));

@@ -3,6 +3,7 @@ import type { StorageUsage } from "../../../base/ports.js";
 import type { RaftEventBody } from "../../../core/events.js";
 import type { NodeContext } from "../context.js";
 import type { FactExchange } from "../fact-exchange.js";
+import type { SnapshotKeeper } from "../snapshots/keeper.js";
 
 const SURVEY_MS = 500;
 /** A smaller change of a size is no event. */
@@ -25,6 +26,7 @@ export class DiskWatch {
     private readonly node: Pick<NodeContext, "clock" | "core" | "fail" | "loop">,
     private readonly files: DatabaseFiles,
     private readonly facts: FactExchange,
+    private readonly keeper: Pick<SnapshotKeeper, "noteCrowded">,
   ) {}
 
   get versionConflict(): string | null {
@@ -71,6 +73,7 @@ export class DiskWatch {
     this.phase = "waiting";
     this.cancelTimer = clock.schedule(SURVEY_MS, () => this.survey());
     this.facts.share(survey.facts);
+    this.keeper.noteCrowded(survey.needsLogSpace);
     const { reported } = this;
     if (reported === null) return;
     const hasMoved =

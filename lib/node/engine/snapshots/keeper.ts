@@ -103,12 +103,16 @@ export class SnapshotKeeper {
     if (last === null) return;
     this.applied = last;
     this.policy?.noteApplied(last.index, entries.bytes);
-    // An error needs no handling here, because a `SnapshotFailed` event reports it.
-    if (this.taking === null && this.policy?.isDue === true && this.isTakeable)
-      this.take("policy").catch(() => undefined);
+    this.takeIfDue();
     // Start a waiting snapshot now. Under steady load, an asynchronous state machine is idle only at this moment,
     // between two batches, so the polling in `whenStill` would never find it idle.
     if (this.beginnings.size > 0 && this.isTakeable) for (const begin of this.beginnings) begin();
+  }
+
+  /** See `Policy.isCrowded`. A full database may apply nothing more, so this looks for a due snapshot itself. */
+  noteCrowded(isCrowded: boolean): void {
+    if (this.policy !== null) this.policy.isCrowded = isCrowded;
+    if (isCrowded && this.outdated === null) this.takeIfDue();
   }
 
   /** Records that the entries through `last`, of this size, were applied before the engine began. */
@@ -189,6 +193,12 @@ export class SnapshotKeeper {
   /** True while a restart would need the whole log, because it takes the place of a damaged snapshot. */
   private get isLogLastCopy(): boolean {
     return this.isSnapshotDamaged && this.node.core.compactedIndex === 0;
+  }
+
+  private takeIfDue(): void {
+    // An error needs no handling here, because a `SnapshotFailed` event reports it.
+    if (this.taking === null && this.policy?.isDue === true && this.isTakeable)
+      this.take("policy").catch(() => undefined);
   }
 
   private describeState(): Omit<SnapshotMeta, "bytes"> {

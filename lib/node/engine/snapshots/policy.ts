@@ -16,6 +16,7 @@ const BASE_CATCH_UP_BYTES = 128 * MIB;
 const HEADROOM_BYTES = 16 * MIB;
 /** Storage deletes whole files, so compacting less than this may free nothing. */
 const MIN_GAIN_BYTES = MIB;
+const CROWDED_LOG_BYTES = 4 * MIB;
 
 /** The entries that were applied between the beginnings of two snapshots, and their size. */
 interface Span {
@@ -37,6 +38,8 @@ interface Span {
  * If the state is in a database, "state" is the size of a checkpoint. Only what a peer may hold follows that of a copy.
  */
 export class Policy {
+  /** True while a database needs the space that the log takes. */
+  isCrowded = false;
   /** The entries since the latest snapshot began, whether or not it was saved. */
   private current: Span;
   private earlier: Span[] = [];
@@ -91,6 +94,7 @@ export class Policy {
     const logBytes = this.bytesBetween(current.after, current.through);
     const expectedBytes = logBytes + Math.max(0, this.growthBytes - GROWTH_ALLOWANCE_BYTES);
     if ((hasEnoughEntries || logBytes >= bytes) && expectedBytes >= stateBytes) return true;
+    if (this.isCrowded && logBytes >= Math.max(CROWDED_LOG_BYTES, stateBytes)) return true;
     // On a small disk, don't wait until the snapshot no longer fits. The state may have grown by as much as the log.
     const isLastChance = freeBytes > stateBytes && freeBytes < stateBytes + logBytes + HEADROOM_BYTES;
     return isLastChance && logBytes >= Math.max(MIN_GAIN_BYTES, stateBytes / 4);

@@ -114,9 +114,9 @@ function volumeOf(directory: string): typeof UNKNOWN {
   }
 }
 
-/** True if another file of this size leaves the log and the journals the least that they need. */
-export function hasRoomFor({ spareBytes, reserveBytes }: Balance, bytes: number): boolean {
-  return spareBytes - bytes >= reserveBytes / 4;
+/** The size of the largest further file that leaves the log and the journals the least that they need. May be negative. */
+export function roomForFile({ spareBytes, reserveBytes }: Balance): number {
+  return spareBytes - reserveBytes / 4;
 }
 
 /** How much the disk has beyond what the warning asks for. */

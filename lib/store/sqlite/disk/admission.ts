@@ -38,7 +38,7 @@ export function roomOfMajority(own: Room, cluster: ClusterFacts | null): Room {
 /** Keeps the transactions of one trial out of the log if no majority could apply them. */
 export class Admission {
   private readonly atStart: Size & { readonly freeBytes: number };
-  /** After the latest transaction that was admitted. */
+  /** Before the running transaction. */
   private size: Size;
 
   /** @param onRefused gets the growth that was refused. */
@@ -64,6 +64,11 @@ export class Admission {
     return spareBytes < Infinity && spareBytes > reserveBytes + 2 * databaseBytes;
   }
 
+  /** Call it after the savepoint of a transaction, at which a full-text index stores what earlier ones have added. */
+  begin(): void {
+    if (this.size.usedBytes + CACHE_BYTES > this.room.capacityBytes) this.size = this.file.size;
+  }
+
   /** Call it after each transaction that has written. @throws {StorageFullError} if that must be rolled back. */
   admit(): void {
     const { room, journalBytes } = this;
@@ -81,7 +86,7 @@ export class Admission {
     const workBytes = MIN_WORK_BYTES + changedBytes + Math.min(CACHE_BYTES, changedBytes);
     if (workBytes > room.workBytes)
       throw new StorageFullError(
-        `the transaction needs ${describeBytes(workBytes)} while it runs, and no majority of the members has more than ${describeBytes(room.workBytes)}; change fewer rows at a time`,
+        `the transaction needs ${describeBytes(workBytes)} while it runs, and no majority of the members has more than ${describeBytes(room.workBytes)}${changedBytes > MIB ? "; change fewer rows at a time" : ""}`,
       );
     this.size = size;
   }

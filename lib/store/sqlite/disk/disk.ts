@@ -13,7 +13,7 @@ import { isOutOfRoom, reasonOf } from "../driver.js";
 import { syncDirectory } from "../file.js";
 import { SMALL_BYTES } from "../other-process.js";
 import type { VersionWatch } from "../versions.js";
-import { describeBalance, hasRoomFor, MIB } from "./account.js";
+import { describeBalance, MIB, roomForFile } from "./account.js";
 import { compactElsewhere, compactHere, completerOf } from "./compaction.js";
 import { OpenCopies } from "./copies.js";
 import type { CopyContext } from "./copy.js";
@@ -62,8 +62,16 @@ export class DatabaseDisk implements OwnDisk {
     const room = this.isWaitingForRoom ? { capacityBytes: 0, workBytes: 0 } : { capacityBytes, workBytes };
     const shortage = isFull || this.isWaitingForRoom ? describeBalance(balance) : null;
     const versionConflict = versions.compareWith(cluster);
+    const needsLogSpace = balance.spareBytes < 2 * balance.reserveBytes;
     this.isRunning = true;
-    return { facts: { ...versions.facts, ...room }, databaseBytes, freeBytes, shortage, versionConflict };
+    return {
+      facts: { ...versions.facts, ...room },
+      databaseBytes,
+      freeBytes,
+      needsLogSpace,
+      shortage,
+      versionConflict,
+    };
   }
 
   async beginCopy(id: number, purpose: CopyPurpose): Promise<number> {
@@ -204,9 +212,11 @@ export class DatabaseDisk implements OwnDisk {
 
   private requireRoom(bytes: number, what: string, advice: string): void {
     const balance = this.upkeep.account.balance();
-    if (hasRoomFor(balance, bytes + this.promisedBytes)) return;
+    const missingBytes = bytes + this.promisedBytes - roomForFile(balance);
+    if (missingBytes <= 0) return;
+    const remedy = balance.databaseBytes > missingBytes ? `; ${advice}` : "";
     throw new StorageFullError(
-      `${what} needs ${describeBytes(bytes)} beside a reserve, but ${describeBalance(balance)}; ${advice}`,
+      `${what} needs ${describeBytes(bytes)}, which is ${describeBytes(missingBytes)} more than the disk can spare (${describeBalance(balance)})${remedy}`,
     );
   }
 

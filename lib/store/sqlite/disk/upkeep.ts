@@ -1,7 +1,7 @@
 import type { ClusterFacts } from "../../../base/database-files.js";
 import { StorageFullError } from "../../../base/errors.js";
 import type { DatabaseFile } from "../file.js";
-import { type Balance, describeBalance, DiskAccount, hasRoomFor, marginOf, MIB, USUAL_WAL_BYTES } from "./account.js";
+import { type Balance, describeBalance, DiskAccount, marginOf, MIB, roomForFile, USUAL_WAL_BYTES } from "./account.js";
 import { Admission, type Leeway, type Room, roomOfMajority } from "./admission.js";
 import type { OpenCopies } from "./copies.js";
 
@@ -102,7 +102,8 @@ export class Upkeep {
     if (this.context.copies.isEmpty) return;
     const balance = this.account.balance();
     // If the file can't take in its write-ahead log, giving up a backup gains nothing.
-    if (balance.reclaimableBytes > USUAL_WAL_BYTES && balance.workBytes > 0 && !hasRoomFor(balance, 0)) this.freeRoom();
+    if (balance.reclaimableBytes > USUAL_WAL_BYTES && balance.workBytes > 0 && roomForFile(balance) < 0)
+      this.freeRoom();
   }
 
   /** Gives up the copies, and frees all journals. */

@@ -58,7 +58,7 @@ export class Trial {
     private readonly place: ApplyContext,
     readonly now: number,
     private readonly maxEntryBytes: number,
-    private readonly admission: Pick<Admission, "admit" | "isDiskAmple">,
+    private readonly admission: Admission,
     private readonly agreedFormat: number,
   ) {
     this.schema = place.tables.version;
@@ -144,6 +144,7 @@ export class Trial {
     };
     try {
       recording.watched(() => sql`SAVEPOINT raft_call`);
+      recording.watched(() => this.admission.begin());
       const outcome = accepted(code(recording));
       recording.watched(() => sql`RELEASE raft_call`);
       if (recording.writes.length > 0) recording.require(() => this.admission.admit());

@@ -123,6 +123,7 @@ describeWithSqlite("the file of openDatabase", () => {
     await members.member("a").run("add", "kept", 10);
     leaveNoRoomForCompaction();
     const backup = await members.member("a").node.exportSnapshot();
+    await members.advance(60_000);
     await shrink(members.member("a"));
     await expect(contentsOf(backup, emptyDirectory())).rejects.toThrow(StorageError);
   });

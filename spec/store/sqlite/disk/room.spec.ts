@@ -133,6 +133,18 @@ describeWithSqlite("a database on a small disk", () => {
     expect(batches.mock.results.map(({ type }) => type)).toContain("throw");
   });
 
+  it("takes a checkpoint early when the rows need the space of the log", async () => {
+    sizes = [100, 100, 100];
+    await using members = await openTestDatabases(PROGRAM);
+    const a = members.member("a");
+    for (let count = 0; count < 5; count += 1) await a.run("add", "x".repeat(MIB), 0);
+    await members.advance(1_000);
+    const before = a.metrics.value.snapshot.index;
+    sizes = [7, 7, 7];
+    await members.advance(2_000);
+    expect(a.metrics.value.snapshot.index).toBeGreaterThan(before);
+  });
+
   it("warns while a second database fits, reports that it is full, and still grants locks", async () => {
     sizes = [40];
     const db = await (await cluster("a")).database("a", PROGRAM);
