@@ -37,6 +37,8 @@ export function roomOfMajority(own: Room, cluster: ClusterFacts | null): Room {
 
 /** Keeps the transactions of one trial out of the log if no majority could apply them. */
 export class Admission {
+  /** True once the trial has taken so much that a further transaction might be refused only because of the earlier ones. */
+  isSpent = false;
   private readonly atStart: Size & { readonly freeBytes: number };
   /** Before the running transaction. */
   private size: Size;
@@ -89,6 +91,7 @@ export class Admission {
         `the transaction needs ${describeBytes(workBytes)} while it runs, and no majority of the members has more than ${describeBytes(room.workBytes)}${changedBytes > MIB ? "; change fewer rows at a time" : ""}`,
       );
     this.size = size;
+    this.isSpent = workBytes > room.workBytes / 8;
   }
 }
 

@@ -217,7 +217,7 @@ export class Rounds {
         pending.reject(this.machine.noted(error));
         break;
       }
-      if (!trial.isOpen || round.length === FULL_ROUND.jobs || clock.now() >= endAt) break;
+      if (!trial.takesMore || round.length === FULL_ROUND.jobs || clock.now() >= endAt) break;
     }
     return round;
   }

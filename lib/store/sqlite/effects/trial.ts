@@ -70,6 +70,11 @@ export class Trial {
     return this.place.writer.db.inTransaction;
   }
 
+  /** False if the next job needs a trial of its own. */
+  get takesMore(): boolean {
+    return this.isOpen && !this.admission.isSpent;
+  }
+
   end(): void {
     this.place.transaction.endTrial();
   }
