@@ -1,6 +1,5 @@
 import { mkdirSync, readdirSync, rmSync, statfsSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { StorageFullError } from "../../../lib/index.js";
 import { defined } from "../../support/defined.js";
 import { SmallDisk } from "../chaos/disk-faults.js";
 import { Guard } from "../chaos/guard.js";
@@ -12,6 +11,7 @@ import type { Users } from "./users.js";
 const DISK_BYTES = 192 << 20;
 /** 2 MiB. */
 const ROWS = 512;
+const STORAGE_FULL = "RAFT_STORAGE_FULL";
 
 export const DISK_STEPS = ["failLargeUpdate", "replaceDiskAt70Percent", "fillAndDelete", "shrinkFiles"] as const;
 
@@ -34,13 +34,14 @@ export class DiskSteps {
     private readonly users: Users,
     private readonly patience: Patience,
   ) {
-    this.#attachments = new Attachments(service, patience);
+    this.#attachments = new Attachments(service);
   }
 
-  /** No call of the users may be refused because of it. */
+  /** It is tried on each member, as a client would. No call of the users may be refused because of it. */
   async failLargeUpdate(): Promise<void> {
     await this.#fillTo(0.6);
-    await expect(this.#attachments.dispatch(["seeAll"])).rejects.toThrow(StorageFullError);
+    for (const member of this.service.running.keys())
+      await expect(this.#attachments.dispatch(["seeAll"], { member })).rejects.toThrow(STORAGE_FULL);
     await this.patience.until(() => expect(Math.max(...this.#usedShares())).toBeLessThan(0.7));
     await this.#attachments.check();
   }
@@ -62,7 +63,7 @@ export class DiskSteps {
     const { service, users, patience } = this;
     const attachments = this.#attachments;
     await users.whileDisksMayBeFull(async () => {
-      await expect(this.#fillTo(Infinity)).rejects.toThrow(StorageFullError);
+      await expect(this.#fillTo(Infinity)).rejects.toThrow(STORAGE_FULL);
       const refusedKey = this.#nextKey();
       expect(Math.max(...this.#usedShares())).toBeLessThan(1);
       await attachments.check();

@@ -31,7 +31,7 @@ export class DriverSteps {
     private readonly users: Users,
     private readonly patience: Patience,
   ) {
-    this.#attachments = new Attachments(service, patience);
+    this.#attachments = new Attachments(service);
   }
 
   /** A rollout reaches one member. The operator is told, and rolls it back. */

@@ -62,8 +62,7 @@ function addColumn(folder: string): void {
 function addAttachments(folder: string): void {
   appendFileSync(join(folder, "drizzle/0002_note.sql"), ATTACHMENTS.table);
   edit(folder, "orders.js", /const transactions = \{/, `$& ${ATTACHMENTS.transactions}`);
-  edit(folder, "orders.js", /newest: /, `${ATTACHMENTS.query} $&`);
-  edit(folder, "server.js", /\], allow: /, ', "attachments"$&user === "operator" || ');
+  edit(folder, "server.js", /app\.setErrorHandler/, `${ATTACHMENTS.routes} $&`);
 }
 
 function edit(folder: string, file: string, old: RegExp, replacement: string): void {
