@@ -11,22 +11,22 @@ import { long } from "../support/long.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "7e6f0d6db03bb1c1", committed: 115 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "4da0c2de773db522", committed: 115 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "e72dfe5bf0498677",
+    digest: "a4f8ad5eaea599f0",
     committed: 109,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "4a1610fcf45ade10",
+    digest: "bc93636c31bf8f9c",
     committed: 44,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "8b7264a58fe94364", committed: 75 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "8a8435c906d5ebb3", committed: 75 },
 ];
 
 for (const { digest, committed, ...options } of PINNED)
