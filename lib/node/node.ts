@@ -173,7 +173,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
       compareNow,
       shrink: hasFiles(database) ? database.shrink.bind(database) : undefined,
       isServing: () => this.state === "running" && !stream.fold.current.isOutdated && !isBarred(stream.fold.current),
-      isJoining: watchJoining(stream, () => this.stalenessMs),
+      isJoining: watchJoining(this.id, stream, () => this.stalenessMs),
       maxPendingProposals,
       stream,
       time,

@@ -267,7 +267,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   /**
    * Returns a state that includes every action whose `dispatch` resolved before this call, on any node. The option
    * `consistency` can weaken this guarantee. Waits for a leader, and tries again if the leader fails, until `timeoutMs`
-   * has passed.
+   * has passed. On a member that is still joining, a `stale` read without `maxStalenessMs` may return the initial state.
    *
    * @throws {TimeoutError} that says why the cluster did not answer.
    * @throws {OutdatedError | OverloadedError | StoppedError | ConfigError} or the signal's reason.

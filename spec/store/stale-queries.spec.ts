@@ -149,6 +149,21 @@ describe("a stale query on a member that has started empty", () => {
     expect([metrics.value.leaderId, await cluster.run(sumOn("d"))]).toEqual(["a", 1]);
   });
 
+  it("is answered in an outage by a permanent learner that has caught up, and has never read", async () => {
+    await cluster.start("d", { ...SUM, node: { peers: undefined } });
+    await cluster.run(cluster.store("a").node.changeMembership({ add: { d: { address: "d", autoPromote: false } } }));
+    await cluster.clock.advance(500);
+    for (const id of ["b", "c"]) await cluster.stop(id);
+    await cluster.clock.advance(4_000);
+    expect(needsRead({ minIndex: 0 } as QueryCall, cluster.store("d").served)).toBe(false);
+    expect(await cluster.run(sumOn("d"))).toBe(1);
+  });
+
+  it("differs from a stale read, which does not wait", async () => {
+    await replaceSlowly();
+    expect(await cluster.run(cluster.store("c").read(STALE))).toBe(0);
+  });
+
   it.each(["a founder", "a replaced member"])("needs no message on %s that has caught up", async (kind) => {
     if (kind !== "a founder") await cluster.replace("c", SUM);
     await cluster.clock.advance(200);
