@@ -61,7 +61,8 @@ export interface ScheduleOptions extends JobOptions {
   readonly timeZone?: string;
   /**
    * A slot is given up after this many failed or interrupted attempts. With 1, no slot starts twice. Default 5, not
-   * counting the attempts that `stop()` has ended. A number that you set counts those too.
+   * counting the attempts that `job.stop()` has ended or, only with `anywhere`, `store.stop()`. A number that you set
+   * counts those too, and so does a cluster below format 5.
    */
   readonly maxAttempts?: number;
   /**

@@ -5,17 +5,21 @@ import { isStamped } from "../coordination/stamps.js";
 import { isStateChange } from "../reducer/changes.js";
 import { isSessionCommand } from "./session-command.js";
 
-/** Hides from `committed()` what rxraft adds to the log unasked: expiries, timers, changes of a store's state, and stamps. */
+/** Hides from `committed()` what rxraft adds to the log unasked: expiries, timers, clean stops, changes of a store's state, and stamps. */
 export function asProposed(entries: Observable<Committed<unknown>>): Observable<Committed<unknown>> {
   return entries.pipe(
     filter(({ command }) => !(isSessionCommand(command) && command.type === "expire" && command.minute === undefined)),
-    filter(({ command }) => !isStateChange(command) && !isOfTimers(command)),
+    filter(({ command }) => !isStateChange(command) && !isOfTimers(command) && !isCleanStop(command)),
     map((entry) => ({ ...entry, command: unstamped(withoutTime(entry.command)) })),
   );
 }
 
 function isOfTimers(command: unknown): boolean {
   return isSessionCommand(command) && (command.type === "fire" || command.type === "stay");
+}
+
+function isCleanStop(command: unknown): boolean {
+  return isSessionCommand(command) && command.type === "slots" && command.step.type === "stopSlot";
 }
 
 function withoutTime(command: unknown): unknown {

@@ -51,6 +51,14 @@ describe("a schedule that is stopped during a run", () => {
     expect([attempts, errors]).toEqual([upTo(7), []]);
   });
 
+  it("shows no new kind of step in committed()", async () => {
+    await rollOut(2);
+    const commands: unknown[] = [];
+    (await cluster.leader()).store.node.committed().subscribe(({ command }) => commands.push(command));
+    await cluster.clock.advance(100);
+    expect(new Set(JSON.stringify(commands).match(/st(art|op)Slot/g))).toEqual(new Set(["startSlot"]));
+  });
+
   it("runs it again if the replicas stop only their stores", async () => {
     for (let i = 0; i < 7; i += 1) await cluster.run((await replica()).store.stop());
     expect([attempts, errors]).toEqual([upTo(7), []]);
