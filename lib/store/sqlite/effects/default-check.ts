@@ -1,25 +1,26 @@
 /** Keeps a migration out of the log if a table that works would refuse its writes afterwards. Only trials ask. */
-import type { Database } from "../driver.js";
+import type { Database, Driver } from "../driver.js";
 import { RESERVED_TABLES } from "../own-tables.js";
 import { type Definition, definitionsOf, refusedTimesIn } from "../schema.js";
 import { quoted } from "../syntax.js";
 import type { Circumstances } from "./entries.js";
-import type { Writer } from "./writer.js";
+import { failureOf } from "./recording.js";
+import { Writer } from "./writer.js";
 
 /**
  * Call it at the end of the migration's trial.
- * @param later the program's further migrations. One of them may have been written to mend this one, so they may run.
- * @throws if the migration breaks a default or a trigger.
+ * @param migrations those of the program. A later one may have been written to mend this one, so they may run.
+ * @throws if the migration breaks a default or a trigger of a database that is in use.
  */
 export function requireWorkingDefaults(
   writer: Writer,
   entry: Circumstances,
   before: readonly Definition[],
-  later: readonly string[],
+  migrations: readonly string[],
 ): void {
   const problem = brokenSince(before, writer.db, entry.format);
-  if (problem === null) return;
-  for (const text of later) {
+  if (problem === null || hasOnlySeeds(writer, entry, migrations.slice(0, entry.schema + 1))) return;
+  for (const text of migrations.slice(entry.schema + 1)) {
     try {
       writer.runScript(text, entry);
     } catch (cause) {
@@ -30,13 +31,38 @@ export function requireWorkingDefaults(
   throw new Error(problem);
 }
 
-export function hasRows(db: Database): boolean {
+/**
+ * True if the migrations alone give each table as many rows as it has. A new cluster may then be repeating a migration
+ * that an earlier release has accepted. The values can't be compared, because they may depend on time and chance.
+ */
+function hasOnlySeeds({ db, calendar }: Writer, entry: Circumstances, migrations: readonly string[]): boolean {
+  const scratch = new (db.constructor as Driver["Database"])(""); // a temporary database
+  try {
+    const writer = new Writer(scratch, calendar);
+    for (const text of migrations) writer.migrating(() => writer.runScript(text, entry));
+    return rowCountsOf(scratch) === rowCountsOf(db);
+  } catch (error) {
+    if (failureOf(error) === null) throw error;
+    return false; // the migrations need tables or rows that they don't make
+  } finally {
+    scratch.close();
+  }
+}
+
+function rowCountsOf(db: Database): string {
   const query =
     "SELECT name FROM pragma_table_list WHERE schema = 'main' AND type = 'table' AND name NOT GLOB 'sqlite_*'";
   const names = db.prepare<[], string>(query).pluck().all();
-  return names.some(
-    (name) => !RESERVED_TABLES.includes(name) && db.prepare(`SELECT 1 FROM ${quoted(name)}`).get() !== undefined,
-  );
+  const countOf = (name: string): unknown =>
+    db
+      .prepare(`SELECT count(*) FROM ${quoted(name)}`)
+      .pluck()
+      .get();
+  return names
+    .filter((name) => !RESERVED_TABLES.includes(name))
+    .sort()
+    .map(countOf)
+    .join();
 }
 
 function brokenSince(before: readonly Definition[], db: Database, format = 0): string | null {

@@ -26,6 +26,7 @@ import { ChangeoverWatch } from "./changeover-watch.js";
 import type { Job } from "./job-queue.js";
 import { SqliteMigrator } from "./migrator.js";
 import { Rounds } from "./rounds.js";
+import { jobNameOf } from "./timer-rows.js";
 import type { Caller, Trial, Tried } from "./trial.js";
 import { WaitingTimers } from "./waiting-timers.js";
 
@@ -142,7 +143,7 @@ export class DatabaseMember extends Member {
     this.requireTrusted();
     const fire = (name: string, failure?: Error): Promise<Applied<unknown> | null> =>
       this.rounds.add({
-        name: "(timer)",
+        name: jobNameOf(machine.timers.get(name)),
         envelope: { type: "plain" },
         limits,
         traceparent: null,

@@ -5,6 +5,7 @@ import { judge } from "../../../base/judgement.js";
 import { limitsOf } from "../../../base/limits.js";
 import { pause } from "../../../base/waits.js";
 import { warn } from "../../../base/warning.js";
+import { isRestoredIndex } from "../../../core/restored.js";
 import { NO_QUERY } from "../../../node/engine/calls/reads.js";
 import type { NodeInternals } from "../../../events/internals.js";
 import { timersNotMigrated } from "../../reducer/timer-edits.js";
@@ -34,8 +35,8 @@ export class SqliteMigrator {
   obstacle: string | null = null;
   private failed: { readonly version: number; readonly message: string } | null = null;
   private isRunning = false;
-  /** Null until the member has started. */
-  private beganEmpty: boolean | null = null;
+  /** The entry that the database had applied when this member first saw it with a schema. */
+  private firstIndex: number | null = null;
   private readonly ended = new AbortController();
 
   constructor(private readonly parts: MigratorParts) {
@@ -53,7 +54,7 @@ export class SqliteMigrator {
   }
 
   wake(): void {
-    this.beganEmpty ??= this.parts.machine.version === 0;
+    if (this.parts.machine.version > 0) this.firstIndex ??= this.parts.machine.current.value.index;
     if (!this.isRunning && this.hasWork) void this.run();
   }
 
@@ -61,6 +62,12 @@ export class SqliteMigrator {
     const { machine } = this.parts;
     if (this.ended.signal.aborted || this.failure !== null) return false;
     return machine.logsEffects ? machine.pending !== null : this.parts.changesOverAtOnce();
+  }
+
+  private get followsRestore(): boolean {
+    const { membership, lastLog } = this.parts.internals.stream.fold.current;
+    const [first, wait] = [this.firstIndex ?? Infinity, membership.effective.identity?.lockWait];
+    return wait ? first <= wait.afterIndex : isRestoredIndex(lastLog.index) && !isRestoredIndex(first);
   }
 
   private async run(): Promise<void> {
@@ -93,7 +100,7 @@ export class SqliteMigrator {
     const run = (trial: Trial): Tried | null => {
       tried = { version: machine.version + 1, timers: machine.timers.size };
       try {
-        return machine.pending && trial.migrate(machine.pending.text, this.beganEmpty === true);
+        return machine.pending && trial.migrate(machine.pending.text, this.followsRestore);
       } catch (cause) {
         throw cause instanceof StorageFullError ? new ActionRefusedError(cause.message, { cause }) : cause;
       }

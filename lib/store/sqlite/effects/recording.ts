@@ -4,8 +4,8 @@ import { codeOf } from "../driver.js";
 import { ImpureCallError } from "../functions.js";
 import type { Circumstances, Write } from "./entries.js";
 import { NO_WRITES } from "./reading.js";
-import { execute, type Execute, type Executed, type Shape } from "./statements.js";
-import type { Prepared, Writer } from "./writer.js";
+import { execute, type Execute, type Executed, narrowed, type Shape } from "./statements.js";
+import { NO_ROWID, type Prepared, type Writer } from "./writer.js";
 
 /** SQLite's errors that follow from the statement and the rows. Every member gets them alike. */
 export const OF_THE_DATA = /^SQLITE_(ERROR|CONSTRAINT|MISMATCH|RANGE|TOOBIG|CORRUPT_VTAB|LOCKED)/;
@@ -33,32 +33,11 @@ export class Recording {
     return [...this.positions.keys()];
   }
 
-  readonly execute: Execute = (text, values, shape) =>
-    this.watched(() => {
-      const { writer } = this;
-      const prepared = writer.prepare(text);
-      if (prepared.kind === "read")
-        return writer.read({ now: this.entry.now, counters: this.counters }, () =>
-          execute(prepared.statement, values, shape),
-        );
-      if (!this.positions.has(text)) this.positions.set(text, this.positions.size);
-      const position = this.positions.get(text) as number;
-      if (prepared.kind === "savepoint") return this.write(position, prepared.statement, values);
-      const check = (prepared.check ??= writer.guard.admit(text, values));
-      try {
-        const executed = this.write(position, prepared.statement, values, shape);
-        this.count(prepared, executed);
-        return executed;
-      } catch (error) {
-        this.counters = { ...this.counters, changes: 0 };
-        // The code may catch the error, and `OR FAIL` keeps the rows before it.
-        const failure = failureOf(error);
-        if (failure !== null) this.writes.push([position, values, failure]);
-        throw error;
-      } finally {
-        this.insistOn(check);
-      }
-    });
+  readonly execute: Execute = (text, values, shape) => {
+    const executed = this.watched(() => this.run(text, values, shape));
+    if (shape?.needsRowid !== true) return executed;
+    return { ...executed, lastInsertRowid: narrowed(BigInt(this.counters.last_insert_rowid)) };
+  };
 
   /** @param write one of `TIMER_WRITES`. */
   writeTimer(write: number, statement: Statement, values: readonly unknown[]): void {
@@ -87,6 +66,34 @@ export class Recording {
     }
   }
 
+  private run(text: string, values: readonly unknown[], shape?: Shape): Executed {
+    const { writer } = this;
+    const prepared = writer.prepare(text);
+    if (prepared.kind === "read")
+      return writer.read({ now: this.entry.now, counters: this.counters }, () =>
+        execute(prepared.statement, values, shape),
+      );
+    if (!this.positions.has(text)) this.positions.set(text, this.positions.size);
+    const position = this.positions.get(text) as number;
+    if (prepared.kind === "savepoint") return this.write(position, prepared.statement, values);
+    const check = (prepared.check ??= writer.guard.admit(text, values));
+    // Comparing with the rowid before would not do, because a new row may get the same one.
+    if (prepared.mayInsert && (prepared.mayKeepRowid ??= writer.mayKeepRowid(text))) writer.clearRowid();
+    try {
+      const executed = this.write(position, prepared.statement, values, shape);
+      this.count(prepared, executed);
+      return executed;
+    } catch (error) {
+      this.counters = { ...this.counters, changes: 0 };
+      // The code may catch the error, and `OR FAIL` keeps the rows before it.
+      const failure = failureOf(error);
+      if (failure !== null) this.writes.push([position, values, failure]);
+      throw error;
+    } finally {
+      this.insistOn(check);
+    }
+  }
+
   private write(text: number, statement: Statement, values: readonly unknown[], shape?: Shape): Executed {
     for (const value of values)
       this.bytes += typeof value === "string" || value instanceof Uint8Array ? value.length : 1;
@@ -101,7 +108,11 @@ export class Recording {
   private count({ statement, mayInsert }: Prepared, { changes, lastInsertRowid }: Executed): void {
     const { total_changes: total, last_insert_rowid: previous } = this.counters;
     const rowid = !mayInsert || changes === 0 ? previous : statement.reader ? this.writer.lastRowid : lastInsertRowid;
-    this.counters = { changes, total_changes: Number(total) + changes, last_insert_rowid: rowid };
+    this.counters = {
+      changes,
+      total_changes: Number(total) + changes,
+      last_insert_rowid: rowid === NO_ROWID ? previous : rowid,
+    };
   }
 
   private insistOn(check: () => void): void {

@@ -9,6 +9,8 @@ import type { Turns } from "./turns.js";
 
 /** A trial of this length is worth the commit that a reservation costs. */
 const SLOW_MS = 250;
+/** A slow trial is forgotten after one fast trial for each `ms` that it took. So needless reservations cost less than it. */
+const FAST_RUNS = { ms: 50, max: 100 };
 /** How long a member counts as busy after its latest sign of life. */
 const GRACE_MS = 2_000;
 /** The label of a call is its session and its sequence number. No session has the number 0. */
@@ -23,14 +25,14 @@ export interface Reservation {
 /**
  * Keeps slow work from being tried in vain. Only speed depends on it.
  *
- * - Before a migration, or a transaction that was slow last time, a member logs a *reservation*. That entry changes the
+ * - Before a migration, or a transaction that was slow recently, a member logs a *reservation*. That entry changes the
  *   head, so the entries that others have under way become stale, and not the slow one. The others then wait.
- * - During any slow trial, the node's thread logs *notices*. They prolong the reservation of a migration. They also tell
+ * - During any slow trial, the node's thread logs *notices*. They prolong its reservation. They also tell
  *   the others not to try a call whose client has failed over to them.
  */
 export class SlowWork {
-  /** By the name of a job: how long its latest trial took, if that was slow. */
-  private readonly slowMs = new Map<string, number>();
+  /** By the name of a job: how long its latest slow trial took, and after how many fast ones that is forgotten. */
+  private readonly slow = new Map<string, { readonly ms: number; fastRunsLeft: number }>();
   /** The calls that other members are trying. */
   private readonly elsewhere = new Map<NodeId, { readonly label: WorkLabel; readonly until: number }>();
 
@@ -54,17 +56,18 @@ export class SlowWork {
     if (isCount(reservedMs) && !isStale) return this.turns.reserve(member, reservedMs);
     const label = decodeLabel(busyWith);
     if (label === null || member === this.self) return;
-    if (label[0] === MIGRATION[0]) this.turns.reserve(member, GRACE_MS);
-    else this.elsewhere.set(member, { label, until: this.clock.now() + GRACE_MS });
+    if (label[0] === MIGRATION[0]) return this.turns.reserve(member, GRACE_MS);
+    this.turns.prolong(member, GRACE_MS);
+    this.elsewhere.set(member, { label, until: this.clock.now() + GRACE_MS });
   }
 
   /** A reservation for the copy of a call would make the trial of its original stale. */
   needsReservation(job: Job): boolean {
-    return job.isAlone === true || (this.slowMs.has(job.name) && this.memberTrying(labelOf(job)) === null);
+    return job.isAlone === true || (this.slow.has(job.name) && this.memberTrying(labelOf(job)) === null);
   }
 
   reservationFor({ name }: Job): Reservation {
-    return { member: this.self, reservedMs: Math.ceil(GRACE_MS + 2 * (this.slowMs.get(name) ?? 0)) };
+    return { member: this.self, reservedMs: Math.ceil(GRACE_MS + 2 * (this.slow.get(name)?.ms ?? 0)) };
   }
 
   /** Runs the trial of a job. @throws {ProposalIndeterminateError} if another member is trying it. Its client asks again. */
@@ -78,10 +81,17 @@ export class SlowWork {
       return trial();
     } finally {
       this.notices.setWork(null);
-      const ms = this.clock.now() - startedAt;
-      if (ms >= SLOW_MS) this.slowMs.set(job.name, ms);
-      else this.slowMs.delete(job.name);
+      this.noteDuration(job.name, this.clock.now() - startedAt);
     }
+  }
+
+  private noteDuration(name: string, ms: number): void {
+    if (ms >= SLOW_MS)
+      return void this.slow.set(name, { ms, fastRunsLeft: Math.min(ms / FAST_RUNS.ms, FAST_RUNS.max) });
+    const record = this.slow.get(name);
+    if (record === undefined) return;
+    record.fastRunsLeft -= 1;
+    if (record.fastRunsLeft <= 0) this.slow.delete(name);
   }
 
   private memberTrying(wanted: WorkLabel | null): NodeId | null {

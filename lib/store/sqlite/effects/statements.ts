@@ -115,7 +115,7 @@ function textOf(template: TemplateStringsArray): string {
 }
 
 /** An integer is a number, unless that would round it. */
-function narrowed(integer: bigint): number | bigint {
+export function narrowed(integer: bigint): number | bigint {
   const number = Number(integer);
   return Number.isSafeInteger(number) ? number : integer;
 }

@@ -106,6 +106,11 @@ export function valuesOf({ name, time, user, payload, client }: Timer): unknown[
   return [name, time, user, payload, client?.id ?? null, Number(client?.isRenewing === true)];
 }
 
+/** A timer is as slow as its transaction. See `Job.name`. */
+export function jobNameOf(timer: Timer | undefined): string {
+  return timer === undefined ? "(timer)" : actionOf(timer)[0];
+}
+
 export function actionOf({ payload }: Pick<Timer, "payload">): [name: string, ...args: unknown[]] {
   return valueCodec.decode(payload as Uint8Array) as [string]; // `at` has checked it
 }

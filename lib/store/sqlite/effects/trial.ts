@@ -20,7 +20,7 @@ import { problemIn } from "../migration-check.js";
 import type { AnyTransactions, TransactionContext } from "../program.js";
 import { definitionsOf } from "../schema.js";
 import type { ApplyContext } from "./apply.js";
-import { hasRows, requireWorkingDefaults } from "./default-check.js";
+import { requireWorkingDefaults } from "./default-check.js";
 import { type Circumstances, type Effect, TIMER_WRITES, type TriedMigration } from "./entries.js";
 import { requireFinished } from "./orm-connection.js";
 import { Recording } from "./recording.js";
@@ -110,11 +110,11 @@ export class Trial {
 
   /**
    * Must be the first step of a trial, and ends it.
-   * @param beganEmpty true if the member has started without a schema. While it has no rows either, the migration may be
-   * an old one that a new cluster repeats, so a broken default is only warned of.
+   * @param followsRestore true if the member has started from a backup. The migration may then be an old one that the
+   * cluster repeats, so a broken default is only warned of.
    * @throws {ActionRefusedError} if the migration fails. Also throws like `call`.
    */
-  migrate(text: string, beganEmpty = false): Tried {
+  migrate(text: string, followsRestore = false): Tried {
     const { writer, transaction } = this.place;
     const entry = { kind: "migration", text, ...this.circumstances(true) } as const;
     this.end();
@@ -122,12 +122,11 @@ export class Trial {
     return writer.migrating(() => {
       try {
         transaction.beginTrial();
-        const [before, isInUse] = [definitionsOf(writer.db), !beganEmpty || hasRows(writer.db)];
+        const before = definitionsOf(writer.db);
         this.runMigration(entry);
         this.admission.admit();
         const timers = this.timerEdits();
-        if (isInUse)
-          requireWorkingDefaults(writer, entry, before, this.place.program.migrations.slice(this.schema + 1));
+        if (!followsRestore) requireWorkingDefaults(writer, entry, before, this.place.program.migrations);
         return { entry: timers.length === 0 ? entry : { ...entry, timers } };
       } catch (error) {
         this.throwIfLocal(error);

@@ -47,6 +47,11 @@ export class Turns {
     this.reserved = { member, until: this.clock.now() + ms };
   }
 
+  /** If the member has the reservation, it keeps it for at least this long. */
+  prolong(member: NodeId, ms: number): void {
+    if (this.reserved?.member === member && this.reserved.until < this.clock.now() + ms) this.reserve(member, ms);
+  }
+
   /** Leaves the line as this member sees it. */
   leave(): void {
     this.note([this.self, 0, "never"], false);

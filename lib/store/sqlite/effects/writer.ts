@@ -4,7 +4,9 @@ import { SCHEMA_RULES_FORMAT } from "../../../base/formats.js";
 import { rollBack, withoutForeignKeys } from "../batch.js";
 import type { Database } from "../driver.js";
 import { type Reading, replaceImpureFunctions } from "../functions.js";
-import { definitionsOf, dropSamples, functionsWithoutNow, storedDateFunctions } from "../schema.js";
+import type { Sql } from "../program.js";
+import { definitionsOf, dropSamples, functionsWithoutNow, storedDateFunctions, unquoted } from "../schema.js";
+import { ownSql } from "../sql.js";
 import { checkBeginning, wordsOf } from "../syntax.js";
 import type { Circumstances } from "./entries.js";
 import { RandomIntegers } from "./reading.js";
@@ -19,7 +21,12 @@ export interface Prepared {
   readonly mayInsert: boolean;
   /** What `WriteGuard.admit` has returned, once a trial has asked. */
   check?: () => void;
+  /** What `Writer.mayKeepRowid` has returned, once a trial has asked. */
+  mayKeepRowid?: boolean;
 }
+
+/** Stands for "no row was inserted". It is far from all ids in use, and from the smallest one. */
+export const NO_ROWID = -0x7a3c_91e5_d04b_62f7n;
 
 /** What is worked out once for each schema. */
 interface OfSchema {
@@ -37,14 +44,16 @@ export class Writer {
   private running: { readonly entry: Circumstances; readonly position: number; draws: number } | null = null;
   private reading: Reading | null = null;
   private readonly noStatement: Statement;
+  private readonly sql: Sql;
 
   /** @param calendar see `replaceImpureFunctions`. */
   constructor(
     readonly db: Database,
-    calendar: Database,
+    readonly calendar: Database,
   ) {
     this.sqliteVersion = calendar.prepare("SELECT sqlite_version()").pluck().get() as string;
     this.noStatement = db.prepare("SELECT 1").safeIntegers();
+    this.sql = ownSql(db);
     const integers = new RandomIntegers();
     replaceImpureFunctions(db, calendar, () => (this.running?.entry ?? this.reading)?.now ?? null, {
       allowsNow: (name) => !this.withoutNowFor(this.running?.entry).has(name),
@@ -68,6 +77,20 @@ export class Writer {
   /** The function of SQL is replaced, but the driver tells the rowid after any `run`. */
   get lastRowid(): bigint {
     return this.noStatement.run().lastInsertRowid as bigint;
+  }
+
+  /** False if this insert surely sets `lastRowid` whenever it changes a row. */
+  mayKeepRowid(text: string): boolean {
+    const words = new Set([...wordsOf(text)].map(unquoted));
+    const withoutRowids = this.sql<{ name: string }>`SELECT name FROM pragma_table_list WHERE wr OR type = 'view'`;
+    return words.has("UPDATE") || withoutRowids.some(({ name }) => words.has(name.toUpperCase()));
+  }
+
+  /** Sets `lastRowid` to `NO_ROWID`, which the driver can do only by an insert. Call it only in a trial. */
+  clearRowid(): void {
+    if (this.lastRowid === NO_ROWID) return;
+    this.sql`INSERT INTO raft (rowid) VALUES (${NO_ROWID})`;
+    this.sql`DELETE FROM raft WHERE rowid = ${NO_ROWID}`;
   }
 
   /** Runs a statement that no other member repeats. */

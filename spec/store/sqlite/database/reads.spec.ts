@@ -50,6 +50,27 @@ describeWithSqlite("a statement that only reads", () => {
     },
   );
 
+  it.each([
+    ["INSERT INTO tags VALUES ('old') ON CONFLICT DO UPDATE SET name = name", 500],
+    ["INSERT INTO tags VALUES ('old') ON CONFLICT DO UPDATE SET name = name RETURNING 1", 500],
+    ['INSERT INTO "Keys" VALUES (1)', 500],
+    ["INSERT INTO tags (rowid, name) VALUES (1, 'new') ON CONFLICT DO UPDATE SET name = name", 1], // like the timer's row
+  ])("gets no unrelated rowid after a timer and %s", async (text, id) => {
+    await using test = await openTestDatabases({
+      ids: ["a"],
+      migrations: ["CREATE TABLE tags (name UNIQUE); CREATE TABLE keys (k PRIMARY KEY) WITHOUT ROWID"],
+      transactions: {
+        insert({ sql, at, now }) {
+          sql`INSERT INTO tags (rowid, name) VALUES (500, 'old')`;
+          at("later", now + 60_000, ["insert"]);
+          execute({ sql }, text);
+          return sql`SELECT last_insert_rowid() AS id`;
+        },
+      },
+    });
+    expect(await test.member("a").run("insert")).toEqual([{ id }]);
+  });
+
   it("counts the writes of its own transaction, without the timers", async () => {
     await using test = await open();
     await test.member("a").run("add", "first");

@@ -1,5 +1,6 @@
 import { firstValueFrom } from "rxjs";
 import { type TransactionContext, TransactionRefusedError } from "../../../../lib/open/sqlite/index.js";
+import { restoreBackup, saveBackup } from "../../../../lib/ops/recovery/index.js";
 import { Member } from "../../../../lib/store/sqlite/member.js";
 import { openTestDatabases } from "../../../../lib/testing/index.js";
 import { clusters } from "../members.js";
@@ -39,7 +40,8 @@ const open = (...migrations: string[]) =>
 const agreedFormat = () => jest.spyOn(Member.prototype, "agreedFormat", "get");
 
 describeWithSqlite("the schema of openDatabase", () => {
-  const { warnings } = clusters();
+  const cluster = clusters();
+  const { warnings } = cluster;
   afterEach(() => jest.restoreAllMocks());
 
   it.each([
@@ -50,7 +52,7 @@ describeWithSqlite("the schema of openDatabase", () => {
   ])("refuses a new migration that would stop inserts: %s, in format %d", async (text, format, advice) => {
     agreedFormat().mockReturnValue(format);
     await using test = await open(FIRST);
-    await test.member("a").migrate(1);
+    await test.member("a").run("signUp");
     const migrated = (await test.restart("a", { migrations: [FIRST, text] })).migrate(2);
     await expect(migrated).rejects.toThrow(TransactionRefusedError);
     await expect(migrated).rejects.toThrow(advice);
@@ -58,7 +60,9 @@ describeWithSqlite("the schema of openDatabase", () => {
   });
 
   it("takes such a migration if a later one mends it", async () => {
-    await using test = await open(`${FIRST}; INSERT INTO users DEFAULT VALUES`, INDEX, "", "DROP INDEX by_month");
+    await using test = await open(FIRST);
+    await test.member("a").run("signUp");
+    await test.restart("a", { migrations: [FIRST, INDEX, "", "DROP INDEX by_month"] });
     expect(await test.member("a").run("signUp")).toBe("done");
     expect(warnings).toEqual([]);
   });
@@ -68,6 +72,28 @@ describeWithSqlite("the schema of openDatabase", () => {
     await test.member("a").migrate(2);
     expect(warnings).toEqual([expect.stringMatching(/^RXRAFT_SQL_HAZARD: the table users .* by_month/)]);
     await (await test.restart("a", { migrations: [FIRST, INDEX, "ALTER TABLE users ADD name"] })).migrate(3);
+  });
+
+  it.each([1, 2])("only warns of it if migrations wrote all rows, with a restart after migration %d", async (count) => {
+    const migrations = [`${FIRST}; INSERT INTO users DEFAULT VALUES`, INDEX];
+    await using test = await open(...migrations.slice(0, count));
+    await test.member("a").migrate(count);
+    await (await test.restart("a", { migrations })).migrate(2);
+    expect(warnings).toContainEqual(expect.stringMatching(/^RXRAFT_SQL_HAZARD/));
+  });
+
+  it("only warns of it after the restore of an older backup, but refuses one that comes later", async () => {
+    const [source, members] = [await cluster("old"), await cluster("a")];
+    const program = (...later: string[]) => ({ migrations: [FIRST, ...later], transactions: { signUp } });
+    const old = await source.database("old", program());
+    await old.run("signUp");
+    const file = `${source.nodeOf("old").dataDir}.backup`;
+    await saveBackup(old, file);
+    await restoreBackup(file, { id: "a", peers: members.peers, dataDir: members.nodeOf("a").dataDir });
+    await (await members.database("a", program(INDEX))).migrate(2);
+    await members.stop("a");
+    const next = await members.database("a", program(INDEX, "DROP INDEX by_month", `${INDEX} WHERE due > ''`));
+    await expect(next.migrate(4)).rejects.toThrow(TransactionRefusedError);
   });
 
   it.each([CHECK, `CREATE TABLE "as" ${COLUMNS}`, "CREATE TABLE strftime (n); CREATE INDEX i ON strftime (n)"])(

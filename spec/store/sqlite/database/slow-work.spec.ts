@@ -24,6 +24,22 @@ describeWithSqlite("a migration beside two members that write", () => {
   });
 });
 
+describeWithSqlite("a timer", () => {
+  afterEach(() => jest.restoreAllMocks());
+
+  it("counts as slow or fast under the name of its transaction", async () => {
+    await using test = await openTestDatabases({
+      ids: ["a"],
+      migrations: [NOTES],
+      transactions: { ...PROGRAM.transactions, plan: ({ at, now }) => at("soon", now + 100, ["add", "text"]) },
+    });
+    await test.member("a").run("plan");
+    const runs = jest.spyOn(SlowWork.prototype, "run");
+    await test.advance(1_000);
+    expect(runs.mock.calls.map(([{ name }]) => name)).toEqual(["add"]);
+  });
+});
+
 describe("slow work", () => {
   const call = (sequence: number) => ({ name: "purge", envelope: { type: "command", session: 7, sequence } }) as Job;
   const noticeOf = (label: WorkLabel) => ({ member: "a", busyWith: withLabel(placeholder(), label) });
@@ -48,6 +64,13 @@ describe("slow work", () => {
     expect(turns.waitsUntil()).toBeNull();
   });
 
+  it("keeps its reservation while a transaction is slower than expected", () => {
+    work.note({ member: "a", reservedMs: 3_000 }, false);
+    now = 2_500;
+    work.note(noticeOf([7, 2]), true);
+    expect(turns.waitsUntil()).toBe(4_500);
+  });
+
   it("makes nobody wait after a stale reservation, or once its member has passed the turn", () => {
     work.note({ member: "a", reservedMs: 2_000 }, true);
     expect(turns.waitsUntil()).toBeNull();
@@ -56,9 +79,11 @@ describe("slow work", () => {
     expect(turns.waitsUntil()).toBeNull();
   });
 
-  it("gets a reservation for as long as its transaction stays slow", () => {
+  it("gets a reservation until its transaction has been fast many times", () => {
     work.run(call(1), () => (now += 4_000));
     expect([work.needsReservation(call(2)), work.reservationFor(call(2)).reservedMs]).toEqual([true, 10_000]);
+    for (let i = 0; i < 79; i += 1) work.run(call(2), () => (now += 1));
+    expect(work.needsReservation(call(3))).toBe(true);
     work.run(call(2), () => (now += 1));
     expect(work.needsReservation(call(3))).toBe(false);
   });
