@@ -42,7 +42,7 @@ interface Header {
   readonly info: BackupInfo;
   /** The format of rxraft that the cluster had agreed on; 0 in a backup of a release before 0.3.0. */
   readonly agreedFormat: number;
-  /** Null in an imported database, and in a backup of a release up to 0.4.0. */
+  /** Null in an imported database, and in a backup of a release up to 0.3.0. */
   readonly clusterId: string | null;
 }
 
