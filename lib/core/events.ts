@@ -476,8 +476,10 @@ export interface EventBodies extends ApplicationEventBodies {
   TransactionDiverged: { readonly index: LogIndex; readonly message: string };
   /** The members run different versions of SQLite, or no longer do. */
   SqliteVersionsChanged: {
-    /** Names the versions, and the members that have lost writes because of them; null if all is well again. */
-    readonly conflict: string | null;
+    /** Names the versions, and the members that have lost writes because of them. */
+    readonly message: string;
+    /** False if all is well again. */
+    readonly isConflict: boolean;
   };
 
   // — Storage, network and reporter —

@@ -295,7 +295,7 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodi
     draft.changeoverDelay = event.message;
   },
   SqliteVersionsChanged(draft, event) {
-    draft.sqliteConflict = event.conflict;
+    draft.sqliteConflict = event.isConflict ? event.message : null;
   },
   ChangedOver(draft) {
     draft.changeoverDelay = null;

@@ -290,10 +290,7 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
   ChangeoverDelayed: ["warn", (e) => e.message],
   ChangedOver: ["info", (e) => `the database logs what its transactions write, after entry ${e.index}`],
   TransactionDiverged: ["error", (e) => e.message],
-  SqliteVersionsChanged: [
-    (e) => (e.conflict === null ? "info" : "warn"),
-    (e) => e.conflict ?? "the connected members run one version of SQLite",
-  ],
+  SqliteVersionsChanged: [(e) => (e.isConflict ? "warn" : "info"), (e) => e.message],
   InitialIgnored: ["warn", (e) => e.message],
 
   // — Storage, network and reporter —

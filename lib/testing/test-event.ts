@@ -170,7 +170,10 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
   MigrationFailed: { version: 1, reason: "threw", message: "migration 1 has changed nothing: on a, it has failed" },
   TimersNotMigrated: { version: 1, count: 1, message: "migration 1 leaves the actions of waiting timers as they are" },
   ChangeoverDelayed: { message: "the cluster has not changed over to openDatabase, because it waits for b" },
-  SqliteVersionsChanged: { conflict: "the members run different versions of SQLite: 3.51.2 on a, 3.53.0 on b" },
+  SqliteVersionsChanged: {
+    isConflict: true,
+    message: "the members run different versions of SQLite: 3.51.2 on a, 3.53.0 on b",
+  },
   ChangedOver: { index: 1 },
   TransactionDiverged: { index: 1, message: "a has rolled back the transaction of entry 1" },
   InitialIgnored: { message: "a ignores its option `initial`" },

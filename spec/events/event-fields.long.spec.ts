@@ -23,7 +23,8 @@ function isReal(value: unknown): boolean {
 /** These need the compiled driver, so the tests in spec/store/sqlite check each of their fields. */
 const OF_SQLITE = [
   "ChangeoverDelayed.message",
-  "SqliteVersionsChanged.conflict",
+  "SqliteVersionsChanged.message",
+  "SqliteVersionsChanged.isConflict",
   "StatesDiffer.sqliteConflict",
   "StorageFull.isOnlyGrowthRefused",
   "StorageMeasured.databaseBytes",

@@ -239,14 +239,16 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   sync(mark: string, keepResultsAfter: LogIndex): void {
     this.commit();
-    this.withRoom(() =>
+    const store = (): void =>
       this.opened.file.commitDurably(() => {
         const { tables } = this.opened;
         tables.mark = mark;
         tables.dropResults(keepResultsAfter);
         if (this.doubtedAt === null && tables.doubtedAt !== null) tables.doubtedAt = null;
-      }),
-    );
+      });
+    // This checkpoint can wait, so it must not end the backup of a full disk.
+    if (this.logsEffects && this.disk.copies.isFrozen) this.reading(store);
+    else this.withRoom(store);
   }
 
   query(query: Query): unknown {

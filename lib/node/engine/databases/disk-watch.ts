@@ -68,7 +68,13 @@ export class DiskWatch {
     const { clock, core, loop } = this.node;
     const { term } = core;
     const { shortage, versionConflict: conflict } = survey;
-    if (conflict !== this.versionConflict) loop.report({ type: "SqliteVersionsChanged", term, conflict });
+    if (conflict !== this.versionConflict)
+      loop.report({
+        type: "SqliteVersionsChanged",
+        term,
+        isConflict: conflict !== null,
+        message: conflict ?? "the connected members run one version of SQLite",
+      });
     this.latest = survey;
     this.phase = "waiting";
     this.cancelTimer = clock.schedule(SURVEY_MS, () => this.survey());

@@ -73,7 +73,8 @@ export class FileCopies {
   async export(): Promise<ExportedSnapshot> {
     const copy = await this.begin("backup");
     // The caller may go on to compact the log. The backup is good without that, and `SnapshotFailed` reports an error.
-    if (!this.node.core.isStorageFull) await this.keeper.take("manual").catch(() => undefined);
+    if (!this.node.core.isStorageFull && !this.keeper.isCrowded)
+      await this.keeper.take("manual").catch(() => undefined);
     return { meta: copy.meta, chunks: this.forBackup(copy) };
   }
 

@@ -35,6 +35,8 @@ export class SnapshotKeeper {
   outdated: OutdatedError | null = null;
   /** True from the discovery of damage in the stored snapshot until a new snapshot is saved. */
   isSnapshotDamaged = false;
+  /** See `Policy.isCrowded`. */
+  isCrowded = false;
   /** The last entry that the state machine has applied. */
   applied: LogId;
   /** The last entry of the snapshot that storage is saving; null if there is none. */
@@ -109,8 +111,9 @@ export class SnapshotKeeper {
     if (this.beginnings.size > 0 && this.isTakeable) for (const begin of this.beginnings) begin();
   }
 
-  /** See `Policy.isCrowded`. A full database may apply nothing more, so this looks for a due snapshot itself. */
+  /** A full database may apply nothing more, so this looks for a due snapshot itself. */
   noteCrowded(isCrowded: boolean): void {
+    this.isCrowded = isCrowded;
     if (this.policy !== null) this.policy.isCrowded = isCrowded;
     if (isCrowded && this.outdated === null) this.takeIfDue();
   }

@@ -278,6 +278,14 @@ describeWithSqlite("the commits of openDatabase", () => {
     expect(await afterKill()).toEqual({ mark: "mark 4", texts: ACKNOWLEDGED });
   });
 
+  it("keep a copy when only a checkpoint finds no room", async () => {
+    const chunks = member.machine.snapshot();
+    const fault = failing("COMMIT", "SQLITE_FULL");
+    expect(() => member.machine.sync("synced", 0)).toThrow("the disk has failed");
+    fault.mockRestore();
+    expect((await buffer(chunks)).includes("two")).toBe(true);
+  });
+
   it("throw if a batch has another outcome the second time", () => {
     member.try(...OR_ROLLBACK);
     member.connection.exec("CREATE TRIGGER odd BEFORE INSERT ON notes BEGIN SELECT RAISE(IGNORE); END");
