@@ -112,9 +112,32 @@ export const memberSetAddressCommand: ClientCommand = {
     const [id, address] = idAndAddress(context);
     const { http } = context.flags;
     const body = http === undefined ? { setAddress: { [id]: address } } : await moveNode(context, id, address, http);
-    return finish(context, await change(context, body), `${id} is at ${address}`);
+    const isMoved = ({ members }: ConfigurationReport): boolean =>
+      members.some((member) => member.id === id && member.address === address && member.http === (http ?? member.http));
+    // The new address may close the very connection on which the leader answers a follower.
+    const changed = await change(context, body).catch((error: unknown) => committedDespite(error, context, isMoved));
+    return finish(context, changed, `${id} is at ${address}`);
   },
 };
+
+/** How long a change with an unknown outcome is looked for, and how often. */
+const LOOK_MS = { all: 3_000, pause: 100 };
+
+/** @throws `error`, unless it leaves the outcome open, and the wanted configuration turns out to be committed. */
+async function committedDespite(
+  error: unknown,
+  context: ClientContext,
+  isWanted: (committed: ConfigurationReport) => boolean,
+): Promise<ConfigurationReport> {
+  if (!(error instanceof CliError) || error.exitCode !== EXIT.indeterminate) throw error;
+  const { cluster } = context;
+  for (const deadline = context.now() + LOOK_MS.all; context.now() < deadline;) {
+    const report = await cluster.json<MembersReport>(cluster.anyNode("GET", "/members")).catch(() => null); // still unknown
+    if (report !== null && isWanted(report.committed)) return report.committed;
+    await context.pause(LOOK_MS.pause, new AbortController().signal);
+  }
+  throw error;
+}
 
 /**
  * Builds a membership change that sets both the Raft address and the HTTP address of a node. The HTTP address is stored

@@ -49,7 +49,8 @@ export async function soak(stage: Stage): Promise<void> {
 async function start(stage: Stage, webhookUrl: string): Promise<Service> {
   const directory = stage.emptyDirectory();
   cpSync("examples/orders", directory, { recursive: true });
-  writeFileSync(join(directory, "service.ts"), 'export * from "./server.js"; export { db } from "./database.js";');
+  const [server, database] = ["server.ts", "database.ts"].map((name) => JSON.stringify(`./${name}`));
+  writeFileSync(join(directory, "service.ts"), `export * from ${server}; export { db } from ${database};`);
   const service = await bundle(join(directory, "service.ts"), stage.setting.build, directory);
   const script = fileURLToPath(new URL("../programs/orders-service.js", import.meta.url));
   const [raftPorts, httpPorts] = [await stage.ports(IDS.length), await stage.ports(IDS.length)];

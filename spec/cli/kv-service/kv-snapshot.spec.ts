@@ -68,7 +68,7 @@ describe("a snapshot of the store", () => {
   it("is refused if it has another format version, and the error names both versions", () => {
     const bytes = bytesOf(0, mapOf([]));
     bytes[7] = 9;
-    expect(() => decode([bytes])).toThrow("version 9, but this build reads up to version 3");
+    expect(() => decode([bytes])).toThrow("version 9, but this build reads up to version 5");
     expect(() => decode([new TextEncoder().encode("something entirely different")])).toThrow(
       "not a snapshot of a key-value store",
     );
