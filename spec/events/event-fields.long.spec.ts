@@ -22,17 +22,17 @@ function isReal(value: unknown): boolean {
 
 /** These need the compiled driver, so the tests in spec/store/sqlite check each of their fields. */
 const OF_SQLITE = [
+  "StatesDiffer.sqliteConflict",
   "ChangeoverDelayed.message",
+  "ChangedOver.index",
+  "TransactionDiverged.index",
+  "TransactionDiverged.message",
   "SqliteVersionsChanged.message",
   "SqliteVersionsChanged.isConflict",
-  "StatesDiffer.sqliteConflict",
   "StorageFull.isOnlyGrowthRefused",
   "StorageMeasured.databaseBytes",
   "StorageMeasured.freeBytes",
   "StorageMeasured.isLogFull",
-  "ChangedOver.index",
-  "TransactionDiverged.index",
-  "TransactionDiverged.message",
 ];
 
 /** If this fails for a new field, add a run that fills it: to `EVENT_SCENARIOS`, or to `FIELD_SCENARIOS`. */
