@@ -1,13 +1,5 @@
 import { type Observable, Subject, Subscription } from "rxjs";
-import {
-  fullOf,
-  hasInbound,
-  hasOnlyInbound,
-  maxPayloadBytesOf,
-  savesCommit,
-  socketAddressesOf,
-  spaceOf,
-} from "../../base/abilities.js";
+import { fullOf, savesCommit, spaceOf } from "../../base/abilities.js";
 import { hintedCommit, isAnsweringHint } from "../../base/commit-hint.js";
 import { databaseOf, hasFiles } from "../../base/database.js";
 import { CorruptLogError, OutdatedError, StorageError } from "../../base/errors.js";
@@ -15,13 +7,14 @@ import type { Inbound, RecoveredState, Transport } from "../../base/ports.js";
 import { channelOf } from "../../base/side-channels.js";
 import { type Configuration, membersOf, NO_CONFIGURATION } from "../../core/configuration.js";
 import { entriesOf } from "../../core/entries.js";
-import type { Entry, LogIndex, NodeId } from "../../core/entry.js";
+import type { Entry, LogIndex } from "../../core/entry.js";
 import type { RaftEventBody } from "../../core/events.js";
 import type { RaftCore } from "../../core/raft.js";
 import type { DurableWrite, HealthInput, Input, LogRead, TurnOutput } from "../../core/turn.js";
 import { NO_VERSIONS } from "../../core/versions.js";
 import type { LogReader } from "../../events/log-readers.js";
 import type { Turn } from "../../events/stream.js";
+import { addressedTransport } from "./addressed-transport.js";
 import { Applier, readEntries } from "./applier.js";
 import type { AdminCalls } from "./calls/admin-calls.js";
 import { ClientCalls } from "./calls/client-calls.js";
@@ -42,6 +35,7 @@ import type { Base } from "./databases/start.js";
 import { FactExchange } from "./fact-exchange.js";
 import { HintExchange } from "./hint-exchange.js";
 import type { ResolvedOptions } from "./options.js";
+import { PeerAddresses } from "./peer-addresses.js";
 import { watchCertificates, watchExposure } from "./port-warnings.js";
 import type { Replay } from "./replay.js";
 import { SnapshotExports } from "./snapshots/exports.js";
@@ -126,11 +120,9 @@ export class Engine {
   private readonly sender: SnapshotSender;
   private readonly sources: SnapshotSources;
   private readonly receiver: SnapshotReceiver;
+  private readonly peers: PeerAddresses;
   private readonly subscriptions = new Subscription();
   private knownConfiguration = NO_CONFIGURATION;
-  /** The addresses that were last passed to `transport.setPeers`. */
-  private peers = new Map<NodeId, string>();
-  private cancelDisconnect = (): void => undefined;
   private knownApplied: LogIndex = 0;
   /** The commit index that storage was last told of. */
   private savedCommit: LogIndex;
@@ -167,16 +159,7 @@ export class Engine {
       fail,
     });
     const { storage, stateMachine, commandCodec } = options;
-    // Every message needs a `MessageHeader`, which identifies the sender's cluster. The core adds the header to its own
-    // messages. This wrapper adds it to the shell's messages: forwarded calls, snapshot chunks and their replies.
-    const transport: NodeContext["transport"] = {
-      send: (to, message) => options.transport.send(to, core.address(to, message)),
-      maxPayloadBytes: maxPayloadBytesOf(options.transport),
-      socketAddresses: socketAddressesOf(options.transport),
-      hasInbound: (peer) => hasInbound(options.transport, peer),
-      hasOnlyInbound: (peer) => hasOnlyInbound(options.transport, peer),
-      flush: () => options.transport.flush(),
-    };
+    const transport = addressedTransport(options.transport, core);
     const { loop } = this;
     const node = { core, clock, storage, transport, stateMachine, commandCodec, limits, loop, fail };
     this.calls = new ClientCalls(node, resolved, this.writes);
@@ -191,6 +174,7 @@ export class Engine {
       (entries) => this.calls.runsOf(entries),
     );
     const { electionTimeoutMaxMs } = resolved.core;
+    this.peers = new PeerAddresses(core.id, options.transport, clock, 2 * electionTimeoutMaxMs);
     const database = databaseOf(stateMachine);
     const checkpoints = database && new Checkpoints(node, database, options.base);
     this.snapshots = new SnapshotKeeper(node, this.applier, resolved.snapshotPolicy, checkpoints);
@@ -284,7 +268,7 @@ export class Engine {
         isManual: this.options.resolved.founding === "manual",
         ...(mayBeCalled && this.options.hasTestClock !== true && { mayBeCalled }),
       });
-      if (core.configuration === NO_CONFIGURATION) this.setPeers(founders);
+      if (core.configuration === NO_CONFIGURATION) this.peers.follow(founders);
     }
     if (discarded !== undefined)
       report({ type: "CorruptionDetected", term: core.term, where: discarded, action: "discarded" });
@@ -370,7 +354,7 @@ export class Engine {
     this.loop.close();
     this.applier.close();
     this.subscriptions.unsubscribe();
-    this.cancelDisconnect();
+    this.peers.close();
     this.sources.cancelAll();
     this.comparison.close();
     this.clocks.close();
@@ -572,26 +556,7 @@ export class Engine {
     const { configuration } = this.options.core;
     this.knownConfiguration = configuration;
     this.sender.retain(membersOf(configuration));
-    this.setPeers(configuration);
-  }
-
-  /**
-   * Gives the transport the addresses of the members. Former members stay connected for two more election timeouts,
-   * because they may still be waiting for a message. For example, a follower that has asked the leader to remove it
-   * must still get the leader's reply.
-   */
-  private setPeers(configuration: Configuration): void {
-    const { clock, transport, resolved } = this.options;
-    const ids = membersOf(configuration).filter((id) => id !== resolved.core.id);
-    const members = new Map(ids.map((id) => [id, configuration.nodes[id]?.address ?? ""]));
-    this.peers = new Map([...this.peers, ...members]);
-    transport.setPeers(this.peers);
-    this.cancelDisconnect();
-    if (this.peers.size === members.size) return;
-    this.cancelDisconnect = clock.schedule(2 * resolved.core.electionTimeoutMaxMs, () => {
-      this.peers = members;
-      transport.setPeers(members);
-    });
+    this.peers.follow(configuration);
   }
 
   /**

@@ -16,7 +16,7 @@ import type { Reduced, StoreEntry } from "../reducer/replicated-machine.js";
 import { TransitionFeed } from "../transitions.js";
 import { isDamage } from "./damage.js";
 import { DatabaseDisk } from "./disk/disk.js";
-import { codeOf, type Database, type Driver, reasonOf } from "./driver.js";
+import { codeOf, type Database, type Driver } from "./driver.js";
 import { Access } from "./effects/access.js";
 import { applyEffects, loggedOutcomeOf, type ApplyContext, type Divergence } from "./effects/apply.js";
 import { type EffectEntry, isEffectEntry, isKind } from "./effects/entries.js";
@@ -39,6 +39,7 @@ import { definitionsOf, refusedTimesIn } from "./schema.js";
 import { ownSql } from "./sql.js";
 import { transitionOf } from "./transitions.js";
 import { VersionWatch } from "./versions.js";
+import { commitFailed, legacyHazard, migrationSkipped, timerWaits, type Warning } from "./warnings.js";
 
 /** Without a function, the answer is the `SqliteState`. */
 export type Query = ((sql: Sql) => unknown) | undefined;
@@ -84,9 +85,9 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   readonly changedOver = new Subject<LogIndex>();
   readonly diverged = new Subject<Divergence>();
   /** May repeat itself. */
-  readonly warnings = new Subject<{ readonly code: `RXRAFT_${string}`; readonly message: string }>();
+  readonly warnings = new Subject<Warning>();
   /** Warnings about the disk and the driver. Each is news, even if its text is not. */
-  readonly alerts = new Subject<{ readonly code: `RXRAFT_${string}`; readonly message: string }>();
+  readonly alerts = new Subject<Warning>();
   readonly timers = new TimerTable(TIMER_BYTES);
   readonly access: Access;
   /** The tag of all queries. It outlasts a restore. */
@@ -425,8 +426,9 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       access: this.access,
       sql: ownSql(db),
       writer: new Writer(db, calendar),
-      transaction: transaction ?? new OpenTransaction(db, this.parts.clock, (error) => this.warnOfCommit(error)),
-      timers: new TimerRows(db, this.timers, program.transactions, (reason) => this.warnOfTimer(reason)),
+      transaction:
+        transaction ?? new OpenTransaction(db, this.parts.clock, (error) => this.alerts.next(commitFailed(error))),
+      timers: new TimerRows(db, this.timers, program.transactions, (reason) => this.warnings.next(timerWaits(reason))),
       onDiverged: (divergence) => this.diverged.next(divergence),
     };
   }
@@ -439,19 +441,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     );
   }
 
-  private warnOfCommit(error: unknown): void {
-    const message = `a commit to the database has failed (${reasonOf(error)}). The log has the writes, and the member tries again; check its disk`;
-    this.alerts.next({ code: "RXRAFT_COMMIT_FAILED", message });
-  }
-
-  private warnOfTimer(reason: string): void {
-    const message = `a timer needs the transaction ${reason}; it waits for a member that can run it, or until it is cancelled`;
-    this.warnings.next({ code: "RXRAFT_TIMER_WAITS", message });
-  }
-
   private warnOfHazard(hazard: string): void {
-    if (this.parts.program.logsEffects === true) return;
-    this.warnings.next({ code: "RXRAFT_SQL_HAZARD", message: `with openSqlite, ${hazard}; change to openDatabase` });
+    if (this.parts.program.logsEffects !== true) this.warnings.next(legacyHazard(hazard));
   }
 
   private warnOfSchema(): void {
@@ -505,15 +496,9 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     this.migrations.next(migrations);
     this.show(index, news);
     this.warnOfSchema();
-    if (this.logsEffects && migrations.length === 0) this.warnOfSkipped(inherited);
-  }
-
-  /** An imported database has only the count of its migrations, which a person has given. */
-  private warnOfSkipped(inherited: number): void {
-    const { length } = this.parts.program.migrations;
-    if (length >= inherited) return;
-    const message = `the database began with ${inherited} migrations, but the program has ${length}, so its next one would never run; if --migrations of rxraft import was too high, fill the list up to ${inherited} with empty texts`;
-    this.warnings.next({ code: "RXRAFT_MIGRATION_SKIPPED", message });
+    const declared = this.parts.program.migrations.length;
+    if (this.logsEffects && migrations.length === 0 && declared < inherited)
+      this.warnings.next(migrationSkipped(inherited, declared));
   }
 
   private show(index: LogIndex, news?: News): void {

@@ -1,0 +1,19 @@
+import { hasInbound, hasOnlyInbound, maxPayloadBytesOf, socketAddressesOf } from "../../base/abilities.js";
+import type { Transport } from "../../base/ports.js";
+import type { RaftCore } from "../../core/raft.js";
+import type { NodeContext } from "./context.js";
+
+/**
+ * Every message needs a `MessageHeader`, which identifies the sender's cluster. The core adds the header to its own
+ * messages. This wrapper adds it to the shell's messages: forwarded calls, snapshot chunks and their replies.
+ */
+export function addressedTransport(transport: Transport, core: RaftCore): NodeContext["transport"] {
+  return {
+    send: (to, message) => transport.send(to, core.address(to, message)),
+    maxPayloadBytes: maxPayloadBytesOf(transport),
+    socketAddresses: socketAddressesOf(transport),
+    hasInbound: (peer) => hasInbound(transport, peer),
+    hasOnlyInbound: (peer) => hasOnlyInbound(transport, peer),
+    flush: () => transport.flush(),
+  };
+}

@@ -1,0 +1,27 @@
+/** The warnings of `SqliteMachine`. */
+import { reasonOf } from "./driver.js";
+
+export interface Warning {
+  readonly code: `RXRAFT_${string}`;
+  readonly message: string;
+}
+
+export function commitFailed(error: unknown): Warning {
+  const message = `a commit to the database has failed (${reasonOf(error)}). The log has the writes, and the member tries again; check its disk`;
+  return { code: "RXRAFT_COMMIT_FAILED", message };
+}
+
+export function timerWaits(reason: string): Warning {
+  const message = `a timer needs the transaction ${reason}; it waits for a member that can run it, or until it is cancelled`;
+  return { code: "RXRAFT_TIMER_WAITS", message };
+}
+
+export function legacyHazard(hazard: string): Warning {
+  return { code: "RXRAFT_SQL_HAZARD", message: `with openSqlite, ${hazard}; change to openDatabase` };
+}
+
+/** An imported database has only the count of its migrations, which a person has given. */
+export function migrationSkipped(inherited: number, declared: number): Warning {
+  const message = `the database began with ${inherited} migrations, but the program has ${declared}, so its next one would never run; if --migrations of rxraft import was too high, fill the list up to ${inherited} with empty texts`;
+  return { code: "RXRAFT_MIGRATION_SKIPPED", message };
+}
