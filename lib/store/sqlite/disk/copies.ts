@@ -24,10 +24,14 @@ export class OpenCopies {
   }
 
   /** No transaction may be open. Resolves with the length of the copy. */
-  async begin(id: number, form: Parameters<Copy["prepare"]>[0]): Promise<number> {
+  async begin(id: number, form: Parameters<Copy["prepare"]>[0], maxStallMs: number): Promise<number> {
     try {
       this.frozen ??= new FrozenFile(this.context.file);
-      const copy = new Copy({ ...this.context, onReleased: (reason) => this.thawIfUnused(reason) }, this.frozen);
+      const copy = new Copy(
+        { ...this.context, onReleased: (reason) => this.thawIfUnused(reason) },
+        this.frozen,
+        maxStallMs,
+      );
       this.copies.set(id, copy);
       return await copy.prepare(form);
     } catch (error) {

@@ -12,8 +12,6 @@ import { readInto } from "../wal.js";
 
 /** A multiple of every page size. */
 const CHUNK_BYTES = 256 << 10;
-/** A copy whose readers get no further for this long is ended. A frozen file costs more with each write. */
-const MAX_STALL_MS = { frozen: 60_000, compacted: 3_600_000 };
 
 export interface CopyContext {
   readonly file: DatabaseFile;
@@ -37,6 +35,8 @@ export class Copy {
   constructor(
     private readonly context: CopyContext,
     frozen: FrozenFile,
+    /** A frozen file costs more with each write. So if its readers get no further for this long, the copy is ended. */
+    private readonly maxStallMs: number,
   ) {
     this.image = frozen.image();
     this.frozen = frozen;
@@ -97,7 +97,6 @@ export class Copy {
         await this.requireSound();
         this.image = imageOf(descriptor, this.image.pageBytes);
         this.release(undefined);
-        this.watchProgress();
         return true;
       }
     } catch (error) {
@@ -116,10 +115,9 @@ export class Copy {
 
   private watchProgress(): void {
     this.cancelTimer();
-    if (this.ended.signal.aborted) return;
-    const ms = MAX_STALL_MS[this.isFrozen ? "frozen" : "compacted"];
-    this.cancelTimer = this.context.clock.schedule(ms, () => {
-      const message = `a copy of the database was ended, because nobody has read on for ${ms} ms; try again, and read without long pauses`;
+    if (!this.isFrozen) return;
+    this.cancelTimer = this.context.clock.schedule(this.maxStallMs, () => {
+      const message = `a copy of the database was ended, because nobody has read on for ${this.maxStallMs} ms; try again, and read without long pauses`;
       this.end(new StorageError("snapshot", message));
     });
   }

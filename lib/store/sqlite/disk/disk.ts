@@ -24,6 +24,8 @@ import { Upkeep, type UpkeepContext } from "./upkeep.js";
 const POLL_MS = 250;
 /** An entry that waits for room is tried again after this time, even if the free space has not grown. */
 const RETRY_MS = 30_000;
+/** For how long the reader of a frozen file may pause. */
+const MAX_STALL_MS = { usual: 60_000, backupWithRoom: 3_600_000 };
 
 /** What the disk needs of the state machine. */
 interface DiskContext extends Omit<CopyContext, "onReleased">, Pick<UpkeepContext, "reopen" | "warn"> {
@@ -78,13 +80,14 @@ export class DatabaseDisk implements OwnDisk {
     const { commit, rules } = this.context;
     try {
       commit();
-      if (purpose === "transfer") return await this.copies.begin(id, "plain");
+      if (purpose === "transfer") return await this.copies.begin(id, "plain", MAX_STALL_MS.usual);
       const { usedBytes, spareBytes, reserveBytes } = this.upkeep.account.balance();
+      const hasRoom = usedBytes + this.promisedBytes <= spareBytes - reserveBytes;
+      const maxStallMs = MAX_STALL_MS[hasRoom ? "backupWithRoom" : "usual"];
       // The example's transactions may read `last_insert_rowid()`, which `VACUUM` changes.
-      const mayCompact = rules() !== "example" && usedBytes + this.promisedBytes <= spareBytes - reserveBytes;
-      return await (mayCompact
-        ? this.promising(usedBytes, () => this.copies.begin(id, "compacted"))
-        : this.copies.begin(id, "zeroed"));
+      return await (hasRoom && rules() !== "example"
+        ? this.promising(usedBytes, () => this.copies.begin(id, "compacted", maxStallMs))
+        : this.copies.begin(id, "zeroed", maxStallMs));
     } catch (error) {
       throw this.context.noted(asShortage(error, "the latest writes"));
     }

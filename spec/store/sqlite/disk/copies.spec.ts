@@ -128,6 +128,14 @@ describeWithSqlite("the file of openDatabase", () => {
     await expect(contentsOf(backup, emptyDirectory())).rejects.toThrow(StorageError);
   });
 
+  it("gives a compacted backup however late it is read", async () => {
+    await using members = await openTestDatabases(program);
+    await members.member("a").run("add", "kept", 10);
+    const backup = await members.member("a").node.exportSnapshot();
+    await members.advance(2 * 3_600_000);
+    expect((await contentsOf(backup, emptyDirectory())).names).toEqual(["kept"]);
+  });
+
   it("keeps rxraft's tables from transactions after shrinking has moved them", async () => {
     await using members = await openTestDatabases(program);
     const db = members.member("a");
