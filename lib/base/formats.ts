@@ -37,6 +37,8 @@ export const TIMER_EDITS_FORMAT = 4;
  * SQLite creates by itself. No call raises the format to this one. To the sessions, it is like `PROTOTYPE_FORMAT`.
  */
 export const SCHEMA_RULES_FORMAT = 5;
+/** Schedules count their clean stops. No stop raises the format to this one. */
+export const CLEAN_STOP_FORMAT = 5;
 
 /** True if the sessions treat a `command` of this format by the rules of format 3. */
 export function hasPrototypeRules(format: unknown): boolean {

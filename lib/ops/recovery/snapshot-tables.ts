@@ -1,8 +1,8 @@
 import { watchForCheckpoint } from "../../base/checkpoint.js";
 import { ByteReader } from "../../base/chunks.js";
 import { EncodingError, OutdatedError } from "../../base/errors.js";
-import { BASIS_FORMAT } from "../../base/formats.js";
-import { CLEAN_STOP_FORMAT, hasCleanStops } from "../../store/coordination/schedule-table.js";
+import { BASIS_FORMAT, CLEAN_STOP_FORMAT } from "../../base/formats.js";
+import { hasCleanStops } from "../../store/coordination/schedule-table.js";
 import { decodeSection } from "../../store/coordination/section.js";
 import type { CoordinationView } from "../../store/coordination/tables.js";
 import { decodeTable } from "../../store/sessions/table-codec.js";

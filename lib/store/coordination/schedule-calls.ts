@@ -1,10 +1,10 @@
 /** What a member does for the schedules of its callers and clients. */
 import { ConfigError, OverloadedError } from "../../base/errors.js";
-import { COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
+import { CLEAN_STOP_FORMAT, COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
 import type { Limits } from "../../base/limits.js";
 import { timeText } from "../../events/words.js";
 import type { CoordinationService } from "./coordination-service.js";
-import { CLEAN_STOP_FORMAT, MAX_SCHEDULES, type ScheduleProgress, type ScheduleStep } from "./schedule-table.js";
+import { MAX_SCHEDULES, type ScheduleProgress, type ScheduleStep } from "./schedule-table.js";
 import type { ScheduleRequest } from "./tables.js";
 import type { Capacity } from "./user-counts.js";
 

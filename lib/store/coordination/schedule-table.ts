@@ -37,9 +37,6 @@ interface TakeSlot {
 
 export type ScheduleStep = ScheduleCommand | TakeSlot;
 
-/** Schedules count their clean stops. No stop raises the format to this one. */
-export const CLEAN_STOP_FORMAT = 5;
-
 /** Says that this attempt has ended only because its job or its store was stopped. */
 export interface StopSlot extends ScheduleProgress {
   readonly type: "stopSlot";

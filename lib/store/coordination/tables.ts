@@ -1,11 +1,10 @@
 import { fieldsOf, isCount } from "../../base/fields.js";
-import { COORDINATION_FORMAT, COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
+import { CLEAN_STOP_FORMAT, COORDINATION_FORMAT, COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
 import type { LogIndex, Term } from "../../core/entry.js";
 import type { ClaimState } from "./claim.js";
 import { type CoordinationFormat, isOptionalCount, isUser } from "./fields.js";
 import { isLockStep, type LockStep, type LocksView, LockTable, type LockListener } from "./lock-table.js";
 import {
-  CLEAN_STOP_FORMAT,
   hasCleanStops,
   isProgress,
   isScheduleName,

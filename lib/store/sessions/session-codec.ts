@@ -1,7 +1,6 @@
 import { EncodingError, OutdatedError } from "../../base/errors.js";
-import { COORDINATION_FORMAT, PROTOTYPE_FORMAT, TIMER_EDITS_FORMAT } from "../../base/formats.js";
+import { CLEAN_STOP_FORMAT, COORDINATION_FORMAT, PROTOTYPE_FORMAT, TIMER_EDITS_FORMAT } from "../../base/formats.js";
 import type { Codec } from "../../base/ports.js";
-import { CLEAN_STOP_FORMAT } from "../coordination/schedule-table.js";
 import { boundedEncode, encodeCommand, msgpackCodec, ownCodec } from "../../base/codec/index.js";
 import { isStamped } from "../coordination/stamps.js";
 import { FORMAT } from "../../core/versions.js";
