@@ -1,9 +1,10 @@
 import { BehaviorSubject, Observable } from "rxjs";
 import { TransportError } from "../../lib/base/errors.js";
+import { Random } from "../../lib/core/random.js";
 import { openRemoteStore, type RemoteSettings } from "../../lib/remote/client/remote-store.js";
 import { requireCoordinationService } from "../../lib/store/coordination/coordination-service.js";
 import { locksOf } from "../../lib/store/coordination/overview.js";
-import { newSecret, secureRandom } from "../../lib/store/coordination/clock-and-random.js";
+import { newSecret } from "../../lib/store/coordination/clock-and-random.js";
 import { openReplicated, type OpenReplicatedOptions } from "../../lib/open/open.js";
 import type { Answer, Call, Link } from "../../lib/remote/member/protocol.js";
 import { type Grant, rightsOf } from "../../lib/remote/member/rights.js";
@@ -76,6 +77,8 @@ export class StoreCluster {
   syncMs = 0;
   private readonly members = new Map<string, Member>();
   private readonly disks: Map<string, MemoryDisk>;
+  /** The clients' pauses are random, and decide which calls a test sees. */
+  private readonly random = new Random(1);
   private clients = 0;
 
   private constructor(
@@ -174,7 +177,8 @@ export class StoreCluster {
       streams: 0,
       breakStreams: () => [...breaks].forEach((each) => each()),
     };
-    const caller = { id: newSecret(secureRandom), owner: String(++this.clients) };
+    const random = (): number => this.random.next();
+    const caller = { id: newSecret(random), owner: String(++this.clients) };
     const links = members.map((member): Link => {
       const wire = { service: () => this.members.get(member)?.service ?? null, isUp: () => network.isUp };
       const link = new MemoryLink(member, wire, caller, rightsOf(grant));
@@ -201,7 +205,7 @@ export class StoreCluster {
     });
     const defaults = {
       clock,
-      random: secureRandom,
+      random,
       firstLink: 0,
       hasState: true,
       version: 0,
