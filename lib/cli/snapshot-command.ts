@@ -3,7 +3,7 @@ import type { LogId } from "../core/entry.js";
 import { describeBytes } from "../events/words.js";
 import { type ClientCommand, type ClientContext, print } from "./client-command.js";
 import { statusOf, survey } from "./status-command.js";
-import { EXIT, messageOf } from "./terminal.js";
+import { CliError, EXIT, messageOf } from "./terminal.js";
 
 export const snapshotCommand: ClientCommand = {
   name: "snapshot",
@@ -20,7 +20,7 @@ export const snapshotCommand: ClientCommand = {
     const ids = flags.node ?? (await answeringNodes(context));
     const results = await (flags.shrink === true
       ? oneAtATime(ids, context)
-      : Promise.all(ids.map((id) => takeSnapshot(id, context))));
+      : Promise.all(ids.map((id) => takeSnapshot(id, context).catch((error: unknown) => failureOf(id, error)))));
     const lines = results.map((result) =>
       "error" in result
         ? terminal.style("bad", `${result.node}  ${result.error}`)
@@ -47,9 +47,17 @@ type SnapshotResult =
 /** A member serves no calls while it shrinks its file. It answers once it has caught up, so the others always serve. */
 async function oneAtATime(ids: readonly string[], context: ClientContext): Promise<SnapshotResult[]> {
   const results: SnapshotResult[] = [];
-  for (const id of ids) {
+  for (const [at, id] of ids.entries()) {
     context.notes.progress(`shrinking ${id}…`);
-    results.push(await takeSnapshot(id, context));
+    try {
+      results.push(await takeSnapshot(id, context));
+    } catch (error) {
+      results.push(failureOf(id, error));
+      if (!(error instanceof CliError && error.exitCode === EXIT.indeterminate)) continue;
+      const reason = `skipped, because ${id} may still be shrinking; check \`rxraft status\`, and try again with a higher --timeout-s`;
+      results.push(...ids.slice(at + 1).map((node) => ({ node, error: reason })));
+      break;
+    }
   }
   context.notes.progress("");
   return results;
@@ -61,11 +69,11 @@ function describeShrunk(shrunk: Shrunk | undefined): string {
     : `; the database had ${describeBytes(shrunk.beforeBytes)}, and has ${describeBytes(shrunk.afterBytes)}`;
 }
 
-async function takeSnapshot(id: string, { cluster, flags }: ClientContext): Promise<SnapshotResult> {
+function takeSnapshot(id: string, { cluster, flags }: ClientContext): Promise<SnapshotResult> {
   const body = { compact: flags.compact === true, ...(flags.shrink === true && { shrink: true }) };
-  try {
-    return await cluster.json<SnapshotResult>(cluster.node(id, "POST", "/snapshot", body));
-  } catch (error) {
-    return { node: id, error: messageOf(error) };
-  }
+  return cluster.json<SnapshotResult>(cluster.node(id, "POST", "/snapshot", body));
+}
+
+function failureOf(id: string, error: unknown): SnapshotResult {
+  return { node: id, error: messageOf(error) };
 }

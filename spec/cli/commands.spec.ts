@@ -1,5 +1,12 @@
-import { MembershipChangeError, NotLeaderError } from "../../lib/base/errors.js";
+import {
+  MembershipChangeError,
+  NotLeaderError,
+  ProposalIndeterminateError,
+  StorageFullError,
+} from "../../lib/base/errors.js";
+import { systemClock } from "../../lib/base/ports.js";
 import { type Configuration, configurationOf } from "../../lib/core/configuration.js";
+import { attachInternals } from "../../lib/events/internals.js";
 import { ClientFixture, type CommandResult } from "../support/client-fixture.js";
 import { eventually, HttpFixture } from "../support/http-fixture.js";
 import { MemoryCluster, outcomeOf } from "../support/memory-cluster.js";
@@ -274,6 +281,16 @@ describe("the commands for a running cluster", () => {
     });
   });
 
+  it.each([
+    ["succeeds if the address is committed", "h:3", 0],
+    ["leaves the outcome open if it is not", "h:33", 4],
+  ])("member set-address without an answer %s", async (_, address, code) => {
+    b.node.failure = new ProposalIndeterminateError("timeout");
+    command.now = () => command.pauses.reduce((sum, ms) => sum + ms, 0);
+    expect(await run("member set-address", ["c", address])).toMatchObject({ code });
+    expect(b.node.changes).toHaveLength(1);
+  });
+
   it("a change that endangers the majority is refused with the reason, and --force makes the change", async () => {
     const cluster = await MemoryCluster.started();
     const leader = await cluster.leader();
@@ -399,6 +416,17 @@ describe("the commands for a running cluster", () => {
     });
     expect([a.node.orders, b.node.orders]).toEqual([[], ["compactLog 5", "compactLog 9"]]);
     expect((await run("snapshot", [], { node: ["d"] })).code).toBe(1);
+  });
+
+  it.each([
+    ["goes on after a member without room", new StorageFullError("no room"), 1, "b  through 9@2"],
+    ["stops after a member whose outcome is unknown", new Error("broken"), 0, "b  skipped, because a may still be"],
+  ])("snapshot --shrink %s", async (_, error, calls, line) => {
+    const shrink = jest.fn(() => Promise.resolve({ beforeBytes: 2, afterBytes: 1 }));
+    attachInternals(a.node.metrics, { clock: systemClock, shrink: () => Promise.reject(error) } as never);
+    attachInternals(b.node.metrics, { clock: systemClock, shrink } as never);
+    const { code, out } = await run("snapshot", [], { node: ["a", "b"], shrink: true });
+    expect([code, out, shrink.mock.calls.length]).toEqual([1, expect.stringContaining(line), calls]);
   });
 
   it("events follows all nodes and ends after --count events", async () => {
