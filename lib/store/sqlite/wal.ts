@@ -1,4 +1,5 @@
 import { closeSync, openSync, readSync, truncateSync } from "node:fs";
+import { StorageError } from "../../base/errors.js";
 
 const HEADER_BYTES = 32;
 const FRAME_HEADER_BYTES = 24;
@@ -38,10 +39,11 @@ export class WalReader {
         checksumOf(frame.subarray(0, 8), checksum, isLittle),
         isLittle,
       );
-      const hasSalt = frame.compare(header, 16, 24, 8, 16) === 0;
-      if (!hasSalt || frame.readInt32BE(16) !== checksum[0] || frame.readInt32BE(20) !== checksum[1]) break;
+      if (lacksChecksum(frame)) this.requireNoCommitFrom(offset, header);
+      if (!hasSaltOf(header, frame) || frame.readInt32BE(16) !== checksum[0] || frame.readInt32BE(20) !== checksum[1])
+        break;
       uncommitted.set(frame.readUInt32BE(0), offset + FRAME_HEADER_BYTES);
-      if (frame.readUInt32BE(4) === 0) continue;
+      if (!isCommit(frame)) continue;
       for (const [page, at] of uncommitted) this.offsets.set(page, at);
       uncommitted.clear();
       this.end = { offset: offset + frame.length, checksum };
@@ -60,6 +62,15 @@ export class WalReader {
 
   close(): void {
     closeSync(this.descriptor);
+  }
+
+  /** After a large `ROLLBACK TO`, SQLite before 3.50.2 may commit frames without checksums, which only it can read. */
+  private requireNoCommitFrom(offset: number, header: Buffer): void {
+    const message =
+      "SQLite has written commits without checksums; upgrade better-sqlite3 to 12.2 or later, or try again when no other backup or transfer runs";
+    for (const [, frame] of this.framesFrom(offset))
+      if (isCommit(frame) && (lacksChecksum(frame) || hasSaltOf(header, frame)))
+        throw new StorageError("snapshot", message);
   }
 
   private *framesFrom(offset: number): Generator<readonly [offset: number, frame: Buffer]> {
@@ -94,6 +105,20 @@ export function readInto(target: Uint8Array, descriptor: number, position: numbe
   for (let count = 1; count > 0 && filled < target.length; filled += count)
     count = readSync(descriptor, target, filled, target.length - filled, position + filled);
   return filled;
+}
+
+function isCommit(frame: Buffer): boolean {
+  return frame.readUInt32BE(4) !== 0;
+}
+
+/** False for a frame that is left from before the latest checkpoint. */
+function hasSaltOf(header: Buffer, frame: Buffer): boolean {
+  return frame.compare(header, 16, 24, 8, 16) === 0;
+}
+
+/** A large transaction leaves salt and checksum at zero until it commits. */
+function lacksChecksum(frame: Buffer): boolean {
+  return frame.readUInt32BE(0) !== 0 && frame.readBigUInt64BE(8) === 0n && frame.readBigUInt64BE(16) === 0n;
 }
 
 function checksumOf(bytes: Uint8Array, [first, second]: Checksum, isLittleEndian: boolean): Checksum {

@@ -1,5 +1,6 @@
-import { cpSync, statSync } from "node:fs";
+import { cpSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { StorageError } from "../../../../lib/index.js";
 import { loadDriver } from "../../../../lib/store/sqlite/driver.js";
 import { connect } from "../../../../lib/store/sqlite/file.js";
 import { trimWal } from "../../../../lib/store/sqlite/wal.js";
@@ -23,5 +24,22 @@ describeWithSqlite("the write-ahead log", () => {
     const trimmed = connect(loadDriver(), join(copy, "db"));
     expect(trimmed.prepare("SELECT value FROM t").pluck().all()).toEqual(["before", "after"]);
     trimmed.close();
+  });
+
+  it.each([
+    ["refused before a commit, where SQLite before 3.50.2 may leave them", "COMMIT", StorageError],
+    ["dropped after the last commit", "ROLLBACK", null],
+  ])("has its frames without a checksum %s", (_, ending, error) => {
+    const [directory, wal] = [emptyDirectory(), join(emptyDirectory(), "wal")];
+    const db = connect(loadDriver(), join(directory, "db"));
+    db.exec("PRAGMA cache_size = 10; CREATE TABLE t (value)");
+    const { size } = statSync(join(directory, "db-wal"));
+    db.exec(`BEGIN; INSERT INTO t VALUES (zeroblob(${MIB})); ${ending}`);
+    const bytes = readFileSync(join(directory, "db-wal")).fill(0, size + 8, size + 24);
+    db.close();
+    writeFileSync(wal, bytes);
+    if (error === null) trimWal(wal, 4096);
+    else expect(() => trimWal(wal, 4096)).toThrow(error);
+    expect(statSync(wal).size).toBe(error === null ? size : bytes.length);
   });
 });
