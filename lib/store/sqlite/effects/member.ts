@@ -156,7 +156,8 @@ export class DatabaseMember extends Member {
         throw error;
       });
     const due = (count: number): string[] => machine.timers.dueNames(host.stamps.next().clusterTime, count);
-    const fired = await Promise.all(this.waitingTimers.next(due, Math.min(limit, MAX_FIRED)).map(fireOrDrop));
+    const names = this.waitingTimers.next(due, Math.min(limit, MAX_FIRED)).slice(0, MAX_FIRED);
+    const fired = await Promise.all(names.map(fireOrDrop));
     return fired.findLast((applied) => applied !== null)?.index ?? null;
   }
 

@@ -4,9 +4,10 @@ import { isRoomier, type Leeway } from "../disk/admission.js";
 
 /** Unless there is more room, a timer is tried again after a pause that doubles. Its trial may fill the disk. */
 const PAUSE_MS = { first: 30_000, max: 600_000 };
+/** Each batch looks at all waiting timers. So it tries at least this share of their number. */
+const BATCH_SHARE = 1 / 16;
 
 interface Refusal {
-  readonly error: StorageFullError;
   readonly leeway: Leeway;
   readonly at: number;
   readonly pauseMs: number;
@@ -18,6 +19,7 @@ interface Refusal {
  */
 export class WaitingTimers {
   private readonly refusals = new Map<string, Refusal>();
+  private latestError: StorageFullError | null = null;
 
   constructor(
     private readonly clock: Pick<Clock, "now">,
@@ -25,19 +27,28 @@ export class WaitingTimers {
   ) {}
 
   /**
-   * The first `limit` due timers that don't wait.
+   * The first due timers that don't wait: `limit` of them, or more if many wait. Those that will probably be refused
+   * again come last.
    * @param due returns the names of the first so many due timers.
    * @throws {StorageFullError} if all wait.
    */
   next(due: (count: number) => string[], limit: number): string[] {
     const { refusals } = this;
     if (refusals.size === 0) return due(limit);
-    const names = new Set(due(limit + refusals.size));
+    const count = Math.max(limit, Math.floor(BATCH_SHARE * refusals.size));
+    const names = new Set(due(count + refusals.size));
     for (const name of refusals.keys()) if (!names.has(name)) refusals.delete(name);
-    const ready = [...names].filter((name) => this.isReady(refusals.get(name)));
-    const [first] = refusals.values();
-    if (ready.length === 0 && first !== undefined) throw first.error;
-    return ready.slice(0, limit);
+    const [now, leeway] = [this.clock.now(), this.leeway()];
+    const ready: string[] = [];
+    const retries: string[] = [];
+    for (const name of names) {
+      const refusal = refusals.get(name);
+      if (refusal === undefined || isRoomier(leeway, refusal.leeway)) ready.push(name);
+      else if (now >= refusal.at + refusal.pauseMs) retries.push(name);
+    }
+    const batch = ready.concat(retries).slice(0, count);
+    if (batch.length === 0 && names.size > 0 && this.latestError !== null) throw this.latestError;
+    return batch;
   }
 
   /** Runs the trial of a timer. Returns null if the timer must wait. */
@@ -49,16 +60,9 @@ export class WaitingTimers {
     } catch (error) {
       if (!(error instanceof StorageFullError)) throw error;
       const pauseMs = earlier === undefined ? PAUSE_MS.first : Math.min(2 * earlier.pauseMs, PAUSE_MS.max);
-      this.refusals.set(name, { error, leeway: this.leeway(), at: this.clock.now(), pauseMs });
+      this.latestError = error;
+      this.refusals.set(name, { leeway: this.leeway(), at: this.clock.now(), pauseMs });
       return null;
     }
-  }
-
-  private isReady(refusal: Refusal | undefined): boolean {
-    return (
-      refusal === undefined ||
-      this.clock.now() >= refusal.at + refusal.pauseMs ||
-      isRoomier(this.leeway(), refusal.leeway)
-    );
   }
 }
