@@ -88,13 +88,13 @@ export class Policy {
     const { given, current, stateBytes, freeBytes } = this;
     const { lentIndex } = this;
     if (lentIndex < Infinity && this.mayCatchUp(lentIndex, current.through)) return false;
+    const logBytes = this.bytesBetween(current.after, current.through);
+    if (this.isCrowded && logBytes >= Math.max(CROWDED_LOG_BYTES, stateBytes)) return true;
     const { entries = DEFAULT_SNAPSHOT_POLICY.entries, bytes = DEFAULT_SNAPSHOT_POLICY.bytes } = given;
     const hasEnoughEntries = current.through - current.after >= entries;
     if (given.entries !== undefined || given.bytes !== undefined) return hasEnoughEntries || current.bytes >= bytes;
-    const logBytes = this.bytesBetween(current.after, current.through);
     const expectedBytes = logBytes + Math.max(0, this.growthBytes - GROWTH_ALLOWANCE_BYTES);
     if ((hasEnoughEntries || logBytes >= bytes) && expectedBytes >= stateBytes) return true;
-    if (this.isCrowded && logBytes >= Math.max(CROWDED_LOG_BYTES, stateBytes)) return true;
     // On a small disk, don't wait until the snapshot no longer fits. The state may have grown by as much as the log.
     const isLastChance = freeBytes > stateBytes && freeBytes < stateBytes + logBytes + HEADROOM_BYTES;
     return isLastChance && logBytes >= Math.max(MIN_GAIN_BYTES, stateBytes / 4);

@@ -71,14 +71,17 @@ export class Admission {
     if (this.size.usedBytes + CACHE_BYTES > this.room.capacityBytes) this.size = this.file.size;
   }
 
-  /** Call it after each transaction that has written. @throws {StorageFullError} if that must be rolled back. */
-  admit(): void {
+  /**
+   * Call it after each transaction that has written.
+   * @throws {StorageFullError} if that must be rolled back.
+   */
+  admit(transaction?: { readonly onlyDeletes: boolean }): void {
     const { room, journalBytes } = this;
     const { size } = this.file;
     // A table that is rebuilt leaves as many rows, but a larger file. A delete may add a few pages to an index.
     const takenBytes =
       size.bytes - this.size.bytes > MIB ? size.bytes : size.usedBytes > this.size.usedBytes ? size.usedBytes : 0;
-    if (takenBytes > room.capacityBytes) {
+    if (takenBytes > room.capacityBytes && !(transaction?.onlyDeletes === true && this.fitsReserve(size))) {
       this.onRefused(growthOf(this.size, size));
       throw new StorageFullError(
         `the database would take ${describeBytes(takenBytes)}, and no majority of the members has room for more than ${describeBytes(room.capacityBytes)}; deleting rows makes room`,
@@ -92,6 +95,12 @@ export class Admission {
       );
     this.size = size;
     this.isSpent = workBytes > room.workBytes / 8;
+  }
+
+  /** A full-text index grows with each delete, until it merges. So deletes may take half of the reserve. */
+  private fitsReserve({ bytes }: Size): boolean {
+    const { reserveBytes } = this.account.balance();
+    return this.room.workBytes - (bytes - this.atStart.bytes) >= reserveBytes / 2;
   }
 }
 

@@ -33,6 +33,11 @@ export class Recording {
     return [...this.positions.keys()];
   }
 
+  /** True if it has statements that write, and each is a `DELETE`. */
+  get onlyDeletes(): boolean {
+    return this.positions.size > 0 && this.texts.every((text) => /^\s*delete\b/i.test(text));
+  }
+
   readonly execute: Execute = (text, values, shape) => {
     const executed = this.watched(() => this.run(text, values, shape));
     if (shape?.needsRowid !== true) return executed;

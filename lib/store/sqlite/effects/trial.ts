@@ -151,7 +151,7 @@ export class Trial {
       recording.watched(() => this.admission.begin());
       const outcome = accepted(code(recording));
       recording.watched(() => sql`RELEASE raft_call`);
-      if (recording.writes.length > 0) recording.require(() => this.admission.admit());
+      if (recording.writes.length > 0) recording.require(() => this.admission.admit(recording));
       return { entry: effect(recording, outcome) };
     } catch (thrown) {
       const error = recording.fatal ?? thrown;

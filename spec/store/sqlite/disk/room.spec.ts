@@ -52,6 +52,32 @@ describeWithSqlite("a database on a small disk", () => {
     expect(await members.member("c").read(names)).toEqual(["new"]);
   });
 
+  it("lets a delete that adds pages, as with a full-text index, take half of the reserve", async () => {
+    const trigger = `CREATE TABLE tombstones (body);
+      CREATE TRIGGER bury AFTER DELETE ON docs BEGIN INSERT INTO tombstones VALUES (zeroblob(old.name)); END`;
+    sizes = [20];
+    await using members = await openTestDatabases({
+      ...PROGRAM,
+      ids: ["a"],
+      migrations: [...DOCS.migrations, trigger],
+    });
+    const a = members.member("a");
+    const sizesOfTombstones = Array.from({ length: 20 }, (_, at) => String(MIB / 4 + at));
+    for (const name of sizesOfTombstones) await a.run("add", name, 0);
+    await expect(async () => {
+      for (;;) await a.run("add", "old", MIB / 4).then(() => members.advance(1_000));
+    }).rejects.toThrow(StorageFullError);
+    let deleted = 0;
+    await expect(async () => {
+      for (const name of sizesOfTombstones) {
+        await a.run("remove", name).then(() => members.advance(1_000));
+        deleted += 1;
+      }
+    }).rejects.toThrow("the database would take");
+    expect(deleted).toBeGreaterThanOrEqual(2);
+    expect(deleted).toBeLessThanOrEqual(9);
+  });
+
   it("grows as long as a majority has room, whichever member is asked", async () => {
     await using members = await nearlyFull();
     sizes = [100, 10, 10];
@@ -133,9 +159,9 @@ describeWithSqlite("a database on a small disk", () => {
     expect(batches.mock.results.map(({ type }) => type)).toContain("throw");
   });
 
-  it("takes a checkpoint early when the rows need the space of the log", async () => {
+  it.each([{}, { snapshotPolicy: { entries: 10_000 } }])("frees its log early for the rows, with %j", async (node) => {
     sizes = [100, 100, 100];
-    await using members = await openTestDatabases(PROGRAM);
+    await using members = await openTestDatabases({ ...PROGRAM, node });
     const a = members.member("a");
     for (let count = 0; count < 5; count += 1) await a.run("add", "x".repeat(MIB), 0);
     await members.advance(1_000);
