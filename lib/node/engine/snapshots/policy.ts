@@ -38,7 +38,7 @@ interface Span {
  * If the state is in a database, "state" is the size of a checkpoint. Only what a peer may hold follows that of a copy.
  */
 export class Policy {
-  /** True while a database needs the space that the log takes. */
+  /** True while a database needs the space that the log takes. As on a full disk, no setting then delays a snapshot. */
   isCrowded = false;
   /** The entries since the latest snapshot began, whether or not it was saved. */
   private current: Span;
