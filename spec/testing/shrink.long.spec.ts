@@ -96,9 +96,13 @@ describe("the option `skip`", () => {
     expect(compactSkip([])).toEqual([]);
   });
 
+  test("can leave out the faults of time", () => {
+    expect(new Decisions(1, compactSkip(["time fault"])).next("fault", "time fault")).toBeNull();
+  });
+
   test("is refused when it has an unknown name", () => {
     expect(() => new Decisions(1, ["crahs"])).toThrow(
-      'skip is "crahs"; allowed: a fault, an operation, calls, roaming client, store calls, client fault, or numbers such as f3, o7-12 or c5',
+      'skip is "crahs"; allowed: a fault, an operation, calls, roaming client, store calls, client fault, time fault, or numbers such as f3, o7-12 or c5',
     );
   });
 

@@ -311,7 +311,7 @@ export interface Decision {
 }
 
 const LETTERS: Readonly<Record<DecisionFamily, string>> = Object.freeze({ fault: "f", operation: "o", call: "c" });
-const OTHER_DECISIONS = ["calls", "roaming client", "store calls", "client fault"];
+const OTHER_DECISIONS = ["calls", "roaming client", "store calls", "client fault", "time fault"];
 const FAMILIES = Object.keys(LETTERS) as DecisionFamily[];
 
 /**
