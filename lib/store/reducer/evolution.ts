@@ -231,7 +231,7 @@ export class Evolution<S, A> {
     const isInOrder =
       change.type === "initial" ? this.origin === null : this.origin !== null && change.version === this.version + 1;
     if (!isInOrder || (change.after ?? changedAt) !== changedAt) return null;
-    const next = change.type === "initial" ? this.adopted(state, change) : this.tryNext(state);
+    const next = change.type === "initial" ? this.adopted(state, change, changedAt) : this.tryNext(state);
     if (change.format === TIMER_EDITS_FORMAT) timers.edit(this.tryTimers(timers, changedAt));
     const { hasState = false, firstMigration = 0 } = this.origin ?? {};
     this.tried = this.triedTimers = null;
@@ -262,7 +262,16 @@ export class Evolution<S, A> {
   }
 
   /** A member that has the logged state already keeps its objects, which a `stateCodec` might not bring back. */
-  private adopted(state: S, { state: logged, stateVersion }: StateChange & { readonly type: "initial" }): S {
+  private adopted(
+    state: S,
+    { state: logged, stateVersion }: StateChange & { readonly type: "initial" },
+    changedAt: LogIndex,
+  ): S {
+    // A snapshot from before the first action holds an older `initial`. Members without that snapshot use their option.
+    if (logged === null && changedAt === 0 && this.version < Math.min(stateVersion, this.newest)) {
+      this.reset();
+      return this.begun(this.program.initial, stateVersion);
+    }
     if (logged === null) return this.begun(state, stateVersion);
     const form = this.formOf(stateVersion);
     const mayBeSame = !this.hasWrongBeginning;
