@@ -71,7 +71,7 @@ export const COMPARISON_MUTANTS: readonly Mutant[] = [
   {
     name: "logs a migration, but leaves the state as it is",
     file: "lib/store/reducer/evolution.ts",
-    edits: [["this.adopted(state, change) : this.tryNext(state)", "this.adopted(state, change) : state"]],
+    edits: [["changedAt) : this.tryNext(state)", "changedAt) : state"]],
     circumstances: MIGRATIONS,
     expectedFailure: /each migration runs once/,
   },
