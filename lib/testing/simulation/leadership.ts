@@ -39,7 +39,9 @@ export async function electWithSlowDisks(cluster: SimulatedCluster): Promise<voi
   cluster.syncLatencyMs = [electionTimeoutMs, 2 * electionTimeoutMs];
   for (const { callable, isLeading } of cluster.servers) if (isLeading) callable?.node.stepDown();
   const isElected = (): boolean => cluster.servers.some(({ run }) => (run?.job?.term ?? 0) > term);
-  await cluster.runUntil(() => isElected() || clock.now() > deadline);
+  // A new leader may begin a transfer at once, which ends its job before `runUntil` returns.
+  do await cluster.runUntil(() => isElected() || clock.now() > deadline);
+  while (!isElected() && clock.now() <= deadline);
   if (!isElected()) throw new Error(`liveness: with slow disks no leader was elected by ${deadline.toFixed(0)} ms`);
   cluster.syncLatencyMs = syncLatencyMs;
 }
