@@ -82,6 +82,8 @@ export class Invariants {
   readonly #leaders = new Map<Term, NodeId>();
   readonly #quorums = new Quorums(this.log, this.#servers);
   readonly #areLeasesSafe: boolean;
+  /** The runs that have asked for the leader's state in place of their own, and have not got it yet. */
+  readonly #wantingState = new WeakSet<object>();
 
   constructor(options: InvariantsOptions = {}) {
     this.#areLeasesSafe = options.areLeasesSafe ?? true;
@@ -194,6 +196,7 @@ export class Invariants {
     const status = turn.status();
     if (before === null) run.log = new ShadowLog(server.image.compacted, server.image.entries);
     if (before === null) cleanRestartKeepsTheState(server, run, turn);
+    if (turn.inputs.some((input) => input.type === "wantsState" && input.isWanted)) this.#wantingState.add(run);
     turnsLeaveNothingDue(id, turn);
     leaderAppendOnly(id, before, turn);
     // Check this before `logMatching`, which would report only a symptom of two leaders in one term.
@@ -247,13 +250,15 @@ export class Invariants {
 
   /**
    * Call this when a node has restored its state machine from a snapshot, before it applies later entries. Checks that
-   * the snapshot's last entry, `last`, is committed, and that the node had not applied this entry yet.
+   * the snapshot's last entry, `last`, is committed, and that the node had not applied this entry yet. A node that has
+   * asked for the leader's state may have applied that entry, but no later one (see `lacksSnapshot`).
    */
   stateMachineRestored(id: NodeId, last: LogId): void {
     const run = this.#run(id);
     const { appliedIndex } = run;
+    const isReplacement = this.#wantingState.delete(run);
     must(
-      last.index > appliedIndex,
+      last.index > appliedIndex || (isReplacement && last.index === appliedIndex),
       "State Machine Safety (§5.4.3)",
       () => `${id} is restored to ${last.index} after it applied ${appliedIndex}`,
     );
