@@ -66,6 +66,8 @@ export class Evolution<S, A> {
   private readonly ownForm: StateForm<S>;
   private readonly earlierForms = new Map<Migration, StateForm<S>>();
   private versionOfActions = 0;
+  /** True if an `initial` entry of a later version has had no effect, because an action came first. */
+  private hasSkippedInitial = false;
   private migratedResults = 0;
   private readonly oldest: number;
   private readonly migrations: Migrations;
@@ -102,6 +104,11 @@ export class Evolution<S, A> {
 
   get lineage(): Lineage | null {
     return this.origin && { version: this.version, origin: this.origin };
+  }
+
+  /** What a snapshot without a lineage must add if the highest version of its entries is not that of the state. */
+  get headVersion(): { readonly version: number } | null {
+    return this.origin === null && this.hasSkippedInitial ? { version: this.version } : null;
   }
 
   /** True if the state depends on this node's option `initial`. */
@@ -230,7 +237,10 @@ export class Evolution<S, A> {
   ): { readonly state: S } | null {
     const isInOrder =
       change.type === "initial" ? this.origin === null : this.origin !== null && change.version === this.version + 1;
-    if (!isInOrder || (change.after ?? changedAt) !== changedAt) return null;
+    if (!isInOrder || (change.after ?? changedAt) !== changedAt) {
+      this.hasSkippedInitial ||= change.type === "initial" && change.version > this.version;
+      return null;
+    }
     const next = change.type === "initial" ? this.adopted(state, change, changedAt) : this.tryNext(state);
     if (change.format === TIMER_EDITS_FORMAT) timers.edit(this.tryTimers(timers, changedAt));
     const { hasState = false, firstMigration = 0 } = this.origin ?? {};
@@ -249,8 +259,9 @@ export class Evolution<S, A> {
     this.versionOfActions = versionOfActions;
   }
 
-  restore(lineage: Lineage | null): void {
-    this.known = lineage?.version ?? this.versionOfActions;
+  restore(lineage: Lineage | null, version?: number): void {
+    this.known = lineage?.version ?? version ?? this.versionOfActions;
+    this.hasSkippedInitial = version !== undefined;
     this.origin = lineage?.origin ?? null;
     this.source = "stored";
     this.tried = this.triedTimers = null;
@@ -259,6 +270,7 @@ export class Evolution<S, A> {
   reset(): void {
     this.known = this.origin = this.tried = this.triedTimers = null;
     this.source = "option";
+    this.hasSkippedInitial = false;
   }
 
   /** A member that has the logged state already keeps its objects, which a `stateCodec` might not bring back. */

@@ -355,7 +355,11 @@ export function storeMachine<S, A>(
     },
     snapshot() {
       evolution.requireRightBeginning(); // a snapshot would keep the wrong state for good
-      const head = { index: index === 0 && evolution.newest > 0 ? MERE_INITIAL : index, lineage: evolution.lineage };
+      const head = {
+        index: index === 0 && evolution.newest > 0 ? MERE_INITIAL : index,
+        lineage: evolution.lineage,
+        ...evolution.headVersion,
+      };
       return withHead(
         timers.size === 0 ? head : { ...head, timers: timers.view() },
         evolution.formOf().slicesOf(stored().state),
@@ -366,7 +370,7 @@ export function storeMachine<S, A>(
       try {
         const head = await readHead(reader);
         if (Object.is(head.index, MERE_INITIAL)) return await machine.reset();
-        evolution.restore(head.lineage);
+        evolution.restore(head.lineage, head.version);
         [state, index] = [await evolution.formOf().restore(reader.rest()), head.index];
         timers.restore(head.timers ?? []);
         guard.reset();

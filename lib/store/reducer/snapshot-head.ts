@@ -7,13 +7,15 @@ import type { LogIndex } from "../../core/entry.js";
 import type { Lineage } from "./evolution.js";
 
 /**
- * What precedes the state in the snapshot of a store. Without a lineage and timers, that is the index as a float64.
+ * What precedes the state in the snapshot of a store. If it has nothing but the index, it is a float64.
  * Otherwise it is the float64 −1, and then the whole head as a section. The session table in front of it keeps older builds away.
  */
 interface Head {
   /** The entry that has changed the state last. */
   readonly index: LogIndex;
   readonly lineage: Lineage | null;
+  /** See `Evolution.headVersion`. Releases before 0.4.0 ignore it. */
+  readonly version?: number;
   /** Missing if there are none. */
   readonly timers?: readonly Timer[];
 }
@@ -24,7 +26,7 @@ export const MERE_INITIAL = -0;
 
 export async function* withHead(head: Head, state: Iterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   const bytes = new Uint8Array(8);
-  const hasSection = head.lineage !== null || head.timers !== undefined;
+  const hasSection = head.lineage !== null || head.version !== undefined || head.timers !== undefined;
   new DataView(bytes.buffer).setFloat64(0, hasSection ? HAS_SECTION : head.index);
   yield bytes;
   if (hasSection) yield* encodeSection(head);
@@ -37,8 +39,9 @@ export async function readHead(reader: ByteReader): Promise<Head> {
   const first = reader.f64();
   if (isCount(first)) return { index: first, lineage: null };
   const head = first === HAS_SECTION ? await decodeSection(reader) : null;
-  const { index, lineage, timers = [] } = fieldsOf(head);
-  if (isCount(index) && (lineage === null || isLineage(lineage)) && Array.isArray(timers)) return head as Head;
+  const { index, lineage, version = 0, timers = [] } = fieldsOf(head);
+  if (isCount(index) && isCount(version) && (lineage === null || isLineage(lineage)) && Array.isArray(timers))
+    return head as Head;
   throw new EncodingError("a number in the snapshot is out of range");
 }
 
