@@ -4,6 +4,7 @@ import { Refusals } from "../../lib/store/sessions/refusals.js";
 import { openTestStores } from "../../lib/testing/index.js";
 import { long } from "../support/long.js";
 import { recorded } from "../support/recorded.js";
+import { StoreCluster } from "../support/store-cluster.js";
 
 function withdraw(cents: number, take: number): number {
   if (take > cents) throw new Error("no funds");
@@ -162,16 +163,18 @@ describe("the transitions of a reducer", () => {
 
 describe("a refused action", () => {
   test("is counted once on every member, without a subscriber, and not again by a restart", async () => {
-    await using cluster = await openTestStores(ACCOUNT);
-    const store = cluster.member("a");
+    // On a clock that follows real time, a slow moment splits the batch, and with it the event.
+    const cluster = await StoreCluster.started();
+    const { store } = await cluster.leader();
     const events = recorded(store.events.pipe(ofType("ActionsRefused")), ({ count }) => count);
-    await Promise.allSettled([store.dispatch(200), store.dispatch(1), store.dispatch(200, { key: "k" })]);
-    await expect(store.dispatch(200, { key: "k" })).rejects.toThrow("the reducer refused the action: no funds");
-    await cluster.advance(2_000);
-    const counts = () => cluster.members.map(({ metrics }) => metrics.value.application?.actionsRefused);
+    const withKey = () => store.dispatch("refused", { key: "k" });
+    await cluster.run(Promise.allSettled([store.dispatch("refused"), store.dispatch("taken"), withKey()]));
+    await expect(cluster.run(withKey())).rejects.toThrow("the reducer refused the action: not this word");
+    await cluster.clock.advance(2_000);
+    const counts = () => cluster.ids.map((id) => cluster.member(id).store.metrics.value.application?.actionsRefused);
     expect([counts(), events.notes]).toEqual([[2, 2, 2], [2]]);
-    await cluster.restart("c");
-    await cluster.caughtUp();
+    await cluster.run(cluster.member("c").store.stop());
+    await cluster.run((await cluster.start("c")).store.read());
     expect(counts()).toEqual([2, 2, 0]);
   });
 
