@@ -2,6 +2,7 @@ import type { Statement } from "better-sqlite3";
 import { CommandTooLargeError } from "../../../base/errors.js";
 import { codeOf } from "../driver.js";
 import { ImpureCallError } from "../functions.js";
+import { wordsOf } from "../syntax.js";
 import type { Circumstances, Write } from "./entries.js";
 import { NO_WRITES } from "./reading.js";
 import { execute, type Execute, type Executed, narrowed, type Shape } from "./statements.js";
@@ -35,7 +36,7 @@ export class Recording {
 
   /** True if it has statements that write, and each is a `DELETE`. */
   get onlyDeletes(): boolean {
-    return this.positions.size > 0 && this.texts.every((text) => /^\s*delete\b/i.test(text));
+    return this.positions.size > 0 && this.texts.every((text) => wordsOf(text).next().value === "DELETE");
   }
 
   readonly execute: Execute = (text, values, shape) => {

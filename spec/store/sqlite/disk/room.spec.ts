@@ -13,6 +13,8 @@ const PROGRAM = {
   ...DOCS,
   transactions: {
     ...DOCS.transactions,
+    purge: ({ sql }: TransactionContext, name: string) =>
+      void sql`/* old rows */ delete FROM docs WHERE name = ${name}`,
     plan: ({ at, now }: TransactionContext, name: string, ms: number, action: [string, ...unknown[]]) =>
       at(name, now + ms, action),
   },
@@ -52,7 +54,7 @@ describeWithSqlite("a database on a small disk", () => {
     expect(await members.member("c").read(names)).toEqual(["new"]);
   });
 
-  it("lets a delete that adds pages, as with a full-text index, take half of the reserve", async () => {
+  it.each(["remove", "purge"] as const)("lets a delete that adds pages take half of the reserve: %s", async (how) => {
     const trigger = `CREATE TABLE tombstones (body);
       CREATE TRIGGER bury AFTER DELETE ON docs BEGIN INSERT INTO tombstones VALUES (zeroblob(old.name)); END`;
     sizes = [20];
@@ -70,7 +72,7 @@ describeWithSqlite("a database on a small disk", () => {
     let deleted = 0;
     await expect(async () => {
       for (const name of sizesOfTombstones) {
-        await a.run("remove", name).then(() => members.advance(1_000));
+        await a.run(how, name).then(() => members.advance(1_000));
         deleted += 1;
       }
     }).rejects.toThrow("the database would take");
