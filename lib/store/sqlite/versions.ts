@@ -1,6 +1,7 @@
 /** Two versions of SQLite may write different rows for one statement, for example when they print a REAL. */
 import type { ClusterFacts } from "../../base/database-files.js";
 import type { MemberFacts } from "../../base/member-facts.js";
+import type { Warn } from "../../base/warning.js";
 import { membersOf } from "../../core/configuration.js";
 import type { NodeId } from "../../core/entry.js";
 
@@ -15,7 +16,7 @@ export class VersionWatch {
 
   constructor(
     private readonly own: string,
-    private readonly warn: (code: `RXRAFT_${string}`, message: string) => void,
+    private readonly warn: Warn,
   ) {}
 
   get facts(): MemberFacts {

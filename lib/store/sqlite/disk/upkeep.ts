@@ -1,5 +1,6 @@
 import type { ClusterFacts } from "../../../base/database-files.js";
 import { StorageFullError } from "../../../base/errors.js";
+import type { Warn } from "../../../base/warning.js";
 import type { DatabaseFile } from "../file.js";
 import { type Balance, describeBalance, DiskAccount, marginOf, MIB, roomForFile, USUAL_WAL_BYTES } from "./account.js";
 import { Admission, type Leeway, type Room, roomOfMajority } from "./admission.js";
@@ -20,7 +21,7 @@ export interface UpkeepContext {
   readonly copies: OpenCopies;
   /** Replaces the connection, and loses no applied batch. */
   readonly reopen: () => void;
-  readonly warn: (code: `RXRAFT_${string}`, message: string) => void;
+  readonly warn: Warn;
 }
 
 /**
