@@ -23,7 +23,8 @@ import { Refusals } from "../sessions/refusals.js";
 import { RecentExceptions } from "../recent-exceptions.js";
 import { refusalMessageOf } from "../refusal-message.js";
 import { MERE_INITIAL, readHead, withHead } from "./snapshot-head.js";
-import { attribute, type Draft, TransitionFeed } from "../transitions.js";
+import { TransitionFeed } from "../transition-feed.js";
+import { attribute, type Draft } from "../transitions.js";
 import { copyOf, StateGuard } from "./unchecked-state.js";
 
 /** Returns the next state. Must be deterministic (no time, no randomness) and must not change its arguments. */

@@ -13,7 +13,7 @@ import { TIMER_BYTES } from "../context.js";
 import type { Shown } from "../reducer/shown-state.js";
 import { RecentExceptions } from "../recent-exceptions.js";
 import type { Reduced, StoreEntry } from "../reducer/replicated-machine.js";
-import { TransitionFeed } from "../transitions.js";
+import { TransitionFeed } from "../transition-feed.js";
 import { isDamage } from "./damage.js";
 import { DatabaseDisk } from "./disk/disk.js";
 import { codeOf, type Database, type Driver } from "./driver.js";

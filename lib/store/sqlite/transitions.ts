@@ -1,7 +1,8 @@
 /** Tells what the entries of a SQLite store mean to the application. */
 import type { Reduced, StoreEntry } from "../reducer/replicated-machine.js";
 import { attribute, type Draft, type Transition } from "../transitions.js";
-import { type Effect, isKind } from "./effects/entries.js";
+import { isKind } from "./effects/entries.js";
+import { statementsOf } from "./effects/written-statements.js";
 import { isCall, isMigration } from "./entries.js";
 import type { SqliteState } from "./program.js";
 
@@ -50,22 +51,4 @@ function draftOf(
   if (!isCall(command) || command.name === null) return null;
   const now = usesOwnClock ? command.now : entryContext?.now;
   return attribute({ index, origin: "dispatch", action: actionIn(command) }, command.user, now);
-}
-
-/** Leaves out the writes to rxraft's table of timers. */
-function statementsOf({ texts, writes }: Effect): NonNullable<Transition["statements"]> {
-  return writes
-    .filter(([position]) => position >= 0)
-    .map(([position, logged, outcome]) => {
-      const values = logged.map(copyOf);
-      const text = texts[position] as string;
-      return typeof outcome === "string" ? { text, values, error: outcome } : { text, values, changes: outcome };
-    });
-}
-
-/** A subscriber may change its values, for example to hide a password, but a rollback needs the logged ones again. */
-function copyOf(value: unknown): unknown {
-  if (typeof value !== "object" || value === null) return value;
-  if (ArrayBuffer.isView(value)) return Uint8Array.prototype.slice.call(value);
-  return Object.fromEntries(Object.entries(value).map(([name, each]) => [name, copyOf(each)]));
 }
