@@ -24,6 +24,7 @@ export type { Lock } from "./store/coordination/lock.js";
 export { whileLeader } from "./store/jobs/while-leader.js";
 export { whileHolding } from "./store/jobs/while-holding.js";
 export { onSchedule } from "./store/jobs/on-schedule.js";
+export { pipeTransitions } from "./store/pipes/pipe-transitions.js";
 export { ofType } from "./events/operators.js";
 export { RaftError } from "./base/errors.js";
 
@@ -41,6 +42,8 @@ export type { Job } from "./store/jobs/job-runner.js";
 export type { JobOptions } from "./store/jobs/job-settings.js";
 export type { JobContext } from "./store/jobs/while-leader.js";
 export type { ActiveLeadership } from "./events/leadership.js";
+export type { Pipe, PipeOptions } from "./store/pipes/pipe-transitions.js";
+export type { PipedTransition } from "./store/pipes/piped-transition.js";
 export type { HoldingContext, HoldingOptions } from "./store/jobs/while-holding.js";
 export type {
   AnywhereOptions,
@@ -196,7 +199,7 @@ export type {
   TermStart,
   Versioning,
 } from "./base/ports.js";
-export type { Denial, TableSizes } from "./core/application-events.js";
+export type { Denial, PipeStatus, TableSizes } from "./core/application-events.js";
 export type { Comparison } from "./core/events.js";
 export type { Move } from "./core/move.js";
 export type { ApplicationMetrics } from "./events/application-metrics.js";

@@ -39,6 +39,8 @@ export const TIMER_EDITS_FORMAT = 4;
 export const SCHEMA_RULES_FORMAT = 5;
 /** Schedules count their clean stops. No stop raises the format to this one. */
 export const CLEAN_STOP_FORMAT = 5;
+/** Pipes, and their journal. The first pipe raises the format to this one. */
+export const PIPE_FORMAT = 5;
 
 /** True if the sessions treat a `command` of this format by the rules of format 3. */
 export function hasPrototypeRules(format: unknown): boolean {

@@ -61,6 +61,15 @@ export interface ApplicationEventBodies {
   /** ⊞ The entry at `index` has found clients stopped or silent, so their wills fire. Each is a reducer's `client`. */
   ClientsGone: { readonly index: LogIndex; readonly clients: readonly number[] };
 
+  // — Pipes —
+  /**
+   * A pipe that this process has called `pipeTransitions` for is in the log, and gets every transition after the entry at
+   * `index`. Comes once for each call, also if the pipe has started long ago.
+   */
+  PipeStarted: { readonly name: string; readonly index: LogIndex };
+  /** ⊞ Where all pipes of the cluster stand. Every member reports it when it changes, at most once a second. */
+  PipesMeasured: { readonly pipes: readonly PipeStatus[] };
+
   // — The clients of one member —
   /** ⊞ Remote stores have opened or closed their streams of the state. `streams` are open now. */
   StreamsChanged: { readonly streams: number; readonly changes: readonly StreamChange[] };
@@ -179,6 +188,24 @@ export interface TableSizes {
   readonly timers: number;
   /** From 0 to 1: how near the claims, the schedules, the remote sessions, the keys or the timers are to their limit. */
   readonly fullness: number;
+}
+
+/** Where a pipe stands, by the progress that its holder has saved. */
+export interface PipeStatus {
+  readonly name: string;
+  /** The pipe gets every transition after this entry. Null if it has not started; its numbers are then 0. */
+  readonly startIndex: LogIndex | null;
+  /** Why it has not started; otherwise null. Only the members that have called `pipeTransitions` list such a pipe. */
+  readonly waitsFor: string | null;
+  /** The transitions that it has still to deliver, and their size. */
+  readonly backlog: number;
+  readonly backlogBytes: number;
+  /** Beyond this size, the oldest transitions are dropped. */
+  readonly maxBacklogBytes: number;
+  /** The age of the oldest action in the backlog, by this member's clock; 0 if there is none. */
+  readonly ageMs: number;
+  /** The transitions that were dropped since its start. */
+  readonly missed: number;
 }
 
 /** A stream of a remote store. */

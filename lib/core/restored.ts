@@ -1,5 +1,5 @@
 import type { Configuration } from "./configuration.js";
-import type { LogIndex, NodeId } from "./entry.js";
+import type { LogId, LogIndex, NodeId } from "./entry.js";
 
 /**
  * A restore or a recovery goes on at the number of microseconds since 2020 (`ops/recovery/history-start.ts`), which
@@ -10,6 +10,15 @@ const FIRST_RESTORED_INDEX = 1e14;
 /** True if the entry belongs to a history that began with a restore or a recovery. */
 export function isRestoredIndex(index: LogIndex): boolean {
   return index >= FIRST_RESTORED_INDEX;
+}
+
+/**
+ * True if a restore or a recovery lies between two entries. It raises the term by one and the index by a thousand for
+ * each ms that the earlier history has lasted. The answer is wrongly true if a restored cluster has had a hundred
+ * elections and a hundred thousand entries between the two. Logged entries depend on these numbers.
+ */
+export function isOfLaterHistory(entry: LogId, earlier: LogId): boolean {
+  return isRestoredIndex(entry.index) && entry.term - earlier.term >= 100 && entry.index - earlier.index >= 100_000;
 }
 
 /** True if `id` is the only voter of such a history, and every other member has still to join and become a voter. */

@@ -1,4 +1,4 @@
-import type { ApplicationEventBodies, Denial, TableSizes } from "../core/application-events.js";
+import type { ApplicationEventBodies, Denial, PipeStatus, TableSizes } from "../core/application-events.js";
 import { NO_OWN_METRICS, OWN_RULES, type OwnMetrics, type Rules } from "./own-metrics.js";
 
 /** The numbers of a member's locks, jobs and clients. The counters begin at 0 when the node is created. */
@@ -12,6 +12,8 @@ export interface ApplicationMetrics extends OwnMetrics, TableSizes {
   readonly actionsRefused?: number;
   /** The `count` of the latest `SlotsOverdue`. */
   readonly overdueSlots: number;
+  /** Those of the latest `PipesMeasured`. Missing until there is a pipe. */
+  readonly pipes?: readonly PipeStatus[];
   /** The open streams of this member's remote stores. */
   readonly streams: number;
   /** Counts `RequestsDenied` for each reason. */
@@ -62,6 +64,8 @@ export const APPLICATION_RULES: Rules<ApplicationMetrics, keyof ApplicationEvent
     timersFailed: timersFailed + failed,
   }),
   ClientsGone: () => ({}),
+  PipeStarted: () => ({}),
+  PipesMeasured: (_, { pipes }) => ({ pipes: Object.freeze(pipes.map((pipe) => Object.freeze({ ...pipe }))) }),
   WarningRaised: () => ({}),
   StreamsChanged: (_, { streams }) => ({ streams }),
   RequestsDenied: ({ requestsDenied }, { reason, count }) => ({

@@ -2,6 +2,7 @@ import type {
   ApplicationEventBodies,
   JobRun,
   LockChange,
+  PipeStatus,
   ScheduleSlot,
   SlotChange,
 } from "../core/application-events.js";
@@ -38,6 +39,13 @@ export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: 
       `entry ${e.index} has fired ${some(e.count, "timer")}${e.error === null ? "" : `; ${e.failed} failed${namesOf(e.failedNames)}: ${e.error}`}`,
   ],
   ClientsGone: ["debug", (e) => `entry ${e.index} has made the wills of ${some(e.clients.length, "client")} due`],
+
+  // — Pipes —
+  PipeStarted: ["info", (e) => `the pipe ${quoted(e.name)} gets every transition after entry ${e.index}`],
+  PipesMeasured: [
+    "debug",
+    (e) => (e.pipes.length === 0 ? "there is no pipe any more" : firstOf(e.pipes, describePipe)),
+  ],
 
   // — The clients of one member —
   StreamsChanged: [
@@ -107,6 +115,11 @@ function describeSlotChange({ name, after }: SlotChange): string {
 
 function describeOverdue({ name, slot }: ScheduleSlot): string {
   return `the schedule ${quoted(name)} has not started its slot ${timeText(slot)}`;
+}
+
+function describePipe({ name, waitsFor, backlog }: PipeStatus): string {
+  const standing = waitsFor === null ? `is ${some(backlog, "transition")} behind` : `has not started: ${waitsFor}`;
+  return `the pipe ${quoted(name)} ${standing}`;
 }
 
 function describeRun({ name, slot, attempt }: JobRun): string {

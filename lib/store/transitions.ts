@@ -5,6 +5,11 @@ import type { LogIndex } from "../core/entry.js";
  * missing. `S` is the type of the state, and `A` of an action.
  */
 export interface Transition<S = unknown, A = unknown> {
+  /**
+   * `index:nth`, where `nth` counts the transitions of the entry from 1. It is the same on every member, and in a pipe.
+   * That of a snapshot is its index alone. A store always sets it.
+   */
+  readonly id?: string;
   /** The entry in the log. Timers that fire together share one. A snapshot has that of the last change in it. */
   readonly index: LogIndex;
   readonly origin: "dispatch" | "timer" | "will" | "migration" | "snapshot";
@@ -16,6 +21,8 @@ export interface Transition<S = unknown, A = unknown> {
   readonly user?: string;
   /** The `now` that the action has got, in ms since 1970. A reducer has one only with `context: true`. */
   readonly now?: number;
+  /** What a transaction of SQLite has returned. That of a timer is missing unless it is plain data that fits into an entry. */
+  readonly value?: unknown;
   /** The message of the exception that has refused the action. */
   readonly refusal?: string;
   /**
@@ -38,6 +45,11 @@ export interface Transition<S = unknown, A = unknown> {
 
 /** A transition that is being built. */
 export type Draft<S, A> = { -readonly [K in keyof Transition<S, A>]: Transition<S, A>[K] };
+
+/** @param nth missing for a snapshot. */
+export function idOf(index: LogIndex, nth?: number): string {
+  return nth === undefined ? String(index) : `${index}:${nth}`;
+}
 
 /** Adds who has acted, and when. The log has "" and 0 for what it doesn't know. */
 export function attribute<S, A>(transition: Draft<S, A>, user = "", now = 0): Draft<S, A> {

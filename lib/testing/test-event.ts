@@ -225,6 +225,21 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
   TimersFired: { index: 12, count: 3, failed: 1, error: "no such key" },
   ClientsGone: { index: 12, clients: [7] },
   SlotsOverdue: { count: 1, slots: [{ name: "report", slot: TEST_EPOCH_MS }] },
+  PipeStarted: { name: "webhook", index: 9 },
+  PipesMeasured: {
+    pipes: [
+      {
+        name: "webhook",
+        startIndex: 9,
+        waitsFor: null,
+        backlog: 2,
+        backlogBytes: 200,
+        maxBacklogBytes: 64 << 20,
+        ageMs: 150,
+        missed: 0,
+      },
+    ],
+  },
   StreamsChanged: { streams: 1, changes: [{ change: "opened", client: "5f0c2a9e41d7b386", owner: "r1", user: null }] },
   RequestsDenied: { reason: "unauthorized", count: 1 },
   BackupTaken: { last: { index: 9, term: 1 }, bytes: 100, time: 1_700_000_000_000 },

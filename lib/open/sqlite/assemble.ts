@@ -44,6 +44,7 @@ export async function openMember(
   let member!: Member; // exists as soon as the node does
   const hosting: Hosting<Reduced> = {
     timers: machine.timers,
+    ...(program.logsEffects === true && { journaling: machine.journaling }),
     refusals: new Refusals((command) => actionIn(command) !== null),
     evolves: false,
     // A stamp needs format 3, which a member that runs the example may never reach.

@@ -26,6 +26,7 @@ import type { CoordinationEvents } from "./coordination-events.js";
 import type { Claim, Claimant, LockStep } from "./lock-table.js";
 import { OpenStreams } from "./open-streams.js";
 import { watchOverdueSlots } from "./overdue-slots.js";
+import type { PipeService } from "./pipes/pipe-service.js";
 import { recordStep } from "./schedule-calls.js";
 import type { CoordinationCommand, CoordinationResult, CoordinationTables } from "./tables.js";
 
@@ -79,6 +80,8 @@ export class CoordinationService {
   readonly streams: OpenStreams;
   /** Null unless the node runs a store. */
   wills: ClientWills | null = null;
+  /** Null unless the node runs a store that can have pipes. */
+  pipes: PipeService | null = null;
   /** Says why the store takes no calls, although its node does; null if it takes them. Anybody may read the text. */
   unreadyReason = (): string | null => null;
   private readonly entries: EntryBatcher<LockStep, ClaimState>;

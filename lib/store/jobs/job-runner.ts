@@ -146,7 +146,7 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
   private run(owner: Owner<T>, tenure: G, subscriber: Subscriber<T>, failures: number): void {
     this.mandate.check();
     if (subscriber.closed) return;
-    const { clock, retryDelayMs, maxRetryDelayMs } = this.settings;
+    const { clock, retryDelayMs, maxRetryDelayMs, noteFailure } = this.settings;
     const controller = new AbortController();
     const abort = new Subscription(() => controller.abort());
     subscriber.add(abort);
@@ -164,7 +164,8 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
       run.fail(error);
       report(error);
       abort.unsubscribe();
-      const inARow = clock.now() - startedAt > maxRetryDelayMs ? 1 : failures + 1;
+      if (subscriber.closed) return;
+      const inARow = noteFailure?.() ?? (clock.now() - startedAt > maxRetryDelayMs ? 1 : failures + 1);
       this.after(retryDelayMs(inARow), subscriber, () => this.run(owner, tenure, subscriber, inARow));
     };
     // The next run waits for an async teardown.

@@ -1,16 +1,23 @@
 import { Observable, type ObservableInput, ReplaySubject, share, type Subscriber, type TeardownLogic } from "rxjs";
 import { calendarOf } from "../../base/calendar.js";
 import { Interruption } from "../../base/call.js";
-import { checked, collectProblems } from "../../base/check.js";
+import { type Checked, checked, collectProblems } from "../../base/check.js";
 import { TimeoutError } from "../../base/errors.js";
-import type { CallSignal } from "../../base/ports.js";
+import type { CallSignal, Clock } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";
 import type { HeldLock, Lock } from "../coordination/lock.js";
 import { type Locker, lockerOf, lockNameProblems, TTL_OPTION } from "../coordination/locker.js";
 import { guardedJob } from "../../events/guard.js";
 import type { Store } from "../interface.js";
 import { type Job, JobRunner, type RightToRun } from "./job-runner.js";
-import { functionProblems, JOB_OPTIONS, type JobOptions, type JobSettings, jobSettings } from "./job-settings.js";
+import {
+  functionProblems,
+  JOB_OPTIONS,
+  type JobOptions,
+  type JobReporting,
+  type JobSettings,
+  jobSettings,
+} from "./job-settings.js";
 
 /** The store of a member, or a remote store. */
 export type LockingStore = Pick<Store<unknown, never>, "lock" | "tryLock">;
@@ -29,6 +36,8 @@ export interface HoldingOptions extends JobOptions {
   /** See `LockOptions.ttlMs`. Default 10 000. */
   readonly ttlMs?: number;
 }
+
+export const HOLDING_OPTIONS = { ...JOB_OPTIONS, ttlMs: TTL_OPTION };
 
 /**
  * Runs a job in one of the processes that call this function: in the one that holds the lock. The others wait in the
@@ -51,14 +60,23 @@ export function whileHolding<T>(
 ): Observable<T> & Job {
   const problems = [...lockNameProblems(name), ...functionProblems(job)];
   collectProblems(problems, () => lockerOf(store));
-  const given = checked(options, { ...JOB_OPTIONS, ttlMs: TTL_OPTION }, problems);
+  const given = checked(options, HOLDING_OPTIONS, problems);
   const locker = lockerOf(store);
-  const clock = options.clock ?? calendarOf(locker.surroundings.clock);
+  const { right, settings, reporting } = underLock(locker, name, { ...given, clock: options.clock });
+  const runner = new JobRunner(right, job, settings, reporting);
+  return Object.assign(guardedJob(runner.values, locker.failures), { stop: () => runner.stop() });
+}
+
+/** Makes what a `JobRunner` needs for a job under the lock `name`. */
+export function underLock(
+  locker: Locker,
+  name: string,
+  given: Omit<Checked<typeof HOLDING_OPTIONS>, "clock"> & { readonly clock: Clock | undefined },
+): { readonly right: RightToRun<Holding>; readonly settings: JobSettings; readonly reporting: JobReporting } {
+  const clock = given.clock ?? calendarOf(locker.surroundings.clock);
   const reporting = { name, outbox: locker.outbox };
   const settings = jobSettings(`the job "${name}"`, { ...given, clock }, reporting);
-  const mandate = new LockMandate(locker, name, { ...settings, ttlMs: given.ttlMs });
-  const runner = new JobRunner(mandate, job, settings, reporting);
-  return Object.assign(guardedJob(runner.values, locker.failures), { stop: () => runner.stop() });
+  return { right: new LockMandate(locker, name, { ...settings, ttlMs: given.ttlMs }), settings, reporting };
 }
 
 type Holding = Omit<HoldingContext, "signal">;

@@ -1,7 +1,6 @@
 import type { BehaviorSubject } from "rxjs";
 import { ByteReader } from "../../base/chunks.js";
 import { type Comparable, NotYetComparable, type Page, StablePage } from "../../base/comparable.js";
-import { textOf } from "../../base/errors.js";
 import { BUFFER_FORMAT, PROTOTYPE_FORMAT } from "../../base/formats.js";
 import type { Codec, Committed, StateMachine } from "../../base/ports.js";
 import { type Warn, warn } from "../../base/warning.js";
@@ -9,8 +8,9 @@ import { digestOf } from "../../base/codec/digest.js";
 import { decodeFrozenAtOnce, msgpackCodec } from "../../base/codec/index.js";
 import { freezeWithPrototypes } from "../../base/codec/prototypes.js";
 import { stablePage } from "../../node/comparison/sample.js";
+import type { PipeStep } from "../coordination/pipes/commands.js";
 import { type Timer, TimerTable } from "../coordination/timer-table.js";
-import type { LogIndex } from "../../core/entry.js";
+import type { LogId, LogIndex } from "../../core/entry.js";
 import { warnerOf } from "../../events/warnings.js";
 import { checkedState, synchronous } from "./checked-state.js";
 import { Contexts, type EntryContext, type ReducerContext, TIMER_BYTES } from "../context.js";
@@ -22,10 +22,10 @@ import type { Hosting } from "../sessions/hosting.js";
 import { Refusals } from "../sessions/refusals.js";
 import { RecentExceptions } from "../recent-exceptions.js";
 import { refusalMessageOf } from "../refusal-message.js";
-import { MERE_INITIAL, readHead, withHead } from "./snapshot-head.js";
-import { TransitionFeed } from "../transition-feed.js";
-import { attribute, type Draft } from "../transitions.js";
-import { copyOf, StateGuard } from "./unchecked-state.js";
+import { type Head, MERE_INITIAL, readHead, withHead } from "./snapshot-head.js";
+import type { TransitionFeed } from "../transition-feed.js";
+import { type Begun, TransitionRecorder } from "./transition-recorder.js";
+import { StateGuard } from "./unchecked-state.js";
 
 /** Returns the next state. Must be deterministic (no time, no randomness) and must not change its arguments. */
 export type Reducer<S, A> = (state: S, action: A) => S;
@@ -81,7 +81,7 @@ interface StoreMachineOptions<S, A> extends Program<S, A> {
  */
 export type Probe = <T>(action: StoreEntry<unknown>, apply: () => T, machine: { comparable: Comparable }) => T;
 
-/** What `withSessions` passes to the machine of a store: an action, or a change or a firing with no `command`. */
+/** What `withSessions` passes to the machine of a store: an action, a step of a pipe, or a change or a firing with no `command`. */
 export interface StoreEntry<A> extends Committed<A> {
   readonly change?: StateChange;
   /** `silent` has the sessions whose wills are due. */
@@ -90,6 +90,9 @@ export interface StoreEntry<A> extends Committed<A> {
   readonly entryContext?: EntryContext;
   /** Who has dispatched an action that has no `entryContext`. */
   readonly user?: string;
+  readonly pipe?: PipeStep;
+  /** What the journal needs of an action's command; see `keepActionBytes`. Missing in a store that has never had a pipe. */
+  logged?: { readonly wallTime?: number; readonly actionBytes?: Uint8Array };
 }
 
 /** What `withSessions` and a `ReducerMigrator` need of the machine of a store. */
@@ -145,7 +148,8 @@ export function storeMachine<S, A>(
   const exceptions = new RecentExceptions();
   const timers = new TimerTable(TIMER_BYTES);
   const contexts = new Contexts<A>(timers);
-  const transitions = new TransitionFeed<S, A>();
+  const recorder = new TransitionRecorder<S, A>(() => frozenState());
+  const { journal } = recorder;
   /** The state in the shape that the log has given it, and the entry that has changed it last. */
   let state = initial;
   let index = 0;
@@ -192,17 +196,17 @@ export function storeMachine<S, A>(
   };
 
   const reduce = (action: StoreEntry<A>): Reduced => {
-    const transition = transitions.isObserved ? transitionOf(action) : null;
+    const transition = recorder.isWanted ? beginTransition(action, 1) : null;
     const version = begin(action);
     const previous = state;
     try {
       state = nextState(action, version);
     } catch (error) {
       exceptions.set(index, error);
-      if (transition !== null) note(transition, textOf(refusalMessageOf(error)));
+      if (transition !== null) recorder.end(transition, { error });
       return { ok: false, message: refusalMessageOf(error) };
     }
-    if (transition !== null) note(transition);
+    if (transition !== null) recorder.end(transition);
     evolution.noteAccepted(action.version ?? 0);
     return accepted(action, previous, version);
   };
@@ -214,43 +218,21 @@ export function storeMachine<S, A>(
     timers.fire(firing, index, entryContext.now, (timer) => {
       const action = { index, term, command: contexts.actionOf(timer), format: PROTOTYPE_FORMAT, entryContext };
       fired.push(action.command);
-      const transition = transitions.isObserved ? transitionOf(action, timer) : null;
+      const transition = recorder.isWanted ? beginTransition(action, fired.length, timer) : null;
       try {
         state = nextState(action, begin(action), timer.user);
       } catch (error) {
-        if (transition !== null) note(transition, textOf(refusalMessageOf(error)));
+        if (transition !== null) recorder.end(transition, { error });
         throw error;
       }
-      if (transition !== null) note(transition);
+      if (transition !== null) recorder.end(transition);
     });
     return ACCEPTED;
   };
 
-  /** Begins the transition of an action that is about to be applied. */
-  const transitionOf = ({ index: at, command, entryContext, user }: StoreEntry<A>, timer?: Timer): Draft<S, A> => {
+  const beginTransition = (action: StoreEntry<A>, nth: number, timer?: Timer): Begun<S, A> => {
     state = evolution.begun(state);
-    const before = frozenState();
-    // A state that is not frozen may take in a part of the action, and change it later.
-    const action = before === undefined ? copyOf(command) : command;
-    const transition: Draft<S, A> =
-      timer === undefined
-        ? { index: at, origin: "dispatch", action }
-        : { index: at, origin: timer.wasWill === true ? "will" : "timer", action, timer: timer.name };
-    attribute(transition, entryContext?.user ?? user, entryContext?.now);
-    if (before !== undefined) transition.before = before;
-    return transition;
-  };
-
-  /** Ends a transition with the present state. */
-  const note = (transition: Draft<S, A>, refusal?: string): void => {
-    const after = frozenState();
-    if (after !== undefined) transition.after = after;
-    if (refusal !== undefined) transition.refusal = refusal;
-    transitions.note(transition);
-  };
-
-  const noteReplacement = (origin: "migration" | "snapshot", before: S | undefined): void => {
-    if (transitions.isObserved) note(before === undefined ? { index, origin } : { index, origin, before });
+    return recorder.begin(action, nth, timer);
   };
 
   /** Undefined if the next action may change the state in place. */
@@ -260,7 +242,11 @@ export function storeMachine<S, A>(
   };
 
   const applyEntry = (entry: StoreEntry<A>): Reduced => {
-    if (entry.change !== undefined) return change(entry.change, entry.index);
+    if (entry.pipe !== undefined) {
+      journal.apply(entry, entry.pipe);
+      return ACCEPTED;
+    }
+    if (entry.change !== undefined) return change(entry.change, entry);
     if (entry.firing === undefined)
       return probe === undefined ? reduce(entry) : probe(entry, () => reduce(entry), machine);
     const fired: A[] = [];
@@ -268,16 +254,16 @@ export function storeMachine<S, A>(
     return probe === undefined ? fireAll() : probe({ ...entry, command: fired }, fireAll, machine);
   };
 
-  const change = (entry: StateChange, at: LogIndex): Reduced => {
+  const change = (entry: StateChange, at: LogId): Reduced => {
     const before = frozenState();
-    const changed = evolution.apply(entry, stored().state, timers, index, at);
+    const changed = evolution.apply(entry, stored().state, timers, index, at.index);
     if (changed === null) return ACCEPTED;
     if (changed.state !== state) guard.reset();
     // An `initial` that follows actions brings the leader's state, as a snapshot does.
     const isReplaced = index > 0 && changed.state !== state;
-    [state, index] = [changed.state, at];
-    if (entry.type === "migrate") noteReplacement("migration", before);
-    else if (isReplaced) noteReplacement("snapshot", before);
+    [state, index] = [changed.state, at.index];
+    if (entry.type === "migrate") recorder.noteMigration(at, before);
+    else if (isReplaced) recorder.noteSnapshot(index, before);
     if (entry.type === "initial" && entry.state !== null)
       timers.restore(entry.timers === undefined ? [] : (decodeFrozenAtOnce(entry.timers) as Timer[]));
     return ACCEPTED;
@@ -289,7 +275,7 @@ export function storeMachine<S, A>(
   };
 
   /** The option `comparable` is of this program, so it gets the state in this program's shape. */
-  const pageOf = (of: S, version: number, from: unknown, ofTimers = timers.digest): Page => {
+  const pageOf = (of: S, version: number, from: unknown, ofTimers: string | undefined): Page => {
     const page =
       comparable === undefined
         ? evolution.formOf(version).pageOf(of)
@@ -297,6 +283,16 @@ export function storeMachine<S, A>(
     if (from !== undefined || ofTimers === undefined) return page;
     const { data, next, isOfAnyVersion } = stablePage(page);
     return new StablePage(data, next, isOfAnyVersion, ofTimers);
+  };
+
+  const restoreState = async (head: Head, reader: ByteReader): Promise<void> => {
+    evolution.restore(head.lineage, head.version);
+    [state, index] = [await evolution.formOf().restore(reader.rest()), head.index];
+    timers.restore(head.timers ?? []);
+    guard.reset();
+    if (index > 0) recorder.noteSnapshot(index, dropped);
+    shown.showRestored(state, index);
+    recorder.feed.publish();
   };
 
   const machine: ReturnType<typeof storeMachine<S, A>> = {
@@ -310,9 +306,10 @@ export function storeMachine<S, A>(
     exceptions,
     format: isFrozen ? PROTOTYPE_FORMAT : 0,
     isFrozen,
-    transitions,
+    transitions: recorder.feed,
     hosting: {
       timers,
+      journaling: { journal },
       refusals: new Refusals(),
       evolves: true,
       needsStamp: hasContext ? () => true : null,
@@ -329,12 +326,9 @@ export function storeMachine<S, A>(
       exceptions.trim();
       const outcomes = batch.map(applyEntry);
       timers.publish();
-      shown.show(
-        state,
-        index,
-        batch.every((entry) => entry.change !== undefined),
-      );
-      transitions.publish();
+      const mayRepeat = batch.every((entry) => (entry.change ?? entry.pipe) !== undefined);
+      if (batch.length === 0 || batch.some((entry) => entry.pipe === undefined)) shown.show(state, index, mayRepeat);
+      recorder.publish();
       return outcomes;
     },
     query: () => evolution.upToDate(state),
@@ -344,7 +338,8 @@ export function storeMachine<S, A>(
       // Such a page would change if `up` is corrected, and that is no difference.
       if (comparable !== undefined && evolution.pending !== null)
         throw new NotYetComparable("it waits for a migration");
-      return pageOf(stored().state, evolution.version, from);
+      const ofTables = journal.hasPipes ? digestOf([timers.digest, journal.comparable]).text : timers.digest;
+      return pageOf(stored().state, evolution.version, from, ofTables);
     },
     comparableAfter(migration) {
       if (migration !== 0 && migration !== evolution.pending)
@@ -356,10 +351,12 @@ export function storeMachine<S, A>(
     },
     snapshot() {
       evolution.requireRightBeginning(); // a snapshot would keep the wrong state for good
+      const view = journal.view();
       const head = {
         index: index === 0 && evolution.newest > 0 ? MERE_INITIAL : index,
         lineage: evolution.lineage,
         ...evolution.headVersion,
+        ...(view && { journal: view }),
       };
       return withHead(
         timers.size === 0 ? head : { ...head, timers: timers.view() },
@@ -370,14 +367,10 @@ export function storeMachine<S, A>(
       const reader = new ByteReader(chunks);
       try {
         const head = await readHead(reader);
-        if (Object.is(head.index, MERE_INITIAL)) return await machine.reset();
-        evolution.restore(head.lineage, head.version);
-        [state, index] = [await evolution.formOf().restore(reader.rest()), head.index];
-        timers.restore(head.timers ?? []);
-        guard.reset();
-        if (index > 0) noteReplacement("snapshot", dropped);
-        shown.showRestored(state, index);
-        transitions.publish();
+        if (Object.is(head.index, MERE_INITIAL)) await machine.reset();
+        else await restoreState(head, reader);
+        journal.restore(head.journal);
+        journal.publish();
       } finally {
         dropped = undefined;
         await reader.close();
@@ -389,6 +382,7 @@ export function storeMachine<S, A>(
       guard.reset();
       evolution.reset();
       timers.restore([]);
+      journal.restore(undefined);
       contexts.reset();
       shown.show(state, index, false);
     },

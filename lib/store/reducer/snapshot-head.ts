@@ -1,6 +1,7 @@
 import type { ByteReader } from "../../base/chunks.js";
 import { EncodingError } from "../../base/errors.js";
 import { fieldsOf, isCount } from "../../base/fields.js";
+import { isJournalView, type JournalView } from "../coordination/pipes/journal.js";
 import { decodeSection, encodeSection } from "../coordination/section.js";
 import type { Timer } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -10,7 +11,7 @@ import type { Lineage } from "./evolution.js";
  * What precedes the state in the snapshot of a store. If it has nothing but the index, it is a float64.
  * Otherwise it is the float64 −1, and then the whole head as a section. The session table in front of it keeps older builds away.
  */
-interface Head {
+export interface Head {
   /** The entry that has changed the state last. */
   readonly index: LogIndex;
   readonly lineage: Lineage | null;
@@ -18,6 +19,8 @@ interface Head {
   readonly version?: number;
   /** Missing if there are none. */
   readonly timers?: readonly Timer[];
+  /** Missing without a pipe. */
+  readonly journal?: JournalView;
 }
 
 const HAS_SECTION = -1;
@@ -26,7 +29,7 @@ export const MERE_INITIAL = -0;
 
 export async function* withHead(head: Head, state: Iterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   const bytes = new Uint8Array(8);
-  const hasSection = head.lineage !== null || head.version !== undefined || head.timers !== undefined;
+  const hasSection = (head.lineage ?? head.version ?? head.timers ?? head.journal) !== undefined;
   new DataView(bytes.buffer).setFloat64(0, hasSection ? HAS_SECTION : head.index);
   yield bytes;
   if (hasSection) yield* encodeSection(head);
@@ -39,7 +42,9 @@ export async function readHead(reader: ByteReader): Promise<Head> {
   const first = reader.f64();
   if (isCount(first)) return { index: first, lineage: null };
   const head = first === HAS_SECTION ? await decodeSection(reader) : null;
-  const { index, lineage, version = 0, timers = [] } = fieldsOf(head);
+  const { index, lineage, version = 0, timers = [], journal } = fieldsOf(head);
+  if (journal !== undefined && !isJournalView(journal))
+    throw new EncodingError("the snapshot has no valid journal of pipes");
   if (isCount(index) && isCount(version) && (lineage === null || isLineage(lineage)) && Array.isArray(timers))
     return head as Head;
   throw new EncodingError("a number in the snapshot is out of range");

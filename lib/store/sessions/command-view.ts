@@ -1,15 +1,19 @@
 import { filter, map, type Observable } from "rxjs";
 import { fieldsOf } from "../../base/fields.js";
 import type { Committed } from "../../base/ports.js";
+import { isPipeCommand } from "../coordination/pipes/commands.js";
 import { isStamped } from "../coordination/stamps.js";
 import { isStateChange } from "../reducer/changes.js";
 import { isSessionCommand } from "./session-command.js";
 
-/** Hides from `committed()` what rxraft adds to the log unasked: expiries, timers, clean stops, changes of a store's state, and stamps. */
+/** Hides from `committed()` what rxraft adds to the log unasked: expiries, timers, clean stops, pipes, changes of a store's state, and stamps. */
 export function asProposed(entries: Observable<Committed<unknown>>): Observable<Committed<unknown>> {
   return entries.pipe(
     filter(({ command }) => !(isSessionCommand(command) && command.type === "expire" && command.minute === undefined)),
-    filter(({ command }) => !isStateChange(command) && !isOfTimers(command) && !isCleanStop(command)),
+    filter(
+      ({ command }) =>
+        !isStateChange(command) && !isOfTimers(command) && !isCleanStop(command) && !isPipeCommand(command),
+    ),
     map((entry) => ({ ...entry, command: unstamped(withoutTime(entry.command)) })),
   );
 }

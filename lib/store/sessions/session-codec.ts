@@ -1,7 +1,7 @@
 import { EncodingError, OutdatedError } from "../../base/errors.js";
 import { CLEAN_STOP_FORMAT, COORDINATION_FORMAT, PROTOTYPE_FORMAT, TIMER_EDITS_FORMAT } from "../../base/formats.js";
 import type { Codec } from "../../base/ports.js";
-import { boundedEncode, encodeCommand, msgpackCodec, ownCodec } from "../../base/codec/index.js";
+import { boundedEncode, encodeCommand, isOwnCodec, msgpackCodec, ownCodec } from "../../base/codec/index.js";
 import { isStamped } from "../coordination/stamps.js";
 import { FORMAT } from "../../core/versions.js";
 import type { CommandPattern } from "../../node/engine/calls/hold.js";
@@ -26,7 +26,7 @@ import { LIMITS } from "./session-limits.js";
  *   any other    12  like 10, for all else that needs format 3
  *   a `Stamp`    13  clusterTime  randomSeed u32  a `command` or `plain` that has no `terms`
  *   migrate      14  like 10, with `format` 4
- *   slots        15  like 10, with `format` 5
+ *   slots, pipe  15  like 10, with `format` 5
  *
  * A build that doesn't know a type stops applying. Type 10 is for the commands of locks and of expiry, and for all with
  * `terms`. The types 1 to 4 add 64 to their first byte if they have `format` 2.
@@ -99,9 +99,11 @@ function generalPattern(kind: number, type: string): CommandPattern {
  */
 export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<SessionCommand<C>> {
   const fieldsCodec = msgpackCodec<Record<string, unknown>>();
+  const isCustom = !isOwnCodec(inner);
   const withPayload = (command: Record<string, unknown>, payload: Uint8Array): void => {
     const isNewer = ((command["version"] as number | undefined) ?? NaN) > version;
     command["command"] = isNewer ? undefined : inner.decode(payload);
+    if (isCustom) keepActionBytes(command, payload);
   };
   const decodeGeneral = (bytes: Uint8Array): Record<string, unknown> => {
     if (bytes.length < GENERAL_HEAD_BYTES) throw notACommand();
@@ -163,6 +165,14 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
   });
 }
 
+/**
+ * Lets the journal of the pipes take an action as the log has it. An application's codec need not be able to encode what
+ * it has decoded, and an exception would stop every member.
+ */
+export function keepActionBytes(command: object, bytes: Uint8Array): void {
+  Object.defineProperty(command, "actionBytes", { value: bytes });
+}
+
 function decoded<C>(command: Record<string, unknown>): SessionCommand<C> {
   if (!isSessionCommand(command)) throw new EncodingError("a field of this session command is out of range");
   return command as SessionCommand<C>;
@@ -192,7 +202,8 @@ function encodeGeneral<C>(
 
 function generalKindOf(logged: LoggedCommand<unknown>): number {
   if (logged.type === "migrate" && logged.format === TIMER_EDITS_FORMAT) return GENERAL_OF_FORMAT_4;
-  if (logged.type === "slots" && logged.format === CLEAN_STOP_FORMAT) return GENERAL_OF_FORMAT_5;
+  if (logged.type === "pipe" || (logged.type === "slots" && logged.format === CLEAN_STOP_FORMAT))
+    return GENERAL_OF_FORMAT_5;
   return isCoordinated(logged) && !isStamped(logged) ? GENERAL : GENERAL_OF_FORMAT_3;
 }
 

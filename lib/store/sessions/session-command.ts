@@ -7,6 +7,7 @@ import {
   TIME_FORMAT,
 } from "../../base/formats.js";
 import { isOptionalCount, isSecret } from "../coordination/fields.js";
+import { isPipeCommand, type PipeCommand } from "../coordination/pipes/commands.js";
 import { isScheduleStep, type ScheduleCommand, type ScheduleProgress } from "../coordination/schedule-table.js";
 import { type CoordinationCommand, type CoordinationResult, isCoordinationCommand } from "../coordination/tables.js";
 import { type FireCommand, isFireCommand } from "../coordination/timer-table.js";
@@ -93,7 +94,7 @@ export interface StayCommand {
 
 /** Every command in the log of a state machine with sessions. */
 export type LoggedCommand<C> =
-  SessionCommand<C> | CoordinationCommand | ExpiryCommand | StateChange | FiringCommand | StayCommand;
+  SessionCommand<C> | CoordinationCommand | ExpiryCommand | StateChange | FiringCommand | StayCommand | PipeCommand;
 
 /** The result of a `LoggedCommand`. */
 export type LoggedResult<R> =
@@ -179,6 +180,8 @@ export function isSessionCommand(value: unknown): value is LoggedCommand<unknown
       return isListOfPairs(command["silent"] ?? []) && isFireCommand(command);
     case "stay":
       return command["format"] === TIME_FORMAT && isListOfPairs(command["sessions"], isSecretOrNull);
+    case "pipe":
+      return isPipeCommand(command);
     default:
       return false;
   }
@@ -203,7 +206,7 @@ export function isBounded(command: NumberedCommand<unknown>): boolean {
 export function formatOf(command: LoggedCommand<unknown>): number {
   if (command.type === "locks" || command.type === "slots")
     return Math.min(command.format, COORDINATION_CLEANUP_FORMAT);
-  if (command.type === "fire" || command.type === "stay") return TIME_FORMAT;
+  if (command.type === "fire" || command.type === "stay" || command.type === "pipe") return TIME_FORMAT;
   if (isCoordinated(command)) return COORDINATION_FORMAT;
   if (command.type === "initial" || command.type === "migrate") return EVOLUTION_FORMAT;
   return command.type === "command" && command.format === 1 ? 1 : 0;

@@ -72,6 +72,8 @@ export interface TableView {
   readonly now?: number;
   /** Exists from format 4 on. */
   readonly head?: string;
+  /** Exists from format 5 on. */
+  readonly hasJournal?: true;
   /** These two exist from format 2 on. */
   readonly claims?: CoordinationView["claims"];
   readonly keys?: KeysView;
@@ -117,6 +119,8 @@ export class SessionTable {
   now: number;
   /** See `Basis`. */
   head: string;
+  /** True from the first entry of a pipe on. The state may then have a journal, which no older build may drop. */
+  hasJournal: boolean;
   /** Replicated time, ms since 1970: the greatest `wallTime` in the log so far. */
   private time: number;
   /** Least recently used first: `touch` moves a session to the end. */
@@ -146,6 +150,7 @@ export class SessionTable {
     this.time = from.time;
     this.now = from.now ?? 0;
     this.head = from.head ?? NO_HEAD;
+    this.hasJournal = from.hasJournal === true;
     this.coordination = new CoordinationTables({ ...from, claims: from.claims ?? [] });
     this.keys = new KeyTable(from.keys);
     for (const { remote, results } of from.sessions) {
@@ -311,6 +316,7 @@ export class SessionTable {
       time: this.time,
       now: this.now,
       ...(this.head !== NO_HEAD && { head: this.head }),
+      ...(this.hasJournal && { hasJournal: true }),
       sessions: [...this.sessions.values()],
       skippedFrom: this.skipped.knownFrom,
       entriesWithoutEffect: this.skipped.toArray(),

@@ -2,7 +2,7 @@ import type { Applied } from "../../base/call.js";
 import { SessionExpiredError, TimeoutError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Clock, Codec } from "../../base/ports.js";
-import { encodeCommand } from "../../base/codec/index.js";
+import { encodeCommand, isOwnCodec } from "../../base/codec/index.js";
 import { type CoordinationService, requireCoordinationService } from "../coordination/coordination-service.js";
 import { isStamped } from "../coordination/stamps.js";
 import { invariant } from "../../core/invariant.js";
@@ -13,7 +13,7 @@ import { PendingBytes } from "../pending-bytes.js";
 import { Retrier } from "../retry.js";
 import { userOf, type UserOptions } from "../user-option.js";
 import { type ClientSession, open, SESSION_OPTIONS, type SessionNode, type SessionSettings } from "./client-session.js";
-import { checkCommand, COMMAND_HEAD_BYTES, STAMP_BYTES, writeHead } from "./session-codec.js";
+import { checkCommand, COMMAND_HEAD_BYTES, keepActionBytes, STAMP_BYTES, writeHead } from "./session-codec.js";
 import type { SessionCommand, SessionResult } from "./session-command.js";
 import { conditionsOf, hashed, type CommandMeta } from "./command-meta.js";
 import { WaitingLine } from "./waiting-line.js";
@@ -60,6 +60,7 @@ export class StoreSession<A, R, T> {
   /** Null if every attempt must use `node.propose`. */
   private readonly direct: EncodedProposals | null;
   private readonly headBytes: number;
+  private readonly hasCustomCodec: boolean;
 
   constructor(
     private readonly node: SessionNode<A, R>,
@@ -70,6 +71,7 @@ export class StoreSession<A, R, T> {
     this.waiting = new WaitingLine(parts.clock, () => this.opener?.diagnose());
     this.pendingBytes = new PendingBytes(parts.maxPendingBytes);
     this.direct = (parts.hasSessionCodec ? internalsOf(node.metrics)?.encoded : null) ?? null;
+    this.hasCustomCodec = !isOwnCodec(parts.actionCodec);
     this.headBytes = COMMAND_HEAD_BYTES + (parts.hasStamps === true ? STAMP_BYTES : 0);
   }
 
@@ -170,6 +172,7 @@ export class StoreSession<A, R, T> {
         () => "the head of an action has another length than its room",
       );
       writeHead(command, call.payload);
+      if (this.hasCustomCodec) keepActionBytes(command, call.payload.subarray(this.headBytes));
       call.isHandedOver = true;
       // A whole number, because only commands with equal time limits share a batch.
       const leftMs = Math.max(1, Math.round(deadline - now));

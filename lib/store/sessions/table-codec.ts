@@ -33,7 +33,7 @@ import { META_REFUSALS } from "./command-meta.js";
  *
  * Version 7 adds the `head` of format 4 to the section.
  *
- * Version 8 has the layout of version 7, and says that a schedule has the `cleanStops` of format 5.
+ * Version 8 adds what format 5 has: `hasJournal` to the section, and `cleanStops` to a schedule.
  *
  * In a `result` row, a length of 2^32 − 1 means that the result could not be encoded. The lengths just below it stand for
  * the `META_REFUSALS`. The table has no checksum, because the storage adds one. Two nodes in the same state write the
@@ -61,6 +61,7 @@ interface Section {
   readonly sessions: readonly (readonly [activeIndex: LogIndex, remote: Session["remote"], lapsedAt?: LogIndex])[];
   readonly now?: number;
   readonly head?: string;
+  readonly hasJournal?: true;
 }
 
 /**
@@ -79,10 +80,11 @@ export function* encodeTable({
   released,
   now = 0,
   head,
+  hasJournal,
   keys = { minute: 0, keys: [] },
 }: TableView): IterableIterator<Uint8Array> {
   const chunk = new Chunk();
-  const version = versionFor(format, schedules, head);
+  const version = hasJournal ? VERSION : versionFor(format, schedules, head);
   chunk.u32(MAGIC).u32(version).f64(neededVersion).f64(time).f64(skippedFrom).u32(skipped.length).u32(sessions.length);
   for (const index of skipped) {
     if (!chunk.hasRoomFor(8)) yield chunk.take();
@@ -114,7 +116,11 @@ export function* encodeTable({
       lapsedAt === 0 ? ([activeIndex, remote] as const) : ([activeIndex, remote, lapsedAt] as const),
     );
     const coordination = { claims, schedules, ...(released && { released }) };
-    const optional = { ...(now > 0 && { now }), ...(head !== undefined && { head }) };
+    const optional = {
+      ...(now > 0 && { now }),
+      ...(head !== undefined && { head }),
+      ...(hasJournal && { hasJournal }),
+    };
     yield* encodeSection({ coordination, keys, sessions: activities, ...optional } satisfies Section);
   } else if (version > VERSION_WITHOUT_SCHEDULES) yield* encodeSchedules(schedules);
 }
@@ -176,16 +182,23 @@ export async function decodeTable(reader: ByteReader): Promise<TableView> {
 async function readSection(
   reader: ByteReader,
   sessions: readonly Session[],
-): Promise<Pick<TableView, "sessions" | "schedules" | "claims" | "released" | "keys" | "now" | "head">> {
+): Promise<Pick<TableView, "sessions" | "schedules" | "claims" | "released" | "keys" | "now" | "head" | "hasJournal">> {
   const section = (await decodeSection(reader)) as Partial<Section> | null;
-  const { coordination, keys, now = 0, head } = section ?? {};
+  const { coordination, keys, now = 0, head, hasJournal } = section ?? {};
   if (section?.sessions?.length !== sessions.length || coordination === undefined || keys === undefined)
     throw new EncodingError("the locks and keys of the snapshot don't fit its sessions");
   const completed = sessions.map((session, i) => {
     const [activeIndex, remote, lapsedAt = 0] = section.sessions?.[i] ?? [0, null];
     return { ...session, activeIndex, remote, lapsedAt };
   });
-  return { ...coordination, keys, now, ...(head !== undefined && { head }), sessions: completed };
+  return {
+    ...coordination,
+    keys,
+    now,
+    ...(head !== undefined && { head }),
+    ...(hasJournal && { hasJournal }),
+    sessions: completed,
+  };
 }
 
 async function decodeSchedules(reader: ByteReader): Promise<TableView["schedules"]> {

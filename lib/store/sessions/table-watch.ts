@@ -51,7 +51,7 @@ export class TableWatch implements CoordinatedMachine {
     node: CoordinatedNode,
     isWrapped: boolean,
     timed: { timers: TimerTable; stamps: Stamps; fireDue?: FireDue } | null,
-  ): void {
+  ): CoordinationService {
     this.isWrapped = isWrapped;
     const coordinationService = new CoordinationService(node, this, isWrapped);
     if (timed !== null) {
@@ -94,6 +94,7 @@ export class TableWatch implements CoordinatedMachine {
       items: () => this.table().keys.lapsing(),
       expire: ([minute]) => expire({ sessions: [], minute: minute?.index ?? 0 }),
     });
+    return coordinationService;
   }
 
   /** Call it after each batch. */

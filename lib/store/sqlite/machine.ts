@@ -5,6 +5,7 @@ import type { DiskMachine } from "../../base/disk-machine.js";
 import { messageOf, StoppedError, StorageError } from "../../base/errors.js";
 import { SCHEMA_RULES_FORMAT } from "../../base/formats.js";
 import type { Clock, Committed } from "../../base/ports.js";
+import { isPipeCommand } from "../coordination/pipes/commands.js";
 import { TimerTable } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { OwnDatabase } from "../../node/engine/databases/own-database.js";
@@ -14,11 +15,13 @@ import type { Shown } from "../reducer/shown-state.js";
 import { RecentExceptions } from "../recent-exceptions.js";
 import type { Reduced, StoreEntry } from "../reducer/replicated-machine.js";
 import { TransitionFeed } from "../transition-feed.js";
+import { idOf } from "../transitions.js";
 import { isDamage } from "./damage.js";
 import { DatabaseDisk } from "./disk/disk.js";
 import { codeOf, type Database, type Driver } from "./driver.js";
 import { Access } from "./effects/access.js";
 import { applyEffects, loggedOutcomeOf, type ApplyContext, type Divergence } from "./effects/apply.js";
+import { DatabaseJournal } from "./effects/database-journal.js";
 import { type EffectEntry, isEffectEntry, isKind } from "./effects/entries.js";
 import { OpenTransaction } from "./effects/open-transaction.js";
 import { type Execute, type Executed, readerOf } from "./effects/statements.js";
@@ -89,6 +92,11 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   /** Warnings about the disk and the driver. Each is news, even if its text is not. */
   readonly alerts = new Subject<Warning>();
   readonly timers = new TimerTable(TIMER_BYTES);
+  readonly journaling = new DatabaseJournal({
+    hasChangedOver: () => this.logsEffects,
+    upkeep: () => this.disk.upkeep,
+    reading: (read) => this.reading(read),
+  });
   readonly access: Access;
   /** The tag of all queries. It outlasts a restore. */
   readonly sql: Sql;
@@ -196,21 +204,24 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   }
 
   isAlone(command: Logged): boolean {
-    return isEffectEntry(command) ? command.kind !== "effect" : isMigration(command);
+    if (isEffectEntry(command)) return command.kind !== "effect";
+    return isMigration(command) || (isPipeCommand(command) && !this.journaling.hasTable);
   }
 
   apply(batch: readonly Committed<Logged>[], mark: string): Reduced[] {
-    const { index, command } = batch.at(-1) as Committed<Logged>;
+    const { index, command, pipe } = batch.at(-1) as StoreEntry<Logged>;
+    const changedAt = batch.findLast((entry: StoreEntry<Logged>) => entry.pipe === undefined)?.index;
     const { version } = this;
     const usesOwnClock = this.rules === "example";
-    const wills = this.transitions.isObserved ? new Set<LogIndex>() : null;
+    const wills = this.transitions.isObserved || this.journaling.hasTable ? new Set<LogIndex>() : null;
     this.exceptions.trim();
     const outcomes = this.withRoom(() => {
+      if (pipe !== undefined && !this.journaling.hasTable) this.createJournal(index);
       const place = this.opened;
-      if ("writer" in place) return applyEffects(place, batch, mark, wills);
+      if ("writer" in place) return applyEffects(place, batch, mark, changedAt ?? this.current.value.index, wills);
       return isKind("changeover", command) ? this.changeOver(index, mark) : this.applyLegacy(place, batch, mark);
     });
-    if (wills !== null)
+    if (wills !== null && this.transitions.isObserved)
       for (const [at, entry] of batch.entries()) {
         const standing = { version, usesOwnClock, isWill: wills.has(entry.index) };
         const transition = transitionOf(entry, outcomes[at] as Reduced, standing);
@@ -219,19 +230,23 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     const isPlain = this.logsEffects
       ? !this.isAlone(command)
       : batch.every((each) => isCall(each.command) && each.command.name !== null);
-    if (isPlain) this.show(index);
-    else this.showAll(index);
+    if (!isPlain) this.showAll(index);
+    else if (changedAt !== undefined) this.show(changedAt);
     const wasNext = isMigration(command)
       ? command.migration === version + 1
       : isKind("migration", command) && this.version > version;
     if (wasNext) this.migrated.next({ ...(this.migrations.value.at(-1) as LoggedMigration), index });
     if (isKind("changeover", command)) this.changedOver.next(index);
     this.transitions.publish();
+    this.journaling.journal.publish();
     return outcomes;
   }
 
-  resultOf({ index, command, firing }: StoreEntry<Logged>): Reduced {
-    return this.opened.tables.resultAt(index, isEffectEntry(command) || firing ? loggedOutcomeOf(command) : undefined);
+  resultOf({ index, command, firing, pipe }: StoreEntry<Logged>): Reduced {
+    return this.opened.tables.resultAt(
+      index,
+      isEffectEntry(command) || (firing ?? pipe) ? loggedOutcomeOf(command) : undefined,
+    );
   }
 
   results(indexes: readonly LogIndex[]): Reduced[] {
@@ -274,7 +289,9 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   }
 
   comparable(from?: unknown): Page {
-    return this.reading(({ file }) => pageOf(file.db, this.version, from as Parameters<typeof pageOf>[2]));
+    const { journal } = this.journaling;
+    const pipes = journal.hasPipes ? journal.comparable : undefined;
+    return this.reading(({ file }) => pageOf(file.db, this.version, from as Parameters<typeof pageOf>[2], pipes));
   }
 
   /** The node reads its copies from `disk`, with ids above 0. */
@@ -353,6 +370,14 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     return [loggedOutcomeOf(null)];
   }
 
+  /** The empty table means nothing yet, so it needs no mark. */
+  private createJournal(index: LogIndex): void {
+    const { file, tables } = this.opened;
+    this.transaction?.commit();
+    file.db.transaction(() => tables.createJournal(index))();
+    this.reattach();
+  }
+
   private filesOf(file: DatabaseFile, calendar: Database): Files {
     const warn = (code: `RXRAFT_${string}`, message: string): void => this.alerts.next({ code, message });
     const versions = new VersionWatch(calendar.prepare("SELECT sqlite_version()").pluck().get() as string, warn);
@@ -362,6 +387,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       warn,
       clock: this.parts.clock,
       rules: () => this.rules,
+      reservedForPipes: () => this.journaling.reservedBytes,
       commit: () => this.commit(),
       reopen: () => this.reopen(),
       onReplaced: (rows) => (rows === "same" ? this.reattach() : this.takeNewRows()),
@@ -374,7 +400,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   private takeNewRows(): void {
     this.damage.next(null);
     const { index } = this.attach(this.opened).tables;
-    if (index > 0 && this.transitions.isObserved) this.transitions.note({ index, origin: "snapshot" });
+    if (index > 0 && this.transitions.isObserved) this.transitions.note({ id: idOf(index), index, origin: "snapshot" });
     this.showAll(index, { hasNewRows: true });
     this.transitions.publish();
   }
@@ -408,6 +434,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     files.versions.lacksWritesOf = tables.lacksWritesOf;
     const place = this.placeOf(files, null);
     if ("timers" in place) place.timers.refreshAll();
+    this.journaling.load();
     return (this.place = place);
   }
 
@@ -416,6 +443,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     const { db } = file;
     const { program } = this.parts;
     const common = { file, calendar, disk, versions, tables: new OwnTables(db), program, read: readerOf(db) };
+    this.journaling.connect(db);
     if (this.rules !== "effects") {
       const connection = new Connection(db, this.rules, calendar, (hazard) => this.warnOfHazard(hazard));
       return { ...common, connection, exceptions: this.exceptions };
@@ -424,6 +452,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     return {
       ...common,
       access: this.access,
+      journal: this.journaling,
       sql: ownSql(db),
       writer: new Writer(db, calendar),
       transaction:
@@ -495,6 +524,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     this.conflict = conflictBetween(this.parts.program.migrations, migrations, inherited);
     this.migrations.next(migrations);
     this.show(index, news);
+    this.journaling.journal.publish();
     this.warnOfSchema();
     const declared = this.parts.program.migrations.length;
     if (this.logsEffects && migrations.length === 0 && declared < inherited)

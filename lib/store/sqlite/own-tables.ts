@@ -10,7 +10,7 @@ import { ownSql } from "./sql.js";
 
 /** Members don't compare these. */
 export const OWN_TABLES = ["raft", "raft_results", "raft_migrations"];
-export const RESERVED_TABLES = [...OWN_TABLES, "raft_timers"];
+const RESERVED_TABLES = [...OWN_TABLES, "raft_timers"];
 export const RESERVED_NAMES = [...RESERVED_TABLES, "raft_guard", "raft_wills"];
 
 /** The version of these tables, in `raft.layout`. That column comes with the changeover; without it, the version is 1. */
@@ -29,7 +29,7 @@ const MIGRATIONS_TABLE = `
 const GUARD = "this_database_needs_openSqlite_of_rxraft";
 const GUARD_TRIGGER = `CREATE TRIGGER IF NOT EXISTS raft_guard BEFORE UPDATE ON raft BEGIN SELECT ${GUARD}(); END`;
 
-/** `applied` is the latest entry, and `inherited` the number of migrations that `openDatabase` has not applied itself. */
+/** `applied` is the latest entry that is not of a pipe, and `inherited` the number of migrations that `openDatabase` has not applied itself. */
 const CHANGEOVER = `
   ALTER TABLE raft ADD layout INTEGER;
   ALTER TABLE raft ADD applied INTEGER;
@@ -46,6 +46,7 @@ interface Additions {
   readonly applied?: LogIndex;
   readonly inherited?: number;
   readonly lacks_writes_of?: string | null;
+  readonly journal?: string;
   readonly doubted_at?: LogIndex | null;
 }
 
@@ -55,6 +56,19 @@ export interface LoggedMigration {
   readonly text: string;
   /** Null if it has succeeded. */
   readonly refusal: string | null;
+}
+
+/** The tables that a program of `openDatabase` must not write. */
+export function reservedTablesOf(db: Database): readonly string[] {
+  const journal = journalNameOf(db);
+  return journal === null ? RESERVED_TABLES : [...RESERVED_TABLES, journal];
+}
+
+/** Null until the first entry of a pipe. */
+export function journalNameOf(db: Database): string | null {
+  if (db.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'raft'").get() === undefined) return null;
+  const { journal = "" } = db.prepare<[], Additions>("SELECT * FROM raft").get() ?? {};
+  return /^raft_journal_\w+$/.test(journal) ? journal : null;
 }
 
 /** The tables in which rxraft keeps the mark, the results of transactions, and the migrations. */
@@ -84,7 +98,8 @@ export class OwnTables {
 
   /** Leaves only what the application has created. */
   drop(): void {
-    for (const name of this.logsEffects ? RESERVED_TABLES : OWN_TABLES) this.db.exec(`DROP TABLE IF EXISTS ${name}`);
+    for (const name of this.logsEffects ? reservedTablesOf(this.db) : OWN_TABLES)
+      this.db.exec(`DROP TABLE IF EXISTS ${name}`);
   }
 
   get areThere(): boolean {
@@ -130,6 +145,16 @@ export class OwnTables {
     this.forgetRefusal();
   }
 
+  /** Creates the table of `JournalTable`. Its name has the index of the entry, so that it takes no name from a program. */
+  createJournal(index: LogIndex): void {
+    let name = `raft_journal_${index}`;
+    while (this.has(name)) name += "_";
+    this.db.exec(`
+      CREATE TABLE ${name} (id INTEGER PRIMARY KEY, head BLOB, rows BLOB);
+      ALTER TABLE raft ADD journal TEXT;
+      UPDATE raft SET journal = '${name}'`);
+  }
+
   /** Ends a batch after the changeover. */
   advance(mark: string | null, index: LogIndex): void {
     this.sql`UPDATE raft SET mark = ${mark}, applied = ${index}`;
@@ -167,7 +192,7 @@ export class OwnTables {
   /** What a migration must leave as it is. */
   get definitions(): string {
     const rows = this.sql<{ tbl_name: string }>`SELECT tbl_name, sql FROM sqlite_schema ORDER BY name`;
-    const names = this.logsEffects ? RESERVED_TABLES : OWN_TABLES;
+    const names = this.logsEffects ? reservedTablesOf(this.db) : OWN_TABLES;
     return JSON.stringify(rows.filter((row) => names.includes(row.tbl_name.toLowerCase())));
   }
 

@@ -2,7 +2,7 @@
 import { StablePage } from "../../base/comparable.js";
 import { digestOf } from "../../base/codec/digest.js";
 import type { Database } from "./driver.js";
-import { OWN_TABLES } from "./own-tables.js";
+import { journalNameOf, OWN_TABLES } from "./own-tables.js";
 import { quoted } from "./syntax.js";
 
 /** The usual size of a page. It may be eight times as large. */
@@ -31,11 +31,12 @@ interface Row {
  * Every page also has the schema and the newest rows. A pass over a large database takes long, and a difference most
  * likely begins there. A page ends where the hash of a row's name says so, and so do the newest rows. So a member that
  * lacks a row has no other row in its place.
+ * @param pipes stands for the table of the journal, which lags until a commit.
  */
-export function pageOf(db: Database, version: number, from?: Position): StablePage {
+export function pageOf(db: Database, version: number, from?: Position, pipes?: unknown): StablePage {
   const tables = tablesOf(db);
   const data = fieldsFrom(tables.map((table) => [table.name, newestOf(table, tables.length)]));
-  data["raft"] = { version };
+  data["raft"] = pipes === undefined ? { version } : { version, pipes };
   data["sqlite_schema"] = schemaOf(db);
   let [rows, bytes] = [0, 0];
   for (const table of tables) {
@@ -55,10 +56,11 @@ export function pageOf(db: Database, version: number, from?: Position): StablePa
 /** Virtual tables are left out with the tables that hold their data, whose bytes may depend on the batches. */
 function tablesOf(db: Database): TableReader[] {
   const query = "SELECT name, wr FROM pragma_table_list WHERE schema = 'main' AND type = 'table'";
+  const journal = journalNameOf(db);
   return db
     .prepare<[], { name: string; wr: number }>(query)
     .all()
-    .filter(({ name }) => name !== "sqlite_schema" && !isLocal(name))
+    .filter(({ name }) => name !== "sqlite_schema" && name !== journal && !isLocal(name))
     .sort((a, b) => (a.name < b.name ? -1 : 1))
     .map(({ name, wr }) => new TableReader(db, name, wr === 0));
 }

@@ -69,6 +69,8 @@ export type DatabaseStore<T extends AnyTransactions = DatabaseTransactions, Q = 
   SqliteStore<T, Q> & {
     /** @hidden Only the compiler knows this field. `storeHandler` adds it to the type of its clients. */
     readonly "~calls"?: TypedDispatch<T>;
+    /** @hidden Only the compiler knows this field. `pipeTransitions` takes the types of the results from it. */
+    readonly "~results"?: { readonly [Name in keyof T]: ReturnType<T[Name]> };
   };
 
 /** What the store needs of the database. */

@@ -1,9 +1,9 @@
 /** Tells what the entries of a SQLite store mean to the application. */
 import type { Reduced, StoreEntry } from "../reducer/replicated-machine.js";
-import { attribute, type Draft, type Transition } from "../transitions.js";
+import { attribute, type Draft, idOf, type Transition } from "../transitions.js";
 import { isKind } from "./effects/entries.js";
 import { statementsOf } from "./effects/written-statements.js";
-import { isCall, isMigration } from "./entries.js";
+import { isCall, isMigration, valueCodec } from "./entries.js";
 import type { SqliteState } from "./program.js";
 
 /** What the machine knew when it applied an entry. */
@@ -29,7 +29,13 @@ export function transitionOf(
   standing: Standing,
 ): Transition<SqliteState> | null {
   const transition = draftOf(entry, standing);
-  if (transition === null || outcome.ok) return transition;
+  if (transition === null) return null;
+  transition.id = idOf(entry.index, 1);
+  if (outcome.ok) {
+    const value = outcome.result && valueCodec.decode(outcome.result);
+    if (value !== undefined) transition.value = value;
+    return transition;
+  }
   transition.refusal = outcome.message;
   if (transition.statements !== undefined) transition.statements = [];
   return transition;

@@ -111,6 +111,8 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
     "application.sessions": 1,
     "application.fullness": 0.0002,
   },
+  PipeStarted: {},
+  PipesMeasured: { "application.pipes": [expect.objectContaining({ name: "webhook", backlog: 2 })] },
   SlotsOverdue: { "application.overdueSlots": 1 },
   StreamsChanged: { "application.streams": 1 },
   RequestsDenied: { "application.requestsDenied.unauthorized": 1 },

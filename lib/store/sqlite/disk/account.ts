@@ -17,7 +17,7 @@ const UNKNOWN = { freeBytes: Infinity, totalBytes: Infinity };
 /**
  * How a member's disk is shared out:
  *
- *     rows · free pages │ journals and copies │ room for growth │ reserve │ the log, and other programs' files
+ *     rows · free pages │ journals and copies │ room for growth │ pipes │ reserve │ the log, and other programs' files
  *     ─────────────────────── capacity ────────────────────────
  *
  * Journals and copies give way to rows. Rows never take the reserve: it is for the journals of deletes and for the log,
@@ -35,6 +35,8 @@ export interface Balance {
   /** The write-ahead log, and the compacted files of backups. */
   readonly reclaimableBytes: number;
   readonly reserveBytes: number;
+  /** By how much the backlog of the pipes may still grow. No trial admits it, so rows must leave that room. */
+  readonly pipeBytes: number;
   /** See `MemberFacts`. */
   readonly capacityBytes: number;
   readonly workBytes: number;
@@ -52,6 +54,7 @@ export class DiskAccount {
   constructor(
     private readonly file: DatabaseFile,
     private readonly draftBytes: () => number,
+    private readonly pipeBytes: () => number,
   ) {
     const temporary = process.env["SQLITE_TMPDIR"] ?? "";
     this.otherVolume =
@@ -82,7 +85,9 @@ export class DiskAccount {
     const reclaimableBytes = file.walBytes + draftBytes;
     const pendingBytes = Math.max(0, databaseBytes - fileBytes);
     const spareBytes = freeBytes - pendingBytes;
-    const capacityBytes = databaseBytes + Math.max(0, spareBytes + reclaimableBytes - reserveBytes);
+    const pipeBytes = this.pipeBytes();
+    const growthBytes = Math.max(0, spareBytes + reclaimableBytes - reserveBytes);
+    const capacityBytes = Math.max(0, databaseBytes + growthBytes - pipeBytes);
     // The write-ahead log doesn't count, because the file must grow before it can be given back.
     const workBytes = Math.max(0, spareBytes + draftBytes);
     return {
@@ -93,6 +98,7 @@ export class DiskAccount {
       spareBytes,
       reclaimableBytes,
       reserveBytes,
+      pipeBytes,
       capacityBytes,
       workBytes,
     };
@@ -120,10 +126,11 @@ export function roomForFile({ spareBytes, reserveBytes }: Balance): number {
 }
 
 /** How much the disk has beyond what the warning asks for. */
-export function marginOf({ databaseBytes, spareBytes, reclaimableBytes, reserveBytes }: Balance): number {
-  return spareBytes + reclaimableBytes - reserveBytes - WARNING_FACTOR * databaseBytes;
+export function marginOf({ databaseBytes, spareBytes, reclaimableBytes, reserveBytes, pipeBytes }: Balance): number {
+  return spareBytes + reclaimableBytes - reserveBytes - pipeBytes - WARNING_FACTOR * databaseBytes;
 }
 
-export function describeBalance({ databaseBytes, freeBytes }: Balance): string {
-  return `the database has ${describeBytes(databaseBytes)}, and its disk has ${describeBytes(freeBytes)} free`;
+export function describeBalance({ databaseBytes, freeBytes, pipeBytes }: Balance): string {
+  const ofPipes = pipeBytes === 0 ? "" : `, and the backlog of the pipes may need ${describeBytes(pipeBytes)} more`;
+  return `the database has ${describeBytes(databaseBytes)}, and its disk has ${describeBytes(freeBytes)} free${ofPipes}`;
 }

@@ -22,6 +22,8 @@ export interface UpkeepContext {
   /** Replaces the connection, and loses no applied batch. */
   readonly reopen: () => void;
   readonly warn: Warn;
+  /** See `Balance.pipeBytes`. */
+  readonly reservedForPipes: () => number;
 }
 
 /**
@@ -47,7 +49,7 @@ export class Upkeep {
   private isWarned = false;
 
   constructor(private readonly context: UpkeepContext) {
-    this.account = new DiskAccount(context.file, () => context.copies.draftBytes);
+    this.account = new DiskAccount(context.file, () => context.copies.draftBytes, context.reservedForPipes);
   }
 
   /** Called regularly, and never during a trial. */
@@ -79,7 +81,9 @@ export class Upkeep {
   makeRoom(): Room {
     const { latest } = this;
     this.keepRoom();
-    const isRoomy = latest !== null && latest.balance.spareBytes > latest.balance.reserveBytes + ROOMY_BYTES;
+    const isRoomy =
+      latest !== null &&
+      latest.balance.spareBytes > latest.balance.reserveBytes + this.context.reservedForPipes() + ROOMY_BYTES;
     if (isRoomy && this.account.freeBytes >= latest.balance.freeBytes - LARGE_BYTES) return latest.room;
     if (this.isWalLarge) this.afterLargeWork();
     return this.measure().room;

@@ -12,6 +12,7 @@ import type { OwnTables } from "../own-tables.js";
 import type { MemberProgram, Sql } from "../program.js";
 import type { VersionWatch } from "../versions.js";
 import type { Access } from "./access.js";
+import type { DatabaseJournal } from "./database-journal.js";
 import { type Circumstances, type Effect, isKind, type TriedMigration, type WriteOutcome } from "./entries.js";
 import type { OpenTransaction } from "./open-transaction.js";
 import { changesOf, failureOf, OF_THE_DATA } from "./recording.js";
@@ -28,6 +29,7 @@ export interface ApplyContext {
   readonly transaction: OpenTransaction;
   readonly tables: OwnTables;
   readonly timers: TimerRows;
+  readonly journal: DatabaseJournal;
   /** For rxraft's own statements. */
   readonly sql: Sql;
   /** Hears of an entry that this member has rolled back, because it had another outcome than in its trial. */
@@ -55,12 +57,14 @@ export function loggedOutcomeOf(command: unknown): Reduced {
 
 /**
  * A migration must come in a batch of its own.
+ * @param changedAt the latest entry that is not of a pipe.
  * @param wills gets the index of each entry that fires a will.
  */
 export function applyEffects(
   place: ApplyContext,
   batch: readonly StoreEntry<unknown>[],
   mark: string,
+  changedAt: LogIndex,
   wills: Set<LogIndex> | null,
 ): Reduced[] {
   const { writer, tables, timers, transaction } = place;
@@ -89,12 +93,15 @@ export function applyEffects(
         const { sqlite } = differences.get(index) as Divergence;
         if (sqlite !== writer.sqliteVersion) tables.lacksWritesOf = sqlite;
       },
-      finish: () =>
-        transaction.add({
-          bytes: differences.size > 0 ? Infinity : batch.reduce((sum, entry) => sum + bytesToKeep(place, entry), 0),
-          redo: () => redo(place, batch, schema),
-          storeMark: () => place.tables.advance(mark, last.index),
-        }),
+      finish: (outcomes) =>
+        place.journal.record(batch, outcomes, wills, (journal) =>
+          transaction.add({
+            journal,
+            bytes: differences.size > 0 ? Infinity : batch.reduce((sum, entry) => sum + bytesToKeep(place, entry), 0),
+            redo: () => redo(place, batch, schema),
+            storeMark: () => place.tables.advance(mark, changedAt),
+          }),
+        ),
     });
   const isMigration = isKind("migration", last.command);
   if (isMigration) transaction.commit();

@@ -1,6 +1,6 @@
 /** Keeps a migration out of the log if a table that works would refuse its writes afterwards. Only trials ask. */
 import type { Database, Driver } from "../driver.js";
-import { RESERVED_TABLES } from "../own-tables.js";
+import { reservedTablesOf } from "../own-tables.js";
 import { type Definition, definitionsOf, refusedTimesIn } from "../schema.js";
 import { quoted } from "../syntax.js";
 import type { Circumstances } from "./entries.js";
@@ -53,13 +53,14 @@ function rowCountsOf(db: Database): string {
   const query =
     "SELECT name FROM pragma_table_list WHERE schema = 'main' AND type = 'table' AND name NOT GLOB 'sqlite_*'";
   const names = db.prepare<[], string>(query).pluck().all();
+  const reserved = reservedTablesOf(db);
   const countOf = (name: string): unknown =>
     db
       .prepare(`SELECT count(*) FROM ${quoted(name)}`)
       .pluck()
       .get();
   return names
-    .filter((name) => !RESERVED_TABLES.includes(name))
+    .filter((name) => !reserved.includes(name))
     .sort()
     .map(countOf)
     .join();

@@ -18,6 +18,8 @@ export interface AppliedBatch {
   redo(): void;
   /** Stores that the database has reached this batch. */
   storeMark(): void;
+  /** The journal of the pipes after this batch. It is stored with the mark. */
+  readonly journal?: { write(): void; onCommitted(): void } | undefined;
 }
 
 /**
@@ -130,10 +132,12 @@ export class OpenTransaction {
     try {
       if (!this.db.inTransaction) this.redo();
       last.storeMark();
+      last.journal?.write();
       this.sql`COMMIT`;
     } finally {
       rollBack(this.db);
     }
+    last.journal?.onCommitted();
     this.batches = [];
     this.bytes = 0;
     this.hasFailed = false;

@@ -81,22 +81,24 @@ export class Trial {
 
   /** @throws {StorageError | StorageFullError | CommandTooLargeError} */
   call(action: readonly unknown[], caller: Caller): Tried {
-    return this.record(action, (recording) => this.run(recording, action, caller));
+    return this.record(action, (recording) => accepted(this.run(recording, action, caller)));
   }
 
   /**
    * Runs the transaction of a timer, and deletes the timer even if that throws. Returns null unless it is still due.
-   * @param failure drops the timer with this error, without running it.
+   * @param retry says what to leave out, because the entry has not fit: the result, or with an error the whole transaction.
    */
-  fire(name: string, failure?: Error): Tried | null {
+  fire(name: string, retry?: "withoutResult" | Error): Tried | null {
     const { timers } = this.place;
     const timer = timers.get(name);
     if (timer === undefined || timer.time > this.now) return null;
     const action = actionOf(timer);
+    const failure = retry === "withoutResult" ? undefined : retry;
     const { entry } = this.record(failure ? action.slice(0, 1) : action, (recording) => {
       if (failure !== undefined) throw failure;
       this.timersOf(recording).cancel(name);
-      this.run(recording, action, { user: "", client: null, payer: timer.user }); // nobody gets the result
+      const result = this.run(recording, action, { user: "", client: null, payer: timer.user });
+      return retry === undefined ? acceptedIfPlain(result) : accepted(undefined);
     });
     if (entry.outcome.ok) return { entry: { ...entry, timer: name } };
     // Newer code may have set the timer, and a timer has no caller who could try another member.
@@ -137,7 +139,7 @@ export class Trial {
     });
   }
 
-  private record(action: readonly unknown[], code: (recording: Recording) => unknown): Tried & { entry: Effect } {
+  private record(action: readonly unknown[], code: (recording: Recording) => Reduced): Tried & { entry: Effect } {
     const { writer, sql } = this.place;
     const { timerBytes } = this;
     const recording = new Recording(writer, this.circumstances(writer.dependsOnFormat), this.maxEntryBytes);
@@ -149,7 +151,7 @@ export class Trial {
     try {
       recording.watched(() => sql`SAVEPOINT raft_call`);
       recording.watched(() => this.admission.begin());
-      const outcome = accepted(code(recording));
+      const outcome = code(recording);
       recording.watched(() => sql`RELEASE raft_call`);
       if (recording.writes.length > 0) recording.require(() => this.admission.admit(recording));
       return { entry: effect(recording, outcome) };
@@ -266,5 +268,14 @@ export class Trial {
     return (
       this.admission.isDiskAmple && definitionsOf(this.place.writer.db).some(({ name }) => name === "sqlite_sequence")
     );
+  }
+}
+
+/** A timer has no caller, so its transaction may return anything. */
+function acceptedIfPlain(result: unknown): Reduced {
+  try {
+    return accepted(result);
+  } catch {
+    return accepted(undefined); // the transition has no `value`
   }
 }

@@ -1,7 +1,7 @@
 /** Keeps statements out of the log that would write other rows on other members. Only trials ask. */
 import type { Statement } from "better-sqlite3";
 import type { Database } from "../driver.js";
-import { RESERVED_TABLES } from "../own-tables.js";
+import { reservedTablesOf } from "../own-tables.js";
 import { unquoted } from "../schema.js";
 import { quoted, wordsOf } from "../syntax.js";
 
@@ -23,12 +23,14 @@ const P2_IS_REGISTER = 0x10;
 export class WriteGuard {
   /** By the root page of the table, and of each of its indexes. */
   private readonly tables: ReadonlyMap<number, Table>;
+  private readonly reserved: readonly string[];
 
   constructor(private readonly db: Database) {
     const query = `
       SELECT rootpage AS page, list.name, list.type, NOT wr AS hasRowids
       FROM sqlite_schema JOIN pragma_table_list AS list ON list.name = tbl_name AND schema = 'main' WHERE rootpage > 0`;
     const rows = db.prepare<[], Table & { page: number }>(query).all();
+    this.reserved = reservedTablesOf(db);
     this.tables = new Map(rows.map((row) => [row.page, row]));
   }
 
@@ -46,7 +48,7 @@ export class WriteGuard {
     const used = [...written, ...tablesOf("OpenRead"), ...tablesOf("Clear", "p1")];
     const virtual = has("VOpen") ? [...wordsOf(text)].filter((word) => !word.startsWith("'")).map(unquoted) : [];
     const local =
-      used.find(({ name, type }) => RESERVED_TABLES.includes(name) || type === "shadow")?.name ??
+      used.find(({ name, type }) => this.reserved.includes(name) || type === "shadow")?.name ??
       virtual.find((name) => name === "DBSTAT" || (name.startsWith("PRAGMA_") && !maySeeSchema));
     if (local !== undefined)
       throw new Error(`a writing statement can't use ${local.toLowerCase()}; read it first, and pass on the values`);

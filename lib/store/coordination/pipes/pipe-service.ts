@@ -1,0 +1,107 @@
+import { merge, Subject } from "rxjs";
+import { ConfigError, LockLostError, OverloadedError } from "../../../base/errors.js";
+import { fieldsOf } from "../../../base/fields.js";
+import { PIPE_FORMAT } from "../../../base/formats.js";
+import type { PipeStatus } from "../../../core/application-events.js";
+import { internalsOf, type NodeInternals } from "../../../events/internals.js";
+import type { CoordinationService } from "../coordination-service.js";
+import type { Attempt } from "../coordinator.js";
+import { statusOf, watchBacklogs } from "./backlogs.js";
+import { MAX_PIPES, type PipeCommand, type PipeStep } from "./commands.js";
+import type { Cursor, Journal } from "./journal.js";
+
+/** What pipes need of the machine of a store. */
+export interface Journaling {
+  /** The machine must store it together with its state. */
+  readonly journal: Journal;
+  /** True if an action is the name of a transaction and its arguments. */
+  readonly isDatabase?: boolean;
+  /** Says what must happen before the machine can keep a journal; null if it can. */
+  obstacle?(): string | null;
+  /** @throws {StorageFullError} if the disks can't set aside the room for a journal with this bound. */
+  requireRoom?(maxBytes: number): void;
+}
+
+/** A pipe that this member has asked for, and that the log may not have yet. */
+export interface Unstarted {
+  /** Null as long as the start takes its usual time. */
+  readonly waitsFor: string | null;
+  /** True after an error that does not pass by itself. */
+  readonly hasFailed: boolean;
+}
+
+/** The time limit of one attempt. */
+export const ENTRY_MS = 3_000;
+
+/** Serves the pipes on one member: it proposes their entries, and reports their backlogs. It lives as long as its node. */
+export class PipeService {
+  readonly journal: Journal;
+  /** The names of the pipes that this process runs, or queues for. */
+  readonly names = new Set<string>();
+  readonly unstarted = new Map<string, Unstarted>();
+  readonly unstartedChanges = new Subject<void>();
+  readonly internals: Required<NodeInternals>;
+
+  /** @param isInStep false while the machine applies or restores. */
+  constructor(
+    readonly coordination: CoordinationService,
+    readonly machine: Journaling,
+    readonly isInStep: () => boolean,
+  ) {
+    this.journal = machine.journal;
+    this.internals = internalsOf(coordination.node.metrics) as Required<NodeInternals>;
+    coordination.lifetime.add(watchBacklogs(this, merge(this.journal.changes, this.unstartedChanges)));
+  }
+
+  /** True while a pipe is one entry away from its start. This member's actions then wait, so that it misses none. */
+  get holdsActions(): boolean {
+    if (this.unstarted.size === 0 || this.coordination.agreedFormat < PIPE_FORMAT || this.obstacle !== null)
+      return false;
+    return [...this.unstarted.values()].some(({ hasFailed }) => !hasFailed);
+  }
+
+  get obstacle(): string | null {
+    return this.machine.obstacle?.() ?? null;
+  }
+
+  /** @param state null once the pipe has started, or is no longer wanted. */
+  noteUnstarted(name: string, state: Unstarted | null): void {
+    if (state === null) this.unstarted.delete(name);
+    else this.unstarted.set(name, state);
+    this.unstartedChanges.next();
+  }
+
+  /** Resolves with the pipe's cursor; undefined if it was reset at once. Throws like `propose`. */
+  async open(step: Omit<PipeStep & { step: "open" }, "step">, attempt: Attempt): Promise<Cursor | undefined> {
+    const { journal } = this;
+    if (journal.cursorOf(step.name) === undefined && journal.cursors.length >= MAX_PIPES)
+      throw new OverloadedError("pipes", MAX_PIPES, "retire one with rxraft reset-pipe", "cluster");
+    if (step.maxBytes > journal.maxBytes) this.machine.requireRoom?.(step.maxBytes);
+    await this.propose({ step: "open", ...step }, attempt);
+    return journal.cursorOf(step.name);
+  }
+
+  save(step: Omit<PipeStep & { step: "save" }, "step">): Promise<void> {
+    return this.propose({ step: "save", ...step }, { timeoutMs: ENTRY_MS, signal: undefined });
+  }
+
+  /** Removes a pipe with its backlog. Resolves with its last status, or with null if this member knows no such pipe. */
+  async reset(name: string, attempt: Attempt): Promise<PipeStatus | null> {
+    const cursor = this.journal.cursorOf(name);
+    if (cursor === undefined) return null;
+    const status = statusOf(cursor, this.journal, this.coordination.clock.wallTime());
+    await this.propose({ step: "reset", name }, attempt);
+    return status;
+  }
+
+  /** Raises the cluster's format first. @throws {LockLostError} or the errors of the node's `propose`. */
+  private async propose(step: PipeStep, attempt: Attempt): Promise<void> {
+    const limits = this.coordination.limitsOf("propose", attempt);
+    const command: PipeCommand = { type: "pipe", format: PIPE_FORMAT, ...step };
+    await this.internals.whenFormat(PIPE_FORMAT, limits);
+    const { type, reason } = fieldsOf((await this.coordination.propose(command, limits)).value);
+    if (reason === "lockLost") throw new LockLostError(step.lock?.name ?? "", "the cluster has ended its claim");
+    if (type !== "applied")
+      throw new ConfigError([{ option: "store", value: reason, allowed: "one that takes pipes" }]);
+  }
+}

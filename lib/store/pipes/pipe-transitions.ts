@@ -1,0 +1,129 @@
+import type { Observable } from "rxjs";
+import { Interruption, listen } from "../../base/call.js";
+import { checked, whole } from "../../base/check.js";
+import { ConfigError, type ConfigProblem, StoppedError } from "../../base/errors.js";
+import type { LogIndex } from "../../core/entry.js";
+import { coordinationServiceOf } from "../coordination/coordination-service.js";
+import { isName } from "../coordination/fields.js";
+import { BACKLOG_BYTES, lockOfPipe, MAX_PIPE_NAME } from "../coordination/pipes/commands.js";
+import type { PipeService } from "../coordination/pipes/pipe-service.js";
+import { type Job, JobRunner } from "../jobs/job-runner.js";
+import { HOLDING_OPTIONS, type HoldingContext, type HoldingOptions, underLock } from "../jobs/while-holding.js";
+import type { ReplicatedStore } from "../store.js";
+import type { Transition } from "../transitions.js";
+import { Delivery } from "./delivery.js";
+import type { PipedTransition } from "./piped-transition.js";
+import { startPipe } from "./start.js";
+
+export interface PipeOptions extends HoldingOptions {
+  /** The most values that one call of the consumer gets. The pipe never waits for a batch to fill. Default 1. */
+  readonly maxBatch?: number;
+  /**
+   * How much the cluster keeps for a consumer that is behind. Beyond that, the oldest transitions are dropped. The pipes
+   * of a store share one journal, which has the largest of their bounds. From 4 KiB to 1 GiB. Default 64 MiB.
+   */
+  readonly maxBacklogBytes?: number;
+}
+
+/** A pipe in one process. After `stop()`, the cluster still keeps its transitions, until `rxraft reset-pipe`. */
+export interface Pipe extends Job {
+  /**
+   * Resolves with the index of the entry after which the pipe gets every transition. Rejects with a `StoppedError` if
+   * the pipe or its store stops first.
+   */
+  readonly started: Promise<LogIndex>;
+}
+
+const OPTIONS = {
+  ...HOLDING_OPTIONS,
+  maxBatch: whole({ min: 1, max: 100_000 }, 1),
+  maxBacklogBytes: whole({ min: BACKLOG_BYTES.min, max: BACKLOG_BYTES.max }, BACKLOG_BYTES.default),
+};
+
+/**
+ * Delivers each transition of a store to `consume`, in order and at least once, also across crashes, snapshots, replaced
+ * members and restores. Every member calls this function, and the one that holds the lock `pipe/<name>` delivers.
+ *
+ * A batch is done when the promise or Observable of `consume` completes. After an error, the batch comes again, with
+ * the pauses of `whileHolding`. A success resets the pause, and the third error in a row passes the lock on.
+ *
+ * The first call raises the cluster to format 5 of rxraft, as soon as every member has that.
+ *
+ * @param name 1 to 200 characters. The cluster keeps the pipe's progress under this name.
+ * @throws {ConfigError} if an argument is wrong.
+ * @example
+ * pipeTransitions(store, 'audit', async (batch, { signal }) => {
+ *   for (const { id, action } of batch) await post(url, action, { key: id, signal });
+ * });
+ */
+export function pipeTransitions<A, Results = unknown>(
+  store: { readonly transitions: Observable<Transition<unknown, A>>; readonly "~results"?: Results },
+  name: string,
+  consume: (batch: readonly PipedTransition<NoInfer<A>, NoInfer<Results>>[], context: HoldingContext) => unknown,
+  options: PipeOptions = {},
+): Pipe {
+  const pipes = pipeServiceOf(store);
+  const given = checked(options, OPTIONS, problemsOf(name, consume, pipes));
+  const { locker, served } = store as ReplicatedStore<unknown, unknown>;
+  const job = underLock(locker, lockOfPipe(name), { ...given, clock: options.clock });
+  const settings = { ...job.settings, name, maxBytes: given.maxBacklogBytes };
+
+  const stopped = new Interruption();
+  const end = (): void => {
+    if (stopped.aborted) return;
+    stopped.abort(new StoppedError("stopped", `the pipe ${JSON.stringify(name)} has stopped before its start`));
+    stopListening();
+    pipes.names.delete(name);
+    pipes.noteUnstarted(name, null);
+  };
+  const stopListening = listen(locker.stopped, end);
+  pipes.names.add(name);
+  if (locker.stopped.aborted) end();
+  const started = startPipe(pipes, settings, stopped);
+  started.catch(() => undefined); // a stop is no error, unless somebody waits for the start
+
+  const decoding = { actionCodec: served.actionCodec, isDatabase: pipes.machine.isDatabase === true };
+  const { maxBatch } = given;
+  const delivery = new Delivery({
+    ...settings,
+    ...decoding,
+    pipes,
+    locker,
+    started,
+    maxBatch,
+    consume: consume as never,
+  });
+  const noteFailure = (): number => delivery.noteFailure();
+  const runner = new JobRunner(
+    job.right,
+    (context) => delivery.run(context),
+    { ...settings, noteFailure },
+    job.reporting,
+  );
+  return {
+    started,
+    stop() {
+      const stopping = runner.stop();
+      end();
+      return stopping;
+    },
+  };
+}
+
+function pipeServiceOf(store: unknown): PipeService {
+  const { metrics, served } = Object(store) as Partial<ReplicatedStore<unknown, unknown>>;
+  const coordination = served && metrics && coordinationServiceOf(metrics);
+  if (coordination?.pipes && !coordination.isWrapped) return coordination.pipes;
+  const allowed = "a store that openReplicated or openDatabase has resolved with; connect and openSqlite have no pipes";
+  throw new ConfigError([{ option: "store", value: store, allowed }]);
+}
+
+function problemsOf(name: unknown, consume: unknown, { names }: PipeService): ConfigProblem[] {
+  const problems: ConfigProblem[] = [];
+  if (!isName(name, MAX_PIPE_NAME))
+    problems.push({ option: "name", value: name, allowed: `1 to ${MAX_PIPE_NAME} characters` });
+  else if (names.has(name))
+    problems.push({ option: "name", value: name, allowed: "one that no running pipe of this store has" });
+  if (typeof consume !== "function") problems.push({ option: "consume", value: consume, allowed: "a function" });
+  return problems;
+}

@@ -1,0 +1,76 @@
+import { msgpackCodec } from "../../base/codec/index.js";
+import type { Codec } from "../../base/ports.js";
+import type { LogIndex } from "../../core/entry.js";
+import type { Position, Row } from "../coordination/pipes/rows.js";
+import { attribute, type Draft, idOf } from "../transitions.js";
+
+/**
+ * What a pipe delivers: a `Transition` without states and statements. A field that doesn't apply is missing. `A` is the
+ * type of an action. With `openDatabase`, `Results` has the type of each transaction's result, by its name.
+ */
+export type PipedTransition<A = unknown, Results = unknown> = {
+  /** The same in every attempt and on every member. No other transition ever has it, not even after a restore. */
+  readonly id: string;
+  readonly index: LogIndex;
+  /** These three are as in a `Transition`. */
+  readonly timer?: string;
+  readonly user?: string;
+  readonly now?: number;
+} & (
+  | ({
+      readonly origin: "dispatch" | "timer" | "will";
+      readonly reason?: undefined;
+      readonly missed?: undefined;
+    } & (A extends readonly [infer Name extends keyof Results, ...unknown[]]
+      ? {
+          readonly action: A;
+          /** The same as `action[0]`. A test of this field narrows the types of `action` and `value`. */
+          readonly transaction: Name;
+        } & (
+          | { readonly refusal?: undefined; readonly value: Results[Name] }
+          | { readonly refusal: string; readonly value?: undefined }
+        )
+      : { readonly action: A; readonly refusal?: string }))
+  | ({
+      readonly action?: undefined;
+      readonly transaction?: undefined;
+      readonly refusal?: undefined;
+      readonly value?: undefined;
+    } & (
+      | { readonly origin: "migration"; readonly reason?: undefined; readonly missed?: undefined }
+      /** The state has changed in ways that the pipe doesn't deliver: before its start, or by a restore. */
+      | { readonly origin: "snapshot"; readonly reason: "start" | "restored"; readonly missed?: undefined }
+      /** The journal has dropped `missed` transitions. `id` is that of the last one. */
+      | { readonly origin: "snapshot"; readonly reason: "overflow"; readonly missed: number }
+    ))
+);
+
+/** A value that the journal has no row for. */
+export type Break = Position &
+  ({ readonly origin: "start" } | { readonly origin: "overflow"; readonly missed: number });
+
+export interface Decoding {
+  readonly actionCodec: Pick<Codec<unknown>, "decode">;
+  readonly isDatabase: boolean;
+}
+
+const plainCodec = msgpackCodec<unknown>();
+
+/** Each call makes a new copy, so a consumer may change what it gets. @throws what the application's codec throws. */
+export function pipedTransitionOf(item: Row | Break, decoding: Decoding): PipedTransition {
+  const { index, origin } = item;
+  const id = idOf(index, item.nth);
+  if (origin === "overflow") return { id, index, origin: "snapshot", reason: origin, missed: item.missed };
+  if (origin === "start" || origin === "restored") return { id, index, origin: "snapshot", reason: origin };
+  if (origin === "migration") return { id, index, origin };
+  const bytes = item.action as Uint8Array;
+  const action = item.hasCustomCodec === true ? decoding.actionCodec.decode(bytes.slice()) : plainCodec.decode(bytes);
+  const value = item.value && plainCodec.decode(item.value);
+  const transition: Draft<never, unknown> & { transaction?: unknown } = { id, index, origin, action };
+  attribute(transition, item.user, item.hasNow === true ? item.time : 0);
+  if (decoding.isDatabase) transition.transaction = (action as readonly unknown[])[0];
+  if (item.timer !== undefined) transition.timer = item.timer;
+  if (item.refusal !== undefined) transition.refusal = item.refusal;
+  if (value !== undefined) transition.value = value;
+  return transition as PipedTransition;
+}

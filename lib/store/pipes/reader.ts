@@ -1,0 +1,37 @@
+import type { Progress } from "../coordination/pipes/commands.js";
+import { countOf, type Journal } from "../coordination/pipes/journal.js";
+import { isBefore, type Position, type Row, sizeOf } from "../coordination/pipes/rows.js";
+import type { Break } from "./piped-transition.js";
+
+/** A page takes no further segment once it has this size. */
+const PAGE_BYTES = 4 << 20;
+
+/** What a pipe must deliver next: at least `wanted` values, if the journal has so many and they fit on a page. */
+export function pageAfter(progress: Progress, journal: Journal, wanted: number): (Row | Break)[] {
+  const { start } = journal;
+  const page: (Row | Break)[] = [];
+  const first: Break = { index: progress.startIndex, nth: 1, origin: "start" };
+  if (isBefore(progress, first)) page.push(first);
+  if (isBefore(progress, start))
+    page.push({
+      index: start.index,
+      nth: start.nth,
+      origin: "overflow",
+      missed: Math.max(0, start.count - progress.count),
+    });
+  for (let bytes = 0, after: Position = progress; bytes === 0 || (page.length < wanted && bytes < PAGE_BYTES);) {
+    const rows = journal.rowsAfter(after);
+    if (rows.length === 0) break;
+    page.push(...rows);
+    bytes = rows.reduce((sum, row) => sum + sizeOf(row), bytes);
+    after = rows.at(-1) as Row;
+  }
+  return page;
+}
+
+export function progressAfter({ startIndex, count, missed }: Progress, item: Row | Break): Progress {
+  const { index, nth } = item;
+  if (item.origin === "overflow")
+    return { startIndex, index, nth, count: count + item.missed, missed: missed + item.missed };
+  return { startIndex, index, nth, count: count + (item.origin === "start" ? 0 : countOf(item)), missed };
+}

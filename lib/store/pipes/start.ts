@@ -1,0 +1,70 @@
+import { messageOf } from "../../base/errors.js";
+import { judge } from "../../base/judgement.js";
+import type { CallSignal } from "../../base/ports.js";
+import { pause } from "../../base/waits.js";
+import type { LogIndex } from "../../core/entry.js";
+import { warnerOf } from "../../events/warnings.js";
+import { ENTRY_MS, type PipeService, type Unstarted } from "../coordination/pipes/pipe-service.js";
+import { diagnosisOf } from "../coordination/retrying.js";
+import type { JobSettings } from "../jobs/job-settings.js";
+
+export interface PipeSettings extends JobSettings {
+  readonly name: string;
+  readonly maxBytes: number;
+}
+
+/** Actions may wait for the start, so the pause is short. */
+const RETRY_MS = 50;
+/** A start that takes longer than this says what it waits for. */
+const USUAL_MS = 2_500;
+
+/**
+ * Gets a pipe into the log, unless it is there. That needs no lock, so the pipe counts even if its lock comes much later.
+ * @returns the entry after which it counts.
+ * @throws only the signal's reason.
+ */
+export async function startPipe(pipes: PipeService, settings: PipeSettings, signal: CallSignal): Promise<LogIndex> {
+  const { name } = settings;
+  const { clock, node } = pipes.coordination;
+  const lateAt = clock.now() + USUAL_MS;
+  let hasWarned = false;
+  let failures = 0;
+  pipes.noteUnstarted(name, { waitsFor: null, hasFailed: false });
+  for (;;) {
+    signal.throwIfAborted();
+    const cursor = pipes.journal.cursorOf(name);
+    if (cursor !== undefined) {
+      pipes.noteUnstarted(name, null);
+      pipes.internals.stream.outbox.report({ type: "PipeStarted", name, index: cursor.startIndex });
+      return cursor.startIndex;
+    }
+    const { waitsFor, hasFailed } = await tryToOpen(pipes, settings, signal);
+    if (signal.aborted || waitsFor === null) continue;
+    if (hasFailed || clock.now() >= lateAt) {
+      pipes.noteUnstarted(name, { waitsFor, hasFailed });
+      const message = `the pipe ${JSON.stringify(name)} has not started, and gets no transition from before its start: ${waitsFor}`;
+      // Without a leader there are no transitions either.
+      const isNews: boolean = !hasWarned && node.metrics.value.leaderId !== null;
+      if (isNews) warnerOf(node.metrics)("RXRAFT_PIPE_WAITS", message);
+      hasWarned ||= isNews;
+    }
+    await pause(hasFailed ? settings.retryDelayMs((failures += 1)) : RETRY_MS, clock, signal);
+  }
+}
+
+async function tryToOpen(
+  pipes: PipeService,
+  { name, maxBytes, report }: PipeSettings,
+  signal: CallSignal,
+): Promise<Unstarted> {
+  const { obstacle } = pipes;
+  try {
+    if (obstacle === null) await pipes.open({ name, maxBytes }, { timeoutMs: ENTRY_MS, signal });
+    return { waitsFor: obstacle, hasFailed: false };
+  } catch (error) {
+    signal.throwIfAborted();
+    const hasFailed = judge(error) !== "again";
+    if (hasFailed) report(error);
+    return { waitsFor: diagnosisOf(error) ?? messageOf(error), hasFailed };
+  }
+}

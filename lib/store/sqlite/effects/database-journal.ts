@@ -1,0 +1,128 @@
+import { StorageFullError } from "../../../base/errors.js";
+import type { LogIndex } from "../../../core/entry.js";
+import { describeBytes } from "../../../events/words.js";
+import { Journal, type JournalView } from "../../coordination/pipes/journal.js";
+import type { Journaling } from "../../coordination/pipes/pipe-service.js";
+import type { Row } from "../../coordination/pipes/rows.js";
+import type { Reduced, StoreEntry } from "../../reducer/replicated-machine.js";
+import type { Upkeep } from "../disk/upkeep.js";
+import type { Database } from "../driver.js";
+import { actionCodec } from "../entries.js";
+import { journalNameOf } from "../own-tables.js";
+import { isKind } from "./entries.js";
+import { JournalTable, storedCountOf } from "./journal-table.js";
+import type { AppliedBatch } from "./open-transaction.js";
+
+/** A segment takes at most this much more of the file than its own size. */
+const PAGE_OVERHEAD = 1.125;
+
+/** What the journal needs of the state machine. */
+interface Context {
+  readonly hasChangedOver: () => boolean;
+  readonly upkeep: () => Upkeep;
+  /** Runs a use of the connection. */
+  readonly reading: <T>(read: () => T) => T;
+}
+
+/** The journal of the pipes in a database. Only the rows since the last commit are in memory. */
+export class DatabaseJournal implements Journaling {
+  readonly isDatabase = true;
+  readonly journal = new Journal((segment) => this.context.reading(() => (this.table as JournalTable).load(segment)));
+  /** Null until the first entry of a pipe. */
+  private table: JournalTable | null = null;
+  private storedBytes = 0;
+
+  constructor(private readonly context: Context) {}
+
+  get hasTable(): boolean {
+    return this.table !== null;
+  }
+
+  /** By how much the journal may still make the database grow. The application's rows must leave that free. */
+  get reservedBytes(): number {
+    return Math.ceil(PAGE_OVERHEAD * Math.max(0, this.journal.maxBytes - this.storedBytes));
+  }
+
+  obstacle(): string | null {
+    return this.context.hasChangedOver() ? null : "the cluster has not changed over to openDatabase yet";
+  }
+
+  /** Otherwise the reservation itself would stop the writes. */
+  requireRoom(maxBytes: number): void {
+    const upkeep = this.context.upkeep();
+    const neededBytes = PAGE_OVERHEAD * (maxBytes - this.journal.maxBytes);
+    this.context.reading(() => upkeep.makeRoom());
+    const { growthBytes } = upkeep.leeway;
+    if (neededBytes < growthBytes) return;
+    throw new StorageFullError(
+      `the backlog of the pipe may need ${describeBytes(neededBytes)}, and no majority of the members has room for more than ${describeBytes(growthBytes)}; lower its maxBacklogBytes`,
+    );
+  }
+
+  /** Goes on with a new connection to the same rows. */
+  connect(db: Database): void {
+    const name = journalNameOf(db);
+    this.table = name === null ? null : new JournalTable(db, name);
+  }
+
+  /** Call it after `connect`, if the rows are new. */
+  load(): void {
+    const view = this.table?.read();
+    this.journal.restore(view);
+    this.noteStored(view);
+  }
+
+  /** Adds the entries of a batch. If `commitLater` throws, the journal stays as it was, like the rows. */
+  record(
+    batch: readonly StoreEntry<unknown>[],
+    outcomes: readonly Reduced[],
+    wills: ReadonlySet<LogIndex> | null,
+    commitLater: (part: AppliedBatch["journal"]) => void,
+  ): void {
+    const { journal } = this;
+    if (this.table === null) return commitLater(undefined);
+    const before = journal.view();
+    try {
+      batch.forEach((entry, at) => {
+        if (entry.pipe !== undefined) return journal.apply(entry, entry.pipe);
+        const row = journal.hasPipes ? rowOf(entry, outcomes[at] as Reduced, wills) : null;
+        if (row !== null) journal.add(entry, row);
+      });
+      const view = journal.view();
+      commitLater({ write: () => this.table?.write(view), onCommitted: () => this.noteStored(view) });
+    } catch (error) {
+      journal.restore(before);
+      throw error;
+    }
+  }
+
+  private noteStored(view: JournalView | undefined): void {
+    const { segments = [], tail = [] } = view ?? {};
+    for (const segment of segments.slice(storedCountOf(segments))) segment.rows = null;
+    this.storedBytes = segments.reduce((sum, { length }) => sum + length, tail.length);
+  }
+}
+
+function rowOf(
+  { index, command, entryContext }: StoreEntry<unknown>,
+  outcome: Reduced,
+  wills: ReadonlySet<LogIndex> | null,
+): Row | null {
+  if (isKind("migration", command)) return { index, nth: 1, origin: "migration", time: command.now };
+  if (!isKind("effect", command)) return null;
+  const { timer } = command;
+  const ofTimer = wills?.has(index) === true ? "will" : "timer";
+  return {
+    index,
+    nth: 1,
+    origin: timer === undefined ? "dispatch" : ofTimer,
+    time: command.now,
+    hasNow: true,
+    hasCustomCodec: false,
+    action: actionCodec.encode(command.action),
+    value: outcome.ok ? outcome.result : undefined,
+    user: entryContext?.user,
+    timer,
+    refusal: outcome.ok ? undefined : outcome.message,
+  };
+}
