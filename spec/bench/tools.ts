@@ -7,6 +7,8 @@ import { join, resolve } from "node:path";
 export const BASELINE = "9f8f2c74";
 /** Release 0.2.0, which those of the other parts refer to. */
 export const SQLITE_BASELINE = "558c4bf2";
+/** Release 0.3.0, the last one without pipes. */
+export const PIPE_BASELINE = "63e16fed";
 
 interface Recipe {
   /** Folders of spec/bench. A change in them causes a new build. */
@@ -50,6 +52,7 @@ const RECIPES = {
   },
   [BASELINE]: releaseAt(BASELINE),
   [SQLITE_BASELINE]: releaseAt(SQLITE_BASELINE),
+  [PIPE_BASELINE]: releaseAt(PIPE_BASELINE),
   "slow disk": { sources: ["delays"], script: 'cc -O2 -shared -fPIC -o program "$BENCH/delays/slow-disk.c" -ldl' },
   "slow link": { sources: ["delays"], script: 'cc -O2 -pthread -o program "$BENCH/delays/slow-link.c"' },
 } satisfies Record<string, Recipe>;

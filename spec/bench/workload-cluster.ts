@@ -8,23 +8,28 @@ import type { WorkloadMemberOrders, WorkloadMemberTask } from "./programs/worklo
 import { type Stage, urlOf } from "./stage.js";
 import type { Contestant } from "./turns.js";
 
+export interface WorkloadCluster extends Contestant {
+  readonly members: readonly Program<WorkloadMemberOrders>[];
+}
+
 /** Three members with the orders or the rate limiter. The `place` of a load says where its callers are. */
 export async function startWorkloadCluster(
   stage: Stage,
   name: string,
-  { build: directory, work, opener }: Pick<WorkloadMemberTask, "build" | "work" | "opener">,
-): Promise<Contestant> {
+  { build: directory, work, opener, pipe }: Pick<WorkloadMemberTask, "build" | "work" | "opener" | "pipe">,
+): Promise<WorkloadCluster> {
   const [peers, ports] = [peersAt(await stage.ports(IDS.length)), await stage.ports(IDS.length)];
   const [build, token] = [urlOf(directory), randomUUID()];
   const script = fileURLToPath(new URL("./programs/workload-member.js", import.meta.url));
   const cluster = await Cluster.start(name, IDS.length, (at) => {
     const node = { id: IDS[at] ?? "", peers, dataDir: stage.emptyDirectory() };
-    const task: WorkloadMemberTask = { build, work, opener, node, port: ports[at] ?? 0, token };
+    const task: WorkloadMemberTask = { build, work, opener, pipe, node, port: ports[at] ?? 0, token };
     return stage.startNode<WorkloadMemberOrders>(script, [JSON.stringify(task)]).ready();
   });
   let client: Program<WorkloadClientOrders> | undefined;
   return {
     name,
+    members: cluster.members,
     async load(order) {
       if (order.place === "spread") {
         const share = { ...order, callers: Math.floor(order.callers / IDS.length) };

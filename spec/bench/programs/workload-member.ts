@@ -15,6 +15,8 @@ export interface WorkloadMemberTask {
   readonly work: Work;
   /** For the orders. */
   readonly opener: "openDatabase" | "openSqlite";
+  /** A pipe whose consumer does nothing, or never answers. */
+  readonly pipe?: { readonly isStuck: boolean; readonly maxBacklogBytes?: number } | undefined;
   readonly node: NodeOptions;
   readonly port: number;
   readonly token: string;
@@ -27,7 +29,7 @@ interface Hit {
   readonly user: string;
 }
 
-const { build, work, opener, node, port, token } = JSON.parse(process.argv[2] ?? "") as WorkloadMemberTask;
+const { build, work, opener, pipe, node, port, token } = JSON.parse(process.argv[2] ?? "") as WorkloadMemberTask;
 
 async function openOrders() {
   const library = (await import(`${build}sqlite/index.js`)) as Record<typeof opener, typeof Sqlite.openDatabase>;
@@ -68,11 +70,24 @@ const { bearerTokens, storeHandler } = (await import(`${build}ops/index.js`)) as
 const server = createServer(storeHandler(store as never, { authorize: bearerTokens({ write: token }) }));
 await once(server.listen(port, "127.0.0.1"), "listening");
 await store.read({ timeoutMs: 60_000 });
+let oldestMs = 0;
+if (pipe !== undefined) {
+  const { pipeTransitions } = (await import(`${build}index.js`)) as typeof Library;
+  const { isStuck, ...options } = pipe;
+  const consume = (): Promise<void> => (isStuck ? new Promise(() => undefined) : Promise.resolve());
+  if (isStuck) process.removeAllListeners("warning"); // the overflow is what is measured
+  await pipeTransitions(store as never, "bench", consume, options).started;
+  setInterval(
+    () => (oldestMs = Math.max(oldestMs, store.metrics.value.application?.pipes?.[0]?.ageMs ?? 0)),
+    500,
+  ).unref();
+}
 const calls = callsOf(store, work);
 
 const ORDERS = {
   leads: () => store.metrics.value.leadership?.established === true,
   port: () => port,
+  backlog: () => ({ oldestMs, missed: store.metrics.value.application?.pipes?.[0]?.missed ?? 0 }),
   load: (order: LoadOrder) => loadWith(calls, order),
 };
 
