@@ -6,6 +6,7 @@ import type { LogId, LogIndex, NodeId } from "./entry.js";
  * passed this index in 2023. A log would need 30 years at 100,000 entries a second.
  */
 const FIRST_RESTORED_INDEX = 1e14;
+const FIRST_RESTORED_TERM = 1e11;
 
 /** True if the entry belongs to a history that began with a restore or a recovery. */
 export function isRestoredIndex(index: LogIndex): boolean {
@@ -13,12 +14,13 @@ export function isRestoredIndex(index: LogIndex): boolean {
 }
 
 /**
- * True if a restore or a recovery lies between two entries. It raises the term by one and the index by a thousand for
- * each ms that the earlier history has lasted. The answer is wrongly true if a restored cluster has had a hundred
- * elections and a hundred thousand entries between the two. Logged entries depend on these numbers.
+ * True if a restore or a recovery lies between two entries. It raises the term by one for each ms that the earlier
+ * history has lasted, and the index by a thousand, unless it keeps the whole log. The answer is wrongly true if a restored
+ * cluster has had as many elections and entries between the two. Logged entries depend on these numbers.
  */
 export function isOfLaterHistory(entry: LogId, earlier: LogId): boolean {
-  return isRestoredIndex(entry.index) && entry.term - earlier.term >= 100 && entry.index - earlier.index >= 100_000;
+  const terms = entry.term - earlier.term;
+  return entry.term >= FIRST_RESTORED_TERM && terms >= (entry.index - earlier.index >= 100_000 ? 100 : 10_000);
 }
 
 /** True if `id` is the only voter of such a history, and every other member has still to join and become a voter. */

@@ -59,7 +59,7 @@ const OPTIONS = {
 export function pipeTransitions<A, Results = unknown>(
   store: { readonly transitions: Observable<Transition<unknown, A>>; readonly "~results"?: Results },
   name: string,
-  consume: (batch: readonly PipedTransition<NoInfer<A>, NoInfer<Results>>[], context: HoldingContext) => unknown,
+  consume: (batch: readonly PipedTransition<A, Results>[], context: HoldingContext) => unknown,
   options: PipeOptions = {},
 ): Pipe {
   const pipes = pipeServiceOf(store);

@@ -1,5 +1,5 @@
 /** Tells how far behind each pipe is. A pipe that nobody runs can't say so, so every member reports all of them. */
-import { exhaustMap, filter, map, type Observable, repeat, type Subscription, takeWhile } from "rxjs";
+import { exhaustMap, filter, map, type Observable, repeat, type Subscription, takeWhile, tap } from "rxjs";
 import { RaftError } from "../../../base/errors.js";
 import { after } from "../../../base/waits.js";
 import type { Warn } from "../../../base/warning.js";
@@ -26,6 +26,7 @@ export function watchBacklogs(service: PipeService, changes: Observable<void>): 
   return changes
     .pipe(
       filter(() => journal.hasPipes || unstarted.size > 0 || reported.length > 0),
+      tap(() => internals.stream.fold.current.runningState === "running" && warnings.meet(journal)),
       exhaustMap(() => measurements),
       filter((pipes) => JSON.stringify(pipes) !== JSON.stringify(reported)),
     )
@@ -78,17 +79,19 @@ class BacklogWarnings {
 
   constructor(private readonly warn: Warn) {}
 
+  /** The gaps that a consumer has got before this member has first seen its pipe are no news. */
+  meet({ cursors }: Journal): void {
+    for (const { startIndex, missed } of cursors)
+      if (!this.said.has(startIndex)) this.said.set(startIndex, { level: "nothing", missed });
+  }
+
   review(pipes: readonly PipeStatus[], journal: Journal): void {
+    this.meet(journal);
     const before = this.said;
     this.said = new Map();
     for (const pipe of pipes) {
-      // A gap that the consumer has got before this member's start is no news.
-      const said = before.get(pipe.startIndex) ?? {
-        level: "nothing",
-        missed: journal.cursorOf(pipe.name)?.missed ?? 0,
-      };
-      if (pipe.startIndex !== null)
-        this.said.set(pipe.startIndex, { level: this.warnOf(pipe, said), missed: pipe.missed });
+      const said = before.get(pipe.startIndex);
+      if (said !== undefined) this.said.set(pipe.startIndex, { level: this.warnOf(pipe, said), missed: pipe.missed });
     }
   }
 

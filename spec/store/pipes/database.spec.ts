@@ -1,0 +1,147 @@
+import Database from "better-sqlite3";
+import { filter, from, map } from "rxjs";
+import { ConfigError, pipeTransitions, StorageFullError } from "../../../lib/index.js";
+import { type Sql, type TransactionContext, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
+import { saveBackup } from "../../../lib/ops/recovery/index.js";
+import { exportDatabase } from "../../../lib/ops/sqlite-files/export.js";
+import { JournalTable } from "../../../lib/store/sqlite/effects/journal-table.js";
+import { openTestDatabases } from "../../../lib/testing/index.js";
+import { DOCS, MIB, smallDisks } from "../sqlite/disk/support.js";
+import { clusters } from "../sqlite/members.js";
+import { describeWithSqlite } from "../sqlite/support.js";
+
+const PROGRAM = {
+  migrations: [`${DOCS.migrations[0]}; CREATE TABLE raft_journal (name UNIQUE); INSERT INTO raft_journal VALUES (1)`],
+  transactions: {
+    ...DOCS.transactions,
+    measure: (_: TransactionContext, text: string) => ({ length: text.length }),
+    execute: ({ sql }: TransactionContext, text: string) => void sql([text] as never),
+    plan: ({ at, now }: TransactionContext, name: string) => at(name, now, [name]),
+    returnMap: ({ sql }: TransactionContext) => new Map([[1, sql`INSERT INTO docs VALUES ('map', '')`]]),
+    returnMuch: ({ sql }: TransactionContext) => [sql`INSERT INTO docs VALUES ('much', '')`, "x".repeat(MIB)],
+  },
+};
+
+const journals = (sql: Sql) => sql<{ name: string }>`SELECT name FROM sqlite_schema WHERE name GLOB 'raft_journal_*'`;
+
+describeWithSqlite("a pipe of a database", () => {
+  const cluster = clusters();
+  afterEach(() => jest.restoreAllMocks());
+
+  it("narrows the action and the result by the name of the transaction", async () => {
+    await using members = await openTestDatabases(PROGRAM);
+    const seen: [string, number][] = [];
+    pipeTransitions(members.member("a"), "hook", (batch) =>
+      from(batch).pipe(
+        filter((each) => each.transaction === "measure" && each.refusal === undefined),
+        map(({ action, value }) => seen.push([action[1], value.length])),
+      ),
+    );
+    await members.member("a").run("measure", "tea");
+    await members.advance(100);
+    expect(seen).toEqual([["tea", 3]]);
+  });
+
+  it("lets a timer take effect whose result can't be logged", async () => {
+    await using members = await openTestDatabases({ ...PROGRAM, node: { maxCommandBytes: MIB } });
+    const [db, seen] = [members.member("a"), [] as unknown[]];
+    pipeTransitions(
+      db,
+      "hook",
+      ([each]) => each?.origin === "timer" && seen.push([each.timer, each.value, each.refusal]),
+    );
+    for (const name of ["returnMap", "returnMuch"]) await db.run("plan", name);
+    await members.advance(2_000);
+    expect(seen).toEqual([
+      ["returnMap", undefined, undefined],
+      ["returnMuch", undefined, undefined],
+    ]);
+    expect(await db.read((sql) => sql`SELECT name FROM docs`)).toEqual([{ name: "map" }, { name: "much" }]);
+  });
+
+  it("has a table only from its start, which no transaction can write, and which an export leaves out", async () => {
+    const members = await cluster("a");
+    const db = await members.database("a", PROGRAM);
+    expect(await db.read(journals)).toEqual([]);
+    const index = await pipeTransitions(db, "hook", () => undefined).started;
+    expect(await db.read(journals)).toEqual([{ name: `raft_journal_${index}` }]);
+    await expect(db.run("execute", `DELETE FROM raft_journal_${index}`)).rejects.toThrow(TransactionRefusedError);
+    await db.run("execute", "INSERT INTO raft_journal VALUES (2)");
+    const file = `${members.nodeOf("a").dataDir}.backup`;
+    await saveBackup(db, file);
+    await exportDatabase(file, `${file}.sqlite`);
+    const copy = new Database(`${file}.sqlite`);
+    const tables = copy.prepare("SELECT name FROM sqlite_schema WHERE type = 'table' ORDER BY name").pluck().all();
+    copy.close();
+    expect(tables).toEqual(["docs", "raft_journal"]);
+  });
+
+  it("keeps each transition once although SQLite rolls back, and a commit finds the disk full", async () => {
+    await using members = await openTestDatabases({ ...PROGRAM, ids: ["a"] });
+    const db = members.member("a");
+    const pipe = pipeTransitions(db, "hook", () => undefined);
+    await members.advance(1_000).then(() => pipe.stop());
+    await db.run("measure", "x".repeat(40_000));
+    await expect(db.run("execute", "INSERT OR ROLLBACK INTO raft_journal VALUES (1)")).rejects.toThrow(
+      TransactionRefusedError,
+    );
+    await members.advance(500);
+    const write = jest.spyOn(JournalTable.prototype, "write").mockImplementationOnce(() => {
+      throw new Database.SqliteError("database or disk is full", "SQLITE_FULL");
+    });
+    await db.run("execute", "SAVEPOINT commits_at_once");
+    expect(write).toHaveBeenCalledTimes(2);
+    const seen: unknown[] = [];
+    pipeTransitions(await members.restart("a"), "hook", ([each]) =>
+      seen.push([each?.transaction, each?.refusal !== undefined]),
+    );
+    await members.advance(3_000);
+    expect(seen).toEqual([
+      ["measure", false],
+      ["execute", true],
+      ["execute", false],
+    ]);
+  });
+
+  it("has its room set aside, so that a full backlog leaves the rows as much as an empty one", async () => {
+    smallDisks(() => 10 * MIB);
+    await using members = await openTestDatabases({ ...PROGRAM, ids: ["a"] });
+    const db = members.member("a");
+    const pipe = pipeTransitions(db, "hook", () => undefined, { maxBacklogBytes: 4 * MIB });
+    await pipe.started.then(() => pipe.stop());
+    const fill = async () => {
+      for (let count = 0; count < 6; count += 1) await db.run("add", "row", MIB / 2).then(() => members.advance(1_000));
+      await expect(db.run("add", "row", MIB)).rejects.toThrow(StorageFullError);
+    };
+    await fill();
+    for (let count = 0; count < 60; count += 1) await db.run("measure", "x".repeat(100_000));
+    await db.run("remove", "row");
+    await members.advance(1_500);
+    expect(db.metrics.value.application?.pipes?.[0]?.missed).toBeGreaterThan(0);
+    await fill();
+  });
+
+  it("does not start if its reservation would stop the writes, and keeps its bound if a larger one would", async () => {
+    smallDisks(() => 10 * MIB);
+    await using members = await openTestDatabases({ ...PROGRAM, ids: ["a"] });
+    const [db, onError, seen] = [members.member("a"), jest.fn(), [] as unknown[]];
+    const pipeWith = (options = {}) =>
+      pipeTransitions(db, "hook", ([each]) => seen.push(each?.transaction), { onError, ...options });
+    const refused = pipeWith();
+    await db.run("add", "row", MIB / 2);
+    expect(onError).toHaveBeenCalledWith(expect.any(StorageFullError));
+    expect(cluster.warnings).toContainEqual(expect.stringMatching(/PIPE_WAITS.*lower its maxBacklogBytes/));
+    await refused.stop();
+    const small = pipeWith({ maxBacklogBytes: MIB });
+    await small.started.then(() => small.stop());
+    pipeWith();
+    await db.run("measure", "tea");
+    await members.advance(1_500);
+    expect([seen.at(-1), db.metrics.value.application?.pipes?.[0]?.maxBacklogBytes]).toEqual(["measure", MIB]);
+  });
+
+  it("is refused for openSqlite", async () => {
+    const db = await (await cluster("a")).open("a", DOCS);
+    expect(() => pipeTransitions(db, "hook", () => undefined)).toThrow(ConfigError);
+  });
+});

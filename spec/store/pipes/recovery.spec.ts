@@ -1,0 +1,93 @@
+import { limitsOf } from "../../../lib/base/limits.js";
+import { internalsOf } from "../../../lib/events/internals.js";
+import { openReplicated, systemClock } from "../../../lib/index.js";
+import { restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
+import { long } from "../../support/long.js";
+import { clusters, dropLog, type Members, PATIENT, until } from "../sqlite/members.js";
+import { add, DATABASE, describeKinds, type Member, numbers, Receiver, REDUCER } from "./support.js";
+
+describeKinds("on files, a pipe", (kind) => {
+  const cluster = clusters();
+
+  async function open(members: Members, id: string) {
+    const node = members.nodeOf(id);
+    const opening =
+      kind === "reducer"
+        ? members.start(id, () => openReplicated({ ...REDUCER, node }))
+        : members.database(id, DATABASE);
+    return (await opening) as unknown as Member;
+  }
+
+  const arrival = (receiver: Receiver, text: string) =>
+    new Promise<void>((resolve) => (receiver.afterAccepting = () => receiver.all.at(-1) === text && resolve()));
+
+  it("delivers a restored backlog, then `restored`, and never repeats an id of the lost history", async () => {
+    const [members, receiver, texts] = [await cluster("a"), new Receiver(), numbers(5, 20_000)];
+    const { id, peers, dataDir } = members.nodeOf("a");
+    let member = await open(members, "a");
+    await add(member, "before the pipe");
+    const pipe = receiver.pipe(member);
+    await pipe.started.then(() => pipe.stop());
+    await add(member, ...texts);
+    for (const round of [1, 2]) {
+      await saveBackup(member, `${dataDir}.${round}`);
+      receiver.pipe(member);
+      await Promise.all([arrival(receiver, "lost"), add(member, "lost")]);
+      await members.wipe("a");
+      await restoreBackup(`${dataDir}.${round}`, { id, peers, dataDir, lockWaitMs: 0 });
+      member = await open(members, "a");
+      await add(member, `new ${round}`);
+    }
+    const earlier = receiver.values.length;
+    receiver.pipe(member);
+    await arrival(receiver, "new 2");
+    expect(receiver.all.slice(earlier).filter((text) => text !== "(start)")).toEqual([
+      ...texts,
+      "(restored)",
+      "new 1",
+      "(restored)",
+      "new 2",
+    ]);
+    expect(receiver.distinct).toEqual([
+      "(start)",
+      ...texts,
+      "lost",
+      "(restored)",
+      "new 1",
+      "lost",
+      "(restored)",
+      "new 2",
+    ]);
+  });
+
+  long(it)("misses nothing although every member is replaced while the receiver is down", async () => {
+    const [members, receiver, texts] = [await cluster("a", "b", "c"), new Receiver(), numbers(9, 20_000)];
+    const running = await Promise.all(["a", "b", "c"].map((id) => open(members, id)));
+    await add(running[0] as Member, "before the pipe");
+    receiver.isDown = () => true;
+    await receiver.pipeAll({ members: running }, { maxRetryDelayMs: 1_000 });
+    for (const [at, id] of ["a", "b", "c"].entries()) {
+      await add(running[at] as Member, ...texts.slice(3 * at, 3 * at + 3));
+      await Promise.all(running.map((member) => member.read().then(() => dropLog(member))));
+      const before = running[at]?.metrics.value.membership.committed.identity?.incarnations[id];
+      await members.wipe(id);
+      const member = (running[at] = await open(members, id));
+      receiver.pipe(member, { maxRetryDelayMs: 1_000 });
+      await until(
+        member,
+        ({ membership: { committed } }) =>
+          committed.voters.includes(id) &&
+          committed.votersOutgoing.length === 0 &&
+          committed.identity?.incarnations[id] !== before,
+      );
+      expect(member.metrics.value.counters.snapshotsReceived).toBeGreaterThan(0);
+    }
+    receiver.isDown = () => false;
+    await arrival(receiver, texts.at(-1) as string);
+    expect(receiver.all).toEqual(["(start)", ...texts]);
+    const compared = await internalsOf((running[0] as Member).metrics)?.compareNow?.(
+      limitsOf("compare", PATIENT, 0, systemClock),
+    );
+    expect(compared?.comparison.verdict).toBe("equal");
+  });
+});
