@@ -137,7 +137,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "emits a refused action only at the beginning of a batch",
-    file: "lib/store/transitions.ts",
+    file: "lib/store/transition-feed.ts",
     edits: [
       [
         "this.noted.push(transition);",
