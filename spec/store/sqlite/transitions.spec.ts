@@ -79,6 +79,32 @@ describeWithSqlite("the transitions of openDatabase", () => {
     ]);
   });
 
+  it("leave out what a savepoint has undone", async () => {
+    // A number stands for an INSERT.
+    const scripts = [
+      [1, "SAVEPOINT a", 2, "ROLLBACK TO a", 3, "rollback transaction to savepoint [A]; -- again", 4, "RELEASE a"],
+      ["SAVEPOINT a", 1, "SAVEPOINT a", 2, "ROLLBACK TO a", "RELEASE a", 3],
+      ["SAVEPOINT a", 1, "SAVEPOINT b", "SAVEPOINT a", 2, "RELEASE b", "ROLLBACK TO a", 3],
+      ["SAVEPOINT 'it''s'", 1, "SAVEPOINT s", 2, `/* undo */ ROLLBACK TO "it's"`, 3],
+      ["SAVEPOINT é", 1, "SAVEPOINT É", 2, "ROLLBACK TO é", 3],
+    ];
+    function play({ sql }: TransactionContext, script: (string | number)[]) {
+      void sql`DELETE FROM notes`;
+      for (const step of script)
+        if (typeof step === "number") void sql`INSERT INTO notes VALUES (${step})`;
+        else sql(Object.assign([step], { raw: [step] }));
+      return sql<{ text: number }>`SELECT text FROM notes`.map(({ text }) => text);
+    }
+    await using test = await openTestDatabases({ migrations: [NOTES], transactions: { play }, ids: ["a"] });
+    const db = test.member("a");
+    await db.migrate(1);
+    const listed = recorded(db.transitions, ({ statements = [] }) => statements.flatMap(({ values }) => values));
+    const rows = [];
+    for (const script of scripts) rows.push(await db.run("play", script));
+    expect(rows).toEqual([[1, 4], [1, 3], [3], [3], [3]]);
+    expect(listed.notes).toEqual(rows);
+  });
+
   it("leave `actions()` its marks after a restart", async () => {
     await using test = await openTestDatabases({ ...PROGRAM, ids: ["a"] });
     const { index } = await test.member("a").dispatch(["add", "tea"]);
