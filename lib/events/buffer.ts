@@ -9,6 +9,7 @@ import {
 } from "rxjs";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError, OverloadedError } from "../base/errors.js";
+import { fieldsOf } from "../base/fields.js";
 import { Ring } from "../base/ring.js";
 import type { RaftEvent } from "../core/events.js";
 import type { RaftMetrics } from "./metrics.js";
@@ -56,12 +57,14 @@ export interface BufferEventsOptions {
  * If the source completes or errors, the queued events are consumed before the stream ends. An error from `consume`
  * ends the stream at once.
  *
+ * It also takes `transitions`, `actions()` and `committed()`. Then `from` and `to` of an `EventsMissed` are log indexes.
+ *
  * @example
  * node.events
  *   .pipe(bufferEvents((batch) => database.insertMany(batch), { capacity: 10_000, onOverflow: 'dropOldest' }))
  *   .subscribe({ error: console.error });
  */
-export function bufferEvents<E extends StreamItem, R>(
+export function bufferEvents<E extends StreamItem | { readonly index: number }, R>(
   consume: (batch: readonly (E | EventsMissed)[]) => ObservableInput<R>,
   options: BufferEventsOptions,
 ): OperatorFunction<E, R> {
@@ -114,9 +117,10 @@ export function bufferEvents<E extends StreamItem, R>(
 }
 
 /** A bounded queue. A single `EventsMissed` takes the place of all items that were dropped since the last `takeAll`. */
-class EventQueue<E extends StreamItem> {
+class EventQueue<E extends object> {
   private readonly items: Ring<E>;
   private missed: EventsMissed | null = null;
+  private pushed = 0;
 
   constructor(
     capacity: number,
@@ -135,8 +139,10 @@ class EventQueue<E extends StreamItem> {
 
   push(item: E): void {
     const dropped = this.keep === "oldest" && this.isFull ? item : this.items.push(item);
-    if (dropped !== undefined)
-      this.missed = { type: "EventsMissed", from: this.missed?.from ?? firstSeq(dropped), to: lastSeq(dropped) };
+    this.pushed += 1;
+    if (dropped === undefined) return;
+    const { from, to } = rangeOf(dropped, this.keep === "oldest" ? this.pushed : this.pushed - this.items.length);
+    this.missed = { type: "EventsMissed", from: this.missed?.from ?? from, to };
   }
 
   /** Removes and returns all items of the queue. */
@@ -151,12 +157,12 @@ class EventQueue<E extends StreamItem> {
   }
 }
 
-function firstSeq(item: StreamItem): number {
-  return item.type === "EventsMissed" ? item.from : item.seq;
-}
-
-function lastSeq(item: StreamItem): number {
-  return item.type === "EventsMissed" ? item.to : item.seq;
+/** @param position in the stream, from 1. It stands in if a `map` has left the item no number of its own. */
+function rangeOf(item: unknown, position: number): Pick<EventsMissed, "from" | "to"> {
+  const { type, seq, index } = fieldsOf(item);
+  if (type === "EventsMissed") return item as EventsMissed;
+  const number = typeof seq === "number" ? seq : typeof index === "number" ? index : position;
+  return { from: number, to: number };
 }
 
 /** @throws {ConfigError} if `capacity` is not an integer of at least 1. */

@@ -52,6 +52,18 @@ describe("bufferEvents", () => {
   test("with `dropNewest`, keeps the oldest events, before an EventsMissed for the dropped events", () =>
     check({ events: "-1(23456)|", gives: "----a--b-|", batches: { a: "1", b: "2 3 4 !5-6" }, options: DROP_NEWEST }));
 
+  test.each([
+    ["log indexes", (n: number) => ({ index: 10 * n }), DROP_OLDEST, { from: 10, to: 20 }],
+    ["positions, if the oldest have no number", String, DROP_OLDEST, { from: 1, to: 2 }],
+    ["positions, if the newest have no number", String, DROP_NEWEST, { from: 4, to: 5 }],
+  ])("names a gap in other values by their %s", (_, itemOf, options, range) => {
+    const scheduler = new VirtualTimeScheduler();
+    const items = of(...[1, 2, 3, 4, 5].map((n) => itemOf(n) as { index: number }));
+    const { notes } = recorded(items.pipe(bufferEvents((batch) => batch, { ...options, scheduler })));
+    scheduler.flush();
+    expect(notes).toContainEqual({ type: "EventsMissed", ...range });
+  });
+
   test("after a gap the next events follow without another EventsMissed", () => {
     check({ events: "-1(23456)-7|", gives: "----a--b-----(c|)", batches: { a: "1", b: "!2-3 4 5 6", c: "7" } });
     check({
