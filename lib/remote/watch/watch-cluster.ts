@@ -1,15 +1,4 @@
-import {
-  defer,
-  distinctUntilChanged,
-  filter,
-  finalize,
-  map,
-  mergeMap,
-  type Observable,
-  share,
-  startWith,
-  tap,
-} from "rxjs";
+import { defer, distinctUntilChanged, filter, finalize, map, type Observable, share, startWith, tap } from "rxjs";
 import { anything, checked, oneOf } from "../../base/check.js";
 import { ConfigError, type ConfigProblem, TransportError } from "../../base/errors.js";
 import type { RaftEvent } from "../../core/events.js";
@@ -21,6 +10,7 @@ import { type Answer, followCluster, type Since, type View } from "./follow-clus
 import { NodeClient } from "./node-client.js";
 import { isDenial } from "./refusal.js";
 import { mayCarryToken } from "./privacy.js";
+import { shareEach } from "./share-each.js";
 
 export interface WatchOptions {
   /**
@@ -79,7 +69,7 @@ export function watchCluster(urls: string | readonly string[], options: WatchOpt
       }),
     );
   }).pipe(share());
-  const news = turns.pipe(mergeMap((turn) => turn));
+  const news = shareEach(turns);
   return {
     events: news.pipe(filter((each) => "seq" in each)),
     metrics: new CurrentValue(turns.pipe(startWith(null), map(getValue), distinctUntilChanged()), getValue, undefined),

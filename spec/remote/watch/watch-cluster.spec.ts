@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import { filter, firstValueFrom, retry, Subscription, tap } from "rxjs";
+import { filter, firstValueFrom, repeat, retry, Subscription, take, tap } from "rxjs";
 import { initialMetrics, MemoryNetwork, MemoryStorage, ofType, openReplicated } from "../../../lib/index.js";
 import { bearerTokens, opsHandler } from "../../../lib/ops/http/index.js";
 import type { WatchNotice } from "../../../lib/remote/watch/cluster-fold.js";
@@ -313,6 +313,14 @@ describe("on a virtual clock", () => {
       message: expect.stringMatching(/no member answers.*http:\/\/a \(ECONNREFUSED\).*http:\/\/typo/s),
     });
     expect(metrics.value.members["a"]?.connection).toBe("live");
+  });
+
+  test("a sole subscriber that subscribes again during an event goes on with the next one", async () => {
+    const { events } = watchCluster("http://a");
+    subscription.add(events.pipe(take(1), repeat(3)).subscribe(({ seq }) => seen.push(String(seq))));
+    await after(1);
+    for (let count = 0; count < 4; count += 1) hosts.a.emit();
+    expect([await after(1), hosts.a.streams.size]).toEqual([["1", "2", "3"], 0]);
   });
 
   test("a function supplies changing tokens; a token that all members refuse ends the watch", async () => {
