@@ -7,6 +7,7 @@ import { userPath } from "../../node/storage/user-path.js";
 import type { Queries } from "../../store/queries/interface.js";
 import { type Reduced, shortenedForKey } from "../../store/reducer/replicated-machine.js";
 import type { Hosting } from "../../store/sessions/hosting.js";
+import { ActionGaps } from "../../store/sessions/action-gaps.js";
 import { Refusals } from "../../store/sessions/refusals.js";
 import { loadDriver } from "../../store/sqlite/driver.js";
 import { isEffectEntry } from "../../store/sqlite/effects/entries.js";
@@ -46,6 +47,7 @@ export async function openMember(
     timers: machine.timers,
     ...(program.logsEffects === true && { journaling: machine.journaling }),
     refusals: new Refusals((command) => actionIn(command) !== null),
+    actionGaps: new ActionGaps(machine.current, ({ command }) => actionIn(command) !== null),
     evolves: false,
     // A stamp needs format 3, which a member that runs the example may never reach.
     needsStamp: (command) => machine.rules !== "example" || isMigration(command) || isEffectEntry(command),

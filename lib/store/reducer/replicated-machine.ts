@@ -18,6 +18,7 @@ import type { StateChange } from "./changes.js";
 import { Evolution, type Program } from "./evolution.js";
 import { ShownState } from "./shown-state.js";
 import { ReducerMigrator } from "./migrator.js";
+import { ActionGaps } from "../sessions/action-gaps.js";
 import type { Hosting } from "../sessions/hosting.js";
 import { Refusals } from "../sessions/refusals.js";
 import { RecentExceptions } from "../recent-exceptions.js";
@@ -311,6 +312,7 @@ export function storeMachine<S, A>(
       timers,
       journaling: { journal },
       refusals: new Refusals(),
+      actionGaps: new ActionGaps(shown.current, (entry) => entry.change === undefined && entry.firing === undefined),
       evolves: true,
       needsStamp: hasContext ? () => true : null,
       shortened: shortenedForKey,
