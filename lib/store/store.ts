@@ -24,7 +24,8 @@ import type { AnswerOf, ArgumentOf, LiveAnswer, NoQueries, Queries, Querying } f
 import { MemberQueries } from "./queries/member-queries.js";
 import { QueryRunner } from "./queries/runner.js";
 import type { LocalOutcomes, Reduced, ReplicatedMachine } from "./reducer/replicated-machine.js";
-import type { Refusals } from "./sessions/refusals.js";
+import { resumedLog } from "./resumed-log.js";
+import type { Hosting } from "./sessions/hosting.js";
 import type { SessionCommand, SessionResult } from "./sessions/session-command.js";
 import type { SessionMachine } from "./sessions/session-machine.js";
 import { StoreSession } from "./sessions/store-session.js";
@@ -152,7 +153,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   private readonly readState: ReplicatedNode<S, A>["read"];
   private readonly session: StoreSession<A, Reduced, Dispatched<R>>;
   private readonly machine: ReplicatedStoreParts<S, A>["machine"];
-  private readonly refusals: Refusals | undefined;
+  private readonly hosting: Pick<Hosting, "refusals" | "actionGaps"> | undefined;
 
   constructor({
     node,
@@ -180,7 +181,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     this.events = node.events;
     this.metrics = node.metrics;
     this.machine = machine;
-    this.refusals = reduced.hosting?.refusals;
+    this.hosting = reduced.hosting;
     const { format = 0, hasContext = false } = reduced;
     this.session = new StoreSession(node, {
       clock,
@@ -333,12 +334,13 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
    * since it was opened, and remembers the latest 8 MiB of refusals. With `openDatabase`, it marks all.
    *
    * It errors with `StorageError` if the next entry is unusable:
-   * - The entry is compacted away, or storage fails to read it.
+   * - The entry is compacted away, unless the member knows that no action went with it.
+   * - Storage fails to read the entry.
    * - The entry is so old that the node no longer knows whether it was a retry. A retried action can be in the log
    *   several times, and the node skips the duplicates. It remembers at least the last 4,096 skipped commands.
    */
   actions(options: ActionsOptions = {}): Observable<CommittedAction<A>> {
-    const { machine, node, refusals } = this;
+    const { machine, node, hosting } = this;
     const { shown } = this.served;
     const actions = defer(() => {
       refuseUnknownOptions(options, ["from", "signal"]);
@@ -346,7 +348,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       // `shown` is updated at once, but has only the index of the last action. Entries without an action may follow
       // that index, and reading them fails if they are already compacted. So take the higher of the two indexes.
       const { from = Math.max(shown.value.index, node.metrics.value.applied.index) + 1 } = options;
-      return node.committed({ ...options, from }).pipe(
+      return resumedLog(node, hosting?.actionGaps, { ...options, from }).pipe(
         filter(({ index, command }) => {
           if (index < machine.effectsKnownFrom)
             throw new StorageError(
@@ -357,7 +359,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
         }),
         map(({ index, term, command }) => {
           const action = (command as SessionCommand<A> & { readonly command: A }).command;
-          const refusal = refusals?.at(index);
+          const refusal = hosting?.refusals.at(index);
           return refusal === undefined ? { index, term, action } : { index, term, action, refusal };
         }),
       );
