@@ -1,34 +1,62 @@
-import { Observable } from "rxjs";
+import { defer, type Observable, skip } from "rxjs";
 import { Broadcast } from "../base/subjects.js";
 import type { Transition } from "./transitions.js";
+
+/** What a member has applied before anybody could subscribe. */
+export interface Gap<S> {
+  /** True once the program has had its chance to subscribe. */
+  readonly mayExpire: boolean;
+  /** One value that stands for all of it, up to the present state; null if nothing is missing. */
+  transition(): Transition<S, never> | null;
+}
 
 /**
  * Collects the transitions of a batch, and emits them once the store shows the state after it. A machine builds them
  * only while `isObserved`.
  */
 export class TransitionFeed<S, A> {
-  /** Hot, and never ends. A subscriber that comes while a batch is shown or emitted begins after that batch. */
-  readonly values = new Observable<Transition<S, A>>((subscriber) => {
-    const shown = this.noted.length === 0 ? null : this.noted;
-    return this.batches.subscribe((batch) => {
-      if (batch !== shown) for (const transition of batch) subscriber.next(transition);
-    });
+  /**
+   * Hot, and never ends. As with a Subject, a subscriber that comes during a value goes on with the next one. One that
+   * comes while the state of a batch is shown begins after that batch.
+   */
+  readonly values: Observable<Transition<S, A>> = defer(() => {
+    this.reportGap();
+    return this.isInBatch ? this.emitted.pipe(skip(this.noted.length)) : this.emitted;
   });
-  private readonly batches = new Broadcast<readonly Transition<S, A>[]>();
+  private readonly emitted = new Broadcast<Transition<S, A>>();
   private noted: Transition<S, A>[] = [];
+  private isInBatch = false;
+  private gap: Gap<S> | null = null;
 
   get isObserved(): boolean {
-    return this.batches.observed;
+    return this.emitted.observed;
+  }
+
+  /** Keeps the gap for the first subscriber, unless that comes late and has missed a later batch too. */
+  beginWith(gap: Gap<S>): void {
+    this.gap = gap;
   }
 
   note(transition: Transition<S, A>): void {
+    this.isInBatch = true;
     this.noted.push(transition);
   }
 
   publish(): void {
+    if (this.gap?.mayExpire === true) this.gap = null; // frees the old state
     const batch = this.noted;
     if (batch.length === 0) return;
     this.noted = [];
-    this.batches.next(batch);
+    this.isInBatch = false;
+    for (const transition of batch) this.emitted.next(transition);
+  }
+
+  /** Emits in a microtask, so that all who subscribe together get the value, and `retry()` doesn't get it again. */
+  private reportGap(): void {
+    const transition = this.gap?.transition() ?? null;
+    this.gap = null;
+    if (transition === null) return;
+    this.noted = [transition];
+    void Promise.resolve().then(() => this.publish());
   }
 }

@@ -1,4 +1,4 @@
-import { map, type Observable } from "rxjs";
+import { map, type Observable, retry, switchMap, take } from "rxjs";
 import { ActionRefusedError, msgpackCodec, ofType, type ReducerContext, type Transition } from "../../lib/index.js";
 import { Refusals } from "../../lib/store/sessions/refusals.js";
 import { openTestStores } from "../../lib/testing/index.js";
@@ -48,6 +48,31 @@ describe("the transitions of a reducer", () => {
     await cluster.stop(store.node.id);
     expect(early.notes).toEqual([[99, 97], [97, 97], [94, 94], "complete"]);
     expect(late).toMatchObject([{ before: 97, after: 94 }]);
+  });
+
+  test("go on with the next value of the batch for `retry()` and for an inner subscription", async () => {
+    await using cluster = await openTestStores({ ...ACCOUNT, ids: ["a"] });
+    const store = cluster.member("a");
+    const actions = store.transitions.pipe(map(({ action = 0 }) => action));
+    const retried = recorded(
+      actions.pipe(
+        map((action) => withdraw(5, action)),
+        retry(),
+      ),
+    );
+    const inner = recorded(
+      actions.pipe(
+        take(1),
+        switchMap(() => actions),
+      ),
+    );
+    const states = recorded(store.state);
+    await Promise.all([1, 9, 2, 3].map((cents) => store.dispatch(cents)));
+    expect([states.notes, retried.notes, inner.notes]).toEqual([
+      [100, 85],
+      [4, 3, 2],
+      [9, 2, 3],
+    ]);
   });
 
   test("tell timers from wills, also if the wills need several entries, and have a refused timer", async () => {

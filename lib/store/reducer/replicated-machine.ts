@@ -126,7 +126,7 @@ export interface LocalOutcomes {
   /** See the option `context`. */
   readonly hasContext: boolean;
   readonly hosting: Hosting<Reduced>;
-  readonly transitions: Pick<TransitionFeed<unknown, unknown>, "values">;
+  readonly transitions: Pick<TransitionFeed<unknown, unknown>, "values" | "beginWith">;
 }
 
 /** One frozen object for all actions, so that the session table encodes it only once. */
