@@ -7,7 +7,7 @@ import type { NodeId } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
 import { DEFAULT_LIMITS, memoryShares, type NodeOptions } from "../node/engine/options.js";
 import { localStarter } from "../node/engine/starter.js";
-import { internalsOf } from "../events/internals.js";
+import { internalsOf, type NodeInternals } from "../events/internals.js";
 import type { ObservedNode } from "../events/operators.js";
 import { reportWarning } from "../events/warnings.js";
 import { createNode, type ReadWrapper } from "../node/node.js";
@@ -16,6 +16,8 @@ import { checkCreateOptions, checkOnCreated, checkOpenOptions, checkStoreOptions
 import { awaitSoleFounding, isTestClock } from "./first-start.js";
 import { migrateBeforeThread, migrationFor } from "./migration.js";
 import { catchUp } from "../store/catch-up.js";
+import { type Standing, StartupGap } from "../store/startup-gap.js";
+import type { TransitionFeed } from "../store/transition-feed.js";
 import type { ReducerContext } from "../store/context.js";
 import type { LastMigration, Migrations } from "../store/reducer/migrations.js";
 import type { NoQueries, Queries } from "../store/queries/interface.js";
@@ -293,6 +295,8 @@ export async function openStore<S, A, R, Q>(
     version,
     versionOf,
     resultCodec: msgpackCodec<Reduced>(),
+    transitions: reduced.transitions,
+    standing: () => (reduced.evolution.formOf().isFrozen ? reduced.stored() : { index: reduced.stored().index }),
     check: () => reduced.evolution.upToDate(reduced.stored().state), // throws if a migration is missing or fails
   });
   return new ReplicatedStore({ ...parts, reduced, actionCodec: commandCodec, hasSessionCodec: true, random });
@@ -307,6 +311,8 @@ interface CommonStoreOptions<S, A> extends Pick<OpenReplicatedOptions<S, A>, "se
 /** What makes one kind of store. */
 interface StoreKind<S, A> extends Omit<SessionMachineOptions<Reduced, A>, keyof SessionLimits> {
   readonly machine: StateMachine<A, Reduced, void, S> & { readonly hosting: Hosting<Reduced> };
+  readonly transitions: Pick<TransitionFeed<S, A>, "beginWith">;
+  readonly standing: () => Standing<S>;
   /** Runs once the node has the state of its previous run. If it throws, the node stops. */
   readonly check: () => void;
 }
@@ -315,7 +321,7 @@ interface StoreKind<S, A> extends Omit<SessionMachineOptions<Reduced, A>, keyof 
 export async function assembleStore<S, A>(
   options: CommonStoreOptions<S, A>,
   onCreated: CommonStoreOptions<S, A>["onCreated"],
-  { machine: inner, check, ...versioning }: StoreKind<S, A>,
+  { machine: inner, transitions, standing, check, ...versioning }: StoreKind<S, A>,
 ): Promise<AssembledStore<S, A>> {
   checkOnCreated(onCreated);
   const machine = Object.assign(withSessions(inner, { ...options.sessions, ...versioning }), { [OWN_MACHINE]: true });
@@ -330,10 +336,12 @@ export async function assembleStore<S, A>(
     options.onCreated?.(node);
     onCreated?.(node);
   };
+  const gap = new StartupGap(internalsOf(node.metrics) as NodeInternals, standing);
   await started(node, announce, async () => {
     if (!hasAdapters) await awaitSoleFounding(node, given);
     await catchUp(node).then(check);
   });
+  transitions.beginWith(gap.opened());
   const { maxPendingBytes } = memoryShares(given);
   const limits = { requestTimeoutMs, maxPendingBytes, maxPendingProposals: given.maxPendingProposals };
   return { node, machine, queries: options.queries, clock: clockOf(node), doesNodeWait: true, ...limits };

@@ -134,6 +134,9 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
    * One value for each action that this member applies from now on, in order and once, also for those of timers and
    * wills, and one for each migration and each snapshot from the leader. They follow the `state` of their batch. Hot,
    * and costs nothing without a subscriber. Is guarded and ends like `state`.
+   *
+   * After a crash, the first value is a `snapshot`, which stands for all that the member has applied while it opened. To
+   * get it, subscribe as soon as the store is open, before any other `await`.
    * @example
    * store.transitions.pipe(filter(({ user }) => user === 'ann')).subscribe({ next: console.log, error: console.error });
    */

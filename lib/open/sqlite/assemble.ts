@@ -72,6 +72,8 @@ export async function openMember(
     version: program.migrations.length,
     // After the changeover, no entry stops an older program.
     versionOf: (command) => (machine.logsEffects ? 0 : versionOf(program, command)),
+    transitions: machine.transitions,
+    standing: () => ({ index: machine.current.value.index }),
     check: () => member.start?.(),
   });
   const { current, exceptions, transitions, sql, access } = machine;

@@ -1,0 +1,54 @@
+import { filter, take } from "rxjs";
+import type { LogIndex } from "../core/entry.js";
+import type { NodeInternals } from "../events/internals.js";
+import type { Gap } from "./transition-feed.js";
+import type { Transition } from "./transitions.js";
+
+/** Where a machine stands: the index of its last change, and its state if transitions have one. */
+export interface Standing<S> {
+  readonly index: LogIndex;
+  readonly state?: S;
+}
+
+/**
+ * What a member applies until its store is open. That is no mere replay: the member catches up meanwhile. After a crash,
+ * even the replay may be news, because the stored commit index can be ahead of what the subscribers had got.
+ */
+export class StartupGap<S> implements Gap<S> {
+  mayExpire = false;
+  private replayed: Standing<S> | null = null;
+
+  /** Make it before the node starts. */
+  constructor(
+    private readonly node: Pick<NodeInternals, "clock" | "restart" | "stream">,
+    private readonly standing: () => Standing<S>,
+  ) {
+    const { stream } = node;
+    // Not after `await start()`: a node with a thread of its own may have sent further entries by then.
+    stream?.published
+      .pipe(
+        filter(() => stream.fold.current.runningState === "running"),
+        take(1),
+      )
+      .subscribe(() => (this.replayed = standing()));
+  }
+
+  /** The program gets the store some microtasks later, and a batch may come in between. */
+  opened(): this {
+    this.node.clock.yield(() => (this.mayExpire = true));
+    return this;
+  }
+
+  transition(): Transition<S, never> | null {
+    const { index, state: after } = this.standing();
+    const { index: replayedIndex = 0, state: before } = this.replayed ?? {};
+    const hasCrashed = this.node.restart().recall !== "complete";
+    if (index <= (hasCrashed ? 0 : replayedIndex)) return null;
+    return {
+      index,
+      origin: "snapshot",
+      ...(before !== undefined && { before }),
+      ...(after !== undefined && { after }),
+    };
+  }
+}

@@ -1,0 +1,93 @@
+import { cpSync, rmSync } from "node:fs";
+import { repeat, take } from "rxjs";
+import { recorded } from "../support/recorded.js";
+import { StoreCluster } from "../support/store-cluster.js";
+import { clusters, type Context, describeBoth } from "./sqlite/members.js";
+
+describe("the transitions of a restarted reducer", () => {
+  /** A follower has applied a word, and has stored its commit index. */
+  async function afterOneWord() {
+    const cluster = await StoreCluster.started();
+    const [{ store: leader }, { id }] = [await cluster.leader(), await cluster.follower()];
+    const write = (word: string) => cluster.run(leader.dispatch(word));
+    const { index } = await write("old");
+    await cluster.clock.advance(2_000);
+    return { cluster, id, write, index };
+  }
+
+  test("begin with one snapshot for what it has caught up on after a crash, for all who subscribe together", async () => {
+    const { cluster, id, write } = await afterOneWord();
+    cluster.network.intercept((_from, _to, { type }) => (type === "appendReply" ? "drop" : "deliver"));
+    const inFlight = (await cluster.leader()).store.dispatch("in flight");
+    await cluster.clock.advance(10);
+    cluster.crash(id);
+    cluster.network.intercept(null);
+    await cluster.run(inFlight);
+    const { index } = await write("missed");
+    const { store } = await cluster.start(id);
+    const [plain, repeated] = [recorded(store.transitions), recorded(store.transitions.pipe(take(1), repeat(5)))];
+    await cluster.run(store.dispatch("new"));
+    const after = ["old", "in flight", "missed"];
+    expect(plain.notes).toEqual([
+      { index, origin: "snapshot", before: ["old"], after },
+      expect.objectContaining({ action: "new", before: after }),
+    ]);
+    expect(repeated.notes).toEqual(plain.notes);
+  });
+
+  test("say how far the replay has gone after a crash, even in a quiet cluster", async () => {
+    const { cluster, id, index } = await afterOneWord();
+    cluster.crash(id);
+    const { notes } = recorded((await cluster.start(id)).store.transitions);
+    await cluster.clock.settle();
+    expect(notes).toEqual([{ index, origin: "snapshot", before: ["old"], after: ["old"] }]);
+  });
+
+  test("have no snapshot for a subscriber that comes after a later action", async () => {
+    const { cluster, id } = await afterOneWord();
+    cluster.crash(id);
+    const { store } = await cluster.start(id);
+    await cluster.run(store.dispatch("unseen"));
+    const { notes } = recorded(store.transitions);
+    await cluster.run(store.dispatch("new"));
+    expect(notes).toMatchObject([{ action: "new" }]);
+  });
+
+  test("have no snapshot after a clean stop, but the missed actions", async () => {
+    const { cluster, id, write } = await afterOneWord();
+    await cluster.run(cluster.member(id).store.stop());
+    await write("missed");
+    cluster.network.isolate(id);
+    const { store } = await cluster.start(id);
+    const { notes } = recorded(store.transitions);
+    cluster.network.heal();
+    await cluster.run(store.read());
+    expect(notes).toMatchObject([{ action: "missed" }]);
+  });
+});
+
+describeBoth("the transitions of a restarted database", (open) => {
+  const cluster = clusters(open);
+  const add = ({ sql }: Context) => void sql`INSERT INTO notes VALUES ('tea')`;
+  const program = { migrations: ["CREATE TABLE notes (text)"], transactions: { add } };
+
+  it("begin with one snapshot after a crash", async () => {
+    const members = await cluster("a");
+    const first = await members.open("a", program);
+    await first.run("add"); // the entries of the migration may follow the first call
+    const { index } = await first.dispatch(["add"]);
+    await members.stop("a");
+    // A start takes back the mark of the clean stop, so this copy is what a crash would leave.
+    const file = `${members.nodeOf("a").dataDir}/commit`;
+    const clean = recorded((await members.open("a", program)).transitions);
+    cpSync(file, `${file}.copy`);
+    await members.stop("a");
+    cpSync(`${file}.copy`, file);
+    rmSync(`${file}.copy`);
+    const db = await members.open("a", program);
+    const { notes } = recorded(db.transitions);
+    await db.run("add");
+    expect(clean.notes).toEqual(["complete"]);
+    expect(notes).toEqual([{ index, origin: "snapshot" }, expect.objectContaining({ action: ["add"] })]);
+  });
+});
