@@ -2,7 +2,7 @@ import { filter, take } from "rxjs";
 import type { LogIndex } from "../core/entry.js";
 import type { NodeInternals } from "../events/internals.js";
 import type { Gap } from "./transition-feed.js";
-import type { Transition } from "./transitions.js";
+import { idOf, type Transition } from "./transitions.js";
 
 /** Where a machine stands: the index of its last change, and its state if transitions have one. */
 export interface Standing<S> {
@@ -45,6 +45,7 @@ export class StartupGap<S> implements Gap<S> {
     const hasCrashed = this.node.restart().recall !== "complete";
     if (index <= (hasCrashed ? 0 : replayedIndex)) return null;
     return {
+      id: idOf(index),
       index,
       origin: "snapshot",
       ...(before !== undefined && { before }),

@@ -1,5 +1,5 @@
 import { firstValueFrom, of } from "rxjs";
-import { type ReducerContext, StorageError, waitFor } from "../../lib/index.js";
+import { pipeTransitions, type ReducerContext, StorageError, waitFor } from "../../lib/index.js";
 import type { TransactionContext } from "../../lib/open/sqlite/index.js";
 import { ActionGaps } from "../../lib/store/sessions/action-gaps.js";
 import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
@@ -32,6 +32,8 @@ async function openDatabases(): Promise<Cluster> {
 /** Logs entries that are no actions, and compacts the whole logs of a and b. */
 async function compactAfterLock(cluster: Cluster): Promise<void> {
   await (await cluster.member("a").lock("report")).release();
+  const pipe = pipeTransitions(cluster.member("a"), "hook", () => undefined);
+  await pipe.started.then(() => pipe.stop());
   await cluster.caughtUp();
   for (const { node } of [cluster.member("a"), cluster.member("b")]) {
     const { index } = (await node.takeSnapshot()).last;

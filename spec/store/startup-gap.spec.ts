@@ -29,7 +29,7 @@ describe("the transitions of a restarted reducer", () => {
     await cluster.run(store.dispatch("new"));
     const after = ["old", "in flight", "missed"];
     expect(plain.notes).toEqual([
-      { index, origin: "snapshot", before: ["old"], after },
+      { id: String(index), index, origin: "snapshot", before: ["old"], after },
       expect.objectContaining({ action: "new", before: after }),
     ]);
     expect(repeated.notes).toEqual(plain.notes);
@@ -40,7 +40,7 @@ describe("the transitions of a restarted reducer", () => {
     cluster.crash(id);
     const { notes } = recorded((await cluster.start(id)).store.transitions);
     await cluster.clock.settle();
-    expect(notes).toEqual([{ index, origin: "snapshot", before: ["old"], after: ["old"] }]);
+    expect(notes).toEqual([{ id: String(index), index, origin: "snapshot", before: ["old"], after: ["old"] }]);
   });
 
   test("have no snapshot for a subscriber that comes after a later action", async () => {
@@ -88,6 +88,9 @@ describeBoth("the transitions of a restarted database", (open) => {
     const { notes } = recorded(db.transitions);
     await db.run("add");
     expect(clean.notes).toEqual(["complete"]);
-    expect(notes).toEqual([{ index, origin: "snapshot" }, expect.objectContaining({ action: ["add"] })]);
+    expect(notes).toEqual([
+      { id: String(index), index, origin: "snapshot" },
+      expect.objectContaining({ action: ["add"] }),
+    ]);
   });
 });

@@ -30,8 +30,16 @@ describe("the transitions of a reducer", () => {
     await expect(cluster.member("b").dispatch(80)).rejects.toThrow(ActionRefusedError);
     await cluster.caughtUp();
     const expected = [
-      { index, origin: "dispatch", action: 80, user: "ann", before: 100, after: 20 },
-      { index: expect.any(Number), origin: "dispatch", action: 80, refusal: "no funds", before: 20, after: 20 },
+      { id: `${index}:1`, index, origin: "dispatch", action: 80, user: "ann", before: 100, after: 20 },
+      {
+        id: expect.stringMatching(/^\d+:[1-9]$/),
+        index: expect.any(Number),
+        origin: "dispatch",
+        action: 80,
+        refusal: "no funds",
+        before: 20,
+        after: 20,
+      },
     ];
     expect(seen).toStrictEqual([expected, expected, expected]);
   });
@@ -91,7 +99,11 @@ describe("the transitions of a reducer", () => {
     await cluster.advance(1_000);
     await ann.stop();
     await cluster.advance(2_000);
-    const common = { index: expect.any(Number), now: expect.closeTo(cluster.clock.wallTime(), -5) };
+    const common = {
+      id: expect.stringMatching(/^\d+:[1-9]$/),
+      index: expect.any(Number),
+      now: expect.closeTo(cluster.clock.wallTime(), -5),
+    };
     expect(seen).toStrictEqual([
       { ...common, origin: "dispatch", action: "plan", user: "ann", before: 0, after: 0 },
       { ...common, origin: "timer", timer: "alarm", action: "fail", refusal: "too late", before: 0, after: 0 },
@@ -119,7 +131,7 @@ describe("the transitions of a reducer", () => {
     await c.dispatch(4);
     expect(seen).toStrictEqual([
       expect.objectContaining({ before: 100, after: 99 }),
-      { index, origin: "snapshot", before: 99, after: 94 },
+      { id: String(index), index, origin: "snapshot", before: 99, after: 94 },
       expect.objectContaining({ before: 94, after: 90 }),
     ]);
   });
@@ -160,7 +172,12 @@ describe("the transitions of a reducer", () => {
     const store = cluster.member("a");
     const seen = collected(store);
     await Promise.all([store.dispatch({ count: 0 }), store.dispatch({ count: 0 })]);
-    const transition = { index: expect.any(Number), origin: "dispatch", action: { count: 0 } };
+    const transition = {
+      id: expect.stringMatching(/^\d+:[1-9]$/),
+      index: expect.any(Number),
+      origin: "dispatch",
+      action: { count: 0 },
+    };
     expect([seen, store.state.value]).toStrictEqual([
       [transition, transition],
       [{ count: 1 }, { count: 0 }],

@@ -312,7 +312,7 @@ export function storeMachine<S, A>(
       timers,
       journaling: { journal },
       refusals: new Refusals(),
-      actionGaps: new ActionGaps(shown.current, (entry) => entry.change === undefined && entry.firing === undefined),
+      actionGaps: new ActionGaps(shown.current, (entry) => (entry.change ?? entry.firing ?? entry.pipe) === undefined),
       evolves: true,
       needsStamp: hasContext ? () => true : null,
       shortened: shortenedForKey,

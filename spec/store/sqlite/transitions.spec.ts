@@ -23,7 +23,7 @@ const transactions = {
 };
 const PROGRAM = { migrations: [NOTES], transactions };
 const ANN = { grant: { user: "ann", allow: () => true }, state: false };
-const LOGGED = { index: expect.any(Number), now: expect.any(Number) };
+const LOGGED = { id: expect.stringMatching(/^\d+:[1-9]$/), index: expect.any(Number), now: expect.any(Number) };
 const UNIQUE = expect.stringContaining("UNIQUE");
 
 describeWithSqlite("the transitions of openDatabase", () => {
@@ -74,8 +74,13 @@ describeWithSqlite("the transitions of openDatabase", () => {
     test.heal();
     await test.caughtUp();
     expect(notes).toEqual([
-      { index: expect.any(Number), origin: "migration", statements: [{ text, values: [] }] },
-      { index, origin: "snapshot" },
+      {
+        id: expect.stringMatching(/^\d+:[1-9]$/),
+        index: expect.any(Number),
+        origin: "migration",
+        statements: [{ text, values: [] }],
+      },
+      { id: String(index), index, origin: "snapshot" },
     ]);
   });
 
@@ -128,7 +133,12 @@ describeWithSqlite("the transitions of openSqlite", () => {
     await db.run("add", "tea");
     await expect(db.run("add", "tea")).rejects.toThrow(TransactionRefusedError);
     const call = { ...LOGGED, origin: "dispatch", action: ["add", "tea"] };
-    const migration = { index: expect.any(Number), origin: "migration", statements: [{ text: NOTES, values: [] }] };
+    const migration = {
+      id: expect.stringMatching(/^\d+:[1-9]$/),
+      index: expect.any(Number),
+      origin: "migration",
+      statements: [{ text: NOTES, values: [] }],
+    };
     expect(transitions.notes).toEqual([migration, call, { ...call, refusal: UNIQUE }]);
     expect((await actions).map(({ refusal }) => refusal)).toEqual([undefined, UNIQUE]);
     expect(db.metrics.value.application?.actionsRefused).toBe(1);
