@@ -21,7 +21,7 @@ export interface Transition<S = unknown, A = unknown> {
   readonly user?: string;
   /** The `now` that the action has got, in ms since 1970. A reducer has one only with `context: true`. */
   readonly now?: number;
-  /** What a transaction of SQLite has returned. That of a timer is missing unless it is plain data that fits into an entry. */
+  /** What a transaction of SQLite has returned. That of a timer must be plain data, and without a pipe at most 4 KiB. */
   readonly value?: unknown;
   /** The message of the exception that has refused the action. */
   readonly refusal?: string;

@@ -2,6 +2,8 @@ import { isObservable } from "rxjs";
 import { JobError } from "../../base/errors.js";
 import { classify, completion, isSubscription, iterate } from "../jobs/job-result.js";
 
+const MAX_DEPTH = 4;
+
 /**
  * Waits for the work that a consumer has returned. Work that nobody waits for would count as delivered, so this also
  * knows the usual slips: the promises of `batch.map(async …)`, and an Observable from an async function.
@@ -11,7 +13,7 @@ export async function whenConsumed(returned: unknown, signal: AbortSignal): Prom
   if (result.kind === "observable") return completion(result.values, signal);
   if (result.kind === "iterator") return iterate(result.iterable, signal);
   const value: unknown = await returned;
-  if (isObservable(value)) return completion(value, signal);
+  if (isObservable(value) || isGenerator(value)) return whenConsumed(value, signal);
   if (Array.isArray(value)) return whenAllConsumed(value, signal);
   if (!isSubscription(value)) return;
   value.unsubscribe();
@@ -21,9 +23,16 @@ export async function whenConsumed(returned: unknown, signal: AbortSignal): Prom
   );
 }
 
+/** Unlike other iterables, such as the body of a response, it does its work only when it is read. */
+function isGenerator(value: unknown): boolean {
+  return typeof value === "object" && Object.prototype.toString.call(value).endsWith("Generator]");
+}
+
 /** The next attempt must not overlap with this one, so an error waits for the other parts. */
 async function whenAllConsumed(parts: readonly unknown[], signal: AbortSignal): Promise<void> {
-  const works = parts.filter((part) => isObservable(part) || classify(part).kind === "promise");
+  const works = parts
+    .flat(MAX_DEPTH)
+    .filter((part) => isObservable(part) || isGenerator(part) || classify(part).kind === "promise");
   const outcomes = await Promise.allSettled(works.map((work) => whenConsumed(work, signal)));
   for (const outcome of outcomes) if (outcome.status === "rejected") throw outcome.reason;
 }

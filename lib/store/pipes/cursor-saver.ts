@@ -12,6 +12,8 @@ export class CursorSaver {
   private saving: Promise<void> = Promise.resolve();
   /** Not null from the first progress after a save until the next save has ended. */
   private cancelTimer: (() => void) | null = null;
+  /** True from the beginning of an attempt until one succeeds. */
+  private isTrying = false;
   private hasReported = false;
 
   constructor(
@@ -26,6 +28,11 @@ export class CursorSaver {
     this.cancelTimer ??= this.clock.schedule(SAVE_MS, () => void this.flush());
   }
 
+  /** Saves now, unless an attempt is under way or has just failed. */
+  hurry(): void {
+    if (!this.isTrying) void this.flush();
+  }
+
   /** Makes one attempt now, and further ones in the background while the lock is held. Never rejects. */
   flush(): Promise<void> {
     return (this.saving = this.saving.then(() => this.attempt()));
@@ -35,10 +42,11 @@ export class CursorSaver {
     const progress = this.unsaved;
     if (progress === null) return;
     this.cancelTimer?.();
+    this.isTrying = true;
     try {
       await this.save(progress);
       if (this.unsaved === progress) this.unsaved = null;
-      this.hasReported = false;
+      this.isTrying = this.hasReported = false;
     } catch (error) {
       // The lock's renewals meet a cluster that doesn't answer too, and `LockLost` then says why.
       const isNews = judge(error) !== "again" && !(error instanceof LockLostError) && !this.hasReported;

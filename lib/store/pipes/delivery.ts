@@ -3,7 +3,7 @@ import { DivergedError, StorageFullError } from "../../base/errors.js";
 import { unlessAborted } from "../../base/waits.js";
 import { aborted } from "../../events/operators.js";
 import { isOutvoted } from "../../events/verdict.js";
-import type { HeldLock } from "../coordination/lock.js";
+import type { HeldLock, Lock } from "../coordination/lock.js";
 import type { Locker } from "../coordination/locker.js";
 import type { Progress } from "../coordination/pipes/commands.js";
 import type { Cursor } from "../coordination/pipes/journal.js";
@@ -25,9 +25,11 @@ interface DeliveryParts extends PipeSettings, Decoding {
   readonly consume: (batch: readonly PipedTransition[], context: HoldingContext) => unknown;
 }
 
+type OwnLock = Lock & Pick<HeldLock, "proof">;
+
 /** What the runs under one lock share. */
 interface Tenure {
-  readonly lock: HeldLock;
+  readonly lock: OwnLock;
   readonly saver: CursorSaver;
   /** Ahead of the logged cursor. Null until the pipe has been opened under this lock. */
   progress: Progress | null;
@@ -37,7 +39,7 @@ interface Tenure {
 
 /** After so many errors in a row, the lock passes on: perhaps only this process can't reach the receiver. */
 const FAILURES_OF_A_HOLDER = 3;
-/** A consumer that never waits gives way to the event loop after this time, and after each page. */
+/** A consumer that never waits gives way to the event loop after this time. */
 const SLICE_MS = 10;
 
 /** The job of a pipe. A run delivers until a batch fails, and the next run begins with that batch. */
@@ -45,6 +47,7 @@ export class Delivery {
   private tenure: Tenure | null = null;
   /** This process's failed runs since the pipe last moved, under any holder. */
   private failures = 0;
+  private yieldsAt = 0;
 
   constructor(private readonly parts: DeliveryParts) {}
 
@@ -53,7 +56,7 @@ export class Delivery {
     const { journal } = pipes;
     const { signal } = context;
     const previous = this.tenure?.progress ?? null;
-    const tenure = this.tenureOf(context.lock as HeldLock);
+    const tenure = this.tenureOf(context.lock as OwnLock);
     await unlessAborted(started, signal);
     try {
       while (tenure.lock.held && !signal.aborted) {
@@ -64,7 +67,7 @@ export class Delivery {
         this.requireTrusted();
         const page = pageAfter(tenure.progress, journal, maxBatch);
         if (page.length > 0) await this.deliver(page, tenure, context);
-        else await firstValueFrom(journal.changes.pipe(takeUntil(aborted(signal))));
+        else await this.whenChanged(signal);
       }
     } finally {
       await tenure.saver.flush();
@@ -78,7 +81,7 @@ export class Delivery {
     return (this.failures += 1);
   }
 
-  private tenureOf(lock: HeldLock): Tenure {
+  private tenureOf(lock: OwnLock): Tenure {
     if (this.tenure?.lock === lock) return this.tenure;
     const { pipes, name, report } = this.parts;
     const save = (progress: Progress): Promise<void> => pipes.save({ name, lock: lock.proof(), ...progress });
@@ -99,7 +102,7 @@ export class Delivery {
   }
 
   /** If the disks have no room for a larger bound, the pipe goes on with the one that it has. */
-  private async logBound(lock: HeldLock, signal: AbortSignal): Promise<Cursor | undefined> {
+  private async logBound(lock: OwnLock, signal: AbortSignal): Promise<Cursor | undefined> {
     const { pipes, locker, name, maxBytes, report } = this.parts;
     const known = pipes.journal.cursorOf(name)?.maxBytes ?? maxBytes;
     const open = (bound: number): Promise<Cursor | undefined> => {
@@ -118,9 +121,9 @@ export class Delivery {
 
   private async deliver(page: readonly (Row | Break)[], tenure: Tenure, context: HoldingContext): Promise<void> {
     const { parts } = this;
-    const { consume, maxBatch } = parts;
+    const { consume, maxBatch, name } = parts;
+    const { journal } = parts.pipes;
     const { clock } = parts.pipes.coordination;
-    const endAt = clock.now() + SLICE_MS;
     let at = 0;
     do {
       const items = page.slice(at, (at += maxBatch));
@@ -131,8 +134,18 @@ export class Delivery {
       tenure.progress = items.reduce(progressAfter, tenure.progress as Progress);
       tenure.saver.note(tenure.progress);
       tenure.failures = this.failures = 0;
-    } while (at + maxBatch <= page.length && clock.now() < endAt);
+    } while (at + maxBatch <= page.length && clock.now() < this.yieldsAt);
+    // Otherwise a small journal would drop what is delivered but not saved, and the members would count that as missed.
+    if (journal.end.bytes - (journal.cursorOf(name)?.bytes ?? 0) > journal.maxBytes / 4) tenure.saver.hurry();
+    if (clock.now() < this.yieldsAt) return;
     await new Promise<void>((resolve) => clock.yield(resolve));
+    this.yieldsAt = clock.now() + SLICE_MS;
+  }
+
+  private async whenChanged(signal: AbortSignal): Promise<void> {
+    const { journal, coordination } = this.parts.pipes;
+    await firstValueFrom(journal.changes.pipe(takeUntil(aborted(signal))));
+    this.yieldsAt = coordination.clock.now() + SLICE_MS;
   }
 
   /** A member with a wrong state would deliver wrong outcomes. */

@@ -64,7 +64,7 @@ export function pipeTransitions<A, Results = unknown>(
 ): Pipe {
   const pipes = pipeServiceOf(store);
   const given = checked(options, OPTIONS, problemsOf(name, consume, pipes));
-  const { locker, served } = store as ReplicatedStore<unknown, unknown>;
+  const { locker, served } = store as typeof store & Pick<ReplicatedStore<unknown, unknown>, "locker" | "served">;
   const job = underLock(locker, lockOfPipe(name), { ...given, clock: options.clock });
   const settings = { ...job.settings, name, maxBytes: given.maxBacklogBytes };
 

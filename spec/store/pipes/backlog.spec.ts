@@ -94,6 +94,20 @@ describeKinds("the backlog of a pipe", (kind) => {
     expect(pipesOf(cluster.member("a"))).toMatchObject([{ maxBacklogBytes: 20_000 }]);
   });
 
+  it("keeps a raised bound while the lock passes to a member that still has the lower one", async () => {
+    await using cluster = await openCluster(kind);
+    const [receiver, texts] = [new Receiver(), numbers(5, 10_000)];
+    receiver.isDown = () => true;
+    receiver.pipe(cluster.member("a"));
+    await add(cluster.member("a"), ...texts);
+    receiver.pipe(cluster.member("b"), SMALL);
+    await cluster.advance(4_500);
+    receiver.isDown = () => false;
+    await cluster.advance(3_000);
+    expect([receiver.callers.at(-1), receiver.all]).toEqual(["b", ["(start)", ...texts]]);
+    expect(pipesOf(cluster.member("a"))).toMatchObject([{ maxBacklogBytes: SMALL.maxBacklogBytes }]);
+  });
+
   it("is gone after a reset, and nothing is kept from then on", async () => {
     await using cluster = await openCluster(kind);
     const pipe = new Receiver().pipe(cluster.member("a"));

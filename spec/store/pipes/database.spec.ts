@@ -5,6 +5,7 @@ import { type Sql, type TransactionContext, TransactionRefusedError } from "../.
 import { saveBackup } from "../../../lib/ops/recovery/index.js";
 import { exportDatabase } from "../../../lib/ops/sqlite-files/export.js";
 import { JournalTable } from "../../../lib/store/sqlite/effects/journal-table.js";
+import { SqliteMachine } from "../../../lib/store/sqlite/machine.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
 import { DOCS, MIB, smallDisks } from "../sqlite/disk/support.js";
 import { clusters } from "../sqlite/members.js";
@@ -16,7 +17,7 @@ const PROGRAM = {
     ...DOCS.transactions,
     measure: (_: TransactionContext, text: string) => ({ length: text.length }),
     execute: ({ sql }: TransactionContext, text: string) => void sql([text] as never),
-    plan: ({ at, now }: TransactionContext, name: string) => at(name, now, [name]),
+    plan: ({ at, now }: TransactionContext, ...names: string[]) => names.forEach((name) => at(name, now, [name])),
     returnMap: ({ sql }: TransactionContext) => new Map([[1, sql`INSERT INTO docs VALUES ('map', '')`]]),
     returnMuch: ({ sql }: TransactionContext) => [sql`INSERT INTO docs VALUES ('much', '')`, "x".repeat(MIB)],
   },
@@ -42,7 +43,7 @@ describeWithSqlite("a pipe of a database", () => {
     expect(seen).toEqual([["tea", 3]]);
   });
 
-  it("lets a timer take effect whose result can't be logged", async () => {
+  it("lets a timer take effect in its turn although its result can't be logged", async () => {
     await using members = await openTestDatabases({ ...PROGRAM, node: { maxCommandBytes: MIB } });
     const [db, seen] = [members.member("a"), [] as unknown[]];
     pipeTransitions(
@@ -50,13 +51,13 @@ describeWithSqlite("a pipe of a database", () => {
       "hook",
       ([each]) => each?.origin === "timer" && seen.push([each.timer, each.value, each.refusal]),
     );
-    for (const name of ["returnMap", "returnMuch"]) await db.run("plan", name);
+    await db.run("plan", "returnMuch", "returnMap");
     await members.advance(2_000);
     expect(seen).toEqual([
-      ["returnMap", undefined, undefined],
       ["returnMuch", undefined, undefined],
+      ["returnMap", undefined, undefined],
     ]);
-    expect(await db.read((sql) => sql`SELECT name FROM docs`)).toEqual([{ name: "map" }, { name: "much" }]);
+    expect(await db.read((sql) => sql`SELECT name FROM docs`)).toEqual([{ name: "much" }, { name: "map" }]);
   });
 
   it("has a table only from its start, which no transaction can write, and which an export leaves out", async () => {
@@ -138,6 +139,39 @@ describeWithSqlite("a pipe of a database", () => {
     await db.run("measure", "tea");
     await members.advance(1_500);
     expect([seen.at(-1), db.metrics.value.application?.pipes?.[0]?.maxBacklogBytes]).toEqual(["measure", MIB]);
+  });
+
+  it("delivers the outcome that the caller has got, although its holder has other rows and rolls the entry back", async () => {
+    const opening = jest.spyOn(SqliteMachine.prototype, "open");
+    await using members = await openTestDatabases({ ...PROGRAM, node: { compare: false } });
+    const seen: unknown[] = [];
+    await members.member("a").run("add", "tea", 3);
+    pipeTransitions(
+      members.member("c"),
+      "hook",
+      ([each]) => each?.action && seen.push([each.transaction, each.refusal]),
+    );
+    await members.advance(1_000);
+    (opening.mock.contexts[2] as { opened: { file: { db: Database.Database } } }).opened.file.db.exec(
+      "DELETE FROM docs",
+    );
+    await members.member("a").run("remove", "tea");
+    await members.advance(1_000);
+    expect([seen, cluster.warnings]).toEqual([[["remove", undefined]], [expect.stringContaining("c has rolled back")]]);
+  });
+
+  it("goes on measuring its backlog after a read has failed", async () => {
+    await using members = await openTestDatabases({ ...PROGRAM, ids: ["a"] });
+    const db = members.member("a");
+    await db.migrate(1);
+    const pipe = pipeTransitions(db, "hook", () => undefined);
+    await members.advance(3_000).then(() => pipe.stop());
+    const load = jest.spyOn(JournalTable.prototype, "load").mockImplementationOnce(() => {
+      throw new Database.SqliteError("disk I/O error", "SQLITE_IOERR_READ");
+    });
+    await db.run("measure", "x".repeat(40_000));
+    await members.advance(3_000);
+    expect([load.mock.results[0]?.type, db.metrics.value.application?.pipes?.[0]?.backlog]).toEqual(["throw", 1]);
   });
 
   it("is refused for openSqlite", async () => {

@@ -170,7 +170,14 @@ describe("the consumer of a pipe", () => {
     ["a promise", (work: Work) => work()],
     ["an Observable", (work: Work) => from([0, 1]).pipe(concatMap((step) => (step === 0 ? of(0) : work())))],
     ["a promise of an Observable", async (work: Work) => defer(work)],
-    ["an array of promises", (work: Work) => [work()]],
+    ["arrays of promises", (work: Work) => [[work()]]],
+    [
+      "a promise of a generator",
+      async (work: Work) =>
+        (async function* () {
+          yield await work();
+        })(),
+    ],
     [
       "a generator",
       async function* (work: Work) {

@@ -59,6 +59,18 @@ describe("a pipe of a reducer", () => {
     expect([seen, cluster.warnings]).toEqual([["start", 7], []]);
   });
 
+  it("delivers many segments in one turn of the event loop, and saves early if its journal is small", async () => {
+    const cluster = new RolloutCluster(["a"]);
+    const store = await cluster.start("a", { initial: 0, reducer: (count: number) => count + 1 });
+    let [delivered, inFirstTurn] = [0, 0];
+    const consume = () => (delivered += 1) === 2 && cluster.clock.yield(() => (inFirstTurn = delivered - 1));
+    await cluster.run(pipeTransitions(store, "hook", consume, { maxBacklogBytes: 1 << 20 }).started);
+    await cluster.clock.advance(900);
+    await cluster.run(Promise.all(Array.from({ length: 15 }, () => store.dispatch("x".repeat(40_000)))));
+    await cluster.clock.advance(2_000);
+    expect([inFirstTurn, cluster.warnings]).toEqual([15, []]);
+  });
+
   it("keeps waiting actions in their old shape through a migration, and knows their age without a context", async () => {
     await using cluster = await openTestStores(SUM);
     const pipe = pipeTransitions(cluster.member("a"), "hook", () => undefined);

@@ -46,7 +46,7 @@ function measure({ coordination, internals, isInStep, journal, unstarted }: Pipe
   try {
     return [...journal.cursors.map((cursor) => statusOf(cursor, journal, coordination.clock.wallTime())), ...waiting];
   } catch (error) {
-    if (error instanceof RaftError) return null; // the database reports its damage, or its full disk
+    if (error instanceof RaftError) return null; // if the trouble lasts, the database or the pipe's job reports it
     throw error;
   }
 }

@@ -30,6 +30,7 @@ export interface Segment {
 /** The journal at one moment, as plain data. */
 export interface JournalView {
   readonly cursors: readonly Cursor[];
+  readonly maxBytes: number;
   /** All rows after `start` are kept: first in `segments`, and then in `tail`. */
   readonly start: Offset;
   readonly end: Offset;
@@ -40,7 +41,7 @@ export interface JournalView {
 }
 
 /** A segment is full at this size, or at this share of the bound. A change needs a new format. */
-const FULL_SEGMENT = { bytes: 32 << 10, ofBound: 1 / 16 };
+export const FULL_SEGMENT = { bytes: 32 << 10, ofBound: 1 / 16 };
 const ZERO: Offset = { index: 0, nth: 0, count: 0, bytes: 0 };
 
 /**
@@ -55,7 +56,7 @@ export class Journal {
   cursors: readonly Cursor[] = [];
   start = ZERO;
   end = ZERO;
-  /** The largest bound of any pipe; 0 without one. */
+  /** See `adaptBound`. 0 without a pipe. */
   maxBytes = 0;
   private segments: readonly Segment[] = [];
   private tail = new RowBuffer();
@@ -96,8 +97,9 @@ export class Journal {
     const others = this.cursors.filter((cursor) => cursor !== old);
     const next = this.cursorAfter(step, old, entry.index);
     if (next === undefined && others.length === 0) return this.restore(undefined);
-    this.setCursors(next === undefined ? others : [...others, next].sort((a, b) => a.startIndex - b.startIndex));
+    this.cursors = next === undefined ? others : [...others, next].sort((a, b) => a.startIndex - b.startIndex);
     this.dropUnneeded();
+    this.adaptBound();
   }
 
   /** Call it once the store shows the state after the batch. */
@@ -109,12 +111,13 @@ export class Journal {
 
   /** Undefined without a pipe. */
   view(): JournalView | undefined {
-    const { cursors, start, end, segments, tail, lastEntry } = this;
-    return this.hasPipes ? { cursors, start, end, segments, tail: tail.bytes, lastEntry } : undefined;
+    const { cursors, maxBytes, start, end, segments, tail, lastEntry } = this;
+    return this.hasPipes ? { cursors, maxBytes, start, end, segments, tail: tail.bytes, lastEntry } : undefined;
   }
 
   restore(view: JournalView | undefined): void {
-    this.setCursors(view?.cursors ?? []);
+    this.cursors = view?.cursors ?? [];
+    this.maxBytes = view?.maxBytes ?? 0;
     this.start = view?.start ?? ZERO;
     this.end = view?.end ?? ZERO;
     this.segments = view?.segments ?? [];
@@ -186,9 +189,13 @@ export class Journal {
       .reduce(offsetAfter, this.startOf(at));
   }
 
-  private setCursors(cursors: readonly Cursor[]): void {
-    this.cursors = cursors;
-    this.maxBytes = Math.max(0, ...cursors.map(({ maxBytes }) => maxBytes));
+  /**
+   * The bound is the largest of any pipe. But it falls only when the backlog fits well: in a rollout that raises it, the
+   * lock also passes to members that still have the lower one.
+   */
+  private adaptBound(): void {
+    const wanted = Math.max(...this.cursors.map(({ maxBytes }) => maxBytes));
+    if (wanted > this.maxBytes || this.end.bytes - this.start.bytes < wanted / 2) this.maxBytes = wanted;
   }
 
   /** The place in `segments` of the first row after a position. Their length stands for the tail. */
@@ -211,11 +218,11 @@ export class Journal {
 }
 
 export function isJournalView(value: unknown): value is JournalView {
-  const { cursors, start, end, segments, tail, lastEntry } = fieldsOf(value);
+  const { cursors, maxBytes, start, end, segments, tail, lastEntry } = fieldsOf(value);
   const isOffset = (each: unknown): boolean => Object.keys(ZERO).every((name) => isCount(fieldsOf(each)[name]));
   if (!Array.isArray(cursors) || !Array.isArray(segments) || !ArrayBuffer.isView(tail)) return false;
   const offsets = [start, end, ...(cursors as unknown[]), ...segments.map((each) => fieldsOf(each)["end"])];
-  return offsets.every(isOffset) && isCount(fieldsOf(lastEntry)["index"]);
+  return offsets.every(isOffset) && isCount(maxBytes) && isCount(fieldsOf(lastEntry)["index"]);
 }
 
 function offsetAfter({ count, bytes }: Offset, row: Row): Offset {

@@ -93,8 +93,8 @@ export function applyEffects(
         const { sqlite } = differences.get(index) as Divergence;
         if (sqlite !== writer.sqliteVersion) tables.lacksWritesOf = sqlite;
       },
-      finish: (outcomes) =>
-        place.journal.record(batch, outcomes, wills, (journal) =>
+      finish: () =>
+        place.journal.record(batch, wills, (journal) =>
           transaction.add({
             journal,
             bytes: differences.size > 0 ? Infinity : batch.reduce((sum, entry) => sum + bytesToKeep(place, entry), 0),

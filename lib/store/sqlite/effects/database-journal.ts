@@ -1,20 +1,17 @@
-import { StorageFullError } from "../../../base/errors.js";
+import { RaftError, StorageError, StorageFullError } from "../../../base/errors.js";
 import type { LogIndex } from "../../../core/entry.js";
 import { describeBytes } from "../../../events/words.js";
-import { Journal, type JournalView } from "../../coordination/pipes/journal.js";
+import { FULL_SEGMENT, Journal, type JournalView, type Segment } from "../../coordination/pipes/journal.js";
 import type { Journaling } from "../../coordination/pipes/pipe-service.js";
 import type { Row } from "../../coordination/pipes/rows.js";
-import type { Reduced, StoreEntry } from "../../reducer/replicated-machine.js";
+import type { StoreEntry } from "../../reducer/replicated-machine.js";
 import type { Upkeep } from "../disk/upkeep.js";
-import type { Database } from "../driver.js";
+import { type Database, reasonOf } from "../driver.js";
 import { actionCodec } from "../entries.js";
 import { journalNameOf } from "../own-tables.js";
 import { isKind } from "./entries.js";
 import { JournalTable, storedCountOf } from "./journal-table.js";
 import type { AppliedBatch } from "./open-transaction.js";
-
-/** A segment takes at most this much more of the file than its own size. */
-const PAGE_OVERHEAD = 1.125;
 
 /** What the journal needs of the state machine. */
 interface Context {
@@ -27,10 +24,12 @@ interface Context {
 /** The journal of the pipes in a database. Only the rows since the last commit are in memory. */
 export class DatabaseJournal implements Journaling {
   readonly isDatabase = true;
-  readonly journal = new Journal((segment) => this.context.reading(() => (this.table as JournalTable).load(segment)));
+  readonly journal = new Journal((segment) => this.read(segment));
   /** Null until the first entry of a pipe. */
   private table: JournalTable | null = null;
   private storedBytes = 0;
+  /** The file grows by at most this many times the size of the segments, because each may waste a page. */
+  private overhead = 1;
 
   constructor(private readonly context: Context) {}
 
@@ -40,7 +39,7 @@ export class DatabaseJournal implements Journaling {
 
   /** By how much the journal may still make the database grow. The application's rows must leave that free. */
   get reservedBytes(): number {
-    return Math.ceil(PAGE_OVERHEAD * Math.max(0, this.journal.maxBytes - this.storedBytes));
+    return Math.ceil(this.overhead * Math.max(0, this.journal.maxBytes - this.storedBytes));
   }
 
   obstacle(): string | null {
@@ -50,7 +49,7 @@ export class DatabaseJournal implements Journaling {
   /** Otherwise the reservation itself would stop the writes. */
   requireRoom(maxBytes: number): void {
     const upkeep = this.context.upkeep();
-    const neededBytes = PAGE_OVERHEAD * (maxBytes - this.journal.maxBytes);
+    const neededBytes = this.overhead * (maxBytes - this.journal.maxBytes);
     this.context.reading(() => upkeep.makeRoom());
     const { growthBytes } = upkeep.leeway;
     if (neededBytes < growthBytes) return;
@@ -62,6 +61,7 @@ export class DatabaseJournal implements Journaling {
   /** Goes on with a new connection to the same rows. */
   connect(db: Database): void {
     const name = journalNameOf(db);
+    this.overhead = 1 + (db.pragma("page_size", { simple: true }) as number) / FULL_SEGMENT.bytes;
     this.table = name === null ? null : new JournalTable(db, name);
   }
 
@@ -75,7 +75,6 @@ export class DatabaseJournal implements Journaling {
   /** Adds the entries of a batch. If `commitLater` throws, the journal stays as it was, like the rows. */
   record(
     batch: readonly StoreEntry<unknown>[],
-    outcomes: readonly Reduced[],
     wills: ReadonlySet<LogIndex> | null,
     commitLater: (part: AppliedBatch["journal"]) => void,
   ): void {
@@ -83,9 +82,9 @@ export class DatabaseJournal implements Journaling {
     if (this.table === null) return commitLater(undefined);
     const before = journal.view();
     try {
-      batch.forEach((entry, at) => {
+      batch.forEach((entry) => {
         if (entry.pipe !== undefined) return journal.apply(entry, entry.pipe);
-        const row = journal.hasPipes ? rowOf(entry, outcomes[at] as Reduced, wills) : null;
+        const row = journal.hasPipes ? rowOf(entry, wills) : null;
         if (row !== null) journal.add(entry, row);
       });
       const view = journal.view();
@@ -96,6 +95,19 @@ export class DatabaseJournal implements Journaling {
     }
   }
 
+  private read(segment: Segment): Uint8Array {
+    try {
+      return this.context.reading(() => (this.table as JournalTable).load(segment));
+    } catch (cause) {
+      if (cause instanceof RaftError) throw cause;
+      throw new StorageError(
+        "read",
+        `the backlog of the pipes can't be read (${reasonOf(cause)}); check this member's disk`,
+        { cause },
+      );
+    }
+  }
+
   private noteStored(view: JournalView | undefined): void {
     const { segments = [], tail = [] } = view ?? {};
     for (const segment of segments.slice(storedCountOf(segments))) segment.rows = null;
@@ -103,14 +115,11 @@ export class DatabaseJournal implements Journaling {
   }
 }
 
-function rowOf(
-  { index, command, entryContext }: StoreEntry<unknown>,
-  outcome: Reduced,
-  wills: ReadonlySet<LogIndex> | null,
-): Row | null {
+/** Has the outcome that the caller has got. A member with wrong rows may have rolled the entry back, and may run the pipe. */
+function rowOf({ index, command, entryContext }: StoreEntry<unknown>, wills: ReadonlySet<LogIndex> | null): Row | null {
   if (isKind("migration", command)) return { index, nth: 1, origin: "migration", time: command.now };
   if (!isKind("effect", command)) return null;
-  const { timer } = command;
+  const { timer, outcome } = command;
   const ofTimer = wills?.has(index) === true ? "will" : "timer";
   return {
     index,

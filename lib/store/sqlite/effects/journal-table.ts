@@ -36,7 +36,10 @@ export class JournalTable {
   /** Call it inside the transaction that stores the mark. */
   write(view: JournalView | undefined): void {
     const { sql } = this;
-    if (view === undefined) return void sql`DELETE FROM $journal`;
+    if (view === undefined) {
+      sql`DELETE FROM $journal`;
+      return;
+    }
     const { segments, tail, ...head } = view;
     const stored = storedCountOf(segments);
     // The offsets begin at 0 again after the last pipe is reset, so there may be rows beyond the stored segments too.

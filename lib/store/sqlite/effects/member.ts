@@ -141,19 +141,20 @@ export class DatabaseMember extends Member {
     await this.whenMigrated(limits);
     this.check();
     this.requireTrusted();
-    const fire = (name: string, retry?: Parameters<Trial["fire"]>[1]): Promise<Applied<unknown> | null> =>
+    const fire = (name: string, failure?: Error): Promise<Applied<unknown> | null> =>
       this.rounds.add({
         name: jobNameOf(machine.timers.get(name)),
         envelope: { type: "plain" },
         limits,
         traceparent: null,
         bytes: 0,
-        run: (trial) => this.waitingTimers.attempt(name, () => trial.fire(name, retry)),
+        run: (trial) => this.waitingTimers.attempt(name, () => trial.fire(name, failure)),
       });
     const fireOrDrop = (name: string): Promise<Applied<unknown> | null> =>
-      fire(name)
-        .catch(ifTooLarge(() => fire(name, "withoutResult")))
-        .catch(ifTooLarge((error) => fire(name, error)));
+      fire(name).catch((error: unknown) => {
+        if (error instanceof CommandTooLargeError || error instanceof EncodingError) return fire(name, error);
+        throw error;
+      });
     const due = (count: number): string[] => machine.timers.dueNames(host.stamps.next().clusterTime, count);
     const names = this.waitingTimers.next(due, Math.min(limit, MAX_FIRED)).slice(0, MAX_FIRED);
     const fired = await Promise.all(names.map(fireOrDrop));
@@ -259,13 +260,6 @@ export class DatabaseMember extends Member {
     // The verdict comes as an event. Without a leader, the next one compares by itself.
     await compareNow?.(limitsOf("compare", {}, COMPARE_MS, clock)).catch(() => undefined);
   }
-}
-
-function ifTooLarge<T>(retry: (error: Error) => T): (error: unknown) => T {
-  return (error) => {
-    if (error instanceof CommandTooLargeError || error instanceof EncodingError) return retry(error);
-    throw error;
-  };
 }
 
 function callerOf(envelope: Job["envelope"], { user = "" }: Call): Caller {

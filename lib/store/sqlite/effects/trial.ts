@@ -6,6 +6,7 @@ import {
   StorageError,
   StorageFullError,
 } from "../../../base/errors.js";
+import { encodeCommand } from "../../../base/codec/index.js";
 import { SCHEMA_RULES_FORMAT } from "../../../base/formats.js";
 import { bytesOf, type WillOwner, type Timer, type TimerEdit } from "../../coordination/timer-table.js";
 import { timerCalls, type TimerScope } from "../../context.js";
@@ -14,7 +15,7 @@ import type { Reduced } from "../../reducer/replicated-machine.js";
 import { rollBack } from "../batch.js";
 import type { Admission } from "../disk/admission.js";
 import { codeOf, reasonOf } from "../driver.js";
-import { accepted, actionCodec, callOf } from "../entries.js";
+import { accepted, actionCodec, callOf, valueCodec } from "../entries.js";
 import { invoke } from "../invoke.js";
 import { problemIn } from "../migration-check.js";
 import type { AnyTransactions, TransactionContext } from "../program.js";
@@ -29,6 +30,11 @@ import { WriteGuard } from "./write-guard.js";
 
 /** These errors say nothing about the call, so another member may succeed. */
 const OF_THIS_MEMBER = /^SQLITE_(IOERR|CORRUPT(?!_VTAB)|NOTADB|NOMEM|CANTOPEN|READONLY|BUSY|PROTOCOL|PERM)/;
+
+/** Without a pipe, probably nobody reads the result of a timer, so only a small one is logged. */
+const UNPIPED_RESULT_BYTES = 4 << 10;
+/** More than the command around an entry takes. */
+const ENVELOPE_BYTES = 1 << 10;
 
 export interface Caller {
   readonly user: string;
@@ -81,26 +87,25 @@ export class Trial {
 
   /** @throws {StorageError | StorageFullError | CommandTooLargeError} */
   call(action: readonly unknown[], caller: Caller): Tried {
-    return this.record(action, (recording) => accepted(this.run(recording, action, caller)));
+    return this.record(action, (recording) => this.run(recording, action, caller));
   }
 
   /**
    * Runs the transaction of a timer, and deletes the timer even if that throws. Returns null unless it is still due.
-   * @param retry says what to leave out, because the entry has not fit: the result, or with an error the whole transaction.
+   * @param failure drops the timer with this error, without running it.
    */
-  fire(name: string, retry?: "withoutResult" | Error): Tried | null {
+  fire(name: string, failure?: Error): Tried | null {
     const { timers } = this.place;
     const timer = timers.get(name);
     if (timer === undefined || timer.time > this.now) return null;
     const action = actionOf(timer);
-    const failure = retry === "withoutResult" ? undefined : retry;
+    let result: unknown;
     const { entry } = this.record(failure ? action.slice(0, 1) : action, (recording) => {
       if (failure !== undefined) throw failure;
       this.timersOf(recording).cancel(name);
-      const result = this.run(recording, action, { user: "", client: null, payer: timer.user });
-      return retry === undefined ? acceptedIfPlain(result) : accepted(undefined);
+      result = this.run(recording, action, { user: "", client: null, payer: timer.user });
     });
-    if (entry.outcome.ok) return { entry: { ...entry, timer: name } };
+    if (entry.outcome.ok) return { entry: this.withResult({ ...entry, timer: name }, result) };
     // Newer code may have set the timer, and a timer has no caller who could try another member.
     if (this.place.program.migrations.length < this.schema) {
       timers.leaveToOthers(timer);
@@ -139,7 +144,20 @@ export class Trial {
     });
   }
 
-  private record(action: readonly unknown[], code: (recording: Recording) => Reduced): Tried & { entry: Effect } {
+  /** A timer has no caller, so its transaction may return anything. A result that the log can't take is left out. */
+  private withResult(entry: Effect, result: unknown): Effect {
+    if (result === undefined) return entry;
+    try {
+      if (!this.place.journal.journal.hasPipes) encodeCommand(valueCodec, result, UNPIPED_RESULT_BYTES);
+      const whole = { ...entry, outcome: accepted(result) };
+      encodeCommand(actionCodec, whole, this.maxEntryBytes - ENVELOPE_BYTES);
+      return whole;
+    } catch {
+      return entry;
+    }
+  }
+
+  private record(action: readonly unknown[], code: (recording: Recording) => unknown): Tried & { entry: Effect } {
     const { writer, sql } = this.place;
     const { timerBytes } = this;
     const recording = new Recording(writer, this.circumstances(writer.dependsOnFormat), this.maxEntryBytes);
@@ -151,7 +169,7 @@ export class Trial {
     try {
       recording.watched(() => sql`SAVEPOINT raft_call`);
       recording.watched(() => this.admission.begin());
-      const outcome = code(recording);
+      const outcome = accepted(code(recording));
       recording.watched(() => sql`RELEASE raft_call`);
       if (recording.writes.length > 0) recording.require(() => this.admission.admit(recording));
       return { entry: effect(recording, outcome) };
@@ -268,14 +286,5 @@ export class Trial {
     return (
       this.admission.isDiskAmple && definitionsOf(this.place.writer.db).some(({ name }) => name === "sqlite_sequence")
     );
-  }
-}
-
-/** A timer has no caller, so its transaction may return anything. */
-function acceptedIfPlain(result: unknown): Reduced {
-  try {
-    return accepted(result);
-  } catch {
-    return accepted(undefined); // the transition has no `value`
   }
 }
