@@ -12,6 +12,7 @@ import {
   readOptionsOf,
 } from "../../ops/http/exchange.js";
 import type { Routes } from "../../ops/http/handler.js";
+import { refuseStream } from "../../ops/http/server-sent-events.js";
 import type { HttpService } from "./http.js";
 import {
   type Expectation,
@@ -23,7 +24,6 @@ import {
   type KvResult,
   prefixProblem,
 } from "./kv-machine.js";
-import { postponeEventSource } from "./watches.js";
 
 /**
  * The routes of the key-value store. Any node can serve them. A follower forwards writes to the leader, and asks the
@@ -44,11 +44,8 @@ export function kvRoutes(service: HttpService): Routes {
     "/kv": {
       help: "GET: keys in order; ?prefix=&after=&limit=&values=none|base64. With ?watch&prefix=&values=: the keys and then their changes, as server-sent events; the header Last-Event-ID resumes",
       GET: (exchange, { admission }) =>
-        isWatch(exchange)
-          ? admission
-              .admit(0, () => watch(exchange, service))
-              .catch((error: unknown) => postponeEventSource(exchange, error))
-          : admission.admit(0, () => list(exchange, service)),
+        admission.admit(0, () => (isWatch(exchange) ? watch(exchange, service) : list(exchange, service))),
+      refuse: (exchange, problem) => (isWatch(exchange) ? refuseStream(exchange, problem) : exchange.refuse(problem)),
     },
     "/state.json": {
       help: "GET: size and checksum of this node's copy of the store; with ?consistency=linearizable, the copy has every acknowledged write",

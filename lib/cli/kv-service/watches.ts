@@ -15,7 +15,8 @@ import { NO_QUERY } from "../../node/engine/calls/reads.js";
 import { describeDoubt, isOutvoted } from "../../events/verdict.js";
 import { type Exchange, HttpProblem, problemOf } from "../../ops/http/exchange.js";
 import type { Outgoing } from "../../ops/http/messages.js";
-import { badLastEventId, beginEvents, endNow, StreamPool } from "../../ops/http/stream-pool.js";
+import { endEvent } from "../../ops/http/server-sent-events.js";
+import { badLastEventId, endNow, StreamPool } from "../../ops/http/stream-pool.js";
 import { historyIn } from "../../remote/watch/identity.js";
 import type { ChangeHistory } from "./change-history.js";
 import type { HttpService } from "./http.js";
@@ -81,8 +82,8 @@ export class Watches {
     if (this.#isClosed) throw shuttingDown();
     if (exchange.gone.aborted) return;
     if (wantsPulse(exchange)) exchange.outgoing.setHeader(PULSE_HEADER, "true"); // earlier releases send none
-    this.#pool.begin(exchange);
     const cursor = new WatchCursor(this.machine, historyIn(this.service.node.metrics.value), prefix, mark);
+    this.#pool.begin(exchange, cursor.id);
     this.#serve({ outgoing: exchange.outgoing, cursor, history, hasValues }, exchange);
   }
 
@@ -199,22 +200,6 @@ export class Watches {
     this.#open.delete(watch);
     this.#due.delete(watch);
   }
-}
-
-/**
- * An `EventSource` gives up for good at any status but 200. So it gets a problem that may pass as a stream that ends at
- * once, and comes back with its Last-Event-ID.
- * @throws the error, for other clients and for other problems.
- */
-export function postponeEventSource(exchange: Exchange, error: unknown): void {
-  const problem = problemOf(error);
-  if (exchange.header("accept") !== "text/event-stream" || ![503, 504].includes(problem.status)) throw error;
-  beginEvents(exchange.outgoing, 1000 * Number(problem.headers["Retry-After"] ?? 1));
-  exchange.outgoing.end(endEvent(exchange.header("last-event-id") ?? "", problem));
-}
-
-function endEvent(id: string, { body }: HttpProblem): string {
-  return `id: ${id}\nevent: end\ndata: ${body}\n`;
 }
 
 function wantsPulse(exchange: Exchange): boolean {

@@ -19,6 +19,7 @@ import { recent, type RecentEvents } from "../../events/recent.js";
 import { isEventType } from "../../events/text.js";
 import { badParameter, choiceParam, type Exchange, HttpProblem, paramsOf } from "./exchange.js";
 import type { OpsService } from "./handler.js";
+import { refuseStream } from "./server-sent-events.js";
 import { badLastEventId, drained, endNow, shutdownOf, StreamPool } from "./stream-pool.js";
 
 /**
@@ -87,7 +88,9 @@ export class EventStreams {
       throw badParameter("metrics=true needs all kinds of event; remove the parameter type");
     const lastEventId = exchange.header("last-event-id") ?? "";
     let position = this.#positionOf(lastEventId, since);
-    this.#open.begin(exchange);
+    // A client that is owed a `CurrentState` gets its new id with it. It would resume without one otherwise.
+    const isStateOwed = hasMetrics && (lastEventId === "" || position === null);
+    this.#open.begin(exchange, isStateOwed ? lastEventId : this.#idOf(position));
 
     const send = (item: StreamItem): void => {
       // `position` becomes the message's id, from which a client resumes. With `?metrics=true`, a gap is sent as an
@@ -153,6 +156,15 @@ export class EventStreams {
   #idOf(seq: number | null): string {
     return `${this.#runId}:${seq ?? 0}`;
   }
+}
+
+/**
+ * Readers of `/events` take each message for an event of the node, so a postponed stream gives its reason in a comment.
+ * The tools of 0.3.0 ask like an `EventSource`, but name their node. They need the status to report a refusal.
+ */
+export function refuseEvents(exchange: Exchange, problem: HttpProblem): void {
+  if (/[?&]node=/.test(exchange.request.url ?? "")) exchange.refuse(problem);
+  else refuseStream(exchange, problem, () => `: ${problem.body}\n`);
 }
 
 /** @throws {HttpProblem} 400 */

@@ -13,7 +13,7 @@ import { ADMIN_ROUTES } from "./admin-routes.js";
 import { Connections } from "./connections.js";
 import { Dashboard, DASHBOARD_IS_OFF } from "./dashboard.js";
 import { errorReporter, requestNameOf, warn } from "./errors.js";
-import { EventStreams } from "./event-streams.js";
+import { EventStreams, refuseEvents } from "./event-streams.js";
 import { Exchange, HttpProblem, isBasePath, type OpsRequest, type OpsResponse, problemOf } from "./exchange.js";
 import { type FetchHandler, fetchOf, outgoingOf } from "./fetch/serve.js";
 import { type InspectedStore, Inspector } from "./inspect/inspector.js";
@@ -171,6 +171,8 @@ interface Resource extends Readonly<Partial<Record<(typeof METHODS)[number], Han
   readonly readBy?: AccessRole;
   /** The role required for PUT, POST and DELETE. Default `admin`. */
   readonly changedBy?: AccessRole;
+  /** Responds to a request that has failed. Default: `exchange.refuse`. */
+  readonly refuse?: (exchange: Exchange, problem: HttpProblem) => void;
 }
 
 /**
@@ -185,6 +187,7 @@ const ROUTES: Routes = {
   "/events": {
     help: "GET: the node's events as server-sent events; ?type=NewLeader,… selects kinds, ?since=start includes past events, ?metrics=true adds snapshots of the metrics; the header Last-Event-ID resumes a stream",
     GET: (exchange, { eventStreams }) => eventStreams?.open(exchange),
+    refuse: refuseEvents,
   },
   ...ADMIN_ROUTES,
   ...STATUS_ROUTES,
@@ -315,7 +318,9 @@ export class OpsService {
       const problem = problemOf(error);
       this.#trace.refused(route, exchange.request, problem);
       reportDenial(this.node.metrics, problem.code);
-      exchange.refuse(problem);
+      const refuse = this.routes[route]?.refuse;
+      if (refuse === undefined) exchange.refuse(problem);
+      else refuse(exchange, problem);
       // After the client has closed the connection, errors are expected.
       if (problem.status === 500 && !exchange.gone.aborted) this.onError(error, requestNameOf(exchange));
     } finally {

@@ -4,6 +4,7 @@ import { tokenHashOf } from "./access.js";
 import { type Exchange, HttpProblem } from "./exchange.js";
 import type { OpsLimits } from "./limits.js";
 import type { HttpSocket, Outgoing } from "./messages.js";
+import { beginEvents } from "./server-sent-events.js";
 
 /** How long a client should wait before it connects again after a lost connection. */
 const RETRY_MS = 500;
@@ -31,8 +32,8 @@ export class StreamPool {
     return this.#open.size;
   }
 
-  /** Sends the head of a stream. @throws {HttpProblem} 503 when too many streams are open. */
-  begin({ incoming, outgoing }: Exchange): void {
+  /** Sends the head of a stream that begins after `id`. @throws {HttpProblem} 503 when too many streams are open. */
+  begin({ incoming, outgoing }: Exchange, id: string): void {
     const { heartbeatMs, streamStallMs } = this.limits;
     const client = tokenHashOf(incoming) ?? incoming.socket.remoteAddress ?? "";
     if (this.#open.size >= this.maxStreams && !this.#makeRoomFor(client))
@@ -42,7 +43,7 @@ export class StreamPool {
     this.#open.set(outgoing, client);
     outgoing.on("close", () => this.#open.delete(outgoing));
     outgoing.socket?.setTimeout(heartbeatMs + streamStallMs); // disconnects a client that stops reading
-    beginEvents(outgoing, RETRY_MS);
+    beginEvents(outgoing, id, RETRY_MS);
   }
 
   /**
@@ -62,17 +63,6 @@ export class StreamPool {
     largest.stream.destroy();
     return true;
   }
-}
-
-/** Sends the head of server-sent events. @param retryMs how long an `EventSource` waits before it connects again. */
-export function beginEvents(outgoing: Outgoing, retryMs: number): void {
-  outgoing.shouldKeepAlive = false;
-  outgoing.writeHead(200, {
-    "Content-Type": "text/event-stream",
-    "Cache-Control": "no-store, no-transform", // compression would hold events back
-    "X-Accel-Buffering": "no",
-  });
-  outgoing.write(`retry: ${retryMs}\n\n`);
 }
 
 /**

@@ -85,7 +85,11 @@ export class NodeClient {
    * `EventSource` can't send a token.
    */
   events(query: string, lastEventId: string): Observable<Batch> {
-    const headers = { Accept: "text/event-stream", ...(lastEventId !== "" && { "Last-Event-ID": lastEventId }) };
+    // Accepting JSON keeps the status of a refusal, which a node hides from an `EventSource`.
+    const headers = {
+      Accept: "text/event-stream, application/json",
+      ...(lastEventId !== "" && { "Last-Event-ID": lastEventId }),
+    };
     return this.#send(`/events?${query}`, { headers }).pipe(
       switchMap((response) => this.#batchesOf(response, new SseParser(lastEventId))),
     );

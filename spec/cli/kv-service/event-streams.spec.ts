@@ -3,6 +3,7 @@ import { get, type IncomingMessage } from "node:http";
 import { type SseMessage, SseParser } from "../../../lib/remote/watch/sse-parser.js";
 import { expectAfter, useFakeTimers } from "../../support/fake-timers.js";
 import { eventually, HttpFixture, type RawClient } from "../../support/http-fixture.js";
+import { ask } from "../../support/http-request.js";
 import { long } from "../../support/long.js";
 import { nextAccepted } from "../../node/transport/tcp/raw-peer.js";
 
@@ -150,6 +151,36 @@ describe("/events", () => {
     http = await HttpFixture.open({ maxEventStreams: 1 });
     await subscribe().saw("retry");
     expect((await http.send("GET", "/events")).status).toBe(503);
+  });
+
+  it("begins a quiet stream with an id, from which a client resumes without a gap", async () => {
+    http = await HttpFixture.open();
+    commit();
+    const quiet = subscribe("/events?type=NewLeader");
+    await quiet.saw("retry");
+    expect(quiet.received).toContain("id: run-1:1\nretry: 500\n\n");
+    lead("b");
+    const resumed = resume("run-1:1", "/events?type=NewLeader");
+    await resumed.saw("run-1:2");
+    expect(idsIn(resumed)).toEqual(["run-1:2"]);
+  });
+
+  it.each(["", "run-0:7"])("keeps the id %j of a client until it has the metrics", async (id) => {
+    http = await HttpFixture.open();
+    const client = resume(id, "/events?metrics=true");
+    await client.saw("CurrentState");
+    expect(client.received).toContain(`id: ${id}\nretry: 500\n\n`);
+  });
+
+  it("tells an EventSource beyond the limit to come back, but refuses a tool that names the node", async () => {
+    http = await HttpFixture.open({ maxEventStreams: 1 });
+    await subscribe().saw("retry");
+    const headers = { Accept: "text/event-stream", "Last-Event-ID": "run-1:0" };
+    expect(await ask(http.url("/events"), { headers })).toMatch(
+      /^200 id: run-1:0\nretry: 5000\n\n: .*"overloaded".*\n\n$/,
+    );
+    expect(await ask(http.url("/events?node=a"), { headers })).toMatch(/^503 /);
+    expect(await ask(http.url("/events?type=x"), { headers })).toMatch(/^400 /);
   });
 
   it("closes a stream when its client disconnects", async () => {

@@ -239,7 +239,7 @@ describe("GET /kv?watch", () => {
     http.node.failure = new TimeoutError("read", 5_000);
     const headers = { Accept: "text/event-stream", "Last-Event-ID": "0.0.0" };
     expect(await ask(http.url("/kv?watch"), { headers })).toMatch(
-      /^200 retry: 1000\n\nid: 0.0.0\nevent: end\ndata: .*"timeout".*\n\n$/,
+      /^200 id: 0.0.0\nretry: 1000\n\nid: 0.0.0\nevent: end\ndata: .*"timeout".*\n\n$/,
     );
     expect(await ask(http.url("/kv?watch&limit=1"), { headers })).toMatch(/^400 /);
   });

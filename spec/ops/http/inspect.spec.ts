@@ -86,6 +86,16 @@ describe.each(["node:http", "the Fetch API"])("inspect through %s", (kind) => {
       expect((await send("/transitions")).status).toBe(503);
     });
 
+    it("tells an EventSource to come back with its id once the handler is closed", async () => {
+      await open(NOTES);
+      handler.close();
+      const response = await send("/transitions", { accept: "text/event-stream", "last-event-id": "4:1" });
+      expect(response.status).toBe(200);
+      expect(await response.text()).toMatch(
+        /^id: 4:1\nretry: 1000\n\nid: 4:1\nevent: end\ndata: .*"not_running".*\n\n$/,
+      );
+    });
+
     it.each([
       "/transitions.json?limit=1001",
       "/transitions.json?through=soon",

@@ -95,7 +95,7 @@ export class Inspector {
     const matches = matcherIn(params);
     let position = this.#firstPosition(exchange, choiceParam(params, "since", ["start", "now"], "now"));
     this.#refuseIfEnded();
-    this.#streams.begin(exchange);
+    this.#streams.begin(exchange, idOf(position));
 
     let isFull = false;
     const sendNews = (): void => {
@@ -113,7 +113,6 @@ export class Inspector {
     };
     // A heartbeat also moves the client's Last-Event-ID past the transitions that the filter has removed.
     const beat = (): void => void outgoing.write(`: heartbeat\nid: ${idOf(position)}\n\n`);
-    beat();
     const drains = drained(outgoing, 0).pipe(tap(() => (isFull = false)));
     const news = merge(of(null), history.grown, drains).pipe(
       filter(() => !isFull),

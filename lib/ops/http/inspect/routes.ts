@@ -10,6 +10,7 @@ import {
   readOptionsOf,
 } from "../exchange.js";
 import type { OpsService, Routes } from "../handler.js";
+import { refuseStream } from "../server-sent-events.js";
 import { cut } from "./excerpt.js";
 import { DEFAULT_PAGE_ITEMS, type InspectedStore, type Inspector } from "./inspector.js";
 import { keysOf, pageOf, type Selection } from "./value-page.js";
@@ -25,6 +26,7 @@ export function inspectRoutes(inspector: Inspector): Routes {
       help: "GET: the store's transitions as server-sent events; ?match= keeps those with all these words, ?since=start includes past ones; the header Last-Event-ID resumes a stream, at any member",
       readBy: "admin",
       GET: (exchange) => inspector.openStream(exchange),
+      refuse: refuseStream,
     },
     "/transitions.json": {
       help: "GET: the latest transitions, newest first; ?match= keeps those with all these words; ?through= and ?limit= choose the page",
