@@ -4,20 +4,22 @@ import {
   causeOf,
   detailsOf,
   MAX_PAGE_ITEMS,
+  timeOf,
   type TransitionSummary,
   type ValuePage,
 } from "../remote/watch/inspection.js";
-import { SseParser } from "../remote/watch/sse-parser.js";
 import { type ClientCommand, type ClientContext, print, table } from "./client-command.js";
 import { jsonOf, refusalError, refusalOf } from "./cluster-client.js";
-import { SILENCE_MS } from "./event-tail.js";
+import { followStream } from "./follow-stream.js";
 import type { HttpReply } from "./http-client.js";
-import { CliError, EXIT, interruptedExit, messageOf, number, type Style, unlessInterrupted } from "./terminal.js";
+import { CliError, EXIT, interruptedExit, number, type Style, unlessInterrupted } from "./terminal.js";
+import { TransitionSources } from "./transition-sources.js";
 
-const RETRY_MS = 500;
 const NEEDS = `
 The command needs the role admin, and an opsHandler with \`inspect: true\`.
 `;
+/** One word, as wide as a time, so that the columns stay. */
+const NO_TIME = "-".padEnd(24);
 const PAGE_OPTIONS = ["offset", "limit", "consistency", "maxStalenessMs"] as const;
 
 export const transitionsCommand: ClientCommand = {
@@ -34,7 +36,7 @@ export const transitionsCommand: ClientCommand = {
   ],
   run: async (context) => {
     const interrupt = context.interrupt();
-    const tail = new TransitionTail(context, interrupt).run();
+    const tail = printTransitions(context, interrupt);
     await unlessInterrupted(tail, interrupt, () => undefined);
     return interrupt.aborted ? interruptedExit(interrupt) : EXIT.ok;
   },
@@ -94,75 +96,29 @@ function linesOf({ path, entries, value, size }: ValuePage, style: Style): strin
   return table(["path", "value"], rows, style);
 }
 
-class TransitionTail {
-  #lastEventId = "";
-  #left: number;
-
-  constructor(
-    private readonly context: ClientContext,
-    private readonly interrupt: AbortSignal,
-  ) {
-    this.#left = context.flags.count ?? Infinity;
-  }
-
-  /** Only the first connection has a time limit. @throws {CliError} */
-  async run(): Promise<void> {
-    const { context, interrupt } = this;
-    await context.cluster.learnMembers();
-    let stream: AsyncIterable<Uint8Array> | null = await this.#connect();
-    while (stream !== null) {
-      const reason = await this.#printAll(stream).catch(messageOf);
-      if (this.#left === 0 || interrupt.aborted) return;
-      context.notes.line(`the stream was cut off: ${printable(reason)}; trying again`);
-      stream = await this.#reconnect();
-    }
-  }
-
-  async #connect(): Promise<AsyncIterable<Uint8Array>> {
-    const { cluster, args, flags } = this.context;
-    const url = urlOf("/transitions", { match: args.join(" "), since: flags.since });
-    const headers = this.#lastEventId === "" ? {} : { "Last-Event-ID": this.#lastEventId };
-    const reply = await cluster.anyNode("GET", url, { headers, isStreamed: true, silenceMs: () => SILENCE_MS });
-    if (reply.stream === undefined) throw refusalError(unlessOff(reply));
-    return reply.stream;
-  }
-
-  /** Null if the command is interrupted first. */
-  async #reconnect(): Promise<AsyncIterable<Uint8Array> | null> {
-    for (;;) {
-      await this.context.pause(RETRY_MS, this.interrupt);
-      if (this.interrupt.aborted) return null;
-      try {
-        return await this.#connect();
-      } catch (error) {
-        if (!(error instanceof CliError) || error.exitCode !== EXIT.unavailable) throw error;
+async function printTransitions(context: ClientContext, interrupt: AbortSignal): Promise<void> {
+  const { cluster, args, flags, notes } = context;
+  const sources = new TransitionSources(context, urlOf("/transitions", { match: args.join(" "), since: flags.since }));
+  let left = flags.count ?? Infinity;
+  await cluster.learnMembers();
+  await followStream(context, interrupt, {
+    noun: "stream",
+    open: async (call, lastEventId) => {
+      const reply = await sources.open(call, lastEventId);
+      if (reply.stream === undefined) throw refusalError(unlessOff(reply));
+      return reply.stream;
+    },
+    handle: ({ event, data }) => {
+      if (event === "TransitionsMissed") {
+        const { after, through } = JSON.parse(data) as Gap;
+        notes.line(`the node can't say whether the entries between ${after} and ${through} had transitions`);
       }
-    }
-  }
-
-  /** Reads no faster than the output is read. Resolves with the reason why the stream has ended. */
-  async #printAll(stream: AsyncIterable<Uint8Array>): Promise<string> {
-    const { context } = this;
-    const parser = new SseParser(this.#lastEventId);
-    const decoder = new TextDecoder();
-    for await (const chunk of stream) {
-      const messages = parser.push(decoder.decode(chunk, { stream: true }));
-      this.#lastEventId = parser.lastEventId;
-      for (const { event, data } of messages) {
-        if (event === "TransitionsMissed") this.#noteGap(JSON.parse(data) as Gap);
-        if (event !== "Transition") continue;
-        const summary = JSON.parse(data) as TransitionSummary;
-        print(context, summary, () => transitionLines(summary, context.terminal.style));
-        if ((this.#left -= 1) === 0) return "the count is reached";
-      }
-      await context.whenWritten();
-    }
-    return "the node has closed the connection";
-  }
-
-  #noteGap({ after, through }: Gap): void {
-    this.context.notes.line(`the node can't say whether the entries between ${after} and ${through} had transitions`);
-  }
+      if (event !== "Transition") return true;
+      const summary = JSON.parse(data) as TransitionSummary;
+      print(context, summary, () => transitionLines(summary, context.terminal.style));
+      return (left -= 1) > 0;
+    },
+  });
 }
 
 interface Gap {
@@ -171,10 +127,12 @@ interface Gap {
 }
 
 function transitionLines(summary: TransitionSummary, style: Style): string[] {
-  const { index, now, appliedAt, action, refusal } = summary;
+  const { index, action, refusal } = summary;
+  const timeMs = timeOf(summary);
+  const time = timeMs === null ? NO_TIME : new Date(timeMs).toISOString();
   const cause = causeOf(summary);
   const head = [
-    style("dim", `${new Date(now ?? appliedAt).toISOString()}  ${index}`),
+    style("dim", `${time}  ${index}`),
     cause !== "" && style("bold", cause),
     action !== undefined && printable(action),
     refusal !== undefined && style("bad", `refused: ${refusal}`),

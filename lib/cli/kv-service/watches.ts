@@ -1,22 +1,11 @@
-import {
-  EMPTY,
-  exhaustMap,
-  fromEvent,
-  ignoreElements,
-  interval,
-  merge,
-  type Observable,
-  share,
-  takeUntil,
-  tap,
-} from "rxjs";
+import { exhaustMap, fromEvent, ignoreElements, interval, merge, type Observable, share, takeUntil, tap } from "rxjs";
 import { DivergedError, OverloadedError } from "../../base/errors.js";
 import { NO_QUERY } from "../../node/engine/calls/reads.js";
 import { describeDoubt, isOutvoted } from "../../events/verdict.js";
 import { type Exchange, HttpProblem, problemOf } from "../../ops/http/exchange.js";
 import type { Outgoing } from "../../ops/http/messages.js";
 import { endEvent } from "../../ops/http/server-sent-events.js";
-import { badLastEventId, endNow, StreamPool } from "../../ops/http/stream-pool.js";
+import { badLastEventId, endNow, isWritable, StreamPool } from "../../ops/http/stream-pool.js";
 import { historyIn } from "../../remote/watch/identity.js";
 import type { ChangeHistory } from "./change-history.js";
 import type { HttpService } from "./http.js";
@@ -30,10 +19,6 @@ const CONNECTION_SHARE = 1 / 4;
 const CHECK_MS = 1_000;
 /** The node shares this thread. So the watches get this much time in each pass of the event loop. */
 const PASS_MS = 5;
-
-/** With this header, a watcher asks for a comment every `PULSE_MS`, to tell a frozen node from a quiet one. */
-export const PULSE_HEADER = "rxraft-pulse";
-export const PULSE_MS = 1_000;
 
 interface Watch {
   readonly outgoing: Outgoing;
@@ -81,7 +66,6 @@ export class Watches {
     const history = await this.#catchUp(exchange);
     if (this.#isClosed) throw shuttingDown();
     if (exchange.gone.aborted) return;
-    if (wantsPulse(exchange)) exchange.outgoing.setHeader(PULSE_HEADER, "true"); // earlier releases send none
     const cursor = new WatchCursor(this.machine, historyIn(this.service.node.metrics.value), prefix, mark);
     this.#pool.begin(exchange, cursor.id);
     this.#serve({ outgoing: exchange.outgoing, cursor, history, hasValues }, exchange);
@@ -131,8 +115,7 @@ export class Watches {
       tap(() => isWritable(outgoing) && outgoing.write(`: heartbeat\nid: ${cursor.id}\n\n`)),
     );
     const drains = fromEvent(outgoing, "drain").pipe(tap(() => this.#wake(watch)));
-    const pulse = interval(PULSE_MS).pipe(tap(() => isWritable(outgoing) && outgoing.write(":\n\n")));
-    merge(heartbeats, wantsPulse(exchange) ? pulse : EMPTY, drains, this.#contact)
+    merge(heartbeats, drains, this.#contact)
       .pipe(takeUntil(fromEvent(outgoing, "close")))
       .subscribe({
         complete: () => this.#forget(watch),
@@ -200,14 +183,6 @@ export class Watches {
     this.#open.delete(watch);
     this.#due.delete(watch);
   }
-}
-
-function wantsPulse(exchange: Exchange): boolean {
-  return exchange.header(PULSE_HEADER) === "true";
-}
-
-function isWritable({ writableNeedDrain, writableEnded, destroyed, socket }: Outgoing): boolean {
-  return !writableNeedDrain && !writableEnded && !destroyed && socket?.destroyed === false;
 }
 
 function shuttingDown(): HttpProblem {

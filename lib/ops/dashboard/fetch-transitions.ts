@@ -1,6 +1,6 @@
 import { map, type Observable, throwError } from "rxjs";
 import type { NodeId } from "../../index.js";
-import type { TransitionPage } from "../../remote/watch/inspection.js";
+import { byReach, type TransitionPage } from "../../remote/watch/inspection.js";
 import type { Discovery, NodeClient } from "../../remote/watch/node-client.js";
 import { isObject } from "./shapes.js";
 import type { TransitionsWanted } from "./source.js";
@@ -16,11 +16,11 @@ export function fetchTransitions(
   clientOf: (node: NodeId) => Pick<NodeClient, "get"> | null,
 ): Observable<TransitionPage> {
   const [best] = answers
-    .flatMap(({ node, leader, transitionsAfter }) => {
-      const client = clientOf(node);
-      return client && transitionsAfter !== undefined ? { client, isLost: leader === null, transitionsAfter } : [];
+    .flatMap((answer) => {
+      const client = clientOf(answer.node);
+      return client && answer.transitionsAfter !== undefined ? { ...answer, client } : [];
     })
-    .sort((a, b) => Number(a.isLost) - Number(b.isLost) || a.transitionsAfter - b.transitionsAfter);
+    .sort((a, b) => Number(a.leader === null) - Number(b.leader === null) || byReach(a, b));
   if (best === undefined) return throwError(() => new Error("no member that keeps them is connected"));
   const query = new URLSearchParams({ match, through: String(through) });
   return best.client.get(`/transitions.json?${query.toString()}`).pipe(

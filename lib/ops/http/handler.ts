@@ -208,6 +208,7 @@ const ROUTES: Routes = {
         membershipIndex: membership.effectiveIndex,
         members: access.memberUrls(exchange),
         transitionsAfter: role === "admin" ? inspector?.keptAfter : undefined,
+        transitionsDatedAfter: role === "admin" ? inspector?.datedAfter : undefined,
       });
     },
   },

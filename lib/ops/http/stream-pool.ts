@@ -1,5 +1,5 @@
 import { setImmediate } from "node:timers/promises";
-import { exhaustMap, filter, fromEvent, interval, type Observable, skip } from "rxjs";
+import { exhaustMap, filter, fromEvent, interval, type Observable, skip, takeUntil } from "rxjs";
 import { tokenHashOf } from "./access.js";
 import { type Exchange, HttpProblem } from "./exchange.js";
 import type { OpsLimits } from "./limits.js";
@@ -15,6 +15,10 @@ const RETRY_MS = 500;
 const END_CHECK_MS = 500;
 /** A stream yields to the event loop after filling its socket's buffer this many times. */
 const DRAINS_PER_TURN = 4;
+
+/** With this header, a client asks for a comment every `PULSE_MS`, to tell a frozen node from a quiet one. */
+export const PULSE_HEADER = "rxraft-pulse";
+export const PULSE_MS = 1_000;
 
 /** The open streams of server-sent events of one resource. It limits their number, and shares them among the clients. */
 export class StreamPool {
@@ -43,6 +47,7 @@ export class StreamPool {
     this.#open.set(outgoing, client);
     outgoing.on("close", () => this.#open.delete(outgoing));
     outgoing.socket?.setTimeout(heartbeatMs + streamStallMs); // disconnects a client that stops reading
+    if (incoming.headers[PULSE_HEADER] === "true") sendPulses(outgoing);
     beginEvents(outgoing, id, RETRY_MS);
   }
 
@@ -63,6 +68,20 @@ export class StreamPool {
     largest.stream.destroy();
     return true;
   }
+}
+
+function sendPulses(outgoing: Outgoing): void {
+  outgoing.setHeader(PULSE_HEADER, "true"); // earlier releases send none
+  interval(PULSE_MS)
+    .pipe(
+      filter(() => isWritable(outgoing)),
+      takeUntil(fromEvent(outgoing, "close")),
+    )
+    .subscribe(() => outgoing.write(":\n\n"));
+}
+
+export function isWritable({ writableNeedDrain, writableEnded, destroyed, socket }: Outgoing): boolean {
+  return !writableNeedDrain && !writableEnded && !destroyed && socket?.destroyed === false;
 }
 
 /**

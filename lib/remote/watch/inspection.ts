@@ -1,5 +1,6 @@
 /** What an `opsHandler` with `inspect: true` sends to the dashboard and the command. */
 import type { LogIndex, NodeId } from "../../core/entry.js";
+import type { Discovery } from "./node-client.js";
 
 /** A transition, cut to a bounded size. Values are excerpts: JSON texts, which end with `…` if they were cut. */
 export interface TransitionSummary {
@@ -9,6 +10,8 @@ export interface TransitionSummary {
   readonly origin: string;
   /** When this member has applied it, by its own wall clock. */
   readonly appliedAt: number;
+  /** True if the member may have been catching up, so that `appliedAt` is not the time of the action. */
+  readonly isLate?: true | undefined;
   readonly now?: number | undefined;
   readonly user?: string | undefined;
   readonly timer?: string | undefined;
@@ -63,6 +66,20 @@ export interface ValuePage {
 export type PageEntry = { readonly path: string } & ({ readonly value: unknown } | { readonly excerpt: string });
 
 export const MAX_PAGE_ITEMS = 1_000;
+
+type Reach = Pick<Discovery, "transitionsAfter" | "transitionsDatedAfter">;
+
+/** Sorts first the member whose transitions reach back furthest; among equals, the one that knows more of their times. */
+export function byReach(a: Reach, b: Reach): number {
+  const kept = ({ transitionsAfter = Number.MAX_SAFE_INTEGER }: Reach): number => transitionsAfter;
+  const dated = ({ transitionsDatedAfter = Number.MAX_SAFE_INTEGER }: Reach): number => transitionsDatedAfter;
+  return kept(a) - kept(b) || dated(a) - dated(b);
+}
+
+/** When a transition has happened, in ms since 1970; null if the member can't tell. */
+export function timeOf({ now, appliedAt, isLate }: TransitionSummary): number | null {
+  return now ?? (isLate ? null : appliedAt);
+}
 
 /** Says who has caused a transition. Empty for an action whose user is not in the log. */
 export function causeOf({ origin, user, timer }: TransitionSummary): string {

@@ -21,6 +21,8 @@ export interface Discovery extends Identity {
   readonly members: Readonly<Record<NodeId, string | null>>;
   /** Present if the client may see the node's transitions. The node has all of them after this index. */
   readonly transitionsAfter?: number;
+  /** The node knows the time of each action after this index. Missing in 0.3.0. */
+  readonly transitionsDatedAfter?: number;
 }
 
 /** The items that have arrived together; may be empty. A later stream can resume after `id`. */
@@ -187,7 +189,7 @@ export class NodeClient {
   }
 }
 
-function isDiscovery(body: unknown): body is Discovery {
+export function isDiscovery(body: unknown): body is Discovery {
   const { node, wallTime, members } = (body ?? {}) as Partial<Discovery>;
   if (typeof node !== "string" || typeof wallTime !== "number" || !members) return false;
   return Object.values(members).every((url) => url === null || /^https?:\/\//.test(url));

@@ -1,3 +1,4 @@
+import { merge, NEVER, of } from "rxjs";
 import { ConfigError, Table } from "../../../lib/index.js";
 import { type AccessRecord, bearerTokens, opsHandler, type OpsOptions } from "../../../lib/ops/http/index.js";
 import type { TransitionPage, ValuePage } from "../../../lib/remote/watch/inspection.js";
@@ -212,6 +213,26 @@ describe.each(["node:http", "the Fetch API"])("inspect through %s", (kind) => {
       const data = JSON.stringify({ after: start, through: keptAfter });
       expect((await stream.next()).value).toMatchObject({ event: "TransitionsMissed", data });
       expect((await stream.next()).value?.id).toBe(transitions.at(-1)?.id);
+    });
+
+    it("count as kept only after a snapshot from the leader", async () => {
+      await open(NOTES);
+      handler.close();
+      const transitions = of({ index: 1_000, origin: "snapshot" } as const);
+      const store = Object.assign(served.stores.store("a"), { transitions: merge(transitions, NEVER) });
+      handler = opsHandler(store, { authorize: () => "admin", inspect: true });
+      served.servers.get("inspected")?.removeAllListeners("request").on("request", handler);
+      expect(await json("/discovery.json")).toMatchObject({ transitionsAfter: 1_000 });
+      expect(await latest()).toMatchObject({ keptAfter: 1_000 });
+    });
+
+    it("cost one read a second, until the handler is closed", async () => {
+      await open(NOTES);
+      const read = jest.spyOn(served.stores.store("a").node, "read");
+      await served.stores.settle(2_500);
+      handler.close();
+      await served.stores.settle(2_500);
+      expect(read).toHaveBeenCalledTimes(2);
     });
 
     // A socket's kernel buffers take megabytes.

@@ -2,7 +2,7 @@ import { Subject } from "rxjs";
 import { Ring } from "../../../base/ring.js";
 import type { LogIndex } from "../../../core/entry.js";
 import type { Transition } from "../../../store/transitions.js";
-import { causeOf, detailsOf } from "../../../remote/watch/inspection.js";
+import { causeOf, detailsOf, timeOf } from "../../../remote/watch/inspection.js";
 import { summaryOf } from "./summary.js";
 
 /**
@@ -30,6 +30,8 @@ export class TransitionHistory {
   readonly #kept: Ring<Kept>;
   #start: Position;
   #end: Position;
+  #lastSnapshot: LogIndex = 0;
+  #lastUndated: LogIndex = 0;
 
   /** @param index the entry after which the history begins. */
   constructor(
@@ -51,11 +53,23 @@ export class TransitionHistory {
     return this.#end;
   }
 
-  add(transition: Transition, appliedAt: number): void {
+  /** All actions after this index are kept. A snapshot from the leader stands for actions that the member never saw. */
+  get keptAfter(): LogIndex {
+    return Math.max(this.#start.index, this.#lastSnapshot);
+  }
+
+  /** All actions after this index are kept with their time. */
+  get datedAfter(): LogIndex {
+    return Math.max(this.keptAfter, this.#lastUndated);
+  }
+
+  add(transition: Transition, appliedAt: number, isLate: boolean): void {
     // A snapshot has the index of its last change, which may be an old one. Positions never go back.
     const index = Math.max(transition.index, this.#end.index);
     const position = { index, nth: index === this.#end.index ? this.#end.nth + 1 : 1 };
-    const summary = summaryOf(transition, idOf(position), appliedAt);
+    const summary = summaryOf(transition, idOf(position), appliedAt, isLate);
+    if (summary.origin === "snapshot") this.#lastSnapshot = index;
+    if (summary.action !== undefined && timeOf(summary) === null) this.#lastUndated = index;
     const outcome = summary.refusal === undefined ? "" : `refused ${summary.refusal}`;
     const text = [causeOf(summary), summary.action, outcome, ...detailsOf(summary)].join("\n").toLowerCase();
     this.#end = position;

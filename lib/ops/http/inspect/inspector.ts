@@ -6,16 +6,20 @@ import {
   fromEvent,
   interval,
   merge,
+  mergeMap,
   of,
   type Subscription,
   takeUntil,
   tap,
+  throwError,
 } from "rxjs";
 import type { ReplicatedStore } from "../../../store/store.js";
 import { MAX_PAGE_ITEMS, type TransitionPage } from "../../../remote/watch/inspection.js";
-import { badParameter, choiceParam, countParam, type Exchange, HttpProblem, paramsOf } from "../exchange.js";
+import { badParameter, choiceParam, countParam, type Exchange, HttpProblem, paramsOf, problemOf } from "../exchange.js";
 import type { OpsService } from "../handler.js";
+import { endEvent } from "../server-sent-events.js";
 import { badLastEventId, drained, endNow, shutdownOf, StreamPool } from "../stream-pool.js";
+import { Freshness } from "./freshness.js";
 import { idOf, isBefore, type Kept, matcherOf, type Position, positionOf, TransitionHistory } from "./history.js";
 import { PAGE_CHARACTERS } from "./value-page.js";
 
@@ -30,6 +34,7 @@ const MAX_FILTER = 256;
 /** Keeps the latest transitions of a store, and serves them in pages and as a stream. */
 export class Inspector {
   readonly #history: TransitionHistory;
+  readonly #freshness: Freshness;
   readonly #recording: Subscription;
   readonly #streams: StreamPool;
 
@@ -40,20 +45,25 @@ export class Inspector {
     const { limits, onError } = service;
     this.#history = new TransitionHistory(this.#appliedIndex, limits.maxBufferedEvents, limits.maxBufferedEventBytes);
     this.#streams = new StreamPool("streams of transitions", limits.maxEventStreams, limits);
+    this.#freshness = new Freshness(service.node);
     this.#recording = store.transitions
       .pipe(catchError(() => EMPTY)) // `/healthz` and the events report a failed node
       .subscribe((transition) => {
         try {
-          this.#history.add(transition, Date.now());
+          this.#history.add(transition, Date.now(), !this.#freshness.isFresh);
         } catch (error) {
           onError(error, "transitions");
         }
       });
+    this.#recording.add(this.#freshness.start());
   }
 
-  /** All transitions after this index are kept. */
   get keptAfter(): number {
-    return this.#history.start.index;
+    return this.#history.keptAfter;
+  }
+
+  get datedAfter(): number {
+    return this.#history.datedAfter;
   }
 
   close(): void {
@@ -124,13 +134,18 @@ export class Inspector {
       tap(beat),
     );
     const shutdown = shutdownOf(incoming.socket, (isServerClosing) => isServerClosing || this.#recording.closed);
-    merge(news, heartbeats)
+    // An outage must not look like a quiet store. The stream still begins during one, for the sake of the history.
+    const outages = this.#freshness.failures.pipe(
+      tap((error) => outgoing.write(endEvent(idOf(position), problemOf(error)))),
+      mergeMap((error) => throwError(() => error)),
+    );
+    merge(news, heartbeats, outages)
       .pipe(takeUntil(merge(fromEvent(outgoing, "close"), shutdown)))
       .subscribe({
         complete: () => endNow(outgoing),
         error: (error: unknown) => {
           endNow(outgoing);
-          if (!(error instanceof HttpProblem)) onError(error, "transitions");
+          if (problemOf(error).status === 500) onError(error, "transitions");
         },
       });
   }

@@ -12,7 +12,7 @@ const SHORT = 300;
 const MAX_DETAILS = 20;
 
 /** Has a bounded size, and keeps no state alive. */
-export function summaryOf(transition: Transition, id: string, appliedAt: number): TransitionSummary {
+export function summaryOf(transition: Transition, id: string, appliedAt: number, isLate: boolean): TransitionSummary {
   const { index, origin, now, user, timer, refusal, statements } = transition;
   // The state of a snapshot shares nothing with the one before, so a comparison would walk both whole.
   const hasChanges = "after" in transition && origin !== "snapshot";
@@ -22,6 +22,7 @@ export function summaryOf(transition: Transition, id: string, appliedAt: number)
     index,
     origin,
     appliedAt,
+    isLate: isLate || undefined,
     now,
     user: user === undefined ? undefined : cut(user, SHORT),
     timer: timer === undefined ? undefined : cut(timer, SHORT),
