@@ -190,7 +190,9 @@ export function Board({ shown, isFile, Stage, perform, inspect, saver }: BoardPr
       </section>
       {Stage && summary}
       <Members cluster={cluster} metrics={metrics} perform={perform} isLive={isLive} />
-      {inspect && <TransitionsSection inspect={inspect} through={appliedIndexOf(metrics)} />}
+      {inspect && (
+        <TransitionsSection inspect={inspect} through={appliedIndexOf(metrics)} pastMs={past?.cursor.timeMs} />
+      )}
       <ApplicationSection history={history} moment={moment} cluster={cluster} metrics={metrics} />
       <div class="details">
         <Charts history={history} span={span} timeMs={timeMs} />

@@ -21,6 +21,7 @@ export interface PageOptions {
   readonly Stage?: ComponentType<StageProps>;
 }
 
+const TAGLINE = "Nodes that agree on one log of writes";
 /** The page redraws at this interval, however many events arrive. User input causes an immediate redraw. */
 const DRAW_EVERY_MS = 200;
 
@@ -82,6 +83,7 @@ interface Notice {
 function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source: Source; live: Live }): VNode {
   const [dialog, setDialog] = useState<"signIn" | "words" | null>(null);
   const [notice, setNotice] = useState<Notice | null>(null);
+  const [signedIn, setSignedIn] = useState("");
   const { file, open, close } = useFile(setNotice);
   const picker = useRef<HTMLInputElement>(null);
   const saver = useRef<() => Promise<Blob>>(null);
@@ -95,7 +97,9 @@ function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source:
   const perform: Perform = async (action) => {
     setNotice(null);
     try {
-      setNotice({ tone: "good", text: await source.perform(action) });
+      const text = await source.perform(action);
+      if (action.type === "signIn") setSignedIn(text);
+      else setNotice({ tone: "good", text });
       setDialog((current) => (current === "signIn" ? null : current));
     } catch (error) {
       // Normally the form shows the error. If the user has already closed the dialog, show a notice instead.
@@ -115,7 +119,10 @@ function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source:
     <main class="page">
       <header class="row masthead">
         <h1>
-          {title} <span class="muted">{file?.name ?? "Nodes that agree on one log of writes"}</span>
+          {title}{" "}
+          <span class="muted" aria-live="polite">
+            {file?.name ?? (signedIn === "" || isLocked ? TAGLINE : signedIn)}
+          </span>
         </h1>
         {file && (
           <button class="primary" onClick={close}>
@@ -166,7 +173,7 @@ function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source:
       )}
       <div class="notices" role="status">
         {notice && (
-          <div class="panel notice">
+          <div class="notice">
             <ToneSign tone={notice.tone} />
             <p>
               <Sentence text={withNames(notice.text, shown.history.nodes)} />

@@ -1,10 +1,12 @@
 import type { VNode } from "preact";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { catchError, exhaustMap, filter, map, of, timer } from "rxjs";
 import { printable } from "../../base/printable.js";
-import { causeOf, detailsOf, type TransitionPage, type TransitionSummary } from "../../remote/watch/inspection.js";
+import { patternsOf } from "../../remote/watch/filter-words.js";
+import type { TransitionPage } from "../../remote/watch/inspection.js";
 import type { Inspect, TransitionsWanted } from "./source.js";
-import { count, exactClock, messageOf } from "./words.js";
+import { TransitionRow } from "./transition-row.js";
+import { count, messageOf } from "./words.js";
 
 const MAX_MATCH = 256;
 /** The least time between two requests. Without a new entry or a new filter, the page sends none. */
@@ -16,27 +18,57 @@ interface Found {
   readonly failure: string | null;
 }
 
+/** Keeps the list still while somebody reads it. */
+interface Hold {
+  readonly answer: NonNullable<Found["answer"]>;
+  readonly openIds: readonly string[];
+  /** True if the hold outlasts the open rows. */
+  readonly isByButton: boolean;
+}
+
+interface SectionProps {
+  readonly inspect: Inspect;
+  readonly through: number;
+  /** The earlier moment that the user has chosen. */
+  readonly pastMs: number | undefined;
+}
+
 /**
  * The latest actions up to the entry `through`. They are the application's data, so they never enter the page's
  * `History`, of which recordings are made.
  */
-export function TransitionsSection({ inspect, through }: { inspect: Inspect; through: number }): VNode {
-  const [match, setMatch] = useState("");
-  const { answer, failure } = useTransitions(inspect, { match, through });
+export function TransitionsSection({ inspect, through, pastMs }: SectionProps): VNode {
+  const [typed, setTyped] = useState("");
+  const match = typed.replace(/[()]/g, " "); // the list shows `cancel(7)` for what a member keeps as JSON
+  const [hold, setHold] = useState<Hold | null>(null);
+  useEffect(() => setHold(null), [match, pastMs]);
+  const found = useTransitions(inspect, hold?.answer.wanted ?? { match, through });
+  const answer = hold?.answer ?? found.answer;
   const transitions = answer?.page.transitions ?? [];
+  const patterns = useMemo(() => patternsOf(answer?.wanted.match ?? ""), [answer?.wanted.match]);
+  const { openIds = [], isByButton = false } = hold ?? {};
+  const toggle = (id: string): void => {
+    const ids = openIds.includes(id) ? openIds.filter((each) => each !== id) : [...openIds, id];
+    setHold(answer !== null && (ids.length > 0 || isByButton) ? { answer, openIds: ids, isByButton } : null);
+  };
   return (
     <section class="panel transitions" aria-label="Actions" aria-busy={answer?.wanted.match !== match}>
       <header class="row">
-        <h2>
-          Actions <span class="muted">{noteOn({ answer, failure })}</span>
-        </h2>
+        <h2>Actions {hold !== null && <span class="muted">Paused</span>}</h2>
+        <button
+          class={hold === null ? undefined : "primary"}
+          disabled={answer === null}
+          onClick={() => setHold(hold === null && answer !== null ? { answer, openIds, isByButton: true } : null)}
+        >
+          {hold === null ? "Pause" : "Resume"}
+        </button>
         <input
           type="search"
           aria-label="Filter the actions"
           placeholder="Filter by user, action or value"
           maxLength={MAX_MATCH}
-          value={match}
-          onInput={({ currentTarget }) => setMatch(currentTarget.value)}
+          value={typed}
+          onInput={({ currentTarget }) => setTyped(currentTarget.value)}
         />
       </header>
       {answer !== null && transitions.length === 0 && (
@@ -45,17 +77,24 @@ export function TransitionsSection({ inspect, through }: { inspect: Inspect; thr
       {transitions.length > 0 && (
         <>
           <p class="cells muted" aria-hidden="true">
-            {["Time", "Entry", "Who", "Action", "Outcome", "Changed"].map((title) => (
+            {["Time", "Entry", "Who", "Action", "Changed"].map((title) => (
               <span>{title}</span>
             ))}
           </p>
           <ol>
             {transitions.map((transition) => (
-              <Row key={transition.id} transition={transition} />
+              <TransitionRow
+                key={transition.id}
+                transition={transition}
+                patterns={patterns}
+                isOpen={openIds.includes(transition.id)}
+                onToggle={() => toggle(transition.id)}
+              />
             ))}
           </ol>
         </>
       )}
+      <footer class={found.failure === null ? "muted" : "problem"}>{noteOn({ ...found, answer })}</footer>
     </section>
   );
 }
@@ -91,64 +130,6 @@ function noteOn({ answer, failure }: Found): string {
   if (failure !== null) return printable(`The page can't get the actions: ${failure}.`);
   if (answer === null) return "";
   const { transitions, next, keptAfter } = answer.page;
-  if (next !== null) return `The latest ${count(transitions.length)}; filter to find earlier ones.`;
-  return keptAfter === 0 ? "" : `Those up to entry ${count(keptAfter)} are not kept.`;
-}
-
-function Row({ transition }: { transition: TransitionSummary }): VNode {
-  const { index, now, appliedAt, action = "", refusal } = transition;
-  const timeMs = now ?? appliedAt;
-  const cause = causeOf(transition);
-  const date = `${new Date(timeMs).toDateString()}${now === undefined ? ", when this member applied it" : ""}`;
-  const lines = [action, refusal === undefined ? "" : `Refused: ${refusal}`, ...detailsOf(transition)];
-  return (
-    <li>
-      <details>
-        <summary class="cells">
-          <time title={date}>{exactClock(timeMs)}</time>
-          <span class="muted">{count(index)}</span>
-          {cause === "" ? (
-            <span class="who muted" title="The log has no user for this action.">
-              no user
-            </span>
-          ) : (
-            <Text class="who" text={cause} />
-          )}
-          <Text class="code" text={action} />
-          <span class="outcome" data-tone={refusal === undefined ? "good" : "error"}>
-            {refusal === undefined ? "applied" : "refused"}
-          </span>
-          <Text class={refusal === undefined ? "code muted" : "muted"} text={refusal ?? changedBy(transition)} />
-        </summary>
-        <div class="code lines">
-          {lines.filter(Boolean).map((line) => (
-            <p>
-              <bdi>{printable(line)}</bdi>
-            </p>
-          ))}
-        </div>
-      </details>
-    </li>
-  );
-}
-
-/** Shows users' text in one cell. It can neither reorder nor push away its neighbours. */
-function Text({ text, class: name }: { text: string; class: string }): VNode {
-  return (
-    <bdi class={name} title={printable(text)}>
-      {printable(text)}
-    </bdi>
-  );
-}
-
-/** Matches the verb and the table of a simple statement. Any other statement is shown whole. */
-const WRITE = /^\s*(insert|replace|update|delete)\s+(?:or\s+\w+\s+)?(?:into\s+|from\s+)?["`]?(\w+)["`]?(?=[\s(]|$)/i;
-
-function changedBy({ changes, statements, hasMore }: TransitionSummary): string {
-  if (changes === undefined && statements === undefined) return "";
-  const paths = changes?.map(({ path }) => path) ?? [];
-  const writes = (statements ?? [])
-    .filter((statement) => statement.error === undefined && statement.changes !== 0)
-    .map(({ text }) => WRITE.exec(text)?.slice(1).join(" ") ?? text);
-  return [...new Set([...paths, ...writes]), ...(hasMore ? ["…"] : [])].join(", ") || "nothing";
+  if (next !== null) return `These are the latest ${count(transitions.length)}; filter to find earlier ones.`;
+  return keptAfter === 0 ? "" : `Actions up to entry ${count(keptAfter)} may be missing.`;
 }

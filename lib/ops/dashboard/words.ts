@@ -11,6 +11,14 @@ export function exactClock(timeMs: number): string {
   return `${clock(timeMs)}.${String(new Date(timeMs).getMilliseconds()).padStart(3, "0")}`;
 }
 
+/** The local date as "2026-03-09". */
+export function day(timeMs: number): string {
+  const date = new Date(timeMs);
+  return [date.getFullYear(), date.getMonth() + 1, date.getDate()]
+    .map((part) => String(part).padStart(2, "0"))
+    .join("-");
+}
+
 export function duration(ms: number): string {
   const short = (value: number): number => Number(value.toFixed(value < 10 ? 1 : 0));
   if (ms < 500) return `${short(ms)} ms`;

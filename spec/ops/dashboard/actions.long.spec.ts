@@ -26,7 +26,7 @@ async function filterBy(tab: Page, words: string): Promise<string[][]> {
   await actionsOf(tab).and(tab.locator("[aria-busy=false]")).waitFor();
   return actionsOf(tab)
     .locator("summary")
-    .evaluateAll((rows) => rows.map(({ children }) => Array.from(children, (cell) => cell.textContent).slice(2)));
+    .evaluateAll((rows) => rows.map(({ children }) => Array.from(children, (cell) => cell.textContent).slice(2, 5)));
 }
 
 describeInBrowser("the dashboard's list of actions", (openTab) => {
@@ -64,19 +64,20 @@ describeInBrowser("the dashboard's list of actions", (openTab) => {
       await tab.goto(`${a}/raft/`);
       await tab.getByLabel("Token").fill(TOKEN);
       await tab.getByRole("button", { name: "Sign in" }).click();
-      await tab.getByRole("button", { name: "Dismiss" }).click();
-      await actionsOf(tab).getByText("refused", { exact: true }).nth(1).waitFor();
-      const answer = [["bob", `["cancel","${ids[6]}"]`, "applied", "update orders, insert outbox"]];
+      await tab.getByRole("heading", { name: "Signed in with the role admin" }).waitFor();
+      expect(await tab.locator(".notice").count()).toBe(0);
+      await actionsOf(tab).getByText("Refused:").nth(1).waitFor();
+      const answer = [["bob", `cancel("${ids[6]}")`, "update orders, insert outbox"]];
       expect(await filterBy(tab, "cancelled 7")).toEqual(answer);
       await actionsOf(tab).locator("summary").click();
-      expect(await actionsOf(tab).locator(".lines").innerText()).toMatch(/update "orders" set "status".*"cancelled"/);
+      expect(await actionsOf(tab).locator(".lines").innerText()).toMatch(/update "orders" set "status" = 'cancelled'/);
 
       expect(await filterBy(tab, "refused")).toEqual([
-        ["no user", `["pay","${ids[6]}"]`, "refused", `order ${ids[6]} belongs to another user`],
-        ["bob", `["pay","${ids[6]}"]`, "refused", `there is no unpaid order ${ids[6]}`],
+        ["no user", `pay("${ids[6]}")`, `Refused: order ${ids[6]} belongs to another user`],
+        ["bob", `pay("${ids[6]}")`, `Refused: there is no unpaid order ${ids[6]}`],
       ]);
       const [marked] = await filterBy(tab, "onerror");
-      expect(marked?.[1]).toBe(JSON.stringify(["place", MARKUP]).replace("\u202e", "\\u202e"));
+      expect(marked?.[1]).toBe(`place('${MARKUP}')`.replace("\u202e", "\\u202e"));
       expect(await tab.locator("img").count()).toBe(0);
 
       await tab.getByRole("slider").press("Home");
@@ -104,7 +105,7 @@ describeInBrowser("the dashboard's list of actions", (openTab) => {
     let served: ServedCluster;
     afterEach(() => served.close());
 
-    it("follows new actions with their changed paths", async () => {
+    it("follows new actions with their changed paths, stands still while one is open, and marks matches", async () => {
       served = await ServedCluster.open(NOTES, {}, { inspect: true });
       const tab = await openTab();
       await tab.goto(served.url("a"));
@@ -112,6 +113,17 @@ describeInBrowser("the dashboard's list of actions", (openTab) => {
       await served.stores.dispatch(["ann", "hi"]);
       await actionsOf(tab).getByText("state.ann", { exact: true }).click();
       await actionsOf(tab).getByText('state.ann: added "hi"').waitFor();
+
+      await served.stores.settle(200);
+      await served.stores.dispatch(["ann", "bye"]);
+      for (let i = 0; i < 2; i += 1) await tab.waitForResponse(/discovery\.json/);
+      expect(await actionsOf(tab).locator("summary").count()).toBe(1);
+      await actionsOf(tab).getByRole("button", { name: "Resume" }).click();
+      expect(await actionsOf(tab).locator("summary", { hasText: "bye" }).innerText()).toMatch(/^\d{4}-\d\d-\d\d \d\d:/);
+
+      await filterBy(tab, "BYE(hi)");
+      expect(await actionsOf(tab).locator(".hit").innerText()).toBe('state.ann: "hi" → "bye"');
+      expect(await actionsOf(tab).locator("mark").allInnerTexts()).toEqual(["bye", "hi", "bye"]);
     });
 
     it.each([

@@ -172,6 +172,12 @@ describe.each(["node:http", "the Fetch API"])("inspect through %s", (kind) => {
       expect(actionsOf(await latest("match=.*"))).toEqual([]);
     });
 
+    it.each([`"by":"O'Hara"`, `'{"by":"O''Hara"}'`])("are found by %s, without the escapes of JSON", async (word) => {
+      await open(NOTES);
+      await served.stores.dispatch(["1", `{"by":"O'Hara"}`], ["2", "O'Hara"]);
+      expect(actionsOf(await latest(`match=${encodeURIComponent(word)}`))).toEqual([expect.stringContaining('["1"')]);
+    });
+
     it("come in pages that lose none of the timers of one entry", async () => {
       await open({
         initial: 0,

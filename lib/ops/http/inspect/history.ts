@@ -2,6 +2,7 @@ import { Subject } from "rxjs";
 import { Ring } from "../../../base/ring.js";
 import type { LogIndex } from "../../../core/entry.js";
 import type { Transition } from "../../../store/transitions.js";
+import { patternsOf } from "../../../remote/watch/filter-words.js";
 import { causeOf, detailsOf, timeOf } from "../../../remote/watch/inspection.js";
 import { summaryOf } from "./summary.js";
 
@@ -70,7 +71,7 @@ export class TransitionHistory {
     const summary = summaryOf(transition, idOf(position), appliedAt, isLate);
     if (summary.origin === "snapshot") this.#lastSnapshot = index;
     if (summary.action !== undefined && timeOf(summary) === null) this.#lastUndated = index;
-    const outcome = summary.refusal === undefined ? "" : `refused ${summary.refusal}`;
+    const outcome = summary.refusal === undefined ? "" : `refused: ${summary.refusal}`;
     const text = [causeOf(summary), summary.action, outcome, ...detailsOf(summary)].join("\n").toLowerCase();
     this.#end = position;
     this.#start = this.#kept.push({ index, nth: position.nth, json: JSON.stringify(summary), text }) ?? this.#start;
@@ -113,15 +114,8 @@ export function positionOf(id: string): Position | null {
   return index === undefined ? null : { index: Number(index), nth: Number(nth) };
 }
 
-/**
- * Makes the test of a filter. Each of its words must occur. A number matches only as a whole, so that `order 7` finds
- * neither order 17 nor every timestamp.
- */
+/** Makes the test of a filter. Each of its words must occur. */
 export function matcherOf(filter: string): (kept: Kept) => boolean {
-  const tests = (filter.toLowerCase().match(/\S+/g) ?? []).map((word): ((text: string) => boolean) => {
-    if (!/^\d+$/.test(word)) return (text) => text.includes(word);
-    const whole = new RegExp(`(?<![\\da-z])${word}(?![\\da-z])`);
-    return (text) => whole.test(text);
-  });
-  return ({ text }) => tests.every((test) => test(text));
+  const patterns = patternsOf(filter);
+  return ({ text }) => patterns.every((pattern) => pattern.test(text));
 }
