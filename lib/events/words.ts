@@ -32,5 +32,6 @@ export function claimantText(owner: string, user?: string | null): string {
 }
 
 export function describeBytes(bytes: number): string {
+  if (bytes > 0 && bytes < 100 * 2 ** 10) return `${(bytes / 2 ** 10).toFixed(1)} KiB`;
   return bytes < 2 ** 30 ? `${(bytes / 2 ** 20).toFixed(1)} MiB` : `${(bytes / 2 ** 30).toFixed(1)} GiB`;
 }
