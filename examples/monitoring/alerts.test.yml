@@ -147,3 +147,69 @@ tests:
             exp_annotations:
               summary: The disk of a is getting too small for its database
               description: Enlarge the volume, or delete rows and run rxraft snapshot --shrink.
+
+  - name: a pipe alerts once for all members, from half of its bound until it is retired
+    interval: 1m
+    input_series:
+      - { series: 'rxraft_pipe_backlog_size_bytes{job="shop",node_id="a",pipe="hook"}', values: 0+100x7 stale }
+      - { series: 'rxraft_pipe_backlog_size_bytes{job="shop",node_id="b",pipe="hook"}', values: 0+100x7 stale }
+      - { series: 'rxraft_pipe_backlog_size_bytes{job="shop",node_id="a",pipe="audit"}', values: 499x9 }
+      - { series: 'rxraft_pipe_backlog_limit_bytes{job="shop",node_id="a",pipe="hook"}', values: 1000x7 stale }
+      - { series: 'rxraft_pipe_backlog_limit_bytes{job="shop",node_id="b",pipe="hook"}', values: 1000x7 stale }
+      - { series: 'rxraft_pipe_backlog_limit_bytes{job="shop",node_id="a",pipe="audit"}', values: 1000x9 }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: RxraftPipeBehind }
+      - eval_time: 5m
+        alertname: RxraftPipeBehind
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop, pipe: hook }
+            exp_annotations:
+              summary: The backlog of the pipe hook is at 50% of its bound
+              description: At the bound, it loses the oldest transitions. Check its receiver, raise maxBacklogBytes, or if it is retired, run rxraft reset-pipe.
+      - { eval_time: 8m, alertname: RxraftPipeBehind }
+
+  - name: lost transitions alert for 15 minutes, and not again after a replay, an outage or a reset
+    interval: 1m
+    input_series:
+      # The loss is at 20 m. b replays at 40 m, both are down from 50 m to 60 m, and the reset is at 80 m.
+      - series: 'rxraft_pipe_missed_transitions{job="shop",node_id="a",pipe="hook"}'
+        values: 0x19 70x29 stale _x9 70x19 0x5
+      - series: 'rxraft_pipe_missed_transitions{job="shop",node_id="b",pipe="hook"}'
+        values: 0x19 70x19 30 70x8 stale _x9 70x19 0x5
+    alert_rule_test:
+      - { eval_time: 19m, alertname: RxraftPipeOverflow }
+      - eval_time: 20m
+        alertname: RxraftPipeOverflow
+        exp_alerts: &overflow
+          - exp_labels: { severity: critical, job: shop, pipe: hook }
+            exp_annotations:
+              summary: The pipe hook has lost 70 transitions since its start
+              description: Its backlog has exceeded maxBacklogBytes. Repair its receiver, and fill the gap from the state.
+      - { eval_time: 34m, alertname: RxraftPipeOverflow, exp_alerts: *overflow }
+      - { eval_time: 35m, alertname: RxraftPipeOverflow }
+      - { eval_time: 41m, alertname: RxraftPipeOverflow }
+      - { eval_time: 72m, alertname: RxraftPipeOverflow }
+      - { eval_time: 81m, alertname: RxraftPipeOverflow }
+
+  - name: transitions that were lost before the first scrape of their pipe alert too
+    interval: 1m
+    input_series:
+      - { series: 'rxraft_pipe_missed_transitions{job="shop",node_id="a",pipe="hook"}', values: _x20 70x5 }
+    alert_rule_test:
+      - { eval_time: 20m, alertname: RxraftPipeOverflow, exp_alerts: *overflow }
+
+  - name: a pipe that waits alerts after half an hour, until any member has seen its start
+    interval: 1m
+    input_series:
+      - { series: 'rxraft_pipe_waiting{job="shop",node_id="a",pipe="hook"}', values: 1x40 }
+      - { series: 'rxraft_pipe_waiting{job="shop",node_id="b",pipe="hook"}', values: _x35 0x5 }
+    alert_rule_test:
+      - { eval_time: 29m, alertname: RxraftPipeWaits }
+      - eval_time: 30m
+        alertname: RxraftPipeWaits
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop, pipe: hook }
+            exp_annotations:
+              summary: The pipe hook has not started for 30 minutes
+              description: It gets no transition from before its start. `rxraft status` says what it waits for.
+      - { eval_time: 35m, alertname: RxraftPipeWaits }

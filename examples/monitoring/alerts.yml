@@ -157,3 +157,26 @@ groups:
         annotations:
           summary: "A table of {{ $labels.job }} is at {{ $value | humanizePercentage }} of its limit"
           description: At the limit, new claims, schedules, sessions, keys or timers are refused. The event TablesCounted has their numbers.
+      - alert: RxraftPipeBehind
+        expr: max by (job, pipe) (rxraft_pipe_backlog_size_bytes / rxraft_pipe_backlog_limit_bytes) >= 0.5
+        labels: { severity: warning }
+        annotations:
+          summary: "The backlog of the pipe {{ $labels.pipe }} is at {{ $value | humanizePercentage }} of its bound"
+          description: At the bound, it loses the oldest transitions. Check its receiver, raise maxBacklogBytes, or if it is retired, run rxraft reset-pipe.
+      # Not `increase`, which takes the replay of a restarted member for a loss, and misses one before the first scrape.
+      - alert: RxraftPipeOverflow
+        expr: >-
+          max by (job, pipe) (rxraft_pipe_missed_transitions) > 0
+          unless max by (job, pipe) (rxraft_pipe_missed_transitions)
+          <= max by (job, pipe) (last_over_time(rxraft_pipe_missed_transitions[1d] offset 15m))
+        labels: { severity: critical }
+        annotations:
+          summary: "The pipe {{ $labels.pipe }} has lost {{ $value }} transitions since its start"
+          description: Its backlog has exceeded maxBacklogBytes. Repair its receiver, and fill the gap from the state.
+      - alert: RxraftPipeWaits
+        expr: min by (job, pipe) (rxraft_pipe_waiting) == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The pipe {{ $labels.pipe }} has not started for 30 minutes"
+          description: It gets no transition from before its start. `rxraft status` says what it waits for.

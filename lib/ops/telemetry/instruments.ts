@@ -1,6 +1,7 @@
 import type { Subscription } from "rxjs";
 import { isRemoteStore, nodeOf, type NodeOrStore } from "../../base/check.js";
 import type { StorageUsage } from "../../base/ports.js";
+import type { PipeStatus } from "../../core/application-events.js";
 import { membersOf, type Versions } from "../../core/configuration.js";
 import type { Comparison, EventOf, EventType, RaftEvent, Role } from "../../core/events.js";
 import { NO_VERSIONS } from "../../core/versions.js";
@@ -195,6 +196,25 @@ export const READINGS: readonly Reading[] = [
     "Slots that have not started a minute after their time.",
     "overdueSlots",
   ),
+  gaugeBy("pipe", "pipe.waiting", "", "1 while the pipe waits for its start.", ({ application }) =>
+    (application?.pipes ?? []).map(({ name, startIndex }) => [Number(startIndex === null), name]),
+  ),
+  ofPipes("backlog.transitions", "{transition}", "Transitions that the pipe has still to deliver.", (p) => p.backlog),
+  ofPipes("backlog.size", "By", "The size of the backlog.", (p) => p.backlogBytes),
+  ofPipes("backlog.limit", "By", "The size beyond which the oldest transitions are dropped.", (p) => p.maxBacklogBytes),
+  ofPipes(
+    "backlog.age",
+    "s",
+    "The age of the oldest action in the backlog; 0 if there is none.",
+    (p) => p.ageMs / 1000,
+  ),
+  // No counter: it is replicated state, which goes back while a member replays its log.
+  ofPipes(
+    "missed_transitions",
+    "{transition}",
+    "Transitions that were dropped since the pipe's start.",
+    (p) => p.missed,
+  ),
   ofApplication("gauge", "streams", "{stream}", "Remote stores that follow the state of this member.", "streams"),
   {
     type: "counter",
@@ -327,13 +347,20 @@ function ofApplication(
   name: string,
   unit: string,
   help: string,
-  field: Exclude<keyof ApplicationMetrics, "requestsDenied">,
+  field: Exclude<keyof ApplicationMetrics, "requestsDenied" | "pipes">,
 ): Reading {
   const read: Reading["read"] = ({ application }) => {
     const value = application?.[field];
     return value === undefined ? [] : [[typeof value === "number" ? value : Number(value === "live")]];
   };
   return { type, name, unit, help, read, isOwn: field in NO_OWN_METRICS };
+}
+
+/** A gauge with a series for each pipe that has started. */
+function ofPipes(name: string, unit: string, help: string, of: (pipe: PipeStatus) => number): Reading {
+  return gaugeBy("pipe", `pipe.${name}`, unit, help, ({ application }) =>
+    (application?.pipes ?? []).filter(({ startIndex }) => startIndex !== null).map((pipe) => [of(pipe), pipe.name]),
+  );
 }
 
 function gaugeBy(label: string, name: string, unit: string, help: string, read: Reading["read"]): Reading {

@@ -7,13 +7,16 @@ import {
   type ReadableSpan,
   SimpleSpanProcessor,
 } from "@opentelemetry/sdk-trace-node";
+import { NO_APPLICATION_METRICS } from "../../../lib/events/application-metrics.js";
 import { ConfigError, MemoryNetwork, MemoryStorage, openReplicated, waitFor } from "../../../lib/index.js";
 import { recordMetrics, traceProposals } from "../../../lib/ops/telemetry/opentelemetry.js";
 import { IsolatedNodes } from "../../node/isolate/fixture.js";
 import { defined } from "../../support/defined.js";
+import { FakeKvNode } from "../../support/fake-kv-node.js";
 import { long } from "../../support/long.js";
 import { ManualClock } from "../../support/manual-clock.js";
 import { MemoryCluster, type NodeRun, outcomeOf } from "../../support/memory-cluster.js";
+import { pipeStatus } from "../../support/pipe-status.js";
 import { StoreCluster } from "../../support/store-cluster.js";
 
 const exporter = new InMemorySpanExporter();
@@ -56,6 +59,19 @@ it("reports the application of a member, with a fraction for the fullness, and t
     defined(metrics.find(({ descriptor }) => descriptor.name === name)).dataPoints.map(({ value }) => value);
   expect([valuesOf("rxraft.table.fullness"), valuesOf("rxraft.locks.held")]).toEqual([[0.0001], [0, 1]]);
   expect(valuesOf("rxraft.requests.denied")).toEqual([0, 0, 0, 0]);
+});
+
+it("reports the age of a pipe's backlog, and 0 once the pipe is retired", async () => {
+  const [node, reader] = [new FakeKvNode(), new Reader()];
+  recordMetrics(node, { meterProvider: new MeterProvider({ readers: [reader] }) });
+  const ages = async () => {
+    const { metrics } = defined((await reader.collect()).resourceMetrics.scopeMetrics[0]);
+    return metrics.find(({ descriptor }) => descriptor.name === "rxraft.pipe.backlog.age")?.dataPoints;
+  };
+  node.set({ application: { ...NO_APPLICATION_METRICS, pipes: [pipeStatus("hook", { ageMs: 1500 })] } });
+  expect(await ages()).toMatchObject([{ value: 1.5, attributes: { "rxraft.pipe": "hook" } }]);
+  node.set({ application: { ...NO_APPLICATION_METRICS, pipes: [] } });
+  expect(await ages()).toMatchObject([{ value: 0 }]);
 });
 
 describe("OpenTelemetry in a memory cluster", () => {

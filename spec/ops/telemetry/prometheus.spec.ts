@@ -4,12 +4,14 @@ import { Registry } from "prom-client";
 import { ConfigError, NotLeaderError, severityOf, whileHolding } from "../../../lib/index.js";
 import { HttpService } from "../../../lib/cli/kv-service/http.js";
 import { Quota } from "../../../lib/cli/kv-service/quota.js";
+import { NO_APPLICATION_METRICS } from "../../../lib/events/application-metrics.js";
 import { metricsText } from "../../../lib/ops/telemetry/metrics-text.js";
 import { registerMetrics } from "../../../lib/ops/telemetry/prometheus.js";
 import { NOTES, SHOUTED_NOTES } from "../http/served-cluster.js";
 import { defined } from "../../support/defined.js";
 import { FakeKvNode } from "../../support/fake-kv-node.js";
 import { MemoryCluster, type NodeRun, outcomeOf } from "../../support/memory-cluster.js";
+import { pipeStatus, waitingPipe } from "../../support/pipe-status.js";
 import { RolloutCluster } from "../../support/rollout-cluster.js";
 import { StoreCluster } from "../../support/store-cluster.js";
 import { started as startedWithTimers } from "../../store/time/support.js";
@@ -220,6 +222,25 @@ describe("the numbers of the application", () => {
     registerMetrics(store, { registry });
   });
 
+  it("show each pipe until it is retired, and no backlog of one that waits", async () => {
+    const node = new FakeKvNode();
+    registerMetrics(node, { registry });
+    const series = async () => Object.entries(await values(node.id)).filter(([name]) => name.startsWith("pipe_"));
+    const pipes = [pipeStatus("hook", { backlog: 2, backlogBytes: 300, ageMs: 1500, missed: 7 }), waitingPipe('"\n')];
+    node.set({ application: { ...NO_APPLICATION_METRICS, pipes } });
+    expect(await series()).toEqual([
+      ['pipe_waiting,pipe="hook"', 0],
+      ['pipe_waiting,pipe="\\"\\n"', 1],
+      ['pipe_backlog_transitions,pipe="hook"', 2],
+      ['pipe_backlog_size_bytes,pipe="hook"', 300],
+      ['pipe_backlog_limit_bytes,pipe="hook"', 4096],
+      ['pipe_backlog_age_seconds,pipe="hook"', 1.5],
+      ['pipe_missed_transitions,pipe="hook"', 7],
+    ]);
+    node.set({ application: { ...NO_APPLICATION_METRICS, pipes: [] } });
+    expect(await series()).toEqual([]);
+  });
+
   it("leave an application its own label `reason`", async () => {
     registerMetrics(leader.node, { registry, labels: { reason: "test" } });
     expect(await values(leader.id)).toMatchObject({ 'running,reason="test"': 1 });
@@ -227,10 +248,11 @@ describe("the numbers of the application", () => {
 });
 
 describe("the files for operators", () => {
-  /** `/metrics` of `rxraft serve`, which has every metric if its node reports a database. */
+  /** `/metrics` of `rxraft serve`, which has every metric if its node reports a database and a pipe. */
   async function served(): Promise<string> {
     const node = new FakeKvNode();
     node.set({ storage: { logBytes: 1, snapshotBytes: 1, stateBytes: 1, databaseBytes: 1, freeBytes: 1 } });
+    node.set({ application: { ...NO_APPLICATION_METRICS, pipes: [pipeStatus("hook")] } });
     const { ops } = new HttpService(node, { quota: new Quota(node.machine) });
     ops.close();
     return ops.registry.metrics();
