@@ -7,14 +7,16 @@ import {
   overviewOf,
   type ScheduleOverview,
 } from "../../store/coordination/overview.js";
-import { type Application, applicationAt, type Scene } from "./application.js";
-import { Sentence } from "./badges.js";
+import { type Application, applicationAt, type PipeOverview, type Scene } from "./application.js";
+import { Sentence, ToneSign } from "./badges.js";
+import { conditionOf, describeFullness, fullnessOf } from "./pipes.js";
 import { clock, count, duration, GLOSSARY, list, named } from "./words.js";
 
 const MAX_MATCH = 256;
+const MAX_PIPES_SHOWN = 100;
 const NONE = { items: [], total: 0 };
 
-/** The locks, schedules and clients at the chosen moment. Absent if the nodes have no locks. */
+/** The pipes, locks, schedules and clients at the chosen moment. Absent if the nodes have no locks. */
 export function ApplicationSection(scene: Scene): VNode | null {
   const [match, setMatch] = useState("");
   const application = applicationAt(scene);
@@ -36,7 +38,7 @@ export function ApplicationSection(scene: Scene): VNode | null {
         {!isEmpty && (
           <input
             type="search"
-            aria-label="Find locks, schedules and clients"
+            aria-label="Find pipes, locks, schedules and clients"
             placeholder="Find a name"
             maxLength={MAX_MATCH}
             value={match}
@@ -44,6 +46,7 @@ export function ApplicationSection(scene: Scene): VNode | null {
           />
         )}
       </header>
+      {application.pipes.length > 0 && <Pipes application={application} match={isEmpty ? "" : match} />}
       {!isEmpty && (
         <div class={application.isStale ? "lists stale" : "lists"}>
           <List title="Locks" total={locks.total} shown={locks.items.length} empty={empty("Nobody holds a lock.")}>
@@ -112,6 +115,59 @@ function List({ title, total, shown, empty, children }: ListProps): VNode {
       </h2>
       {total === 0 ? <p class="muted">{empty}</p> : <ul tabIndex={0}>{children}</ul>}
     </section>
+  );
+}
+
+/** Those that need an operator come first. */
+function Pipes({ application, match }: { application: Application; match: string }): VNode {
+  const pipes = application.pipes
+    .filter(({ name, holder }) =>
+      [name, holder?.owner].some((text) => text?.toLowerCase().includes(match.toLowerCase())),
+    )
+    .sort((a, b) => Number(conditionOf(a) === "healthy") - Number(conditionOf(b) === "healthy"));
+  const shown = pipes.slice(0, MAX_PIPES_SHOWN);
+  return (
+    <div class={application.sources && application.isStale ? "pipes stale" : "pipes"}>
+      <List title="Pipes" total={pipes.length} shown={shown.length} empty="Nothing matches.">
+        {shown.map((pipe) => (
+          <PipeRow key={pipe.name} pipe={pipe} />
+        ))}
+      </List>
+    </div>
+  );
+}
+
+function PipeRow({ pipe }: { pipe: PipeOverview }): VNode {
+  const { name, holder, waitsFor } = pipe;
+  const condition = conditionOf(pipe);
+  return (
+    <li data-condition={condition}>
+      <p class="line">
+        {condition !== "healthy" && <ToneSign tone={condition === "overflowed" ? "error" : "warn"} />}
+        <Name text={name} />
+        {holder && <Claim role="holds" {...holder} />}
+        {holder === null && <span class="muted aside">no holder</span>}
+      </p>
+      {waitsFor === null ? <Backlog pipe={pipe} /> : <p class="waits-for">Not started: {printable(waitsFor)}</p>}
+    </li>
+  );
+}
+
+function Backlog({ pipe }: { pipe: PipeOverview }): VNode {
+  const { backlog, ageMs, missed } = pipe;
+  return (
+    <>
+      <p>
+        {backlog === 0 ? "Up to date" : `${count(backlog, "transition")} behind · oldest ${duration(ageMs)}`}
+        {missed > 0 && <strong> · {count(missed)} lost</strong>}
+      </p>
+      <p class="fullness" title={`Backlog: ${GLOSSARY.Backlog}`}>
+        <span class="gauge">
+          <span style={{ width: `${100 * fullnessOf(pipe)}%` }} />
+        </span>
+        <span class="muted aside">{describeFullness(pipe)}</span>
+      </p>
+    </>
   );
 }
 

@@ -1,9 +1,12 @@
+import type { ClaimRow } from "../../store/coordination/mirror.js";
 import type { Sources } from "../../store/coordination/overview.js";
-import type { TableSizes } from "../../core/application-events.js";
+import { lockOfPipe } from "../../store/coordination/pipes/commands.js";
+import type { PipeStatus, TableSizes } from "../../core/application-events.js";
 import type { NodeId, RaftMetrics } from "../../index.js";
 import type { ClusterView } from "./cluster.js";
 import type { Moment } from "./facts.js";
 import type { History } from "./history.js";
+import { pipesAmong } from "./pipes.js";
 
 /** What the page shows at one moment. */
 export interface Scene {
@@ -13,13 +16,20 @@ export interface Scene {
   readonly metrics: ReadonlyMap<NodeId, RaftMetrics>;
 }
 
-/** The locks, schedules and clients of the whole cluster at one moment. */
+export interface PipeOverview extends PipeStatus {
+  /** Null if nobody holds the pipe's lock; undefined if the page doesn't know the locks. */
+  readonly holder: ClaimRow | null | undefined;
+}
+
+/** The locks, schedules, pipes and clients of the whole cluster at one moment. */
 export interface Application {
   /** Undefined if no member's tables are known. The next call of `applicationAt` changes its mirrors. */
   readonly sources: Sources | undefined;
   /** Differs whenever the content of `sources` does. */
   readonly version: string;
   readonly sizes: TableSizes | undefined;
+  /** They come from the metrics, so they are known even if the tables are not. */
+  readonly pipes: readonly PipeOverview[];
   /** True if the tables come from a member that the page no longer hears. */
   readonly isStale: boolean;
   /** The members that may have streams which the page doesn't know. */
@@ -28,10 +38,11 @@ export interface Application {
   readonly failures: ReadonlyMap<string, readonly NodeId[]>;
 }
 
-/** Null if no member has ever had tables. */
+/** Null if no member has ever had tables, and none has a pipe. */
 export function applicationAt({ history, moment, cluster, metrics }: Scene): Application | null {
   const ledgers = history.nodes.map((node) => ({ node, ledger: history.ledgerOf(node) }));
-  if (ledgers.every(({ ledger }) => ledger?.isBlank !== false)) return null;
+  const pipes = pipesOf(cluster, metrics);
+  if (pipes.length === 0 && ledgers.every(({ ledger }) => ledger?.isBlank !== false)) return null;
   const known = ledgers.flatMap(({ node, ledger }) => {
     const view = ledger?.at(moment);
     return view ? { ...view, node, isHeard: cluster.nodes.get(node)?.isWitness === true } : [];
@@ -54,8 +65,23 @@ export function applicationAt({ history, moment, cluster, metrics }: Scene): App
     sources: newest && { tables: newest.mirror, mirrors, members },
     version: JSON.stringify([members, known.map(({ node, version, isHeard }) => [node, version, isHeard])]),
     sizes: newest && metrics.get(newest.node)?.application,
+    pipes: pipes.map((pipe) => ({
+      ...pipe,
+      holder: newest && (newest.mirror.locks.get(lockOfPipe(pipe.name))?.[0] ?? null),
+    })),
     isStale: heard.length === 0,
     unknown,
     failures,
   };
+}
+
+/** The last report of a silent member counts only if the page hears no member at all. */
+function pipesOf(cluster: ClusterView, metrics: Scene["metrics"]): PipeStatus[] {
+  const reports = [...metrics].map(([node, { applied, application }]) => ({
+    node,
+    applied: applied.index,
+    pipes: application?.pipes,
+  }));
+  const heard = reports.filter(({ node }) => cluster.nodes.get(node)?.isWitness === true);
+  return pipesAmong(heard.length > 0 ? heard : reports);
 }

@@ -380,9 +380,14 @@ function subjectOf(item: Item): string | undefined {
   if (item.type === "MemberLostData") return item.member;
   if (item.type === "TimersFired") return "the cluster";
   if (item.type === "ErrorReported") return JSON.stringify([item.subject, item.reason]);
-  if (item.type === "WarningRaised") return item.message;
+  if (item.type === "WarningRaised") return pipeWarningOf(item) ?? item.message;
   if (item.type === "SlotsOverdue") return JSON.stringify(item.slots[0]);
   return item.type === "JobEnded" ? item.name : undefined;
+}
+
+/** The code and the quoted name. Every member warns of the same pipe, each with the numbers of its own moment. */
+function pipeWarningOf({ code, message }: EventOf<"WarningRaised">): string | undefined {
+  return /^RXRAFT_PIPE_[^"]*"(?:[^"\\]|\\.)*"/.exec(`${code} ${message}`)?.[0];
 }
 
 function warning(first: Frame, lastMs: number): Incident {

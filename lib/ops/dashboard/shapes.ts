@@ -103,6 +103,16 @@ const comparison = fields({
   changedReplays: names,
   unchecked: byNode(text),
 });
+const pipe = fields({
+  name: text,
+  startIndex: orNull(number),
+  waitsFor: orNull(text),
+  backlog: number,
+  backlogBytes: number,
+  maxBacklogBytes: number,
+  ageMs: number,
+  missed: number,
+});
 const ROLES: readonly unknown[] = ["follower", "preCandidate", "candidate", "leader", "learner"];
 
 const metrics = like(initialMetrics(), {
@@ -142,7 +152,11 @@ const metrics = like(initialMetrics(), {
   foreignPeers: optional(orNull(names)),
   lastQuorumAckAt: orNull(number),
   application: optional(
-    like(NO_APPLICATION_METRICS, { actionsRefused: optional(number), lastBackupTime: optional(number) }),
+    like(NO_APPLICATION_METRICS, {
+      actionsRefused: optional(number),
+      lastBackupTime: optional(number),
+      pipes: optional(listOf(pipe)),
+    }),
   ),
 });
 

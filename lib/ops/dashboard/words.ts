@@ -100,5 +100,6 @@ export const GLOSSARY = {
   Snapshot: "A saved copy of the state. It lets a node delete old entries.",
   Token: "A number that grows with each holder of a lock, so that other systems can refuse an earlier holder.",
   Slot: "One planned run of a schedule, such as today at 03:00.",
+  Backlog: "The transitions that a pipe has still to deliver. Beyond its bound, the oldest are lost.",
   Client: "A process or a page that uses the cluster without being a member.",
 };

@@ -12,6 +12,7 @@ import { ofType, onSchedule } from "../../../lib/index.js";
 import { defined } from "../../support/defined.js";
 import { long } from "../../support/long.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
+import { pipeStatus, waitingPipe } from "../../support/pipe-status.js";
 import { StoreCluster } from "../../support/store-cluster.js";
 import { ScriptedCluster, START_MS } from "./scripted-cluster.js";
 
@@ -288,6 +289,49 @@ describe("the application on the page", () => {
       'The job "x" (attempt 1) has failed on a after 20 ms: no. This recurred for 2 s.',
       'The job "y" (attempt 1) has failed on a after 20 ms: no.',
       'The schedule "z" has not started its slot 1970-01-01T00:00:00.000Z; check the process that runs the schedule, or if it is retired, run rxraft reset-schedule.',
+    ]);
+  });
+
+  it("shows the pipes of the furthest member with their holders, and those that wait anywhere, also in a recording", async () => {
+    cluster.emit("a", "PipesMeasured", { pipes: [pipeStatus("retired"), waitingPipe("hook"), waitingPipe("new")] });
+    cluster.emit("b", "EntriesApplied", { to: { index: 100, term: 1 } });
+    cluster.emit("b", "PipeStarted", { name: "hook" });
+    cluster.emit("b", "PipesMeasured", { pipes: [pipeStatus("hook", { backlog: 2 })] });
+    const moment = change("abc", ["granted", "pipe/hook", "c"]);
+    const opened = await openRecording(
+      await saveRecording(history, { fromMs: START_MS, toMs: cluster.timeMs }, moment),
+    );
+    for (const source of [history, opened.history]) {
+      expect([...source.problems]).toEqual([]);
+      expect(applicationIn(source, LATEST)?.pipes).toMatchObject([
+        { name: "hook", backlog: 2, holder: { owner: "c" } },
+        { name: "new", waitsFor: "c is too old", holder: null },
+      ]);
+    }
+  });
+
+  it("takes no measurement of pipes for a change, and skips a malformed one", () => {
+    deliver();
+    const { length } = history.changes;
+    cluster.emit("a", "PipesMeasured", { pipes: [pipeStatus("hook")] });
+    cluster.emit("a", "PipesMeasured", { pipes: [pipeStatus("hook", { ageMs: "old" as never })] });
+    deliver();
+    expect([history.changes.length, history.skipped]).toEqual([length, 1]);
+  });
+
+  it("tells each warning of a pipe once, although the members' numbers differ", () => {
+    for (const [code, text] of [
+      ["RXRAFT_PIPE_BACKLOG", '"x" lags by'],
+      ["RXRAFT_PIPE_BACKLOG", '"y" lags by'],
+      ["RXRAFT_PIPE_OVERFLOW", '"x" has lost'],
+    ] as const)
+      for (const [i, node] of ["a", "b", "c"].entries())
+        cluster.emit(node, "WarningRaised", { code, message: `the pipe ${text} ${5 + i}` });
+    deliver();
+    expect(storiesOf(history)).toEqual([
+      'The pipe "x" lags by 5.',
+      'The pipe "y" lags by 5.',
+      'The pipe "x" has lost 5.',
     ]);
   });
 

@@ -1,5 +1,6 @@
 import type { Page } from "playwright-core";
 import { bundlePage, describeInBrowser } from "../../support/browser.js";
+import { pipeStatus, waitingPipe } from "../../support/pipe-status.js";
 import { FAILOVER, ScriptedCluster } from "./scripted-cluster.js";
 
 describeInBrowser("the page", (openTab) => {
@@ -21,6 +22,22 @@ describeInBrowser("the page", (openTab) => {
     page.getByRole("button", { name, exact: true }).press("Enter");
   const open = (page: Page, text: string): Promise<void> =>
     page.setInputFiles("input[type=file]", { name: "sent.jsonl", mimeType: "text/plain", buffer: Buffer.from(text) });
+
+  it("lists the pipes that need an operator first, and keeps their names text", async () => {
+    const [page, cluster] = [await visit(), new ScriptedCluster()];
+    const pipes = [
+      pipeStatus("<img src=x>\u202e"),
+      pipeStatus("full", { backlog: 9, backlogBytes: 4096, ageMs: 9000, missed: 3 }),
+      pipeStatus("half", { backlog: 5, backlogBytes: 2048, ageMs: 5000 }),
+      waitingPipe("new"),
+    ];
+    cluster.emit("a", "PipesMeasured", { pipes });
+    await open(page, cluster.lines);
+    await sees(page, "[data-condition=overflowed]", "9 transitions behind · oldest 9 s · 3 lost");
+    await sees(page, "[data-condition=behind]", "50 % of 4.0 KiB");
+    await sees(page, "[data-condition=waiting]", "Not started: c is too old");
+    expect(await page.locator(".pipes .name").allTextContents()).toEqual(["full", "half", "new", "<img src=x>\\u202e"]);
+  });
 
   it("travels through time by keyboard", async () => {
     const page = await visit();
