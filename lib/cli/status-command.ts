@@ -1,7 +1,9 @@
 import { printable } from "../base/printable.js";
+import type { PipeStatus } from "../core/application-events.js";
 import type { Configuration } from "../core/configuration.js";
 import { ofNode } from "../core/entry.js";
 import type { Comparison, UnfitReason } from "../core/events.js";
+import { pipesAmong } from "../ops/dashboard/pipes.js";
 import { verdictAmong, verdictLine } from "../ops/dashboard/verdict.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { describeUnfit, EXPOSURE_ADVICE } from "../events/text.js";
@@ -17,6 +19,7 @@ import {
   table,
 } from "./client-command.js";
 import { AccessError, type ClusterClient, jsonOf, refusalError, setAddressCommand } from "./cluster-client.js";
+import { pipeNote } from "./pipe-note.js";
 import { type NodeAnswer, warnOfSplit } from "./split-brain.js";
 import { CliError, EXIT, interruptedExit, messageOf, type Terminal, unlessInterrupted } from "./terminal.js";
 import { adviceOnVersions } from "./upgrade-command.js";
@@ -48,6 +51,8 @@ interface NodeStatus {
   readonly disk?: { readonly databaseBytes: number; readonly freeBytes: number | null; readonly isFull: boolean };
   /** Only while the members' versions of SQLite differ. */
   readonly sqliteConflict?: string;
+  /** Only if the node knows a pipe. */
+  readonly pipes?: readonly PipeStatus[];
   /** What the node knows of the members' states; null if it compares nothing, is no member, or is not reachable. */
   readonly comparison: Comparison | null;
 }
@@ -141,6 +146,7 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
   const { role, term, leaderId, committed, applied, snapshot, membership, runningState } = metrics;
   const member = ofNode(membership.effective.nodes, id);
   const { databaseBytes, freeBytes = null } = metrics.storage ?? {};
+  const pipes = metrics.application?.pipes ?? [];
   const isRemoved = metrics.isRemoved === true;
   const standing = isRemoved ? "removed" : member === undefined ? `${role} (not a member)` : role;
   return {
@@ -161,6 +167,7 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
     changeoverDelay: metrics.changeoverDelay ?? null,
     ...(databaseBytes !== undefined && { disk: { databaseBytes, freeBytes, isFull: metrics.isStorageFull } }),
     ...(typeof metrics.sqliteConflict === "string" && { sqliteConflict: metrics.sqliteConflict }),
+    ...(pipes.length > 0 && { pipes }),
     comparison: member === undefined || isRemoved ? null : (metrics.comparison ?? null),
   };
 }
@@ -196,6 +203,8 @@ function show(context: ClientContext, nodes: readonly NodeStatus[]): number {
   for (const warning of new Set(nodes.flatMap((node) => [node.changeoverDelay, node.sqliteConflict ?? null])))
     if (warning !== null && context.flags.json !== true) context.notes.line(`Warning: ${printable(warning)}.`);
   if (context.flags.json !== true) for (const line of nodes.flatMap(diskNotes)) context.notes.line(line);
+  if (context.flags.json !== true)
+    for (const pipe of pipesAmong(nodes)) context.notes.line(pipeNote(pipe, context.notes.style));
   return nodes.some(({ id, role }) => role === "leader" && nodes.some(({ leader }) => leader === id))
     ? EXIT.ok
     : EXIT.unavailable;

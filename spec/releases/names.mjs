@@ -30,6 +30,7 @@ const OTHER_ROUTES = [
   "/upgrade",
   "/compare",
   "/reset-schedule",
+  "/reset-pipe",
   "/store",
   "/store/calls",
   "/store/stream",

@@ -10,6 +10,8 @@ import {
 } from "../../base/errors.js";
 import { limitsOf } from "../../base/limits.js";
 import { encodingOf } from "../../base/text.js";
+import { isName } from "../../store/coordination/fields.js";
+import { MAX_PIPE_NAME } from "../../store/coordination/pipes/commands.js";
 import { isScheduleName } from "../../store/coordination/schedule-table.js";
 import type { NodeInfo } from "../../core/configuration.js";
 import { isValidId } from "../../core/entry.js";
@@ -21,6 +23,7 @@ import { encodeBackup } from "../recovery/backup.js";
 import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf } from "./exchange.js";
 import type { Handler, ServedNode, OpsService, Routes } from "./handler.js";
 import { configurationReport, FORWARD_HEADER, httpOf, leaderReport, membersReport } from "./member-report.js";
+import { resetPipe } from "./pipe-reset.js";
 import { resetSchedule } from "./schedule-reset.js";
 import { shrinkDatabase } from "./shrink.js";
 
@@ -104,6 +107,13 @@ export const ADMIN_ROUTES: Routes = {
     POST: command(async (body, exchange, service) => {
       const { name } = checked(body, { name: scheduleName }, "name is missing") as { name: string };
       exchange.json({ name, resetAt: await resetSchedule(name, service, exchange.gone) });
+    }),
+  },
+  "/reset-pipe": {
+    help: 'POST: {"name":"webhook"} retires that pipe, and drops the transitions that it has not delivered',
+    POST: command(async (body, exchange, service) => {
+      const { name } = checked(body, { name: pipeName }, "name is missing") as { name: string };
+      exchange.json(await resetPipe(name, service, exchange.gone));
     }),
   },
   "/step-down": {
@@ -369,6 +379,9 @@ function allow(allowed: string, isAllowed: (value: unknown) => boolean): Check {
 
 const nodeId = allow("a node id", (value) => typeof value === "string" && isValidId(value));
 const scheduleName = allow("the name of a schedule", isScheduleName);
+const pipeName = allow(`the name of a pipe, of 1 to ${MAX_PIPE_NAME} characters`, (value) =>
+  isName(value, MAX_PIPE_NAME),
+);
 const flag = allow("true or false", (value) => typeof value === "boolean");
 const finite = allow("a number", (value) => typeof value === "number");
 const logIndex = allow("the index of a configuration", (value) => Number.isSafeInteger(value) && Number(value) >= 0);

@@ -1,0 +1,61 @@
+import { TimeoutError } from "../../base/errors.js";
+import type { CallSignal } from "../../base/ports.js";
+import { NO_QUERY } from "../../node/engine/calls/reads.js";
+import { coordinationServiceOf } from "../../store/coordination/coordination-service.js";
+import { STAND_IN } from "../../store/coordination/history-wait.js";
+import { lockOfPipe } from "../../store/coordination/pipes/commands.js";
+import type { PipeService } from "../../store/coordination/pipes/pipe-service.js";
+import { HttpProblem } from "./exchange.js";
+import type { OpsService, ServedNode } from "./handler.js";
+
+/** The answer of `POST /reset-pipe`. */
+export interface PipeReset {
+  readonly name: string;
+  /** The backlog just before the reset. */
+  readonly dropped: number;
+  /** The members that are known to run the pipe. One of them will start it anew. */
+  readonly runningOn: readonly string[];
+}
+
+/** Removes a pipe with its backlog. @throws {HttpProblem} 404 or 503, and then it has logged nothing. */
+export async function resetPipe(name: string, { node, limits }: OpsService, signal: CallSignal): Promise<PipeReset> {
+  const pipes = coordinationServiceOf(node.metrics)?.pipes;
+  if (!pipes) throw noPipe(name, "only the stores of openReplicated and openDatabase have pipes");
+  const { clock } = pipes.coordination;
+  const deadline = clock.now() + limits.callTimeoutMs;
+  await catchUp(node, Math.ceil(limits.callTimeoutMs / 2), signal);
+  const status = await pipes.reset(name, { timeoutMs: Math.max(1, Math.ceil(deadline - clock.now())), signal });
+  if (status !== null) return { name, dropped: status.backlog, runningOn: runnersOf(name, pipes, node.id) };
+  throw noPipe(
+    name,
+    pipes.names.has(name) ? "it has yet to start, so it has no backlog" : "rxraft status lists the pipes",
+  );
+}
+
+/** A member that lags may not know the pipe yet, or still know one that is gone. */
+async function catchUp(node: ServedNode, timeoutMs: number, signal: CallSignal): Promise<void> {
+  try {
+    await node.read(NO_QUERY as never, { timeoutMs, signal });
+  } catch (error) {
+    if (!(error instanceof TimeoutError)) throw error;
+    // Unlike 504, this status lets the caller try another member.
+    throw new HttpProblem(
+      503,
+      "unavailable",
+      `nothing was reset, because this member is not up to date: ${error.message}`,
+      { "Retry-After": "1" },
+    );
+  }
+}
+
+/** Other members are known only by their claims on the pipe's lock. */
+function runnersOf(name: string, { coordination, names }: PipeService, ownId: string): string[] {
+  const owners = [...coordination.tables.locks.claims()]
+    .filter((claim) => claim.name === lockOfPipe(name) && claim.owner !== STAND_IN.owner && claim.owner !== ownId)
+    .map(({ owner }) => owner);
+  return [...new Set(names.has(name) ? [ownId, ...owners] : owners)].sort();
+}
+
+function noPipe(name: string, hint: string): HttpProblem {
+  return new HttpProblem(404, "no_pipe", `the cluster has no pipe ${JSON.stringify(name)}; ${hint}`);
+}
