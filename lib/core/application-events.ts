@@ -64,7 +64,7 @@ export interface ApplicationEventBodies {
   // — Pipes —
   /**
    * A pipe that this process has called `pipeTransitions` for is in the log, and gets every transition after the entry at
-   * `index`. Comes once for each call, also if the pipe has started long ago.
+   * `index`. Comes once for each call, also if the pipe has started long ago, and again after a reset.
    */
   PipeStarted: { readonly name: string; readonly index: LogIndex };
   /** ⊞ Where all pipes of the cluster stand. Every member reports it when it changes, at most once a second. */

@@ -13,7 +13,7 @@ import type { ReplicatedStore } from "../store.js";
 import type { Transition } from "../transitions.js";
 import { Delivery } from "./delivery.js";
 import type { PipedTransition } from "./piped-transition.js";
-import { startPipe } from "./start.js";
+import { keepStarted } from "./start.js";
 
 export interface PipeOptions extends HoldingOptions {
   /** The most values that one call of the consumer gets. The pipe never waits for a batch to fill. Default 1. */
@@ -79,7 +79,7 @@ export function pipeTransitions<A, Results = unknown>(
   const stopListening = listen(locker.stopped, end);
   pipes.names.add(name);
   if (locker.stopped.aborted) end();
-  const started = startPipe(pipes, settings, stopped);
+  const started = keepStarted(pipes, settings, stopped);
   started.catch(() => undefined); // a stop is no error, unless somebody waits for the start
 
   const decoding = { actionCodec: served.actionCodec, isDatabase: pipes.machine.isDatabase === true };

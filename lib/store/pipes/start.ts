@@ -1,8 +1,10 @@
+import { exhaustMap, filter, takeUntil } from "rxjs";
 import { messageOf } from "../../base/errors.js";
 import { judge } from "../../base/judgement.js";
 import type { CallSignal } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";
 import type { LogIndex } from "../../core/entry.js";
+import { aborted } from "../../events/operators.js";
 import { warnerOf } from "../../events/warnings.js";
 import { ENTRY_MS, type PipeService, type Unstarted } from "../coordination/pipes/pipe-service.js";
 import { diagnosisOf } from "../coordination/retrying.js";
@@ -18,17 +20,31 @@ const RETRY_MS = 50;
 /** A start that takes longer than this says what it waits for. */
 const USUAL_MS = 2_500;
 
+/** Starts a pipe, and again after each reset: its holder may be in a long pause. Settles like the first start. */
+export async function keepStarted(pipes: PipeService, settings: PipeSettings, signal: CallSignal): Promise<LogIndex> {
+  const startIndex = await startPipe(pipes, settings, signal);
+  pipes.journal.changes
+    .pipe(
+      filter(() => pipes.journal.cursorOf(settings.name) === undefined),
+      exhaustMap(() => Promise.resolve().then(() => startPipe(pipes, settings, signal))), // not in the middle of a batch
+      takeUntil(aborted(signal)),
+    )
+    .subscribe({ error: (error: unknown) => error === signal.reason || settings.report(error) });
+  return startIndex;
+}
+
 /**
  * Gets a pipe into the log, unless it is there. That needs no lock, so the pipe counts even if its lock comes much later.
  * @returns the entry after which it counts.
  * @throws only the signal's reason.
  */
-export async function startPipe(pipes: PipeService, settings: PipeSettings, signal: CallSignal): Promise<LogIndex> {
+async function startPipe(pipes: PipeService, settings: PipeSettings, signal: CallSignal): Promise<LogIndex> {
   const { name } = settings;
   const { clock, node } = pipes.coordination;
   const lateAt = clock.now() + USUAL_MS;
   let hasWarned = false;
   let failures = 0;
+  signal.throwIfAborted();
   pipes.noteUnstarted(name, { waitsFor: null, hasFailed: false });
   for (;;) {
     signal.throwIfAborted();

@@ -121,16 +121,15 @@ describeKinds("the backlog of a pipe", (kind) => {
     expect(serviceOf(await cluster.restart("c")).journal.view()).toBeUndefined();
   });
 
-  it("begins anew with `start` if it is reset while it runs", async () => {
+  it("begins anew with `start` at once if it is reset while its holder pauses", async () => {
     await using cluster = await openCluster(kind, { ids: ["a"] });
     const receiver = new Receiver();
-    await receiver.pipeAll(cluster, { retryDelayMs: 10, maxRetryDelayMs: 10 });
+    await receiver.pipeAll(cluster);
     await cluster.advance(100);
     receiver.isDown = () => true;
     await add(cluster.member("a"), ...numbers(6, 20_000));
     await cluster.advance(500);
     await reset(cluster.member("a"));
-    await cluster.advance(30);
     await add(cluster.member("a"), ...numbers(2, 40_000));
     const restarted = await cluster.restart("a");
     receiver.isDown = () => false;
