@@ -146,13 +146,13 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
   private run(owner: Owner<T>, tenure: G, subscriber: Subscriber<T>, failures: number): void {
     this.mandate.check();
     if (subscriber.closed) return;
-    const { clock, retryDelayMs, maxRetryDelayMs, noteFailure } = this.settings;
+    const { clock, retryDelayMs, maxRetryDelayMs, streak } = this.settings;
     const controller = new AbortController();
     const abort = new Subscription(() => controller.abort());
     subscriber.add(abort);
     const startedAt = clock.now();
     const { name, outbox } = this.reporting;
-    const ids = { name, slot: null, attempt: failures + 1, token: tenure.fencingToken };
+    const ids = { name, slot: null, attempt: (streak?.failures ?? failures) + 1, token: tenure.fencingToken };
     const run = new RunReport(outbox, clock, ids, controller.signal);
     const report = (error: unknown): void => {
       if (isAbort(error, controller.signal)) return;
@@ -165,7 +165,7 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
       report(error);
       abort.unsubscribe();
       if (subscriber.closed) return;
-      const inARow = noteFailure?.() ?? (clock.now() - startedAt > maxRetryDelayMs ? 1 : failures + 1);
+      const inARow = streak?.noteFailure() ?? (clock.now() - startedAt > maxRetryDelayMs ? 1 : failures + 1);
       this.after(retryDelayMs(inARow), subscriber, () => this.run(owner, tenure, subscriber, inARow));
     };
     // The next run waits for an async teardown.

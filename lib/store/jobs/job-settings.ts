@@ -26,8 +26,8 @@ export interface JobSettings {
   readonly maxRetryDelayMs: number;
   /** Returns the pause after this number of failures in a row. */
   readonly retryDelayMs: (failures: number) => number;
-  /** For a job that knows of its successes: hears of each failed run, and returns the number of failures in a row. */
-  readonly noteFailure?: () => number;
+  /** A job that knows of its successes counts its failures in a row itself. `noteFailure` returns their new number. */
+  readonly streak?: { readonly failures: number; noteFailure(): number };
   /** Publishes an error as `ErrorReported`, and passes it to `onError`. Never throws. */
   readonly report: (error: unknown) => void;
   /** Only passes it to `onError`. For an error that has an event of its own, such as `JobEnded`. */

@@ -44,9 +44,9 @@ const SLICE_MS = 10;
 
 /** The job of a pipe. A run delivers until a batch fails, and the next run begins with that batch. */
 export class Delivery {
-  private tenure: Tenure | null = null;
   /** This process's failed runs since the pipe last moved, under any holder. */
-  private failures = 0;
+  failures = 0;
+  private tenure: Tenure | null = null;
   private yieldsAt = 0;
 
   constructor(private readonly parts: DeliveryParts) {}

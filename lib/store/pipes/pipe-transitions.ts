@@ -93,11 +93,10 @@ export function pipeTransitions<A, Results = unknown>(
     maxBatch,
     consume: consume as never,
   });
-  const noteFailure = (): number => delivery.noteFailure();
   const runner = new JobRunner(
     job.right,
     (context) => delivery.run(context),
-    { ...settings, noteFailure },
+    { ...settings, streak: delivery },
     job.reporting,
   );
   return {

@@ -17,20 +17,19 @@ export type PipedTransition<A = unknown, Results = unknown> = {
   readonly user?: string;
   readonly now?: number;
 } & (
-  | ({
-      readonly origin: "dispatch" | "timer" | "will";
+  | (({ readonly origin: "dispatch" } | { readonly origin: "timer" } | { readonly origin: "will" }) & {
       readonly reason?: undefined;
       readonly missed?: undefined;
     } & (A extends readonly [infer Name extends keyof Results, ...unknown[]]
-      ? {
-          readonly action: A;
-          /** The same as `action[0]`. A test of this field narrows the types of `action` and `value`. */
-          readonly transaction: Name;
-        } & (
-          | { readonly refusal?: undefined; readonly value: Results[Name] }
-          | { readonly refusal: string; readonly value?: undefined }
-        )
-      : { readonly action: A; readonly refusal?: string }))
+        ? {
+            readonly action: A;
+            /** The same as `action[0]`. A test of this field narrows the types of `action` and `value`. */
+            readonly transaction: Name;
+          } & (
+            | { readonly refusal?: undefined; readonly value: Results[Name] }
+            | { readonly refusal: string; readonly value?: undefined }
+          )
+        : { readonly action: A; readonly refusal?: string }))
   | ({
       readonly action?: undefined;
       readonly transaction?: undefined;

@@ -221,9 +221,15 @@ describe("the consumer of a pipe", () => {
   it("is called ever more rarely while it fails, although the lock passes on", async () => {
     await using cluster = await openCluster("reducer", { ids: ["a"] });
     const receiver = new Receiver();
+    const attempts: number[] = [];
+    cluster
+      .member("a")
+      .events.pipe(ofType("JobEnded"))
+      .subscribe(({ attempt }) => attempts.push(attempt));
     receiver.isDown = () => true;
     await receiver.pipeAll(cluster);
     await cluster.advance(50_000);
+    expect(attempts).toEqual([1, 2, 3, 4, 5, 6, 7]);
     expect(receiver.callers).toHaveLength(7); // after 0, 1, 3, 3, 11, 27 and 27 s
   });
 });

@@ -16,8 +16,9 @@ describe("a pipe of a reducer", () => {
     const seen: string[][] = [];
     pipeTransitions(cluster.member("a"), "hook", (batch) =>
       from(batch).pipe(
+        filter((each) => each.origin === "dispatch"),
         map(({ action }) => action),
-        filter((action) => action?.type === "add"),
+        filter((action) => action.type === "add"),
         map(({ items }) => seen.push(items)),
       ),
     );

@@ -99,7 +99,7 @@ class BacklogWarnings {
     const [pipe, bound] = [`the pipe ${JSON.stringify(name)}`, describeBytes(maxBacklogBytes)];
     const advice = "Check its receiver, raise maxBacklogBytes, or if the pipe is retired, run rxraft reset-pipe";
     if (missed > said.missed) {
-      const problem = `${pipe} has lost ${some(missed - said.missed, "transition")} so far, because its backlog has exceeded ${bound}`;
+      const problem = `${pipe} has lost ${some(missed, "transition")} so far, because its backlog has exceeded ${bound}`;
       if (said.level !== "overflow") this.warn("RXRAFT_PIPE_OVERFLOW", `${problem}. ${advice}`);
       return "overflow";
     }
