@@ -121,7 +121,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
   {
     name: "emits no transition for a snapshot from the leader",
     file: "lib/store/reducer/replicated-machine.ts",
-    edits: [['if (index > 0) noteReplacement("snapshot", dropped);', ""]],
+    edits: [["if (index > 0) recorder.noteSnapshot(index, dropped);", ""]],
     circumstances: {
       turns: 1000,
       plan: {
