@@ -168,7 +168,7 @@ function checkOptions(
   const { seed, nodes, turns, plan = {}, machine = WORKLOADS.journal, compare } = options;
   const problems: ConfigProblem[] = [
     ...unknownOptions(options, ["seed", "nodes", "turns", "plan", "machine", "compare", "skip", "tamper"]),
-    ...unknownOptions(plan, [...Object.keys(planOf(1)), "commandBytes", "endsWithMistake"], "plan"),
+    ...unknownOptions(plan, [...Object.keys(planOf(1)), "commandBytes", "endsWithMistake", "hasPipes"], "plan"),
   ];
   const refuse = (option: string, value: unknown, allowed: string): void =>
     void problems.push({ option, value, allowed });

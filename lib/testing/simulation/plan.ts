@@ -136,6 +136,12 @@ export interface SimulationPlan {
   readonly hasTimers?: boolean;
   /** With `store`: true if members and clients run several queries at once, some of them stale. Default false. */
   readonly hasQueries?: boolean;
+  /**
+   * With `store`: true if every member runs pipes to faulty receivers, which causes process warnings. `planOf` never
+   * sets it. Default false.
+   * @internal
+   */
+  readonly hasPipes?: boolean;
   /** True if the founders have `founding: 'manual'`, and an operator calls `found()`. Default false. */
   readonly isFoundedManually?: boolean;
   /**

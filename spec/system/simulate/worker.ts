@@ -2,7 +2,10 @@ import { parentPort } from "node:worker_threads";
 import { shrink } from "../../../lib/testing/shrink.js";
 import { simulate, SimulationError, type SimulationResult } from "../../../lib/testing/simulate.js";
 import type { FaultName } from "../../../lib/testing/simulation/faults.js";
+import { PIPE_WARNINGS } from "../../../lib/testing/simulation/pipes/pipes.js";
+import { planOf } from "../../../lib/testing/simulation/plan.js";
 import { count } from "../../../lib/testing/simulation/transcript.js";
+import { catchWarnings } from "../../support/warnings.js";
 import { simulateLife } from "../life/simulation/simulate.js";
 import { SEEDS_PER_LIFE } from "./options.js";
 
@@ -41,7 +44,10 @@ parentPort?.on("message", (task: SimulationTask) => {
 
 async function answer(task: SimulationTask): Promise<SimulationAnswer> {
   const { seed, turns, nodes, faults, skip, shrinkRuns } = task;
-  const options = { seed, turns, nodes, skip, ...(faults === null ? {} : { plan: { faults } }) };
+  const hasPipes = planOf(seed).workload === "store" && seed % 2 === 1;
+  const plan = { ...(faults !== null && { faults }), ...(hasPipes && { hasPipes }) };
+  const options = { seed, turns, nodes, skip, ...(Object.keys(plan).length > 0 && { plan }) };
+  const warnings = catchWarnings(PIPE_WARNINGS);
   try {
     // Clients get thousands of errors in a run, and their stack traces take 5 % of its time. So only a run that has
     // failed is repeated with stack traces.
@@ -65,6 +71,8 @@ async function answer(task: SimulationTask): Promise<SimulationAnswer> {
     const { message, story } = small?.error ?? error;
     const { nodes: fewest = nodes, turns: fewestTurns = turns, skip: all = skip } = small?.options ?? {};
     return { ok: false, task, message, story, smallest: { ...task, nodes: fewest, turns: fewestTurns, skip: all } };
+  } finally {
+    warnings[Symbol.dispose]();
   }
 }
 

@@ -66,6 +66,8 @@ export const NO_LISTS: Lists = {
   removals: { ann: 0, bob: 0 },
 };
 
+export const REFUSAL = "on purpose";
+
 /** The case in which `wrongListsAfter` is wrong, and where. */
 export const RARE_CASE = { type: "remove", user: "bob", item: "e" } as const;
 export const WRONG_PATH = "state.removals.bob";
@@ -119,7 +121,7 @@ export function setTimers(
 /** The reducer of a version. */
 export function listsAfter(state: Lists, action: ListAction, version = 0): Lists {
   const { type, user } = action;
-  if (type === "refuse") throw new Error("on purpose");
+  if (type === "refuse") throw new Error(REFUSAL);
   return {
     ...state,
     count: state.count + 1,

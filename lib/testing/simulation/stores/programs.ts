@@ -40,7 +40,7 @@ export class Programs {
 
   constructor(
     private readonly cluster: SimulatedCluster,
-    private readonly stores: Pick<Stores, "states" | "time">,
+    private readonly stores: Pick<Stores, "states" | "time" | "pipes">,
   ) {
     const { seed, plan, servers, maxPayloadBytes } = cluster;
     const dice = (this.#dice = new Dice(seed, "programs"));
@@ -125,6 +125,7 @@ export class Programs {
         const { index, command, firing, entryContext } = entry;
         if (firing === undefined) onAction?.(entry);
         const outcome = apply();
+        this.stores.pipes?.reduced(entry);
         const rings = firing === undefined ? [] : (command as TaggedCommand[]).map((tagged) => tagged.command as Ring);
         if (entryContext !== undefined)
           this.cluster.guard(() => this.stores.time?.timers.reduced(id, index, { now: entryContext.now, rings }));

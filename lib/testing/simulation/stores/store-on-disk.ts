@@ -17,7 +17,7 @@ export class StoreOnDisk {
       ...inMemory,
       ...disk,
       apply(batch: readonly StoreEntry<TaggedCommand>[]) {
-        for (const entry of batch) if (entry.change === undefined) onAction(entry);
+        for (const entry of batch) if ((entry.change ?? entry.pipe) === undefined) onAction(entry);
         return disk.apply(batch);
       },
       snapshot: () => (this.#isPeeking ? inMemory : disk).snapshot(),

@@ -17,6 +17,7 @@ import { Dice } from "../plan.js";
 import type { ServerRun } from "../run.js";
 import { Application } from "./application.js";
 import type { ServingMember } from "./link.js";
+import { ListPipes } from "./list-pipes.js";
 import type { Counted, Counts, Lists, User } from "./lists.js";
 import { type ListsMachine, Programs } from "./programs.js";
 import { CLIENT_FAULTS, RemoteClient } from "./remote-client.js";
@@ -44,6 +45,8 @@ export class Stores {
   readonly programs: Programs;
   /** Null in a run without timers. */
   readonly time: Time | null;
+  /** Null in a run without pipes. */
+  readonly pipes: ListPipes | null;
   readonly wrongReducer: WrongReducer | null;
   /** The actions that have a key, for others to repeat. */
   readonly keyed: DispatchedAction[] = [];
@@ -63,6 +66,7 @@ export class Stores {
     this.locks = new LockInvariants(cluster);
     this.time =
       cluster.plan.hasTimers === true ? new Time(cluster, this.locks, (problem) => this.#await(problem)) : null;
+    this.pipes = cluster.plan.hasPipes === true ? new ListPipes(cluster) : null;
     this.programs = new Programs(cluster, this);
     const { initial, wrongId } = this.programs;
     this.states = new StoreInvariants(cluster, this.locks, initial);
@@ -94,6 +98,7 @@ export class Stores {
 
   /** Call this when the faults end. */
   end(): void {
+    this.pipes?.heal();
     for (const client of this.#clients) {
       client.endFaults();
       client.process.run(() => client.application?.end());
@@ -121,11 +126,25 @@ export class Stores {
     for (const { page } of this.#clients) void page?.stop();
     let running = this.#clients.length;
     for (const { application } of this.#clients) void application?.stop().then(() => (running -= 1));
-    await this.#await(() => (running > 0 ? "a client does not stop" : this.locks.hasClaims ? "a claim is left" : null));
-    if (this.time === null) return;
-    const { timers } = this.time;
+    await this.#await(() => (running > 0 ? "a client does not stop" : this.pipes === null ? this.#leftClaim : null));
+    if (this.time !== null) await this.#fireAll(this.time);
+    if (this.pipes !== null) await this.#drain(this.pipes);
+  }
+
+  get #leftClaim(): string | null {
+    return this.locks.hasClaims ? "a claim is left" : null;
+  }
+
+  async #fireAll({ timers }: Time): Promise<void> {
     this.closeSessions();
     await this.#await(() => timers.someName && `${timers.someName} has not fired`, 3 * SETTLE_MS);
+  }
+
+  /** The pipes keep their claims until they have delivered the last will. */
+  async #drain(pipes: ListPipes): Promise<void> {
+    await this.#await(() => pipes.backlog);
+    pipes.stop();
+    await this.#await(() => this.#leftClaim);
   }
 
   /** Call this when the run is over, also if it has failed. */
@@ -184,6 +203,7 @@ export class Stores {
       version,
     });
     this.#members.set(run, { run, store, service, application });
+    this.pipes?.runOn({ name: run.id, store, clock: run.clock });
   }
 
   /** Stops a node through its store. Returns undefined if it has none yet. */
@@ -204,7 +224,10 @@ export class Stores {
     this.time?.timers.applied(index, logged, answer, action);
     if (logged.type === "fire") this.states.fired(index);
     if (logged.type === "initial") this.states.began(index, logged);
-    if (logged.type === "migrate") this.states.migrated(index, logged);
+    if (logged.type === "migrate") {
+      this.states.migrated(index, logged);
+      this.pipes?.migrated(index);
+    }
     if (action !== null) this.states.applied(index, action, ("version" in logged ? logged.version : 0) ?? 0);
   }
 
