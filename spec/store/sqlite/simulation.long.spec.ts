@@ -7,10 +7,11 @@ const SEEDS = Array.from({ length: RUNS }, (_, run) => 1_000 * SEED + run);
 
 describeWithSqlite("simulated SQLite members with different code", () => {
   it.each(SEEDS)("stay equal and linearizable with seed %i", async (seed) => {
-    expect((await simulateDatabases(seed)).staleEntries).toBeGreaterThan(0);
+    expect((await simulateDatabases(seed, { hasPipes: seed % 2 === 1 })).staleEntries).toBeGreaterThan(0);
   });
 
   it("repeat a run from its seed", async () => {
-    expect(await simulateDatabases(SEED)).toEqual(await simulateDatabases(SEED));
+    const run = () => simulateDatabases(SEED, { hasPipes: true });
+    expect(await run()).toEqual(await run());
   });
 });

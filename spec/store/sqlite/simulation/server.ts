@@ -15,6 +15,7 @@ import type { DatabaseStore } from "../../../../lib/open/sqlite/index.js";
 import { SqliteMachine } from "../../../../lib/store/sqlite/machine.js";
 import { openDatabaseIn } from "../../../../lib/open/sqlite/open.js";
 import { defined } from "../../../support/defined.js";
+import type { BankPipes } from "./bank-pipes.js";
 import type { Release } from "./releases.js";
 
 export type Bank = DatabaseStore<Release["transactions"]>;
@@ -25,6 +26,8 @@ export interface World {
   readonly random: Random;
   readonly directory: string;
   readonly peers: Readonly<Record<string, string>>;
+  /** Null in a run without pipes. */
+  readonly pipes: BankPipes | null;
   readonly onEvent: (event: RaftEvent) => void;
   readonly onError: (error: unknown) => void;
 }
@@ -80,7 +83,7 @@ export class Server {
 
   /** Start one server at a time. */
   async start(release: Release): Promise<void> {
-    const { clock, network, random, peers, onEvent, onError } = this.world;
+    const { clock, network, random, peers, pipes, onEvent, onError } = this.world;
     const killed = new AbortController();
     setMaxListeners(Infinity, killed.signal); // one for each call
     const node = {
@@ -92,7 +95,12 @@ export class Server {
       seed: random.below(2 ** 31),
       snapshotPolicy: { entries: 50 + random.below(300), keepEntries: random.below(100) },
     };
-    const opens = jest.spyOn(SqliteMachine.prototype, "open");
+    const { open } = SqliteMachine.prototype;
+    const opens = jest.spyOn(SqliteMachine.prototype, "open").mockImplementation(function (this: SqliteMachine) {
+      // The replay comes before the store, and may be the first to apply an entry.
+      if (pipes !== null) this.transitions.values.subscribe((transition) => pipes.observe(transition));
+      return open.call(this);
+    });
     try {
       const bank = await openDatabaseIn<Release["transactions"], object, undefined>(
         this.directory,
@@ -101,6 +109,7 @@ export class Server {
       );
       this.process = { bank, machine: opens.mock.contexts[0] as SqliteMachine, killed };
       this.watchSyncs(this.process.machine);
+      pipes?.runOn({ name: this.id, store: bank, clock: node.clock });
     } finally {
       opens.mockRestore();
     }

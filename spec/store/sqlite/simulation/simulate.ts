@@ -7,8 +7,11 @@ import { Random } from "../../../../lib/core/random.js";
 import { MemoryNetwork, type RaftEvent } from "../../../../lib/index.js";
 import { DatabaseMember } from "../../../../lib/store/sqlite/effects/member.js";
 import { settled, VirtualClock } from "../../../../lib/testing/index.js";
+import { PIPE_WARNINGS } from "../../../../lib/testing/simulation/pipes/pipes.js";
+import { Dice } from "../../../../lib/testing/simulation/plan.js";
 import { defined } from "../../../support/defined.js";
 import { catchWarnings } from "../../../support/warnings.js";
+import { BankPipes } from "./bank-pipes.js";
 import { Callers, MAX_DELAY_MS, rowsOf } from "./callers.js";
 import { RELEASES } from "./releases.js";
 import { Server, type World } from "./server.js";
@@ -20,18 +23,28 @@ const HEALING_MS = 15_000 + MAX_DELAY_MS;
 const USUAL_LINK = { delayMs: [1, 5] } as const;
 const FORBIDDEN_EVENTS: readonly RaftEvent["type"][] = ["StatesDiffer", "TransactionDiverged", "MigrationFailed"];
 
-/** Resolves with how often each situation has occurred. Rejects unless the members are equal and linearizable. */
-export async function simulateDatabases(seed: number) {
+/**
+ * Resolves with how often each situation has occurred. Rejects unless the members are equal and linearizable, and their
+ * pipes have missed nothing.
+ */
+export async function simulateDatabases(seed: number, { hasPipes = false } = {}) {
   // The releases leave their timers as they are, so that new code gets old actions.
   using _warnings = catchWarnings(/RXRAFT_TIMERS_NOT_MIGRATED/);
+  using _ofPipes = catchWarnings(PIPE_WARNINGS);
+  using _chance = seedCrypto(seed);
   const directory = mkdtempSync(join(tmpdir(), "rxraft-simulation-"));
-  const simulation = new Simulation(seed, directory);
+  const simulation = new Simulation(seed, directory, hasPipes);
   const verdicts = jest.spyOn(DatabaseMember.prototype, "noteBasis");
   try {
     await simulation.run();
     // Only an entry with writes names a head.
     const stale = new Set(verdicts.mock.calls.flatMap(([{ head }, isStale]) => (isStale ? (head ?? []) : [])));
-    return { ...simulation.counts, ...simulation.callers.counts, staleEntries: stale.size };
+    return {
+      ...simulation.counts,
+      ...simulation.callers.counts,
+      ...simulation.pipes?.counts,
+      staleEntries: stale.size,
+    };
   } finally {
     verdicts.mockRestore();
     await simulation.close();
@@ -39,9 +52,21 @@ export async function simulateDatabases(seed: number) {
   }
 }
 
+/** A store draws the pauses between the attempts of its locks from `crypto`. */
+function seedCrypto(seed: number): Disposable {
+  const dice = new Dice(seed, "crypto");
+  const draws = jest.spyOn(crypto, "getRandomValues").mockImplementation((array) => {
+    const bytes = new Uint8Array(array.buffer, array.byteOffset, array.byteLength);
+    bytes.set(bytes.map(() => dice.whole(0, 255)));
+    return array;
+  });
+  return { [Symbol.dispose]: () => draws.mockRestore() };
+}
+
 class Simulation {
   readonly counts = { kills: 0, powerCuts: 0, wipes: 0, partitions: 0, lossyTimes: 0, rollbacks: 0, copies: 0 };
   readonly callers: Callers;
+  readonly pipes: BankPipes | null;
   private readonly clock = new VirtualClock({ granularityMs: 1 });
   private readonly world: World;
   private readonly servers: readonly Server[];
@@ -49,17 +74,20 @@ class Simulation {
   private readonly forbidden: RaftEvent[] = [];
   private readonly errors: unknown[] = [];
 
-  constructor(seed: number, directory: string) {
+  constructor(seed: number, directory: string, hasPipes: boolean) {
     const { clock } = this;
     const ids = seed % 5 === 0 ? ["a", "b", "c", "d", "e"] : ["a", "b", "c"];
+    const onError = (error: unknown): void => void this.errors.push(error);
+    this.pipes = hasPipes ? new BankPipes(seed, clock, onError) : null;
     this.world = {
       clock,
       directory,
       network: new MemoryNetwork({ seed, clock }),
       random: new Random(seed),
       peers: Object.fromEntries(ids.map((id) => [id, id])),
+      pipes: this.pipes,
       onEvent: (event) => this.note(event),
-      onError: (error) => this.errors.push(error),
+      onError,
     };
     this.servers = ids.map((id) => new Server(id, this.world));
     this.callers = new Callers(this.world, this.servers);
@@ -87,10 +115,12 @@ class Simulation {
     await this.repair();
     const calls = Array.from({ length: CALLERS }, (_, at) => callers.callUntil(FAULTS_MS + 2_000, `caller ${at}`));
     await Promise.all([...calls, this.causeFaults()]);
+    this.pipes?.heal();
     await pause(HEALING_MS, clock);
     expect(this.isWhole).toBe(true);
     const all = await Promise.all(servers.map((server) => server.call((bank) => bank.read(rowsOf))));
     callers.check(defined(all[0]));
+    this.pipes?.check(defined(all[0]));
     for (const rows of all) expect(rows).toEqual(all[0]);
     expect(this.forbidden).toEqual([]);
   }
