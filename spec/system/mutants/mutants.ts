@@ -3,6 +3,7 @@ import { COMPARISON_MUTANTS } from "./comparison-mutants.js";
 import { DISK_MUTANTS } from "./disk-mutants.js";
 import { EVENT_MUTANTS } from "./event-mutants.js";
 import { MISTAKE_MUTANTS } from "./mistake-mutants.js";
+import { PIPE_MUTANTS } from "./pipe-mutants.js";
 import { STORE_MUTANTS } from "./store-mutants.js";
 import { TIME_MUTANTS } from "./time-mutants.js";
 
@@ -560,4 +561,5 @@ export const MUTANTS: readonly Mutant[] = [
   ...TIME_MUTANTS,
   ...EVENT_MUTANTS,
   ...COMPARISON_MUTANTS,
+  ...PIPE_MUTANTS,
 ];
