@@ -1,5 +1,5 @@
 import { firstValueFrom, takeUntil } from "rxjs";
-import { DivergedError, StorageFullError } from "../../base/errors.js";
+import { DivergedError, LockLostError, StorageFullError } from "../../base/errors.js";
 import { unlessAborted } from "../../base/waits.js";
 import { aborted } from "../../events/operators.js";
 import { isOutvoted } from "../../events/verdict.js";
@@ -60,10 +60,13 @@ export class Delivery {
     await unlessAborted(started, signal);
     try {
       while (tenure.lock.held && !signal.aborted) {
-        if (tenure.progress === null || tenure.progress.startIndex !== journal.cursorOf(name)?.startIndex) {
+        const saved = journal.cursorOf(name);
+        if (tenure.progress === null || tenure.progress.startIndex !== saved?.startIndex) {
           await this.open(tenure, signal, previous);
           continue;
         }
+        // With a very slow clock, this process may not know that yet. It would take the delivered rows for a gap.
+        if (isBefore(tenure.progress, saved)) throw new LockLostError(tenure.lock.name, "another holder has gone on");
         this.requireTrusted();
         const page = pageAfter(tenure.progress, journal, maxBatch);
         if (page.length > 0) await this.deliver(page, tenure, context);
