@@ -6,6 +6,7 @@ import { pause } from "../../base/waits.js";
 import type { LogIndex } from "../../core/entry.js";
 import { aborted } from "../../events/operators.js";
 import { warnerOf } from "../../events/warnings.js";
+import { NO_QUERY } from "../../node/engine/calls/reads.js";
 import { ENTRY_MS, type PipeService, type Unstarted } from "../coordination/pipes/pipe-service.js";
 import { diagnosisOf } from "../coordination/retrying.js";
 import type { JobSettings } from "../jobs/job-settings.js";
@@ -42,9 +43,16 @@ async function startPipe(pipes: PipeService, settings: PipeSettings, signal: Cal
   const { name } = settings;
   const { clock, node } = pipes.coordination;
   const lateAt = clock.now() + USUAL_MS;
+  let warnAt = Infinity;
   let hasWarned = false;
   let failures = 0;
   signal.throwIfAborted();
+  // A member that waits for its cluster, or has not caught up, can't tell whether the pipe misses anything.
+  const catchUp = async (): Promise<null> => {
+    await node.read(NO_QUERY, { timeoutMs: ENTRY_MS, signal });
+    warnAt = clock.now() + USUAL_MS;
+    return null;
+  };
   pipes.noteUnstarted(name, { waitsFor: null, hasFailed: false });
   for (;;) {
     signal.throwIfAborted();
@@ -54,13 +62,15 @@ async function startPipe(pipes: PipeService, settings: PipeSettings, signal: Cal
       pipes.internals.stream.outbox.report({ type: "PipeStarted", name, index: cursor.startIndex });
       return cursor.startIndex;
     }
-    const { waitsFor, hasFailed } = await tryToOpen(pipes, settings, signal);
+    const step = warnAt === Infinity ? catchUp() : tryToOpen(pipes, settings, signal);
+    const { waitsFor, hasFailed } = await outcomeOf(step, settings, signal);
     if (signal.aborted || waitsFor === null) continue;
     if (hasFailed || clock.now() >= lateAt) {
       pipes.noteUnstarted(name, { waitsFor, hasFailed });
       const message = `the pipe ${JSON.stringify(name)} has not started, and gets no transition from before its start: ${waitsFor}`;
       // Without a leader there are no transitions either.
-      const isNews: boolean = !hasWarned && node.metrics.value.leaderId !== null;
+      const isNews: boolean =
+        !hasWarned && (hasFailed || clock.now() >= warnAt) && node.metrics.value.leaderId !== null;
       if (isNews) warnerOf(node.metrics)("RXRAFT_PIPE_WAITS", message);
       hasWarned ||= isNews;
     }
@@ -68,15 +78,24 @@ async function startPipe(pipes: PipeService, settings: PipeSettings, signal: Cal
   }
 }
 
+/** Resolves with the obstacle, or with null once the pipe is logged. */
 async function tryToOpen(
   pipes: PipeService,
-  { name, maxBytes, report }: PipeSettings,
+  { name, maxBytes }: PipeSettings,
+  signal: CallSignal,
+): Promise<string | null> {
+  const { obstacle } = pipes;
+  if (obstacle === null) await pipes.open({ name, maxBytes }, { timeoutMs: ENTRY_MS, signal });
+  return obstacle;
+}
+
+async function outcomeOf(
+  step: Promise<string | null>,
+  { report }: PipeSettings,
   signal: CallSignal,
 ): Promise<Unstarted> {
-  const { obstacle } = pipes;
   try {
-    if (obstacle === null) await pipes.open({ name, maxBytes }, { timeoutMs: ENTRY_MS, signal });
-    return { waitsFor: obstacle, hasFailed: false };
+    return { waitsFor: await step, hasFailed: false };
   } catch (error) {
     signal.throwIfAborted();
     const hasFailed = judge(error) !== "again";

@@ -3,6 +3,7 @@ import { internalsOf } from "../../../lib/events/internals.js";
 import { openReplicated, systemClock } from "../../../lib/index.js";
 import { restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
 import { long } from "../../support/long.js";
+import { catchWarnings } from "../../support/warnings.js";
 import { clusters, dropLog, type Members, PATIENT, until } from "../sqlite/members.js";
 import { add, DATABASE, describeKinds, type Member, numbers, Receiver, REDUCER } from "./support.js";
 
@@ -58,6 +59,18 @@ describeKinds("on files, a pipe", (kind) => {
       "(restored)",
       "new 2",
     ]);
+  });
+
+  long(it)("waits for a late founder of its cluster without a warning", async () => {
+    using warnings = catchWarnings(/RXRAFT_PIPE_WAITS/);
+    const members = await cluster("a", "b");
+    const first = await open(members, "a");
+    const { started } = new Receiver().pipe(first);
+    await until(first, ({ application }) => typeof application?.pipes?.[0]?.waitsFor === "string");
+    expect(first.metrics.value.application?.pipes?.[0]?.waitsFor).toMatch(/\bb\b/);
+    await open(members, "b");
+    await started;
+    expect(warnings).toHaveLength(0);
   });
 
   long(it)("misses nothing although every member is replaced while the receiver is down", async () => {
