@@ -1,23 +1,21 @@
 /** Every process starts these jobs, and one at a time runs each. */
-import { filter, firstValueFrom, fromEvent, takeUntil } from "rxjs";
-import { onSchedule, whileHolding } from "rxraft";
+import { onSchedule, pipeTransitions } from "rxraft";
 import { db } from "./database.js";
 import type { Order } from "./schema.js";
 
 export const purging = onSchedule(db, "0 3 * * *", () => db.run("purge"), { name: "purge" });
 
-// After an error, the job starts again with a backoff, and finds the same message.
-export const delivering = whileHolding(db, "outbox", async ({ signal, lock }) => {
-  const messages = db.follow("nextMessage").pipe(filter(Boolean), takeUntil(fromEvent(signal, "abort")));
-  while (!signal.aborted) {
-    const message = await firstValueFrom(messages, { defaultValue: null });
-    if (message === null) return;
-    await callWebhook(message.order);
-    await db.dispatch(["delivered", message.id], { lock });
+// The cluster keeps each transition until this function has finished with it. After an error, it comes again.
+export const delivering = pipeTransitions(db, "webhook", async (batch) => {
+  for (const { transaction, value, reason, missed } of batch) {
+    const settles = transaction === "pay" || transaction === "cancel" || transaction === "expire";
+    if (settles && value) await callWebhook(value); // a refused transaction has no value
+    if (reason === "overflow") console.error(`the webhook has missed up to ${missed} orders; reconcile its receiver`);
+    if (reason === "start") await db.migrate(3); // in an older database, this drops the outbox that the pipe replaces
   }
 });
 
-/** A crash before `delivered` repeats the call, so the receiver gets a key to recognise it. */
+/** A crash may repeat a call, so the receiver gets a key to recognise it. */
 async function callWebhook(order: Order): Promise<void> {
   const url = process.env.WEBHOOK_URL;
   if (url === undefined) return console.log(`order ${order.id} is ${order.status}`);

@@ -3,7 +3,7 @@ import { and, desc, eq, lt } from "drizzle-orm";
 import type { BetterSQLite3Database } from "drizzle-orm/better-sqlite3";
 import type { QueryContext, TransactionContext } from "rxraft/sqlite";
 import type * as schema from "./schema.js";
-import { GUEST, type Order, orders, outbox, tabs } from "./schema.js";
+import { GUEST, type Order, orders, tabs } from "./schema.js";
 
 type Orm = BetterSQLite3Database<typeof schema>;
 type Writing = TransactionContext<Orm>;
@@ -30,11 +30,8 @@ export const transactions = {
     cancel(`expire/${id}`);
     return settle(orm, id, "cancelled");
   },
-  expire({ orm }: Writing, id: string): void {
-    settle(orm, id, "cancelled");
-  },
-  delivered({ orm }: Writing, id: number): void {
-    orm.delete(outbox).where(eq(outbox.id, id)).run();
+  expire({ orm }: Writing, id: string): Order {
+    return settle(orm, id, "cancelled");
   },
   purge({ orm, now }: Writing): void {
     const isOld = and(eq(orders.status, "cancelled"), lt(orders.placedAt, now - KEEP_CANCELLED_MS));
@@ -53,7 +50,6 @@ export const queries = {
   newest: ({ orm }: Reading) => orm.select().from(orders).orderBy(desc(orders.placedAt)).limit(20).all(),
   order: ({ orm }: Reading, id: string) => orm.select().from(orders).where(eq(orders.id, id)).get(),
   online: ({ orm }: Reading) => orm.selectDistinct({ user: tabs.user }).from(tabs).orderBy(tabs.user).all(),
-  nextMessage: ({ orm }: Reading) => orm.select().from(outbox).orderBy(outbox.id).limit(1).get(),
 };
 
 /** A call without a user has only the guest's rights; see `dispatchOptionsOf` in server.ts. */
@@ -67,11 +63,10 @@ function requireOwner(orm: Orm, id: string, user: string): void {
   if (order !== undefined && order.user !== customerOf(user)) throw new Error(`order ${id} belongs to another user`);
 }
 
-/** The new status and the message for the webhook are committed together. */
+/** A transaction returns this order, so that the pipe in jobs.ts can send it to the webhook. */
 function settle(orm: Orm, id: string, status: "paid" | "cancelled"): Order {
   const isUnpaid = and(eq(orders.id, id), eq(orders.status, "unpaid"));
   const [order] = orm.update(orders).set({ status }).where(isUnpaid).returning().all();
   if (order === undefined) throw new Error(`there is no unpaid order ${id}`);
-  orm.insert(outbox).values({ order }).run();
   return order;
 }

@@ -20,12 +20,6 @@ export const orders = sqliteTable(
 
 export type Order = typeof orders.$inferSelect;
 
-/** The orders that the webhook has still to hear of. */
-export const outbox = sqliteTable("outbox", {
-  id: integer().primaryKey({ autoIncrement: true }),
-  order: text({ mode: "json" }).$type<Order>().notNull(),
-});
-
 /** The open pages. */
 export const tabs = sqliteTable("tabs", {
   client: integer().primaryKey(),

@@ -11,6 +11,7 @@ import { readFile } from "node:fs/promises";
 import { fileURLToPath } from "node:url";
 import { build } from "esbuild";
 import Fastify from "fastify";
+import { firstValueFrom, from, of, shareReplay, timeout } from "rxjs";
 import { AccessError, ActionRefusedError, KeyReusedError, ProposalIndeterminateError, RaftError } from "rxraft";
 import { bearerTokens, opsHandler, storeHandler } from "rxraft/ops";
 import { db, ownUrl } from "./database.js";
@@ -29,6 +30,13 @@ interface Route {
   Params: { id: string };
   Body: { item: string };
 }
+
+// The webhook would never hear of a payment from before the pipe's start.
+const pipeStart = from(delivering.started).pipe(shareReplay(1), timeout({ first: 5_000, with: () => of(null) }));
+app.addHook("onRequest", async ({ method, url }, reply) => {
+  if (method === "GET" || url.startsWith("/raft/") || (await firstValueFrom(pipeStart)) !== null) return;
+  await reply.code(503).send(new Error("the webhook's pipe has not started; rxraft status says what it waits for"));
+});
 
 app.get<Route>("/orders", ({ headers }) => db.query("newest", undefined, { user: userOf(headers) }));
 app.get<Route>("/orders/:id", async ({ headers, params }, reply) => {

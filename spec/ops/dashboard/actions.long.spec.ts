@@ -67,7 +67,7 @@ describeInBrowser("the dashboard's list of actions", (openTab) => {
       await tab.getByRole("heading", { name: "Signed in with the role admin" }).waitFor();
       expect(await tab.locator(".notice").count()).toBe(0);
       await actionsOf(tab).getByText("Refused:").nth(1).waitFor();
-      const answer = [["bob", `cancel("${ids[6]}")`, "update orders, insert outbox"]];
+      const answer = [["bob", `cancel("${ids[6]}")`, "update orders"]];
       expect(await filterBy(tab, "cancelled 7")).toEqual(answer);
       await actionsOf(tab).locator("summary").click();
       expect(await actionsOf(tab).locator(".lines").innerText()).toMatch(/update "orders" set "status" = 'cancelled'/);

@@ -1,14 +1,12 @@
-import { once } from "node:events";
 import { cpSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { createServer } from "node:http";
-import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import Database from "better-sqlite3";
-import { BehaviorSubject, filter, firstValueFrom, skip, Subject } from "rxjs";
+import { filter, firstValueFrom, skip, Subject } from "rxjs";
 import { ActionRefusedError, connect } from "../../../lib/remote/client/index.js";
 import { lineOf, useCopyOf } from "../../package/examples/copy.js";
 import type { Child } from "../../support/child.js";
 import { defined } from "../../support/defined.js";
+import { keyOf, Webhook } from "./orders-webhook.js";
 import { type Id, IDS, type Order, PEERS, post, shutDown, URLS, whenReady } from "./orders.js";
 import { describeWithSqlite } from "./support.js";
 
@@ -58,44 +56,50 @@ describeWithSqlite("the orders service", () => {
     }
     expect((await post(`${url}/${ofAda.id}/pay`, {}, undefined, "ada")).order.status).toBe("paid");
     expect((await post(`${url}/${ofBob.id}/cancel`, {}, undefined, "bob")).order.status).toBe("cancelled");
+    await lineOf(member, /is cancelled/);
+    expect(member.lines.slice(1)).toEqual([`order ${ofAda.id} is paid`, `order ${ofBob.id} is cancelled`]);
     await page.stop();
     await shutDown(member);
   });
 
-  it("gives the guest the orders and keys of a release without logins, and delivers its outbox", async () => {
-    writeReleaseWithoutLogins();
+  it("says how many orders the webhook may have missed in a long outage, and sends the later ones", async () => {
+    const { begin, edit } = releaseEditor();
+    begin("small-backlog");
+    edit("jobs.js", /^\}\);/m, "}, { maxBacklogBytes: 4096, maxRetryDelayMs: 1000 });");
+    await using webhook = await Webhook.open(() => true);
+    const member = await start("small-backlog", { NODE_ID: "small", WEBHOOK_URL: webhook.url });
     const origin = await copy.translate(URLS.a);
-    const url = `${origin}/orders`;
-    const old = await start("no-logins", { NODE_ID: "old" });
     await whenReady(origin);
-    const { order: unpaid } = await post(url, { item: "teapot" }, "k");
-    const { order: paid } = await post(url, { item: "kettle" });
-    await post(`${url}/${paid.id}/pay`, {});
-    expect(unpaid).not.toHaveProperty("user");
-    await shutDown(old);
-
-    const member = await start("orders", { NODE_ID: "old" });
-    await whenReady(origin);
-    await lineOf(member, new RegExp(`${paid.id} is paid`));
-    expect((await post(url, { item: "teapot" }, "k")).order).toEqual(unpaid);
-    expect((await post(`${url}/${unpaid.id}/pay`, {})).order).toEqual({ ...unpaid, status: "paid", user: "guest" });
-    await shutDown(member);
+    const keys: string[] = [];
+    while (keys.length < 20) {
+      const { order } = await post(`${origin}/orders`, { item: "teapot".repeat(30) });
+      keys.push(keyOf((await post(`${origin}/orders/${order.id}/pay`, {})).order));
+    }
+    webhook.fails = () => false;
+    await webhook.whenArrived(keys.slice(-1));
+    const counts = (await member.kill()).stderr.matchAll(/the webhook has missed up to (\d+) orders/g);
+    const lost = keys.length - webhook.arrivals.size;
+    expect(lost).toBeGreaterThan(0);
+    expect([...counts].reduce((sum, [, count]) => sum + Number(count), 0)).toBeGreaterThanOrEqual(lost);
   });
 
   it("cancels an unpaid order, and calls the webhook again after an error", async () => {
-    await using webhook = await openWebhook([500]);
+    await using webhook = await Webhook.open((call) => call === 1);
     const member = await start("orders", { NODE_ID: "hasty", PAY_WITHIN_MS: "1", WEBHOOK_URL: webhook.url });
     const origin = await copy.translate(URLS.a);
     await whenReady(origin);
     const { order } = await post(`${origin}/orders`, { item: "teapot" });
-    expect(await webhook.until(({ length }) => length === 2)).toEqual(Array(2).fill(`${order.id}/cancelled`));
+    const key = `${order.id}/cancelled`;
+    await webhook.whenArrived([key]);
+    expect(webhook.calls).toEqual([key, key]);
+    expect(webhook.arrivals.get(key)).toEqual({ ...order, status: "cancelled" });
     expect(await (await fetch(`${origin}/orders/${order.id}`)).json()).toEqual({ ...order, status: "cancelled" });
     await shutDown(member);
   });
 
   it("has every acknowledged order on every member after five releases under steady orders", async () => {
     writeReleases();
-    await using webhook = await openWebhook();
+    await using webhook = await Webhook.open();
     const env = { PEERS: await copy.translate(PEERS), WEBHOOK_URL: webhook.url };
     const origins = { ...URLS };
     for (const id of IDS) origins[id] = await copy.translate(URLS[id]);
@@ -132,7 +136,8 @@ describeWithSqlite("the orders service", () => {
     const acknowledged = [...customers.orders.values()].sort((x, y) => (x.id < y.id ? -1 : 1));
     const paid = acknowledged.flatMap(({ id, status }) => (status === "paid" ? [`${id}/paid`] : []));
     expect(paid).not.toEqual([]);
-    expect(new Set(await webhook.until((keys) => new Set(keys).size >= paid.length))).toEqual(new Set(paid));
+    await webhook.whenArrived(paid);
+    expect(new Set(webhook.calls)).toEqual(new Set(paid));
     await Promise.all(Object.values(origins).map(whenReady));
     await Promise.all([...members.values()].map(shutDown));
     for (const id of IDS) {
@@ -167,25 +172,13 @@ describeWithSqlite("the orders service", () => {
     return { begin, edit, pathOf: (file: string) => join(folder, file) };
   }
 
-  /** It has only the first migration, and leaves its messages in the outbox. */
-  function writeReleaseWithoutLogins(): void {
-    const { begin, edit } = releaseEditor();
-    begin("no-logins");
-    edit("drizzle/meta/_journal.json", /,\s*\{\s*"idx": 1[^]*\]/, "]");
-    edit("database.js", /timerMigrations: .*/, "");
-    edit("schema.js", /user: .*GUEST\)/, "");
-    edit("orders.js", /requireOwner\(.*\);/g, "");
-    edit("orders.js", /nextMessage: .*/, "nextMessage: () => null");
-    edit("server.js", /dispatchOptionsOf\((\w+)\)\)/g, '{ key: $1["idempotency-key"] })');
-  }
-
   function writeReleases(): void {
     const { begin, edit, pathOf } = releaseEditor();
     begin("added-column");
     edit("schema.js", /item: text/, "note: text(), $&");
-    edit("drizzle/meta/_journal.json", /\]\s*\}\s*$/, ', { "idx": 2, "tag": "0002_note" }$&');
-    writeFileSync(pathOf("drizzle/0002_note.sql"), "ALTER TABLE `orders` ADD `note` text;");
-    edit("database.js", /timerMigrations: \{/, "$& 3: (action) => action,");
+    edit("drizzle/meta/_journal.json", /\]\s*\}\s*$/, ', { "idx": 3, "tag": "0003_note" }$&');
+    writeFileSync(pathOf("drizzle/0003_note.sql"), "ALTER TABLE `orders` ADD `note` text;");
+    edit("database.js", /timerMigrations: \{/, "$& 4: (action) => action,");
     begin("edited-place");
     edit("orders.js", /placedAt: now/, "placedAt: Date.now(), note: String(Math.random())");
     begin("deleted-pay");
@@ -258,19 +251,4 @@ class Customers {
     }
     throw new Error(`${path} has failed: ${JSON.stringify(failures)}`);
   }
-}
-
-/** Collects the idempotency keys of its requests. @param statuses of its first answers. */
-async function openWebhook(statuses: number[] = []) {
-  const keys = new BehaviorSubject<string[]>([]);
-  const server = createServer(({ headers }, response) => {
-    response.writeHead(statuses.shift() ?? 204).end();
-    keys.next([...keys.value, String(headers["idempotency-key"])]);
-  }).listen(0, "127.0.0.1");
-  await once(server, "listening");
-  return {
-    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
-    until: (isEnough: (keys: string[]) => boolean) => firstValueFrom(keys.pipe(filter(isEnough))),
-    [Symbol.asyncDispose]: () => server[Symbol.asyncDispose](),
-  };
 }
