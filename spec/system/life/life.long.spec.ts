@@ -2,11 +2,9 @@
  * One service lives through the procedures of docs/operations/membership.md and docs/operations/backup-and-recovery.md, while its users go on. Every wait
  * is for a condition, so how long anything takes is left to `simulation/`.
  */
-import { once } from "node:events";
-import { createServer } from "node:http";
-import type { AddressInfo } from "node:net";
 import type { MembersReport } from "../../../lib/ops/http/member-report.js";
 import { useCopyOf } from "../../package/examples/copy.js";
+import { everyTenth, Webhook } from "../../store/sqlite/orders-webhook.js";
 import { describeWithSqlite } from "../../store/sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { describeWith } from "../../support/programs.js";
@@ -72,13 +70,14 @@ describeWith("HAProxy", "the life of a service", () => {
   /** @param prepare runs before the founders start. */
   async function begin(kind: StateKind, prepare?: (service: Service) => unknown): Promise<Parts> {
     const patience = new Patience();
-    const { url: webhookUrl, keys } = await openWebhook(atEnd);
-    const service = await Service.open({ copy, kind, patience, webhookUrl, atEnd });
+    const webhook = await Webhook.open(everyTenth);
+    atEnd(() => webhook[Symbol.asyncDispose]());
+    const service = await Service.open({ copy, kind, patience, webhookUrl: webhook.url, atEnd });
     service.place(...FOUNDERS);
     await prepare?.(service);
     await service.start(...FOUNDERS);
     await service.ready(...FOUNDERS);
-    const users = await Users.arrive(service, patience, keys);
+    const users = await Users.arrive(service, patience, webhook);
     atEnd(() => users.leave());
     return [service, users, patience];
   }
@@ -261,16 +260,4 @@ function memberIn({ committed }: MembersReport, id: string) {
 
 function votersIn({ committed }: MembersReport): string[] {
   return committed.members.flatMap(({ id, role }) => (role === "voter" ? [id] : [])).sort();
-}
-
-/** Collects the idempotency keys of its requests. */
-async function openWebhook(atEnd: (cleanUp: () => unknown) => void) {
-  const keys = new Set<string>();
-  const server = createServer(({ headers }, response) => {
-    keys.add(String(headers["idempotency-key"]));
-    response.writeHead(204).end();
-  }).listen(0, "127.0.0.1");
-  await once(server, "listening");
-  atEnd(() => server[Symbol.asyncDispose]());
-  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, keys };
 }

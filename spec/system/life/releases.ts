@@ -14,6 +14,7 @@ export function writeReleases(example: string, directory: string, kind: StateKin
     const folder = join(directory, `release-${version}`);
     cpSync(example, folder, { recursive: true });
     makeObservable(folder);
+    tunePipe(folder);
     addOwnOrders(folder);
     if (kind !== "SQLite") useReducer(folder, version);
     else if (version > 0) {
@@ -32,11 +33,16 @@ function makeObservable(folder: string): void {
   edit(folder, "jobs.js", /"0 3 \* \* \*", .*"purge"\)/, `"* * * * * *", ({ slot, attempt }) => ${job}`);
 }
 
+/** The receiver fails often, and the default backlog would reserve more than a third of a small disk. */
+function tunePipe(folder: string): void {
+  edit(folder, "jobs.js", /^\}\);/m, "}, { retryDelayMs: 50, maxBacklogBytes: 1 << 20 });");
+}
+
 /** The route `/mine` answers with the user's orders, from both `query` and `follow`. */
 function addOwnOrders(folder: string): void {
   const query = "mine: ({ orm, user }) => orm.select().from(orders).where(eq(orders.user, user)).all()";
   edit(folder, "orders.js", /newest: /, `${query}, $&`);
-  const route = `import { firstValueFrom } from "rxjs";
+  const route = `
     app.get("/mine", async ({ headers }) => {
       const call = ["mine", undefined, { user: userOf(headers) }];
       return { queried: await db.query(...call), followed: await firstValueFrom(db.follow(...call)) };
@@ -51,16 +57,19 @@ function useReducer(folder: string, version: number): void {
   edit(folder, "database.js", /import \{ drizzle \}[^]*"\.\/schema\.js";/, imports);
   const opening = `openReplicated({ $1, ...tableOrders(${version}, ${PAY_WITHIN_MS}) });`;
   edit(folder, "database.js", /openDatabase\(\{\s*(node: \{[^]*?\}),\s*migrations[^]*?\n\}\);/, opening);
+  edit(folder, "jobs.js", /^/, 'import { settledBy } from "./orders.js";');
+  const loop = "for (const order of batch.flatMap(settledBy)) await callWebhook(order);";
+  edit(folder, "jobs.js", /for \(const [^]*?^ {2}\}/m, loop);
 }
 
 function addColumn(folder: string): void {
   edit(folder, "schema.js", /item: text/, "note: text(), $&");
-  edit(folder, "drizzle/meta/_journal.json", /\]\s*\}\s*$/, ', { "idx": 2, "tag": "0002_note" }$&');
-  writeFileSync(join(folder, "drizzle/0002_note.sql"), "ALTER TABLE `orders` ADD `note` text;");
+  edit(folder, "drizzle/meta/_journal.json", /\]\s*\}\s*$/, ', { "idx": 3, "tag": "0003_note" }$&');
+  writeFileSync(join(folder, "drizzle/0003_note.sql"), "ALTER TABLE `orders` ADD `note` text;");
 }
 
 function addAttachments(folder: string): void {
-  appendFileSync(join(folder, "drizzle/0002_note.sql"), ATTACHMENTS.table);
+  appendFileSync(join(folder, "drizzle/0003_note.sql"), ATTACHMENTS.table);
   edit(folder, "orders.js", /const transactions = \{/, `$& ${ATTACHMENTS.transactions}`);
   edit(folder, "server.js", /app\.setErrorHandler/, `${ATTACHMENTS.routes} $&`);
 }

@@ -1,5 +1,5 @@
 /** The orders service of `examples/orders` as a reducer with tables. It has the same actions and queries. */
-import { type ReducerContext, Table } from "../../../lib/index.js";
+import { type PipedTransition, type ReducerContext, Table } from "../../../lib/index.js";
 
 export interface Order {
   readonly id: string;
@@ -13,9 +13,6 @@ export interface Order {
 
 export interface Shop {
   readonly orders: Table<Order>;
-  /** The orders that the webhook has still to hear of. */
-  readonly outbox: Table<{ readonly id: number; readonly order: Order }>;
-  readonly messagesEver: number;
   /** The user of each open page. */
   readonly tabs: Table<string>;
   /** The order that the latest action has changed. */
@@ -25,18 +22,22 @@ export interface Shop {
 export type Action =
   | readonly ["place", item: string]
   | readonly ["pay" | "expire", id: string]
-  | readonly ["delivered", id: number]
   | readonly ["purge" | "arrive"]
   | readonly ["leave", client: number, user: string];
 
-const initial: Shop = { orders: new Table(), outbox: new Table(), messagesEver: 0, tabs: new Table(), changed: null };
+const initial: Shop = { orders: new Table(), tabs: new Table(), changed: null };
 
 export const queries = {
   all: ({ state }: { state: Shop }) => state.orders.range(),
   mine: ({ state, user }: { state: Shop; user: string }) => state.orders.range().filter((order) => order.user === user),
   online: ({ state }: { state: Shop }) => [...new Set(state.tabs.range())].sort().map((user) => ({ user })),
-  nextMessage: ({ state }: { state: Shop }) => state.outbox.range({ limit: 1 })[0],
 };
+
+/** What the webhook must hear of. A reducer's pipe has no results, so the action must say it all. */
+export function settledBy({ action, refusal }: PipedTransition<Action>): Pick<Order, "id" | "status">[] {
+  if (refusal !== undefined || (action?.[0] !== "pay" && action?.[0] !== "expire")) return [];
+  return [{ id: action[1], status: action[0] === "pay" ? "paid" : "cancelled" }];
+}
 
 /** The options of `openReplicated` for a release. Each release after 0 has a migration. */
 export function tableOrders(version: number, payWithinMs: number) {
@@ -71,8 +72,6 @@ function reducerOf(version: number, payWithinMs: number) {
         return settle(shop, action[1], "paid");
       case "expire":
         return settle(shop, action[1], "cancelled");
-      case "delivered":
-        return { ...shop, outbox: shop.outbox.without(action[1]) };
       case "arrive":
         whenGone(`tab/${client}`, ["leave", client, user]);
         return { ...shop, tabs: shop.tabs.with(client, user) };
@@ -93,9 +92,7 @@ function settle(shop: Shop, id: string, status: "paid" | "cancelled"): Shop {
   const unpaid = shop.orders.get(id);
   if (unpaid?.status !== "unpaid") throw new Error(`there is no unpaid order ${id}`);
   const order = { ...unpaid, status };
-  const message = { id: shop.messagesEver + 1, order };
-  const [orders, outbox] = [shop.orders.with(id, order), shop.outbox.with(message.id, message)];
-  return { ...shop, orders, outbox, messagesEver: message.id, changed: order };
+  return { ...shop, orders: shop.orders.with(id, order), changed: order };
 }
 
 const NO_NOTE = { note: null };

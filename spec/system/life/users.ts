@@ -2,6 +2,7 @@ import { setTimeout } from "node:timers/promises";
 import { StorageFullError } from "../../../lib/index.js";
 import { connect, type Lock, type RemoteStore } from "../../../lib/remote/client/index.js";
 import { TTL_MS } from "../../../lib/store/coordination/claim.js";
+import { keyOf, type Webhook } from "../../store/sqlite/orders-webhook.js";
 import { contradictions, Customers } from "./customers.js";
 import type { Patience } from "./patience.js";
 import { RouteUsers } from "./routes.js";
@@ -27,18 +28,17 @@ export class Users {
   /** What the page does in its next gap between two orders. */
   #interlude: (() => Promise<void>) | null = null;
 
-  /** @param delivered the idempotency keys that the webhook has got. */
-  static async arrive(service: Service, patience: Patience, delivered: ReadonlySet<string>): Promise<Users> {
+  static async arrive(service: Service, patience: Patience, webhook: Webhook): Promise<Users> {
     const page = await open(service.url, "ada", patience, { presence: ["arrive"] });
     // With the longest TTL, no slow machine costs the lock.
     const lock = await page.lock("stock", { ttlMs: TTL_MS.max, ...PATIENT });
-    return new Users(service, patience, delivered, page, lock);
+    return new Users(service, patience, webhook, page, lock);
   }
 
   private constructor(
     private readonly service: Service,
     private readonly patience: Patience,
-    private readonly delivered: ReadonlySet<string>,
+    private readonly webhook: Webhook,
     private readonly page: Page,
     private readonly lock: Lock,
   ) {
@@ -117,10 +117,17 @@ export class Users {
     });
     expect(contradictions(this.#orders, receipts)).toEqual([]);
 
-    // The member that holds the lock of the outbox tells the webhook.
-    const keys = orders.map(({ id, status }) => `${id}/${status}`);
-    await patience.until(() => expect(keys.filter((key) => !this.delivered.has(key))).toEqual([]));
+    await this.#checkWebhook(orders, receipts);
     return orders;
+  }
+
+  /** The page pays for one order at a time, so its receipts have the order of the log. */
+  async #checkWebhook(settled: readonly Order[], receipts: readonly Order[]): Promise<void> {
+    const { patience, webhook } = this;
+    const payments = receipts.filter(({ status }) => status === "paid").map(keyOf);
+    const keys = [...settled.map(keyOf), ...payments];
+    await patience.until(() => expect(keys.filter((key) => !webhook.arrivals.has(key))).toEqual([]));
+    expect(webhook.arrivalsOf(payments)).toEqual(payments);
   }
 
   /** Another page comes, asks for locks, and goes. */

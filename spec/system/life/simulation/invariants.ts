@@ -1,6 +1,7 @@
 import type { Lock, RaftEvent, RaftMetrics } from "../../../../lib/index.js";
 import { must } from "../../../../lib/testing/invariants.js";
-import type { Action, Shop } from "../table-orders.js";
+import { everyTenth, keyOf } from "../../../store/sqlite/orders-webhook.js";
+import type { Action, Order, Shop } from "../table-orders.js";
 import type { World } from "./world.js";
 
 /** The users whose pages stay open, and always reach every member that runs. */
@@ -9,9 +10,11 @@ export const RESIDENTS = ["ada", "bob"];
 /** A new leader may need two seconds to learn the time. */
 const LATE_MS = 3_000;
 
+export class WebhookError extends Error {}
+
 /** What must hold at every moment of a life. */
 export class LifeInvariants {
-  /** What the webhook has heard. */
+  /** What the webhook has heard, in the order of first arrival. */
   readonly delivered = new Set<string>();
   /** In ms since 1970. */
   latestSlot = 0;
@@ -20,6 +23,7 @@ export class LifeInvariants {
   readonly #attempts = new Set<string>();
   #leadership = { term: 0, since: 0 };
   #greatestToken = 0;
+  #webhookCalls = 0;
 
   constructor(private readonly world: World) {}
 
@@ -61,6 +65,12 @@ export class LifeInvariants {
     this.#must(!this.#attempts.has(name), "an attempt at a slot starts once", `${name} starts again`);
     this.#attempts.add(name);
     this.latestSlot = Math.max(this.latestSlot, slot.getTime());
+  }
+
+  /** @throws {WebhookError} in every tenth call. */
+  callWebhook(order: Pick<Order, "id" | "status">): void {
+    if (everyTenth((this.#webhookCalls += 1))) throw new WebhookError("the webhook has failed");
+    this.delivered.add(keyOf(order));
   }
 
   /** A job that starts again after an error keeps its token. */

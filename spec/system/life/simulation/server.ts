@@ -1,15 +1,14 @@
-import { filter, firstValueFrom, fromEvent, takeUntil } from "rxjs";
 import { requireCoordinationService } from "../../../../lib/store/coordination/coordination-service.js";
 import { isJoint, isVoter } from "../../../../lib/core/configuration.js";
-import { MemoryDisk, MemoryStorage, onSchedule, RaftError, whileHolding } from "../../../../lib/index.js";
+import { MemoryDisk, MemoryStorage, onSchedule, pipeTransitions, RaftError } from "../../../../lib/index.js";
 import { type OpenReplicatedOptions, openStore } from "../../../../lib/open/open.js";
 import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../../../../lib/remote/member/service.js";
 import type { Probe } from "../../../../lib/store/reducer/replicated-machine.js";
 import type { ReplicatedStore } from "../../../../lib/store/store.js";
 import { Process, ProcessTransport } from "../../../../lib/testing/simulation/process.js";
 import type { LinkEnd } from "../../../../lib/testing/simulation/stores/link.js";
-import { type Action, type Order, type queries, type Shop, tableOrders } from "../table-orders.js";
-import type { LifeInvariants } from "./invariants.js";
+import { type Action, type Order, type queries, settledBy, type Shop, tableOrders } from "../table-orders.js";
+import { type LifeInvariants, WebhookError } from "./invariants.js";
 import type { World } from "./world.js";
 
 export type ShopStore = ReplicatedStore<Shop, Action, Order | null, typeof queries>;
@@ -110,22 +109,17 @@ export class Server {
   #startJobs(store: ShopStore, clock: Process): void {
     const { invariants, world } = this;
     const onError = (error: unknown): void => {
-      if (error instanceof RaftError) world.note(`a job of ${this.id} reports: ${error.message}`);
+      if (error instanceof RaftError || error instanceof WebhookError)
+        world.note(`a job of ${this.id} reports: ${error.message}`);
       else world.fail(error);
     };
     onSchedule(store, "*/3 * * * * *", ({ slot, attempt }) => invariants.attempted(slot, attempt), { onError, clock });
-    whileHolding(
+    pipeTransitions(
       store,
-      "outbox",
-      async ({ signal, lock }) => {
+      "webhook",
+      (batch, { lock }) => {
         invariants.held(lock);
-        const messages = store.follow("nextMessage").pipe(filter(Boolean), takeUntil(fromEvent(signal, "abort")));
-        while (!signal.aborted) {
-          const message = await firstValueFrom(messages, { defaultValue: null });
-          if (message === null) return;
-          invariants.delivered.add(`${message.order.id}/${message.order.status}`);
-          await store.dispatch(["delivered", message.id], { lock });
-        }
+        for (const order of batch.flatMap(settledBy)) invariants.callWebhook(order);
       },
       { onError },
     );

@@ -5,6 +5,7 @@ import { rightsOf } from "../../../../lib/remote/member/rights.js";
 import { must } from "../../../../lib/testing/invariants.js";
 import { Process, wait } from "../../../../lib/testing/simulation/process.js";
 import { type LinkEnd, SimulatedLink, type NetworkConditions } from "../../../../lib/testing/simulation/stores/link.js";
+import { keyOf } from "../../../store/sqlite/orders-webhook.js";
 import { contradictions, Customers } from "../customers.js";
 import type { Action, Order, queries } from "../table-orders.js";
 import { type LifeInvariants, RESIDENTS } from "./invariants.js";
@@ -68,11 +69,18 @@ export class Users {
       this.#orders.some(({ id, status }) => id === unpaid.id && status === "cancelled"),
     );
     verify("a live query", this.#orders);
-    const keys = this.#orders.flatMap(({ id, status }) => (status === "unpaid" ? [] : [`${id}/${status}`]));
-    await world.until("the holder of a lock empties the outbox", () =>
-      keys.every((key) => invariants.delivered.has(key)),
-    );
+    await this.#checkWebhook(receipts);
     await world.until("the schedule runs", () => invariants.latestSlot > begunAt);
+  }
+
+  /** The customers pay for one order at a time, so their receipts have the order of the log. */
+  async #checkWebhook(receipts: readonly Order[]): Promise<void> {
+    const { delivered } = this.invariants;
+    const keys = this.#orders.filter(({ status }) => status !== "unpaid").map(keyOf);
+    await this.world.until("the pipe has told the webhook", () => keys.every((key) => delivered.has(key)));
+    const payments = receipts.filter(({ status }) => status === "paid").map(keyOf);
+    const arrivals = [...delivered].filter((key) => payments.includes(key)).join();
+    must(arrivals === payments.join(), "payments arrive in order", () => `${payments.join()} arrive as ${arrivals}`);
   }
 
   /** A page comes, and is closed or dies. */
