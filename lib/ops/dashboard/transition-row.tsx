@@ -91,8 +91,9 @@ function Time({ transition }: { transition: TransitionSummary }): VNode {
 }
 
 function allLinesOf(transition: TransitionSummary): Line[] {
-  const { refusal } = transition;
-  const head = [actionOf(transition), refusal === undefined ? "" : `Refused: ${refusal}`];
+  const { refusal, value } = transition;
+  const result = value === undefined ? "" : `Result: ${value}`;
+  const head = [actionOf(transition), refusal === undefined ? result : `Refused: ${refusal}`];
   return [...head.filter(Boolean).map((text) => [{ text }]), ...linesOf(transition)];
 }
 

@@ -17,6 +17,8 @@ export interface TransitionSummary {
   readonly timer?: string | undefined;
   readonly action?: string | undefined;
   readonly refusal?: string | undefined;
+  /** The result of a transaction. */
+  readonly value?: string | undefined;
   readonly changes?: readonly ChangeSummary[] | undefined;
   readonly statements?: readonly StatementSummary[] | undefined;
   /** True if there are more changes or statements than those listed. */

@@ -71,6 +71,7 @@ describeInBrowser("the dashboard's list of actions", (openTab) => {
       expect(await filterBy(tab, "cancelled 7")).toEqual(answer);
       await actionsOf(tab).locator("summary").click();
       expect(await actionsOf(tab).locator(".lines").innerText()).toMatch(/update "orders" set "status" = 'cancelled'/);
+      expect(await actionsOf(tab).innerText()).toMatch(/Result: .*"number":7/);
 
       expect(await filterBy(tab, "refused")).toEqual([
         ["no user", `pay("${ids[6]}")`, `Refused: order ${ids[6]} belongs to another user`],

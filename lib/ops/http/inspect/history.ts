@@ -71,7 +71,7 @@ export class TransitionHistory {
     const summary = summaryOf(transition, idOf(position), appliedAt, isLate);
     if (summary.origin === "snapshot") this.#lastSnapshot = index;
     if (summary.action !== undefined && timeOf(summary) === null) this.#lastUndated = index;
-    const outcome = summary.refusal === undefined ? "" : `refused: ${summary.refusal}`;
+    const outcome = summary.refusal === undefined ? summary.value : `refused: ${summary.refusal}`;
     const text = [causeOf(summary), summary.action, outcome, ...detailsOf(summary)].join("\n").toLowerCase();
     this.#end = position;
     this.#start = this.#kept.push({ index, nth: position.nth, json: JSON.stringify(summary), text }) ?? this.#start;

@@ -4,7 +4,7 @@ import type { ChangeSummary, TransitionSummary } from "../../../remote/watch/ins
 import { ABSENT, type Change, changesBetween } from "./changes.js";
 import { cut, excerptOf } from "./excerpt.js";
 
-/** The most characters of an action, a refusal, a statement, or the values of a statement. */
+/** The most characters of an action, a result, a refusal, a statement, or the values of a statement. */
 const LONG = 1_000;
 /** The most characters of a name, a path, or a changed value. */
 const SHORT = 300;
@@ -28,6 +28,7 @@ export function summaryOf(transition: Transition, id: string, appliedAt: number,
     timer: timer === undefined ? undefined : cut(timer, SHORT),
     action: "action" in transition ? excerptOf(transition.action, LONG) : undefined,
     refusal: refusal === undefined ? undefined : cut(refusal, LONG),
+    value: transition.value === undefined ? undefined : excerptOf(transition.value, LONG),
     changes: changes?.slice(0, MAX_DETAILS).map(changeSummaryOf),
     statements: statements
       ?.slice(0, MAX_DETAILS)
