@@ -35,6 +35,7 @@ export interface CoordinatedNode {
   readonly metrics: LiveValue<RaftMetrics>;
   readonly serverMetrics: Observable<ServerMetrics>;
   propose(command: never, options?: CallOptions): Promise<Applied<unknown>>;
+  read(query: unknown, options?: CallOptions): Promise<unknown>;
 }
 
 /** A state machine that has locks and schedules. */
