@@ -145,7 +145,10 @@ export class OwnTables {
     this.forgetRefusal();
   }
 
-  /** Creates the table of `JournalTable`. Its name has the index of the entry, so that it takes no name from a program. */
+  /**
+   * Creates the table of `JournalTable`. Its name has the index of the entry, so that it takes no name from a program.
+   * Programs look for its prefix to learn that a pipe has started.
+   */
   createJournal(index: LogIndex): void {
     let name = `raft_journal_${index}`;
     while (this.has(name)) name += "_";
