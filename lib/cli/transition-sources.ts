@@ -18,6 +18,8 @@ interface Source extends Discovery {
 export class TransitionSources {
   /** The members that have served the stream since it has last advanced, the latest last. */
   #tried: readonly string[] = [];
+  /** The member whose stream has advanced, and then ended. It is asked again only for what the others lack. */
+  #previous: string | undefined;
   #lastEventId = "";
 
   constructor(
@@ -30,7 +32,7 @@ export class TransitionSources {
     const { cluster, flags, notes } = this.context;
     const isFirst = lastEventId === "";
     if (isFirst && flags.since !== "start") return cluster.anyNode("GET", this.path, call);
-    if (lastEventId !== this.#lastEventId) this.#tried = this.#tried.slice(-1);
+    if (lastEventId !== this.#lastEventId) [this.#previous, this.#tried] = [this.#tried.at(-1), []];
     this.#lastEventId = lastEventId;
 
     const sources = await this.#discover();
@@ -76,6 +78,7 @@ export class TransitionSources {
         (a, b) =>
           this.#tried.indexOf(a.node) - this.#tried.indexOf(b.node) ||
           gapOf(a) - gapOf(b) ||
+          Number(a.node === this.#previous) - Number(b.node === this.#previous) ||
           Number(a.leader === null) - Number(b.leader === null) ||
           byReach(a, b),
       );

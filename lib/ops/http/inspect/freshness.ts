@@ -1,4 +1,4 @@
-import { defer, repeat, Subject, type Subscription } from "rxjs";
+import { defer, finalize, repeat, Subject, type Subscription } from "rxjs";
 import { OverloadedError } from "../../../base/errors.js";
 import { type Clock, systemClock } from "../../../base/ports.js";
 import { after } from "../../../base/waits.js";
@@ -34,18 +34,23 @@ export class Freshness {
 
   start(): Subscription {
     const pauseMs = (): number => Math.max(0, this.#checkedAt + CHECK_MS - this.#clock.now());
-    return defer(() => this.#check())
-      .pipe(repeat({ delay: () => after(pauseMs(), this.#clock) }))
+    const ended = new AbortController();
+    return defer(() => this.#check(ended.signal))
+      .pipe(
+        repeat({ delay: () => after(pauseMs(), this.#clock) }),
+        finalize(() => ended.abort()),
+      )
       .subscribe();
   }
 
-  async #check(): Promise<void> {
+  async #check(signal: AbortSignal): Promise<void> {
     this.#checkedAt = this.#clock.now();
     try {
-      await this.node.read(NO_QUERY as never, { timeoutMs: READ_TIMEOUT_MS });
+      await this.node.read(NO_QUERY as never, { timeoutMs: READ_TIMEOUT_MS, signal });
       this.#freshAt = this.#checkedAt;
     } catch (error) {
-      if (!(error instanceof OverloadedError)) this.failures.next(error); // a full queue says nothing of the leader
+      const isQueueFull = error instanceof OverloadedError && error.resource === "maxPendingReads";
+      if (!isQueueFull && !signal.aborted) this.failures.next(error); // a full queue says nothing of the leader
     }
   }
 }
