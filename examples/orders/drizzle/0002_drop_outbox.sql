@@ -1,7 +1,7 @@
 -- A pipe replaces the outbox. The checks refuse this migration as long as it would lose a call of the webhook.
 -- The first pipe creates its journal as it starts.
 CREATE TABLE `checks` (
-	`is_empty` CONSTRAINT `the outbox must be empty; run the previous code until it has sent its rows` CHECK (`is_empty`),
+	`is_empty` CONSTRAINT `the outbox must be empty; keep this rxraft, and send its rows as in "Replace an outbox" in the manual` CHECK (`is_empty`),
 	`is_piped` CONSTRAINT `the pipe must start first; rxraft status says what it waits for` CHECK (`is_piped`)
 );
 --> statement-breakpoint

@@ -1,6 +1,6 @@
 import { isObservable } from "rxjs";
 import { JobError } from "../../base/errors.js";
-import { classify, completion, isSubscription, iterate } from "../jobs/job-result.js";
+import { classify, completion, isSubscription } from "../jobs/job-result.js";
 
 const MAX_DEPTH = 4;
 
@@ -11,7 +11,7 @@ const MAX_DEPTH = 4;
 export async function whenConsumed(returned: unknown, signal: AbortSignal): Promise<void> {
   const result = classify(returned);
   if (result.kind === "observable") return completion(result.values, signal);
-  if (result.kind === "iterator") return iterate(result.iterable, signal);
+  if (result.kind === "iterator") return whenIterated(result.iterable, signal);
   const value: unknown = await returned;
   if (isObservable(value) || isGenerator(value)) return whenConsumed(value, signal);
   if (Array.isArray(value)) return whenAllConsumed(value, signal);
@@ -23,9 +23,16 @@ export async function whenConsumed(returned: unknown, signal: AbortSignal): Prom
   );
 }
 
+async function whenIterated(parts: Iterable<unknown> | AsyncIterable<unknown>, signal: AbortSignal): Promise<void> {
+  for await (const part of parts) {
+    await whenAllConsumed([part], signal);
+    signal.throwIfAborted();
+  }
+}
+
 /** Unlike other iterables, such as the body of a response, it does its work only when it is read. */
 function isGenerator(value: unknown): boolean {
-  return typeof value === "object" && Object.prototype.toString.call(value).endsWith("Generator]");
+  return typeof value === "object" && /(Generator|Iterator Helper)]$/.test(Object.prototype.toString.call(value));
 }
 
 /** The next attempt must not overlap with this one, so an error waits for the other parts. */

@@ -170,6 +170,12 @@ describe("the consumer of a pipe", () => {
     ["a promise", (work: Work) => work()],
     ["an Observable", (work: Work) => from([0, 1]).pipe(concatMap((step) => (step === 0 ? of(0) : work())))],
     ["a promise of an Observable", async (work: Work) => defer(work)],
+    [
+      "a generator of Observables",
+      function* (work: Work) {
+        yield defer(work);
+      },
+    ],
     ["arrays of promises", (work: Work) => [[work()]]],
     [
       "a promise of a generator",

@@ -31,7 +31,7 @@ import { WriteGuard } from "./write-guard.js";
 /** These errors say nothing about the call, so another member may succeed. */
 const OF_THIS_MEMBER = /^SQLITE_(IOERR|CORRUPT(?!_VTAB)|NOTADB|NOMEM|CANTOPEN|READONLY|BUSY|PROTOCOL|PERM)/;
 
-/** Without a pipe, probably nobody reads the result of a timer, so only a small one is logged. */
+/** Before the first pipe, probably nobody reads the result of a timer, so only a small one is logged. */
 const UNPIPED_RESULT_BYTES = 4 << 10;
 /** More than the command around an entry takes. */
 const ENVELOPE_BYTES = 1 << 10;
@@ -148,7 +148,7 @@ export class Trial {
   private withResult(entry: Effect, result: unknown): Effect {
     if (result === undefined) return entry;
     try {
-      if (!this.place.journal.journal.hasPipes) encodeCommand(valueCodec, result, UNPIPED_RESULT_BYTES);
+      if (!this.place.journal.hasTable) encodeCommand(valueCodec, result, UNPIPED_RESULT_BYTES);
       const whole = { ...entry, outcome: accepted(result) };
       encodeCommand(actionCodec, whole, this.maxEntryBytes - ENVELOPE_BYTES);
       return whole;
