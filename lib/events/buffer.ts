@@ -64,7 +64,16 @@ export interface BufferEventsOptions {
  *   .pipe(bufferEvents((batch) => database.insertMany(batch), { capacity: 10_000, onOverflow: 'dropOldest' }))
  *   .subscribe({ error: console.error });
  */
-export function bufferEvents<E extends StreamItem | { readonly index: number }, R>(
+export function bufferEvents<E extends object = StreamItem, R = unknown>(
+  consume: (batch: readonly (E | EventsMissed)[]) => ObservableInput<R>,
+  options: BufferEventsOptions,
+): OperatorFunction<E, R>;
+/** @hidden A program that takes the types of the parameters gets this last signature. */
+export function bufferEvents<E extends StreamItem, R>(
+  consume: (batch: readonly (E | EventsMissed)[]) => ObservableInput<R>,
+  options: BufferEventsOptions,
+): OperatorFunction<E, R>;
+export function bufferEvents<E extends object, R>(
   consume: (batch: readonly (E | EventsMissed)[]) => ObservableInput<R>,
   options: BufferEventsOptions,
 ): OperatorFunction<E, R> {
