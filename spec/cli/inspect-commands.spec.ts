@@ -90,6 +90,23 @@ describe("with inspect", () => {
       expect(notes.at(-1)).toContain("no data for 5000 ms");
     });
 
+    it("returns to the only member that has the next actions after its stream was cut", async () => {
+      await dispatch("first");
+      const streams: { write: () => boolean; destroy(): unknown }[] = [];
+      served.servers
+        .get("b")
+        ?.on("request", ({ url }, response) => url?.startsWith("/transitions") && streams.push(response as never));
+      served.servers.get("c")?.removeAllListeners("request").on("request", handlerOf("c"));
+      const running = follow(["b", "c"], 2);
+      await nextOutput();
+      for (const stream of streams) stream.write = () => true;
+      await dispatch("second");
+      served.servers.get("c")?.removeAllListeners("request").on("request", handlerOf("c"));
+      await dispatch("third");
+      for (const stream of streams) stream.destroy();
+      expect((await running).out).toContain("state.second");
+    });
+
     it("prints past actions while there is no leader", async () => {
       await dispatch("first");
       for (const id of "ab") served.stores.network.isolate(id);
