@@ -184,6 +184,7 @@ const EVIDENCE: ReadonlyMap<string, Check> = new Map([
   ["ElectionTimeoutElapsed", fields({ timeoutMs: number })],
   ["PeerUnreachable", fields({ peer: isName, error: text })],
   ["FatalErrorRaised", fields({ error: text })],
+  ["WarningRaised", fields({ code: text, message: text })],
   ["MemberLostData", fields({ member: isName })],
   ["StatesDiffer", difference],
   ["StateMigrated", fields({ version: number, index: number })],
