@@ -251,6 +251,7 @@ export interface StoredCommit {
   /** True only at the first `open` after the `close` that followed a final value. */
   readonly isFinal: boolean;
   readonly note?: string;
+  readonly applied?: LogIndex;
 }
 
 /** What the stores of rxraft recover. */
@@ -323,8 +324,10 @@ export interface Storage {
    * @param isFinal true if the node stops cleanly: `close` follows, and the node has applied nothing after `last`.
    * @param note at most 200 ASCII characters to keep with the value. Without them, a node can't notice that its replay
    * has changed, and forgets that it was outvoted.
+   * @param applied comes with a final value if the node has applied the log only through this earlier entry. Keep it with
+   * the value, so that `store.transitions` can mark the actions that the next start applies for the first time.
    */
-  saveCommit?(last: LogId, isFinal: boolean, note?: string): void;
+  saveCommit?(last: LogId, isFinal: boolean, note?: string, applied?: LogIndex): void;
 
   /**
    * Reads consecutive entries from `from` through `to`. The first entry is always returned. Further entries are

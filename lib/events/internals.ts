@@ -102,17 +102,18 @@ export interface ProposalListener {
 
 export interface Restart {
   readonly recall: Recall;
+  /** The previous run has surely applied the replayed entries through this one: 0 after a crash, Infinity for all. */
+  readonly appliedBefore: number;
   readonly electionTimeoutMaxMs: number;
 }
 
 /**
  * What the state machine knows after a start:
  * - `complete`: all that it knew before. Also if the storage keeps no commit index, so that nobody can tell.
- * - `crashed`: all that it knew before, and perhaps more, because the node did not stop cleanly.
  * - `uncertain`: perhaps less, because the node did not stop cleanly and its log goes on beyond the stored index.
  * - `interrupted`: less, because the node was asked to stop during the replay.
  */
-export type Recall = "complete" | "crashed" | "uncertain" | "interrupted";
+export type Recall = "complete" | "uncertain" | "interrupted";
 
 /** A registered symbol, because a process may have several copies of rxraft. */
 const INTERNALS = Symbol.for("rxraft.internals");

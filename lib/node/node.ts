@@ -160,7 +160,11 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     const views = viewsOf(stream);
     const ended = stream.folds.pipe(ignoreElements());
     const { electionTimeoutMaxMs } = resolved.core;
-    const restart = (): Restart => ({ recall: backend.recall, electionTimeoutMaxMs });
+    const restart = (): Restart => ({
+      recall: backend.recall,
+      appliedBefore: backend.appliedBefore,
+      electionTimeoutMaxMs,
+    });
     const { failures } = stream;
     const encoded = this.encodedProposals();
     const { maxPendingProposals } = resolved.limits;

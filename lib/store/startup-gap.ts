@@ -11,8 +11,8 @@ export interface Standing<S> {
 }
 
 /**
- * What a member applies until its store is open. That is no mere replay: the member catches up meanwhile. After a crash,
- * even the replay may be news, because the stored commit index can be ahead of what the subscribers had got.
+ * What a member applies until its store is open. That is no mere replay: the member catches up meanwhile. Even the
+ * replay may be news, because the stored commit index can be ahead of what the subscribers had got.
  */
 export class StartupGap<S> implements Gap<S> {
   mayExpire = false;
@@ -39,11 +39,13 @@ export class StartupGap<S> implements Gap<S> {
     return this;
   }
 
-  transition(): Transition<S, never> | null {
+  transition(latest: LogIndex): Transition<S, never> | null {
     const { index, state: after } = this.standing();
     const { index: replayedIndex = 0, state: before } = this.replayed ?? {};
-    const hasCrashed = this.node.restart().recall !== "complete";
-    if (index <= (hasCrashed ? 0 : replayedIndex)) return null;
+    const { appliedBefore } = this.node.restart();
+    // After a crash, a database may have rows whose transitions were never emitted, and that need no replay.
+    const isMissing = appliedBefore === 0 ? index > 0 : latest > Math.min(appliedBefore, replayedIndex);
+    if (!isMissing) return null;
     return {
       id: idOf(index),
       index,

@@ -135,8 +135,8 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
    * wills, and one for each migration and each snapshot from the leader. They follow the `state` of their batch. Hot,
    * and costs nothing without a subscriber. Is guarded and ends like `state`.
    *
-   * After a crash, the first value is a `snapshot`, which stands for all that the member has applied while it opened. To
-   * get it, subscribe as soon as the store is open, before any other `await`.
+   * After a crash, or a stop under load, the first value is a `snapshot`. It stands for all that the member has applied
+   * while it opened. To get it, subscribe as soon as the store is open, before any other `await`.
    * @example
    * store.transitions.pipe(filter(({ user }) => user === 'ann')).subscribe({ next: console.log, error: console.error });
    */

@@ -1,5 +1,6 @@
 import { defer, type Observable, skip } from "rxjs";
 import { Broadcast } from "../base/subjects.js";
+import type { LogIndex } from "../core/entry.js";
 import type { Transition } from "./transitions.js";
 
 /** What a member has applied before anybody could subscribe. */
@@ -7,7 +8,7 @@ export interface Gap<S> {
   /** True once the program has had its chance to subscribe. */
   readonly mayExpire: boolean;
   /** One value that stands for all of it, up to the present state; null if nothing is missing. */
-  transition(): Transition<S, never> | null;
+  transition(latest: LogIndex): Transition<S, never> | null;
 }
 
 /**
@@ -23,18 +24,22 @@ export class TransitionFeed<S, A> {
     this.reportGap();
     return this.isInBatch ? this.emitted.pipe(skip(this.noted.length)) : this.emitted;
   });
+  /** The entry of the latest transition. A machine sets it even if nobody observes. */
+  latest: LogIndex = 0;
   private readonly emitted = new Broadcast<Transition<S, A>>();
   private noted: Transition<S, A>[] = [];
   private isInBatch = false;
   private gap: Gap<S> | null = null;
+  private latestAtOpen: LogIndex = 0;
 
   get isObserved(): boolean {
     return this.emitted.observed;
   }
 
-  /** Keeps the gap for the first subscriber, unless that comes late and has missed a later batch too. */
+  /** Keeps the gap for the first subscriber, unless that comes late and has missed a later transition too. */
   beginWith(gap: Gap<S>): void {
     this.gap = gap;
+    this.latestAtOpen = this.latest;
   }
 
   note(transition: Transition<S, A>): void {
@@ -43,7 +48,7 @@ export class TransitionFeed<S, A> {
   }
 
   publish(): void {
-    if (this.gap?.mayExpire === true) this.gap = null; // frees the old state
+    this.dropExpiredGap(); // frees the old state
     const batch = this.noted;
     if (batch.length === 0) return;
     this.noted = [];
@@ -51,9 +56,14 @@ export class TransitionFeed<S, A> {
     for (const transition of batch) this.emitted.next(transition);
   }
 
+  private dropExpiredGap(): void {
+    if (this.gap?.mayExpire === true && this.latest !== this.latestAtOpen) this.gap = null;
+  }
+
   /** Emits in a microtask, so that all who subscribe together get the value, and `retry()` doesn't get it again. */
   private reportGap(): void {
-    const transition = this.gap?.transition() ?? null;
+    this.dropExpiredGap();
+    const transition = this.gap?.transition(this.latest) ?? null;
     this.gap = null;
     if (transition === null) return;
     this.noted = [transition];

@@ -1,5 +1,6 @@
 import { cpSync, rmSync } from "node:fs";
-import { repeat, take } from "rxjs";
+import { firstValueFrom, repeat, take } from "rxjs";
+import { StartupGap } from "../../lib/store/startup-gap.js";
 import { recorded } from "../support/recorded.js";
 import { StoreCluster } from "../support/store-cluster.js";
 import { clusters, type Context, describeBoth } from "./sqlite/members.js";
@@ -64,12 +65,71 @@ describe("the transitions of a restarted reducer", () => {
     await cluster.run(store.read());
     expect(notes).toMatchObject([{ action: "missed" }]);
   });
+
+  test("begin with a snapshot for the actions that a clean stop has left committed, but not applied", async () => {
+    const { cluster, id, write } = await afterOneWord();
+    const { store: leader } = await cluster.leader();
+    await cluster.run(cluster.member(id).store.stop());
+    await cluster.run(Promise.all(Array.from({ length: 100 }, () => leader.dispatch("missed"))));
+    const { index } = await write("last");
+    cluster.network.isolate(id);
+    const { store } = await cluster.start(id);
+    store.transitions.subscribe(() => cluster.clock.block(1)); // so the member pauses between slices
+    const stopped = firstValueFrom(store.transitions).then(() => store.node.stop());
+    cluster.network.heal();
+    await cluster.run(stopped);
+    expect(store.state.value).not.toContain("last");
+    const { notes } = recorded((await cluster.start(id)).store.transitions);
+    await cluster.clock.settle();
+    expect(notes).toMatchObject([{ index, origin: "snapshot", after: leader.state.value }]);
+  });
+});
+
+describe("the transitions of a member that applies entries before its program gets the store", () => {
+  afterEach(() => jest.restoreAllMocks());
+
+  test.each([
+    ["have no snapshot for the entry with `initial`", [], false, ["dispatch"]],
+    ["begin with a snapshot for an action", ["early"], false, ["snapshot", "dispatch"]],
+    ["have no snapshot for a subscriber that comes late", ["early"], true, ["dispatch"]],
+  ])("%s", async (_name, words, isLate, origins) => {
+    const opened = jest.spyOn(StartupGap.prototype, "opened").mockReturnThis();
+    const cluster = await StoreCluster.started();
+    const { store } = cluster.member("a");
+    await cluster.clock.advance(2_000);
+    for (const word of words) await cluster.run(store.dispatch(word));
+    for (const gap of opened.mock.contexts as StartupGap<unknown>[]) gap.mayExpire = isLate;
+    const { notes } = recorded(store.transitions, ({ origin }) => origin);
+    await cluster.run(store.dispatch("new"));
+    expect(notes).toEqual(origins);
+  });
 });
 
 describeBoth("the transitions of a restarted database", (open) => {
   const cluster = clusters(open);
   const add = ({ sql }: Context) => void sql`INSERT INTO notes VALUES ('tea')`;
   const program = { migrations: ["CREATE TABLE notes (text)"], transactions: { add } };
+
+  it("skip no transaction without a snapshot, if the member stops while it catches up", async () => {
+    const members = await cluster("a", "b", "c");
+    const [a, , c] = await members.openAll(program);
+    await c.run("add");
+    await members.stop("c");
+    const written = await Promise.all(Array.from({ length: 500 }, () => a.dispatch(["add"])));
+    const seen: { index: number; origin: string }[] = [];
+    const behind = await members.open("c", program);
+    behind.transitions.subscribe((transition) => seen.push(transition));
+    await firstValueFrom(behind.transitions);
+    await behind.node.stop();
+    const db = await members.open("c", program);
+    db.transitions.subscribe((transition) => seen.push(transition));
+    await db.run("add");
+    const skipped = written.filter(({ index }) => {
+      const next = seen.find((transition) => transition.index >= index);
+      return next?.index !== index && next?.origin !== "snapshot";
+    });
+    expect(skipped).toEqual([]);
+  });
 
   it("begin with one snapshot after a crash", async () => {
     const members = await cluster("a");

@@ -23,6 +23,8 @@ export interface Backend {
   start(): Promise<void>;
   /** Known once `start` has resolved. */
   readonly recall: Recall;
+  /** See `Restart`. Known once `start` has resolved. */
+  readonly appliedBefore: number;
   /** Called once, as soon as the node is asked to stop. `start` may still be pending. */
   expectStop(): void;
   /** Called once, after `start` has settled or instead of it. Resolves when transport and storage are closed. */

@@ -337,8 +337,9 @@ export class Engine {
   saveCommit(isFinal: boolean): void {
     const { core, storage } = this.options;
     this.savedCommit = core.commitIndex;
-    if (core.commitIndex > 0 && savesCommit(storage))
-      storage.saveCommit(core.committed, isFinal, this.comparison.noteText);
+    if (core.commitIndex === 0 || !savesCommit(storage)) return;
+    const applied = isFinal && core.appliedIndex < core.commitIndex ? core.appliedIndex : undefined;
+    storage.saveCommit(core.committed, isFinal, this.comparison.noteText, applied);
   }
 
   /** Runs turns until no input is queued. Called before the node stops. Returns false if the node has failed. */

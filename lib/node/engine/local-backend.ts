@@ -50,6 +50,7 @@ export class LocalBackend implements Backend {
   /** Null until storage and transport are open. */
   engine: Engine | null = null;
   recall: Recall = "complete";
+  appliedBefore = Infinity;
   private readonly replay: Replay;
   private state: "initial" | "open" | "stopped" | "failed" = "initial";
   /** Resolves when transport and storage are closed after a fatal error. */
@@ -74,6 +75,8 @@ export class LocalBackend implements Backend {
       if (founders !== null && stored.lastLog.index === 0) checkFounders(founders, parts.transport);
       this.recall = await replay.run(stored, identity);
       if (this.recall === "interrupted") return; // `stop` follows
+      const hasCrashed = this.recall === "uncertain" || stored.commit?.isFinal === false;
+      this.appliedBefore = hasCrashed ? 0 : (stored.commit?.applied ?? Infinity);
       // A jump takes a snapshot. A program that never takes one may need its whole log, and may lack a real `snapshot()`.
       const keepsWholeLog = resolved.snapshotPolicy === null && stored.snapshot === null;
       const state = keepsWholeLog ? stored : await replay.jumpIfDue(stored);

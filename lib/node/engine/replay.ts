@@ -94,9 +94,7 @@ export class Replay {
     }
     // Entry 1 is the first configuration, which leaves the state as it is.
     const goesOn = state.lastLog.index > Math.max(1, this.committed);
-    if (!savesCommit(storage) || state.commit?.isFinal === true) return "complete";
-    if (goesOn) return "uncertain";
-    return state.commit === undefined ? "complete" : "crashed";
+    return goesOn && savesCommit(storage) && state.commit?.isFinal !== true ? "uncertain" : "complete";
   }
 
   /**

@@ -113,7 +113,7 @@ export type ToApplication =
   | { readonly type: "ping" }
   | { readonly type: "probed" }
   /** Precedes `started`, unless the start has failed. */
-  | { readonly type: "recall"; readonly recall: Recall }
+  | { readonly type: "recall"; readonly recall: Recall; readonly appliedBefore: LogIndex }
   /** `error` is null unless the start has failed. */
   | { readonly type: "started"; readonly error: EncodedError | null }
   /** The node has taken its last turn. `error` is null unless it has failed. */

@@ -98,6 +98,7 @@ class IncomingTurns {
 class ThreadBackend implements Backend {
   readonly log: RemoteLog;
   recall: Recall = "complete";
+  appliedBefore = Infinity;
 
   private readonly errors = new ErrorCodec(true);
   private readonly post = (message: ToWorker): void => this.channel?.post(message);
@@ -291,6 +292,7 @@ class ThreadBackend implements Backend {
         return this.watch.handleAnswer();
       case "recall":
         this.recall = message.recall;
+        this.appliedBefore = message.appliedBefore;
         return;
       case "started":
         return message.error === null ? this.started.resolve() : this.started.reject(this.errors.decode(message.error));

@@ -122,7 +122,10 @@ export class WorkerNode {
   }
 
   start(): void {
-    const started = this.#backend.start().then(() => this.#post({ type: "recall", recall: this.#backend.recall }));
+    const started = this.#backend.start().then(() => {
+      const { recall, appliedBefore } = this.#backend;
+      this.#post({ type: "recall", recall, appliedBefore });
+    });
     this.#postOutcome("started", started);
   }
 

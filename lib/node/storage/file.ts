@@ -10,6 +10,7 @@ import {
   type StorageIdentity,
   type StorageSpace,
 } from "../../base/ports.js";
+import { storedCommit } from "../../base/stored-commit.js";
 import { entriesOf } from "../../core/entries.js";
 import type { Entry, LogId, LogIndex, Term } from "../../core/entry.js";
 import type { SnapshotMeta } from "../../core/messages.js";
@@ -146,8 +147,8 @@ export class FileStorage implements Storage {
     return this.#state.store.writer.submit({ type: "append", hardState, truncateAfter, entries: entriesOf(write) });
   }
 
-  saveCommit(last: LogId, isFinal: boolean, note?: string): void {
-    if (this.#state.type === "open") this.#state.commits.save({ last, isFinal, ...(note !== undefined && { note }) });
+  saveCommit(last: LogId, isFinal: boolean, note?: string, applied?: LogIndex): void {
+    if (this.#state.type === "open") this.#state.commits.save(storedCommit(last, isFinal, note, applied));
   }
 
   async read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {

@@ -2,6 +2,7 @@ import { refuseWithout } from "../../base/check.js";
 import { concatBytes } from "../../base/chunks.js";
 import { CorruptLogError, StorageError } from "../../base/errors.js";
 import type { IdentifiedState, Storage, StorageIdentity } from "../../base/ports.js";
+import { storedCommit } from "../../base/stored-commit.js";
 import { type Entry, entryBytes, type LogId, type LogIndex } from "../../core/entry.js";
 import type { SnapshotMeta } from "../../core/messages.js";
 import type { DurableWrite } from "../../core/turn.js";
@@ -48,9 +49,9 @@ export class MemoryStorage implements Storage {
     return this.#submit({ type: "append", write });
   }
 
-  saveCommit(last: LogId, isFinal: boolean, note?: string): void {
+  saveCommit(last: LogId, isFinal: boolean, note?: string, applied?: LogIndex): void {
     if (this.#state === "open" && this.disk.isHeldBy(this))
-      this.disk.saveCommit({ last, isFinal, ...(note !== undefined && { note }) });
+      this.disk.saveCommit(storedCommit(last, isFinal, note, applied));
   }
 
   read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {

@@ -197,7 +197,7 @@ export function storeMachine<S, A>(
   };
 
   const reduce = (action: StoreEntry<A>): Reduced => {
-    const transition = recorder.isWanted ? beginTransition(action, 1) : null;
+    const transition = beginTransition(action, 1);
     const version = begin(action);
     const previous = state;
     try {
@@ -219,7 +219,7 @@ export function storeMachine<S, A>(
     timers.fire(firing, index, entryContext.now, (timer) => {
       const action = { index, term, command: contexts.actionOf(timer), format: PROTOTYPE_FORMAT, entryContext };
       fired.push(action.command);
-      const transition = recorder.isWanted ? beginTransition(action, fired.length, timer) : null;
+      const transition = beginTransition(action, fired.length, timer);
       try {
         state = nextState(action, begin(action), timer.user);
       } catch (error) {
@@ -231,7 +231,9 @@ export function storeMachine<S, A>(
     return ACCEPTED;
   };
 
-  const beginTransition = (action: StoreEntry<A>, nth: number, timer?: Timer): Begun<S, A> => {
+  const beginTransition = (action: StoreEntry<A>, nth: number, timer?: Timer): Begun<S, A> | null => {
+    recorder.feed.latest = action.index;
+    if (!recorder.isWanted) return null;
     state = evolution.begun(state);
     return recorder.begin(action, nth, timer);
   };

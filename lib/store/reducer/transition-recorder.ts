@@ -92,6 +92,7 @@ export class TransitionRecorder<S, A> {
   }
 
   private noteReplacement(transition: Draft<S, A>, before: S | undefined): void {
+    this.feed.latest = transition.index;
     if (this.feed.isObserved) this.note(before === undefined ? transition : { ...transition, before });
   }
 

@@ -40,7 +40,7 @@ import { pageOf } from "./pages.js";
 import type { MemberProgram, Sql, SqliteState } from "./program.js";
 import { definitionsOf, refusedTimesIn } from "./schema.js";
 import { ownSql } from "./sql.js";
-import { transitionOf } from "./transitions.js";
+import { isTransition, transitionOf } from "./transitions.js";
 import { VersionWatch } from "./versions.js";
 import { commitFailed, legacyHazard, migrationSkipped, timerWaits, type Warning } from "./warnings.js";
 
@@ -221,6 +221,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       if ("writer" in place) return applyEffects(place, batch, mark, changedAt ?? this.current.value.index, wills);
       return isKind("changeover", command) ? this.changeOver(index, mark) : this.applyLegacy(place, batch, mark);
     });
+    this.transitions.latest =
+      batch.findLast((each) => isTransition(each.command, version))?.index ?? this.transitions.latest;
     if (wills !== null && this.transitions.isObserved)
       for (const [at, entry] of batch.entries()) {
         const standing = { version, usesOwnClock, isWill: wills.has(entry.index) };
@@ -400,6 +402,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   private takeNewRows(): void {
     this.damage.next(null);
     const { index } = this.attach(this.opened).tables;
+    this.transitions.latest = index;
     if (index > 0 && this.transitions.isObserved) this.transitions.note({ id: idOf(index), index, origin: "snapshot" });
     this.showAll(index, { hasNewRows: true });
     this.transitions.publish();

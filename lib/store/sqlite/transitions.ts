@@ -22,7 +22,16 @@ export function actionIn(entry: unknown): readonly unknown[] | null {
   return isCall(entry) && entry.name !== null ? [entry.name, ...entry.args] : null;
 }
 
-/** Null for an entry that is rxraft's own business. */
+/** False for an entry that is rxraft's own business. @param version the number of migrations before the entry. */
+export function isTransition(entry: unknown, version: number): boolean {
+  return isKind("effect", entry) || isNextMigration(entry, version) || (isCall(entry) && entry.name !== null);
+}
+
+function isNextMigration(entry: unknown, version: number): entry is { readonly text: string } {
+  return isKind("migration", entry) || (isMigration(entry) && entry.migration === version + 1);
+}
+
+/** Null unless `isTransition`. */
 export function transitionOf(
   entry: StoreEntry<unknown>,
   outcome: Reduced,
@@ -52,7 +61,7 @@ function draftOf(
       return attribute({ index, origin: "dispatch", action, statements }, entryContext?.user, now);
     return { index, origin: isWill ? "will" : "timer", action, timer, now, statements };
   }
-  if (isKind("migration", command) || (isMigration(command) && command.migration === version + 1))
+  if (isNextMigration(command, version))
     return { index, origin: "migration", statements: [{ text: command.text, values: [] }] };
   if (!isCall(command) || command.name === null) return null;
   const now = usesOwnClock ? command.now : entryContext?.now;

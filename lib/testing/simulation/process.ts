@@ -195,8 +195,8 @@ export class ProcessStorage implements Storage {
     return this.process.promise(this.storage.append(write));
   }
 
-  saveCommit(last: LogId, isFinal: boolean, note?: string): void {
-    if (isFinal || !this.skipsCommit()) this.storage.saveCommit?.(last, isFinal, note);
+  saveCommit(last: LogId, isFinal: boolean, note?: string, applied?: LogIndex): void {
+    if (isFinal || !this.skipsCommit()) this.storage.saveCommit?.(last, isFinal, note, applied);
   }
 
   read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {

@@ -4,7 +4,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { crc32 } from "node:zlib";
 import { messageOf, StorageError, StorageFullError } from "../../../base/errors.js";
 import type { RecoveredState, StoredCommit } from "../../../base/ports.js";
-import { holdsEntry } from "../../../base/stored-commit.js";
+import { holdsEntry, storedCommit } from "../../../base/stored-commit.js";
 import type { Incarnation, LogIndex, Term } from "../../../core/entry.js";
 import { doAll, syncDirectory } from "./directory.js";
 import { type Disk, FILE_MODE, type Files } from "./disk.js";
@@ -61,12 +61,12 @@ export class CommitFile {
     const files = this.disk.thread("log");
     const stored = await read(join(this.directory, COMMIT_FILE), files);
     if (stored?.incarnation !== this.incarnation) return null;
-    const { last, isFinal, currentTerm, logEnd, note } = stored;
+    const { last, isFinal, currentTerm, logEnd, note, applied } = stored;
     if (found.hardState.term > currentTerm && !holdsEntry(found, last)) return null;
     this.#storedIndex = last.index;
     if (isFinal) await this.#overwrite({ ...stored, isFinal: false }, files, true);
     const isUntouched = found.hardState.term === currentTerm && found.lastLog.index === logEnd;
-    return { last, isFinal: isFinal && isUntouched, ...(note !== undefined && { note }) };
+    return storedCommit(last, isFinal && isUntouched, note, applied);
   }
 
   save(commit: StoredCommit): void {
@@ -166,10 +166,11 @@ function pauseInRealTime(ms: number, signal: AbortSignal): Promise<unknown> {
  * ```
  * u32 CRC-32 of the next 52 bytes · u32 magic number · u32 version · u32 1 if final, otherwise 0
  * f64 incarnation · f64 index and f64 term of the committed entry · f64 current term · f64 last index of the log
- * u32 CRC-32 of the note · u8 length of the note · the note, in ASCII
+ * u32 CRC-32 of the note · u8 length of the note · the note, in ASCII, padded to 255 bytes
+ * u32 CRC-32 of the next 8 bytes · f64 the applied index; both are zero if there is none
  * ```
  *
- * Older releases neither read nor keep the note.
+ * Older releases neither read nor keep the note and the applied index.
  */
 interface Content extends StoredCommit {
   readonly incarnation: Incarnation;
@@ -182,8 +183,9 @@ const VERSION = 1;
 const CONTENT_BYTES = 56;
 const NOTE_START = CONTENT_BYTES + 5;
 const MAX_NOTE_BYTES = 255;
+const APPLIED_START = NOTE_START + MAX_NOTE_BYTES + 4;
 
-function encode({ isFinal, incarnation, last, currentTerm, logEnd, note = "" }: Content): Uint8Array {
+function encode({ isFinal, incarnation, last, currentTerm, logEnd, note = "", applied }: Content): Uint8Array {
   const bytes = new Uint8Array(SECTOR_BYTES);
   const view = new DataView(bytes.buffer);
   [MAGIC, VERSION, Number(isFinal)].forEach((value, i) => view.setUint32(4 + 4 * i, value));
@@ -192,6 +194,9 @@ function encode({ isFinal, incarnation, last, currentTerm, logEnd, note = "" }: 
   const { written } = new TextEncoder().encodeInto(note, bytes.subarray(NOTE_START, NOTE_START + MAX_NOTE_BYTES));
   view.setUint32(CONTENT_BYTES, crc32(bytes.subarray(NOTE_START, NOTE_START + written)));
   view.setUint8(NOTE_START - 1, written);
+  if (applied === undefined) return bytes;
+  view.setFloat64(APPLIED_START, applied);
+  view.setUint32(APPLIED_START - 4, crc32(bytes.subarray(APPLIED_START, APPLIED_START + 8)));
   return bytes;
 }
 
@@ -213,7 +218,14 @@ async function read(file: string, files: Files): Promise<Content | null> {
   if (!isValid) return null;
   const [incarnation = 0, index = 0, term = 0, currentTerm = 0, logEnd = 0] = numbers;
   const text = bytes.subarray(NOTE_START, NOTE_START + view.getUint8(NOTE_START - 1));
-  const note = text.length > 0 &&
-    view.getUint32(CONTENT_BYTES) === crc32(text) && { note: new TextDecoder().decode(text) };
-  return { last: { index, term }, isFinal: view.getUint32(12) === 1, incarnation, currentTerm, logEnd, ...note };
+  const hasNote = text.length > 0 && view.getUint32(CONTENT_BYTES) === crc32(text);
+  const note = hasNote ? new TextDecoder().decode(text) : undefined;
+  const hasApplied = view.getUint32(APPLIED_START - 4) === crc32(bytes.subarray(APPLIED_START, APPLIED_START + 8));
+  const applied = hasApplied ? view.getFloat64(APPLIED_START) : undefined;
+  return {
+    ...storedCommit({ index, term }, view.getUint32(12) === 1, note, applied),
+    incarnation,
+    currentTerm,
+    logEnd,
+  };
 }

@@ -58,6 +58,19 @@ describe("the file with the commit index", () => {
     expect((await store.reopen()).commit).toEqual({ last: LAST, isFinal: true });
   });
 
+  it("keeps the applied index, and loses only that if it is damaged", async () => {
+    const store = await stoppedCleanly();
+    const note = "n".repeat(255);
+    await store.reopen();
+    store.storage.saveCommit?.(LAST, true, note, 2);
+    await store.storage.close();
+    const whole = readFileSync(file);
+    expect((await store.reopen()).commit).toEqual({ last: LAST, isFinal: true, note, applied: 2 });
+    await store.storage.close();
+    writeFileSync(file, whole.with(whole.findLastIndex(Boolean), 1));
+    expect((await store.reopen()).commit).toEqual({ last: LAST, isFinal: true, note });
+  });
+
   it("is ignored if it belongs to other data", async () => {
     const store = await stoppedCleanly();
     const other = fileFixture();
