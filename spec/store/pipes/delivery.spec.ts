@@ -135,6 +135,7 @@ describeKinds("a pipe", (kind) => {
     await using cluster = await openCluster(kind);
     const member = await cluster.leader();
     await new Receiver().pipeAll(cluster);
+    await cluster.advance(2_000); // the other members' attempts at the migration log probes, which count as changes
     const { index } = await member.dispatch(["add", "tea"]);
     await cluster.advance(2_000);
     const [from, types, measured] = [member.metrics.value.applied.index, [] as string[], jest.fn()];
