@@ -59,9 +59,10 @@ describe("the transitions of a reducer", () => {
   });
 
   test("go on with the next value of the batch for `retry()` and for an inner subscription", async () => {
-    await using cluster = await openTestStores({ ...ACCOUNT, ids: ["a"] });
-    const store = cluster.member("a");
-    const actions = store.transitions.pipe(map(({ action = 0 }) => action));
+    // On a clock that follows real time, a slow moment splits the batch.
+    const cluster = await StoreCluster.started();
+    const { store } = await cluster.leader();
+    const actions = store.transitions.pipe(map(({ action }) => Number(action)));
     const retried = recorded(
       actions.pipe(
         map((action) => withdraw(5, action)),
@@ -75,9 +76,9 @@ describe("the transitions of a reducer", () => {
       ),
     );
     const states = recorded(store.state);
-    await Promise.all([1, 9, 2, 3].map((cents) => store.dispatch(cents)));
+    await cluster.run(Promise.all(["1", "9", "2", "3"].map((cents) => store.dispatch(cents))));
     expect([states.notes, retried.notes, inner.notes]).toEqual([
-      [100, 85],
+      [[], ["1", "9", "2", "3"]],
       [4, 3, 2],
       [9, 2, 3],
     ]);
