@@ -11,7 +11,7 @@ export const USUAL_WAL_BYTES = 4 * MIB;
 /** The warning comes when the free space is less than this many databases, beside the reserve. */
 const WARNING_FACTOR = 1.25;
 /** SQLite writes far less than the reserve in this time, so a measurement of the disk stays good. */
-export const FRESH_MS = 2;
+const FRESH_MS = 2;
 const UNKNOWN = { freeBytes: Infinity, totalBytes: Infinity };
 
 /**

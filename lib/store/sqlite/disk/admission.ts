@@ -3,14 +3,12 @@ import { StorageFullError } from "../../../base/errors.js";
 import { quorumReached } from "../../../core/configuration.js";
 import { describeBytes } from "../../../events/words.js";
 import type { DatabaseFile, Size } from "../file.js";
-import { type Balance, type DiskAccount, FRESH_MS, MIB } from "./account.js";
+import { type Balance, type DiskAccount, MIB } from "./account.js";
 
 /** SQLite keeps this much of a trial's changed pages in memory. A commit writes them too. */
 const CACHE_BYTES = 16 * MIB;
 /** What any write may need. */
 const MIN_WORK_BYTES = MIB / 4;
-/** With this much room, the size of the database is measured no more often than its disk. */
-const AMPLE_BYTES = 512 * MIB;
 
 export type Room = Pick<Balance, "capacityBytes" | "workBytes">;
 
@@ -42,9 +40,8 @@ export class Admission {
   /** True once the trial has taken so much that a further transaction might be refused only because of the earlier ones. */
   isSpent = false;
   private readonly atStart: Size & { readonly freeBytes: number };
-  /** Before the running transaction; with ample room, up to `FRESH_MS` earlier. */
+  /** Before the running transaction. */
   private size: Size;
-  private measuredAt = performance.now();
 
   /** @param onRefused gets the growth that was refused. */
   constructor(
@@ -79,10 +76,7 @@ export class Admission {
    * @throws {StorageFullError} if that must be rolled back.
    */
   admit(transaction?: { readonly onlyDeletes: boolean }): void {
-    const { room } = this;
-    const isAmple = Math.min(room.capacityBytes - this.size.bytes, room.workBytes) > AMPLE_BYTES;
-    if (isAmple && performance.now() - this.measuredAt < FRESH_MS) return;
-    const { journalBytes } = this;
+    const { room, journalBytes } = this;
     const { size } = this.file;
     // A table that is rebuilt leaves as many rows, but a larger file. A delete may add a few pages to an index.
     const takenBytes =
@@ -100,7 +94,6 @@ export class Admission {
         `the transaction needs ${describeBytes(workBytes)} while it runs, and no majority of the members has more than ${describeBytes(room.workBytes)}${changedBytes > MIB ? "; change fewer rows at a time" : ""}`,
       );
     this.size = size;
-    this.measuredAt = performance.now();
     this.isSpent = workBytes > room.workBytes / 8;
   }
 
