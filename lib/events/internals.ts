@@ -102,7 +102,7 @@ export interface ProposalListener {
 
 export interface Restart {
   readonly recall: Recall;
-  /** The previous run has surely applied the replayed entries through this one: 0 after a crash, Infinity for all. */
+  /** The previous run has surely applied the log through this entry. 0 after a crash; Infinity if storage has no record. */
   readonly appliedBefore: number;
   readonly electionTimeoutMaxMs: number;
 }

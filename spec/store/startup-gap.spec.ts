@@ -83,6 +83,24 @@ describe("the transitions of a restarted reducer", () => {
     await cluster.clock.settle();
     expect(notes).toMatchObject([{ index, origin: "snapshot", after: leader.state.value }]);
   });
+
+  test("begin with the leader's snapshot, if a clean stop has left that stored, but not restored", async () => {
+    const { cluster, id, write } = await afterOneWord();
+    const { node } = (await cluster.leader()).store;
+    cluster.network.isolate(id);
+    const { index } = await write("missed");
+    await cluster.run(node.takeSnapshot());
+    node.compactLog(index);
+    await cluster.clock.advance(500);
+    const { store, storage } = cluster.member(id);
+    const reading = jest.spyOn(storage, "readSnapshot").mockReturnValue(new Promise(() => undefined));
+    cluster.network.heal();
+    await cluster.until(() => reading.mock.calls.length > 0);
+    await cluster.run(store.node.stop());
+    const { notes } = recorded((await cluster.start(id)).store.transitions);
+    await cluster.clock.settle();
+    expect(notes).toMatchObject([{ index, origin: "snapshot", after: ["old", "missed"] }]);
+  });
 });
 
 describe("the transitions of a member that applies entries before its program gets the store", () => {

@@ -26,6 +26,7 @@ export interface Member {
   readonly store: ReplicatedStore<Words, string, number, UnknownQueries>;
   readonly service: StoreService;
   readonly clock: ProcessClock;
+  readonly storage: MemoryStorage;
   /** See `Storage.full`. */
   readonly full: BehaviorSubject<string | null>;
 }
@@ -116,7 +117,7 @@ export class StoreCluster {
       limits: { ...DEFAULT_SERVICE_LIMITS, ...limits },
       onError: (error) => this.errors.push(error),
     });
-    this.members.set(id, { id, store: store as never, service, clock, full });
+    this.members.set(id, { id, store: store as never, service, clock, storage, full });
     return this.member(id);
   }
 

@@ -76,7 +76,8 @@ export class LocalBackend implements Backend {
       this.recall = await replay.run(stored, identity);
       if (this.recall === "interrupted") return; // `stop` follows
       const hasCrashed = this.recall === "uncertain" || stored.commit?.isFinal === false;
-      this.appliedBefore = hasCrashed ? 0 : (stored.commit?.applied ?? Infinity);
+      // A snapshot from the leader may be stored beyond the commit index.
+      this.appliedBefore = hasCrashed ? 0 : (stored.commit?.applied ?? stored.commit?.last.index ?? Infinity);
       // A jump takes a snapshot. A program that never takes one may need its whole log, and may lack a real `snapshot()`.
       const keepsWholeLog = resolved.snapshotPolicy === null && stored.snapshot === null;
       const state = keepsWholeLog ? stored : await replay.jumpIfDue(stored);
