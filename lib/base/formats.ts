@@ -41,6 +41,8 @@ export const SCHEMA_RULES_FORMAT = 5;
 export const CLEAN_STOP_FORMAT = 5;
 /** Pipes, and their journal. The first pipe raises the format to this one. */
 export const PIPE_FORMAT = 5;
+/** Transactions without an action: the batches of plain SQL. The first that writes raises the format to this one. */
+export const PLAIN_SQL_FORMAT = 5;
 
 /** True if the sessions treat a `command` of this format by the rules of format 3. */
 export function hasPrototypeRules(format: unknown): boolean {

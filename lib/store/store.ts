@@ -67,6 +67,11 @@ export interface ReplicatedStoreParts<S, A> {
   readonly hasSessionCodec?: boolean;
   /** @internal */
   readonly commandOf?: Served<S, A>["commandOf"];
+  /**
+   * Like `commandOf`, for the member's own calls alone.
+   * @internal
+   */
+  readonly ownCommandOf?: Served<S, A>["commandOf"];
   /** @internal */
   readonly answersVersion?: () => number;
   /**
@@ -175,6 +180,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     queryContext = (user) => ({ state: this.state.value, user }),
     answerOnce,
     commandOf = (action) => action,
+    ownCommandOf = commandOf,
     answersVersion = () => this.served.version,
     isStateReady = () => (reduced.query?.(undefined as never), true),
   }: ReplicatedStoreParts<S, A>) {
@@ -195,7 +201,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       hasStamps: hasContext,
       actionCodec,
       hasSessionCodec,
-      commandOf,
+      commandOf: ownCommandOf,
       resultOf: (applied) => dispatched(applied, reduced) as Dispatched<R>,
     });
     const shown = new BehaviorSubject(reduced.current.value);

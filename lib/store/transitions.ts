@@ -13,7 +13,7 @@ export interface Transition<S = unknown, A = unknown> {
   /** The entry in the log. Timers that fire together share one. A snapshot has that of the last change in it. */
   readonly index: LogIndex;
   readonly origin: "dispatch" | "timer" | "will" | "migration" | "snapshot";
-  /** Missing for a migration and a snapshot. */
+  /** Missing for a migration, a snapshot, and the plain SQL of `d1Of` and `rxraft sql`. */
   readonly action?: A;
   /** The name of the timer or will. */
   readonly timer?: string;
@@ -21,7 +21,7 @@ export interface Transition<S = unknown, A = unknown> {
   readonly user?: string;
   /** The `now` that the action has got, in ms since 1970. A reducer has one only with `context: true`. */
   readonly now?: number;
-  /** What a transaction of SQLite has returned. That of a timer must be plain data, and without a pipe at most 4 KiB. */
+  /** What a declared transaction has returned. That of a timer must be plain data, and without a pipe at most 4 KiB. */
   readonly value?: unknown;
   /** The message of the exception that has refused the action. */
   readonly refusal?: string;

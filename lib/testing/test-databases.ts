@@ -43,6 +43,10 @@ export interface TestDatabases<T extends AnyTransactions, Q = NoQueries, Orm = n
   cutOff(client: Pick<Store<unknown, never>, "stop">): void;
 }
 
+/** Starts members that declare no transactions, and write only through `d1Of`. The next signature has the details. */
+export function openTestDatabases<Q = NoQueries, Orm = never>(
+  options: Omit<TestDatabasesOptions<never, Q, Orm>, "transactions"> & { readonly transactions?: never },
+): Promise<TestDatabases<DatabaseTransactions<Orm>, Q, Orm>>;
 /**
  * Starts three members of `openDatabase`, and resolves once they have a leader. Their logs and their network are in
  * memory. Their databases are temporary files, which `close()` deletes.
@@ -52,8 +56,11 @@ export interface TestDatabases<T extends AnyTransactions, Q = NoQueries, Orm = n
  * await using cluster = await openTestDatabases({ migrations, transactions });
  * await cluster.member('b').run('add', 'buy milk');
  */
-export async function openTestDatabases<T extends DatabaseTransactions<Orm>, Q = NoQueries, Orm = never>(
+export function openTestDatabases<T extends DatabaseTransactions<Orm>, Q = NoQueries, Orm = never>(
   options: TestDatabasesOptions<T, Q, Orm>,
+): Promise<TestDatabases<T, Q, Orm>>;
+export async function openTestDatabases<T extends DatabaseTransactions<Orm>, Q, Orm>(
+  options: Omit<TestDatabasesOptions<T, Q, Orm>, "transactions">,
 ): Promise<TestDatabases<T, Q, Orm>> {
   if (!isRecord(options))
     refuseUnknownOptions(options, ["migrations", "transactions", "ids", "node", "startTime", "jumps"]);

@@ -11,10 +11,13 @@ import { ActionGaps } from "../../store/sessions/action-gaps.js";
 import { Refusals } from "../../store/sessions/refusals.js";
 import { loadDriver } from "../../store/sqlite/driver.js";
 import { isEffectEntry } from "../../store/sqlite/effects/entries.js";
+import { DatabaseMember } from "../../store/sqlite/effects/member.js";
+import { isSqlBatch } from "../../store/sqlite/effects/sql-batch.js";
 import { actionCodec, callOf, isMigration, outcomeCodec, valueCodec, versionOf } from "../../store/sqlite/entries.js";
 import { SqliteMachine } from "../../store/sqlite/machine.js";
 import type { Member, MemberParts } from "../../store/sqlite/member.js";
 import type { CommonOptions, OnCreated } from "./options.js";
+import { PlainSql } from "../../store/sqlite/plain/plain-sql.js";
 import type { MemberProgram, SqliteState } from "../../store/sqlite/program.js";
 import { SqliteStore } from "../../store/sqlite/store.js";
 import { actionIn } from "../../store/sqlite/transitions.js";
@@ -71,12 +74,13 @@ export async function openMember(
     resultCodec: outcomeCodec,
     version: program.migrations.length,
     // After the changeover, no entry stops an older program.
-    versionOf: (command) => (machine.logsEffects ? 0 : versionOf(program, command)),
+    versionOf: (command) => (machine.logsEffects || isSqlBatch(command) ? 0 : versionOf(program, command)),
     transitions: machine.transitions,
     standing: () => ({ index: machine.current.value.index }),
     check: () => member.start?.(),
   });
   const { current, exceptions, transitions, sql, access } = machine;
+  const { clock, requestTimeoutMs } = parts;
   const hasContext = program.logsEffects === true;
   return new SqliteStore(
     {
@@ -84,11 +88,20 @@ export async function openMember(
       reduced: { current, exceptions, transitions, hosting, resultCodec: valueCodec, isFrozen: true, hasContext },
       actionCodec: actionCodec as never,
       commandOf: (action, user) => callOf(program, action, user),
+      ownCommandOf: (action, user) => (isSqlBatch(action) ? action : callOf(program, action, user)),
       queryContext: (user) => (hasContext ? { sql, orm: access.orm, user } : { sql, user }),
       answerOnce: (query) => machine.answerOnce(query),
       isStateReady: () => !member.isWaiting && (member.check(), true),
       answersVersion: () => Math.min(machine.version, program.migrations.length),
     },
-    { program, machine, member, clock: parts.clock, requestTimeoutMs: parts.requestTimeoutMs },
+    {
+      program,
+      machine,
+      member,
+      clock,
+      requestTimeoutMs,
+      plainSqlOf: (store) =>
+        member instanceof DatabaseMember ? new PlainSql({ store, machine, member, clock, requestTimeoutMs }) : null,
+    },
   );
 }

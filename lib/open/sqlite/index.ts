@@ -7,9 +7,12 @@
 export { openSqlite, type SqliteOptions } from "./open-legacy.js";
 export { type DatabaseOptions, openDatabase } from "./open.js";
 export type { Context, QueryContext, Sql, TransactionContext, Transactions } from "../../store/sqlite/program.js";
-export { type DatabaseStore, type SqliteStore, TransactionRefusedError } from "../../store/sqlite/store.js";
+export type { DatabaseStore, SqliteStore } from "../../store/sqlite/store.js";
+export { TransactionRefusedError } from "../../store/sqlite/refusal.js";
+export { d1Of } from "../../store/sqlite/plain/d1.js";
 
 // Types that the signatures above name
+export type { D1Binding, D1Result, D1Statement } from "../../store/sqlite/plain/d1-interface.js";
 export type { OnCreated } from "./options.js";
 export type {
   ActionOf,

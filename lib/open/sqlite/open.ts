@@ -34,6 +34,11 @@ export interface DatabaseOptions<T = DatabaseTransactions, Q = NoQueries, Orm = 
   readonly since?: Readonly<Record<string, number | undefined>>;
 }
 
+/** Opens a member that declares no transactions, and writes only through `d1Of`. The next signature has the details. */
+export function openDatabase<Q = NoQueries, Orm = never>(
+  options: Omit<DatabaseOptions<never, Q, Orm>, "transactions"> & { readonly transactions?: never },
+  onCreated?: OnCreated,
+): Promise<DatabaseStore<DatabaseTransactions<Orm>, Q>>;
 /**
  * Creates and starts one member of a replicated SQLite database. A transaction runs on the member that is called, and
  * the log holds what it wrote. Needs the package better-sqlite3, version 12 or 13.
@@ -55,18 +60,19 @@ export function openDatabase<
   Q = NoQueries,
   // The compiler checks the transactions once before it has looked at `orm`. Only `never` fits them all.
   Orm = never,
->(options: DatabaseOptions<T, Q, Orm>, onCreated?: OnCreated): Promise<DatabaseStore<T, Q>> {
-  return openDatabaseIn(undefined, options, onCreated);
+>(options: DatabaseOptions<T, Q, Orm>, onCreated?: OnCreated): Promise<DatabaseStore<T, Q>>;
+export function openDatabase(options: object, onCreated?: OnCreated): Promise<unknown> {
+  return openDatabaseIn(undefined, options as DatabaseOptions, onCreated);
 }
 
 /** Like `openDatabase`. A test cluster passes the directory of the database, and adapters in `node`. */
 export async function openDatabaseIn<T extends DatabaseTransactions<Orm>, Q, Orm>(
   directory: string | undefined,
-  options: DatabaseOptions<T, Q, Orm>,
+  options: Omit<DatabaseOptions<T, Q, Orm>, "transactions"> & { readonly transactions?: T },
   onCreated?: OnCreated,
 ): Promise<DatabaseStore<T, Q>> {
   checkOptions(options, "openDatabase");
-  const { transactions, since = {}, orm, timerMigrations = {} } = options;
+  const { transactions = {}, since = {}, orm, timerMigrations = {} } = options;
   const program = { migrations: [...options.migrations], transactions, since, orm, timerMigrations, logsEffects: true };
   const store = await openMember(options, onCreated, {
     program,

@@ -41,8 +41,8 @@ export function checkOptions(options: unknown, of: "openDatabase" | "openSqlite"
 }
 
 function programProblems(
-  { migrations, transactions, since = {}, timerMigrations = {} }: Readonly<Record<string, unknown>>,
-  needsSince: boolean,
+  { migrations, transactions: given, since = {}, timerMigrations = {} }: Readonly<Record<string, unknown>>,
+  isLegacy: boolean,
 ): ConfigProblem[] {
   const problems: ConfigProblem[] = [];
   const check = (option: string, value: unknown, isRight: boolean, allowed: string): void => {
@@ -57,11 +57,12 @@ function programProblems(
     const allowed = "a function (action, name) => action, under the number of a migration in the list, from 1";
     check(`timerMigrations.${key}`, value, isKnown && typeof value === "function", allowed);
   }
+  const transactions = given === undefined && !isLegacy ? {} : given;
   check("transactions", transactions, isRecord(transactions), "an object of functions");
   if (!isRecord(transactions)) return problems;
   for (const [name, value] of Object.entries(transactions))
     check(`transactions.${name}`, value, typeof value === "function", "a function ({ sql }, ...args) => result");
-  if (needsSince || !isRecord(since)) problems.push(...unknownOptions(since, Object.keys(transactions), "since"));
+  if (isLegacy || !isRecord(since)) problems.push(...unknownOptions(since, Object.keys(transactions), "since"));
   for (const [name, value] of Object.entries(isRecord(since) ? since : {}))
     check(`since.${name}`, value, value === undefined || isCount(value), "the number of a migration");
   return problems;

@@ -30,6 +30,18 @@ export type PipedTransition<A = unknown, Results = unknown> = {
             | { readonly refusal: string; readonly value?: undefined }
           )
         : { readonly action: A; readonly refusal?: string }))
+  /** The plain SQL of `d1Of` or `rxraft sql`, which only a database has. */
+  | (unknown extends Results
+      ? never
+      : {
+          readonly origin: "dispatch";
+          readonly refusal?: string;
+          readonly action?: undefined;
+          readonly transaction?: undefined;
+          readonly value?: undefined;
+          readonly reason?: undefined;
+          readonly missed?: undefined;
+        })
   | ({
       readonly action?: undefined;
       readonly transaction?: undefined;
@@ -62,12 +74,15 @@ export function pipedTransitionOf(item: Row | Break, decoding: Decoding): PipedT
   if (origin === "overflow") return { id, index, origin: "snapshot", reason: origin, missed: item.missed };
   if (origin === "start" || origin === "restored") return { id, index, origin: "snapshot", reason: origin };
   if (origin === "migration") return { id, index, origin };
+  const transition: Draft<never, unknown> & { transaction?: unknown } = { id, index, origin };
   const bytes = item.action as Uint8Array;
-  const action = item.hasCustomCodec === true ? decoding.actionCodec.decode(bytes.slice()) : plainCodec.decode(bytes);
+  const isPlainSql = decoding.isDatabase && bytes.length === 0;
+  if (!isPlainSql)
+    transition.action =
+      item.hasCustomCodec === true ? decoding.actionCodec.decode(bytes.slice()) : plainCodec.decode(bytes);
   const value = item.value && plainCodec.decode(item.value);
-  const transition: Draft<never, unknown> & { transaction?: unknown } = { id, index, origin, action };
   attribute(transition, item.user, item.hasNow === true ? item.time : 0);
-  if (decoding.isDatabase) transition.transaction = (action as readonly unknown[])[0];
+  if (decoding.isDatabase && !isPlainSql) transition.transaction = (transition.action as readonly unknown[])[0];
   if (item.timer !== undefined) transition.timer = item.timer;
   if (item.refusal !== undefined) transition.refusal = item.refusal;
   if (value !== undefined) transition.value = value;

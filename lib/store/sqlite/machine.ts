@@ -27,7 +27,7 @@ import { OpenTransaction } from "./effects/open-transaction.js";
 import { type Execute, type Executed, readerOf } from "./effects/statements.js";
 import { TimerRows } from "./effects/timer-rows.js";
 import { Trial } from "./effects/trial.js";
-import { Writer } from "./effects/writer.js";
+import { prepared, Writer } from "./effects/writer.js";
 import { type Entry, entryOf, isCall, isMigration, type Migration } from "./entries.js";
 import { DatabaseFile } from "./file.js";
 import { applyCalls, applyMigration, type ApplyContext as LegacyApplyContext } from "./legacy/apply.js";
@@ -117,6 +117,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
           const run = (): Executed => place.read(text, values, shape);
           return "writer" in place ? place.writer.read(this.access.reading, run) : run();
         }),
+      (text) =>
+        ("writer" in this.opened ? this.opened.writer.prepare(text) : prepared(this.opened.file.db, text)).statement,
       orm,
     );
     const legacySql: Sql = (text, ...values) =>

@@ -11,7 +11,7 @@ import {
   takeUntil,
 } from "rxjs";
 import { type Applied, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../base/call.js";
-import { ActionRefusedError, ConfigError, RaftError } from "../../base/errors.js";
+import { ConfigError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
 import { guardedLike } from "../../events/internals.js";
@@ -23,6 +23,7 @@ import type { UserOptions } from "../user-option.js";
 import { codeOf } from "./driver.js";
 import { isKind } from "./effects/entries.js";
 import { callOf } from "./entries.js";
+import type { PlainSql, StoreCalls } from "./plain/plain-sql.js";
 import type {
   ActionOf,
   AnyTransactions,
@@ -33,23 +34,8 @@ import type {
   SqliteState,
   Transactions,
 } from "./program.js";
+import { asTransactionRefused } from "./refusal.js";
 import { actionIn } from "./transitions.js";
-
-/**
- * A transaction or a migration has thrown an error with this message, and has had no effect. It is also an instance of
- * `ActionRefusedError`, so one handler serves `run` and `dispatch`.
- */
-export class TransactionRefusedError extends RaftError {
-  override readonly name = "TransactionRefusedError";
-  override readonly code = "RAFT_TRANSACTION_REFUSED";
-
-  /** The message, as in an `ActionRefusedError`. */
-  get reason(): string {
-    return this.message;
-  }
-}
-// It can't extend that class, whose `name` and `code` have literal types.
-Object.setPrototypeOf(TransactionRefusedError.prototype, ActionRefusedError.prototype);
 
 type ResultOf<T extends AnyTransactions> = ReturnType<T[keyof T]>;
 
@@ -86,6 +72,7 @@ interface SqliteParts {
   };
   readonly clock: Clock;
   readonly requestTimeoutMs: number;
+  readonly plainSqlOf: (store: StoreCalls) => PlainSql | null;
 }
 
 /**
@@ -98,12 +85,22 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
   ResultOf<T>,
   Q
 > {
+  /**
+   * Null for `openSqlite`.
+   * @internal
+   */
+  readonly plainSql: PlainSql | null;
+
   /** @internal */
   constructor(
     parts: ReplicatedStoreParts<SqliteState, ActionOf<T>>,
     private readonly sqlite: SqliteParts,
   ) {
     super(parts);
+    this.plainSql = sqlite.plainSqlOf({
+      read: (query, options) => this.read(query, options),
+      dispatch: (batch, options) => super.dispatch(batch as never, options),
+    });
   }
 
   /**
@@ -195,9 +192,4 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
 /** An entry of `openDatabase` has its outcome, however old it is. */
 function loggedRefusalIn(entry: unknown): Pick<CommittedAction<never>, "refusal"> {
   return isKind("effect", entry) && !entry.outcome.ok ? { refusal: shortRefusal(entry.outcome.message) } : {};
-}
-
-function asTransactionRefused(error: unknown): never {
-  if (!(error instanceof ActionRefusedError)) throw error;
-  throw new TransactionRefusedError(error.reason, "cause" in error ? { cause: error.cause } : {});
 }

@@ -26,23 +26,34 @@ export function checkBeginning(text: string, place: keyof typeof BEGINNINGS): vo
   );
 }
 
-/** The statements that a migration runs. If one of them were two, the driver would refuse it. */
+/** The statements that a migration runs. */
 export function statementsOf(migration: string): string[] {
+  return splitScript(migration).filter((statement) => !ABOUT_FOREIGN_KEYS.test(beginningOf(statement)));
+}
+
+/** Leaves out empty statements. If one of the others were two, the driver would refuse it. */
+export function splitScript(script: string): string[] {
   const statements: string[] = [];
   let words: string[] = [];
   let [start, isTrigger] = [0, false];
   const endAt = (end: number): void => {
-    if (words.length > 0 && !ABOUT_FOREIGN_KEYS.test(words.slice(0, 4).join(" ")))
-      statements.push(migration.slice(start, end));
+    if (words.length > 0) statements.push(script.slice(start, end));
     [words, start, isTrigger] = [[], end + 1, false];
   };
-  for (const { word, at } of tokensOf(migration)) {
+  for (const { word, at } of tokensOf(script)) {
     // The body of a trigger has statements of its own.
     if (word === ";" && (!isTrigger || words.slice(-2).join("") === ";END")) endAt(at);
     else if (words.push(word) <= 3) isTrigger ||= TRIGGER.test(words.join(" "));
   }
-  endAt(migration.length);
+  endAt(script.length);
   return statements;
+}
+
+/** The first six words, with one space between them. */
+export function beginningOf(statement: string): string {
+  const words: string[] = [];
+  for (const word of wordsOf(statement)) if (words.push(word) === 6) break;
+  return words.join(" ");
 }
 
 /** True if the definition of a table has a foreign key that SQLite checks only at the commit. */
@@ -72,7 +83,7 @@ export function* wordsOf(text: string): Generator<string> {
   for (const { word } of tokensOf(text)) yield word;
 }
 
-function* tokensOf(text: string): Generator<{ readonly word: string; readonly at: number }> {
+export function* tokensOf(text: string): Generator<{ readonly word: string; readonly at: number }> {
   for (const { 0: token, index: at, groups } of text.matchAll(TOKENS))
     if (groups?.["space"] === undefined) yield { word: token.toUpperCase(), at };
 }

@@ -1,7 +1,7 @@
 /** Tells what the entries of a SQLite store mean to the application. */
 import type { Reduced, StoreEntry } from "../reducer/replicated-machine.js";
 import { attribute, type Draft, idOf, type Transition } from "../transitions.js";
-import { isKind } from "./effects/entries.js";
+import { isKind, isOfSqlBatch } from "./effects/entries.js";
 import { statementsOf } from "./effects/written-statements.js";
 import { isCall, isMigration, valueCodec } from "./entries.js";
 import type { SqliteState } from "./program.js";
@@ -16,9 +16,9 @@ interface Standing {
   readonly isWill: boolean;
 }
 
-/** The name of the transaction and its arguments; null unless somebody has dispatched the entry. */
+/** The name of the transaction and its arguments; null unless somebody has called a declared transaction. */
 export function actionIn(entry: unknown): readonly unknown[] | null {
-  if (isKind("effect", entry)) return entry.timer === undefined ? entry.action : null;
+  if (isKind("effect", entry)) return entry.timer === undefined && !isOfSqlBatch(entry) ? entry.action : null;
   return isCall(entry) && entry.name !== null ? [entry.name, ...entry.args] : null;
 }
 
@@ -41,7 +41,7 @@ export function transitionOf(
   if (transition === null) return null;
   transition.id = idOf(entry.index, 1);
   if (outcome.ok) {
-    const value = outcome.result && valueCodec.decode(outcome.result);
+    const value = transition.action === undefined ? undefined : outcome.result && valueCodec.decode(outcome.result);
     if (value !== undefined) transition.value = value;
     return transition;
   }
@@ -57,6 +57,7 @@ function draftOf(
   if (isKind("effect", command)) {
     const { action, timer, now } = command;
     const statements = statementsOf(command);
+    if (isOfSqlBatch(command)) return attribute({ index, origin: "dispatch", statements }, entryContext?.user, now);
     if (timer === undefined)
       return attribute({ index, origin: "dispatch", action, statements }, entryContext?.user, now);
     return { index, origin: isWill ? "will" : "timer", action, timer, now, statements };

@@ -12,7 +12,7 @@ describeWithSqlite("the pipes of simulated SQLite members", () => {
     const counts = await simulateDatabases(1, { hasPipes: true });
     const occurred = Object.entries(counts).flatMap(([name, times]) => (times > 0 ? name : []));
     const values = ["start", "dispatch", "timer", "migration", "overflow"].map((kind) => `${kind} in a pipe`);
-    expect(occurred).toEqual(expect.arrayContaining(["powerCuts", "wipes", "copies", ...values]));
+    expect(occurred).toEqual(expect.arrayContaining(["powerCuts", "wipes", "copies", "batches", ...values]));
   });
 
   it("are caught if a commit leaves out the journal's tail", async () => {

@@ -1,6 +1,6 @@
 import type { Reading } from "../functions.js";
 import type { Sql } from "../program.js";
-import { OrmConnection } from "./orm-connection.js";
+import { type Describe, OrmConnection } from "./orm-connection.js";
 import { FOLLOWED, NO_WRITES } from "./reading.js";
 import { type Execute, tagMaker } from "./statements.js";
 
@@ -15,10 +15,16 @@ export class Access {
   private readonly tagOf = tagMaker();
   private transaction: Execute | null = null;
 
-  constructor(read: Execute, makeOrm: ((connection: never) => unknown) | undefined) {
+  constructor(
+    readonly read: Execute,
+    describe: Describe,
+    makeOrm: ((connection: never) => unknown) | undefined,
+  ) {
     const execute: Execute = (text, values, shape) => (this.transaction ?? read)(text, values, shape);
     this.sql = this.tagOf(read);
-    this.orm = makeOrm?.(new OrmConnection({ execute, isInTransaction: () => this.transaction !== null }) as never);
+    this.orm = makeOrm?.(
+      new OrmConnection({ execute, describe, isInTransaction: () => this.transaction !== null }) as never,
+    );
   }
 
   /** Runs a query that is answered once, and so may read the clock. */

@@ -9,7 +9,7 @@ import type { Upkeep } from "../disk/upkeep.js";
 import { type Database, reasonOf } from "../driver.js";
 import { actionCodec } from "../entries.js";
 import { journalNameOf } from "../own-tables.js";
-import { isKind } from "./entries.js";
+import { isKind, isOfSqlBatch } from "./entries.js";
 import { JournalTable, storedCountOf } from "./journal-table.js";
 import type { AppliedBatch } from "./open-transaction.js";
 
@@ -120,6 +120,11 @@ function rowOf({ index, command, entryContext }: StoreEntry<unknown>, wills: Rea
   if (isKind("migration", command)) return { index, nth: 1, origin: "migration", time: command.now };
   if (!isKind("effect", command)) return null;
   const { timer, outcome } = command;
+  if (isOfSqlBatch(command)) {
+    // Its values may be secrets, and even an error of SQLite may quote one.
+    const refusal = outcome.ok ? undefined : "a statement of the batch has failed";
+    return { index, nth: 1, origin: "dispatch", time: command.now, hasNow: true, user: entryContext?.user, refusal };
+  }
   const ofTimer = wills?.has(index) === true ? "will" : "timer";
   return {
     index,

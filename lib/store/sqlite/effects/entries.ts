@@ -23,14 +23,14 @@ export interface Circumstances {
   readonly schema: number;
   /** The version of SQLite in the trial. */
   readonly sqlite: string;
-  /** `SCHEMA_RULES_FORMAT` if its rules hold. Missing where they make no difference to a transaction. */
+  /** `SCHEMA_RULES_FORMAT` if its rules hold. Missing where they make no difference to a declared transaction. */
   readonly format?: number;
 }
 
 /** What a transaction did on the member that ran it. */
 export interface Effect extends Circumstances {
   readonly kind: "effect";
-  /** The name of the transaction and its arguments, for `actions()`. */
+  /** The name of the transaction and its arguments, for `actions()`. Empty for an `SqlBatch`. */
   readonly action: readonly unknown[];
   /** The name of the timer or will that has fired. */
   readonly timer?: string;
@@ -62,6 +62,10 @@ const KINDS: readonly unknown[] = ["changeover", "probe", "effect", "migration"]
 
 export function isEffectEntry(command: unknown): command is EffectEntry {
   return KINDS.includes(fieldsOf(command)["kind"]);
+}
+
+export function isOfSqlBatch({ action }: Effect): boolean {
+  return action.length === 0;
 }
 
 export function isKind<K extends EffectEntry["kind"]>(kind: K, command: unknown): command is EffectEntry & { kind: K } {

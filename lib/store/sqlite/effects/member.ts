@@ -8,6 +8,7 @@ import {
   EncodingError,
   StoppedError,
 } from "../../../base/errors.js";
+import { PLAIN_SQL_FORMAT } from "../../../base/formats.js";
 import { type Limits, limitsOf } from "../../../base/limits.js";
 import { warn } from "../../../base/warning.js";
 import type { Lead } from "../../../node/comparison/context.js";
@@ -26,6 +27,7 @@ import { ChangeoverWatch } from "./changeover-watch.js";
 import type { Job } from "./job-queue.js";
 import { SqliteMigrator } from "./migrator.js";
 import { Rounds } from "./rounds.js";
+import { isSqlBatch, type SqlBatch, sqlBatchIn } from "./sql-batch.js";
 import { jobNameOf } from "./timer-rows.js";
 import type { Caller, Trial, Tried } from "./trial.js";
 import { WaitingTimers } from "./waiting-timers.js";
@@ -110,19 +112,38 @@ export class DatabaseMember extends Member {
   }
 
   holds(command: unknown): boolean {
+    if (sqlBatchIn(command) !== null) return this.holdsBatches || this.agreedFormat < PLAIN_SQL_FORMAT;
     const call = this.isMigrating ? transactionIn(this.parts.program, command) : null;
     return call !== null && (this.isWaiting || call.version > this.parts.machine.version);
   }
 
-  whenOpen(command: unknown, limits: Limits): Promise<void> {
-    return this.waitWhile(() => this.holds(command), limits);
+  async whenOpen(command: unknown, limits: Limits): Promise<void> {
+    if (sqlBatchIn(command) === null) return this.waitWhile(() => this.holds(command), limits);
+    await this.whenTakingBatches(limits);
+    await this.internals.whenFormat(PLAIN_SQL_FORMAT, limits);
   }
 
   intercept(command: unknown, options: CallOptions, timeoutMs: number): Promise<Applied<unknown>> | null {
-    const call = transactionIn(this.parts.program, command);
+    const call = sqlBatchIn(command) ?? transactionIn(this.parts.program, command);
     if (call === null) return null;
     const limits = limitsOf("propose", options, timeoutMs, this.internals.clock);
     return this.take(command as Job["envelope"], call, limits, options);
+  }
+
+  /** Waits for the changeover, and for this member's migrations. Throws like `Gate.pass` and `check`. */
+  async whenTakingBatches(limits: Limits): Promise<void> {
+    await this.waitWhile(() => this.holdsBatches, limits);
+    this.check();
+  }
+
+  /** Runs a batch, and rolls it back. Call it in a read, after `whenTakingBatches`. */
+  tryBatch(batch: SqlBatch): ReturnType<Trial["batch"]> {
+    const { machine } = this.parts;
+    try {
+      return machine.rehearse(this.now, this.internals.encoded.maxCommandBytes, (trial) => trial.batch(batch));
+    } catch (error) {
+      throw machine.noted(error);
+    }
   }
 
   async migrate(version: number, limits: Limits): Promise<void> {
@@ -164,48 +185,54 @@ export class DatabaseMember extends Member {
   protected diagnose(): string {
     const { host, machine } = this.parts;
     const metrics = host.node.metrics.value;
-    const need = `the call needs ${this.changeover.followsRestore ? "the changeover to openDatabase" : `migration ${machine.version + 1}`}`;
+    const needsMigration = machine.pending !== null && !this.changeover.followsRestore;
+    const need = `the call needs ${needsMigration ? `migration ${machine.version + 1}` : "the changeover to openDatabase"}`;
     if (metrics.leaderId === null) return `${need}; ${diagnoseMetrics(metrics)}`;
+    const delay = this.changeover.delay ?? "that is under way";
     if (this.hasWork)
-      return `${need}, which begins once the cluster has changed over to openDatabase; ${this.changeover.delay ?? "that is under way"}`;
+      return `${need}${needsMigration ? ", which begins once the cluster has changed over to openDatabase" : ""}; ${delay}`;
     return `${need}; ${this.migrator.obstacle ?? "it is under way, so allow more time"}`;
   }
 
   private async take(
     envelope: Job["envelope"],
-    call: Call,
+    call: Call | SqlBatch,
     limits: Limits,
     options: CallOptions,
   ): Promise<Applied<unknown>> {
     const { host, machine } = this.parts;
     if (this.holds(envelope)) await this.whenOpen(envelope, limits);
     this.check();
-    if (!machine.logsEffects) {
+    if (!machine.logsEffects && !isSqlBatch(call)) {
       if (call.version > machine.version) throw new ActionRefusedError(machine.refusal ?? "");
       const timeoutMs = Math.max(1, Math.ceil(limits.deadline - this.internals.clock.now()));
       const applied = await this.doubts.propose(envelope, { ...options, timeoutMs }, timeoutMs);
       return isStale(applied.value) ? this.take(envelope, call, limits, options) : applied;
     }
     if (!host.stamps.isReady) await host.stamps.whenReady(limits);
-    const action = [call.name, ...call.args];
+    const input = isSqlBatch(call) ? call.statements : [call.name, ...call.args];
     const run = (trial: Trial): Tried => {
       this.requireTrusted();
-      return trial.call(action, callerOf(envelope, call));
+      return isSqlBatch(call) ? trial.batch(call) : trial.call(input, callerOf(envelope, call));
     };
     // A call that waits in this member can't be lost, so it gets its whole time, like one in the leader's log.
     const { timeoutMs: attemptMs, operation, deadline, signal } = limits;
     const timeoutMs = Math.max(attemptMs, options.commitTimeoutMs ?? 0);
     const whole = { operation, deadline: deadline + timeoutMs - attemptMs, timeoutMs, signal };
     const job = {
-      name: call.name as string,
+      name: isSqlBatch(call) ? "" : (call.name as string),
       envelope,
       limits: whole,
       attemptMs,
       traceparent: options.traceparent ?? null,
-      bytes: estimateBytes(action),
+      bytes: estimateBytes(input),
       run,
     };
     return (await this.rounds.add(job)) as Applied<unknown>; // a call always has an entry
+  }
+
+  private get holdsBatches(): boolean {
+    return this.isMigrating || (!this.parts.machine.logsEffects && this.problem === null);
   }
 
   private get isMigrating(): boolean {
@@ -228,7 +255,9 @@ export class DatabaseMember extends Member {
     const { problem } = this;
     if (problem === null) return;
     const allowed = `a list that the database can follow, but ${problem}`;
-    throw new ConfigError([{ option: "migrations", value: this.parts.program.migrations, allowed }]);
+    const wrong = { option: "migrations", value: this.parts.program.migrations, allowed };
+    // Node.js would print all the SQL below the message.
+    throw new ConfigError([Object.defineProperty(wrong, "value", { enumerable: false })]);
   }
 
   /** A member with wrong rows would log wrong values. */

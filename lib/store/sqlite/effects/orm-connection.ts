@@ -1,31 +1,55 @@
-/** The part of better-sqlite3's interface that ORMs use, on top of the running transaction or query. */
+/**
+ * The part of better-sqlite3's interface that ORMs use, on top of the running transaction or query. Calling a missing
+ * method throws, but a missing property would silently pass for false. So all properties are here.
+ */
+import type { ColumnDefinition, Statement } from "better-sqlite3";
 import { isPromise } from "../../../base/ports.js";
 import { kindOfCopied } from "../../../base/codec/plain-data.js";
 import { bindable, type Execute, type Executed } from "./statements.js";
 
 type Work = (...args: unknown[]) => unknown;
 
+export type Describe = (text: string) => Pick<Statement, "reader" | "readonly" | "columns">;
+
 interface Target {
+  readonly describe: Describe;
   readonly execute: Execute;
   readonly isInTransaction: () => boolean;
 }
 
 /** A class, because Drizzle would take a plain object for its options. */
 export class OrmConnection {
+  readonly open = true;
+  readonly memory = false;
+
   constructor(private readonly target: Target) {}
 
+  get inTransaction(): boolean {
+    return this.target.isInTransaction();
+  }
+
+  get readonly(): boolean {
+    return !this.inTransaction;
+  }
+
+  get name(): never {
+    throw new TypeError("the connection of `orm` has no file name, because nothing else may open the file");
+  }
+
   prepare(text: string): OrmStatement {
-    return new OrmStatement(text, this.target.execute);
+    return new OrmStatement(this, text, this.target);
   }
 
   /** Inside a transaction of rxraft, this is a savepoint. A query sees one state anyway. */
-  transaction(work: Work): Work & Record<"default" | "deferred" | "immediate" | "exclusive", Work> {
+  transaction(
+    work: Work,
+  ): Work & Record<"default" | "deferred" | "immediate" | "exclusive", Work> & { database: OrmConnection } {
     const { execute, isInTransaction } = this.target;
-    const run: Work = (...args) => {
-      if (!isInTransaction()) return work(...args);
+    const run = function (this: unknown, ...args: unknown[]): unknown {
+      if (!isInTransaction()) return work.apply(this, args);
       execute("SAVEPOINT orm", []);
       try {
-        return requireFinished(work(...args));
+        return requireFinished(work.apply(this, args));
       } catch (error) {
         execute("ROLLBACK TO orm", []);
         throw error;
@@ -33,17 +57,31 @@ export class OrmConnection {
         execute("RELEASE orm", []);
       }
     };
-    return Object.assign(run, { default: run, deferred: run, immediate: run, exclusive: run });
+    return Object.assign(run, { default: run, deferred: run, immediate: run, exclusive: run, database: this });
   }
 }
 
 class OrmStatement {
+  readonly busy = false;
   private isRaw = false;
 
   constructor(
+    readonly database: OrmConnection,
     readonly source: string,
-    private readonly execute: Execute,
+    private readonly target: Target,
   ) {}
+
+  get reader(): boolean {
+    return this.target.describe(this.source).reader;
+  }
+
+  get readonly(): boolean {
+    return this.target.describe(this.source).readonly;
+  }
+
+  columns(): ColumnDefinition[] {
+    return this.target.describe(this.source).columns();
+  }
 
   raw(isRaw = true): this {
     this.isRaw = isRaw;
@@ -51,16 +89,16 @@ class OrmStatement {
   }
 
   run(...values: unknown[]): Omit<Executed, "rows"> {
-    const { changes, lastInsertRowid } = this.execute(this.source, bound(values), { needsRowid: true });
+    const { changes, lastInsertRowid } = this.target.execute(this.source, bound(values), { needsRowid: true });
     return { changes, lastInsertRowid };
   }
 
   all(...values: unknown[]): unknown[] {
-    return this.execute(this.source, bound(values), { isRaw: this.isRaw }).rows;
+    return this.target.execute(this.source, bound(values), { isRaw: this.isRaw }).rows;
   }
 
   get(...values: unknown[]): unknown {
-    return this.execute(this.source, bound(values), { isRaw: this.isRaw, isFirstEnough: true }).rows[0];
+    return this.target.execute(this.source, bound(values), { isRaw: this.isRaw, isFirstEnough: true }).rows[0];
   }
 }
 

@@ -34,6 +34,11 @@ export class Recording {
     return [...this.positions.keys()];
   }
 
+  /** Of the latest row that the transaction has inserted; 0 before the first. */
+  get lastRowid(): number | bigint {
+    return narrowed(BigInt(this.counters.last_insert_rowid));
+  }
+
   /** True if it has statements that write, and each is a `DELETE`. */
   get onlyDeletes(): boolean {
     return this.positions.size > 0 && this.texts.every((text) => wordsOf(text).next().value === "DELETE");
@@ -42,7 +47,7 @@ export class Recording {
   readonly execute: Execute = (text, values, shape) => {
     const executed = this.watched(() => this.run(text, values, shape));
     if (shape?.needsRowid !== true) return executed;
-    return { ...executed, lastInsertRowid: narrowed(BigInt(this.counters.last_insert_rowid)) };
+    return { ...executed, lastInsertRowid: this.lastRowid };
   };
 
   /** @param write one of `TIMER_WRITES`. */

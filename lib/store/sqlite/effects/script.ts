@@ -1,7 +1,7 @@
 /** Which statements of a migration run. Logged migrations depend on this, so a rule may only turn a refusal into a success. */
 import type { Database } from "../driver.js";
 import { unquoted } from "../schema.js";
-import { checkBeginning, statementsOf, wordsOf } from "../syntax.js";
+import { beginningOf, checkBeginning, statementsOf, wordsOf } from "../syntax.js";
 
 /** They tune the file or the connection, which rxraft manages, or only report something. */
 const IGNORED_PRAGMAS = [
@@ -43,10 +43,4 @@ export function createsInternalTable(db: Database, statement: string): boolean {
   if (rest[0] !== "IF" && name === rest[0]) return false;
   const shadows = db.prepare<[], string>("SELECT name FROM pragma_table_list WHERE type = 'shadow'").pluck().all();
   return shadows.some((shadow) => shadow.toUpperCase() === name);
-}
-
-function beginningOf(statement: string): string {
-  const words: string[] = [];
-  for (const word of wordsOf(statement)) if (words.push(word) === 6) break;
-  return words.join(" ");
 }

@@ -17,12 +17,17 @@ export interface Shape {
   readonly isFirstEnough?: boolean;
   /** The caller needs `lastInsertRowid` even if the statement has rows. */
   readonly needsRowid?: boolean;
+  readonly needsColumns?: boolean;
+  /** Decides whether the result gets a row. A statement that only reads ends at the first that it doesn't get. */
+  readonly keeps?: ((row: unknown) => boolean) | undefined;
 }
 
 export interface Executed {
   readonly rows: unknown[];
   readonly changes: number;
   readonly lastInsertRowid: number | bigint;
+  /** With `needsColumns`: their names, if the statement has any. */
+  readonly columns?: string[] | undefined;
 }
 
 /** Bounds the prepared statements: each counts as its text, and at least as `ofOne`. */
@@ -76,12 +81,34 @@ export function execute(statement: Statement, values: readonly unknown[], shape:
     return { rows: [], changes, lastInsertRowid: narrowed(lastInsertRowid as bigint) };
   }
   statement.raw(shape.isRaw === true);
-  const stopsEarly = shape.isFirstEnough === true && statement.readonly;
-  const rows = stopsEarly ? [statement.get(...values)].filter((row) => row !== undefined) : statement.all(...values);
+  const { rows, count } = fetchRows(statement, values, shape);
   for (const row of rows as Record<string, unknown>[])
     for (const column in row) if (typeof row[column] === "bigint") row[column] = narrowed(row[column]);
   const lastInsertRowid = shape.needsRowid === true ? lastRowidOf(statement.database) : 0;
-  return { rows, changes: statement.readonly ? 0 : rows.length, lastInsertRowid };
+  // After a migration, a statement has its old columns until it has run again.
+  const columns = shape.needsColumns === true ? statement.columns().map(({ name }) => name) : undefined;
+  return { rows, changes: statement.readonly ? 0 : count, lastInsertRowid, columns };
+}
+
+/** `count` includes the rows that were not kept. */
+function fetchRows(
+  statement: Statement,
+  values: readonly unknown[],
+  { isFirstEnough, keeps }: Shape,
+): { readonly rows: unknown[]; readonly count: number } {
+  if (keeps === undefined) {
+    const stopsEarly = isFirstEnough === true && statement.readonly;
+    const rows = stopsEarly ? [statement.get(...values)].filter((row) => row !== undefined) : statement.all(...values);
+    return { rows, count: rows.length };
+  }
+  const rows: unknown[] = [];
+  let count = 0;
+  for (const row of statement.iterate(...values)) {
+    count += 1;
+    if (keeps(row)) rows.push(row);
+    else if (statement.readonly) break;
+  }
+  return { rows, count };
 }
 
 /** Makes the tags of one database. They share the texts of their templates. */

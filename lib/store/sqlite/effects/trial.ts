@@ -7,7 +7,7 @@ import {
   StorageFullError,
 } from "../../../base/errors.js";
 import { encodeCommand } from "../../../base/codec/index.js";
-import { SCHEMA_RULES_FORMAT } from "../../../base/formats.js";
+import { PLAIN_SQL_FORMAT, SCHEMA_RULES_FORMAT } from "../../../base/formats.js";
 import { bytesOf, type WillOwner, type Timer, type TimerEdit } from "../../coordination/timer-table.js";
 import { timerCalls, type TimerScope } from "../../context.js";
 import { timerEdits } from "../../reducer/timer-edits.js";
@@ -25,6 +25,7 @@ import { requireWorkingDefaults } from "./default-check.js";
 import { type Circumstances, type Effect, TIMER_WRITES, type TriedMigration } from "./entries.js";
 import { requireFinished } from "./orm-connection.js";
 import { Recording } from "./recording.js";
+import { runStatements, type SqlBatch } from "./sql-batch.js";
 import { actionOf, valuesOf } from "./timer-rows.js";
 import { WriteGuard } from "./write-guard.js";
 
@@ -88,6 +89,12 @@ export class Trial {
   /** @throws {StorageError | StorageFullError | CommandTooLargeError} */
   call(action: readonly unknown[], caller: Caller): Tried {
     return this.record(action, (recording) => this.run(recording, action, caller));
+  }
+
+  /** Throws like `call`. The entry may be logged only once the cluster has `PLAIN_SQL_FORMAT`. */
+  batch(batch: SqlBatch): Tried & { entry: Effect } {
+    const circumstances = { format: PLAIN_SQL_FORMAT, ...this.circumstances(false) };
+    return this.record([], (recording) => runStatements(batch, recording), circumstances);
   }
 
   /**
@@ -157,10 +164,14 @@ export class Trial {
     }
   }
 
-  private record(action: readonly unknown[], code: (recording: Recording) => unknown): Tried & { entry: Effect } {
+  private record(
+    action: readonly unknown[],
+    code: (recording: Recording) => unknown,
+    circumstances = this.circumstances(this.place.writer.dependsOnFormat),
+  ): Tried & { entry: Effect } {
     const { writer, sql } = this.place;
     const { timerBytes } = this;
-    const recording = new Recording(writer, this.circumstances(writer.dependsOnFormat), this.maxEntryBytes);
+    const recording = new Recording(writer, circumstances, this.maxEntryBytes);
     const { now, seed, schema, sqlite, format } = recording.entry;
     const effect = ({ texts, writes }: Pick<Effect, "texts" | "writes">, outcome: Reduced): Effect => {
       const entry = { kind: "effect", action, now, seed, schema, sqlite, texts, writes, outcome } as const;

@@ -174,7 +174,8 @@ export class Writer {
   }
 }
 
-function prepared(db: Database, text: string): Prepared {
+/** @throws if no transaction may run the statement. */
+export function prepared(db: Database, text: string): Prepared {
   const [first, second, third] = wordsOf(text);
   const isRollbackTo = first === "ROLLBACK" && (second === "TO" || third === "TO");
   const isSavepoint = (first === "SAVEPOINT" || first === "RELEASE" || isRollbackTo) && !/raft_call/i.test(text);

@@ -24,10 +24,11 @@ export class BankPipes extends Pipes {
     this.counts = counts;
   }
 
-  observe({ index, origin, action, value, refusal, timer, user, now }: Transition): void {
+  observe({ index, origin, action, value, refusal, timer, user, now, statements }: Transition): void {
     if (origin === "snapshot") return;
     const [transaction, booking] = (action ?? []) as readonly [string?, Booking?];
     this.happened({ id: `${index}:1`, index, origin, action, transaction, value, refusal, timer, user, now });
+    if (origin === "dispatch" && action === undefined) this.bookings.set(index, { id: statements?.[1]?.values[0] });
     if (transaction === "book" && refusal === undefined)
       this.bookings.set(index, { id: booking?.id, balance: value, at: now });
   }

@@ -6,7 +6,7 @@ import {
   StoppedError,
   TimeoutError,
 } from "../../../../lib/index.js";
-import type { Sql } from "../../../../lib/open/sqlite/index.js";
+import { d1Of, type Sql } from "../../../../lib/open/sqlite/index.js";
 import { assertLinearizable, type CallHandle, History } from "../../../../lib/testing/index.js";
 import { defined } from "../../../support/defined.js";
 import { ACCOUNT_MODEL, type Answer, balanceOf, type Booking } from "./releases.js";
@@ -28,7 +28,7 @@ export function rowsOf(sql: Sql) {
 
 /** Calls random members, and judges their answers in the end. */
 export class Callers {
-  readonly counts = { bookings: 0, refusals: 0, reads: 0, repeatedKeys: 0, timers: 0, unanswered: 0 };
+  readonly counts = { bookings: 0, batches: 0, refusals: 0, reads: 0, repeatedKeys: 0, timers: 0, unanswered: 0 };
   private readonly history = new History<Booking, Answer>();
   /** By booking. One with a key may have several answers. */
   private readonly answers = new Map<number, Answer[]>();
@@ -47,8 +47,8 @@ export class Callers {
   async callUntil(endAt: number, name: string): Promise<void> {
     const { clock, random } = this.world;
     while (clock.now() < endAt) {
-      const kind = defined((["read", "book", "book", "bookWithKey", "plan"] as const)[random.below(5)]);
-      const sign = kind === "read" ? 0 : kind === "plan" || random.below(3) === 0 ? 1 : -1;
+      const kind = defined((["read", "book", "book", "bookWithKey", "plan", "batch"] as const)[random.below(6)]);
+      const sign = kind === "read" ? 0 : kind === "plan" || kind === "batch" || random.below(4) === 0 ? 1 : -1;
       const booking = {
         id: (this.lastId += 1),
         account: `account ${random.below(3)}`,
@@ -102,6 +102,27 @@ export class Callers {
     const earlier = this.answers.get(booking.id) ?? [];
     this.answers.set(booking.id, [...earlier, answer]);
     this.counts[earlier.length > 0 ? "repeatedKeys" : answer === "overdrawn" ? "refusals" : "bookings"] += 1;
+    return answer;
+  }
+
+  /** Pays money in, with plain SQL. */
+  private async batch({ id, account, amount }: Booking): Promise<Answer | null> {
+    const send = async (bank: Bank): Promise<number> => {
+      const d1 = d1Of(bank);
+      const [, booked] = await d1.batch<{ balance: number }>([
+        d1
+          .prepare("INSERT INTO accounts VALUES (?1, ?2) ON CONFLICT DO UPDATE SET balance = balance + ?2")
+          .bind(account, amount),
+        d1
+          .prepare("INSERT INTO ledger (id, balance) SELECT ?, balance FROM accounts WHERE name = ? RETURNING balance")
+          .bind(id, account),
+      ]);
+      return defined(booked?.results[0]).balance;
+    };
+    const answer = await this.attempt(send, () => this.denied.push(id));
+    if (answer === null) return null;
+    this.answers.set(id, [answer]);
+    this.counts.batches += 1;
     return answer;
   }
 

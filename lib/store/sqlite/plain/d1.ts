@@ -1,0 +1,128 @@
+import { refuseUnknownOptions } from "../../../base/check.js";
+import { ConfigError } from "../../../base/errors.js";
+import { userOf, type UserOptions } from "../../user-option.js";
+import type { SqlBatch, StatementResult } from "../effects/sql-batch.js";
+import type { AnyTransactions } from "../program.js";
+import type { DatabaseStore } from "../store.js";
+import { splitScript } from "../syntax.js";
+import type { D1Binding, D1Result, D1Statement } from "./d1-interface.js";
+import { fromSqlite, objectsOf, toSqlite } from "./d1-values.js";
+import type { PlainSql } from "./plain-sql.js";
+import { plainSqlOf } from "./plain-sql-of.js";
+
+type Send = (...batch: Parameters<PlainSql["plan"]>) => Promise<StatementResult[]>;
+
+const FIRST_ROW = { bounds: { rows: 1, bytes: Infinity } };
+const SCRIPT = { bounds: { rows: 0, bytes: 0 }, isScript: true };
+
+/**
+ * Gives a member of `openDatabase` the interface of a Cloudflare D1 binding, for which Drizzle, Kysely and better-auth
+ * have drivers. A call that writes is one transaction, which takes effect once. Any other is a linearizable read.
+ *
+ * If a statement is not allowed or fails, the call rejects with a `TransactionRefusedError`. Its other errors are those
+ * of `dispatch` and `read`. A binding holds no resources, so each request may make one for its `user`.
+ *
+ * @throws {ConfigError} if `db` is not from `openDatabase`, or an option is wrong.
+ * @example
+ * const d1 = d1Of(db);
+ * await d1.prepare('INSERT INTO todos (title) VALUES (?)').bind('buy milk').run();
+ * const { results } = await d1.prepare('SELECT * FROM todos').all();
+ */
+export function d1Of<T extends AnyTransactions, Q>(db: DatabaseStore<T, Q>, options: UserOptions = {}): D1Binding {
+  const plainSql = plainSqlOf(db);
+  if (plainSql === null) {
+    const allowed = "what openDatabase resolves with; a client and a store of openSqlite run no plain SQL";
+    throw new ConfigError([{ option: "db", value: db, allowed }]);
+  }
+  refuseUnknownOptions(options, ["user"]);
+  const user = userOf(options);
+  const caller = user === "" ? {} : { user };
+  const send: Send = (statements, how) => plainSql.run(plainSql.plan(statements, how), caller);
+
+  const prepare: D1Binding["prepare"] = (text) => new Statement(send, [requireText(text), []]);
+  const batch: D1Binding["batch"] = async (statements) => {
+    if (!Array.isArray(statements) || !statements.every((each) => each instanceof Statement))
+      throw new TypeError("batch() takes an array of statements from prepare() or bind(), which have not been run");
+    const startedAt = performance.now();
+    const results = await send(statements.map(({ bound }) => bound));
+    const duration = performance.now() - startedAt;
+    return results.map((result) => d1ResultOf(result, duration, true));
+  };
+  return {
+    prepare,
+    batch,
+    async exec(script) {
+      const startedAt = performance.now();
+      const results = await send(
+        splitScript(requireText(script)).map((text) => [text, []]),
+        SCRIPT,
+      );
+      return { count: results.length, duration: performance.now() - startedAt };
+    },
+    withSession: () => ({ prepare, batch, getBookmark: () => null }),
+    dump: () => Promise.reject(new Error("dump() is not supported; use `rxraft backup`, and export its file")),
+  };
+}
+
+class Statement implements D1Statement {
+  constructor(
+    private readonly send: Send,
+    readonly bound: SqlBatch["statements"][number],
+  ) {}
+
+  bind(...values: unknown[]): D1Statement {
+    return new Statement(this.send, [this.bound[0], values.map(toSqlite)]);
+  }
+
+  async first<T>(column?: string): Promise<T | null> {
+    const [, , columns = [], rows = []] = await this.result(FIRST_ROW);
+    const [row = null] = objectsOf(columns, rows, false);
+    if (row === null || column === undefined) return row as T | null;
+    if (Object.hasOwn(row, column)) return row[column] as T;
+    throw new RangeError(`the statement has run, but its row has no column ${column}; it has ${columns.join(", ")}`);
+  }
+
+  async all<Row>(): Promise<D1Result<Row>> {
+    const startedAt = performance.now();
+    return d1ResultOf(await this.result(), performance.now() - startedAt, false);
+  }
+
+  run<Row>(): Promise<D1Result<Row>> {
+    return this.all();
+  }
+
+  async raw<Rows>(options?: { columnNames?: boolean }): Promise<Rows> {
+    const [, , columns = [], rows = []] = await this.result();
+    const arrays = rows.map((row) => row.map(fromSqlite));
+    return (options?.columnNames === true ? [columns, ...arrays] : arrays) as Rows;
+  }
+
+  private async result(how?: Parameters<Send>[1]): Promise<StatementResult> {
+    return (await this.send([this.bound], how))[0] as StatementResult;
+  }
+}
+
+function d1ResultOf<Row>(
+  [changes, rowid, columns = [], rows = []]: StatementResult,
+  duration: number,
+  isOfBatch: boolean,
+): D1Result<Row> {
+  return {
+    success: true,
+    results: objectsOf(columns, rows, isOfBatch) as Row[],
+    meta: {
+      changes,
+      last_row_id: rowid as number,
+      changed_db: changes > 0,
+      rows_written: changes,
+      duration,
+      rows_read: 0,
+      size_after: 0,
+    },
+  };
+}
+
+function requireText(sql: unknown): string {
+  if (typeof sql === "string") return sql;
+  throw new TypeError("the SQL must be a string; pass its values to bind()");
+}

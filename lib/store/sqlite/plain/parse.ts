@@ -1,0 +1,109 @@
+/** Checks a statement of plain SQL by its text. SQLite can't be asked yet, because this member's schema may be behind. */
+import { unquoted } from "../schema.js";
+import { beginningOf, splitScript, tokensOf } from "../syntax.js";
+
+export interface Parsed {
+  /** What SQLite gets. */
+  readonly text: string;
+  /** Only chooses the path. On that of reads, SQLite's own verdict keeps every write out. */
+  readonly writes: boolean;
+  /** The driver takes `?2` for a parameter with the name "2". These are such names, by their numbers. */
+  readonly numbered: ReadonlyMap<number, string>;
+}
+
+const READS = ["SELECT", "VALUES", "EXPLAIN"];
+const WRITES = ["INSERT", "REPLACE", "UPDATE", "DELETE"];
+const OF_TRANSACTIONS = ["BEGIN", "COMMIT", "END", "ROLLBACK", "SAVEPOINT", "RELEASE"];
+const OF_THE_SCHEMA = ["CREATE", "ALTER", "DROP", "ANALYZE", "REINDEX"];
+
+/** These take the name of a table or an index. */
+const REPORTS = /^(TABLE_(X?INFO|LIST)|INDEX_(X?INFO|LIST)|FOREIGN_KEY_(LIST|CHECK)|(INTEGRITY|QUICK)_CHECK)$/;
+/** With an argument, these would change something. */
+const VALUES = /^(USER_VERSION|APPLICATION_ID|FOREIGN_KEYS|JOURNAL_MODE|PAGE_COUNT|PAGE_SIZE|FREELIST_COUNT)$/;
+
+/** @throws unless the statement reads or changes rows of this database. */
+export function parse(text: string): Parsed {
+  if (/\0|\p{Surrogate}/u.test(text))
+    throw new Error("the statement has a zero or half a surrogate pair, which SQLite would not get as it is");
+  const words = [...tokensOf(text)].map(({ word }) => word);
+  const verb = verbOf(words);
+  if (verb !== "PRAGMA" && !READS.includes(verb) && !WRITES.includes(verb)) throw new Error(refusalOf(verb));
+  if (words.slice(0, -1).includes(";") && splitScript(text).length > 1)
+    throw new Error("the text has several statements; prepare each for a batch(), or use exec()");
+  if (words.some(isHiddenWrite))
+    throw new Error("`optimize` would change only this member's file; add a migration instead");
+  return {
+    text: verb === "PRAGMA" ? selectFor(text) : text,
+    writes: WRITES.includes(verb),
+    numbered: numberedIn(words),
+  };
+}
+
+/** Returns the values as the driver takes them. */
+export function valuesFor({ numbered }: Parsed, values: readonly unknown[]): readonly unknown[] {
+  if (numbered.size === 0) return values;
+  const named = [...numbered].flatMap(([number, name]) =>
+    number <= values.length ? [[name, values[number - 1]]] : [],
+  );
+  return [...values.filter((_, at) => !numbered.has(at + 1)), Object.fromEntries(named)];
+}
+
+/** A script is one transaction anyway, so `BEGIN` and `COMMIT` around all of it mean nothing. */
+export function withoutOuterTransaction(statements: readonly string[]): readonly string[] {
+  const begins = /^BEGIN( DEFERRED| IMMEDIATE| EXCLUSIVE)?( TRANSACTION)?$/.test(beginningOf(statements[0] ?? ""));
+  const commits = /^(COMMIT|END)( TRANSACTION)?$/.test(beginningOf(statements.at(-1) ?? ""));
+  return begins && commits ? statements.slice(1, -1) : statements;
+}
+
+/** The first word, or the one after the tables of a `WITH`. */
+function verbOf(words: readonly string[]): string {
+  if (words[0] !== "WITH") return words[0] ?? "";
+  let depth = 0;
+  for (const [at, word] of words.entries()) {
+    if (depth === 0 && words[at - 1] === ")" && word !== "," && word !== "AS")
+      return WRITES.includes(word) ? word : "SELECT";
+    depth += word === "(" ? 1 : word === ")" ? -1 : 0;
+  }
+  return "SELECT"; // SQLite names the error in the syntax
+}
+
+function refusalOf(verb: string): string {
+  if (verb === "") return "the statement is empty";
+  if (OF_TRANSACTIONS.includes(verb))
+    return `${verb} is not allowed, because no transaction stays open between calls; send the statements as one batch, which is atomic, or declare a transaction in openDatabase`;
+  if (OF_THE_SCHEMA.includes(verb))
+    return `${verb} is not allowed, because only a migration may change the schema; add the statement to the migrations of openDatabase`;
+  return `a statement can't begin with ${verb.slice(0, 40)}; use ${[...READS, "WITH", ...WRITES].join(", ")}`;
+}
+
+/** SQLite takes a `SELECT` for a read even if it runs `PRAGMA optimize`, or merges an index of FTS3. */
+function isHiddenWrite(word: string, at: number, words: readonly string[]): boolean {
+  if (!word.includes("OPTIMIZE")) return false;
+  const name = unquoted(word);
+  return name === "PRAGMA_OPTIMIZE" || (name === "OPTIMIZE" && words[at + 1] === "(" && words[at - 1] !== "INTO");
+}
+
+/** Merely preparing a pragma may change a setting, so SQLite gets the table of the same name instead. */
+function selectFor(pragma: string): string {
+  const tokens = [...tokensOf(pragma)].filter(({ word }) => word !== ";");
+  const isOfMain = unquoted(tokens[1]?.word ?? "") === "MAIN" && tokens[2]?.word === ".";
+  const [name, opening, ...rest] = tokens.slice(isOfMain ? 3 : 1);
+  const { word = "" } = name ?? {};
+  const select = `SELECT * FROM pragma_${word.toLowerCase()}`;
+  if (opening === undefined && (REPORTS.test(word) || VALUES.test(word))) return select;
+  const [first, closing] = [rest[0], rest.at(-1)];
+  if (REPORTS.test(word) && opening?.word === "(" && closing?.word === ")") {
+    const argument = pragma.slice(first?.at, closing.at).trim();
+    const [quote] = /^["'`]/.exec(argument) ?? [];
+    const plain = quote === undefined ? unquoted(argument) : argument.slice(1, -1).replaceAll(quote + quote, quote);
+    return `${select}('${plain.replaceAll("'", "''")}')`;
+  }
+  throw new Error(
+    "rxraft manages the settings of SQLite, so only a pragma that describes the database is allowed, such as PRAGMA table_info(name)",
+  );
+}
+
+function numberedIn(words: readonly string[]): Map<number, string> {
+  const names = words.filter((word, at) => words[at - 1] === "?" && /^\d+$/.test(word));
+  return new Map(names.reverse().map((name) => [Number(name), name])); // of ?1 and ?01, the first gives the name
+}

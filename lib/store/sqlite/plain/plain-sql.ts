@@ -1,0 +1,87 @@
+import type { CallOptions } from "../../../base/call.js";
+import { limitsOf } from "../../../base/limits.js";
+import type { Clock } from "../../../base/ports.js";
+import type { UserOptions } from "../../user-option.js";
+import { reasonOf } from "../driver.js";
+import type { DatabaseMember } from "../effects/member.js";
+import { inScript, isOfStatement, runStatements, type SqlBatch, type StatementResult } from "../effects/sql-batch.js";
+import { StatementCache } from "../effects/statements.js";
+import { valueCodec } from "../entries.js";
+import type { SqliteMachine } from "../machine.js";
+import { asTransactionRefused, TransactionRefusedError } from "../refusal.js";
+import { parse, valuesFor } from "./parse.js";
+
+export interface StoreCalls {
+  read<A>(query: () => A, options: CallOptions): Promise<A>;
+  dispatch(batch: SqlBatch, options: CallOptions & UserOptions): Promise<object>;
+}
+
+interface Parts {
+  readonly store: StoreCalls;
+  readonly machine: Pick<SqliteMachine, "access">;
+  readonly member: Pick<DatabaseMember, "whenTakingBatches" | "tryBatch">;
+  readonly clock: Clock;
+  readonly requestTimeoutMs: number;
+}
+
+/** A batch whose statements are all allowed. */
+export interface Plan {
+  readonly batch: SqlBatch;
+  readonly writes: boolean;
+}
+
+/**
+ * Runs the statements of `d1Of` and of `rxraft sql` on a member. If a statement is not allowed or fails, the error is a
+ * `TransactionRefusedError`, and the batch has had no effect.
+ */
+export class PlainSql {
+  private readonly parsed = new StatementCache(parse);
+
+  constructor(private readonly parts: Parts) {}
+
+  plan(given: SqlBatch["statements"], options: Pick<SqlBatch, "bounds" | "isScript"> = {}): Plan {
+    let writes = false;
+    const statements = given.map(([text, values], at) => {
+      try {
+        const parsed = this.parsed.get(text);
+        writes ||= parsed.writes;
+        return [parsed.text, valuesFor(parsed, values)] as const;
+      } catch (error) {
+        throw new TransactionRefusedError(
+          reasonOf(options.isScript === true ? inScript(error, at, given.length) : error),
+        );
+      }
+    });
+    return { batch: { kind: "batch", statements, ...options }, writes };
+  }
+
+  /** A batch that writes is one transaction, and any other is one linearizable read. Throws like `dispatch` or `read`. */
+  run({ batch, writes }: Plan, options: CallOptions & UserOptions): Promise<StatementResult[]> {
+    const { store } = this.parts;
+    if (writes)
+      return store
+        .dispatch(batch, options)
+        .then((applied) => (applied as { readonly value: StatementResult[] }).value, asTransactionRefused);
+    const { user: _user, ...ofRead } = options;
+    return store.read(() => this.read(batch), ofRead);
+  }
+
+  /** Returns what `run` would, but logs nothing, and leaves the rows as they are. */
+  async dryRun({ batch }: Plan, options: CallOptions): Promise<StatementResult[]> {
+    const { store, member, clock, requestTimeoutMs } = this.parts;
+    const limits = limitsOf("read", options, requestTimeoutMs, clock);
+    await member.whenTakingBatches(limits);
+    const timeoutMs = Math.max(1, limits.deadline - clock.now());
+    const { entry, error } = await store.read(() => member.tryBatch(batch), { ...options, timeoutMs });
+    if (!entry.outcome.ok) throw new TransactionRefusedError(entry.outcome.message, { cause: error });
+    return valueCodec.decode(entry.outcome.result as Uint8Array) as StatementResult[];
+  }
+
+  private read(batch: SqlBatch): StatementResult[] {
+    try {
+      return runStatements(batch, { execute: this.parts.machine.access.read, lastRowid: 0 });
+    } catch (cause) {
+      throw isOfStatement(cause) ? new TransactionRefusedError(reasonOf(cause), { cause }) : cause;
+    }
+  }
+}
