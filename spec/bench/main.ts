@@ -25,6 +25,7 @@ import { service } from "./parts/service.js";
 import { soak } from "./parts/soak.js";
 import { sqlite } from "./parts/sqlite.js";
 import { presence, stamps, testDay, timers } from "./parts/time.js";
+import { batch } from "./parts/batch.js";
 import { pipe } from "./parts/pipe.js";
 import { transitions } from "./parts/transitions.js";
 import { Report } from "./report.js";
@@ -72,20 +73,21 @@ const PARTS = [
     measure: database,
     title: "only on request: orders with openDatabase, beside openSqlite of 0.2.0",
   },
+  { name: "batch", measure: batch, title: "only on request: an order as a batch of d1Of, beside a transaction" },
   { name: "pipe", measure: pipe, title: "only on request: the cost of a pipe and of its backlog, beside rxraft 0.3.0" },
   { name: "sqlite", measure: sqlite, title: "only on request: rxraft/sqlite with a small and a large database" },
   { name: "rejoin", measure: rejoin, title: "only on request: the disk space and the time to replace a SQLite member" },
   { name: "soak", measure: soak, title: "only on request: the memory of the orders service over 30 minutes" },
 ];
 const NAMES = PARTS.map(({ name }) => name);
-const ON_REQUEST = ["database", "pipe", "sqlite", "rejoin", "soak"];
+const ON_REQUEST = ["database", "batch", "pipe", "sqlite", "rejoin", "soak"];
 
 const USAGE = `npm run bench -- [part …] [options]
 
 Measures this library beside its peers, and prints its figures and budgets. The first run builds the peers in
 .build/peers, with Go, Rust, npm and apt. It names a peer that it can't build, and leaves it out.
 The parts orders and limiter start PostgreSQL and Redis, which must be installed: apt install postgresql redis-server.
-The parts orders, data, database, pipe, sqlite, rejoin and soak need npm run build:sqlite.
+The parts orders, data, database, batch, pipe, sqlite, rejoin and soak need npm run build:sqlite.
 
 Parts (default: all but those on request):
 ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}

@@ -16,14 +16,14 @@ export interface WorkloadCluster extends Contestant {
 export async function startWorkloadCluster(
   stage: Stage,
   name: string,
-  { build: directory, work, opener, pipe }: Pick<WorkloadMemberTask, "build" | "work" | "opener" | "pipe">,
+  { build: directory, work, ...rest }: Omit<WorkloadMemberTask, "node" | "port" | "token">,
 ): Promise<WorkloadCluster> {
   const [peers, ports] = [peersAt(await stage.ports(IDS.length)), await stage.ports(IDS.length)];
   const [build, token] = [urlOf(directory), randomUUID()];
   const script = fileURLToPath(new URL("./programs/workload-member.js", import.meta.url));
   const cluster = await Cluster.start(name, IDS.length, (at) => {
     const node = { id: IDS[at] ?? "", peers, dataDir: stage.emptyDirectory() };
-    const task: WorkloadMemberTask = { build, work, opener, pipe, node, port: ports[at] ?? 0, token };
+    const task: WorkloadMemberTask = { ...rest, build, work, node, port: ports[at] ?? 0, token };
     return stage.startNode<WorkloadMemberOrders>(script, [JSON.stringify(task)]).ready();
   });
   let client: Program<WorkloadClientOrders> | undefined;

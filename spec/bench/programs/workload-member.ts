@@ -7,7 +7,7 @@ import type * as Ops from "../../../lib/ops/http/index.js";
 import type { LoadOrder } from "../load.js";
 import { obey } from "../orders.js";
 import type { NodeOptions } from "./applications.js";
-import { callsOf, EXPIRY_MS, loadWith, schemaOfOrders, type Work } from "./workloads.js";
+import { anyId, callsOf, EXPIRY_MS, loadWith, NOTE, schemaOfOrders, type Work } from "./workloads.js";
 
 export interface WorkloadMemberTask {
   /** URL of the directory with the library's `index.js`. */
@@ -17,6 +17,8 @@ export interface WorkloadMemberTask {
   readonly opener: "openDatabase" | "openSqlite";
   /** A pipe whose consumer does nothing, or never answers. */
   readonly pipe?: { readonly isStuck: boolean; readonly maxBacklogBytes?: number } | undefined;
+  /** Sends each order as a batch of `d1Of`. */
+  readonly usesBatches?: boolean | undefined;
   readonly node: NodeOptions;
   readonly port: number;
   readonly token: string;
@@ -29,7 +31,9 @@ interface Hit {
   readonly user: string;
 }
 
-const { build, work, opener, pipe, node, port, token } = JSON.parse(process.argv[2] ?? "") as WorkloadMemberTask;
+const { build, work, opener, pipe, usesBatches, node, port, token } = JSON.parse(
+  process.argv[2] ?? "",
+) as WorkloadMemberTask;
 
 async function openOrders() {
   const library = (await import(`${build}sqlite/index.js`)) as Record<typeof opener, typeof Sqlite.openDatabase>;
@@ -83,6 +87,17 @@ if (pipe !== undefined) {
   ).unref();
 }
 const calls = callsOf(store, work);
+if (usesBatches === true) {
+  const d1 = ((await import(`${build}sqlite/index.js`)) as typeof Sqlite).d1Of(store as never);
+  calls.write = () => {
+    const [customer, item] = [anyId(), anyId()];
+    return d1.batch([
+      d1.prepare("UPDATE stock SET units = units - 1 WHERE item = ?").bind(item),
+      d1.prepare("UPDATE customers SET orders = orders + 1 WHERE id = ?").bind(customer),
+      d1.prepare("INSERT INTO orders (customer, item, note) VALUES (?, ?, ?) RETURNING id").bind(customer, item, NOTE),
+    ]);
+  };
+}
 
 const ORDERS = {
   leads: () => store.metrics.value.leadership?.established === true,
