@@ -98,7 +98,7 @@ function isForPages(action: unknown): boolean {
 }
 
 const token = process.env.RXRAFT_TOKEN;
-const forOperators = token ? { authorize: bearerTokens({ admin: token }), inspect: true } : {};
+const forOperators = token ? { authorize: bearerTokens({ admin: token }), inspect: true, sql: "write" as const } : {};
 const ops = opsHandler(db, { basePath: "/raft", ...forOperators });
 app.all("/store/*", handler).all("/raft", ops).all("/raft/*", ops);
 

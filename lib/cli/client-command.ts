@@ -116,6 +116,8 @@ export interface ClientFlags {
   readonly after?: string;
   readonly offset?: number;
   readonly path?: string;
+  readonly file?: string;
+  readonly write?: boolean;
   readonly ifAbsent?: boolean;
   readonly ifRevision?: number;
   readonly yes?: boolean;
@@ -160,7 +162,7 @@ export async function credentialsOf(
 }
 
 export interface OptionSpec {
-  /** The option in the notation of the `commander` package, such as `--limit <keys>`. */
+  /** The option in the notation of the `commander` package, such as `--limit <count>`. */
   readonly flags: string;
   readonly description: string;
   /** @throws {Error} with a sentence for the user. */
@@ -257,8 +259,8 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
     description: `also shrink the SQLite files, one member at a time; --timeout-s is then ${DEFAULT_WAIT_S} by default, for each`,
   },
   limit: {
-    flags: "--limit <keys>",
-    description: `the greatest number of keys or items to list (default: ${DEFAULT_LIST_LIMIT})`,
+    flags: "--limit <count>",
+    description: `the greatest number of keys, items or rows to list (default: ${DEFAULT_LIST_LIMIT})`,
     parse: integer(1, 1_000_000),
   },
   after: { flags: "--after <key>", description: "list only the keys that sort after this one" },
@@ -268,6 +270,8 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
     parse: integer(0, 1_000_000_000_000),
   },
   path: { flags: "--path <path>", description: "print only this part of the answer, such as answer.0.title" },
+  file: { flags: "--file <file>", description: "file with the statements, in UTF-8 or UTF-16" },
+  write: { flags: "--write", description: "keep the changes; without it, they are counted and rolled back" },
   yes: { flags: "--yes", description: "don't ask for confirmation (for scripts)" },
   ttl: {
     flags: "--ttl <seconds>",

@@ -217,7 +217,7 @@ export class ClusterClient {
    *
    * A write that times out has an unknown outcome, and can't be retried on another node. To avoid writing to a hung
    * node, the client first checks that the node answers `/healthz`. For a write, `until` limits only this check; the
-   * write itself may take up to `MAX_REQUEST_MS`.
+   * write itself may take up to `MAX_REQUEST_MS`, or its own `timeoutMs`.
    */
   async #attempt(endpoint: string, method: string, path: string, call: NamedCall, until: number): Promise<HttpReply> {
     const timeoutMs = this.#waitMs(until);
@@ -225,7 +225,7 @@ export class ClusterClient {
     await this.#send(endpoint, "GET", "/healthz", { timeoutMs }).catch((error: unknown) => {
       throw new UnsentError(error);
     });
-    return this.#send(endpoint, method, path, { ...call, timeoutMs: MAX_REQUEST_MS });
+    return this.#send(endpoint, method, path, { timeoutMs: MAX_REQUEST_MS, ...call });
   }
 
   /**
@@ -326,11 +326,12 @@ export class ClusterClient {
           reply = await ask(endpoint, this.#endOfShare(giveUpAt, known.length - i));
         } catch (error) {
           if (error instanceof AccessError) throw error;
-          if (isWrite && !(error instanceof UnsentError)) throw lostAnswer(`no answer from ${messageOf(error)}`);
+          if (isWrite && !(error instanceof UnsentError))
+            throw new LostAnswerError(`no answer from ${messageOf(error)}`);
           outcomes.set(endpoint, { ...outcomes.get(endpoint), failure: messageOf(error) });
           continue;
         }
-        if (isWrite && hidesOutcome(reply)) throw lostAnswer(refusalOf(reply).message);
+        if (isWrite && hidesOutcome(reply)) throw new LostAnswerError(refusalOf(reply).message);
         if (isFinal(reply, isWrite)) return reply;
         if (reply.status === 507) diskFull = reply;
         else mayImprove = true;
@@ -391,11 +392,14 @@ function isFinal(reply: HttpReply, isWrite: boolean): boolean {
   return !(isWrite ? [421, 503] : [421, 502, 503, 504]).includes(reply.status);
 }
 
-function lostAnswer(reason: string): CliError {
-  return new CliError(
-    `${printable(reason)}; the request may or may not have taken effect: check before you repeat it`,
-    EXIT.indeterminate,
-  );
+/** A request that is no GET may have reached a node, and was not repeated. */
+export class LostAnswerError extends CliError {
+  constructor(readonly reason: string) {
+    super(
+      `${printable(reason)}; the request may or may not have taken effect: check before you repeat it`,
+      EXIT.indeterminate,
+    );
+  }
 }
 
 function timeoutError(timeoutMs: number, outcomes: ReadonlyMap<string, Outcome>): CliError {

@@ -1,6 +1,7 @@
 /** The commands that show the data of a store whose `opsHandler` has `inspect: true`. */
 import { printable } from "../base/printable.js";
 import {
+  actionTextOf,
   causeOf,
   detailsOf,
   MAX_PAGE_ITEMS,
@@ -127,7 +128,8 @@ interface Gap {
 }
 
 function transitionLines(summary: TransitionSummary, style: Style): string[] {
-  const { index, action, refusal } = summary;
+  const { index, refusal } = summary;
+  const action = actionTextOf(summary);
   const timeMs = timeOf(summary);
   const time = timeMs === null ? NO_TIME : new Date(timeMs).toISOString();
   const cause = causeOf(summary);

@@ -42,6 +42,7 @@ import { resetScheduleCommand } from "./schedule-command.js";
 import type { ServeFlags } from "./serve.js";
 import { snapshotCommand } from "./snapshot-command.js";
 import { runCheckingHistories } from "./split-brain.js";
+import { sqlCommand } from "./sql-command.js";
 import { statusCommand } from "./status-command.js";
 import { EXIT, messageOf } from "./terminal.js";
 import { pathOf } from "./text-file.js";
@@ -484,6 +485,7 @@ export const CLIENT_COMMANDS: readonly ClientCommand[] = [
   transitionsCommand,
   stateCommand,
   queryCommand,
+  sqlCommand,
   putCommand,
   getCommand,
   delCommand,

@@ -12,16 +12,23 @@ const MAX_BYTES = 16 << 20;
  * @throws {CliError} with exit code 2.
  */
 export async function readTextFile(option: string, path: string): Promise<string> {
+  const bytes = await readBytes(option, path);
+  const text = decodeText(bytes);
+  if (!text.includes("\0")) return text;
+  throw new CliError(
+    `${option}: ${pathOf(option, path)} is not text in UTF-8 or UTF-16; ${adviceFor(bytes)}`,
+    EXIT.usage,
+  );
+}
+
+/** Like `readTextFile`, without decoding. */
+export async function readBytes(option: string, path: string): Promise<Uint8Array> {
   const file = pathOf(option, path);
   const bytes = await buffer(createReadStream(file, { end: MAX_BYTES })).catch((error: unknown) => {
     throw new CliError(`${option}: can't read ${file} (${messageOf(error)})`, EXIT.usage);
   });
-  if (bytes.length > MAX_BYTES)
-    throw new CliError(`${option}: ${file} has more than ${MAX_BYTES >> 20} MiB; check the path`, EXIT.usage);
-  const text = decodeText(bytes);
-  if (text.includes("\0"))
-    throw new CliError(`${option}: ${file} is not text in UTF-8 or UTF-16; ${adviceFor(bytes)}`, EXIT.usage);
-  return text;
+  if (bytes.length <= MAX_BYTES) return bytes;
+  throw new CliError(`${option}: ${file} has more than ${MAX_BYTES >> 20} MiB; check the path`, EXIT.usage);
 }
 
 /** Like `userPath`. @throws {CliError} with exit code 2. */

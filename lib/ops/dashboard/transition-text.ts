@@ -1,5 +1,10 @@
 /** Words a transition for people. Its values are excerpts of JSON, which may be cut anywhere. */
-import type { ChangeSummary, StatementSummary, TransitionSummary } from "../../remote/watch/inspection.js";
+import {
+  actionTextOf,
+  type ChangeSummary,
+  type StatementSummary,
+  type TransitionSummary,
+} from "../../remote/watch/inspection.js";
 import { count } from "./words.js";
 
 export interface Piece {
@@ -17,7 +22,8 @@ const SQL_TOKEN =
 const WRITE = /^\s*(insert|replace|update|delete)\s+(?:or\s+\w+\s+)?(?:into\s+|from\s+)?["`]?(\w+)["`]?(?=[\s(]|$)/i;
 
 /** A transaction reads as a call, such as `cancel(7)`. */
-export function actionOf({ action = "", statements }: TransitionSummary): string {
+export function actionOf(summary: TransitionSummary): string {
+  const [action = "", statements] = [actionTextOf(summary), summary.statements];
   const call = statements && /^\["([\w.-]+)",?(.*?)(\]?)$/s.exec(action);
   return call ? `${call[1]}(${readable(call[2] ?? "")}${call[3] === "" ? "" : ")"}` : readable(action);
 }

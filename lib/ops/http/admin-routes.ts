@@ -1,15 +1,7 @@
 import { pipeline } from "node:stream/promises";
 import { addressFault } from "../../base/address.js";
-import {
-  ConfigError,
-  MembershipChangeError,
-  messageOf,
-  NotLeaderError,
-  TimeoutError,
-  TransferError,
-} from "../../base/errors.js";
+import { ConfigError, MembershipChangeError, NotLeaderError, TimeoutError, TransferError } from "../../base/errors.js";
 import { limitsOf } from "../../base/limits.js";
-import { encodingOf } from "../../base/text.js";
 import { isName } from "../../store/coordination/fields.js";
 import { MAX_PIPE_NAME } from "../../store/coordination/pipes/commands.js";
 import { isScheduleName } from "../../store/coordination/schedule-table.js";
@@ -22,6 +14,7 @@ import { clusterIdOf, reportBackup } from "../recovery/backup-report.js";
 import { encodeBackup } from "../recovery/backup.js";
 import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf } from "./exchange.js";
 import type { Handler, ServedNode, OpsService, Routes } from "./handler.js";
+import { allow, type Check, checked, checkFields, type Fields, flag, isFields, parseBody, show } from "./json-body.js";
 import { configurationReport, FORWARD_HEADER, httpOf, leaderReport, membersReport } from "./member-report.js";
 import { resetPipe } from "./pipe-reset.js";
 import { resetSchedule } from "./schedule-reset.js";
@@ -290,22 +283,6 @@ function cannotCampaign(message: string): HttpProblem {
   return new HttpProblem(409, "cannot_campaign", message);
 }
 
-type Fields = Readonly<Record<string, unknown>>;
-
-/** Parses a JSON object. An empty body means an empty object. @throws {HttpProblem} 400 */
-function parseBody(bytes: Uint8Array): Fields {
-  if (bytes.length === 0) return {};
-  let value: unknown;
-  try {
-    value = JSON.parse(new TextDecoder(encodingOf(bytes), { fatal: true }).decode(bytes));
-  } catch (error) {
-    const reason = messageOf(error);
-    throw new HttpProblem(400, "invalid_json", `the body is not JSON: ${reason}`);
-  }
-  if (!isFields(value)) throw new HttpProblem(400, "bad_request", `the body is ${show(value)}; send a JSON object`);
-  return value;
-}
-
 /** @throws {HttpProblem} 400 */
 function membershipChangeOf(body: Fields): MembershipChange & { readonly expected?: number; readonly force?: boolean } {
   const conditions = { expected: logIndex, force: flag };
@@ -315,32 +292,6 @@ function membershipChangeOf(body: Fields): MembershipChange & { readonly expecte
     { add: nodeTable, promote: idList, demote: idList, remove: idList, setAddress: addressTable, ...conditions },
     "no change is given; use add, promote, demote, remove or setAddress, or give all voters (with learners and nodes)",
   );
-}
-
-/** Adds a sentence to `problems` for each mistake in `value`. `at` is the path of the value in the body. */
-type Check = (at: string, value: unknown, problems: string[]) => void;
-
-/**
- * Checks every field of a body, and returns the body.
- * @param whenEmpty if given, an empty body is refused with this message. A body with only `expected` or `force` counts
- * as empty.
- * @throws {HttpProblem} 400 with a list of all mistakes.
- */
-function checked(body: Fields, checks: Readonly<Record<string, Check>>, whenEmpty?: string): Fields {
-  const problems: string[] = [];
-  checkFields("", body, checks, problems);
-  if (whenEmpty !== undefined && Object.keys(body).every((name) => name === "expected" || name === "force"))
-    problems.push(whenEmpty);
-  if (problems.length > 0) throw new HttpProblem(400, "bad_request", problems.join("; "), {}, { problems });
-  return body;
-}
-
-function checkFields(at: string, value: Fields, checks: Readonly<Record<string, Check>>, problems: string[]): void {
-  for (const [name, field] of Object.entries(value)) {
-    const check = Object.hasOwn(checks, name) ? checks[name] : undefined;
-    if (check !== undefined) check(`${at}${name}`, field, problems);
-    else problems.push(`${at}${name} is unknown; allowed: ${Object.keys(checks).join(", ") || "no fields"}`);
-  }
 }
 
 function nodeTable(at: string, value: unknown, problems: string[]): void {
@@ -370,19 +321,11 @@ function idList(at: string, value: unknown, problems: string[]): void {
   value.forEach((id, i) => nodeId(`${at}[${i}]`, id, problems));
 }
 
-/** Makes a check. `allowed` describes the values for which `isAllowed` returns true. */
-function allow(allowed: string, isAllowed: (value: unknown) => boolean): Check {
-  return (at, value, problems) => {
-    if (!isAllowed(value)) problems.push(`${at} is ${show(value)}; allowed: ${allowed}`);
-  };
-}
-
 const nodeId = allow("a node id", (value) => typeof value === "string" && isValidId(value));
 const scheduleName = allow("the name of a schedule", isScheduleName);
 const pipeName = allow(`the name of a pipe, of 1 to ${MAX_PIPE_NAME} characters`, (value) =>
   isName(value, MAX_PIPE_NAME),
 );
-const flag = allow("true or false", (value) => typeof value === "boolean");
 const finite = allow("a number", (value) => typeof value === "number");
 const logIndex = allow("the index of a configuration", (value) => Number.isSafeInteger(value) && Number(value) >= 0);
 const timeLimit = allow(
@@ -395,14 +338,3 @@ const labels = allow(
   (value) =>
     isFields(value) && Object.entries(value).every(([name, text]) => name !== "__proto__" && typeof text === "string"),
 );
-
-function isFields(value: unknown): value is Fields {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
-}
-
-function show(value: unknown): string {
-  // No more values than this can be seen, and a deeply nested body would overflow the stack.
-  let values = 60;
-  const text = JSON.stringify(value, (_, each: unknown) => (values-- > 0 ? each : null)) ?? "nothing";
-  return text.length > 60 ? `${text.slice(0, 57)}…` : text;
-}

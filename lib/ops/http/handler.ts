@@ -5,6 +5,7 @@ import { internalsOf } from "../../events/internals.js";
 import type { ObservedNode } from "../../events/operators.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import type { ReportError } from "../../remote/member/rights.js";
+import { plainSqlOf } from "../../store/sqlite/plain/plain-sql-of.js";
 import type { Reading } from "../telemetry/instruments.js";
 import { METRICS_CONTENT_TYPE, metricsText } from "../telemetry/metrics-text.js";
 import { Access, type AccessRole, type Authorize, isHostPattern } from "./access.js";
@@ -20,6 +21,7 @@ import { type InspectedStore, Inspector } from "./inspect/inspector.js";
 import { inspectRoutes } from "./inspect/routes.js";
 import { AdmissionControl, DEFAULT_OPS_LIMITS, type OpsLimits, resolveLimits } from "./limits.js";
 import type { Outgoing } from "./messages.js";
+import { sqlRoutes } from "./sql-route.js";
 import { Readiness, STATUS_ROUTES } from "./status-routes.js";
 
 /** Any node, whatever its commands and queries are. */
@@ -53,6 +55,11 @@ export interface OpsOptions<Request extends OpsRequest = OpsRequest> {
    * Needs a store and `authorize`. Default false.
    */
   readonly inspect?: boolean;
+  /**
+   * Lets the role `admin` run statements with `rxraft sql`: with `read` only those that read, with `write` also those
+   * that change rows. Needs a store of `openDatabase`, and `authorize`. Default: no SQL.
+   */
+  readonly sql?: "read" | "write" | undefined;
   /** The registry that `/metrics` serves, such as a `Registry` of prom-client. Default: the metrics of this node. */
   readonly registry?: MetricsRegistry;
   readonly limits?: Partial<OpsLimits>;
@@ -98,9 +105,8 @@ export function opsHandler<Request extends OpsRequest = OpsRequest>(
 ): OpsHandler<Request> & FetchHandler {
   checkOptions(node, options);
   const limits = resolveLimits(DEFAULT_OPS_LIMITS, options.limits);
-  const inspected = options.inspect === true ? (node as unknown as InspectedStore) : undefined;
   // The callbacks get the `Request` objects that are passed to the handler below; from `fetch`, only an `OpsRequest`.
-  const service = new OpsService(nodeOf(node, "takeSnapshot"), limits, options as OpsOptions, {}, [], inspected);
+  const service = new OpsService(nodeOf(node, "takeSnapshot"), limits, options as OpsOptions, {}, [], node);
   const serve = (request: Request, response: OpsResponse): void =>
     service.serve(request, outgoingOf(request, response));
   return Object.assign(serve, {
@@ -115,6 +121,7 @@ function checkOptions(node: NodeOrStore<ServedNode>, options: unknown): void {
     "allowedHosts",
     "basePath",
     "inspect",
+    "sql",
     "registry",
     "limits",
     "onError",
@@ -148,6 +155,9 @@ function checkOptions(node: NodeOrStore<ServedNode>, options: unknown): void {
     "false for a node; to see the data of a store, pass the store itself",
     (value) => value !== true || (isStore(node) && "transitions" in node),
   );
+  check("sql", '"read" or "write"', (value) => value === "read" || value === "write");
+  check("sql", "none without the option `authorize`", () => authorize !== undefined);
+  check("sql", "none, unless the handler gets the store of openDatabase itself", () => plainSqlOf(node) !== null);
   check("registry", "a Registry of prom-client", (value) => {
     const registry = value as Partial<MetricsRegistry> | null;
     return typeof registry?.metrics === "function" && typeof registry.contentType === "string";
@@ -244,18 +254,31 @@ export class OpsService {
   constructor(
     readonly node: ServedNode,
     readonly limits: OpsLimits,
-    { authorize, allowedHosts = [], basePath = "", registry, onError = warn, onAccess }: Omit<OpsOptions, "limits">,
+    {
+      authorize,
+      allowedHosts = [],
+      basePath = "",
+      registry,
+      onError = warn,
+      onAccess,
+      inspect,
+      sql,
+    }: Omit<OpsOptions, "limits">,
     moreRoutes: Routes = {},
     moreReadings: readonly Reading[] = [],
-    inspected?: InspectedStore,
+    store?: object,
   ) {
     this.access = new Access(node, authorize, allowedHosts);
     this.connections = new Connections(limits.maxUnreadBytes);
     this.admission = new AdmissionControl(limits.maxInFlight, limits.maxBufferedBytes);
     this.readiness = new Readiness(node, limits.readyTimeoutMs);
     this.onError = errorReporter(node.metrics, "opsHandler", onError);
-    this.inspector = inspected === undefined ? null : new Inspector(inspected, this);
-    const dataRoutes = this.inspector === null ? {} : inspectRoutes(this.inspector);
+    this.inspector = inspect === true ? new Inspector(store as InspectedStore, this) : null;
+    const plainSql = sql && plainSqlOf(store);
+    const dataRoutes = {
+      ...(this.inspector && inspectRoutes(this.inspector)),
+      ...(plainSql && sqlRoutes({ plainSql, mayWrite: sql === "write" })),
+    };
     this.routes = { ...moreRoutes, ...dataRoutes, ...ROUTES };
     this.#trace = new AccessTrace(
       Object.keys({ ...ADMIN_ROUTES, ...dataRoutes }),

@@ -1,12 +1,11 @@
-import { TimeoutError } from "../../base/errors.js";
 import type { CallSignal } from "../../base/ports.js";
-import { NO_QUERY } from "../../node/engine/calls/reads.js";
 import { coordinationServiceOf } from "../../store/coordination/coordination-service.js";
 import { STAND_IN } from "../../store/coordination/history-wait.js";
 import { lockOfPipe } from "../../store/coordination/pipes/commands.js";
 import type { PipeService } from "../../store/coordination/pipes/pipe-service.js";
+import { catchUp } from "./catch-up.js";
 import { HttpProblem } from "./exchange.js";
-import type { OpsService, ServedNode } from "./handler.js";
+import type { OpsService } from "./handler.js";
 
 /** The answer of `POST /reset-pipe`. */
 export interface PipeReset {
@@ -23,29 +22,14 @@ export async function resetPipe(name: string, { node, limits }: OpsService, sign
   if (!pipes) throw noPipe(name, "only the stores of openReplicated and openDatabase have pipes");
   const { clock } = pipes.coordination;
   const deadline = clock.now() + limits.callTimeoutMs;
-  await catchUp(node, Math.ceil(limits.callTimeoutMs / 2), signal);
+  // A member that lags may not know the pipe yet, or still know one that is gone.
+  await catchUp(node, "nothing was reset", { timeoutMs: Math.ceil(limits.callTimeoutMs / 2), signal });
   const status = await pipes.reset(name, { timeoutMs: Math.max(1, Math.ceil(deadline - clock.now())), signal });
   if (status !== null) return { name, dropped: status.backlog, runningOn: runnersOf(name, pipes, node.id) };
   throw noPipe(
     name,
     pipes.names.has(name) ? "it has yet to start, so it has no backlog" : "rxraft status lists the pipes",
   );
-}
-
-/** A member that lags may not know the pipe yet, or still know one that is gone. */
-async function catchUp(node: ServedNode, timeoutMs: number, signal: CallSignal): Promise<void> {
-  try {
-    await node.read(NO_QUERY as never, { timeoutMs, signal });
-  } catch (error) {
-    if (!(error instanceof TimeoutError)) throw error;
-    // Unlike 504, this status lets the caller try another member.
-    throw new HttpProblem(
-      503,
-      "unavailable",
-      `nothing was reset, because this member is not up to date: ${error.message}`,
-      { "Retry-After": "1" },
-    );
-  }
 }
 
 /** Other members are known only by their claims on the pipe's lock. */

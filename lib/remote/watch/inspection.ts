@@ -89,6 +89,11 @@ export function causeOf({ origin, user, timer }: TransitionSummary): string {
   return [user, source].filter(Boolean).join(" · ");
 }
 
+/** A batch of `d1Of` or `rxraft sql` has no action, so it gets a label. */
+export function actionTextOf({ origin, action }: TransitionSummary): string | undefined {
+  return action ?? (origin === "dispatch" ? "plain SQL" : undefined);
+}
+
 /** One line for each change and each statement. */
 export function detailsOf({ changes = [], statements = [], hasMore }: TransitionSummary): string[] {
   return [...changes.map(changeLine), ...statements.map(statementLine), ...(hasMore ? ["… and more"] : [])];

@@ -3,7 +3,7 @@ import { Ring } from "../../../base/ring.js";
 import type { LogIndex } from "../../../core/entry.js";
 import type { Transition } from "../../../store/transitions.js";
 import { patternsOf } from "../../../remote/watch/filter-words.js";
-import { causeOf, detailsOf, timeOf } from "../../../remote/watch/inspection.js";
+import { actionTextOf, causeOf, detailsOf, timeOf } from "../../../remote/watch/inspection.js";
 import { summaryOf } from "./summary.js";
 
 /**
@@ -72,7 +72,7 @@ export class TransitionHistory {
     if (summary.origin === "snapshot") this.#lastSnapshot = index;
     if (summary.action !== undefined && timeOf(summary) === null) this.#lastUndated = index;
     const outcome = summary.refusal === undefined ? summary.value : `refused: ${summary.refusal}`;
-    const text = [causeOf(summary), summary.action, outcome, ...detailsOf(summary)].join("\n").toLowerCase();
+    const text = [causeOf(summary), actionTextOf(summary), outcome, ...detailsOf(summary)].join("\n").toLowerCase();
     this.#end = position;
     this.#start = this.#kept.push({ index, nth: position.nth, json: JSON.stringify(summary), text }) ?? this.#start;
     while (this.#kept.bytes > this.maxBytes) this.#start = this.#kept.shift() ?? this.#start;

@@ -1,0 +1,133 @@
+import { ActionRefusedError, ConfigError, EncodingError } from "../../base/errors.js";
+import { isCount } from "../../base/fields.js";
+import type { StatementResult } from "../../store/sqlite/effects/sql-batch.js";
+import { withoutOuterTransaction } from "../../store/sqlite/plain/parse.js";
+import type { PlainSql } from "../../store/sqlite/plain/plain-sql.js";
+import { splitScript } from "../../store/sqlite/syntax.js";
+import { catchUp } from "./catch-up.js";
+import { type Exchange, HttpProblem, paramsOf } from "./exchange.js";
+import type { OpsService, Routes } from "./handler.js";
+import { cut } from "./inspect/excerpt.js";
+import { allow, checked, flag, parseBody } from "./json-body.js";
+
+export const SQL_LIMITS = Object.freeze({
+  bodyBytes: 4 << 20,
+  statements: 10_000,
+  defaultRows: 100,
+  rows: 10_000,
+  /** Of all rows in one answer, by their estimated size. */
+  answerBytes: 4 << 20,
+  messageLength: 1_000,
+});
+
+/** The answer of `POST /sql`. */
+export interface SqlAnswer {
+  readonly node: string;
+  /** A `dryRun` has statements that write, and was rolled back. */
+  readonly outcome: "read" | "dryRun" | "written";
+  /** Of all statements. */
+  readonly changes: number;
+  readonly results: readonly SqlResult[];
+}
+
+export interface SqlResult {
+  readonly changes: number;
+  readonly columns: readonly string[];
+  readonly rows: readonly (readonly SqlValue[])[];
+  /** True if a bound has left rows out. */
+  readonly hasMore: boolean;
+}
+
+/** An object stands for what JSON can't hold: bytes in hex, an unsafe integer, or an infinity. */
+export type SqlValue = null | string | number | { readonly blob: string } | { readonly number: string };
+
+interface SqlRequest {
+  readonly statements: readonly string[];
+  readonly write: boolean;
+  readonly limit: number;
+}
+
+const FIELDS = {
+  sql: allow("a string", (value) => typeof value === "string"),
+  write: flag,
+  limit: allow(
+    `an integer from 1 to ${SQL_LIMITS.rows}`,
+    (value) => isCount(value) && value >= 1 && value <= SQL_LIMITS.rows,
+  ),
+};
+
+interface Target {
+  readonly plainSql: PlainSql;
+  readonly mayWrite: boolean;
+}
+
+/** The route of the option `sql`. Like every POST, it needs the role `admin`. */
+export function sqlRoutes(target: Target): Routes {
+  return {
+    "/sql": {
+      help: 'POST {"sql":"SELECT …","limit":100,"write":false}: runs statements as one transaction, and rolls it back unless write is true',
+      POST: (exchange, service) =>
+        service.admission.admit(exchange.declaredLength(SQL_LIMITS.bodyBytes), async (growTo) => {
+          paramsOf(exchange.query, []);
+          const body = await exchange.readBody(SQL_LIMITS.bodyBytes, service.limits.bodyTimeoutMs, growTo);
+          const answer = await answerTo(requestOf(body), target, exchange, service).catch(asProblem);
+          exchange.set("Cache-Control", "no-store");
+          exchange.json(answer);
+        }),
+    },
+  };
+}
+
+/** @throws {HttpProblem} 400 or 413 */
+function requestOf(body: Uint8Array): SqlRequest {
+  const { sql = "", write = false, limit = SQL_LIMITS.defaultRows } = checked(parseBody(body), FIELDS);
+  const statements = withoutOuterTransaction(splitScript(sql as string));
+  if (statements.length === 0) throw new HttpProblem(400, "bad_request", "the SQL has no statement");
+  if (statements.length <= SQL_LIMITS.statements) return { statements, write: write === true, limit: limit as number };
+  const message = `the SQL has more than ${SQL_LIMITS.statements} statements; split it, or insert several rows with each`;
+  throw new HttpProblem(413, "too_large", message);
+}
+
+async function answerTo(
+  { statements, write, limit }: SqlRequest,
+  { plainSql, mayWrite }: Target,
+  { gone: signal }: Exchange,
+  { node, limits }: OpsService,
+): Promise<SqlAnswer> {
+  const bounds = { rows: limit, bytes: SQL_LIMITS.answerBytes };
+  const plan = plainSql.plan(
+    statements.map((text) => [text, []]),
+    { bounds, isScript: true },
+  );
+  if (plan.writes && !mayWrite)
+    throw new HttpProblem(
+      403,
+      "forbidden",
+      "this member only reads; to change rows, give its opsHandler the option `sql: 'write'`",
+    );
+  // Only this wait may send the caller on to another member. A slow statement would block each of them in turn.
+  const deadline = performance.now() + limits.callTimeoutMs;
+  await catchUp(node, "nothing was run", { timeoutMs: Math.ceil(limits.callTimeoutMs / 2), signal });
+  const options = { timeoutMs: Math.max(1, Math.ceil(deadline - performance.now())), signal };
+  const outcome = !plan.writes ? "read" : write ? "written" : "dryRun";
+  const results = await (outcome === "dryRun" ? plainSql.dryRun(plan, options) : plainSql.run(plan, options));
+  const changes = results.reduce((sum, [each]) => sum + each, 0);
+  return { node: node.id, outcome, changes, results: results.map(resultOf) };
+}
+
+function resultOf([changes, , columns = [], rows = [], hasMore = false]: StatementResult): SqlResult {
+  return { changes, columns, rows: rows.map((row) => row.map(valueOf)), hasMore };
+}
+
+function valueOf(value: unknown): SqlValue {
+  if (ArrayBuffer.isView(value)) return { blob: Buffer.from(value as Uint8Array).toString("hex") };
+  const isBeyondJson = typeof value === "bigint" || (typeof value === "number" && !Number.isFinite(value));
+  return isBeyondJson ? { number: String(value) } : (value as SqlValue);
+}
+
+function asProblem(error: unknown): never {
+  if (error instanceof ActionRefusedError || error instanceof EncodingError)
+    throw new HttpProblem(409, "sql_failed", `${cut(error.message, SQL_LIMITS.messageLength)}; nothing was changed`);
+  // This member's migrations don't fit the database. Another one can correct the rows that have made them fail.
+  throw error instanceof ConfigError ? new HttpProblem(503, "unavailable", error.message) : error;
+}
