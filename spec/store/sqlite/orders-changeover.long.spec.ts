@@ -64,6 +64,20 @@ describeWithSqlite("the orders service", () => {
       await cluster.compare(patience);
     });
 
+    it("reads plain SQL beside a member of 0.3.0, and writes it only once that is upgraded", async () => {
+      await using cluster = await OrdersCluster.open(copy, ["a", "b"], {});
+      await Promise.all([cluster.deploy("a", "outbox"), cluster.deploy("b", "outbox")]);
+      await post(`${cluster.originOf("b")}/orders`, { item: "teapot" });
+      await cluster.deploy("a", "changeover");
+      const correct = (...flags: string[]) =>
+        cluster.sql("a", "UPDATE orders SET item = item || 's' RETURNING item", "--timeout-s", "300", ...flags);
+      expect(await correct("--write")).toMatchObject({ code: 1, stderr: expect.stringMatching(/format 5 .*\bb\b/) });
+      expect((await correct()).lines).toContain("teapots");
+      await cluster.deploy("b", "changeover");
+      expect(await correct("--write")).toMatchObject({ code: 0 });
+      expect((await cluster.sql("b", "SELECT item FROM orders")).lines).toEqual(["item", "teapots", "(1 row)"]);
+    });
+
     it("takes no payment and keeps the outbox while a member of 0.3.0 remains", async () => {
       await using webhook = await Webhook.open();
       await using cluster = await OrdersCluster.open(copy, IDS, { WEBHOOK_URL: webhook.url });

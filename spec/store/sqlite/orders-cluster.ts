@@ -90,6 +90,10 @@ export class OrdersCluster {
     expect(await this.#run(args)).toMatchObject({ code: EXIT.ok });
   }
 
+  sql(id: Id, ...args: string[]): Promise<ProcessEnd> {
+    return this.#run(["sql", ...args, "--endpoint", `${this.originOf(id)}/raft`]);
+  }
+
   #run(args: readonly string[]): Promise<ProcessEnd> {
     const command = join(this.copy.directory, "../node_modules/rxraft/dist/cli/main.js");
     const env = { ...this.copy.env, RXRAFT_TOKEN: EXAMPLE_TOKEN };

@@ -38,6 +38,7 @@ const CHANGEOVER: readonly Edit[] = [
     );
     $&`,
   ],
+  ["server.ts", "inspect: true", '$&, sql: "write"'],
   ["server.ts", "delivering, ", "$&piping, "],
   ["server.ts", "delivering.stop(), ", "$&piping.stop(), "],
 ];

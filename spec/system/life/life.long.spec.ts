@@ -103,6 +103,7 @@ async function takeSteps<Step extends string>(
 
 async function check(service: Service, users: Users, patience: Patience): Promise<void> {
   expect((await users.check()).filter((order) => !("note" in order))).toEqual([]);
+  if (service.kind === "SQLite") await users.checkCorrection();
   if (service.running.size < service.peers.size) return;
   const ids = [...service.peers.keys()];
   await patience.until(async () => expect(votersIn(await service.members())).toEqual(ids));

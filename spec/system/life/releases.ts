@@ -57,6 +57,7 @@ function useReducer(folder: string, version: number): void {
   edit(folder, "database.js", /import \{ drizzle \}[^]*"\.\/schema\.js";/, imports);
   const opening = `openReplicated({ $1, ...tableOrders(${version}, ${PAY_WITHIN_MS}) });`;
   edit(folder, "database.js", /openDatabase\(\{\s*(node: \{[^]*?\}),\s*migrations[^]*?\n\}\);/, opening);
+  edit(folder, "server.js", /, sql: "write"/, "");
   edit(folder, "jobs.js", /^/, 'import { settledBy } from "./orders.js";');
   const loop = "for (const order of batch.flatMap(settledBy)) await callWebhook(order);";
   edit(folder, "jobs.js", /for \(const [^]*?^ {2}\}/m, loop);

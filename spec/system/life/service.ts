@@ -61,6 +61,10 @@ export class Service {
     atEnd(() => this.kill(...this.running.keys()));
   }
 
+  get kind(): StateKind {
+    return this.parts.kind;
+  }
+
   /** The directory whose `node_modules` has rxraft. */
   get project(): string {
     return join(this.parts.copy.directory, "..");

@@ -96,6 +96,14 @@ export class Users {
     return orders;
   }
 
+  /** The operator gives an order a new note with `rxraft sql`, and the page shows it. */
+  async checkCorrection(): Promise<void> {
+    const [{ id }, note] = [defined(this.#orders[0]), `correction ${this.#checks}`];
+    const answer = await this.service.online("sql", `UPDATE orders SET note = '${note}' WHERE id = '${id}'`, "--write");
+    expect(answer).toMatchObject({ outcome: "written", changes: 1 });
+    await this.patience.until(() => expect(this.#orders).toContainEqual(expect.objectContaining({ id, note })));
+  }
+
   /** The orders in the answer of a member, which has all that was acknowledged before. */
   async ordersOf(id: string): Promise<readonly Order[]> {
     await using direct = await open(this.service.originOf(id), "operator", this.patience);
