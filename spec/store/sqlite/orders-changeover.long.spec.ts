@@ -68,12 +68,12 @@ describeWithSqlite("the orders service", () => {
       await using cluster = await OrdersCluster.open(copy, ["a", "b"], {});
       await Promise.all([cluster.deploy("a", "outbox"), cluster.deploy("b", "outbox")]);
       await post(`${cluster.originOf("b")}/orders`, { item: "teapot" });
-      await cluster.deploy("a", "changeover");
+      await cluster.deploy("a", "with-sql");
       const correct = (...flags: string[]) =>
         cluster.sql("a", "UPDATE orders SET item = item || 's' RETURNING item", "--timeout-s", "300", ...flags);
       expect(await correct("--write")).toMatchObject({ code: 1, stderr: expect.stringMatching(/format 5 .*\bb\b/) });
       expect((await correct()).lines).toContain("teapots");
-      await cluster.deploy("b", "changeover");
+      await cluster.deploy("b", "with-sql");
       expect(await correct("--write")).toMatchObject({ code: 0 });
       expect((await cluster.sql("b", "SELECT item FROM orders")).lines).toEqual(["item", "teapots", "(1 row)"]);
     });

@@ -38,7 +38,6 @@ const CHANGEOVER: readonly Edit[] = [
     );
     $&`,
   ],
-  ["server.ts", "inspect: true", '$&, sql: "write"'],
   ["server.ts", "delivering, ", "$&piping, "],
   ["server.ts", "delivering.stop(), ", "$&piping.stop(), "],
 ];
@@ -48,12 +47,13 @@ const SHORT_PAUSES = "{ retryDelayMs: 20, maxRetryDelayMs: 200 }";
 const HASTY_OUTBOX: Edit = ["jobs.ts", "{ lock });\n  }\n}", `$&, ${SHORT_PAUSES}`];
 const HASTY_PIPE: Edit = ["jobs.ts", "}),\n      ),", `$& ${SHORT_PAUSES}`];
 
-/** Writes the folders `outbox`, which has its own rxraft, and `changeover`, which uses the project's. */
+/** Writes the folders `outbox`, which has its own rxraft, and `changeover` and `with-sql`, which use the project's. */
 export function writeOutboxReleases(project: string): void {
   writeRelease(join(project, "outbox"), [HASTY_OUTBOX]);
   for (const name of ["package.json", "dist"])
     cpSync(join(BUILD, name), join(project, "outbox/node_modules/rxraft", name), { recursive: true });
   writeRelease(join(project, "changeover"), [...CHANGEOVER, HASTY_OUTBOX, HASTY_PIPE]);
+  writeRelease(join(project, "with-sql"), [["server.ts", "inspect: true", '$&, sql: "write"']]);
 }
 
 function writeRelease(folder: string, edits: readonly Edit[]): void {

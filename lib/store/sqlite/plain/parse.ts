@@ -16,6 +16,9 @@ const WRITES = ["INSERT", "REPLACE", "UPDATE", "DELETE"];
 const OF_TRANSACTIONS = ["BEGIN", "COMMIT", "END", "ROLLBACK", "SAVEPOINT", "RELEASE"];
 const OF_THE_SCHEMA = ["CREATE", "ALTER", "DROP", "ANALYZE", "REINDEX"];
 
+/** An unquoted word with a character from a chat or a word processor. SQLite would take it for a part of a name. */
+const PASTED = /^[^'"`[]*?[\u00a0\u2000-\u200b\u202f‘’“”]/;
+
 /** These take the name of a table or an index. */
 const REPORTS = /^(TABLE_(X?INFO|LIST)|INDEX_(X?INFO|LIST)|FOREIGN_KEY_(LIST|CHECK)|(INTEGRITY|QUICK)_CHECK)$/;
 /** With an argument, these would change something. */
@@ -26,6 +29,9 @@ export function parse(text: string): Parsed {
   if (/\0|\p{Surrogate}/u.test(text))
     throw new Error("the statement has a zero or half a surrogate pair, which SQLite would not get as it is");
   const words = [...tokensOf(text)].map(({ word }) => word);
+  const pasted = words.find((word) => PASTED.test(word));
+  if (pasted !== undefined)
+    throw new Error(`the statement has a typographic quote or space, in ${pasted.slice(0, 40)}; type a plain one`);
   const verb = verbOf(words);
   if (verb !== "PRAGMA" && !READS.includes(verb) && !WRITES.includes(verb)) throw new Error(refusalOf(verb));
   if (words.slice(0, -1).includes(";") && splitScript(text).length > 1)
@@ -69,6 +75,8 @@ function verbOf(words: readonly string[]): string {
 
 function refusalOf(verb: string): string {
   if (verb === "") return "the statement is empty";
+  if (verb === ".")
+    return "only the sqlite3 shell has commands with a dot; for the tables, use SELECT sql FROM sqlite_schema";
   if (OF_TRANSACTIONS.includes(verb))
     return `${verb} is not allowed, because no transaction stays open between calls; send the statements as one batch, which is atomic, or declare a transaction in openDatabase`;
   if (OF_THE_SCHEMA.includes(verb))

@@ -82,11 +82,12 @@ describeWithSqlite("a D1 binding", () => {
   });
 
   it("runs a script as one transaction, and names the statement that fails", async () => {
-    const script = "-- a; comment\nINSERT INTO notes (text)\nVALUES ('a;b');; INSERT INTO notes (text) VALUES ('c');\n";
+    const script =
+      "-- a; comment\nINSERT INTO notes (text)\nVALUES ('a;b');; INSERT INTO notes (text) VALUES ('‘c’');\n";
     await expectRefusal(d1.exec(`${script} SELECT nope`), "statement 3: no such column: nope");
     await expectRefusal(d1.exec(`PRAGMA foreign_keys = OFF; ${script}`), "statement 1: rxraft manages");
     expect(await d1.exec(script)).toMatchObject({ count: 2 });
-    expect(await texts()).toEqual(["a;b", "c"]);
+    expect(await texts()).toEqual(["a;b", "‘c’"]);
   });
 
   it.each([
@@ -173,6 +174,9 @@ describeWithSqlite("a D1 binding", () => {
     ["DELETE FROM notes\0 WHERE 0", /a zero/],
     ["DELETE FROM raft_migrations", /can't use raft_migrations/],
     ["SELECT * FROM nope", /^no such table: nope$/],
+    ["DELETE\u00a0FROM notes", /typographic/],
+    ["UPDATE notes SET text = ‘x’", /typographic/],
+    [".tables", /sqlite_schema/],
     [" -- nothing", /empty/],
   ])("refuses %j, alone and in a batch", async (text, message) => {
     await expectRefusal(d1.prepare(text).run(), message);
