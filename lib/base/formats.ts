@@ -4,6 +4,7 @@
  */
 import type { LogIndex } from "../core/entry.js";
 import { FORMAT } from "../core/versions.js";
+import { START_AFRESH } from "./development-advice.js";
 import { EncodingError, OutdatedError } from "./errors.js";
 import type { Codec } from "./ports.js";
 
@@ -71,7 +72,10 @@ export function decodeCommitted<C>(codec: Codec<C>, payload: Uint8Array, index: 
   try {
     return codec.decode(payload);
   } catch (error) {
-    if (!(error instanceof EncodingError && error.cause instanceof OutdatedError)) throw error;
-    throw new OutdatedError(error.cause.version, error.cause.neededVersion, index, `entry ${index}`);
+    if (!(error instanceof EncodingError)) throw error;
+    if (error.cause instanceof OutdatedError)
+      throw new OutdatedError(error.cause.version, error.cause.neededVersion, index, `entry ${index}`);
+    const message = `${error.message}. Entry ${index} may be from another kind of store, or another codec; run the program that wrote it. ${START_AFRESH}`;
+    throw new EncodingError(message, { cause: error });
   }
 }

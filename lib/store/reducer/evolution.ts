@@ -1,4 +1,5 @@
 import { Subject } from "rxjs";
+import { START_AFRESH } from "../../base/development-advice.js";
 import { ConfigError, messageOf } from "../../base/errors.js";
 import { TIMER_EDITS_FORMAT } from "../../base/formats.js";
 import type { Codec } from "../../base/ports.js";
@@ -216,7 +217,7 @@ export class Evolution<S, A> {
     const option = `migrations.${this.version + 1}.timers`;
     const rewrite = this.migration(this.version + 1).timers;
     if (rewrite === undefined) {
-      const allowed = "the function with which the cluster has run this migration; put it back";
+      const allowed = `the function with which the cluster has run this migration; put it back. ${START_AFRESH}`;
       throw new ConfigError([{ option, value: undefined, allowed }]);
     }
     const edit = (): TimerEdit[] => timerEdits(timers.view(), rewrite, defaultCommandCodec());
@@ -311,7 +312,7 @@ export class Evolution<S, A> {
   private migration(version: number): Migration {
     const migration = this.migrations[version];
     if (migration !== undefined) return migration;
-    const allowed = `the migration from version ${version - 1}, which this node's state has; put it back. ${fillTheGap(version)}`;
+    const allowed = `the migration from version ${version - 1}, which this node's state has; put it back. ${fillTheGap(version)}. ${START_AFRESH}`;
     throw new ConfigError([{ option: `migrations.${version}`, value: undefined, allowed }]);
   }
 }

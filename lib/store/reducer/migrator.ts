@@ -1,4 +1,5 @@
 import { take } from "rxjs";
+import { START_AFRESH } from "../../base/development-advice.js";
 import { EVOLUTION_FORMAT, TIMER_EDITS_FORMAT } from "../../base/formats.js";
 import type { CommandGate } from "../../base/node-hook.js";
 import type { Comparable } from "../../base/comparable.js";
@@ -218,7 +219,7 @@ export class ReducerMigrator implements Migrator {
     const problem = machine.evolution.usesInitial
       ? "has replayed its log from another `initial` than the cluster began with, because it has no snapshot; put the old one back"
       : "ignores its option `initial`, because the cluster began with another";
-    const message = `${node.metrics.value.nodeId} ${problem}. To change the shape of the state, raise \`version\` above ${this.version ?? 0}, and add a migration`;
+    const message = `${node.metrics.value.nodeId} ${problem}. To change the shape of the state, raise \`version\` above ${this.version ?? 0}, and add a migration. ${START_AFRESH}`;
     comparer.report({ type: "InitialIgnored", message });
     comparer.warn("RXRAFT_INITIAL_IGNORED", message);
   }

@@ -1,4 +1,5 @@
 import { distinctUntilChanged, type Observable, Subject, Subscription } from "rxjs";
+import { START_AFRESH } from "../../base/development-advice.js";
 import type { Applied, CallOptions } from "../../base/call.js";
 import type { CommandGate } from "../../base/node-hook.js";
 import type { Comparable } from "../../base/comparable.js";
@@ -160,7 +161,7 @@ export abstract class Member implements Migrator, CommandGate {
     for (const { version, text, refusal } of logged) {
       const own = program.migrations[version - 1] ?? text;
       if (refusal !== null || (program.logsEffects === true ? isSame(own, text) : own === text)) continue;
-      const message = `${id} ignores its migration ${version}, because the cluster has applied another text; put that back from the table raft_migrations, and add a migration`;
+      const message = `${id} ignores its migration ${version}, because the cluster has applied another text; put that back from the table raft_migrations, and add a migration. ${START_AFRESH}`;
       this.warnOnce("RXRAFT_MIGRATION_EDITED", message);
     }
   }

@@ -1,4 +1,5 @@
 /** Holds the migrations of a program against those that the database has had. */
+import { START_AFRESH } from "../../base/development-advice.js";
 import type { LoggedMigration } from "./own-tables.js";
 import { normalized } from "./syntax.js";
 
@@ -25,10 +26,10 @@ export function conflictBetween(
       isSame(other, text) && !isSame(applied.get(at + 1) ?? "", text);
     const movedTo = normalized(text) === "" ? 0 : texts.findIndex(isNewPlace) + 1;
     if (movedTo > 0) {
-      const message = `the cluster has applied a text as migration ${version} that is now migration ${movedTo}; put it back, and add new migrations at the end`;
+      const message = `the cluster has applied a text as migration ${version} that is now migration ${movedTo}; put it back, and add new migrations at the end. ${START_AFRESH}`;
       return { version, message };
     }
-    const message = `the cluster has applied other statements as migration ${version}; put them back from the table raft_migrations, and add a migration`;
+    const message = `the cluster has applied other statements as migration ${version}; put them back from the table raft_migrations, and add a migration. ${START_AFRESH}`;
     if (version > exactAfter) edited ??= { version, message };
   }
   return edited;

@@ -1,3 +1,4 @@
+import { START_AFRESH } from "../../../base/development-advice.js";
 import type { Mark, Owner } from "../../../base/database.js";
 import { StorageError } from "../../../base/errors.js";
 import type { RecoveredState } from "../../../base/ports.js";
@@ -31,7 +32,7 @@ export function judgeStart(mark: Mark | null, owner: Owner, state: RecoveredStat
   throw new StorageError(
     "open",
     `the database ${mark === null ? "is empty" : `ends with entry ${mark.index}`}, but this node has already made it durable through entry ${covered}, and keeps no other copy of that state. ` +
-      `So the database was deleted or replaced by an older one, or the state machine's sync() doesn't make it durable. Check the path of the database. ${REJOIN}`,
+      `So the database was deleted or replaced by an older one, or the state machine's sync() doesn't make it durable. Check the path of the database. ${REJOIN}. ${START_AFRESH}`,
   );
 }
 
@@ -79,6 +80,6 @@ export function needsDatabase(): StorageError {
   return new StorageError(
     "open",
     "this node has kept its state in a database, so its snapshot is only a checkpoint, but the state machine is not from onDisk(); pass onDisk(machine) again. " +
-      "To change to a state machine in memory, move this node's data aside and let the leader send it all data, or restore a backup",
+      `To change to a state machine in memory, move this node's data aside and let the leader send it all data, or restore a backup. ${START_AFRESH}`,
   );
 }

@@ -3,6 +3,7 @@ import { connect, createServer, type Server } from "node:net";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { crc32 } from "node:zlib";
+import { STOP_BEFORE_RELOAD } from "../../../base/development-advice.js";
 import { OutdatedError, StorageError } from "../../../base/errors.js";
 import type { StorageIdentity } from "../../../base/ports.js";
 import type { Incarnation } from "../../../core/entry.js";
@@ -146,15 +147,19 @@ async function removeStaleSockets(directory: string, shortPath: string, own: str
   const holder = others.find((name, i) => name.startsWith(HELD) && alive[i] === true);
   if (holder !== undefined) {
     const id = holder.slice(HELD.length).split("-")[0] ?? "";
-    throw new StorageError(
-      "open",
-      `${directory} is in use by process ${id}; stop it, or give this node a directory of its own`,
-    );
+    throw new StorageError("open", `${directory} ${describeHolder(id)}`);
   }
   // This process now holds the lock, so it may remove dead files. A socket that another process has just created also
   // looks dead until it listens. Removing that socket is harmless: the other process can't get the lock anyway.
   for (const [i, name] of others.entries())
     if (alive[i] === false) await files.rm(join(directory, name), { force: true });
+}
+
+/** An equal process id is no proof, because each container numbers its processes separately. */
+function describeHolder(id: string): string {
+  return id === String(process.pid)
+    ? `is in use by process ${id}, which is this process, unless another container shares the directory. Each node needs a directory of its own. ${STOP_BEFORE_RELOAD}`
+    : `is in use by process ${id}; stop it, or give this node a directory of its own`;
 }
 
 /**
@@ -182,7 +187,7 @@ async function listen(path: string, directory: string): Promise<Server> {
     server.on("error", (error: NodeJS.ErrnoException) => {
       const problem =
         error.code === "EADDRINUSE"
-          ? "is in use by another process; stop it, or give this node a directory of its own"
+          ? `is in use by a node of this process or of another; stop that node, or give this one a directory of its own. ${STOP_BEFORE_RELOAD}`
           : `can't be locked (${error.message}); it must be on a local file system that allows sockets`;
       reject(new StorageError("open", `${directory} ${problem}`, { cause: error }));
     });

@@ -1,6 +1,7 @@
 import dns from "node:dns";
 import { createServer, type LookupFunction, type Server, type Socket } from "node:net";
 import type { Subject } from "rxjs";
+import { STOP_BEFORE_RELOAD } from "../../../base/development-advice.js";
 import { formatAddress, parseAddress } from "../../../base/address.js";
 import { messageOf, TransportError } from "../../../base/errors.js";
 import type { ConnectionChange, Inbound, Rejection, TransportIdentity } from "../../../base/ports.js";
@@ -503,7 +504,7 @@ export class Listener {
 function explain(error: NodeJS.ErrnoException): string {
   switch (error.code) {
     case "EADDRINUSE":
-      return "the address is in use; stop the process that holds it, or choose another port";
+      return `the address is in use; stop the process that holds it, or choose another port. ${STOP_BEFORE_RELOAD}`;
     case "EADDRNOTAVAIL":
       return "this machine has no such address; check that `id` is the id of the node on this machine; if so, set `listen` to a local address or 0.0.0.0";
     case "EACCES":

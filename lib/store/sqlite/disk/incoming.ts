@@ -1,8 +1,10 @@
 /** Takes the database of a snapshot into a file beside this member's own. */
 import { open } from "node:fs/promises";
+import { START_AFRESH } from "../../../base/development-advice.js";
 import { CHECKPOINT_HEADER } from "../../../base/checkpoint.js";
 import { ByteReader, concatBytes } from "../../../base/chunks.js";
 import { OutdatedError, StorageError } from "../../../base/errors.js";
+import { fieldsOf } from "../../../base/fields.js";
 import { decodeTable } from "../../sessions/table-codec.js";
 import { findDamage } from "../damage.js";
 import type { Driver } from "../driver.js";
@@ -47,7 +49,7 @@ export async function writeIncoming(
   signal: AbortSignal,
 ): Promise<void> {
   await writeDurably(draft, chunks, signal);
-  const db = connect(driver, draft);
+  const db = connectToDraft(driver, draft);
   try {
     // An old backup, or a member that runs the example of rxraft 0.1.0, has not checked its copy.
     const problem = await findDamage(db, driver, signal);
@@ -62,6 +64,16 @@ export async function writeIncoming(
     db.pragma("wal_checkpoint(TRUNCATE)"); // `close` does this too, but ignores errors
   } finally {
     db.close();
+  }
+}
+
+function connectToDraft(driver: Driver, draft: string): ReturnType<typeof connect> {
+  try {
+    return connect(driver, draft);
+  } catch (error) {
+    if (fieldsOf(error)["code"] !== "SQLITE_NOTADB") throw error;
+    const message = `the snapshot is not a database; it may hold the state of a reducer, so run the program that wrote it. ${START_AFRESH}`;
+    throw Object.assign(error as Error, { message });
   }
 }
 

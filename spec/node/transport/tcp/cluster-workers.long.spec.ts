@@ -1,3 +1,4 @@
+import { STOP_BEFORE_RELOAD } from "../../../../lib/base/development-advice.js";
 import { Child } from "../../../support/child.js";
 import { transpile, type Transpiled } from "../../../support/transpile.js";
 
@@ -16,7 +17,7 @@ describe("two workers of node:cluster with the same ports, as `pm2 -i 2` starts 
       lines: [
         "raft: listens",
         "http: listens",
-        "raft: can't listen on 127.0.0.1:<port>: the address is in use; stop the process that holds it, or choose another port",
+        `raft: can't listen on 127.0.0.1:<port>: the address is in use; stop the process that holds it, or choose another port. ${STOP_BEFORE_RELOAD}`,
         "http: listen EADDRINUSE: address already in use 127.0.0.1:<port>",
       ],
       stderr: "",

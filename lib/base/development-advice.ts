@@ -1,0 +1,8 @@
+/** What messages add for a developer, whose cure differs from an operator's. */
+
+/** For code that no longer fits the stored data, as after an edit or on another branch. */
+export const START_AFRESH = "If this is development data that you can lose, delete the data directory instead";
+
+/** For a directory or a port that this process may hold itself. */
+export const STOP_BEFORE_RELOAD =
+  "If a dev server has reloaded your module, keep the node on globalThis, and stop it before you open the next; see docs/guides/development.md";
