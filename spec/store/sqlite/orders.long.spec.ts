@@ -178,7 +178,6 @@ describeWithSqlite("the orders service", () => {
     edit("schema.js", /item: text/, "note: text(), $&");
     edit("drizzle/meta/_journal.json", /\]\s*\}\s*$/, ', { "idx": 3, "tag": "0003_note" }$&');
     writeFileSync(pathOf("drizzle/0003_note.sql"), "ALTER TABLE `orders` ADD `note` text;");
-    edit("database.js", /timerMigrations: \{/, "$& 4: (action) => action,");
     begin("edited-place");
     edit("orders.js", /placedAt: now/, "placedAt: Date.now(), note: String(Math.random())");
     begin("deleted-pay");

@@ -13,6 +13,7 @@ import { isRoomier } from "../disk/admission.js";
 import { type MemberParts, refusalOf } from "../member.js";
 import { logChangeover } from "./changeover.js";
 import type { Rounds } from "./rounds.js";
+import { onlyAdds } from "./script.js";
 import type { Trial, Tried } from "./trial.js";
 
 const STEP_MS = 10_000;
@@ -122,6 +123,7 @@ export class SqliteMigrator {
   private warnOfTimers(version: number, count: number): void {
     const { host, program } = this.parts;
     if (count === 0 || program.timerMigrations?.[version] !== undefined) return;
+    if (onlyAdds(program.migrations[version - 1] ?? "")) return;
     const event = timersNotMigrated(version, count, `\`timerMigrations.${version}\``);
     host.node.comparer.report(event);
     warn("RXRAFT_TIMERS_NOT_MIGRATED", event.message);

@@ -44,3 +44,18 @@ export function createsInternalTable(db: Database, statement: string): boolean {
   const shadows = db.prepare<[], string>("SELECT name FROM pragma_table_list WHERE type = 'shadow'").pluck().all();
   return shadows.some((shadow) => shadow.toUpperCase() === name);
 }
+
+/**
+ * True if the migration adds tables, columns or indexes, and does nothing else. An empty migration is none of those: it
+ * exists only to mark a change of the transactions.
+ */
+export function onlyAdds(migration: string): boolean {
+  const statements = statementsToRun(migration);
+  return statements.length > 0 && statements.every(isAddition);
+}
+
+function isAddition(statement: string): boolean {
+  const [first, ...rest] = wordsOf(statement);
+  if (first !== "ALTER") return /^CREATE ((VIRTUAL )?TABLE|(UNIQUE )?INDEX) /.test(beginningOf(statement));
+  return rest.includes("ADD") && !["CONSTRAINT", "CHECK"].includes(rest[rest.indexOf("ADD") + 1] ?? "");
+}

@@ -124,6 +124,27 @@ describeWithSqlite("the timers of openDatabase", () => {
     expect(warnings).toEqual([expect.stringMatching(/^RXRAFT_TIMERS_NOT_MIGRATED: .*timerMigrations.2/)]);
   });
 
+  it("need no function for a migration that only adds tables, columns or indexes", async () => {
+    const additions = [
+      "CREATE TABLE tags (name); --> statement-breakpoint\ncreate unique index by_name ON tags (name);",
+      "PRAGMA foreign_keys = OFF; BEGIN; ALTER TABLE main.`tags` ADD `drop` DEFAULT '; DROP'; COMMIT",
+      "ALTER TABLE tags ADD COLUMN size CHECK (size > 0); CREATE VIRTUAL TABLE words USING fts5(text)",
+    ];
+    const others = [
+      "-- the arguments are now cents",
+      "ALTER TABLE tags ADD cents; UPDATE tags SET cents = 100 * size",
+      'ALTER TABLE tags RENAME cents TO "add"',
+      "CREATE TRIGGER tidy AFTER INSERT ON tags BEGIN DELETE FROM notes; END",
+      "CREATE TABLE labels (name); DROP TABLE tags",
+    ];
+    const migrations = [NOTES, ...additions, ...others];
+    await using test = await openTestDatabases({ ...PROGRAM, ids: ["a"] });
+    await test.member("a").run("plan", "t", 3_600_000, ["add", "kept"]);
+    await (await test.restart("a", { migrations })).run("add", "migrated");
+    const versions = warnings.map((warning) => Number(/timerMigrations\.(\d+)/.exec(warning)?.[1]));
+    expect(versions.map((version) => migrations[version - 1])).toEqual(others);
+  });
+
   it("refuse a migration that gives them an unknown transaction, and a function without a migration", async () => {
     await using test = await openTestDatabases({ ...PROGRAM, ids: ["a"] });
     await test.member("a").run("plan", "t", 60_000, ["add", "kept"]);
