@@ -50,6 +50,8 @@ export interface NodeInternals {
   readonly encoded?: EncodedProposals;
   /** Call it once the node has started. */
   readonly restart: () => Restart;
+  /** While a store opens, nobody can see its transitions. A stop in that time keeps `appliedBefore` for the next start. */
+  readonly setOpening?: (isOpening: boolean) => void;
 }
 
 /** The time that a majority of the voters' clocks has reached. */

@@ -133,6 +133,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   private readonly gate: CommandGate | null;
   private starting: Promise<void> | null = null;
   private stopping: Promise<void> | null = null;
+  private isOpening = false;
 
   constructor(
     private readonly options: FrontOptions<C, R, Q, A>,
@@ -175,6 +176,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
       ...this.waits(),
       ended,
       compareNow,
+      setOpening: (isOpening: boolean) => void (this.isOpening = isOpening),
       shrink: hasFiles(database) ? database.shrink.bind(database) : undefined,
       isServing: () => this.state === "running" && !stream.fold.current.isOutdated && !isBarred(stream.fold.current),
       isJoining: watchJoining(this.id, stream, () => this.stalenessMs),
@@ -441,9 +443,10 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   }
 
   private async finish(): Promise<void> {
+    const { isOpening } = this;
     this.backend.expectStop();
     await this.starting?.catch(() => undefined); // the promise of `start()` reports this error
-    await this.backend.stop();
+    await this.backend.stop(isOpening);
   }
 
   /** The node's events tell whether it runs. Only what they can't know yet is added here. */

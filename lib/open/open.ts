@@ -336,11 +336,14 @@ export async function assembleStore<S, A>(
     options.onCreated?.(node);
     onCreated?.(node);
   };
-  const gap = new StartupGap(internalsOf(node.metrics) as NodeInternals, standing);
+  const internals = internalsOf(node.metrics) as Required<NodeInternals>;
+  const gap = new StartupGap(internals, standing);
+  internals.setOpening(true);
   await started(node, announce, async () => {
     if (!hasAdapters) await awaitSoleFounding(node, given);
     await catchUp(node).then(check);
   });
+  internals.setOpening(false);
   transitions.beginWith(gap.opened());
   const { maxPendingBytes } = memoryShares(given);
   const limits = { requestTimeoutMs, maxPendingBytes, maxPendingProposals: given.maxPendingProposals };

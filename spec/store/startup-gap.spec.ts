@@ -1,9 +1,11 @@
-import { cpSync, rmSync } from "node:fs";
+import { cpSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { firstValueFrom, repeat, take } from "rxjs";
+import { ConfigError, ofType, type RaftNode } from "../../lib/index.js";
 import { StartupGap } from "../../lib/store/startup-gap.js";
 import { recorded } from "../support/recorded.js";
 import { StoreCluster } from "../support/store-cluster.js";
 import { clusters, type Context, describeBoth } from "./sqlite/members.js";
+import { describeWithSqlite } from "./sqlite/support.js";
 
 describe("the transitions of a restarted reducer", () => {
   /** A follower has applied a word, and has stored its commit index. */
@@ -42,6 +44,19 @@ describe("the transitions of a restarted reducer", () => {
     const { notes } = recorded((await cluster.start(id)).store.transitions);
     await cluster.clock.settle();
     expect(notes).toEqual([{ id: String(index), index, origin: "snapshot", before: ["old"], after: ["old"] }]);
+  });
+
+  test("still do so if the member was stopped once while it opened", async () => {
+    const { cluster, id, index } = await afterOneWord();
+    cluster.crash(id);
+    let stopped!: Promise<void>;
+    const onCreated = (node: Pick<RaftNode<never, unknown>, "events" | "stop">): void =>
+      void node.events.pipe(ofType("NodeStarted")).subscribe(() => void (stopped = node.stop()));
+    await cluster.start(id, { onCreated });
+    await cluster.run(stopped);
+    const { notes } = recorded((await cluster.start(id)).store.transitions);
+    await cluster.clock.settle();
+    expect(notes).toMatchObject([{ index, origin: "snapshot" }]);
   });
 
   test("have no snapshot for a subscriber that comes after a later action", async () => {
@@ -170,5 +185,31 @@ describeBoth("the transitions of a restarted database", (open) => {
       { id: String(index), index, origin: "snapshot" },
       expect.objectContaining({ action: ["add"] }),
     ]);
+  });
+});
+
+describeWithSqlite("the transitions of a database after an open that has failed", () => {
+  const cluster = clusters();
+  const add = ({ sql }: Context) => void sql`INSERT INTO notes VALUES ('tea')`;
+  const program = { migrations: ["CREATE TABLE notes (text)", "CREATE TABLE tags (name)"], transactions: { add } };
+  const wrong = { ...program, migrations: program.migrations.toReversed() };
+
+  it.each([false, true])("begin with a snapshot only if a crash came before it (isolate: %p)", async (isolate) => {
+    const members = await cluster("a");
+    const originsAfterFailure = async (): Promise<unknown[]> => {
+      await expect(members.database("a", wrong, { isolate })).rejects.toThrow(ConfigError);
+      const db = await members.database("a", program, { isolate });
+      const { notes } = recorded(db.transitions, ({ origin }) => origin);
+      await db.run("add");
+      return notes;
+    };
+    await (await members.database("a", program)).run("add");
+    await members.database("a", program);
+    const file = `${members.nodeOf("a").dataDir}/commit`;
+    const ofCrash = readFileSync(file);
+    await members.stop("a");
+    writeFileSync(file, ofCrash);
+    expect(await originsAfterFailure()).toEqual(["snapshot", "dispatch"]);
+    expect(await originsAfterFailure()).toEqual(["dispatch"]);
   });
 });

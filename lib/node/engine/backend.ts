@@ -27,8 +27,11 @@ export interface Backend {
   readonly appliedBefore: number;
   /** Called once, as soon as the node is asked to stop. `start` may still be pending. */
   expectStop(): void;
-  /** Called once, after `start` has settled or instead of it. Resolves when transport and storage are closed. */
-  stop(): Promise<void>;
+  /**
+   * Called once, after `start` has settled or instead of it. Resolves when transport and storage are closed.
+   * @param isOpening see `NodeInternals.setOpening`.
+   */
+  stop(isOpening?: boolean): Promise<void>;
 
   propose(batch: CommandBatch): void;
   /**

@@ -333,12 +333,16 @@ export class Engine {
     }
   }
 
-  /** @param isFinal true if the node has stopped cleanly. */
-  saveCommit(isFinal: boolean): void {
+  /**
+   * @param isFinal true if the node has stopped cleanly.
+   * @param maxApplied later entries count as not applied, because the program has not seen them.
+   */
+  saveCommit(isFinal: boolean, maxApplied = Infinity): void {
     const { core, storage } = this.options;
     this.savedCommit = core.commitIndex;
     if (core.commitIndex === 0 || !savesCommit(storage)) return;
-    const applied = isFinal && core.appliedIndex < core.commitIndex ? core.appliedIndex : undefined;
+    const seen = Math.min(core.appliedIndex, maxApplied);
+    const applied = isFinal && seen < core.commitIndex ? seen : undefined;
     storage.saveCommit(core.committed, isFinal, this.comparison.noteText, applied);
   }
 

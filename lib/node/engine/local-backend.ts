@@ -116,7 +116,7 @@ export class LocalBackend implements Backend {
     this.replay.interrupt();
   }
 
-  async stop(): Promise<void> {
+  async stop(isOpening = false): Promise<void> {
     const { engine, state } = this;
     const { clock, resolved, storage, transport } = this.parts;
     if (state === "failed") return this.failing;
@@ -129,7 +129,8 @@ export class LocalBackend implements Backend {
     try {
       await transport.stop();
     } finally {
-      engine?.saveCommit(true);
+      const seenBefore = this.appliedBefore === Infinity ? 0 : this.appliedBefore;
+      engine?.saveCommit(true, isOpening ? seenBefore : Infinity);
       if (this.replay.database !== null) await this.closeDatabase().finally(() => storage.close());
       else if (state !== "initial") await storage.close();
     }

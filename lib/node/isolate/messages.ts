@@ -73,7 +73,7 @@ export type ToWorker =
   | { readonly type: "probe" }
   /** Ends the replay of a node that is still starting. `stop` follows once it has answered with `started`. */
   | { readonly type: "expectStop" }
-  | { readonly type: "stop" }
+  | { readonly type: "stop"; readonly isOpening?: boolean }
   | StreamMessage;
 
 /** Messages from the node's thread to the application's thread. */

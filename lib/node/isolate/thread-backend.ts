@@ -172,8 +172,8 @@ class ThreadBackend implements Backend {
     });
   }
 
-  async stop(): Promise<void> {
-    if (this.thread !== null) this.post({ type: "stop" });
+  async stop(isOpening = false): Promise<void> {
+    if (this.thread !== null) this.post({ type: "stop", isOpening });
     else if (this.outcome === null) {
       this.publishOwn([{ type: "NodeStopped", term: 0, reason: "requested" }]);
       this.release(null);

@@ -174,7 +174,7 @@ export class WorkerNode {
       case "expectStop":
         return this.#backend.expectStop();
       case "stop":
-        return this.#stop();
+        return this.#stop(message.isOpening);
       default:
         return this.#streams.handle(message);
     }
@@ -330,11 +330,11 @@ export class WorkerNode {
     void Promise.resolve().then(() => this.#stop());
   }
 
-  #stop(): void {
+  #stop(isOpening = false): void {
     if (this.#isStopping) return;
     this.#isStopping = true;
     this.#endBusyWatch?.();
-    this.#postOutcome("closed", this.#backend.stop());
+    this.#postOutcome("closed", this.#backend.stop(isOpening));
   }
 }
 
