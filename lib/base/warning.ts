@@ -13,3 +13,12 @@ export function warn(code: `RXRAFT_${string}`, message: string): void {
   // eslint-disable-next-line no-console -- a browser has no process warnings
   else console.warn(`[${code}] ${printable(message)}`);
 }
+
+/** Like `warn`, for a warning with a stack. `warn` doesn't call it, because that would enlarge the client's bundle. */
+export function warnInLines(code: `RXRAFT_${string}`, lines: readonly string[]): void {
+  const { process } = globalThis as { readonly process?: Partial<NodeJS.Process> };
+  const text = lines.map(printable).join("\n");
+  if (process?.emitWarning !== undefined) process.emitWarning(text, { code });
+  // eslint-disable-next-line no-console -- a browser has no process warnings
+  else console.warn(`[${code}] ${text}`);
+}

@@ -17,6 +17,7 @@ import {
 } from "../../lib/index.js";
 import { checkLinearizable, journalModel } from "../../lib/testing/index.js";
 import { ListMachine } from "../support/list-machine.js";
+import { catchWarnings } from "../support/warnings.js";
 
 const parts = (): {
   id: string;
@@ -92,6 +93,7 @@ describe("an ordinary value", () => {
   });
 
   it("another subclass of Date stays refused where it would lose something", async () => {
+    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
     class Day extends Date {}
     class Zoned extends Date {
       override getHours(): number {

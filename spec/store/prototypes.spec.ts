@@ -1,5 +1,6 @@
 import { msgpackCodec, sessionCodec } from "../../lib/index.js";
 import { openTestStores } from "../../lib/testing/index.js";
+import { catchWarnings } from "../support/warnings.js";
 
 const bare = (fields: object): object => Object.assign(Object.create(null) as object, fields);
 
@@ -36,11 +37,13 @@ describe("an object without a prototype in the state", () => {
     ["proto", "has the key __proto__"],
     ["cycle", "state.self"],
   ])("is checked like any other: %s", async (name, problem) => {
+    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
     await using cluster = await open();
     await expect((await cluster.leader()).dispatch(name)).rejects.toThrow(problem);
   });
 
   test("stays refused for an action of an earlier release, whose caller was told so", async () => {
+    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
     await using cluster = await open();
     const { node } = await cluster.leader();
     const { index: session } = await node.propose({ type: "openSession", wallTime: 0, format: 2 });

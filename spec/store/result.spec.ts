@@ -12,6 +12,7 @@ import { storeMachine } from "../../lib/store/reducer/replicated-machine.js";
 import { openTestStores, type TestCluster } from "../../lib/testing/index.js";
 import { defined } from "../support/defined.js";
 import { outcomeOf } from "../support/memory-cluster.js";
+import { catchWarnings } from "../support/warnings.js";
 
 class SoldOut extends Error {
   readonly code = "SOLD_OUT";
@@ -71,6 +72,7 @@ describe("the result of an action", () => {
     ["returns no plain data", () => new Map(), "Map"],
     ["is async", () => Promise.reject(new Error("late")), "must not be async"],
   ])("is lost if its function %s, but the action stands", async (_, result: () => unknown, reason) => {
+    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
     await using cluster = await openTestStores({ ...TICKETS, result });
     const error: unknown = await cluster
       .member("a")

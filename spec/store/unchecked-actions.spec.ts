@@ -1,6 +1,7 @@
 import type { Committed } from "../../lib/base/ports.js";
 import { msgpackCodec, sessionCodec, type SessionCommand, withSessions } from "../../lib/index.js";
 import { type Reduced, type ReplicatedMachine, storeMachine } from "../../lib/store/reducer/replicated-machine.js";
+import { catchWarnings } from "../support/warnings.js";
 
 interface State {
   readonly list: unknown[];
@@ -30,6 +31,7 @@ async function accepts(machine: ReplicatedMachine<State, Action>, ...batch: Comm
 
 describe("an action that is marked as unchecked", () => {
   it("may change the state and add what is not plain data, which other actions may not", async () => {
+    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
     const machine = store();
     expect(await accepts(machine, checked("mutate"), checked("addBuffer"))).toEqual([false, false]);
     expect(await accepts(machine, unchecked("mutate"), unchecked("addBuffer"))).toEqual([true, true]);
@@ -38,6 +40,7 @@ describe("an action that is marked as unchecked", () => {
   });
 
   it("leaves a state on which a replaying node and a restored node accept the same actions", async () => {
+    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
     const [replayed, source, restored] = [store(), store(), store()];
     await accepts(replayed, unchecked("addBuffer"));
     await accepts(source, unchecked("addBuffer"));
@@ -60,6 +63,7 @@ describe("an action that is marked as unchecked", () => {
   });
 
   it("keeps its mark through the codec and the sessions", async () => {
+    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
     const codec = sessionCodec(msgpackCodec<Action>());
     const machine = withSessions(store(), { resultCodec: msgpackCodec<Reduced>() });
     const commands: SessionCommand<Action>[] = [

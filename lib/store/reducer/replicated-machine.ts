@@ -12,6 +12,7 @@ import type { PipeStep } from "../coordination/pipes/commands.js";
 import { type Timer, TimerTable } from "../coordination/timer-table.js";
 import type { LogId, LogIndex } from "../../core/entry.js";
 import { warnerOf } from "../../events/warnings.js";
+import { BugWarnings } from "../bug-warnings.js";
 import { checkedState, synchronous } from "./checked-state.js";
 import { Contexts, type EntryContext, type ReducerContext, TIMER_BYTES } from "../context.js";
 import type { StateChange } from "./changes.js";
@@ -147,6 +148,7 @@ export function storeMachine<S, A>(
   const shown = new ShownState(evolution);
   const resultCodec = msgpackCodec<unknown>();
   const exceptions = new RecentExceptions();
+  const bugs = new BugWarnings();
   const timers = new TimerTable(TIMER_BYTES);
   const contexts = new Contexts<A>(timers);
   const recorder = new TransitionRecorder<S, A>(() => frozenState());
@@ -173,6 +175,7 @@ export function storeMachine<S, A>(
       return { ok: true, result: resultCodec.encode(synchronous(value, "`result`")) };
     } catch (error) {
       exceptions.set(index, error);
+      bugs.note(error, "`result`", "result", index);
       return ACCEPTED;
     }
   };
@@ -205,7 +208,9 @@ export function storeMachine<S, A>(
     } catch (error) {
       exceptions.set(index, error);
       if (transition !== null) recorder.end(transition, { error });
-      return { ok: false, message: refusalMessageOf(error) };
+      const message = refusalMessageOf(error);
+      bugs.note(error, "the reducer", "action", index);
+      return { ok: false, message };
     }
     if (transition !== null) recorder.end(transition);
     evolution.noteAccepted(action.version ?? 0);
@@ -224,6 +229,7 @@ export function storeMachine<S, A>(
         state = nextState(action, begin(action), timer.user);
       } catch (error) {
         if (transition !== null) recorder.end(transition, { error });
+        bugs.note(error, "the reducer", "timer", index);
         throw error;
       }
       if (transition !== null) recorder.end(transition);
@@ -320,6 +326,7 @@ export function storeMachine<S, A>(
       shortened: shortenedForKey,
       gateFor: ({ node, commandCodec, versionOf }) => {
         warner = warnerOf(node.metrics);
+        bugs.node = node;
         return evolution.isLogged
           ? new ReducerMigrator(node, machine as Evolving, commandCodec).asGate(versionOf)
           : null;

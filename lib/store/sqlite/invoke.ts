@@ -7,7 +7,7 @@ export function invoke(transaction: AnyTransactions[string], context: object, ar
   const value = transaction(context as never, ...(copyOf(args) as never[]));
   if (!isPromise(value)) return value;
   value.catch(() => undefined); // an unhandled rejection would end the process
-  throw new Error("the transaction has returned a Promise; it must not be async");
+  throw new TypeError("the transaction has returned a Promise; it must not be async");
 }
 
 /** A transaction may change its arguments, and may have to run again. `structuredClone` is slow for bytes. */

@@ -10,6 +10,7 @@ import { TimerTable } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { OwnDatabase } from "../../node/engine/databases/own-database.js";
 import { REJOIN } from "../../node/engine/databases/start.js";
+import { BugWarnings, withLongStacks } from "../bug-warnings.js";
 import { TIMER_BYTES } from "../context.js";
 import type { Shown } from "../reducer/shown-state.js";
 import { RecentExceptions } from "../recent-exceptions.js";
@@ -83,6 +84,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   /** Says how the file is damaged; null as long as no damage is known. */
   readonly damage = new BehaviorSubject<string | null>(null);
   readonly exceptions = new RecentExceptions();
+  readonly bugs = new BugWarnings();
   readonly transitions = new TransitionFeed<SqliteState, unknown>();
   /** Emits the entry of the changeover. */
   readonly changedOver = new Subject<LogIndex>();
@@ -195,7 +197,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       (place) => new Trial(place as ApplyContext, now, maxEntryBytes, admission, this.agreedFormat),
     );
     try {
-      return work(trial);
+      return withLongStacks(() => work(trial));
     } finally {
       try {
         trial.end();
@@ -451,7 +453,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     this.journaling.connect(db);
     if (this.rules !== "effects") {
       const connection = new Connection(db, this.rules, calendar, (hazard) => this.warnOfHazard(hazard));
-      return { ...common, connection, exceptions: this.exceptions };
+      return { ...common, connection, exceptions: this.exceptions, bugs: this.bugs };
     }
     this.requireOpenDatabase();
     return {

@@ -56,6 +56,7 @@ export abstract class Member implements Migrator, CommandGate {
     this.internals = internalsOf(node.metrics) as Required<NodeInternals>;
     this.gate = new Gate(this.internals.clock, this.internals.maxPendingProposals);
     this.doubts = new DoubtWatch(parts, this.internals, lifetime);
+    machine.bugs.node = node;
     lifetime.add(() => this.gate.close(node.metrics.value.runningState));
     lifetime.add(machine.current.subscribe(() => this.gate.review()));
     lifetime.add(machine.warnings.subscribe(({ code, message }) => this.warnOnce(code, message)));

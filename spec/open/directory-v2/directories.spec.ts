@@ -26,6 +26,7 @@ import { FileStorage } from "../../../lib/node/storage/file.js";
 import { replicatedMachine } from "../../../lib/store/reducer/replicated-machine.js";
 import { MemoryNetwork } from "../../../lib/node/transport/memory.js";
 import { envelope, filesIn, oldDirectory, scratch, unpack } from "./old-directory.js";
+import { catchWarnings } from "../../support/warnings.js";
 
 const PATIENT = { timeoutMs: 60_000 };
 const FAST = { electionTimeoutMinMs: 100, electionTimeoutMaxMs: 200, heartbeatIntervalMs: 20 };
@@ -119,6 +120,7 @@ describe("a directory of version 2", () => {
   });
 
   it("replays actions that today's checks refuse, and checks new ones", async () => {
+    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
     const reducer = (list: unknown[], hex: string): unknown[] => (list.push(Buffer.from(hex, "hex")), list);
     const node = adapters(await oldDirectory([plain("c0"), plain("ff")]));
     const store = kept(await openReplicated({ initial: [], reducer, node }));

@@ -1,4 +1,5 @@
 import { StoreCluster, type Words } from "../../support/store-cluster.js";
+import { catchWarnings } from "../../support/warnings.js";
 
 describe("a client gets a view", () => {
   test("of more than a million values, if it is within maxViewBytes", async () => {
@@ -9,6 +10,7 @@ describe("a client gets a view", () => {
   });
 
   test("that wraps the deepest state that a store takes", async () => {
+    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
     const nested = (depth: number): Words => (depth === 1 ? [] : ([nested(depth - 1)] as never));
     const cluster = await StoreCluster.started({ reducer: (_, depth) => nested(Number(depth)) });
     const { store } = await cluster.connect({ grant: { user: "ann", allow: true, view: (all) => ({ all }) } });

@@ -4,6 +4,7 @@ import { openTestStores } from "../../../lib/testing/index.js";
 import { defined } from "../../support/defined.js";
 import { StoreCluster } from "../../support/store-cluster.js";
 import { HOUR_MS, started, timer } from "./support.js";
+import { catchWarnings } from "../../support/warnings.js";
 
 describe("the context of a reducer", () => {
   test("is passed only with `context: true`, so that `Math.max` stays a reducer", async () => {
@@ -92,6 +93,7 @@ describe("the context of a reducer", () => {
     ["needs an action", ({ at }) => at("name", 0, undefined)],
     ["Map", ({ at }) => at("name", 0, new Map())],
   ])("refuses an action whose call %s", async (message, call) => {
+    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
     await using cluster = await openTestStores({
       reducer: (n: number, _: null, all) => (call(all), n),
       initial: 0,

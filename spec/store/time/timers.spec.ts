@@ -3,6 +3,7 @@ import { openTestStores } from "../../../lib/testing/index.js";
 import { defined } from "../../support/defined.js";
 import { long } from "../../support/long.js";
 import { HOUR_MS, type Script, scripted, started, timer } from "./support.js";
+import { catchWarnings } from "../../support/warnings.js";
 
 describe("a timer", () => {
   test("fires once, at its time, alike on all members, and for no user or client", async () => {
@@ -116,6 +117,7 @@ describe("a timer", () => {
   });
 
   test("whose action is refused is dropped and counted, and the others fire", async () => {
+    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
     const { cluster, dispatch, textsOf, events } = await started();
     const bad = { ...timer("child", 0), refuse: "on purpose" };
     const at = [

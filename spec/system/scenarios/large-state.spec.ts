@@ -1,6 +1,7 @@
 import { MemoryDisk, MemoryNetwork, MemoryStorage, openReplicated, replicatedMachine } from "../../../lib/index.js";
 import { long } from "../../support/long.js";
 import { ManualClock } from "../../support/manual-clock.js";
+import { catchWarnings } from "../../support/warnings.js";
 
 long(it)("S103 a state of more than a million values gets a snapshot, and actions go on meanwhile", async () => {
   type Rows = readonly (readonly number[])[];
@@ -94,6 +95,7 @@ describe("a reducer that breaks the rules", () => {
     ["leaves a hole in an array", () => new Array<number>(1), "state.0 is a hole"],
     ["builds a cycle", () => cycle, "contains itself"],
   ])("S104 is refused if it %s, with or without a restored snapshot", async (_what, step, message) => {
+    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
     const [original, restored] = [newMachine(), newMachine()];
     await original.apply(batchOf(() => Object.freeze({ users: [{ tags: ["a"] }] })));
     await restored.restore(original.snapshot());
@@ -106,6 +108,7 @@ describe("a reducer that breaks the rules", () => {
   });
 
   it("S104 is refused before it nests the state too deeply for a snapshot", async () => {
+    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
     const [original, restored] = [newMachine(), newMachine()];
     const results = await original.apply(batchOf(...new Array<Step>(70).fill((state) => [state])));
     expect(results.filter(({ ok }) => ok)).toHaveLength(62); // the initial state has two levels

@@ -14,6 +14,7 @@ import {
 import { defined } from "../../support/defined.js";
 import { ManualClock } from "../../support/manual-clock.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
+import { catchWarnings } from "../../support/warnings.js";
 
 type Settings = Partial<Omit<OpenReplicatedOptions<string, string>, "node">>;
 
@@ -191,6 +192,7 @@ it.each([
   ["undefined", (): unknown => undefined],
   ["a promise", (): unknown => Promise.reject(new Error("late"))],
 ])("S99 a reducer that returns %s refuses the action", async (text, result) => {
+  using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
   for (const id of IDS) await start(id, { initial: "kept", reducer: () => result() as string });
   const dispatched = during(store("a").dispatch("x"));
   await expect(dispatched).rejects.toThrow(ActionRefusedError);

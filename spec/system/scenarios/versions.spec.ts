@@ -235,6 +235,7 @@ describe("the format of rxraft", () => {
   });
 
   it("lets the state hold a Buffer only from format 1 on, also in a replay", async () => {
+    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
     await found({ c: { isSilent: true } });
     const refused = during(store("a").dispatch("buffer"));
     await expect(refused).rejects.toThrow(ActionRefusedError);

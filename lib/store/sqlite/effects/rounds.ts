@@ -3,6 +3,7 @@ import { type Applied, Deadlines } from "../../../base/call.js";
 import { RaftError } from "../../../base/errors.js";
 import type { Clock } from "../../../base/ports.js";
 import { pause } from "../../../base/waits.js";
+import type { LogIndex } from "../../../core/entry.js";
 import { diagnoseMetrics } from "../../../events/diagnosis.js";
 import { type Basis, isStale } from "../../sessions/basis.js";
 import type { Host } from "../../sessions/hosting.js";
@@ -51,7 +52,7 @@ export class Rounds {
 
   constructor(
     private readonly host: Host,
-    private readonly machine: Pick<SqliteMachine, "rehearse" | "exceptions" | "noted">,
+    private readonly machine: Pick<SqliteMachine, "rehearse" | "exceptions" | "bugs" | "noted">,
     private readonly clock: Clock,
     private readonly hasLeader: () => boolean,
     private readonly bounds: QueueBounds & { readonly maxCommandBytes: number },
@@ -250,7 +251,7 @@ export class Rounds {
     return this.host.submit(Object.assign({}, envelope, { command: entry, basis }, format), options).then(
       (applied) => {
         if (isStale(applied.value)) return pending;
-        if (error !== undefined) this.machine.exceptions.set(applied.index, error);
+        if (error !== undefined) this.noteException(error, entry, applied.index);
         pending.resolve(applied);
         return null;
       },
@@ -259,6 +260,17 @@ export class Rounds {
         return null;
       },
     );
+  }
+
+  /** Only an applied entry counts: a stale trial may have thrown for lack of a row that was still on its way. */
+  private noteException(error: unknown, entry: EffectEntry, index: LogIndex): void {
+    const { exceptions, bugs } = this.machine;
+    if (entry.kind !== "effect") return;
+    const [name] = entry.action;
+    const isTimer = entry.timer !== undefined;
+    if (!isTimer) exceptions.set(index, error);
+    // Without a name, no code of the application has run.
+    if (typeof name === "string") bugs.note(error, `the transaction ${name}`, isTimer ? "timer" : "action", index);
   }
 
   private newHead(): string {

@@ -107,7 +107,7 @@ export class Trial {
     if (timer === undefined || timer.time > this.now) return null;
     const action = actionOf(timer);
     let result: unknown;
-    const { entry } = this.record(failure ? action.slice(0, 1) : action, (recording) => {
+    const { entry, error } = this.record(failure ? action.slice(0, 1) : action, (recording) => {
       if (failure !== undefined) throw failure;
       this.timersOf(recording).cancel(name);
       result = this.run(recording, action, { user: "", client: null, payer: timer.user });
@@ -119,7 +119,7 @@ export class Trial {
       return null;
     }
     if (this.isOpen) timers.statementOf(TIMER_WRITES.remove).run(name);
-    return { entry: { ...entry, timer: name, writes: [[TIMER_WRITES.remove, [name], 1]] } };
+    return { entry: { ...entry, timer: name, writes: [[TIMER_WRITES.remove, [name], 1]] }, error };
   }
 
   /**

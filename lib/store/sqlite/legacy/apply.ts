@@ -1,6 +1,7 @@
 /** Applies the entries of `openSqlite`: every member runs the application's code, inside a savepoint for each entry. */
 import type { Committed } from "../../../base/ports.js";
 import type { LogIndex } from "../../../core/entry.js";
+import type { BugWarnings } from "../../bug-warnings.js";
 import type { RecentExceptions } from "../../recent-exceptions.js";
 import type { Reduced, StoreEntry } from "../../reducer/replicated-machine.js";
 import { commitBatch, withoutForeignKeys } from "../batch.js";
@@ -21,6 +22,7 @@ export interface ApplyContext {
   readonly tables: OwnTables;
   /** Gets the exception of each refused entry, by its index. */
   readonly exceptions: RecentExceptions;
+  readonly bugs: BugWarnings;
 }
 
 /** @param mayDoubt true if the member has a migration that is still to come, and takes part in comparisons. */
@@ -75,11 +77,14 @@ function runCall(place: ApplyContext, call: Call, index: LogIndex, now: number):
   // To refuse the call would be wrong, because other members may know the transaction.
   if (transaction === undefined) throw new Error(`this node has no transaction "${name}"; upgrade it`);
   if (call.forgetsRefusal === true) tables.forgetRefusal();
-  return outcomeOf(place, index, now, () => {
+  const outcome = outcomeOf(place, index, now, () => {
     requireVersion(place, call.version);
     const context = { sql: connection.transactionSql, now, seed, user };
     return invoke(transaction, program.logsEffects === true ? withoutTimers(context) : context, args);
   });
+  if (!outcome.ok && name !== null)
+    place.bugs.note(place.exceptions.get(index), `the transaction ${name}`, "action", index);
+  return outcome;
 }
 
 /** A program that uses the context of `openDatabase` too early gets a clear error. */

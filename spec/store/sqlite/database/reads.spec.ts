@@ -5,6 +5,7 @@ import { replaceImpureFunctions } from "../../../../lib/store/sqlite/functions.j
 import { openTestDatabases } from "../../../../lib/testing/index.js";
 import { describeWithSqlite } from "../support.js";
 import { add, execute, NOTES, PROGRAM } from "./support.js";
+import { catchWarnings } from "../../../support/warnings.js";
 
 const today = (sql: Sql) => sql`SELECT CURRENT_DATE AS today, date('now', '-1 day') AS yesterday`;
 const open = () =>
@@ -42,6 +43,7 @@ describeWithSqlite("a statement that only reads", () => {
   it.each(["sqlite_version()", "datetime('now', 'localtime')", "date('now')", "last_insert_rowid()"])(
     "may use %s, which a write may not",
     async (call) => {
+      using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
       await using test = await open();
       const db = test.member("a");
       expect(await db.query("execute", `SELECT ${call} IS NULL AS missing`)).toEqual([{ missing: 0 }]);

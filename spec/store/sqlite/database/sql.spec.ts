@@ -42,7 +42,10 @@ describeWithSqlite("the SQL of openDatabase", () => {
   it("keeps 'now' out of an index, and warns of a default that can't work", async () => {
     const db = await alone("CREATE TABLE t (at DEFAULT (date('now'))); CREATE INDEX by_day ON t (date(at))");
     await expect(db.run("execute", "INSERT INTO t VALUES ('now')")).rejects.toThrow("'now' in date()");
-    expect(cluster.warnings).toEqual([expect.stringMatching(/^RXRAFT_SQL_HAZARD: the table t has 'now' in date/)]);
+    expect(cluster.warnings).toEqual([
+      expect.stringMatching(/^RXRAFT_SQL_HAZARD: the table t has 'now' in date/),
+      expect.stringMatching(/^RXRAFT_LIKELY_BUG: .*\n.*'now' in date/),
+    ]);
   });
 
   it("stores big integers, -0, half a surrogate pair and a buffer that changes later as openSqlite does", async () => {

@@ -1,0 +1,111 @@
+/** Any exception refuses an action, so a bug would pass for a refusal. A client gets no stack, and a timer has no caller. */
+import { ConfigError, EncodingError, textOf } from "../base/errors.js";
+import { warnInLines } from "../base/warning.js";
+import type { LogIndex } from "../core/entry.js";
+import type { ObservedNode } from "../events/operators.js";
+import { reportWarning } from "../events/warnings.js";
+
+const CODE = "RXRAFT_LIKELY_BUG";
+const MAX_PLACES = 100;
+const MAX_FRAMES = 24;
+/** A message may quote a client's action, which may have a megabyte. */
+const MAX_LINE_CHARACTERS = 500;
+
+/** Unlike `instanceof`, a name matches the errors of other realms, and no subclass of the application. */
+const BUG_CLASS = /^(Type|Reference|Syntax|URI|ImpureCall)Error$/;
+/** Programs validate with `RangeError`. Only the text tells those of V8 and better-sqlite3 from theirs. */
+const BUILT_IN_RANGE_ERROR =
+  /^(Maximum call stack|Invalid (time value|count value|(typed array|array|string) length)|The number \S+ cannot be converted|Too (few|many) parameter values|Missing named parameter|The supplied SQL string)/;
+
+/** The functions that call the application's code. If a minifier renames them, a place may be reported a few times. */
+const CALLING_FRAME = /[ .](invoke|nextState|resultOf) \(/;
+
+const CONSEQUENCES = {
+  action: "the action was refused",
+  timer: "a timer or will was dropped",
+  result: "the action has taken effect without a result",
+};
+
+/** Warns of the exceptions that look like bugs of the application, once for each place in its code. */
+export class BugWarnings {
+  /** Gets an event for each warning. Null until the machine has a node. */
+  node: Pick<ObservedNode, "metrics"> | null = null;
+  private readonly places = new Set<string>();
+
+  /**
+   * Takes any value. Call it once the outcome is settled, because it may run getters of the thrown value.
+   * @param thrower such as "the reducer".
+   */
+  note(thrown: unknown, thrower: string, lost: keyof typeof CONSEQUENCES, index: LogIndex): void {
+    const bug = this.places.size < MAX_PLACES ? bugIn(thrown) : null;
+    if (bug === null) return;
+    const place = [thrower, bug.name, ...bug.frames].join("\n");
+    if (this.places.has(place)) return;
+    this.places.add(place);
+    const { node } = this;
+    const summary = `${thrower} seems to have a bug, so ${CONSEQUENCES[lost]} at entry ${index}`;
+    const advice = lost === "result" ? "" : " To refuse on purpose, throw an Error or a class of your own.";
+    const repeats = this.places.size < MAX_PLACES ? "each place once" : "no further bugs until it restarts";
+    warnInLines(CODE, [
+      `${summary}.${advice} This member reports ${repeats}.`,
+      `${bug.name}: ${bug.message}`,
+      ...bug.frames,
+    ]);
+    if (node !== null) reportWarning(node.metrics, CODE, `${summary}; the member's standard error has the stack`);
+  }
+}
+
+/** V8 keeps 10 frames by default. In an error of SQLite, rxraft and an ORM would take them all. */
+export function withLongStacks<T>(work: () => T): T {
+  const limit = Error.stackTraceLimit;
+  if (!(limit > 0 && limit < MAX_FRAMES)) return work();
+  Reflect.set(Error, "stackTraceLimit", MAX_FRAMES); // an assignment would throw if `Error` is frozen
+  try {
+    return work();
+  } finally {
+    Reflect.set(Error, "stackTraceLimit", limit);
+  }
+}
+
+interface Bug {
+  readonly name: string;
+  readonly message: string;
+  readonly frames: readonly string[];
+}
+
+function bugIn(thrown: unknown): Bug | null {
+  try {
+    const outer = Object(thrown) as Error;
+    const error = /^Drizzle(Query)?Error$/.test(outer.constructor.name) ? (Object(outer.cause) as Error) : outer;
+    if (!looksLikeBug(error)) return null;
+    const message = textOf(error.message);
+    const frames = framesOf(textOf(error.stack), message);
+    return { name: shortened(textOf(error.name)), message: shortened(message), frames };
+  } catch {
+    return null; // only the application makes values that can't be read, so this one was thrown on purpose
+  }
+}
+
+function looksLikeBug(error: Error & { readonly code?: unknown }): boolean {
+  const { name } = error.constructor;
+  if (name === "RangeError") return BUILT_IN_RANGE_ERROR.test(error.message);
+  return (
+    BUG_CLASS.test(name) ||
+    error.code === "SQLITE_ERROR" ||
+    error instanceof EncodingError ||
+    error instanceof ConfigError
+  );
+}
+
+/** Leaves out what varies for one place: the message, which may imitate frames; recursion; and how rxraft got there. */
+function framesOf(stack: string, message: string): string[] {
+  const start = stack.indexOf(message);
+  const lines = stack.slice(start < 0 ? 0 : start + message.length).split("\n");
+  const frames = [...new Set(lines.filter((line) => line.startsWith("    at ")).map(shortened))].slice(0, MAX_FRAMES);
+  const last = frames.findLastIndex((frame) => CALLING_FRAME.test(frame));
+  return last < 0 ? frames : frames.slice(0, last + 1);
+}
+
+function shortened(line: string): string {
+  return line.length > MAX_LINE_CHARACTERS ? `${line.slice(0, MAX_LINE_CHARACTERS)}…` : line;
+}
