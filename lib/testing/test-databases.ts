@@ -6,7 +6,7 @@ import { ConfigError } from "../base/errors.js";
 import type { NodeId } from "../core/entry.js";
 import { isRecord } from "../core/membership.js";
 import type { Entry } from "../store/sqlite/entries.js";
-import { type DatabaseOptions, openDatabaseIn } from "../open/sqlite/open.js";
+import { type DatabaseOptions, type NoTransactions, openDatabaseIn } from "../open/sqlite/open.js";
 import type { ActionOf, AnyTransactions, DatabaseTransactions, SqliteState } from "../store/sqlite/program.js";
 import type { DatabaseStore } from "../store/sqlite/store.js";
 import type { RemoteStore, Store } from "../store/interface.js";
@@ -43,10 +43,6 @@ export interface TestDatabases<T extends AnyTransactions, Q = NoQueries, Orm = n
   cutOff(client: Pick<Store<unknown, never>, "stop">): void;
 }
 
-/** Starts members that declare no transactions, and write only through `d1Of`. The next signature has the details. */
-export function openTestDatabases<Q = NoQueries, Orm = never>(
-  options: Omit<TestDatabasesOptions<never, Q, Orm>, "transactions"> & { readonly transactions?: never },
-): Promise<TestDatabases<DatabaseTransactions<Orm>, Q, Orm>>;
 /**
  * Starts three members of `openDatabase`, and resolves once they have a leader. Their logs and their network are in
  * memory. Their databases are temporary files, which `close()` deletes.
@@ -56,15 +52,20 @@ export function openTestDatabases<Q = NoQueries, Orm = never>(
  * await using cluster = await openTestDatabases({ migrations, transactions });
  * await cluster.member('b').run('add', 'buy milk');
  */
-export function openTestDatabases<T extends DatabaseTransactions<Orm>, Q = NoQueries, Orm = never>(
-  options: TestDatabasesOptions<T, Q, Orm>,
-): Promise<TestDatabases<T, Q, Orm>>;
-export async function openTestDatabases<T extends DatabaseTransactions<Orm>, Q, Orm>(
-  options: Omit<TestDatabasesOptions<T, Q, Orm>, "transactions">,
+export async function openTestDatabases<T extends DatabaseTransactions<Orm>, Q = NoQueries, Orm = never>(
+  options:
+    | TestDatabasesOptions<T, Q, Orm>
+    | (Omit<TestDatabasesOptions<never, Q, Orm>, "transactions"> & NoTransactions<T, Q>),
 ): Promise<TestDatabases<T, Q, Orm>> {
   if (!isRecord(options))
     refuseUnknownOptions(options, ["migrations", "transactions", "ids", "node", "startTime", "jumps"]);
-  const { ids: _ids, startTime: _startTime, jumps: _jumps, node, ...first } = options;
+  const {
+    ids: _ids,
+    startTime: _startTime,
+    jumps: _jumps,
+    node,
+    ...first
+  } = options as TestDatabasesOptions<T, Q, Orm>;
   if (isRecord(node) && "dataDir" in node)
     throw new ConfigError([
       {

@@ -6,7 +6,16 @@ import type { DatabaseTransactions, QueryContext } from "../../store/sqlite/prog
 import type { DatabaseStore } from "../../store/sqlite/store.js";
 
 /** `T` is the type of the transactions, `Q` of the queries, and `Orm` of what the option `orm` returns. */
-export interface DatabaseOptions<T = DatabaseTransactions, Q = NoQueries, Orm = never> extends CommonOptions {
+export interface DatabaseOptions<T = DatabaseTransactions, Q = NoQueries, Orm = never> extends PlainSqlOptions<Q, Orm> {
+  /**
+   * Synchronous functions, by name. One that throws has no effect. Arguments and results are plain data. A transaction
+   * may run several times, and one run counts, so it must have no effect outside the database.
+   */
+  readonly transactions: T & DatabaseTransactions<NoInfer<Orm>>;
+}
+
+/** All options but `transactions`, which a program may leave out if it writes only through `d1Of`. */
+export interface PlainSqlOptions<Q = NoQueries, Orm = never> extends CommonOptions {
   /** The SQL that leads to version 1, 2, 3 … Add to the end. The first member that has a migration applies it for all. */
   readonly migrations: readonly string[];
   /**
@@ -23,22 +32,18 @@ export interface DatabaseOptions<T = DatabaseTransactions, Q = NoQueries, Orm = 
    * orm: (connection) => drizzle(connection, { schema })
    */
   readonly orm?: (connection: never) => Orm;
-  /**
-   * Synchronous functions, by name. One that throws has no effect. Arguments and results are plain data. A transaction
-   * may run several times, and one run counts, so it must have no effect outside the database.
-   */
-  readonly transactions: T & DatabaseTransactions<NoInfer<Orm>>;
   /** What `query` and `follow` may ask, also from clients. They only read. */
   readonly queries?: Q & Queries<QueryContext<NoInfer<Orm>>>;
   /** The option of `openSqlite`. It counts only until such a cluster has changed over. */
   readonly since?: Readonly<Record<string, number | undefined>>;
 }
 
-/** Opens a member that declares no transactions, and writes only through `d1Of`. The next signature has the details. */
-export function openDatabase<Q = NoQueries, Orm = never>(
-  options: Omit<DatabaseOptions<never, Q, Orm>, "transactions"> & { readonly transactions?: never },
-  onCreated?: OnCreated,
-): Promise<DatabaseStore<DatabaseTransactions<Orm>, Q>>;
+/**
+ * Fits a call without `transactions`. It is `never` in the `Parameters` of a function, where `T` has names or `Q` is
+ * unknown. Programs derive their types from those, so an optional field or an overload would break them.
+ */
+export type NoTransactions<T, Q> = [string, Q] extends [keyof T, object] ? { readonly transactions?: never } : never;
+
 /**
  * Creates and starts one member of a replicated SQLite database. A transaction runs on the member that is called, and
  * the log holds what it wrote. Needs the package better-sqlite3, version 12 or 13.
@@ -60,15 +65,17 @@ export function openDatabase<
   Q = NoQueries,
   // The compiler checks the transactions once before it has looked at `orm`. Only `never` fits them all.
   Orm = never,
->(options: DatabaseOptions<T, Q, Orm>, onCreated?: OnCreated): Promise<DatabaseStore<T, Q>>;
-export function openDatabase(options: object, onCreated?: OnCreated): Promise<unknown> {
-  return openDatabaseIn(undefined, options as DatabaseOptions, onCreated);
+>(
+  options: DatabaseOptions<T, Q, Orm> | (PlainSqlOptions<Q, Orm> & NoTransactions<T, Q>),
+  onCreated?: OnCreated,
+): Promise<DatabaseStore<T, Q>> {
+  return openDatabaseIn<T, Q, Orm>(undefined, options, onCreated);
 }
 
 /** Like `openDatabase`. A test cluster passes the directory of the database, and adapters in `node`. */
 export async function openDatabaseIn<T extends DatabaseTransactions<Orm>, Q, Orm>(
   directory: string | undefined,
-  options: Omit<DatabaseOptions<T, Q, Orm>, "transactions"> & { readonly transactions?: T },
+  options: PlainSqlOptions<Q, Orm> & { readonly transactions?: T },
   onCreated?: OnCreated,
 ): Promise<DatabaseStore<T, Q>> {
   checkOptions(options, "openDatabase");

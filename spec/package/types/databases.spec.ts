@@ -3,8 +3,10 @@ import { expectTypeOf } from "expect-type";
 import { connect, type RemoteStore, type Store, type StoreOf } from "../../../lib/remote/client/index.js";
 import { storeHandler } from "../../../lib/ops/http/index.js";
 import {
+  d1Of,
   type DatabaseOptions,
   type DatabaseStore,
+  type DatabaseTransactions,
   openDatabase,
   type QueryContext,
   type Sql,
@@ -68,6 +70,27 @@ describe("openDatabase", () => {
     expectTypeOf(_with).returns.resolves.toEqualTypeOf<Library>();
     expectTypeOf(_typed).returns.resolves.toEqualTypeOf<Library>();
     expectTypeOf(_without).returns.resolves.toEqualTypeOf<number>();
+  });
+
+  it("needs no transactions, unless their type is given", () => {
+    const _program = async () => {
+      const db = await openDatabase({ ...common, orm: () => 7, queries: { seven: ({ orm }) => orm } });
+      await d1Of(db).exec("");
+      // @ts-expect-error -- the transactions are missing
+      await openDatabase<{ time: typeof transactions.time }>(common);
+      return db.query("seven");
+    };
+    expectTypeOf(_program).returns.resolves.toEqualTypeOf<number>();
+  });
+
+  it("can be wrapped, and takes untyped transactions", () => {
+    const _wrapped: typeof openDatabase = (options, onCreated) => openDatabase(options, onCreated);
+    const _generic = <T extends DatabaseTransactions, Q>(options: DatabaseOptions<T, Q>) => openDatabase(options);
+    const _untyped = async () => (await openDatabase({ ...common, transactions: JSON.parse("") })).run("add", 1);
+    expectTypeOf([_wrapped, _generic, _untyped]).items.toBeFunction();
+    expectTypeOf<Parameters<typeof openDatabase>[0]>().toExtend<
+      DatabaseOptions<DatabaseTransactions, unknown, unknown>
+    >();
   });
 
   it("takes a program of openSqlite, which had to derive its types", () => {
