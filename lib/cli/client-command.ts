@@ -70,8 +70,13 @@ export function printJson(context: ProcessContext, value: unknown): void {
 
 export type Cell = string | readonly [tone: Tone, text: string];
 
-/** Returns the lines of a table with aligned columns. */
-export function table(header: readonly string[], rows: readonly (readonly Cell[])[], style: Style): string[] {
+/** Returns the lines of a table with aligned columns. A cell that is wider than `maxWidth` shifts only its own line. */
+export function table(
+  header: readonly string[],
+  rows: readonly (readonly Cell[])[],
+  style: Style,
+  maxWidth = Infinity,
+): string[] {
   const lines = [header.map((name): Cell => ["dim", name]), ...rows].map((cells) =>
     cells.map((cell) => {
       const [tone, text] = typeof cell === "string" ? (["plain", cell] as const) : cell;
@@ -81,7 +86,7 @@ export function table(header: readonly string[], rows: readonly (readonly Cell[]
   const widths = header.map((_, column) => lines.reduce((most, line) => Math.max(most, line[column]?.width ?? 0), 0));
   return lines.map((line) =>
     line
-      .map(({ text, width }, column) => text + " ".repeat((widths[column] ?? 0) - width))
+      .map(({ text, width }, column) => text + " ".repeat(Math.max(0, Math.min(widths[column] ?? 0, maxWidth) - width)))
       .join("  ")
       .trimEnd(),
   );

@@ -8,8 +8,8 @@ import { jsonCall, jsonOf, LostAnswerError, refusalOf, REPLY_MARGIN_MS } from ".
 import { CliError, EXIT, type Style } from "./terminal.js";
 import { readBytes } from "./text-file.js";
 
-/** Every row of a table is as wide as the widest. */
 const MAX_CELL_LENGTH = 500;
+const MAX_COLUMN_WIDTH = 60;
 /** A quoted text or name, a comment, or a carriage return outside these. */
 const QUOTED_OR_RETURN = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\r\n]*|\/\*.*?\*\/|(\r\n?)/gs;
 
@@ -85,23 +85,22 @@ function tooLarge(): CliError {
 }
 
 function linesOf({ outcome, changes, results }: SqlAnswer, style: Style): string[] {
-  const tables = results
-    .filter(({ columns }) => columns.length > 0)
-    .map(({ columns, rows, hasMore }) => [
-      ...table(
-        columns.map((name) => cut(name, MAX_CELL_LENGTH)),
-        rows.map((row) => row.map(cellOf)),
-        style,
-      ),
-      style("dim", `(${count(rows.length, "row")}${hasMore ? ", and more" : ""})`),
-    ]);
+  const tables = results.map((result, at) => tableOf(result, at, style)).filter((lines) => lines.length > 0);
   const rows = count(changes, "row");
   const endings = {
     read: [],
-    written: [[`Changed ${rows}.`]],
+    written: [[`Changed ${rows}, not counting triggers and cascades.`]],
     dryRun: [[`${rows} would change, not counting triggers and cascades. Nothing was written; add --write to do it.`]],
   };
   return [...tables, ...endings[outcome]].flatMap((lines, at) => (at === 0 ? lines : ["", ...lines]));
+}
+
+function tableOf({ columns, rows, hasMore }: SqlResult, at: number, style: Style): string[] {
+  if (columns.length === 0) return hasMore ? [style("dim", `(the rows of statement ${at + 1} are left out)`)] : [];
+  const header = columns.map((name) => cut(name, MAX_CELL_LENGTH));
+  const cells = rows.map((row) => row.map(cellOf));
+  const total = `(${count(rows.length, "row")}${hasMore ? ", and more" : ""})`;
+  return [...table(header, cells, style, MAX_COLUMN_WIDTH), style("dim", total)];
 }
 
 function cellOf(value: SqlValue): Cell {

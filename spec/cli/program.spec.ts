@@ -137,7 +137,9 @@ describe("the command line", () => {
   it("every example of the help is a valid command line", async () => {
     for (const { name, examples } of CLIENT_COMMANDS) {
       for (const [call] of examples) {
-        const args = call.replace(/ <.*/, "").split(" ").slice(1);
+        const args = [...call.replace(/ <.*/, "").matchAll(/"(.*?)"|\S+/g)]
+          .map(([word, quoted]) => quoted ?? word)
+          .slice(1);
         const ran = await run(args);
         expect([call, ran.err]).toEqual([call, ""]);
         if (args[0] !== "serve") expect(ran.client?.name).toBe(name);

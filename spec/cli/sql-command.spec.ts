@@ -92,7 +92,9 @@ describeWithSqlite("rxraft sql", () => {
       /^n\n0\n[^]*2 rows would change.*--write/,
     );
     expect([await rows("a"), await rows("b")].join()).toBe("milk,tea,milk,tea");
-    expect((await sql("UPDATE notes SET text = 'oil' WHERE id = 1", { write: true })).out).toBe("Changed 1 row.\n");
+    expect((await sql("UPDATE notes SET text = 'oil' WHERE id = 1", { write: true })).out).toBe(
+      "Changed 1 row, not counting triggers and cascades.\n",
+    );
     expect(await rows()).toEqual(["oil", "tea"]);
     expect(await next).toMatchObject({ statements: [{ changes: 1 }] });
   });
@@ -151,6 +153,8 @@ describeWithSqlite("rxraft sql", () => {
     });
     const large = await sql(`${ENDLESS} SELECT hex(zeroblob(500000)) FROM n`);
     expect(large.out).toMatch(/^.*\n(0{500}…\n){4}\(4 rows, and more\)\n$/);
+    expect((await sql("SELECT zeroblob(5000000); SELECT 1")).out).toContain("statement 2 are left out");
+    expect((await sql("VALUES (hex(zeroblob(200)), 1), (2, 3)")).out).toMatch(/^2 {61}3$/m);
     expect(large.notes).toEqual([expect.stringContaining("4 MiB"), expect.stringContaining("--json")]);
     expect(await json("DELETE FROM notes RETURNING id", { write: true, limit: 1 })).toMatchObject({
       outcome: "written",

@@ -13,7 +13,14 @@ import type { MemberProgram, Sql } from "../program.js";
 import type { VersionWatch } from "../versions.js";
 import type { Access } from "./access.js";
 import type { DatabaseJournal } from "./database-journal.js";
-import { type Circumstances, type Effect, isKind, type TriedMigration, type WriteOutcome } from "./entries.js";
+import {
+  type Circumstances,
+  type Effect,
+  isKind,
+  isOfSqlBatch,
+  type TriedMigration,
+  type WriteOutcome,
+} from "./entries.js";
 import type { OpenTransaction } from "./open-transaction.js";
 import { changesOf, failureOf, OF_THE_DATA } from "./recording.js";
 import type { TimerRows } from "./timer-rows.js";
@@ -49,6 +56,8 @@ type DueWills = readonly { readonly client: LogIndex; readonly names: readonly s
 const DONE = accepted(undefined);
 const DIVERGED: Reduced = { ok: false, message: "the members have different rows; run `rxraft compare`" };
 const RAW = { isRaw: true };
+/** The trial of a batch may have dropped the rows of a `RETURNING`, so it has not shown that they fit into memory. */
+const NO_ROWS = { isRaw: true, keeps: () => false };
 
 /** The database stores a result only if it is not this one. */
 export function loggedOutcomeOf(command: unknown): Reduced {
@@ -171,11 +180,11 @@ function outcomeOf(
   writer: Writer,
   statement: Statement,
   values: readonly unknown[],
-  entry: Circumstances,
+  entry: Effect,
   position: number,
 ): WriteOutcome {
   try {
-    return changesOf(statement, writer.run(statement, values, entry, position, RAW));
+    return changesOf(statement, writer.run(statement, values, entry, position, isOfSqlBatch(entry) ? NO_ROWS : RAW));
   } catch (error) {
     const failure = failureOf(error);
     if (failure === null) throw error;

@@ -1,5 +1,6 @@
 import { exhaustMap } from "rxjs";
 import type { Applied, CallOptions } from "../../../base/call.js";
+import { encodeCommand } from "../../../base/codec/index.js";
 import {
   ActionRefusedError,
   CommandTooLargeError,
@@ -19,7 +20,7 @@ import { diagnoseMetrics } from "../../../events/diagnosis.js";
 import { isOutvoted } from "../../../events/verdict.js";
 import { estimateBytes } from "../../pending-bytes.js";
 import { type Basis, isStale } from "../../sessions/basis.js";
-import { type Call, transactionIn } from "../entries.js";
+import { actionCodec, type Call, transactionIn } from "../entries.js";
 import { Member, type MemberParts } from "../member.js";
 import type { Divergence } from "./apply.js";
 import { logChangeover, obstacleToChangeover } from "./changeover.js";
@@ -140,7 +141,10 @@ export class DatabaseMember extends Member {
   tryBatch(batch: SqlBatch): ReturnType<Trial["batch"]> {
     const { machine } = this.parts;
     try {
-      return machine.rehearse(this.now, this.internals.encoded.maxCommandBytes, (trial) => trial.batch(batch));
+      const { maxCommandBytes } = this.internals.encoded;
+      const tried = machine.rehearse(this.now, maxCommandBytes, (trial) => trial.batch(batch));
+      encodeCommand(actionCodec, tried.entry, maxCommandBytes); // throws if the log would refuse it
+      return tried;
     } catch (error) {
       throw machine.noted(error);
     }

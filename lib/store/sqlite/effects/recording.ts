@@ -5,7 +5,7 @@ import { ImpureCallError } from "../functions.js";
 import { wordsOf } from "../syntax.js";
 import type { Circumstances, Write } from "./entries.js";
 import { NO_WRITES } from "./reading.js";
-import { execute, type Execute, type Executed, narrowed, type Shape } from "./statements.js";
+import { type Execute, type Executed, executeRead, narrowed, type Shape } from "./statements.js";
 import { NO_ROWID, type Prepared, type Writer } from "./writer.js";
 
 /** SQLite's errors that follow from the statement and the rows. Every member gets them alike. */
@@ -82,7 +82,7 @@ export class Recording {
     const prepared = writer.prepare(text);
     if (prepared.kind === "read")
       return writer.read({ now: this.entry.now, counters: this.counters }, () =>
-        execute(prepared.statement, values, shape),
+        executeRead(prepared.statement, values, shape),
       );
     if (!this.positions.has(text)) this.positions.set(text, this.positions.size);
     const position = this.positions.get(text) as number;

@@ -14,6 +14,8 @@ export interface SqlBatch {
   readonly statements: readonly (readonly [text: string, values: readonly unknown[]])[];
   /** The most rows in the result of each statement, and about the most bytes in all results. Default: no bounds. */
   readonly bounds?: { readonly rows: number; readonly bytes: number };
+  /** True if a statement that only reads ends at its first row. */
+  readonly isFirstEnough?: boolean;
   /** True if an error says which statement has failed. Otherwise it has just SQLite's text, which libraries parse. */
   readonly isScript?: boolean;
 }
@@ -38,7 +40,7 @@ export function sqlBatchIn(sessionCommand: unknown): SqlBatch | null {
 }
 
 export function runStatements(
-  { statements, bounds, isScript }: SqlBatch,
+  { statements, bounds, isFirstEnough = false, isScript }: SqlBatch,
   target: Pick<Recording, "execute" | "lastRowid">,
 ): StatementResult[] {
   let bytesLeft = bounds?.bytes ?? Infinity;
@@ -47,8 +49,9 @@ export function runStatements(
     const hadRoom = bytesLeft >= 0;
     let seen = 0;
     const keeps = bounds && ((row: unknown): boolean => (seen += 1) <= bounds.rows && fits(row));
+    const shape = { isRaw: true, needsColumns: true, isFirstEnough, keeps };
     try {
-      const { changes, columns, rows } = target.execute(text, values, { isRaw: true, needsColumns: true, keeps });
+      const { changes, columns, rows } = target.execute(text, values, shape);
       if (columns === undefined) return [changes, target.lastRowid];
       if (bounds !== undefined) bytesLeft -= estimateBytes(columns);
       return [changes, target.lastRowid, hadRoom ? columns : [], rows as unknown[][], seen > rows.length];
@@ -60,7 +63,9 @@ export function runStatements(
 
 /** Returns the error to throw for that of one of `count` statements. */
 export function inScript(cause: unknown, at: number, count: number): unknown {
-  return count > 1 && isOfStatement(cause) ? new Error(`statement ${at + 1}: ${reasonOf(cause)}`, { cause }) : cause;
+  if (count === 1 || !isOfStatement(cause)) return cause;
+  const code = codeOf(cause);
+  return Object.assign(new Error(`statement ${at + 1}: ${reasonOf(cause)}`, { cause }), code === "" ? {} : { code });
 }
 
 /** False for a failure of the member or its disk. */

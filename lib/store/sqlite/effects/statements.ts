@@ -64,7 +64,13 @@ export function readerOf(db: Database): Execute {
     if (!statement.readonly && !isExplanation) throw new Error("a query can't write; use a transaction");
     return statement;
   });
-  return (text, values, shape) => execute(statements.get(text), values, shape);
+  return (text, values, shape) => executeRead(statements.get(text), values, shape);
+}
+
+/** To the driver, the `EXPLAIN` of a write is a write, whose rows would count as changes. */
+export function executeRead(statement: Statement, values: readonly unknown[], shape?: Shape): Executed {
+  const executed = execute(statement, values, shape);
+  return executed.changes === 0 ? executed : { ...executed, changes: 0 };
 }
 
 /** @throws for `EXPLAIN PRAGMA`, because merely preparing it may change a setting. */
@@ -96,8 +102,8 @@ function fetchRows(
   values: readonly unknown[],
   { isFirstEnough, keeps }: Shape,
 ): { readonly rows: unknown[]; readonly count: number } {
-  if (keeps === undefined) {
-    const stopsEarly = isFirstEnough === true && statement.readonly;
+  const stopsEarly = isFirstEnough === true && statement.readonly;
+  if (stopsEarly || keeps === undefined) {
     const rows = stopsEarly ? [statement.get(...values)].filter((row) => row !== undefined) : statement.all(...values);
     return { rows, count: rows.length };
   }

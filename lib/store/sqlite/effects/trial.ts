@@ -7,7 +7,7 @@ import {
   StorageFullError,
 } from "../../../base/errors.js";
 import { encodeCommand } from "../../../base/codec/index.js";
-import { PLAIN_SQL_FORMAT, SCHEMA_RULES_FORMAT } from "../../../base/formats.js";
+import { SCHEMA_RULES_FORMAT } from "../../../base/formats.js";
 import { bytesOf, type WillOwner, type Timer, type TimerEdit } from "../../coordination/timer-table.js";
 import { timerCalls, type TimerScope } from "../../context.js";
 import { timerEdits } from "../../reducer/timer-edits.js";
@@ -91,9 +91,9 @@ export class Trial {
     return this.record(action, (recording) => this.run(recording, action, caller));
   }
 
-  /** Throws like `call`. The entry may be logged only once the cluster has `PLAIN_SQL_FORMAT`. */
+  /** Throws like `call`. The entry always has a `format`, because an earlier release must stop at it. */
   batch(batch: SqlBatch): Tried & { entry: Effect } {
-    const circumstances = { format: PLAIN_SQL_FORMAT, ...this.circumstances(false) };
+    const circumstances = { format: SCHEMA_RULES_FORMAT, ...this.circumstances(false) };
     return this.record([], (recording) => runStatements(batch, recording), circumstances);
   }
 

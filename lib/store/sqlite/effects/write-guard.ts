@@ -14,7 +14,9 @@ interface Table {
 }
 
 /** One instruction of SQLite's program for a statement. */
-type Step = { readonly opcode: string } & Readonly<Record<"p1" | "p2" | "p3" | "p5", number>>;
+type Step = { readonly opcode: string; readonly p4: string | null } & Readonly<
+  Record<"p1" | "p2" | "p3" | "p5", number>
+>;
 
 /** The flag of `p5` which says that `p2` is a register, and no page. */
 const P2_IS_REGISTER = 0x10;
@@ -46,10 +48,11 @@ export class WriteGuard {
     const has = (name: string): boolean => steps.some(({ opcode }) => opcode === name);
     const written = tablesOf("OpenWrite");
     const used = [...written, ...tablesOf("OpenRead"), ...tablesOf("Clear", "p1")];
-    const virtual = has("VOpen") ? [...wordsOf(text)].filter((word) => !word.startsWith("'")).map(unquoted) : [];
+    const isLocal = (name: string): boolean => name === "DBSTAT" || (name.startsWith("PRAGMA_") && !maySeeSchema);
+    const suspects = has("VOpen") ? [...wordsOf(text)].filter((word) => isLocal(unquoted(word))) : [];
     const local =
       used.find(({ name, type }) => this.reserved.includes(name) || type === "shadow")?.name ??
-      virtual.find((name) => name === "DBSTAT" || (name.startsWith("PRAGMA_") && !maySeeSchema));
+      suspects.filter((word) => !word.startsWith("'") || this.opens(steps, word)).map(unquoted)[0];
     if (local !== undefined)
       throw new Error(`a writing statement can't use ${local.toLowerCase()}; read it first, and pass on the values`);
     // A virtual table keeps its rows in shadow tables, which the program doesn't name.
@@ -74,6 +77,14 @@ export class WriteGuard {
         if (statement.get() !== undefined)
           throw new RangeError(`the id ${LARGEST_ROWID} in ${name} leaves no id for later rows; use a smaller one`);
     };
+  }
+
+  /** SQLite also takes a text for the name of a table. Its program has only the address of a virtual table. */
+  private opens(steps: readonly Step[], text: string): boolean {
+    const modules = this.db.prepare("SELECT upper(name) FROM pragma_module_list").pluck().all();
+    if (!modules.includes(unquoted(text))) return false;
+    const program = this.db.prepare<[], Step>(`EXPLAIN SELECT 1 FROM ${text}`).all();
+    return program.some(({ opcode, p4 }) => opcode === "VOpen" && steps.some((step) => step.p4 === p4));
   }
 }
 

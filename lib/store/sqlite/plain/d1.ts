@@ -12,7 +12,7 @@ import { plainSqlOf } from "./plain-sql-of.js";
 
 type Send = (...batch: Parameters<PlainSql["plan"]>) => Promise<StatementResult[]>;
 
-const FIRST_ROW = { bounds: { rows: 1, bytes: Infinity } };
+const FIRST_ROW = { bounds: { rows: 1, bytes: Infinity }, isFirstEnough: true };
 const SCRIPT = { bounds: { rows: 0, bytes: 0 }, isScript: true };
 
 /**

@@ -36,6 +36,7 @@ export function parse(text: string): Parsed {
   if (verb !== "PRAGMA" && !READS.includes(verb) && !WRITES.includes(verb)) throw new Error(refusalOf(verb));
   if (words.slice(0, -1).includes(";") && splitScript(text).length > 1)
     throw new Error("the text has several statements; prepare each for a batch(), or use exec()");
+  if (words.some((word) => /^[:@$]/.test(word))) throw new Error("a parameter can't have a name; write ? or ?1");
   if (words.some(isHiddenWrite))
     throw new Error("`optimize` would change only this member's file; add a migration instead");
   return {
@@ -78,7 +79,7 @@ function refusalOf(verb: string): string {
   if (verb === ".")
     return "only the sqlite3 shell has commands with a dot; for the tables, use SELECT sql FROM sqlite_schema";
   if (OF_TRANSACTIONS.includes(verb))
-    return `${verb} is not allowed, because no transaction stays open between calls; send the statements as one batch, which is atomic, or declare a transaction in openDatabase`;
+    return `${verb} is not allowed, because no transaction stays open between calls; send the statements as one batch or script, which is atomic, or declare a transaction in openDatabase`;
   if (OF_THE_SCHEMA.includes(verb))
     return `${verb} is not allowed, because only a migration may change the schema; add the statement to the migrations of openDatabase`;
   return `a statement can't begin with ${verb.slice(0, 40)}; use ${[...READS, "WITH", ...WRITES].join(", ")}`;

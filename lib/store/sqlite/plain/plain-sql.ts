@@ -39,7 +39,7 @@ export class PlainSql {
 
   constructor(private readonly parts: Parts) {}
 
-  plan(given: SqlBatch["statements"], options: Pick<SqlBatch, "bounds" | "isScript"> = {}): Plan {
+  plan(given: SqlBatch["statements"], options: Omit<SqlBatch, "kind" | "statements"> = {}): Plan {
     let writes = false;
     const statements = given.map(([text, values], at) => {
       try {

@@ -1,3 +1,4 @@
+import Database from "better-sqlite3";
 import { d1Of, type D1Binding, TransactionRefusedError } from "../../../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../../../lib/testing/index.js";
 import { describeWithSqlite } from "../support.js";
@@ -50,6 +51,7 @@ describeWithSqlite("a D1 binding", () => {
     expect(await d1.prepare("WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT i FROM n").first("i")).toBe(
       1,
     );
+    expect(await d1.prepare("SELECT json(column1) AS a FROM (VALUES ('1'), ('{'))").first("a")).toBe("1");
     await d1.prepare("INSERT INTO notes (text) VALUES (1), (2), (3) RETURNING id").first();
     expect(await texts()).toEqual([1, 2, 3]);
   });
@@ -86,6 +88,7 @@ describeWithSqlite("a D1 binding", () => {
       "-- a; comment\nINSERT INTO notes (text)\nVALUES ('a;b');; INSERT INTO notes (text) VALUES ('‘c’');\n";
     await expectRefusal(d1.exec(`${script} SELECT nope`), "statement 3: no such column: nope");
     await expectRefusal(d1.exec(`PRAGMA foreign_keys = OFF; ${script}`), "statement 1: rxraft manages");
+    await expect(d1.exec(script + script)).rejects.toMatchObject({ cause: { code: "SQLITE_CONSTRAINT_UNIQUE" } });
     expect(await d1.exec(script)).toMatchObject({ count: 2 });
     expect(await texts()).toEqual(["a;b", "‘c’"]);
   });
@@ -151,6 +154,27 @@ describeWithSqlite("a D1 binding", () => {
     });
   });
 
+  it("stores a text that is the name of a forbidden table", async () => {
+    await d1.exec("INSERT INTO notes (text) SELECT 'dbstat' || 'pragma_x' FROM json_each('[1]')");
+    expect(await texts()).toEqual(["dbstatpragma_x"]);
+  });
+
+  it("counts no change for the explanation of a write", async () => {
+    for (const others of [[], [add("x")]])
+      expect((await d1.batch([d1.prepare("EXPLAIN DELETE FROM notes"), ...others]))[0]?.meta.changes).toBe(0);
+  });
+
+  it("lets no member collect the returned rows of a script, which may not fit into memory", async () => {
+    const text = "INSERT INTO notes (text) VALUES (1), (2) RETURNING *";
+    const file = new Database(":memory:");
+    const all = jest.spyOn(Object.getPrototypeOf(file.prepare("SELECT 1")) as Database.Statement, "all");
+    file.close();
+    await d1.exec(text);
+    const [stored, collected] = [await texts(), all.mock.contexts.map(({ source }: Database.Statement) => source)];
+    all.mockRestore();
+    expect([stored, collected.length > 0, collected.includes(text)]).toEqual([[1, 2], true, false]);
+  });
+
   it("describes the schema through pragmas", async () => {
     for (const name of [`'it''s größer'`, `"it's größer"`, "[it's größer]", "optimize"])
       expect(await d1.prepare(`pragma main.table_info(${name});`).first("name")).toBe("a");
@@ -176,6 +200,9 @@ describeWithSqlite("a D1 binding", () => {
     ["SELECT * FROM nope", /^no such table: nope$/],
     ["DELETE\u00a0FROM notes", /typographic/],
     ["UPDATE notes SET text = ‘x’", /typographic/],
+    ["SELECT :name", /write \? or \?1/],
+    ["INSERT INTO notes (text) SELECT file FROM 'pragma_database_list'", /can't use pragma_database_list/],
+    ["INSERT INTO notes (text) SELECT max(pageno) FROM (SELECT 1), 'dbstat'", /can't use dbstat/],
     [".tables", /sqlite_schema/],
     [" -- nothing", /empty/],
   ])("refuses %j, alone and in a batch", async (text, message) => {

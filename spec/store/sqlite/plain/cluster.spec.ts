@@ -13,6 +13,7 @@ import {
   type TransactionContext,
   TransactionRefusedError,
 } from "../../../../lib/open/sqlite/index.js";
+import { opsHandler } from "../../../../lib/ops/http/index.js";
 import type { SqlBatch } from "../../../../lib/store/sqlite/effects/sql-batch.js";
 import { openTestDatabases } from "../../../../lib/testing/index.js";
 import { add, failureOf, NOTES, PROGRAM, texts } from "../database/support.js";
@@ -94,7 +95,10 @@ describeWithSqlite("plain SQL in a cluster", () => {
     await insert(d1Of(db), "kept");
     const batch: SqlBatch = { kind: "batch", statements: [["DELETE FROM notes", []]] };
     const grants = ["write", "admin" as never, { user: "ann", allow: true }] as const;
-    for (const store of [db, ...(await Promise.all(grants.map((grant) => test.connect({ grant, state: false }))))] as (typeof db)[])
+    for (const store of [
+      db,
+      ...(await Promise.all(grants.map((grant) => test.connect({ grant, state: false })))),
+    ] as (typeof db)[])
       for (const action of [batch, [], [batch], [null, batch]] as never[]) {
         await expect(store.dispatch(action)).rejects.toThrow(EncodingError);
         for (const name of ["timer", "will"] as const)
@@ -108,13 +112,16 @@ describeWithSqlite("plain SQL in a cluster", () => {
       expect(() => d1Of(db, options as never)).toThrow(ConfigError);
   });
 
-  it("keeps a batch and its result within maxCommandBytes", async () => {
+  it("keeps a batch and its result within maxCommandBytes, also in a dry run", async () => {
     await using test = await openTestDatabases({ migrations: [NOTES], node: { maxCommandBytes: 100_000 } });
     const d1 = d1Of(test.member("a"));
     await expect(insert(d1, "x".repeat(100_000))).rejects.toThrow(CommandTooLargeError);
     await expect(d1.prepare("INSERT INTO notes (text) VALUES (zeroblob(100000)) RETURNING *").run()).rejects.toThrow(
       CommandTooLargeError,
     );
+    const ops = opsHandler(test.member("a"), { authorize: () => "admin", sql: "write" });
+    const body = JSON.stringify({ sql: `DELETE FROM notes WHERE text = '${"x".repeat(100_000)}'` });
+    expect((await ops.fetch(new Request("http://localhost/sql", { method: "POST", body }))).status).toBe(413);
     await insert(d1, "small");
     expect(await test.member("b").read(texts)).toEqual(["small"]);
   });
