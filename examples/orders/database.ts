@@ -18,7 +18,7 @@ export const ownUrl = new URL(own.metadata.http);
 export const db = await openDatabase({
   node: { id, peers, dataDir, secret },
   migrations: readMigrationFiles({ migrationsFolder }).map(({ sql }) => sql.join("")),
-  timerMigrations: { 2: (action) => action, 3: (action) => action }, // the pending timers stay as they are
+  timerMigrations: { 3: (action) => action }, // the pending timers stay as they are
   orm: (connection) => drizzle(connection, { schema }),
   transactions,
   queries,
