@@ -15,7 +15,7 @@ const MAX_LINE_CHARACTERS = 500;
 const BUG_CLASS = /^(Type|Reference|Syntax|URI|ImpureCall)Error$/;
 /** Programs validate with `RangeError`. Only the text tells those of V8 and better-sqlite3 from theirs. */
 const BUILT_IN_RANGE_ERROR =
-  /^(Maximum call stack|Invalid (time value|count value|(typed array|array|string) length)|The number \S+ cannot be converted|Too (few|many) parameter values|Missing named parameter|The supplied SQL string)/;
+  /^(Maximum call stack|Division by zero|Invalid (time value|count value|(typed array|array|string) length)|The number \S+ cannot be converted|Too (few|many) parameter values|Missing named parameter|The supplied SQL string)/;
 
 /** The functions that call the application's code. If a minifier renames them, a place may be reported a few times. */
 const CALLING_FRAME = /[ .](invoke|nextState|resultOf) \(/;
@@ -39,7 +39,7 @@ export class BugWarnings {
   note(thrown: unknown, thrower: string, lost: keyof typeof CONSEQUENCES, index: LogIndex): void {
     const bug = this.places.size < MAX_PLACES ? bugIn(thrown) : null;
     if (bug === null) return;
-    const place = [thrower, bug.name, ...bug.frames].join("\n");
+    const place = [thrower, lost, bug.name, ...bug.frames].join("\n");
     if (this.places.has(place)) return;
     this.places.add(place);
     const { node } = this;
@@ -92,6 +92,7 @@ function looksLikeBug(error: Error & { readonly code?: unknown }): boolean {
   return (
     BUG_CLASS.test(name) ||
     error.code === "SQLITE_ERROR" ||
+    error.code === "SQLITE_MISMATCH" ||
     error instanceof EncodingError ||
     error instanceof ConfigError
   );

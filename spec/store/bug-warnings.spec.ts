@@ -195,6 +195,25 @@ describeBoth("an error of SQLite", (open) => {
 });
 
 describeWithSqlite("openDatabase", () => {
+  it("reports a refused statement, and again when the same line drops a timer", async () => {
+    const transactions = {
+      typo: ({ sql }: TransactionContext) => sql`DELTE FROM notes`,
+      own: ({ sql }: TransactionContext) => sql`DELETE FROM raft_timers`,
+      mismatch: ({ sql }: TransactionContext) => sql`INSERT INTO notes (id) VALUES ('x')`,
+      later: ({ at, now }: TransactionContext) => at("t", now, ["typo"]),
+    };
+    await using test = await openTestDatabases({ ids: ["a"], migrations: [NOTES], transactions });
+    for (const name of ["typo", "own", "mismatch"] as const)
+      await expect(test.member("a").run(name)).rejects.toThrow(ActionRefusedError);
+    await test.member("a").run("later");
+    await test.advance(3_000);
+    expect(warnings).toEqual(
+      ["refused[^]*DELTE", "raft_timers", "datatype mismatch", "dropped[^]*DELTE"].map((text): unknown =>
+        expect.stringMatching(text),
+      ),
+    );
+  });
+
   it("reports an error of SQLite that Drizzle has wrapped", async () => {
     const faulty = ({ orm }: { orm: BetterSQLite3Database }) =>
       orm.run(drizzleSql`INSERT INTO notes (text) VALUES (json('{'))`);

@@ -13,7 +13,7 @@ import { failureOf, NOTES, PROGRAM } from "./sqlite/database/support.js";
 import { clusters, type Members } from "./sqlite/members.js";
 import { describeWithSqlite } from "./sqlite/support.js";
 
-const AFRESH = /development data.*delete the data directory/;
+const AFRESH = /development machine.*move the data directory aside/;
 const reducer = (sum: number, by: number): number => sum + by;
 const COUNTER = { reducer, initial: 0 };
 const MIGRATED = { version: 1, migrations: { 1: { before: reducer, up: (sum: number) => sum } } };

@@ -30,7 +30,9 @@ export function checkOptions(options: unknown, of: "openDatabase" | "openSqlite"
   const problems = unknownOptions(options, of === "openDatabase" ? [...NAMES, "orm", "timerMigrations"] : NAMES);
   if (isRecord(options)) {
     const { node, queries, sessions = {}, onCreated, orm } = options;
-    problems.push(...programProblems(options, of === "openSqlite"), ...queryProblems(queries));
+    // `transactions: undefined` stays an error, because it usually comes from a wrong import.
+    const program = of === "openDatabase" ? { transactions: {}, ...options } : options;
+    problems.push(...programProblems(program, of === "openSqlite"), ...queryProblems(queries));
     problems.push(...unknownOptions(sessions, Object.keys(DEFAULT_SESSION_LIMITS), "sessions"));
     for (const [option, value] of Object.entries({ onCreated, orm }))
       if (value !== undefined && typeof value !== "function") problems.push({ option, value, allowed: "a function" });
@@ -41,8 +43,8 @@ export function checkOptions(options: unknown, of: "openDatabase" | "openSqlite"
 }
 
 function programProblems(
-  { migrations, transactions: given, since = {}, timerMigrations = {} }: Readonly<Record<string, unknown>>,
-  isLegacy: boolean,
+  { migrations, transactions, since = {}, timerMigrations = {} }: Readonly<Record<string, unknown>>,
+  needsSince: boolean,
 ): ConfigProblem[] {
   const problems: ConfigProblem[] = [];
   const check = (option: string, value: unknown, isRight: boolean, allowed: string): void => {
@@ -57,12 +59,11 @@ function programProblems(
     const allowed = "a function (action, name) => action, under the number of a migration in the list, from 1";
     check(`timerMigrations.${key}`, value, isKnown && typeof value === "function", allowed);
   }
-  const transactions = given === undefined && !isLegacy ? {} : given;
   check("transactions", transactions, isRecord(transactions), "an object of functions");
   if (!isRecord(transactions)) return problems;
   for (const [name, value] of Object.entries(transactions))
     check(`transactions.${name}`, value, typeof value === "function", "a function ({ sql }, ...args) => result");
-  if (isLegacy || !isRecord(since)) problems.push(...unknownOptions(since, Object.keys(transactions), "since"));
+  if (needsSince || !isRecord(since)) problems.push(...unknownOptions(since, Object.keys(transactions), "since"));
   for (const [name, value] of Object.entries(isRecord(since) ? since : {}))
     check(`since.${name}`, value, value === undefined || isCount(value), "the number of a migration");
   return problems;

@@ -21,7 +21,7 @@ const TRIGGER = /^CREATE (TEMP |TEMPORARY )?TRIGGER$/;
 export function checkBeginning(text: string, place: keyof typeof BEGINNINGS): void {
   const [word = "nothing"] = wordsOf(text);
   if (BEGINNINGS[place].includes(word)) return;
-  throw new Error(
+  throw new SyntaxError(
     `a statement of a ${place} can't begin with ${word.slice(0, 40)}; rxraft manages the transactions and settings of SQLite, so use only ${BEGINNINGS[place].join(", ")}`,
   );
 }

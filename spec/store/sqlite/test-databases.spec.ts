@@ -106,7 +106,7 @@ describeWithSqlite("a test cluster of databases", () => {
 
   it.each([
     ["no options", undefined],
-    ["no transactions", { migrations }],
+    ["undefined transactions", { migrations, transactions: undefined }],
     ["a directory", { ...program, node: { dataDir: "./data" } }],
     ["an unknown option", { ...program, reducer: () => 0 }],
   ])("refuses %s", async (_, options) => {

@@ -7,6 +7,9 @@ import { quoted, wordsOf } from "../syntax.js";
 
 const LARGEST_ROWID = "9223372036854775807";
 
+/** The virtual tables that describe the file or the connection, rather than the schema or what a migration has set. */
+const ABOUT_FILE = /^(DBSTAT$|PRAGMA_(?!TABLE_|INDEX_|FOREIGN_KEY|USER_VERSION|APPLICATION_ID))/;
+
 interface Table {
   readonly name: string;
   readonly type: string;
@@ -48,13 +51,15 @@ export class WriteGuard {
     const has = (name: string): boolean => steps.some(({ opcode }) => opcode === name);
     const written = tablesOf("OpenWrite");
     const used = [...written, ...tablesOf("OpenRead"), ...tablesOf("Clear", "p1")];
-    const isLocal = (name: string): boolean => name === "DBSTAT" || (name.startsWith("PRAGMA_") && !maySeeSchema);
-    const suspects = has("VOpen") ? [...wordsOf(text)].filter((word) => isLocal(unquoted(word))) : [];
+    const words = has("VOpen") ? [...wordsOf(text)].filter((word) => !word.startsWith("'")).map(unquoted) : [];
+    const virtual = has("VOpen") ? [...words, ...this.tablesAboutFileIn(steps)] : [];
     const local =
       used.find(({ name, type }) => this.reserved.includes(name) || type === "shadow")?.name ??
-      suspects.filter((word) => !word.startsWith("'") || this.opens(steps, word)).map(unquoted)[0];
+      virtual.find((name) => name === "DBSTAT" || (name.startsWith("PRAGMA_") && !maySeeSchema));
     if (local !== undefined)
-      throw new Error(`a writing statement can't use ${local.toLowerCase()}; read it first, and pass on the values`);
+      throw new TypeError(
+        `a writing statement can't use ${local.toLowerCase()}; read it first, and pass on the values`,
+      );
     // A virtual table keeps its rows in shadow tables, which the program doesn't name.
     if (has("VUpdate")) written.push(...[...this.tables.values()].filter(({ type }) => type === "shadow"));
     return this.rowidCheckOf(written);
@@ -79,12 +84,12 @@ export class WriteGuard {
     };
   }
 
-  /** SQLite also takes a text for the name of a table. Its program has only the address of a virtual table. */
-  private opens(steps: readonly Step[], text: string): boolean {
-    const modules = this.db.prepare("SELECT upper(name) FROM pragma_module_list").pluck().all();
-    if (!modules.includes(unquoted(text))) return false;
-    const program = this.db.prepare<[], Step>(`EXPLAIN SELECT 1 FROM ${text}`).all();
-    return program.some(({ opcode, p4 }) => opcode === "VOpen" && steps.some((step) => step.p4 === p4));
+  /** Finds them also behind a view, a trigger or single quotes. The program has only the address of a virtual table. */
+  private tablesAboutFileIn(steps: readonly Step[]): string[] {
+    const modules = this.db.prepare<[], string>("SELECT upper(name) FROM pragma_module_list").pluck().all();
+    const programOf = (name: string): Step[] => this.db.prepare<[], Step>(`EXPLAIN SELECT 1 FROM ${name}`).all();
+    const isOpened = ({ opcode, p4 }: Step): boolean => opcode === "VOpen" && steps.some((step) => step.p4 === p4);
+    return modules.filter((name) => ABOUT_FILE.test(name) && programOf(name).some(isOpened));
   }
 }
 

@@ -5,7 +5,8 @@ import { describeWithSqlite } from "../support.js";
 
 const SCHEMA = `
   CREATE TABLE notes (id INTEGER PRIMARY KEY, text UNIQUE);
-  CREATE TABLE "it's größer" (a); CREATE TABLE optimize (a); CREATE VIRTUAL TABLE search USING fts4`;
+  CREATE TABLE "it's größer" (a); CREATE TABLE optimize (a); CREATE VIRTUAL TABLE search USING fts4;
+  CREATE VIEW files AS SELECT file FROM pragma_database_list`;
 
 describeWithSqlite("a D1 binding", () => {
   const open = () => openTestDatabases({ migrations: [SCHEMA] });
@@ -203,6 +204,7 @@ describeWithSqlite("a D1 binding", () => {
     ["SELECT :name", /write \? or \?1/],
     ["INSERT INTO notes (text) SELECT file FROM 'pragma_database_list'", /can't use pragma_database_list/],
     ["INSERT INTO notes (text) SELECT max(pageno) FROM (SELECT 1), 'dbstat'", /can't use dbstat/],
+    ["INSERT INTO notes (text) SELECT file FROM files", /can't use pragma_database_list/],
     [".tables", /sqlite_schema/],
     [" -- nothing", /empty/],
   ])("refuses %j, alone and in a batch", async (text, message) => {
