@@ -16,6 +16,8 @@ const BUG_CLASS = /^(Type|Reference|Syntax|URI|ImpureCall)Error$/;
 /** Programs validate with `RangeError`. Only the text tells those of V8 and better-sqlite3 from theirs. */
 const BUILT_IN_RANGE_ERROR =
   /^(Maximum call stack|Division by zero|Invalid (time value|count value|(typed array|array|string) length)|The number \S+ cannot be converted|Too (few|many) parameter values|Missing named parameter|The supplied SQL string)/;
+/** These may refuse the input of a caller. Unlike a `CHECK` or a `UNIQUE`, they hardly stop a timer on purpose. */
+const NO_RULE_FOR_TIMERS = /^SQLITE_CONSTRAINT_(NOTNULL|DATATYPE|FOREIGNKEY)$/;
 
 /** The functions that call the application's code. If a minifier renames them, a place may be reported a few times. */
 const CALLING_FRAME = /[ .](invoke|nextState|resultOf) \(/;
@@ -37,7 +39,7 @@ export class BugWarnings {
    * @param thrower such as "the reducer".
    */
   note(thrown: unknown, thrower: string, lost: keyof typeof CONSEQUENCES, index: LogIndex): void {
-    const bug = this.places.size < MAX_PLACES ? bugIn(thrown) : null;
+    const bug = this.places.size < MAX_PLACES ? bugIn(thrown, lost === "timer") : null;
     if (bug === null) return;
     const place = [thrower, lost, bug.name, ...bug.frames].join("\n");
     if (this.places.has(place)) return;
@@ -73,11 +75,11 @@ interface Bug {
   readonly frames: readonly string[];
 }
 
-function bugIn(thrown: unknown): Bug | null {
+function bugIn(thrown: unknown, isOfTimer: boolean): Bug | null {
   try {
     const outer = Object(thrown) as Error;
     const error = /^Drizzle(Query)?Error$/.test(outer.constructor.name) ? (Object(outer.cause) as Error) : outer;
-    if (!looksLikeBug(error)) return null;
+    if (!looksLikeBug(error, isOfTimer)) return null;
     const message = textOf(error.message);
     const frames = framesOf(textOf(error.stack), message);
     return { name: shortened(textOf(error.name)), message: shortened(message), frames };
@@ -86,13 +88,14 @@ function bugIn(thrown: unknown): Bug | null {
   }
 }
 
-function looksLikeBug(error: Error & { readonly code?: unknown }): boolean {
+function looksLikeBug(error: Error & { readonly code?: unknown }, isOfTimer: boolean): boolean {
   const { name } = error.constructor;
   if (name === "RangeError") return BUILT_IN_RANGE_ERROR.test(error.message);
   return (
     BUG_CLASS.test(name) ||
     error.code === "SQLITE_ERROR" ||
     error.code === "SQLITE_MISMATCH" ||
+    (isOfTimer && NO_RULE_FOR_TIMERS.test(textOf(error.code))) ||
     error instanceof EncodingError ||
     error instanceof ConfigError
   );

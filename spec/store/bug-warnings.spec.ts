@@ -214,6 +214,22 @@ describeWithSqlite("openDatabase", () => {
     );
   });
 
+  it("reports a missing value only if it drops a timer", async () => {
+    const transactions = {
+      empty: ({ sql }: TransactionContext) => sql`INSERT INTO names VALUES (NULL)`,
+      later: ({ at, now }: TransactionContext) => at("t", now, ["empty"]),
+    };
+    await using test = await openTestDatabases({
+      ids: ["a"],
+      migrations: ["CREATE TABLE names (name NOT NULL)"],
+      transactions,
+    });
+    await expect(test.member("a").run("empty")).rejects.toThrow(ActionRefusedError);
+    await test.member("a").run("later");
+    await test.advance(3_000);
+    expect(warnings).toEqual([expect.stringMatching("dropped[^]*NOT NULL")]);
+  });
+
   it("reports an error of SQLite that Drizzle has wrapped", async () => {
     const faulty = ({ orm }: { orm: BetterSQLite3Database }) =>
       orm.run(drizzleSql`INSERT INTO notes (text) VALUES (json('{'))`);
@@ -241,7 +257,8 @@ describeWithSqlite("openDatabase", () => {
     test.partition(behind.node.id);
     await leader.run("add", "tea");
     const shouted = behind.run("shout");
-    await test.advance(100);
+    // After the first migration, the member may first have to wait for the turns of the others.
+    while (shout.mock.calls.length === 0) await test.advance(10);
     test.heal();
     expect(await shouted).toBe("TEA");
     expect(shout.mock.results[0]?.type).toBe("throw");
