@@ -123,6 +123,7 @@ export interface ClientFlags {
   readonly path?: string;
   readonly file?: string;
   readonly write?: boolean;
+  readonly key?: string;
   readonly ifAbsent?: boolean;
   readonly ifRevision?: number;
   readonly yes?: boolean;
@@ -277,6 +278,11 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
   path: { flags: "--path <path>", description: "print only this part of the answer, such as answer.0.title" },
   file: { flags: "--file <file>", description: "file with the statements, in UTF-8 or UTF-16" },
   write: { flags: "--write", description: "keep the changes; without it, they are counted and rolled back" },
+  key: {
+    flags: "--key <key>",
+    description:
+      "with --write: an idempotency key, with which a repeated command takes effect only once (default: a random one)",
+  },
   yes: { flags: "--yes", description: "don't ask for confirmation (for scripts)" },
   ttl: {
     flags: "--ttl <seconds>",

@@ -1,8 +1,9 @@
-import { printable } from "../base/printable.js";
+import { randomUUID } from "node:crypto";
+import { printable, shellWord } from "../base/printable.js";
 import { encodingOf } from "../base/text.js";
 import { count } from "../ops/dashboard/words.js";
 import { cut } from "../ops/http/inspect/excerpt.js";
-import { SQL_LIMITS, type SqlAnswer, type SqlResult, type SqlValue } from "../ops/http/sql-route.js";
+import { SQL_LIMITS, type SqlAnswer, type SqlRequest, type SqlResult, type SqlValue } from "../ops/http/sql-route.js";
 import { type Cell, type ClientCommand, type ClientContext, print, table } from "./client-command.js";
 import { jsonCall, jsonOf, LostAnswerError, refusalOf, REPLY_MARGIN_MS } from "./cluster-client.js";
 import { CliError, EXIT, type Style } from "./terminal.js";
@@ -17,7 +18,7 @@ export const sqlCommand: ClientCommand = {
   name: "sql",
   arguments: "[statements]",
   summary: "Run SQL on a database, as one transaction. Without statements or --file, read them from standard input.",
-  options: ["file", "write", "limit"],
+  options: ["file", "write", "key", "limit"],
   details: `
 The command needs the role admin, and an opsHandler with \`sql: 'read'\` or \`sql: 'write'\`.
 A statement blocks its member while it runs, and Ctrl-C doesn't end it.
@@ -32,7 +33,7 @@ A statement blocks its member while it runs, and Ctrl-C doesn't end it.
     const limit = Math.min(flags.limit ?? SQL_LIMITS.defaultRows, SQL_LIMITS.rows);
     // SQLite ends a comment only at a line feed, so one before a lone carriage return could swallow a WHERE.
     const sql = (await inputOf(context)).replace(QUOTED_OR_RETURN, (token, end) => (end === undefined ? token : "\n"));
-    const answer = await send(context, { sql, limit, write: flags.write === true });
+    const answer = await send(context, { sql, limit, write: flags.write === true, key: flags.key ?? randomUUID() });
     print(context, answer, () => linesOf(answer, terminal.style));
     for (const note of new Set(answer.results.flatMap((result) => notesOn(result, limit, flags.json === true))))
       notes.line(note);
@@ -44,6 +45,7 @@ async function inputOf(context: ClientContext): Promise<string> {
   const [[argument], { file }] = [context.args, context.flags];
   if (argument !== undefined && file !== undefined)
     throw new CliError("give either statements or --file, not both", EXIT.usage);
+  if (/^\S+\.sql$/i.test(argument ?? "")) throw new CliError("to run a file, give its name with --file", EXIT.usage);
   if (argument !== undefined && argument !== "-") return argument;
   const isFile = file !== undefined && file !== "-";
   const bytes = await (isFile ? readBytes("--file", file) : context.readInput(2 * SQL_LIMITS.bodyBytes));
@@ -57,18 +59,18 @@ async function inputOf(context: ClientContext): Promise<string> {
 }
 
 /** Even a read is not repeated on another member once it may have begun, because it may never end. */
-async function send(
-  { cluster }: ClientContext,
-  body: { sql: string; limit: number; write: boolean },
-): Promise<SqlAnswer> {
-  const call = { ...jsonCall(body), timeoutMs: cluster.options.timeoutMs + REPLY_MARGIN_MS };
+async function send({ cluster }: ClientContext, body: Required<Omit<SqlRequest, "timeoutMs">>): Promise<SqlAnswer> {
+  const { timeoutMs } = cluster.options;
+  const call = { ...jsonCall({ timeoutMs, ...body }), timeoutMs: timeoutMs + REPLY_MARGIN_MS };
   if (Buffer.byteLength(call.body ?? "") > SQL_LIMITS.bodyBytes) throw tooLarge();
   const reply = await cluster.anyNode("POST", "/sql", call).catch((error: unknown) => {
-    if (body.write || !(error instanceof LostAnswerError)) throw error;
-    const advice =
-      "nothing was changed, but a slow statement blocks that member until it ends, or you kill its process";
-    throw new CliError(`${printable(error.reason)}; ${advice}`, EXIT.unavailable);
+    if (!(error instanceof LostAnswerError)) throw error;
+    if (body.write) throw unknownOutcome(error.reason, body.key);
+    const advice = "nothing was changed. A slow statement blocks that member until it ends; --timeout-s waits longer";
+    throw new CliError(`${printable(error.reason)}; ${advice}`);
   });
+  if (reply.status === 504 && refusalOf(reply).code === "indeterminate")
+    throw unknownOutcome("the member has not learned the outcome in time", body.key);
   if (reply.status === 404 && refusalOf(reply).code === "no_such_resource")
     throw new CliError(
       "the node runs no SQL; give its opsHandler the option `sql: 'read'` or `sql: 'write'`, and check the path in --endpoint",
@@ -78,6 +80,15 @@ async function send(
       "the SQL is too large for the web framework or a proxy; split it, or raise their limit on bodies",
     );
   return jsonOf(reply) as SqlAnswer;
+}
+
+/** A `SELECT` can't tell the outcome, because a slow write may commit after it. */
+function unknownOutcome(reason: string, key: string): CliError {
+  const advice = `To apply it exactly once, repeat the command within an hour, with --key ${shellWord(key)} and a longer --timeout-s`;
+  return new CliError(
+    `${printable(reason)}; the write may have taken effect, or may still do so. ${advice}`,
+    EXIT.indeterminate,
+  );
 }
 
 function tooLarge(): CliError {

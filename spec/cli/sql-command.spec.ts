@@ -141,6 +141,7 @@ describeWithSqlite("rxraft sql", () => {
     command.input = Buffer.from("SELECT 'ü'", "latin1");
     expect(await sql(null)).toMatchObject(failed("save it as UTF-8", EXIT.usage));
     expect(await sql("SELECT 1", { file: "a.sql" })).toMatchObject(failed("not both", EXIT.usage));
+    expect(await sql("fix.sql")).toMatchObject(failed("--file", EXIT.usage));
     expect(await sql("; -- nothing")).toMatchObject(failed("no statement", EXIT.usage));
     expect(await sql(" ".repeat(4 << 20))).toMatchObject(failed("more than 4 MiB", EXIT.usage));
     expect(await sql("SELECT 1;".repeat(10_001))).toMatchObject(failed("more than 10000 statements"));
@@ -205,7 +206,15 @@ describeWithSqlite("rxraft sql", () => {
     expect(() => handlerOf({ sql: true as never })).toThrow(ConfigError);
     expect(() => opsHandler(db, { sql: "read" })).toThrow(ConfigError);
     expect(() => opsHandler(db.node, { sql: "read", authorize: () => "admin" })).toThrow(ConfigError);
-    for (const wrong of [{ sql: 1 }, { write: "false" }, { limit: 0 }, { limit: 10_001 }, { values: [] }]) {
+    for (const wrong of [
+      { sql: 1 },
+      { write: "false" },
+      { limit: 0 },
+      { key: "" },
+      { timeoutMs: 0 },
+      { limit: 10_001 },
+      { values: [] },
+    ]) {
       const body = JSON.stringify({ sql: "SELECT 1", ...wrong });
       expect((await fetch(`http://${endpoints[0]}/sql`, { method: "POST", body })).status).toBe(400);
     }
@@ -215,9 +224,31 @@ describeWithSqlite("rxraft sql", () => {
     endpoints.unshift(
       await listen((request, response) => (request.method === "GET" ? response.end() : response.destroy())),
     );
-    expect(await sql("SELECT 1")).toMatchObject(failed("nothing was changed", EXIT.unavailable));
-    expect(await sql("DELETE FROM notes", { write: true })).toMatchObject(failed("may or may not", EXIT.indeterminate));
+    expect(await sql("SELECT 1")).toMatchObject(failed("nothing was changed"));
+    expect(await sql("DELETE FROM notes", { write: true })).toMatchObject(
+      failed("may still do so", EXIT.indeterminate),
+    );
     expect(await rows()).toEqual(["milk", "tea"]);
+  });
+
+  it("names a key after a lost answer, with which the repeated write takes effect once, on any member", async () => {
+    const [direct, handler] = [endpoints, handlerOf({ sql: "write" }, "b")];
+    const losing: RequestListener = (request, response) => {
+      if (request.method === "POST") response.end = () => response.destroy();
+      handler(request, response);
+    };
+    const insert = "INSERT INTO notes (text) VALUES ('oil')";
+    endpoints = [await listen(losing)];
+    const [, key = ""] = /--key (\S+)/.exec((await sql(insert, { write: true })).error ?? "") ?? [];
+    expect(await rows()).toEqual(["milk", "tea", "oil"]);
+    endpoints = direct;
+    expect(await json(insert, { write: true, key })).toMatchObject({ outcome: "written", changes: 1 });
+    expect(await sql("DELETE FROM notes", { write: true, key })).toMatchObject(failed("other statements"));
+    expect(await rows()).toEqual(["milk", "tea", "oil"]);
+
+    const large = () => sql(`${insert} RETURNING zeroblob(9000)`, { write: true, key: `${key} again` });
+    expect([await large(), await large()]).toMatchObject([{ code: EXIT.ok }, failed("have taken effect")]);
+    expect(await rows()).toHaveLength(4);
   });
 
   it("passes over a member that is cut off", async () => {

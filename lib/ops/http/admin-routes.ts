@@ -14,14 +14,24 @@ import { clusterIdOf, reportBackup } from "../recovery/backup-report.js";
 import { encodeBackup } from "../recovery/backup.js";
 import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf } from "./exchange.js";
 import type { Handler, ServedNode, OpsService, Routes } from "./handler.js";
-import { allow, type Check, checked, checkFields, type Fields, flag, isFields, parseBody, show } from "./json-body.js";
+import {
+  allow,
+  type Check,
+  checked,
+  checkFields,
+  type Fields,
+  flag,
+  isFields,
+  parseBody,
+  show,
+  timeLimit,
+} from "./json-body.js";
 import { configurationReport, FORWARD_HEADER, httpOf, leaderReport, membersReport } from "./member-report.js";
 import { resetPipe } from "./pipe-reset.js";
 import { resetSchedule } from "./schedule-reset.js";
 import { shrinkDatabase } from "./shrink.js";
 
 const COMPARE_TIMEOUT_MS = 300_000;
-const MAX_TIMEOUT_MS = 86_400_000;
 
 /**
  * The routes that administer the cluster. Only the leader can change members, transfer leadership or step down, so a
@@ -328,10 +338,6 @@ const pipeName = allow(`the name of a pipe, of 1 to ${MAX_PIPE_NAME} characters`
 );
 const finite = allow("a number", (value) => typeof value === "number");
 const logIndex = allow("the index of a configuration", (value) => Number.isSafeInteger(value) && Number(value) >= 0);
-const timeLimit = allow(
-  `an integer from 1 to ${MAX_TIMEOUT_MS}`,
-  (value) => Number.isInteger(value) && Number(value) >= 1 && Number(value) <= MAX_TIMEOUT_MS,
-);
 const address = allow("host:port", (value) => typeof value === "string" && addressFault(value) === null);
 const labels = allow(
   "an object whose values are strings",

@@ -59,6 +59,12 @@ export function allow(allowed: string, isAllowed: (value: unknown) => boolean): 
 
 export const flag = allow("true or false", (value) => typeof value === "boolean");
 
+const MAX_TIMEOUT_MS = 86_400_000;
+export const timeLimit = allow(
+  `an integer from 1 to ${MAX_TIMEOUT_MS}`,
+  (value) => Number.isInteger(value) && Number(value) >= 1 && Number(value) <= MAX_TIMEOUT_MS,
+);
+
 export function isFields(value: unknown): value is Fields {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }

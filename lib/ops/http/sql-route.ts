@@ -1,5 +1,6 @@
-import { ActionRefusedError, ConfigError, EncodingError } from "../../base/errors.js";
+import { ActionRefusedError, ConfigError, EncodingError, KeyReusedError, ResultLostError } from "../../base/errors.js";
 import { isCount } from "../../base/fields.js";
+import { isName } from "../../store/coordination/fields.js";
 import type { StatementResult } from "../../store/sqlite/effects/sql-batch.js";
 import { withoutOuterTransaction } from "../../store/sqlite/plain/parse.js";
 import type { PlainSql } from "../../store/sqlite/plain/plain-sql.js";
@@ -8,7 +9,7 @@ import { catchUp } from "./catch-up.js";
 import { type Exchange, HttpProblem, paramsOf } from "./exchange.js";
 import type { OpsService, Routes } from "./handler.js";
 import { cut } from "./inspect/excerpt.js";
-import { allow, checked, flag, parseBody } from "./json-body.js";
+import { allow, checked, flag, parseBody, timeLimit } from "./json-body.js";
 
 export const SQL_LIMITS = Object.freeze({
   bodyBytes: 4 << 20,
@@ -17,6 +18,7 @@ export const SQL_LIMITS = Object.freeze({
   rows: 10_000,
   /** Of all rows in one answer, by their estimated size. */
   answerBytes: 4 << 20,
+  keyLength: 100,
   messageLength: 1_000,
 });
 
@@ -41,15 +43,21 @@ export interface SqlResult {
 /** An object stands for what JSON can't hold: bytes in hex, an unsafe integer, or an infinity. */
 export type SqlValue = null | string | number | { readonly blob: string } | { readonly number: string };
 
-interface SqlRequest {
-  readonly statements: readonly string[];
-  readonly write: boolean;
-  readonly limit: number;
+/** The body of `POST /sql`. */
+export interface SqlRequest {
+  readonly sql?: string;
+  readonly write?: boolean;
+  readonly limit?: number;
+  /** The idempotency key of a write. */
+  readonly key?: string;
+  readonly timeoutMs?: number;
 }
 
 const FIELDS = {
   sql: allow("a string", (value) => typeof value === "string"),
   write: flag,
+  key: allow(`1 to ${SQL_LIMITS.keyLength} characters`, (value) => isName(value, SQL_LIMITS.keyLength)),
+  timeoutMs: timeLimit,
   limit: allow(
     `an integer from 1 to ${SQL_LIMITS.rows}`,
     (value) => isCount(value) && value >= 1 && value <= SQL_LIMITS.rows,
@@ -70,7 +78,7 @@ export function sqlRoutes(target: Target): Routes {
         service.admission.admit(exchange.declaredLength(SQL_LIMITS.bodyBytes), async (growTo) => {
           paramsOf(exchange.query, []);
           const body = await exchange.readBody(SQL_LIMITS.bodyBytes, service.limits.bodyTimeoutMs, growTo);
-          const answer = await answerTo(requestOf(body), target, exchange, service).catch(asProblem);
+          const answer = await answerTo(checked(parseBody(body), FIELDS), target, exchange, service).catch(asProblem);
           exchange.set("Cache-Control", "no-store");
           exchange.json(answer);
         }),
@@ -79,24 +87,23 @@ export function sqlRoutes(target: Target): Routes {
 }
 
 /** @throws {HttpProblem} 400 or 413 */
-function requestOf(body: Uint8Array): SqlRequest {
-  const { sql = "", write = false, limit = SQL_LIMITS.defaultRows } = checked(parseBody(body), FIELDS);
-  const statements = withoutOuterTransaction(splitScript(sql as string));
+function statementsIn(sql: string): readonly string[] {
+  const statements = withoutOuterTransaction(splitScript(sql));
   if (statements.length === 0) throw new HttpProblem(400, "bad_request", "the SQL has no statement");
-  if (statements.length <= SQL_LIMITS.statements) return { statements, write: write === true, limit: limit as number };
+  if (statements.length <= SQL_LIMITS.statements) return statements;
   const message = `the SQL has more than ${SQL_LIMITS.statements} statements; split it, or insert several rows with each`;
   throw new HttpProblem(413, "too_large", message);
 }
 
 async function answerTo(
-  { statements, write, limit }: SqlRequest,
+  { sql = "", write = false, limit = SQL_LIMITS.defaultRows, key, timeoutMs }: SqlRequest,
   { plainSql, mayWrite }: Target,
   { gone: signal }: Exchange,
   { node, limits }: OpsService,
 ): Promise<SqlAnswer> {
   const bounds = { rows: limit, bytes: SQL_LIMITS.answerBytes };
   const plan = plainSql.plan(
-    statements.map((text) => [text, []]),
+    statementsIn(sql).map((text) => [text, []]),
     { bounds, isScript: true },
   );
   if (plan.writes && !mayWrite)
@@ -106,11 +113,13 @@ async function answerTo(
       "this member only reads; to change rows, give its opsHandler the option `sql: 'write'`",
     );
   // Only this wait may send the caller on to another member. A slow statement would block each of them in turn.
-  const deadline = performance.now() + limits.callTimeoutMs;
-  await catchUp(node, "nothing was run", { timeoutMs: Math.ceil(limits.callTimeoutMs / 2), signal });
-  const options = { timeoutMs: Math.max(1, Math.ceil(deadline - performance.now())), signal };
+  const options = { timeoutMs: timeoutMs ?? limits.callTimeoutMs, signal };
+  const catchUpMs = Math.ceil(Math.min(options.timeoutMs, limits.callTimeoutMs) / 2);
+  await catchUp(node, "nothing was run", { timeoutMs: catchUpMs, signal });
   const outcome = !plan.writes ? "read" : write ? "written" : "dryRun";
-  const results = await (outcome === "dryRun" ? plainSql.dryRun(plan, options) : plainSql.run(plan, options));
+  // The member's own calls have their keys in the same table.
+  const ofRun = { key: key === undefined ? key : `rxraft sql/${key}`, ...options };
+  const results = await (outcome === "dryRun" ? plainSql.dryRun(plan, options) : plainSql.run(plan, ofRun));
   const changes = results.reduce((sum, [each]) => sum + each, 0);
   return { node: node.id, outcome, changes, results: results.map(resultOf) };
 }
@@ -128,6 +137,18 @@ function valueOf(value: unknown): SqlValue {
 function asProblem(error: unknown): never {
   if (error instanceof ActionRefusedError || error instanceof EncodingError)
     throw new HttpProblem(409, "sql_failed", `${cut(error.message, SQL_LIMITS.messageLength)}; nothing was changed`);
+  if (error instanceof KeyReusedError)
+    throw new HttpProblem(
+      409,
+      "key_reused",
+      "the key was used with other statements or another limit; nothing was changed",
+    );
+  if (error instanceof ResultLostError)
+    throw new HttpProblem(
+      409,
+      "already_written",
+      "the statements with this key have taken effect, so don't repeat them; their result was too large to keep",
+    );
   // This member's migrations don't fit the database. Another one can correct the rows that have made them fail.
   throw error instanceof ConfigError ? new HttpProblem(503, "unavailable", error.message) : error;
 }

@@ -1,6 +1,7 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
+import { EXAMPLE_TOKEN } from "../../package/docs/user-project.js";
 import { useCopyOf } from "../../package/examples/copy.js";
 import { defined } from "../../support/defined.js";
 import { needing } from "../../support/skipping.js";
@@ -69,9 +70,16 @@ describeWithSqlite("the orders service", () => {
       await Promise.all([cluster.deploy("a", "outbox"), cluster.deploy("b", "outbox")]);
       await post(`${cluster.originOf("b")}/orders`, { item: "teapot" });
       await cluster.deploy("a", "with-sql");
-      const correct = (...flags: string[]) =>
-        cluster.sql("a", "UPDATE orders SET item = item || 's' RETURNING item", "--timeout-s", "300", ...flags);
-      expect(await correct("--write")).toMatchObject({ code: 1, stderr: expect.stringMatching(/format 5 .*\bb\b/) });
+      const sql = "UPDATE orders SET item = item || 's' RETURNING item";
+      const correct = (...flags: string[]) => cluster.sql("a", sql, "--timeout-s", "300", ...flags);
+      const request = {
+        method: "POST",
+        headers: { authorization: `Bearer ${EXAMPLE_TOKEN}` },
+        body: JSON.stringify({ sql, write: true }),
+      };
+      expect(await (await fetch(`${cluster.originOf("a")}/raft/sql`, request)).json()).toEqual({
+        error: { code: "timeout", message: expect.stringMatching(/format 5 .*\bb\b/) },
+      });
       expect((await correct()).lines).toContain("teapots");
       await cluster.deploy("b", "with-sql");
       expect(await correct("--write")).toMatchObject({ code: 0 });

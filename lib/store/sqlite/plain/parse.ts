@@ -79,7 +79,7 @@ function refusalOf(verb: string): string {
   if (verb === ".")
     return "only the sqlite3 shell has commands with a dot; for the tables, use SELECT sql FROM sqlite_schema";
   if (OF_TRANSACTIONS.includes(verb))
-    return `${verb} is not allowed, because no transaction stays open between calls; send the statements as one batch or script, which is atomic, or declare a transaction in openDatabase`;
+    return `${verb} is not allowed, because no transaction stays open between calls; one batch or script is atomic without it; for more than that, declare a transaction in openDatabase`;
   if (OF_THE_SCHEMA.includes(verb))
     return `${verb} is not allowed, because only a migration may change the schema; add the statement to the migrations of openDatabase`;
   return `a statement can't begin with ${verb.slice(0, 40)}; use ${[...READS, "WITH", ...WRITES].join(", ")}`;

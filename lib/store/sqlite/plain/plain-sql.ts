@@ -1,6 +1,7 @@
 import type { CallOptions } from "../../../base/call.js";
 import { limitsOf } from "../../../base/limits.js";
 import type { Clock } from "../../../base/ports.js";
+import type { DispatchOptions } from "../../interface.js";
 import type { UserOptions } from "../../user-option.js";
 import { reasonOf } from "../driver.js";
 import type { DatabaseMember } from "../effects/member.js";
@@ -13,7 +14,7 @@ import { parse, valuesFor } from "./parse.js";
 
 export interface StoreCalls {
   read<A>(query: () => A, options: CallOptions): Promise<A>;
-  dispatch(batch: SqlBatch, options: CallOptions & UserOptions): Promise<object>;
+  dispatch(batch: SqlBatch, options: DispatchOptions & UserOptions): Promise<object>;
 }
 
 interface Parts {
@@ -56,13 +57,13 @@ export class PlainSql {
   }
 
   /** A batch that writes is one transaction, and any other is one linearizable read. Throws like `dispatch` or `read`. */
-  run({ batch, writes }: Plan, options: CallOptions & UserOptions): Promise<StatementResult[]> {
+  run({ batch, writes }: Plan, options: DispatchOptions & UserOptions): Promise<StatementResult[]> {
     const { store } = this.parts;
     if (writes)
       return store
         .dispatch(batch, options)
         .then((applied) => (applied as { readonly value: StatementResult[] }).value, asTransactionRefused);
-    const { user: _user, ...ofRead } = options;
+    const { user: _user, key: _key, ...ofRead } = options;
     return store.read(() => this.read(batch), ofRead);
   }
 
