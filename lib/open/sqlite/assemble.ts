@@ -17,7 +17,7 @@ import { actionCodec, callOf, isMigration, outcomeCodec, valueCodec, versionOf }
 import { SqliteMachine } from "../../store/sqlite/machine.js";
 import type { Member, MemberParts } from "../../store/sqlite/member.js";
 import type { CommonOptions, OnCreated } from "./options.js";
-import { PlainSql } from "../../store/sqlite/plain/plain-sql.js";
+import { PlainSqlRunner } from "../../store/sqlite/plain/runner.js";
 import type { MemberProgram, SqliteState } from "../../store/sqlite/program.js";
 import { SqliteStore } from "../../store/sqlite/store.js";
 import { actionIn } from "../../store/sqlite/transitions.js";
@@ -101,7 +101,9 @@ export async function openMember(
       clock,
       requestTimeoutMs,
       plainSqlOf: (store) =>
-        member instanceof DatabaseMember ? new PlainSql({ store, machine, member, clock, requestTimeoutMs }) : null,
+        member instanceof DatabaseMember
+          ? new PlainSqlRunner({ store, machine, member, clock, requestTimeoutMs })
+          : null,
     },
   );
 }

@@ -1,9 +1,8 @@
 import { ActionRefusedError, ConfigError, EncodingError, KeyReusedError, ResultLostError } from "../../base/errors.js";
 import { isCount } from "../../base/fields.js";
 import { isName } from "../../store/coordination/fields.js";
-import type { StatementResult } from "../../store/sqlite/effects/sql-batch.js";
 import { withoutOuterTransaction } from "../../store/sqlite/plain/parse.js";
-import type { PlainSql } from "../../store/sqlite/plain/plain-sql.js";
+import type { PlainSql, StatementResult } from "../../store/sqlite/plain-sql.js";
 import { splitScript } from "../../store/sqlite/syntax.js";
 import { catchUp } from "./catch-up.js";
 import { type Exchange, HttpProblem, paramsOf } from "./exchange.js";

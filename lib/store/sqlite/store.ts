@@ -23,7 +23,7 @@ import type { UserOptions } from "../user-option.js";
 import { codeOf } from "./driver.js";
 import { isKind } from "./effects/entries.js";
 import { callOf } from "./entries.js";
-import type { PlainSql, StoreCalls } from "./plain/plain-sql.js";
+import type { PlainSql, StoreCalls } from "./plain-sql.js";
 import type {
   ActionOf,
   AnyTransactions,
@@ -89,7 +89,7 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
    * Null for `openSqlite`.
    * @internal
    */
-  readonly plainSql: PlainSql | null;
+  readonly plainSql?: PlainSql | null;
 
   /** @internal */
   constructor(

@@ -1,33 +1,10 @@
-/** A transaction that the program has not declared: a list of statements. `plain/` makes them. */
+/** Recognises and runs a transaction that the program has not declared: a list of statements. */
 import { RaftError } from "../../../base/errors.js";
 import { fieldsOf } from "../../../base/fields.js";
 import { estimateBytes } from "../../pending-bytes.js";
 import { codeOf, reasonOf } from "../driver.js";
+import type { SqlBatch, StatementResult } from "../plain-sql.js";
 import { OF_THE_DATA, type Recording } from "./recording.js";
-
-/**
- * Only a member can make this command. What comes from a client, a timer or a will must pass `callOf`, which takes
- * nothing but an array with a declared name. The log never has the command itself, only its `Effect`.
- */
-export interface SqlBatch {
-  readonly kind: "batch";
-  readonly statements: readonly (readonly [text: string, values: readonly unknown[]])[];
-  /** The most rows in the result of each statement, and about the most bytes in all results. Default: no bounds. */
-  readonly bounds?: { readonly rows: number; readonly bytes: number };
-  /** True if a statement that only reads ends at its first row. */
-  readonly isFirstEnough?: boolean;
-  /** True if an error says which statement has failed. Otherwise it has just SQLite's text, which libraries parse. */
-  readonly isScript?: boolean;
-}
-
-/** A tuple, because the log has it. It ends after the rowid if the statement has no columns. */
-export type StatementResult = readonly [
-  changes: number,
-  lastRowid: number | bigint,
-  columns?: readonly string[],
-  rows?: readonly (readonly unknown[])[],
-  isCut?: boolean,
-];
 
 export function isSqlBatch(command: unknown): command is SqlBatch {
   return fieldsOf(command)["kind"] === "batch";

@@ -18,6 +18,7 @@ import { codeOf, reasonOf } from "../driver.js";
 import { accepted, actionCodec, callOf, valueCodec } from "../entries.js";
 import { invoke } from "../invoke.js";
 import { problemIn } from "../migration-check.js";
+import type { SqlBatch } from "../plain-sql.js";
 import type { AnyTransactions, TransactionContext } from "../program.js";
 import { definitionsOf } from "../schema.js";
 import type { ApplyContext } from "./apply.js";
@@ -25,7 +26,7 @@ import { requireWorkingDefaults } from "./default-check.js";
 import { type Circumstances, type Effect, TIMER_WRITES, type TriedMigration } from "./entries.js";
 import { requireFinished } from "./orm-connection.js";
 import { Recording } from "./recording.js";
-import { runStatements, type SqlBatch } from "./sql-batch.js";
+import { runStatements } from "./sql-batch.js";
 import { actionOf, valuesOf } from "./timer-rows.js";
 import { WriteGuard } from "./write-guard.js";
 

@@ -1,14 +1,12 @@
 import { refuseUnknownOptions } from "../../../base/check.js";
 import { ConfigError } from "../../../base/errors.js";
 import { userOf, type UserOptions } from "../../user-option.js";
-import type { SqlBatch, StatementResult } from "../effects/sql-batch.js";
+import { type PlainSql, plainSqlOf, type SqlBatch, type StatementResult } from "../plain-sql.js";
 import type { AnyTransactions } from "../program.js";
 import type { DatabaseStore } from "../store.js";
 import { splitScript } from "../syntax.js";
 import type { D1Binding, D1Result, D1Statement } from "./d1-interface.js";
 import { fromSqlite, objectsOf, toSqlite } from "./d1-values.js";
-import type { PlainSql } from "./plain-sql.js";
-import { plainSqlOf } from "./plain-sql-of.js";
 
 type Send = (...batch: Parameters<PlainSql["plan"]>) => Promise<StatementResult[]>;
 

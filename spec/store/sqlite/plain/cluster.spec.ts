@@ -14,7 +14,7 @@ import {
   TransactionRefusedError,
 } from "../../../../lib/open/sqlite/index.js";
 import { opsHandler } from "../../../../lib/ops/http/index.js";
-import type { SqlBatch } from "../../../../lib/store/sqlite/effects/sql-batch.js";
+import type { SqlBatch } from "../../../../lib/store/sqlite/plain-sql.js";
 import { openTestDatabases } from "../../../../lib/testing/index.js";
 import { add, failureOf, NOTES, PROGRAM, texts } from "../database/support.js";
 import { clusters } from "../members.js";

@@ -5,17 +5,13 @@ import type { DispatchOptions } from "../../interface.js";
 import type { UserOptions } from "../../user-option.js";
 import { reasonOf } from "../driver.js";
 import type { DatabaseMember } from "../effects/member.js";
-import { inScript, isOfStatement, runStatements, type SqlBatch, type StatementResult } from "../effects/sql-batch.js";
+import { inScript, isOfStatement, runStatements } from "../effects/sql-batch.js";
 import { StatementCache } from "../effects/statements.js";
 import { valueCodec } from "../entries.js";
 import type { SqliteMachine } from "../machine.js";
+import type { PlainSql, Plan, SqlBatch, StatementResult, StoreCalls } from "../plain-sql.js";
 import { asTransactionRefused, TransactionRefusedError } from "../refusal.js";
 import { parse, valuesFor } from "./parse.js";
-
-export interface StoreCalls {
-  read<A>(query: () => A, options: CallOptions): Promise<A>;
-  dispatch(batch: SqlBatch, options: DispatchOptions & UserOptions): Promise<object>;
-}
 
 interface Parts {
   readonly store: StoreCalls;
@@ -25,17 +21,7 @@ interface Parts {
   readonly requestTimeoutMs: number;
 }
 
-/** A batch whose statements are all allowed. */
-export interface Plan {
-  readonly batch: SqlBatch;
-  readonly writes: boolean;
-}
-
-/**
- * Runs the statements of `d1Of` and of `rxraft sql` on a member. If a statement is not allowed or fails, the error is a
- * `TransactionRefusedError`, and the batch has had no effect.
- */
-export class PlainSql {
+export class PlainSqlRunner implements PlainSql {
   private readonly parsed = new StatementCache(parse);
 
   constructor(private readonly parts: Parts) {}
@@ -56,7 +42,6 @@ export class PlainSql {
     return { batch: { kind: "batch", statements, ...options }, writes };
   }
 
-  /** A batch that writes is one transaction, and any other is one linearizable read. Throws like `dispatch` or `read`. */
   run({ batch, writes }: Plan, options: DispatchOptions & UserOptions): Promise<StatementResult[]> {
     const { store } = this.parts;
     if (writes)
@@ -67,7 +52,6 @@ export class PlainSql {
     return store.read(() => this.read(batch), ofRead);
   }
 
-  /** Returns what `run` would, but logs nothing, and leaves the rows as they are. */
   async dryRun({ batch }: Plan, options: CallOptions): Promise<StatementResult[]> {
     const { store, member, clock, requestTimeoutMs } = this.parts;
     const limits = limitsOf("read", options, requestTimeoutMs, clock);
