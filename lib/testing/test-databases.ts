@@ -52,10 +52,15 @@ export interface TestDatabases<T extends AnyTransactions, Q = NoQueries, Orm = n
  * await using cluster = await openTestDatabases({ migrations, transactions });
  * await cluster.member('b').run('add', 'buy milk');
  */
-export async function openTestDatabases<T extends DatabaseTransactions<Orm>, Q = NoQueries, Orm = never>(
+export async function openTestDatabases<
+  T extends DatabaseTransactions<Orm>,
+  Q = NoQueries,
+  Orm = never,
+  List extends Iterable<string> = Iterable<string>,
+>(
   options:
     | TestDatabasesOptions<T, Q, Orm>
-    | (Omit<TestDatabasesOptions<never, Q, Orm>, "transactions"> & NoTransactions<T, Q>),
+    | (Omit<TestDatabasesOptions<never, Q, Orm>, "transactions"> & NoTransactions<List>),
 ): Promise<TestDatabases<T, Q, Orm>> {
   if (!isRecord(options))
     refuseUnknownOptions(options, ["migrations", "transactions", "ids", "node", "startTime", "jumps"]);

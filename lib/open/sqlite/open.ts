@@ -39,10 +39,13 @@ export interface PlainSqlOptions<Q = NoQueries, Orm = never> extends CommonOptio
 }
 
 /**
- * Fits a call without `transactions`. It is `never` in the `Parameters` of a function, where `T` has names or `Q` is
- * unknown. Programs derive their types from those, so an optional field or an overload would break them.
+ * Fits a call without `transactions`. Programs derive types from the parameters of `openDatabase`, and rely on that option
+ * there, so neither an optional field nor an overload would do. Only a call infers `List`, from its `migrations`.
+ * Anywhere else it is a mere `Iterable`, without a length, and the `undefined` makes this type `never`.
  */
-export type NoTransactions<T, Q> = [string, Q] extends [keyof T, object] ? { readonly transactions?: never } : never;
+export type NoTransactions<List> = { readonly migrations: List } & (List extends { readonly length: number }
+  ? { readonly transactions?: never }
+  : undefined);
 
 /**
  * Creates and starts one member of a replicated SQLite database. A transaction runs on the member that is called, and
@@ -65,8 +68,9 @@ export function openDatabase<
   Q = NoQueries,
   // The compiler checks the transactions once before it has looked at `orm`. Only `never` fits them all.
   Orm = never,
+  List extends Iterable<string> = Iterable<string>,
 >(
-  options: DatabaseOptions<T, Q, Orm> | (PlainSqlOptions<Q, Orm> & NoTransactions<T, Q>),
+  options: DatabaseOptions<T, Q, Orm> | (PlainSqlOptions<Q, Orm> & NoTransactions<List>),
   onCreated?: OnCreated,
 ): Promise<DatabaseStore<T, Q>> {
   return openDatabaseIn<T, Q, Orm>(undefined, options, onCreated);

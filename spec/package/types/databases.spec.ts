@@ -84,11 +84,14 @@ describe("openDatabase", () => {
   });
 
   it("can be wrapped, and takes untyped transactions", () => {
-    const _wrapped: typeof openDatabase = (options, onCreated) => openDatabase(options, onCreated);
+    const _wrapped: typeof openDatabase = (options, onCreated) =>
+      openDatabase({ ...options, migrations: Object.keys(options.transactions) }, onCreated);
+    const _derived = <T extends DatabaseTransactions>(options: Parameters<typeof openDatabase<T>>[0]): T =>
+      options.transactions;
     const _generic = <T extends DatabaseTransactions, Q>(options: DatabaseOptions<T, Q>) => openDatabase(options);
     const _untyped = async (): Promise<unknown> =>
       (await openDatabase({ ...common, transactions: JSON.parse("") })).run("add", 1);
-    expectTypeOf([_wrapped, _generic, _untyped]).items.toBeFunction();
+    expectTypeOf([_wrapped, _derived, _generic, _untyped]).items.toBeFunction();
     expectTypeOf<Parameters<typeof openDatabase>[0]>().toExtend<
       DatabaseOptions<DatabaseTransactions, unknown, unknown>
     >();
