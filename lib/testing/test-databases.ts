@@ -64,13 +64,7 @@ export async function openTestDatabases<
 ): Promise<TestDatabases<T, Q, Orm>> {
   if (!isRecord(options))
     refuseUnknownOptions(options, ["migrations", "transactions", "ids", "node", "startTime", "jumps"]);
-  const {
-    ids: _ids,
-    startTime: _startTime,
-    jumps: _jumps,
-    node,
-    ...first
-  } = options as TestDatabasesOptions<T, Q, Orm>;
+  const { ids: _ids, startTime: _startTime, jumps: _jumps, node, ...first } = options;
   if (isRecord(node) && "dataDir" in node)
     throw new ConfigError([
       {
