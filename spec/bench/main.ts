@@ -14,6 +14,7 @@ import { comparison } from "./parts/comparison.js";
 import { data } from "./parts/data.js";
 import { database } from "./parts/database.js";
 import { delays, stalls } from "./parts/delays.js";
+import { hops } from "./parts/hops.js";
 import { largeCommands, library, manyKeys } from "./parts/library.js";
 import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
 import { largeState, restart } from "./parts/recovery.js";
@@ -21,6 +22,7 @@ import { regression } from "./parts/regression.js";
 import { rejoin } from "./parts/rejoin.js";
 import { release } from "./parts/release.js";
 import { requests } from "./parts/requests.js";
+import { saturated } from "./parts/saturated.js";
 import { service } from "./parts/service.js";
 import { soak } from "./parts/soak.js";
 import { sqlite } from "./parts/sqlite.js";
@@ -38,6 +40,8 @@ const PARTS = [
   { name: "light", measure: requests, title: "latency and CPU time at 10 to 1,000 writes a second, beside the same" },
   { name: "orders", measure: orders, title: "writes and reads of openDatabase, beside PostgreSQL and rxraft 0.2.0" },
   { name: "limiter", measure: limiter, title: "writes and reads of a rate limiter, beside Redis and rxraft 0.2.0" },
+  { name: "hops", measure: hops, title: "the orders in three zones on a virtual clock, beside rxraft 0.3.0" },
+  { name: "saturated", measure: saturated, title: "the peak rate of orders on loopback, beside rxraft 0.3.0" },
   { name: "regression", measure: regression, title: "the rates and the memory of spread, beside rxraft 0.2.0" },
   { name: "release", measure: release, title: "calls, arrays, catch-up and replay, beside rxraft 0.1.0" },
   { name: "dispatch", measure: library, title: "a store in three processes, beside hashicorp/raft" },
@@ -87,7 +91,7 @@ const USAGE = `npm run bench -- [part …] [options]
 Measures this library beside its peers, and prints its figures and budgets. The first run builds the peers in
 .build/peers, with Go, Rust, npm and apt. It names a peer that it can't build, and leaves it out.
 The parts orders and limiter start PostgreSQL and Redis, which must be installed: apt install postgresql redis-server.
-The parts orders, data, database, batch, pipe, sqlite, rejoin and soak need npm run build:sqlite.
+The parts orders, hops, saturated, data, database, batch, pipe, sqlite, rejoin and soak need npm run build:sqlite.
 
 Parts (default: all but those on request):
 ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
@@ -106,7 +110,7 @@ ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
   --against <build>     another build, such as ../other-clone/dist, which takes turns with this one in the parts
                         spread, light, orders, limiter, dispatch, propose, memory, service, handover, live, remote,
                         held, large, transitions, pipe and rejoin. May be given more than once. "--against dist" shows
-                        how much the ratios vary by chance.
+                        how much the ratios vary by chance. In the parts hops and saturated, it replaces the release.
   --help                this text
 `;
 

@@ -10,6 +10,7 @@ const TABLES = {
   rates: { title: "Rates", header: ["workload", "system", "calls per second", "p99, ms", "first row / this row"] },
   orders: { title: "Orders, beside PostgreSQL", header: besideHeader("PostgreSQL") },
   limiter: { title: "A rate limiter, beside Redis", header: besideHeader("Redis") },
+  hops: { title: "Three zones on a virtual clock", header: ["system", "workload", "p50 / p99, ms", "failed calls"] },
   light: {
     title: "Light loads",
     header: ["workload", "system", "median, ms", "p99, ms", "CPU time of all servers, % of a core"],
@@ -45,6 +46,7 @@ export class Report {
     rates: [],
     orders: [],
     limiter: [],
+    hops: [],
     light: [],
     delays: [],
     clients: [],

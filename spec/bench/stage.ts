@@ -100,6 +100,12 @@ export class Stage {
     return started;
   }
 
+  /** Starts what a part's budgets refer to: the builds of `--against`, or else a release. */
+  async baselines<T>(name: string, release: Tool, start: (name: string, build: string) => Promise<T>): Promise<T[]> {
+    if (this.setting.against.length > 0) return await this.otherBuilds(start);
+    return await this.peer(name, () => start(name, this.tool(release)));
+  }
+
   async close(): Promise<void> {
     this.#isClosed = true;
     await Promise.all(this.#programs.map((program) => program.kill()));

@@ -7,7 +7,7 @@ import type * as Ops from "../../../lib/ops/http/index.js";
 import type { LoadOrder } from "../load.js";
 import { obey } from "../orders.js";
 import type { NodeOptions } from "./applications.js";
-import { anyId, callsOf, EXPIRY_MS, loadWith, NOTE, schemaOfOrders, type Work } from "./workloads.js";
+import { anyId, callsOf, EXPIRY_MS, loadWith, NOTE, SHOP, type Work } from "./workloads.js";
 
 export interface WorkloadMemberTask {
   /** URL of the directory with the library's `index.js`. */
@@ -37,21 +37,7 @@ const { build, work, opener, pipe, usesBatches, node, port, token } = JSON.parse
 
 async function openOrders() {
   const library = (await import(`${build}sqlite/index.js`)) as Record<typeof opener, typeof Sqlite.openDatabase>;
-  return await library[opener]({
-    node,
-    migrations: [schemaOfOrders("INTEGER")],
-    transactions: {
-      order({ sql }, customer: number, item: number, note: string) {
-        sql`UPDATE stock SET units = units - 1 WHERE item = ${item}`;
-        sql`UPDATE customers SET orders = orders + 1 WHERE id = ${customer}`;
-        return sql`INSERT INTO orders (customer, item, note) VALUES (${customer}, ${item}, ${note}) RETURNING id`[0];
-      },
-    },
-    queries: {
-      latest: ({ sql }, customer: number) =>
-        sql`SELECT id, item FROM orders WHERE customer = ${customer} ORDER BY id DESC LIMIT 3`,
-    },
-  });
+  return await library[opener]({ node, ...SHOP });
 }
 
 async function openLimiter() {

@@ -1,4 +1,5 @@
 // The two services that rxraft runs beside a database server: a shop's orders, and a rate limiter.
+import type { QueryContext } from "../../../lib/store/sqlite/program.js";
 import { closedLoop, KEYS, type Load, type LoadOrder } from "../load.js";
 
 export type Work = "orders" | "limiter";
@@ -8,6 +9,27 @@ export type Calls = Record<Operation, () => Promise<unknown>>;
 
 export const NOTE = "n".repeat(200);
 export const EXPIRY_MS = 600_000;
+/** The round trip between two zones, and the sync of a disk there. */
+export const PING_MS = 1;
+export const SYNC_MS = 2;
+
+type Context = Pick<QueryContext, "sql">;
+
+/** The options of `openDatabase` for the orders. */
+export const SHOP = {
+  migrations: [schemaOfOrders("INTEGER")],
+  transactions: {
+    order({ sql }: Context, customer: number, item: number, note: string) {
+      sql`UPDATE stock SET units = units - 1 WHERE item = ${item}`;
+      sql`UPDATE customers SET orders = orders + 1 WHERE id = ${customer}`;
+      return sql`INSERT INTO orders (customer, item, note) VALUES (${customer}, ${item}, ${note}) RETURNING id`[0];
+    },
+  },
+  queries: {
+    latest: ({ sql }: Context, customer: number) =>
+      sql`SELECT id, item FROM orders WHERE customer = ${customer} ORDER BY id DESC LIMIT 3`,
+  },
+};
 
 /**
  * Each customer begins with three orders, so that a read returns as many rows from a slow system as from a fast one.
