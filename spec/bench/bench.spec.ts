@@ -1,12 +1,14 @@
 import { closeSync, mkdtempSync, openSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
+import { VirtualClock } from "../../lib/testing/virtual-clock.js";
 import { Child } from "../support/child.js";
 import { long } from "../support/long.js";
 import { needing } from "../support/skipping.js";
 import { transpile, type Transpiled } from "../support/transpile.js";
 import { bytesBesideLog } from "./disk-usage.js";
 import { closedLoop, type Load, median } from "./load.js";
+import { openLoop, pooled, type Timing } from "./open-loop.js";
 import { Report } from "./report.js";
 import { BUDGETS, selectRows, wordsOf } from "./rows.js";
 import { type Contestant, Results } from "./turns.js";
@@ -38,6 +40,40 @@ describe("closedLoop", () => {
     };
     const load = await closedLoop({ callers: 1, warmSeconds: 0, seconds: 1 }, call, { now: () => time });
     expect(load).toMatchObject({ perSecond: 3, failures: 1, failure: "no leader" });
+  });
+});
+
+describe("openLoop", () => {
+  const FOUR_CALLS = { perSecond: 100, seconds: 0.045 };
+  let clock: VirtualClock;
+  beforeEach(() => (clock = new VirtualClock()));
+  const pass = (ms: number): Promise<void> => new Promise((resolve) => clock.schedule(ms, resolve));
+  const run = async (call: () => Promise<unknown>, sleep: Timing["sleep"] = pass) => {
+    const random = (): number => 1 - 1 / Math.E; // each gap is the mean gap
+    const samples = openLoop(FOUR_CALLS, call, { now: () => clock.now(), sleep, random });
+    await clock.advance(1000);
+    return await samples;
+  };
+
+  it("begins calls while earlier ones are under way, and waits for all", async () => {
+    const starts: number[] = [];
+    const { latenciesMs } = await run(() => {
+      starts.push(clock.now());
+      return pass(100);
+    });
+    expect(starts.map(Math.round)).toEqual([10, 20, 30, 40]);
+    expect(latenciesMs.map(Math.round)).toEqual([100, 100, 100, 100]);
+  });
+
+  it("counts the time for which a busy thread has delayed a call", async () => {
+    const wakeLate = (): Promise<void> => pass(51.5);
+    const { latenciesMs } = await run(() => Promise.resolve(), wakeLate);
+    expect(latenciesMs.map(Math.round)).toEqual([40, 30, 20, 10]);
+  });
+
+  it("reports a call that fails, which counts as infinitely slow", async () => {
+    const samples = await run(() => (clock.now() < 15 ? Promise.reject(new Error("no leader")) : Promise.resolve()));
+    expect(pooled([samples], 1)).toMatchObject({ perSecond: 3, p99Ms: Infinity, failures: 1, failure: "no leader" });
   });
 });
 
@@ -108,7 +144,7 @@ describe("--only", () => {
 describe("npm run bench", () => {
   const MAIN = "spec/bench/main.ts";
   let built: Transpiled;
-  beforeAll(() => (built = transpile([MAIN, "lib/index.ts"])));
+  beforeAll(() => (built = transpile([MAIN, "lib/index.ts", "lib/open/sqlite/open.ts"])));
   afterAll(() => built.dispose());
 
   long(it)("measures the chosen parts without the peers, and prints their rows", async () => {
@@ -120,6 +156,17 @@ describe("npm run bench", () => {
       expect.stringMatching(/^\| a subscriber .* \| [\d.,]+ \| 0\.9 \|/),
       expect.stringMatching(/\| `dispatch` \| [\d.,]+ \/ [\d.,]+ \/ [\d.,]+ \|/),
       expect.stringMatching(/over its warm rate, 64 callers \| [\d.,]+ \|$/),
+    ]);
+  });
+
+  long(it)("measures the orders of two builds on the virtual clock", async () => {
+    const build = dirname(built.file("lib/index.ts"));
+    const flags = ["--build", build, "--against", build, "--seconds", "0.01"];
+    const { code, lines } = await Child.node(built.file(MAIN), "hops", ...flags).ended;
+    expect(code).toBe(0);
+    expect(lines.filter((line) => line.startsWith("| virtual clock"))).toEqual([
+      expect.stringMatching(/a follower's read.* \| 1 \| at most 0\.55 \|/),
+      expect.stringMatching(/300 writes a second.* \| [\d.]+ \/ [\d.]+ \| at most 0\.6 \/ 0\.6 \|/),
     ]);
   });
 

@@ -20,6 +20,8 @@ export interface Workload {
   readonly pace?: number;
   /** What a call does, for applications that have a choice. */
   readonly operation?: string;
+  /** How many queries of the orders the callers' member follows meanwhile. */
+  readonly followedQueries?: number;
   /** Whether each node has a subscriber of its events. */
   readonly isObserved?: boolean;
 }

@@ -14,6 +14,7 @@ import { comparison } from "./parts/comparison.js";
 import { data } from "./parts/data.js";
 import { database } from "./parts/database.js";
 import { delays, stalls } from "./parts/delays.js";
+import { followed } from "./parts/followed.js";
 import { hops } from "./parts/hops.js";
 import { largeCommands, library, manyKeys } from "./parts/library.js";
 import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
@@ -30,6 +31,7 @@ import { presence, stamps, testDay, timers } from "./parts/time.js";
 import { batch } from "./parts/batch.js";
 import { pipe } from "./parts/pipe.js";
 import { transitions } from "./parts/transitions.js";
+import { zones } from "./parts/zones.js";
 import { Report } from "./report.js";
 import { checkSelector } from "./rows.js";
 import { type Setting, Stage } from "./stage.js";
@@ -40,8 +42,10 @@ const PARTS = [
   { name: "light", measure: requests, title: "latency and CPU time at 10 to 1,000 writes a second, beside the same" },
   { name: "orders", measure: orders, title: "writes and reads of openDatabase, beside PostgreSQL and rxraft 0.2.0" },
   { name: "limiter", measure: limiter, title: "writes and reads of a rate limiter, beside Redis and rxraft 0.2.0" },
+  { name: "zones", measure: zones, title: "the orders and a hot row with slow links and disks, beside PostgreSQL" },
   { name: "hops", measure: hops, title: "the orders in three zones on a virtual clock, beside rxraft 0.3.0" },
   { name: "saturated", measure: saturated, title: "the peak rate of orders on loopback, beside rxraft 0.3.0" },
+  { name: "followed", measure: followed, title: "the cost of 1,000 followed queries for the writes of their member" },
   { name: "regression", measure: regression, title: "the rates and the memory of spread, beside rxraft 0.2.0" },
   { name: "release", measure: release, title: "calls, arrays, catch-up and replay, beside rxraft 0.1.0" },
   { name: "dispatch", measure: library, title: "a store in three processes, beside hashicorp/raft" },
@@ -90,8 +94,9 @@ const USAGE = `npm run bench -- [part …] [options]
 
 Measures this library beside its peers, and prints its figures and budgets. The first run builds the peers in
 .build/peers, with Go, Rust, npm and apt. It names a peer that it can't build, and leaves it out.
-The parts orders and limiter start PostgreSQL and Redis, which must be installed: apt install postgresql redis-server.
-The parts orders, hops, saturated, data, database, batch, pipe, sqlite, rejoin and soak need npm run build:sqlite.
+The parts orders and zones start PostgreSQL, and limiter starts Redis: apt install postgresql redis-server.
+The parts orders, zones, hops, saturated, followed, data, database, batch, pipe, sqlite, rejoin and soak need
+npm run build:sqlite.
 
 Parts (default: all but those on request):
 ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
@@ -99,6 +104,8 @@ ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
   --rounds <count>      how many turns each system gets; the tables show medians (default 5)
   --seconds <count>     how long a turn lasts (default 1)
   --warm-up <seconds>   how long a new cluster runs before its first turn (default 12)
+  --slow <factor>       in the part "zones", multiplies the delays, and divides the rates of arrivals and the measured
+                        times. The figures are then those of processors that are so many times as fast (default 1)
   --state-mb <size>     the size of the state in the part "state" (default: 1, then 10, then 100)
   --rows-mb <size>      the size of the database in the part "rejoin", and of the large one in "sqlite" (default 2000)
   --minutes <count>     how long the part "soak" lasts (default 30)
@@ -109,8 +116,8 @@ ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
   --build <directory>   the build to measure (default: dist)
   --against <build>     another build, such as ../other-clone/dist, which takes turns with this one in the parts
                         spread, light, orders, limiter, dispatch, propose, memory, service, handover, live, remote,
-                        held, large, transitions, pipe and rejoin. May be given more than once. "--against dist" shows
-                        how much the ratios vary by chance. In the parts hops and saturated, it replaces the release.
+                        held, large, transitions, pipe, rejoin and zones. In hops and saturated, it replaces the release.
+                        May be given more than once. "--against dist" shows how much the ratios vary by chance.
   --help                this text
 `;
 
@@ -126,6 +133,7 @@ function parseFlags(args: readonly string[]): Setting | null {
       "warm-up": text,
       "state-mb": text,
       "rows-mb": text,
+      slow: text,
       minutes: text,
       only: { type: "string", multiple: true },
       "no-peers": { type: "boolean" },
@@ -143,6 +151,7 @@ function parseFlags(args: readonly string[]): Setting | null {
     rounds: integerFlag("rounds", values.rounds, 1, 1000, 5),
     seconds: secondsFlag("seconds", values.seconds ?? "1"),
     warmUpSeconds: secondsFlag("warm-up", values["warm-up"] ?? "12"),
+    slowdown: integerFlag("slow", values.slow, 1, 20, 1),
     stateMegabytes:
       values["state-mb"] === undefined ? [1, 10, 100] : [integerFlag("state-mb", values["state-mb"], 1, 10_000, 1)],
     rowsMegabytes: integerFlag("rows-mb", values["rows-mb"], 10, 1_000_000, 2000),

@@ -10,6 +10,10 @@ const TABLES = {
   rates: { title: "Rates", header: ["workload", "system", "calls per second", "p99, ms", "first row / this row"] },
   orders: { title: "Orders, beside PostgreSQL", header: besideHeader("PostgreSQL") },
   limiter: { title: "A rate limiter, beside Redis", header: besideHeader("Redis") },
+  zones: {
+    title: "Three zones",
+    header: ["workload", "system", "p50 / p99, ms", "first row / this row", "answered / failed calls"],
+  },
   hops: { title: "Three zones on a virtual clock", header: ["system", "workload", "p50 / p99, ms", "failed calls"] },
   light: {
     title: "Light loads",
@@ -46,6 +50,7 @@ export class Report {
     rates: [],
     orders: [],
     limiter: [],
+    zones: [],
     hops: [],
     light: [],
     delays: [],

@@ -5,8 +5,10 @@ import { chmodSync, chownSync, existsSync, readdirSync, writeFileSync } from "no
 import { delimiter, dirname, join } from "node:path";
 import { poll } from "../../lib/cli/cluster.js";
 import { START_TIMEOUT_MS } from "./cluster.js";
+import type { Delays } from "./delays.js";
 import type { Program, User } from "./orders.js";
 import type { WorkloadClientTask } from "./programs/workload-client.js";
+import { schemaOfOrders } from "./programs/workloads.js";
 import type { Stage } from "./stage.js";
 
 export interface Server {
@@ -20,8 +22,8 @@ const HOST = "127.0.0.1";
 /** Debian and Ubuntu keep each version's programs in a folder below this one, outside `PATH`. */
 const POSTGRES_VERSIONS = "/usr/lib/postgresql";
 
-/** A commit waits until the primary and one of the standbys have synced it. */
-export async function startPostgres(stage: Stage): Promise<Server> {
+/** It has the tables of the orders. A commit waits until the primary and one of the standbys have synced it. */
+export async function startPostgres(stage: Stage, delays?: Delays): Promise<Server> {
   const programs = ["postgres", "initdb", "pg_basebackup", "psql"];
   const bin = folderWith(programs, "PostgreSQL", "postgresql", postgresFolders());
   const directory = stage.emptyDirectory();
@@ -30,15 +32,16 @@ export async function startPostgres(stage: Stage): Promise<Server> {
   const options = { ...user, cwd: directory, env: { PGPASSWORD: password }, encoding: "utf8", stdio: "pipe" } as const;
   const run = (program: string, ...args: string[]): string => execFileSync(join(bin, program), args, options);
   const [port = 0, ...standbyPorts] = await stage.ports(3);
-  const primary = ["-h", HOST, "-p", String(port), "-U", "postgres"];
+  const [replicationPort = port] = (await delays?.linksTo([port])) ?? [];
+  const loginAt = (at: number): string[] => ["-h", HOST, "-p", String(at), "-U", "postgres"];
   const serve = (name: string, at: number): Program => {
     const args = ["-D", name, "-h", HOST, "-p", String(at), "-k", "", "-c", "synchronous_standby_names=ANY 1 (*)"];
     // After SIGKILL, the server's shared memory would stay.
-    return stage.start(join(bin, "postgres"), args, {}, { user, cwd: directory, killSignal: "SIGQUIT" });
+    return stage.start(join(bin, "postgres"), args, delays?.diskEnv, { user, cwd: directory, killSignal: "SIGQUIT" });
   };
   const hasStandbys = (count: number): boolean => {
     const query = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum' AND state = 'streaming'";
-    return spawnSync(join(bin, "psql"), [...primary, "-XAtc", query], options).stdout.trim() === String(count);
+    return spawnSync(join(bin, "psql"), [...loginAt(port), "-XAtc", query], options).stdout.trim() === String(count);
   };
 
   writeFileSync(join(directory, "password"), password);
@@ -47,10 +50,18 @@ export async function startPostgres(stage: Stage): Promise<Server> {
   const servers = [serve("primary", port)];
   await waitFor("PostgreSQL", servers, () => hasStandbys(0));
   for (const at of standbyPorts) {
-    run("pg_basebackup", "-D", `standby-${at}`, "--write-recovery-conf", "--checkpoint=fast", ...primary);
+    run(
+      "pg_basebackup",
+      "-D",
+      `standby-${at}`,
+      "--write-recovery-conf",
+      "--checkpoint=fast",
+      ...loginAt(replicationPort),
+    );
     servers.push(serve(`standby-${at}`, at));
   }
   await waitFor("the standbys of PostgreSQL", servers, () => hasStandbys(standbyPorts.length));
+  run("psql", ...loginAt(port), "-Xc", `${schemaOfOrders("BIGSERIAL")}; ANALYZE`);
   return { name: `PostgreSQL ${versionOf(join(bin, "postgres"))}`, client: { type: "postgres", port, password } };
 }
 

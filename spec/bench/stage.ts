@@ -20,6 +20,8 @@ export interface Setting {
   /** The length of one turn. Longer measurements are multiples of it. */
   readonly seconds: number;
   readonly warmUpSeconds: number;
+  /** The part `zones` multiplies its delays by this factor, and divides its rates and the measured times by it. */
+  readonly slowdown: number;
   readonly stateMegabytes: readonly number[];
   readonly rowsMegabytes: number;
   /** The length of the part `soak`. */

@@ -70,13 +70,18 @@ export async function inTurns(
   const loads = new Map(contestants.map((contestant) => [contestant, workloads.map((): Load[] => [])]));
   for (let round = 0; round < rounds; round += 1) {
     stage.progress(`round ${round + 1} of ${rounds}`);
-    const first = round % contestants.length;
     for (const [at, workload] of workloads.entries())
-      for (const contestant of [...contestants.slice(first), ...contestants.slice(0, first)])
+      for (const contestant of rotated(contestants, round))
         if (contestant.takes?.(workload) ?? true)
           loads.get(contestant)?.[at]?.push(await run(stage, contestant, workload, seconds));
   }
   return new Results(loads);
+}
+
+/** The order of a round's turns. Each round begins with the next contestant. */
+export function rotated<C>(contestants: readonly C[], round: number): C[] {
+  const first = round % contestants.length;
+  return [...contestants.slice(first), ...contestants.slice(0, first)];
 }
 
 type Measure = "perSecond" | "p50Ms" | "p99Ms" | "cpuPercent";

@@ -1,6 +1,7 @@
 import { randomUUID } from "node:crypto";
 import { fileURLToPath } from "node:url";
-import { Cluster, IDS, peersAt } from "./cluster.js";
+import { addressOf, Cluster, IDS, peersAt } from "./cluster.js";
+import type { Delays } from "./delays.js";
 import { together } from "./load.js";
 import type { Program } from "./orders.js";
 import type { WorkloadClientOrders, WorkloadClientTask } from "./programs/workload-client.js";
@@ -17,14 +18,16 @@ export async function startWorkloadCluster(
   stage: Stage,
   name: string,
   { build: directory, work, ...rest }: Omit<WorkloadMemberTask, "node" | "port" | "token">,
+  delays?: Delays,
 ): Promise<WorkloadCluster> {
-  const [peers, ports] = [peersAt(await stage.ports(IDS.length)), await stage.ports(IDS.length)];
+  const [raftPorts, ports] = [await stage.ports(IDS.length), await stage.ports(IDS.length)];
+  const peers = peersAt((await delays?.linksTo(raftPorts)) ?? raftPorts);
   const [build, token] = [urlOf(directory), randomUUID()];
   const script = fileURLToPath(new URL("./programs/workload-member.js", import.meta.url));
   const cluster = await Cluster.start(name, IDS.length, (at) => {
-    const node = { id: IDS[at] ?? "", peers, dataDir: stage.emptyDirectory() };
+    const node = { id: IDS[at] ?? "", peers, listen: addressOf(raftPorts[at]), dataDir: stage.emptyDirectory() };
     const task: WorkloadMemberTask = { ...rest, build, work, node, port: ports[at] ?? 0, token };
-    return stage.startNode<WorkloadMemberOrders>(script, [JSON.stringify(task)]).ready();
+    return stage.startNode<WorkloadMemberOrders>(script, [JSON.stringify(task)], delays?.diskEnv).ready();
   });
   let client: Program<WorkloadClientOrders> | undefined;
   return {

@@ -1,9 +1,8 @@
 import { once } from "node:events";
-import { writeFileSync } from "node:fs";
 import { connect, createServer } from "node:net";
-import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { addressOf, IDS, type Member, startRxraft } from "../cluster.js";
+import { Delay, Delays } from "../delays.js";
 import { medianOf, timeOf } from "../load.js";
 import { numbers } from "../report.js";
 import type { Stage } from "../stage.js";
@@ -21,14 +20,13 @@ const STALL_SECONDS = 3;
 
 /** One warm cluster, whose disks and links slow down. */
 export async function delays(stage: Stage): Promise<void> {
-  const [disks, links] = [new Delay(stage), new Delay(stage)];
-  const [outer, inner] = [await stage.ports(4), await stage.ports(4)];
-  const routes = outer.flatMap((port, at) => [String(port), String(inner[at])]);
-  await stage.start(stage.tool("slow link"), routes, links.env).ready();
+  const added = new Delays(stage);
+  const inner = await stage.ports(4);
+  const outer = await added.linksTo(inner);
   const cluster = await startRxraft(stage, "`dispatch`", "dispatch", {
     ports: outer.slice(0, 3),
     options: (at) => ({ listen: addressOf(inner[at]) }),
-    env: () => ({ ...disks.env, LD_PRELOAD: stage.tool("slow disk") }),
+    env: () => added.diskEnv,
   });
   await warmUp(stage, cluster, 0.6);
   await warmUp(stage, { name: "a follower", load: (order) => cluster.load({ ...order, isOnFollower: true }) }, 0.4);
@@ -36,8 +34,7 @@ export async function delays(stage: Stage): Promise<void> {
   const workloads = [{ callers: 1 }, { callers: 1, isOnFollower: true }, { callers: 1024 }];
   const turns = { rounds: Math.min(stage.setting.rounds, 2), seconds: stage.setting.seconds };
   for (const { name, syncMs, linkMs } of CONDITIONS) {
-    disks.set(syncMs);
-    links.set(linkMs);
+    added.set({ syncMs, linkMs });
     const sync = await (await cluster.roles()).leader.ask("syncMs");
     const roundTrip = await roundTripMs(outer[3] ?? 0, inner[3] ?? 0);
     const results = await inTurns(stage, [cluster], workloads, turns);
@@ -88,20 +85,6 @@ export async function stalls(stage: Stage): Promise<void> {
       [load.slowestMs ?? NaN],
       `ms, elections: ${elections}`,
     );
-  }
-}
-
-/** The file from which the programs of ../delays read their delay. */
-class Delay {
-  readonly env: { readonly DELAY_FILE: string };
-
-  constructor(stage: Stage) {
-    this.env = { DELAY_FILE: join(stage.emptyDirectory(), "delay") };
-    writeFileSync(this.env.DELAY_FILE, Uint32Array.of(0));
-  }
-
-  set(ms: number): void {
-    writeFileSync(this.env.DELAY_FILE, Uint32Array.of(1000 * ms), { flag: "r+" }); // the file is mapped: never truncate it
   }
 }
 

@@ -3,6 +3,7 @@ import { setImmediate as nextTask } from "node:timers/promises";
 import type { ChainableCommander } from "ioredis";
 import type * as Client from "../../../lib/remote/client/index.js";
 import type { LoadOrder } from "../load.js";
+import type { Arrivals } from "../open-loop.js";
 import { obey } from "../orders.js";
 import {
   anyId,
@@ -10,9 +11,10 @@ import {
   type Calls,
   callsOf,
   EXPIRY_MS,
+  HOT_ITEM,
   loadWith,
   NOTE,
-  schemaOfOrders,
+  trafficWith,
   type Work,
 } from "./workloads.js";
 
@@ -33,6 +35,7 @@ const PLACE_ORDER = `
   WITH s AS (UPDATE stock SET units = units - 1 WHERE item = $2),
     c AS (UPDATE customers SET orders = orders + 1 WHERE id = $1)
   INSERT INTO orders (customer, item, note) VALUES ($1, $2, $3) RETURNING id`;
+const TAKE_UNIT = "UPDATE stock SET units = units - 1 WHERE item = $1 RETURNING units";
 const LATEST_ORDERS = "SELECT id, item FROM orders WHERE customer = $1 ORDER BY id DESC LIMIT 3";
 
 async function open(task: WorkloadClientTask): Promise<Calls> {
@@ -47,10 +50,10 @@ async function openPostgres(port: number, password: string): Promise<Calls> {
   const { Pool } = await import("pg");
   const login = { user: "postgres", password, database: "postgres" };
   const pool = new Pool({ host: HOST, port, ...login, max: CONNECTIONS, idleTimeoutMillis: 0 });
-  await pool.query(`${schemaOfOrders("BIGSERIAL")}; ANALYZE`);
   const write = () => pool.query({ name: "write", text: PLACE_ORDER, values: [anyId(), anyId(), NOTE] });
   const read = () => pool.query({ name: "read", text: LATEST_ORDERS, values: [anyId()] });
-  return { write, read, stale: read };
+  const take = (item: number) => pool.query({ name: "take", text: TAKE_UNIT, values: [item] });
+  return { write, read, stale: read, take: () => take(anyId()), hot: () => take(HOT_ITEM) };
 }
 
 /** `WAIT` blocks its connection, so the writes of one moment share one. */
@@ -76,6 +79,9 @@ async function openRedis(port: number): Promise<Calls> {
 
 const calls = await open(JSON.parse(process.argv[2] ?? "") as WorkloadClientTask);
 
-const ORDERS = { load: (order: LoadOrder) => loadWith(calls, order) };
+const ORDERS = {
+  load: (order: LoadOrder) => loadWith(calls, order),
+  traffic: (arrivals: Arrivals) => trafficWith(calls, arrivals),
+};
 
 await obey(ORDERS);

@@ -1,13 +1,15 @@
 // A member that keeps the orders or the rate limiter. It has callers in its own process, and serves remote stores.
 import { once } from "node:events";
 import { createServer } from "node:http";
+import type { Subscription } from "rxjs";
 import type * as Library from "../../../lib/index.js";
 import type * as Sqlite from "../../../lib/open/sqlite/index.js";
 import type * as Ops from "../../../lib/ops/http/index.js";
-import type { LoadOrder } from "../load.js";
+import type { Load, LoadOrder } from "../load.js";
+import type { Arrivals } from "../open-loop.js";
 import { obey } from "../orders.js";
 import type { NodeOptions } from "./applications.js";
-import { anyId, callsOf, EXPIRY_MS, loadWith, NOTE, SHOP, type Work } from "./workloads.js";
+import { anyId, callsOf, EXPIRY_MS, loadWith, NOTE, SHOP, trafficWith, type Work } from "./workloads.js";
 
 export interface WorkloadMemberTask {
   /** URL of the directory with the library's `index.js`. */
@@ -85,11 +87,24 @@ if (usesBatches === true) {
   };
 }
 
+/** The load begins when each followed query has its first result. A query that fails ends the program. */
+async function load(order: LoadOrder): Promise<Load> {
+  const shop = store as Awaited<ReturnType<typeof openOrders>>;
+  const subscriptions: Subscription[] = [];
+  const follow = (customer: number): Promise<unknown> =>
+    new Promise((resolve) => subscriptions.push(shop.follow("latest", customer).subscribe(resolve)));
+  await Promise.all(Array.from({ length: order.followedQueries ?? 0 }, (_, customer) => follow(customer)));
+  const result = await loadWith(calls, order);
+  for (const subscription of subscriptions) subscription.unsubscribe();
+  return result;
+}
+
 const ORDERS = {
   leads: () => store.metrics.value.leadership?.established === true,
   port: () => port,
   backlog: () => ({ oldestMs, missed: store.metrics.value.application?.pipes?.[0]?.missed ?? 0 }),
-  load: (order: LoadOrder) => loadWith(calls, order),
+  load,
+  traffic: (arrivals: Arrivals) => trafficWith(calls, arrivals),
 };
 
 await obey(ORDERS);

@@ -1,13 +1,18 @@
 // The two services that rxraft runs beside a database server: a shop's orders, and a rate limiter.
 import type { QueryContext } from "../../../lib/store/sqlite/program.js";
 import { closedLoop, KEYS, type Load, type LoadOrder } from "../load.js";
+import { type Arrivals, openLoop, type Samples } from "../open-loop.js";
 
 export type Work = "orders" | "limiter";
 /** `stale` is a read with `consistency: "stale"`. */
 export type Operation = "write" | "read" | "stale";
-export type Calls = Record<Operation, () => Promise<unknown>>;
+type Call = () => Promise<unknown>;
+/** Only the orders have `take`, which lowers the stock of any item, and `hot`, which always lowers that of the same. */
+export type Calls = Record<Operation, Call> & Partial<Record<"take" | "hot", Call>>;
+export type Traffic = Record<"write" | "read", Samples>;
 
 export const NOTE = "n".repeat(200);
+export const HOT_ITEM = 0;
 export const EXPIRY_MS = 600_000;
 /** The round trip between two zones, and the sync of a disk there. */
 export const PING_MS = 1;
@@ -23,6 +28,11 @@ export const SHOP = {
       sql`UPDATE stock SET units = units - 1 WHERE item = ${item}`;
       sql`UPDATE customers SET orders = orders + 1 WHERE id = ${customer}`;
       return sql`INSERT INTO orders (customer, item, note) VALUES (${customer}, ${item}, ${note}) RETURNING id`[0];
+    },
+    take({ sql }: Context, item: number) {
+      const [{ units }] = sql`SELECT units FROM stock WHERE item = ${item}` as [{ units: number }];
+      sql`UPDATE stock SET units = ${units - 1} WHERE item = ${item}`;
+      return units - 1;
     },
   },
   queries: {
@@ -69,10 +79,23 @@ export function callsOf(store: AnyStore, work: Work): Calls {
       store.dispatch(work === "orders" ? ["order", anyId(), anyId(), NOTE] : { type: "hit", user: anyUser() }),
     read: () => store.query(query, anyArgument()),
     stale: () => store.query(query, anyArgument(), { consistency: "stale" }),
+    ...(work === "orders" && {
+      take: () => store.dispatch(["take", anyId()]),
+      hot: () => store.dispatch(["take", HOT_ITEM]),
+    }),
   };
 }
 
 /** Each call comes from a task of its own, as from a request. */
 export function loadWith(calls: Calls, order: LoadOrder): Promise<Load> {
-  return closedLoop({ ...order, isApart: true }, calls[(order.operation ?? "write") as Operation]);
+  const { operation = "write" } = order;
+  const call = calls[operation as keyof Calls];
+  if (call === undefined) throw new Error(`this service has no operation "${operation}"`);
+  return closedLoop({ ...order, isApart: true }, call);
+}
+
+/** Writes and reads arrive independently, each at the given rate. */
+export async function trafficWith(calls: Calls, arrivals: Arrivals): Promise<Traffic> {
+  const [write, read] = await Promise.all([openLoop(arrivals, calls.write), openLoop(arrivals, calls.read)]);
+  return { write, read };
 }
