@@ -1,7 +1,7 @@
-import type { Observable } from "rxjs";
+import { defer, distinctUntilChanged, map, merge, type Observable, of, share, tap } from "rxjs";
 import { diagnoseMetrics } from "../events/diagnosis.js";
 import { internalsOf } from "../events/internals.js";
-import type { RaftMetrics } from "../events/metrics.js";
+import type { LiveValue, RaftMetrics } from "../events/metrics.js";
 import { describeDoubt, isBarred } from "../events/verdict.js";
 import type { Connection } from "./interface.js";
 
@@ -11,6 +11,23 @@ export function connectionOf(
 ): Connection {
   const { runningState, leaderId, isOutdated } = metrics;
   return runningState === "running" && leaderId !== null && !isOutdated && !isBarred(metrics) ? "live" : "stale";
+}
+
+/** Emits the current connection, and each change, perhaps twice. All subscribers share one subscription to the metrics. */
+export function connectionsOf(metrics: LiveValue<RaftMetrics>): Observable<Connection> {
+  // Metrics that lag skip values. A new subscriber may have got such a value, so it needs the next one in any case.
+  let hasNewSubscriber = false;
+  const changes = metrics.pipe(
+    map(connectionOf),
+    distinctUntilChanged((before, now) => before === now && !hasNewSubscriber),
+    tap(() => (hasNewSubscriber = false)),
+    share(),
+  );
+  const current = defer(() => {
+    hasNewSubscriber = true;
+    return of(connectionOf(metrics.value));
+  });
+  return merge(changes, current);
 }
 
 /** Publishes `ConnectionChanged` after each turn that changes it, until the node ends. */

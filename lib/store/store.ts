@@ -1,4 +1,4 @@
-import { BehaviorSubject, defer, filter, ignoreElements, map, NEVER, type Observable } from "rxjs";
+import { BehaviorSubject, defer, filter, ignoreElements, map, NEVER, type Observable, share } from "rxjs";
 import type { Applied, CommittedOptions, ReadOptions } from "../base/call.js";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ActionRefusedError, ResultLostError, StoppedError, StorageError } from "../base/errors.js";
@@ -18,7 +18,7 @@ import { warnerOf } from "../events/warnings.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { type Shown, supersedes } from "./reducer/shown-state.js";
 import type { Connection, Dispatched, DispatchOptions, Store, StoreMetrics } from "./interface.js";
-import { connectionOf, reportConnection } from "./member-connection.js";
+import { connectionOf, connectionsOf, reportConnection } from "./member-connection.js";
 import { MemberLocker } from "./member-locker.js";
 import type { AnswerOf, ArgumentOf, LiveAnswer, NoQueries, Queries, Querying } from "./queries/interface.js";
 import { MemberQueries } from "./queries/member-queries.js";
@@ -225,7 +225,8 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       filter((each: Shown<S>, position) => position === 0 || each.isRepeat !== true),
       map(({ state }) => state),
     );
-    const ended = node.serverMetrics.pipe(ignoreElements());
+    // Without `share`, each turn of the node would work through all subscribers of the store.
+    const ended = node.serverMetrics.pipe(ignoreElements(), share());
     const failures = internalsOf(node.metrics)?.failures;
     this.queries = new MemberQueries({
       runner: this.served.queries,
@@ -240,14 +241,15 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     });
     const streams = storeStreams({
       state: { values: states, current: () => shown.value.state },
-      connection: { values: node.metrics.pipe(map(connectionOf)), current: () => connectionOf(node.metrics.value) },
+      connection: { values: connectionsOf(node.metrics), current: () => connectionOf(node.metrics.value) },
       ended,
       failures,
     });
     this.state = streams.state;
     this.connection = streams.connection;
     const transitions = (reduced.transitions?.values ?? NEVER) as Observable<Transition<S, A>>;
-    this.transitions = guardedLike(node.metrics, until(transitions, internalsOf(node.metrics)?.ended ?? ended));
+    const endedAtOnce = internalsOf(node.metrics)?.ended?.pipe(share()) ?? ended;
+    this.transitions = guardedLike(node.metrics, until(transitions, endedAtOnce));
     reportConnection(node.metrics);
   }
 

@@ -1,5 +1,8 @@
 import { expectTypeOf } from "expect-type";
-import { firstValueFrom, type Observable, of } from "rxjs";
+import { firstValueFrom, type Observable, of, type Subject } from "rxjs";
+import { observersOf } from "../../lib/base/subjects.js";
+import { internalsOf } from "../../lib/events/internals.js";
+import type { EventStream } from "../../lib/events/stream.js";
 import { leaderChanges, ofType, openSession, proposeTo, recent, waitFor } from "../../lib/index.js";
 import { opsHandler } from "../../lib/ops/http/index.js";
 import { saveBackup } from "../../lib/ops/recovery/index.js";
@@ -56,4 +59,30 @@ describe("a store in the place of its node", () => {
       of("text").pipe(proposeTo(store));
     });
   });
+});
+
+describe("the subscribers of a store", () => {
+  test.each(["state", "connection", "transitions", "follow"] as const)(
+    "share their subscription to the node, and all end with it: %s",
+    async (name) => {
+      await using cluster = await openTestStores({
+        ids: ["a"],
+        reducer: add,
+        initial: 0,
+        queries: { sum: ({ state }) => state },
+      });
+      const store = cluster.member("a");
+      const stream: Observable<unknown> = name === "follow" ? store.follow("sum") : store[name];
+      const subscriptions = () =>
+        observersOf((internalsOf(store.metrics)?.stream as EventStream).folds as Subject<never>).length;
+      const complete = jest.fn();
+      stream.subscribe({ complete });
+      const withOne = subscriptions();
+      for (let count = 1; count < 10; count += 1) stream.subscribe({ complete });
+      expect(subscriptions()).toBe(withOne);
+      await store.stop();
+      stream.subscribe({ complete });
+      expect(complete).toHaveBeenCalledTimes(11);
+    },
+  );
 });
