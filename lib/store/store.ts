@@ -23,6 +23,7 @@ import { MemberLocker } from "./member-locker.js";
 import type { AnswerOf, ArgumentOf, LiveAnswer, NoQueries, Queries, Querying } from "./queries/interface.js";
 import { MemberQueries } from "./queries/member-queries.js";
 import { QueryRunner } from "./queries/runner.js";
+import type { TableVersions } from "./queries/table-versions.js";
 import type { LocalOutcomes, Reduced, ReplicatedMachine } from "./reducer/replicated-machine.js";
 import { resumedLog } from "./resumed-log.js";
 import type { Hosting } from "./sessions/hosting.js";
@@ -50,6 +51,11 @@ export interface ReplicatedStoreParts<S, A> {
   readonly queryContext?: (user: string) => unknown;
   /** Runs each query that is not followed. */
   readonly answerOnce?: (query: () => unknown) => unknown;
+  /**
+   * Without it, each change runs all followed queries.
+   * @internal
+   */
+  readonly tableVersions?: TableVersions | undefined;
   /** The node's clock. */
   readonly clock?: Clock | undefined;
   /**
@@ -96,6 +102,8 @@ export interface Served<S, A> {
   /** The version whose shape the answers of queries have now. */
   readonly answersVersion: () => number;
   readonly queries: QueryRunner;
+  /** @internal */
+  readonly tableVersions?: TableVersions | undefined;
   /** True if a stale read would pass at once, so that a query needs none. Otherwise a read waits, or says what is wrong. */
   readonly isReadable: (maxStalenessMs?: number) => boolean;
   /** Makes what the log gets for the action of a client, or of a member that acts for a user. */
@@ -179,6 +187,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     queries = {},
     queryContext = (user) => ({ state: this.state.value, user }),
     answerOnce,
+    tableVersions,
     commandOf = (action) => action,
     ownCommandOf = commandOf,
     answersVersion = () => this.served.version,
@@ -218,6 +227,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       answersVersion,
       commandOf,
       queries: new QueryRunner(queries, queryContext, clock, warnerOf(node.metrics), answerOnce),
+      tableVersions,
       isReadable: readabilityOf(node, isStateReady),
     };
     this.surroundings = { clock, random, requestTimeoutMs };
@@ -230,6 +240,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     const failures = internalsOf(node.metrics)?.failures;
     this.queries = new MemberQueries({
       runner: this.served.queries,
+      tableVersions,
       changes: shown,
       isMutable: this.served.isMutable,
       read: (options) => this.read(options),

@@ -5,6 +5,7 @@ import { unsharedBytes } from "../../base/codec/weight.js";
 import type { UserCounts } from "../../store/coordination/user-counts.js";
 import { keyOfQuestion, type Question } from "../../store/queries/question.js";
 import type { QueryRunner } from "../../store/queries/runner.js";
+import type { ReadSet, TableVersions } from "../../store/queries/table-versions.js";
 import type { AskedQuery, Frame, QueryList } from "./protocol.js";
 import type { ReportError, Rights } from "./rights.js";
 import { type SentView, TooLargeError, type Update, type Views } from "./views.js";
@@ -18,8 +19,12 @@ type News = Extract<Frame, { type: "answers" }>["answers"][number];
  */
 const UPDATE_MS = { all: 500, ofOne: 100 };
 
+/** A query whose tables were not written may also read a variable or the clock, so it is skipped only for this long. */
+const MAX_SKIP_MS = 1_000;
+
 export interface AnswersParts {
   readonly runner: QueryRunner;
+  readonly tableVersions?: TableVersions | undefined;
   readonly views: Views;
   readonly clock: Pick<Clock, "now">;
   /** The memory of the views and answers that all streams remember. */
@@ -42,6 +47,8 @@ interface Asked extends AskedQuery {
   measuredBytes: number;
   /** What `sent` counts in `kept`. */
   keptBytes: number;
+  /** What the query has read for `sent`. Only a database knows that. */
+  readSet?: ReadSet | undefined;
 }
 
 /** The queries that one client follows, and the answers that it has been sent. A query that fails is dropped. */
@@ -51,6 +58,8 @@ export class Answers {
   /** The failures that the client has not been told yet. */
   private readonly failures = new Map<number, WireError>();
   private bytes = 0;
+  /** From this time on, `update` skips no query. Infinity while all have run since the last write that it has seen. */
+  private skipsUntil = Infinity;
 
   constructor(
     private readonly parts: AnswersParts,
@@ -60,6 +69,11 @@ export class Answers {
   /** True if the client must be sent something, even if the state has not changed. */
   get isOwed(): boolean {
     return this.failures.size > 0 || [...this.asked.values()].some(({ sent }) => sent === null);
+  }
+
+  /** True if the queries that were skipped must run now, even if the state has not changed again. */
+  get isOverdue(): boolean {
+    return this.skipsUntil < Infinity && this.parts.clock.now() >= this.skipsUntil;
   }
 
   /** Takes the client's whole list, unless it has sent a later one. */
@@ -85,17 +99,24 @@ export class Answers {
     }
   }
 
+  /** Makes the next update run all queries. Their skipped answers may be older than those that a read has brought. */
+  invalidate(): void {
+    for (const query of this.asked.values()) query.readSet = undefined;
+  }
+
   checkRights(rights: Rights): void {
     for (const query of this.asked.values()) this.checkRight(query, rights);
   }
 
   /**
-   * Runs all queries, and returns what has changed.
+   * Runs the queries that a write may have changed, or all if that is overdue. Returns what has changed.
    * @throws an error that passes, if the state can't be read at the moment.
    */
   update(viewBytes: ViewBytes): News[] {
     const frames = new Map<number, Uint8Array>();
     const done: Asked[] = [];
+    const maySkip = !this.isOverdue;
+    let hasSkippedWrite = false;
     let spentMs = 0;
     for (const query of this.asked.values()) {
       if (spentMs > UPDATE_MS.all) {
@@ -105,9 +126,12 @@ export class Answers {
       }
       const startedAt = this.parts.clock.now();
       try {
-        const update = this.run(query, query.sent ?? undefined);
-        this.keep(query, update);
-        if (!update.isEmpty) frames.set(query.id, update.frame);
+        if (maySkip && this.isCurrent(query))
+          hasSkippedWrite ||= query.readSet?.version !== this.parts.tableVersions?.version;
+        else {
+          const { isEmpty, frame } = this.run(query);
+          if (!isEmpty) frames.set(query.id, frame);
+        }
         done.push(query);
         this.makeRoom(done, viewBytes);
       } catch (error) {
@@ -115,6 +139,7 @@ export class Answers {
       }
       spentMs += Math.min(UPDATE_MS.ofOne, this.parts.clock.now() - startedAt);
     }
+    this.skipsUntil = hasSkippedWrite ? Math.min(this.skipsUntil, this.parts.clock.now() + MAX_SKIP_MS) : Infinity;
     const news = [...new Map<number, News[1]>([...frames, ...this.failures])];
     this.failures.clear();
     return news;
@@ -132,24 +157,33 @@ export class Answers {
     }
   }
 
-  private run(query: Asked, previous?: SentView): Update {
-    const { runner, views } = this.parts;
-    return views.update(() => runner.run(query, this.user), previous, query.key);
+  private isCurrent({ readSet }: Asked): boolean {
+    return readSet !== undefined && this.parts.tableVersions?.isCurrent(readSet) === true;
+  }
+
+  private run(query: Asked): Update {
+    const { runner, views, tableVersions } = this.parts;
+    const update = views.update(() => runner.run(query, this.user), query.sent ?? undefined, query.key);
+    query.readSet = views.readSetOf(query.key);
+    tableVersions?.watchers.add(this);
+    this.keep(query, update);
+    return update;
   }
 
   private keep(query: Asked, { value, maxBytes }: SentView): void {
     if (query.sent === null) query.measuredBytes = maxBytes;
-    if (maxBytes > 2 * query.measuredBytes) this.measure(query);
+    if (maxBytes > 2 * query.measuredBytes) this.measure(query, value);
     else this.count(query, { value, maxBytes });
   }
 
-  /** Ends the largest queries while a limit is exceeded. @param done those that have run at the current index. */
+  /** Ends the largest queries while a limit is exceeded. @param done those whose answers are of the current index. */
   private makeRoom(done: readonly Asked[], view: ViewBytes): void {
     const { kept, limits } = this.parts;
     const isFull = (viewBytes: number): boolean => viewBytes + this.bytes > limits.maxViewBytes;
     const isOverloaded = (): boolean => kept.exceeded(this.user, 0) !== null;
     if (!isFull(view.atMost) && !isOverloaded()) return;
-    for (const query of done) if ((query.sent?.maxBytes ?? 0) > query.measuredBytes) this.measure(query);
+    for (const query of done)
+      if ((query.sent?.maxBytes ?? 0) > query.measuredBytes) this.measure(query, query.sent?.value);
     const bySize = [...this.asked.values()].sort((a, b) => (b.sent?.maxBytes ?? 0) - (a.sent?.maxBytes ?? 0));
     const advice = "follow less; one user gets an eighth";
     for (const query of bySize.filter(({ sent }) => sent !== null))
@@ -158,8 +192,9 @@ export class Answers {
         this.fail(query, new OverloadedError("maxKeptBytes", limits.maxKeptBytes, advice, "cluster"));
   }
 
-  private measure(query: Asked): void {
-    const { value, maxBytes } = this.run(query);
+  /** Doesn't run the query, whose new answer might differ from the one that the client's next patch builds on. */
+  private measure(query: Asked, value: unknown): void {
+    const maxBytes = this.parts.views.bytesOf(value);
     query.measuredBytes = maxBytes;
     this.count(query, { value, maxBytes });
   }
@@ -181,6 +216,7 @@ export class Answers {
   private drop(query: Asked): void {
     this.count(query, null);
     this.asked.delete(query.id);
+    if (this.asked.size === 0) this.parts.tableVersions?.watchers.delete(this);
   }
 }
 

@@ -33,6 +33,11 @@ export class SentState {
     if (following !== undefined && !isOnlyView(following)) this.follow(following, rights);
   }
 
+  /** See `Answers.isOverdue`. */
+  get isOverdue(): boolean {
+    return this.answers?.isOverdue === true;
+  }
+
   /** @param rights of the request that has brought the list. */
   follow(list: QueryList, rights: Rights): void {
     this.answers ??= new Answers(this.parts, rights.user);
@@ -72,6 +77,11 @@ export class SentState {
     } as const;
     const isEmpty = !isFirst && content.view === null && answers.length === 0;
     return { index, frame: views.encodeFrame(content satisfies Frame), isEmpty };
+  }
+
+  /** See `Answers.invalidate`. */
+  invalidate(): void {
+    this.answers?.invalidate();
   }
 
   close(): void {

@@ -215,7 +215,8 @@ export class StoreService {
     const { coordinationService, limits, onError } = this.parts;
     const views = new Views(store.served, limits.maxViewBytes);
     const kept = new UserCounts({ all: limits.maxKeptBytes, ofUser: USER_SHARE * limits.maxKeptBytes });
-    const answering = { runner: store.served.queries, views, kept, limits, onError, clock: coordinationService.clock };
+    const { queries: runner, tableVersions } = store.served;
+    const answering = { runner, tableVersions, views, kept, limits, onError, clock: coordinationService.clock };
     const scheduler = new FairScheduler(coordinationService.clock);
     const streams = new Streams({
       runId: coordinationService.node.metrics.value.runId,
@@ -282,7 +283,7 @@ export class StoreService {
       }
       case "read":
         if (!isOnlyView(call.following)) this.requireVersion(caller);
-        return this.read(call, rights, attempt);
+        return this.read(call, caller, rights, attempt);
       case "follow": {
         const { streams } = this.requireState();
         requireSight(rights);
@@ -316,12 +317,18 @@ export class StoreService {
     return isOwn ? { ...rights, mayLock: () => true } : rights;
   }
 
-  private read({ known, following }: Calls["read"][0], rights: Rights, attempt: Attempt): Promise<Uint8Array | null> {
-    const { answering } = this.requireState();
+  private read(
+    { known, following }: Calls["read"][0],
+    caller: Caller,
+    rights: Rights,
+    attempt: Attempt,
+  ): Promise<Uint8Array | null> {
+    const { answering, streams } = this.requireState();
     if (following?.hasView !== false) viewOf(rights, "use a query in place of `state` and `read()`");
     const sentState = new SentState(answering, rights, following);
     return this.afterRead(rights.user, attempt, () => {
       if (answering.views.currentIndex === known) return null;
+      streams.find(caller, rights.user)?.sentState.invalidate();
       try {
         return sentState.update().frame;
       } catch (error) {

@@ -226,6 +226,7 @@ export class Streams {
     if (problem !== null) return this.endAll(problem);
     const now = this.parts.clock.now();
     for (const stream of this.open.values()) {
+      if (stream.sentState.isOverdue) this.scheduleRound();
       const silentMs = now - stream.writtenAt;
       if (this.blocked.has(stream)) {
         if (silentMs >= STALL_MS) this.end(stream, null);
@@ -310,7 +311,7 @@ export class Streams {
   }
 
   private isBehind({ hasBegun, sentState }: Stream): boolean {
-    return hasBegun && sentState.index !== this.parts.shown.value.index;
+    return hasBegun && (sentState.index !== this.parts.shown.value.index || sentState.isOverdue);
   }
 
   private isOpen(stream: Stream): boolean {

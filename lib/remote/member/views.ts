@@ -2,6 +2,7 @@ import { CommandTooLargeError, EncodingError } from "../../base/errors.js";
 import { deltaOf, type Signature } from "../../base/codec/delta.js";
 import { encodeCommand, viewCodec } from "../../base/codec/index.js";
 import type { LogIndex } from "../../core/entry.js";
+import type { ReadSet } from "../../store/queries/table-versions.js";
 import { synchronous } from "../../store/reducer/checked-state.js";
 import type { Served } from "../../store/store.js";
 import { type KnownChanges, memberPatchBetween } from "../../base/codec/member-patch.js";
@@ -24,6 +25,11 @@ export interface Update extends SentView {
 
 type View = NonNullable<Rights["view"]>;
 
+interface Computed {
+  readonly value: unknown;
+  readonly readSet?: ReadSet;
+}
+
 const NOTHING: SentView = { value: Symbol("no view yet"), maxBytes: 0 };
 /** The frames that are kept for other clients have about this many times `maxViewBytes`. */
 const KEPT_VIEWS = 4;
@@ -35,28 +41,38 @@ export class TooLargeError extends EncodingError {}
 export class Views {
   private readonly codec = viewCodec<unknown>();
   private index: LogIndex = -1;
-  private values = new Map<View | string, { readonly value: unknown }>();
+  private values = new Map<View | string, Computed>();
   private known: KnownChanges = new Map();
   /** By the new value, then by the previous one. */
   private updates = new Map<unknown, Map<unknown, Update>>();
   private keptBytes = 0;
 
   constructor(
-    private readonly served: Pick<Served<unknown, unknown>, "shown" | "isMutable">,
+    private readonly served: Pick<Served<unknown, unknown>, "shown" | "isMutable" | "tableVersions">,
     private readonly maxViewBytes: number,
   ) {}
 
   /**
-   * @param key is the same for views that return the same.
+   * @param key is the same for views that return the same. That of a followed query is a string.
    * @throws {EncodingError} if the view is too large or not plain data. Also throws the exception of `view`.
    */
   update(view: View, previous: SentView = NOTHING, key: View | string = view): Update {
-    const { state, index } = this.served.shown.value;
-    if (index !== this.index || this.keptBytes > KEPT_VIEWS * this.maxViewBytes) this.forget(index);
-    const { value } = this.values.get(key) ?? { value: this.compute(view, state) };
-    const update = this.updateTo(value, previous);
-    this.values.set(key, { value }); // only now, because `keptBytes` has no value that was too large
+    this.forgetIfDue();
+    const computed = this.values.get(key) ?? this.track(view, key);
+    const update = this.updateTo(computed.value, previous);
+    this.values.set(key, computed); // only now, because `keptBytes` has no value that was too large
     return update;
+  }
+
+  /** What a query has read for the answer that `update` has just returned, perhaps in its run for another client. */
+  readSetOf(key: string): ReadSet | undefined {
+    return this.values.get(key)?.readSet;
+  }
+
+  /** The length of the frame with this whole value. @throws {EncodingError} */
+  bytesOf(value: unknown): number {
+    this.forgetIfDue();
+    return this.updateTo(value, NOTHING).maxBytes;
   }
 
   get currentIndex(): LogIndex {
@@ -84,6 +100,19 @@ export class Views {
     this.known = new Map();
     this.updates = new Map();
     this.keptBytes = 0;
+  }
+
+  private forgetIfDue(): void {
+    const index = this.currentIndex;
+    if (index !== this.index || this.keptBytes > KEPT_VIEWS * this.maxViewBytes) this.forget(index);
+  }
+
+  private track(view: View, key: View | string): Computed {
+    const { shown, tableVersions } = this.served;
+    const compute = (): unknown => this.compute(view, shown.value.state);
+    if (tableVersions === undefined || typeof key !== "string") return { value: compute() };
+    const { result, readSet } = tableVersions.track(compute);
+    return { value: result, readSet };
   }
 
   private updateTo(value: unknown, previous: SentView): Update {

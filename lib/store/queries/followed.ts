@@ -39,6 +39,7 @@ interface FollowedParts {
   readonly userOf: (options: object) => string;
   /** Called before a query is added. @throws to refuse it. */
   readonly admit: (question: Question) => void;
+  readonly onRemoved?: (query: FollowedQuery) => void;
   /** Finds the parts of an answer that keep their references. Default: `patchBetween`. */
   readonly diff?: (before: unknown, after: unknown) => Patch;
 }
@@ -124,10 +125,11 @@ export class FollowedQueries {
    * keep their references.
    * @param outcomeOf returns undefined for a query without news.
    * @param between called when the values are set.
+   * @param queries those that may have news.
    */
-  show(outcomeOf: (query: FollowedQuery) => Outcome | undefined, between?: () => void): void {
+  show(outcomeOf: (query: FollowedQuery) => Outcome | undefined, between?: () => void, queries = this.all): void {
     const { diff = patchBetween } = this.parts;
-    const news = [...this.entries.values()].map((entry) => ({ entry, outcome: outcomeOf(entry) }));
+    const news = (queries as Entry[]).map((entry) => ({ entry, outcome: outcomeOf(entry) }));
     for (const { entry, outcome } of news)
       if (outcome !== undefined && "answer" in outcome) {
         entry.answer = patched(entry.answer, diff(entry.answer, outcome.answer));
@@ -168,6 +170,7 @@ export class FollowedQueries {
   private remove(entry: Entry): void {
     if (this.entries.get(entry.key) !== entry) return;
     this.entries.delete(entry.key);
+    this.parts.onRemoved?.(entry);
     this.changed.next();
   }
 }

@@ -10,13 +10,17 @@ import { isBuffer } from "../../base/codec/plain-data.js";
 import { freezeWithPrototypes } from "../../base/codec/prototypes.js";
 import type { ListenerFailures } from "../../events/failures.js";
 import { userOf, type UserOptions } from "../user-option.js";
+import { BackgroundSweep } from "./background-sweep.js";
 import { FollowedQueries, type FollowedQuery, type Outcome } from "./followed.js";
+import { QueryIndex } from "./query-index.js";
 import { type Question, questionOf } from "./question.js";
 import type { QueryRunner } from "./runner.js";
+import type { TableVersions } from "./table-versions.js";
 import { TimeSlice } from "./time-slice.js";
 
 interface MemberQueriesParts {
   readonly runner: QueryRunner;
+  readonly tableVersions: TableVersions | undefined;
   /** True if an answer must be copied, because the state may change in place. */
   readonly isMutable: boolean;
   /** Emits whenever the state has changed. */
@@ -33,7 +37,10 @@ interface MemberQueriesParts {
 
 const QUERY_OPTIONS = [...READ_OPTIONS, "user"];
 
-/** The queries of a member's own code. They run with each change, as the subscribers of `state` do. */
+/**
+ * The queries of a member's own code. They run with each change, as the subscribers of `state` do. A database skips those
+ * whose tables it has not written. They run later in the background, because they may also read a variable or the clock.
+ */
 export class MemberQueries {
   readonly followed: FollowedQueries;
   /** The ids up to this one were followed before a read that has ended. */
@@ -43,10 +50,19 @@ export class MemberQueries {
   private readonly decode = frozenDecoder();
   private readonly argumentCodec = defaultCommandCodec();
   private readonly slice: TimeSlice;
+  /** Null if each change affects all queries. */
+  private readonly index: QueryIndex | null;
+  private readonly sweep: BackgroundSweep<FollowedQuery>;
 
   constructor(private readonly parts: MemberQueriesParts) {
-    const { runner, changes, ended, failures } = parts;
-    this.slice = new TimeSlice(parts.clock);
+    const { runner, changes, ended, failures, clock, tableVersions } = parts;
+    this.slice = new TimeSlice(clock);
+    this.index = tableVersions === undefined ? null : new QueryIndex(tableVersions);
+    this.sweep = new BackgroundSweep(
+      clock,
+      () => this.followed.all,
+      (query) => this.index?.isSkipped(query) === true && this.rerun([query]),
+    );
     this.followed = new FollowedQueries({
       ended,
       failures,
@@ -56,9 +72,10 @@ export class MemberQueries {
         return userOf(options);
       },
       admit: ({ name }) => runner.require(name),
+      onRemoved: (query) => this.forget(query),
     });
     this.followed.changed.subscribe(() => void this.beginNew());
-    changes.subscribe(() => this.followed.size > 0 && this.refresh(0));
+    changes.subscribe(() => this.followed.size > 0 && this.refreshAffected());
   }
 
   async query(name: unknown, argument: unknown, given: ReadOptions & UserOptions = {}): Promise<unknown> {
@@ -107,13 +124,30 @@ export class MemberQueries {
     this.isReading = false;
   }
 
+  private refreshAffected(): void {
+    if (this.index === null) return this.refresh(0);
+    const affected = this.index.takeAffected();
+    if (affected.length < this.index.size) this.sweep.request();
+    this.rerun(affected);
+  }
+
+  private rerun(queries: FollowedQuery[]): void {
+    this.followed.show((query) => this.outcomeOf(query), undefined, queries);
+  }
+
+  private forget(query: FollowedQuery): void {
+    this.index?.delete(query);
+    if (this.followed.size === 0) this.sweep.cancel();
+  }
+
   private refresh(afterId: number): void {
     this.followed.show((query) => (query.id > afterId && query.id <= this.begunId ? this.outcomeOf(query) : undefined));
   }
 
   private outcomeOf(query: FollowedQuery): Outcome | undefined {
+    const run = (): unknown => this.answerTo(query, query.user, query.answer);
     try {
-      return { answer: this.answerTo(query, query.user, query.answer) };
+      return { answer: this.index === null ? run() : this.index.track(query, run) };
     } catch (error) {
       return judge(error) === "again" ? undefined : { error }; // the state can be read again after its next change
     }

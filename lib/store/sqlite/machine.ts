@@ -26,6 +26,7 @@ import { DatabaseJournal } from "./effects/database-journal.js";
 import { type EffectEntry, isEffectEntry, isKind } from "./effects/entries.js";
 import { OpenTransaction } from "./effects/open-transaction.js";
 import { type Execute, type Executed, readerOf } from "./effects/statements.js";
+import { TableTracker } from "./effects/table-tracker.js";
 import { TimerRows } from "./effects/timer-rows.js";
 import { Trial } from "./effects/trial.js";
 import { prepared, Writer } from "./effects/writer.js";
@@ -99,6 +100,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     upkeep: () => this.disk.upkeep,
     reading: (read) => this.reading(read),
   });
+  readonly tracker = new TableTracker();
   readonly access: Access;
   /** The tag of all queries. It outlasts a restore. */
   readonly sql: Sql;
@@ -114,11 +116,12 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   constructor(private readonly parts: MachineParts) {
     const { orm, logsEffects } = parts.program;
     this.access = new Access(
-      (text, values, shape) =>
+      this.tracker.tracking((text, values, shape) =>
         this.answering((place) => {
           const run = (): Executed => place.read(text, values, shape);
           return "writer" in place ? place.writer.read(this.access.reading, run) : run();
         }),
+      ),
       (text) =>
         ("writer" in this.opened ? this.opened.writer.prepare(text) : prepared(this.opened.file.db, text)).statement,
       orm,
@@ -225,6 +228,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       if ("writer" in place) return applyEffects(place, batch, mark, changedAt ?? this.current.value.index, wills);
       return isKind("changeover", command) ? this.changeOver(index, mark) : this.applyLegacy(place, batch, mark);
     });
+    this.tracker.noteApplied(batch);
     this.transitions.latest =
       batch.findLast((each) => isTransition(each.command, version))?.index ?? this.transitions.latest;
     if (wills !== null && this.transitions.isObserved)
@@ -321,6 +325,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   async close(): Promise<void> {
     const { file, calendar, disk } = this.opened;
+    this.tracker.invalidateAll();
     try {
       disk.expectClose();
       this.transaction?.close();
@@ -435,6 +440,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   /** Takes the file's connection into use, and reads what its rows say. */
   private attach(files: Files, rules?: Rules): Opened {
+    this.tracker.invalidateAll();
     const tables = new OwnTables(files.file.db);
     this.rules = tables.logsEffects ? "effects" : (rules ?? rulesAfter(tables.migrations));
     this.doubtedAt = this.parts.compares === true ? tables.doubtedAt : null;
@@ -451,6 +457,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     const { program } = this.parts;
     const common = { file, calendar, disk, versions, tables: new OwnTables(db), program, read: readerOf(db) };
     this.journaling.connect(db);
+    this.tracker.connect(this.logsEffects ? db : null);
     if (this.rules !== "effects") {
       const connection = new Connection(db, this.rules, calendar, (hazard) => this.warnOfHazard(hazard));
       return { ...common, connection, exceptions: this.exceptions, bugs: this.bugs };

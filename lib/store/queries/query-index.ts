@@ -1,0 +1,80 @@
+import type { FollowedQuery } from "./followed.js";
+import type { ReadSet, Tables, TableVersions } from "./table-versions.js";
+
+const UNKNOWN: ReadSet = { tables: null, version: 0 };
+
+/** The followed queries of a member by the tables that they have last read, so that a write visits no other query. */
+export class QueryIndex {
+  private readonly readSets = new Map<FollowedQuery, ReadSet>();
+  /** Null has the queries that every write affects. */
+  private readonly byTable = new Map<string | null, Set<FollowedQuery>>();
+  private takenVersion = 0;
+
+  constructor(private readonly versions: TableVersions) {}
+
+  get size(): number {
+    return this.readSets.size;
+  }
+
+  /** Runs a query, and files it under the tables that it reads. If it throws, the next write affects it. */
+  track<T>(query: FollowedQuery, run: () => T): T {
+    if (this.size === 0) {
+      this.versions.watchers.add(this);
+      this.takenVersion = this.versions.version;
+    }
+    if (!this.readSets.has(query)) this.set(query, UNKNOWN);
+    let readSet = UNKNOWN;
+    try {
+      const tracked = this.versions.track(run);
+      readSet = tracked.readSet;
+      return tracked.result;
+    } finally {
+      if (this.readSets.has(query)) this.set(query, readSet);
+    }
+  }
+
+  delete(query: FollowedQuery): void {
+    this.unlink(query);
+    this.readSets.delete(query);
+    if (this.size === 0) this.versions.watchers.delete(this);
+  }
+
+  /** Returns the queries whose tables were written since the last call, in the order in which they were followed. */
+  takeAffected(): FollowedQuery[] {
+    const affected = new Set<FollowedQuery>();
+    for (const [table, queries] of this.byTable)
+      if (table === null || this.versions.isWrittenSince(table, this.takenVersion))
+        for (const query of queries) affected.add(query);
+    this.takenVersion = this.versions.version;
+    return [...affected].sort((a, b) => a.id - b.id);
+  }
+
+  /**
+   * True if there were writes since the query's last run, but none to its tables. It is then safe to run it alone: it
+   * reads the same rows, and never those of a database that is closed or has been emptied for a restore.
+   */
+  isSkipped(query: FollowedQuery): boolean {
+    const readSet = this.readSets.get(query) ?? UNKNOWN;
+    return readSet.version < this.versions.version && this.versions.isCurrent(readSet);
+  }
+
+  private set(query: FollowedQuery, readSet: ReadSet): void {
+    if (this.readSets.get(query)?.tables !== readSet.tables) {
+      this.unlink(query);
+      for (const table of keysOf(readSet.tables))
+        this.byTable.set(table, (this.byTable.get(table) ?? new Set<FollowedQuery>()).add(query));
+    }
+    this.readSets.set(query, readSet);
+  }
+
+  private unlink(query: FollowedQuery): void {
+    for (const table of keysOf(this.readSets.get(query)?.tables ?? null)) {
+      const queries = this.byTable.get(table);
+      if (queries?.delete(query) === true && queries.size === 0) this.byTable.delete(table);
+    }
+  }
+}
+
+function keysOf(tables: Tables): readonly (string | null)[] {
+  return tables ?? [null];
+}

@@ -1,0 +1,63 @@
+import type { Committed } from "../../../base/ports.js";
+import { type Tables, TableVersions, unionOf } from "../../queries/table-versions.js";
+import type { Database } from "../driver.js";
+import { isKind } from "./entries.js";
+import { StatementTables } from "./statement-tables.js";
+import type { Execute } from "./statements.js";
+
+/** Notes in `versions` which tables followed queries read, and which ones applied entries write. */
+export class TableTracker {
+  readonly versions = new TableVersions();
+  private db: Database | null = null;
+  /** Made when a query is first followed with this schema and connection. */
+  private statements: StatementTables | null = null;
+
+  /** @param db null before the changeover, when the log doesn't say what is written. */
+  connect(db: Database | null): void {
+    this.db = db;
+    this.statements = null;
+  }
+
+  /** Call it when the schema or the whole database changes, or is closed. */
+  invalidateAll(): void {
+    this.statements = null;
+    this.versions.noteWritten(null);
+  }
+
+  /** Wraps what runs the statements of queries. A query may catch an error, whose cause any write may remove. */
+  tracking(read: Execute): Execute {
+    return (text, values, shape) => {
+      if (!this.versions.isTracking) return read(text, values, shape);
+      let tables: Tables = null;
+      try {
+        const executed = read(text, values, shape);
+        tables = this.tablesOf("read", text, values);
+        return executed;
+      } finally {
+        this.versions.noteRead(tables);
+      }
+    };
+  }
+
+  /** Every statement counts: one that has failed or changed no row may still have written, as through a trigger. */
+  noteApplied(batch: readonly Committed<unknown>[]): void {
+    if (isKind("migration", batch.at(-1)?.command)) return this.invalidateAll();
+    if (this.db === null || this.versions.watchers.size === 0) return this.versions.noteWritten(null);
+    const written = new Set<Tables>();
+    for (const { command } of batch) {
+      if (!isKind("effect", command)) continue;
+      for (const [text, values] of command.writes)
+        if (text >= 0) written.add(this.tablesOf("written", command.texts[text] as string, values));
+    }
+    this.versions.noteWritten(unionOf(written));
+  }
+
+  private tablesOf(use: "read" | "written", text: string, values: readonly unknown[]): Tables {
+    if (this.db === null) return null;
+    try {
+      return (this.statements ??= new StatementTables(this.db)).footprintOf(text, values)[use];
+    } catch {
+      return null; // "all tables" is always right; an entry that was rolled back may not even fit this schema
+    }
+  }
+}
