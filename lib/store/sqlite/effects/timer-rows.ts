@@ -106,6 +106,11 @@ export function valuesOf({ name, time, user, payload, client }: Timer): unknown[
   return [name, time, user, payload, client?.id ?? null, Number(client?.isRenewing === true)];
 }
 
+/** Reverses `valuesOf`, but leaves out the client. */
+export function timerIn([name, time, user, payload]: readonly unknown[]): Timer {
+  return { name, time, user, payload } as Timer;
+}
+
 /** A timer is as slow as its transaction. See `Job.name`. */
 export function jobNameOf(timer: Timer | undefined): string {
   return timer === undefined ? "(timer)" : actionOf(timer)[0];

@@ -6,6 +6,7 @@ import { pause } from "../../../../lib/base/waits.js";
 import { Random } from "../../../../lib/core/random.js";
 import { MemoryNetwork, type RaftEvent } from "../../../../lib/index.js";
 import { DatabaseMember } from "../../../../lib/store/sqlite/effects/member.js";
+import { Trial } from "../../../../lib/store/sqlite/effects/trial.js";
 import { settled, VirtualClock } from "../../../../lib/testing/index.js";
 import { PIPE_WARNINGS } from "../../../../lib/testing/simulation/pipes/pipes.js";
 import { Dice } from "../../../../lib/testing/simulation/plan.js";
@@ -35,6 +36,7 @@ export async function simulateDatabases(seed: number, { hasPipes = false } = {})
   const directory = mkdtempSync(join(tmpdir(), "rxraft-simulation-"));
   const simulation = new Simulation(seed, directory, hasPipes);
   const verdicts = jest.spyOn(DatabaseMember.prototype, "noteBasis");
+  const assumed = jest.spyOn(Trial.prototype, "assume");
   try {
     await simulation.run();
     // Only an entry with writes names a head.
@@ -44,9 +46,11 @@ export async function simulateDatabases(seed: number, { hasPipes = false } = {})
       ...simulation.callers.counts,
       ...simulation.pipes?.counts,
       staleEntries: stale.size,
+      assumedEntries: assumed.mock.calls.length,
     };
   } finally {
     verdicts.mockRestore();
+    assumed.mockRestore();
     await simulation.close();
     rmSync(directory, { recursive: true });
   }

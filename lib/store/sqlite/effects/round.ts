@@ -1,0 +1,185 @@
+import type { Applied } from "../../../base/call.js";
+import { ProposalIndeterminateError } from "../../../base/errors.js";
+import { fieldsOf } from "../../../base/fields.js";
+import type { Clock } from "../../../base/ports.js";
+import type { LogIndex } from "../../../core/entry.js";
+import { type Basis, isStale } from "../../sessions/basis.js";
+import type { Host } from "../../sessions/hosting.js";
+import type { SqliteMachine } from "../machine.js";
+import { type EffectEntry, PROBE } from "./entries.js";
+import type { JobQueue, Pending } from "./job-queue.js";
+import type { SlowWork } from "./slow-work.js";
+import { type Forecast, isAnswered, nameOf, type Table } from "./tail.js";
+import type { Trial } from "./trial.js";
+import type { Turn } from "./turns.js";
+
+/** A round takes no further job once it has so many, or has blocked the thread for so long. */
+export const FULL_ROUND = { jobs: 512, ms: 20 };
+/** How long a round waits for its entries: `max` once they are in the log, and until then what its jobs ask for. */
+export const ENTRY_MS = { min: 1_000, max: 10_000 };
+
+export interface RoundParts {
+  readonly host: Pick<Host, "submit">;
+  readonly machine: Pick<SqliteMachine, "exceptions" | "bugs" | "noted">;
+  readonly clock: Pick<Clock, "now">;
+  readonly queue: JobQueue;
+  readonly slowWork: SlowWork;
+  readonly newHead: () => string;
+}
+
+/** One run of a job, and its entry. */
+export interface Attempt {
+  readonly pending: Pending;
+  readonly entry: EffectEntry;
+  /** What the transaction has thrown. */
+  readonly error?: unknown;
+  basis: Basis;
+  /** The job's previous attempt, if that was only foreseen to be stale. */
+  readonly earlier: Attempt | undefined;
+  /** Missing until the entry is proposed. */
+  outcome?: Promise<Outcome>;
+  /** A later attempt settles the job of one that is `repeated`. */
+  state: "undecided" | "repeated" | "decided";
+}
+
+type Outcome = { readonly applied: Applied<unknown>; readonly attempt: Attempt } | { readonly failure: unknown };
+
+/** The jobs of one trial, and their entries. */
+export class Round {
+  readonly attempts: Attempt[] = [];
+
+  constructor(private readonly parts: RoundParts) {}
+
+  /** Runs the jobs of `likelyStale` again, and then those of the queue. The trial must have the state of the forecast. */
+  tryJobs(trial: Trial, table: Table, forecast: Forecast, likelyStale: readonly Attempt[]): void {
+    const { clock, queue, slowWork, machine } = this.parts;
+    const { attempts } = this;
+    const endAt = clock.now() + FULL_ROUND.ms;
+    const answered = new Set(forecast.answered);
+    const isSpeculative = forecast.head !== table.head || likelyStale.length > 0;
+    let after = forecast.head;
+    do {
+      const earlier = likelyStale[attempts.length];
+      const pending = earlier?.pending ?? queue.first;
+      if (pending === undefined || (isSpeculative && pending.needsAppliedState)) return;
+      if (attempts.length > 0 && slowWork.needsReservation(pending.job)) return;
+      const { envelope } = pending.job;
+      queue.take(pending);
+      try {
+        if (envelope.type === "command" && isAnswered(envelope, table, answered))
+          attempts.push({ pending, entry: PROBE, basis: { after: null }, earlier, state: "undecided" });
+        else after = this.tryJob(pending, earlier, trial, after);
+      } catch (thrown) {
+        const error = machine.noted(thrown);
+        if (!isSpeculative) return pending.reject(error);
+        // No verdict would confirm this error, and rows that never commit may have caused it.
+        pending.needsAppliedState = true;
+        return queue.putBack(earlier === undefined ? [pending] : []);
+      }
+      if (envelope.type === "command") answered.add(nameOf(envelope));
+    } while (trial.takesMore && attempts.length < FULL_ROUND.jobs && clock.now() < endAt);
+  }
+
+  /** Settles the jobs, except those whose entries are stale. Resolves with these. The round must not be empty. */
+  async propose(turn: Turn): Promise<Pending[]> {
+    const { attempts } = this;
+    const last = attempts.at(-1) as Attempt;
+    last.basis = { ...last.basis, turn };
+    // Only proposals with equal time limits share a message. The queue keeps the limit of each caller.
+    const timeoutMs = Math.min(
+      ENTRY_MS.max,
+      Math.max(ENTRY_MS.min, ...attempts.map(({ pending: { job } }) => job.attemptMs ?? job.limits.timeoutMs)),
+    );
+    const stale = await Promise.all(attempts.map((attempt) => this.decide(attempt, timeoutMs)));
+    return stale.filter((pending) => pending !== null);
+  }
+
+  /** Adds the job's entry to the round, and returns the head after it. */
+  private tryJob(pending: Pending, earlier: Attempt | undefined, trial: Trial, after: string): string {
+    const tried = this.parts.slowWork.run(pending.job, () => pending.job.run(trial));
+    if (tried === null) {
+      pending.resolve(null);
+      return after;
+    }
+    const { entry, error } = tried;
+    const hasWritten = entry.kind !== "effect" || entry.writes.length > 0;
+    const basis: Basis = hasWritten ? { after, head: this.parts.newHead() } : { after };
+    this.attempts.push({ pending, entry, error, basis, earlier, state: "undecided" });
+    return basis.head ?? after;
+  }
+
+  /**
+   * If the forecast was wrong, the earlier attempt takes effect, and the session table takes this one for a retry. So
+   * the caller hears of this one, even of its failure, only once the earlier one has certainly had no effect.
+   */
+  private decide(attempt: Attempt, timeoutMs: number): Promise<Pending | null> {
+    const { earlier } = attempt;
+    const own = this.submit(attempt, timeoutMs);
+    if (earlier !== undefined) earlier.state = "repeated";
+    attempt.outcome = earlier?.outcome?.then((first) => (hadNoEffect(first) ? own : first)) ?? own;
+    return attempt.outcome.then((outcome) => (attempt.state === "repeated" ? null : this.settle(attempt, outcome)));
+  }
+
+  private submit(attempt: Attempt, timeoutMs: number): Promise<Outcome> {
+    const { pending, entry, basis } = attempt;
+    const { envelope, limits, traceparent } = pending.job;
+    const options = {
+      timeoutMs,
+      commitTimeoutMs: ENTRY_MS.max,
+      traceparent,
+      ...(limits.signal && { signal: limits.signal }),
+    };
+    // An earlier release looks for the format only here. It must stop, rather than apply the entry by its own rules.
+    const format = "format" in entry ? { format: entry.format } : null;
+    return this.parts.host.submit(Object.assign({}, envelope, { command: entry, basis }, format), options).then(
+      (applied) => ({ applied, attempt }),
+      (failure: unknown) => ({ failure }),
+    );
+  }
+
+  /** Returns the job if it must run again. */
+  private settle(attempt: Attempt, outcome: Outcome): Pending | null {
+    const { pending } = attempt;
+    attempt.state = "decided";
+    if ("failure" in outcome) pending.reject(outcome.failure);
+    else if (isStale(outcome.applied.value)) return pending;
+    else {
+      this.noteException(outcome.attempt, outcome.applied.index);
+      pending.resolve(outcome.applied);
+    }
+    return null;
+  }
+
+  /** Only an applied entry counts: a stale trial may have thrown for lack of a row that was still on its way. */
+  private noteException({ entry, error }: Attempt, index: LogIndex): void {
+    const { exceptions, bugs } = this.parts.machine;
+    if (error === undefined || entry.kind !== "effect") return;
+    const [name] = entry.action;
+    const isTimer = entry.timer !== undefined;
+    if (!isTimer) exceptions.set(index, error);
+    // Without a name, no code of the application has run.
+    if (typeof name === "string") bugs.note(error, `the transaction ${name}`, isTimer ? "timer" : "action", index);
+  }
+}
+
+/**
+ * The attempts of undecided rounds that the next round must repeat before any other job. Null if it must wait, because
+ * it might overtake a call whose verdict can't be foreseen. A call has at most three entries under way.
+ */
+export function likelyStaleIn(rounds: Iterable<Round>, forecast: Forecast | null): Attempt[] | null {
+  const stale: Attempt[] = [];
+  for (const { attempts } of rounds)
+    for (const attempt of attempts) {
+      const { entry, state, earlier } = attempt;
+      if (state === "repeated") continue;
+      const verdict = entry.kind === "effect" && state === "undecided" ? forecast?.verdicts.get(entry.seed) : undefined;
+      if (verdict === "stale" && earlier?.earlier === undefined) stale.push(attempt);
+      else if (verdict !== "applies") return null;
+    }
+  return stale.sort((a, b) => a.pending.number - b.pending.number);
+}
+
+function hadNoEffect(outcome: Outcome): boolean {
+  if ("failure" in outcome) return !(outcome.failure instanceof ProposalIndeterminateError);
+  return fieldsOf(outcome.applied.value)["type"] === "refused";
+}
