@@ -1,8 +1,12 @@
 import type { Applied } from "../../../base/call.js";
-import { ProposalIndeterminateError } from "../../../base/errors.js";
+import {
+  CommandTooLargeError,
+  EncodingError,
+  OverloadedError,
+  ProposalIndeterminateError,
+} from "../../../base/errors.js";
 import { fieldsOf } from "../../../base/fields.js";
 import type { Clock } from "../../../base/ports.js";
-import type { LogIndex } from "../../../core/entry.js";
 import { type Basis, isStale } from "../../sessions/basis.js";
 import type { Host } from "../../sessions/hosting.js";
 import type { SqliteMachine } from "../machine.js";
@@ -17,6 +21,19 @@ import type { Turn } from "./turns.js";
 export const FULL_ROUND = { jobs: 512, ms: 20 };
 /** How long a round waits for its entries: `max` once they are in the log, and until then what its jobs ask for. */
 export const ENTRY_MS = { min: 1_000, max: 10_000 };
+
+/** How many entries of one call may be under way. A further run waits for their verdicts. */
+const MAX_ATTEMPTS = 3;
+
+/** What a round builds on. */
+export interface Ground {
+  readonly table: Table;
+  readonly forecast: Forecast;
+  /** Their jobs run again, before those of the queue. */
+  readonly likelyStale: readonly Attempt[];
+  /** False if nothing depends on the forecast. */
+  readonly isSpeculative: boolean;
+}
 
 export interface RoundParts {
   readonly host: Pick<Host, "submit">;
@@ -48,15 +65,18 @@ type Outcome = { readonly applied: Applied<unknown>; readonly attempt: Attempt }
 export class Round {
   readonly attempts: Attempt[] = [];
 
-  constructor(private readonly parts: RoundParts) {}
+  constructor(
+    private readonly parts: RoundParts,
+    private readonly ground: Ground,
+  ) {}
 
-  /** Runs the jobs of `likelyStale` again, and then those of the queue. The trial must have the state of the forecast. */
-  tryJobs(trial: Trial, table: Table, forecast: Forecast, likelyStale: readonly Attempt[]): void {
+  /** The trial must have reached the state of the forecast. */
+  tryJobs(trial: Trial): void {
+    const { table, forecast, likelyStale, isSpeculative } = this.ground;
     const { clock, queue, slowWork, machine } = this.parts;
     const { attempts } = this;
     const endAt = clock.now() + FULL_ROUND.ms;
     const answered = new Set(forecast.answered);
-    const isSpeculative = forecast.head !== table.head || likelyStale.length > 0;
     let after = forecast.head;
     do {
       const earlier = likelyStale[attempts.length];
@@ -74,7 +94,8 @@ export class Round {
         if (!isSpeculative) return pending.reject(error);
         // No verdict would confirm this error, and rows that never commit may have caused it.
         pending.needsAppliedState = true;
-        return queue.putBack(earlier === undefined ? [pending] : []);
+        if (earlier === undefined) queue.putBack([pending]); // otherwise the earlier attempt still owns the job
+        return;
       }
       if (envelope.type === "command") answered.add(nameOf(envelope));
     } while (trial.takesMore && attempts.length < FULL_ROUND.jobs && clock.now() < endAt);
@@ -141,19 +162,21 @@ export class Round {
   private settle(attempt: Attempt, outcome: Outcome): Pending | null {
     const { pending } = attempt;
     attempt.state = "decided";
-    if ("failure" in outcome) pending.reject(outcome.failure);
-    else if (isStale(outcome.applied.value)) return pending;
-    else {
-      this.noteException(outcome.attempt, outcome.applied.index);
+    if ("applied" in outcome) {
+      if (isStale(outcome.applied.value)) return pending;
+      this.noteException(outcome.attempt, outcome.applied);
       pending.resolve(outcome.applied);
-    }
+    } else if (this.ground.isSpeculative && mayComeFromSpeculation(outcome.failure)) {
+      pending.needsAppliedState = true;
+      return pending;
+    } else pending.reject(outcome.failure);
     return null;
   }
 
-  /** Only an applied entry counts: a stale trial may have thrown for lack of a row that was still on its way. */
-  private noteException({ entry, error }: Attempt, index: LogIndex): void {
+  /** Only an entry that takes effect counts: the trial of another may have thrown for lack of a row that was still on its way. */
+  private noteException({ entry, error }: Attempt, { index, value }: Applied<unknown>): void {
     const { exceptions, bugs } = this.parts.machine;
-    if (error === undefined || entry.kind !== "effect") return;
+    if (error === undefined || entry.kind !== "effect" || fieldsOf(value)["index"] !== index) return;
     const [name] = entry.action;
     const isTimer = entry.timer !== undefined;
     if (!isTimer) exceptions.set(index, error);
@@ -164,19 +187,28 @@ export class Round {
 
 /**
  * The attempts of undecided rounds that the next round must repeat before any other job. Null if it must wait, because
- * it might overtake a call whose verdict can't be foreseen. A call has at most three entries under way.
+ * it might overtake a call whose verdict can't be foreseen.
  */
 export function likelyStaleIn(rounds: Iterable<Round>, forecast: Forecast | null): Attempt[] | null {
   const stale: Attempt[] = [];
   for (const { attempts } of rounds)
     for (const attempt of attempts) {
-      const { entry, state, earlier } = attempt;
+      const { entry, state } = attempt;
       if (state === "repeated") continue;
       const verdict = entry.kind === "effect" && state === "undecided" ? forecast?.verdicts.get(entry.seed) : undefined;
-      if (verdict === "stale" && earlier?.earlier === undefined) stale.push(attempt);
+      if (verdict === "stale" && countOf(attempt) < MAX_ATTEMPTS) stale.push(attempt);
       else if (verdict !== "applies") return null;
     }
   return stale.sort((a, b) => a.pending.number - b.pending.number);
+}
+
+function countOf({ earlier }: Attempt): number {
+  return earlier === undefined ? 1 : 1 + countOf(earlier);
+}
+
+/** The entry may hold rows that never commit, and stale entries count against the node's limits. */
+function mayComeFromSpeculation(failure: unknown): boolean {
+  return [CommandTooLargeError, EncodingError, OverloadedError].some((kind) => failure instanceof kind);
 }
 
 function hadNoEffect(outcome: Outcome): boolean {

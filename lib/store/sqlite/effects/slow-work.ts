@@ -8,7 +8,7 @@ import type { Job } from "./job-queue.js";
 import type { Turns } from "./turns.js";
 
 /** A trial of this length is worth the commit that a reservation costs. */
-export const SLOW_MS = 250;
+const SLOW_MS = 250;
 /** A slow trial is forgotten after one fast trial for each `ms` that it took. So needless reservations cost less than it. */
 const FAST_RUNS = { ms: 50, max: 100 };
 /** How long a member counts as busy after its latest sign of life. */

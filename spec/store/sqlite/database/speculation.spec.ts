@@ -20,6 +20,7 @@ import { VirtualCluster } from "./virtual-cluster.js";
 
 /** Far longer than a message takes, so several calls fit between an entry and its commit. */
 const SYNC_MS = 20;
+const MAX_BYTES = 1 << 20;
 
 describeWithSqlite("a trial that builds on the end of the log", () => {
   const emptyDirectory = scratchDirectories();
@@ -44,8 +45,10 @@ describeWithSqlite("a trial that builds on the end of the log", () => {
       if (append(context, text).length > 0) throw new Error("too late");
     },
     hugeUnlessFirst(context: TransactionContext, text: string) {
-      if (append(context, text).length > 0) add(context, "x".repeat(20 << 20));
+      if (append(context, text).length > 0) add(context, "x".repeat(2 * MAX_BYTES));
     },
+    hugeResultUnlessFirst: (context: TransactionContext, text: string) =>
+      append(context, text).length > 0 ? "x".repeat(2 * MAX_BYTES) : undefined,
     compute(context: TransactionContext, ms: number) {
       cluster.computedMs += ms;
       add(context, "computed");
@@ -97,15 +100,17 @@ describeWithSqlite("a trial that builds on the end of the log", () => {
     return result;
   }
 
-  beforeEach(async () => {
+  async function open(node = {}): Promise<void> {
     seen = {};
     cluster = new VirtualCluster();
-    await cluster.open(emptyDirectory, { migrations: [NOTES], transactions });
+    await cluster.open(emptyDirectory, { migrations: [NOTES], transactions }, { maxCommandBytes: MAX_BYTES, ...node });
     await contend();
     [leader, one, other] = cluster.byRole;
     cluster.syncMs = SYNC_MS;
     await contend();
-  });
+  }
+
+  beforeEach(() => open());
   afterEach(async () => {
     jest.restoreAllMocks();
     await cluster.stop();
@@ -139,11 +144,14 @@ describeWithSqlite("a trial that builds on the end of the log", () => {
     await expectRows(["x"]);
   });
 
-  it("fails no call for the size of rows that never commit", async () => {
-    const outcomes = await inARow(await doomedCall(), () => one.run("hugeUnlessFirst", "x"));
-    expect(outcomes).toEqual([expect.any(LockLostError), undefined]);
-    expect(seen["x"]).toEqual([["doomed"], []]);
-  });
+  it.each(["hugeUnlessFirst", "hugeResultUnlessFirst"] as const)(
+    "fails no call of %s for the size of rows that never commit",
+    async (name) => {
+      const outcomes = await inARow(await doomedCall(), () => one.run(name, "x"));
+      expect(outcomes).toEqual([expect.any(LockLostError), undefined]);
+      expect(seen["x"]).toEqual([["doomed"], []]);
+    },
+  );
 
   it("leaves out an entry whose key has arrived elsewhere", async () => {
     const send = async (db: typeof one) => (await db.dispatch(["append", "x"], { key: "key" })).value;
@@ -252,7 +260,7 @@ describeWithSqlite("a trial that builds on the end of the log", () => {
   it.each([
     ["an open savepoint", ["script", "SAVEPOINT mine", "INSERT INTO notes (text) VALUES ('x')"]],
     ["many rows", ["script", `INSERT INTO notes (text) VALUES ${Array(257).fill("('x')").join()}`]],
-    ["a slow statement", ["compute", 260]],
+    ["a slow statement", ["compute", 25]],
   ] as const)("waits for the commit of %s", async (_, action) => {
     const [, before, early] = await inARow(
       () => leader.dispatch(action as never),
@@ -294,9 +302,14 @@ describeWithSqlite("a trial that builds on the end of the log", () => {
   });
 
   it("counts the timers of those entries against the limit", async () => {
-    jest.spyOn(TimerTable.prototype, "exceededBy").mockImplementation((_, bytes) => (bytes > 1_000 ? "all" : null));
-    const plan = (db: typeof one) => () => db.run("plan", db.node.id.repeat(150), 60_000);
-    expect(await inARow(plan(leader), plan(one))).toEqual([undefined, expect.any(ActionRefusedError)]);
+    jest.spyOn(TimerTable.prototype, "exceededBy").mockImplementation(function (this: TimerTable, _, bytes) {
+      return bytes > 1_000 || this.get("x".repeat(150)) !== undefined ? "all" : null;
+    });
+    const plan = (db: typeof one, letter: string) => () => db.run("plan", letter.repeat(150), 60_000);
+    // The limit has room for these two, although the sum in one trial says otherwise.
+    expect(await inARow(plan(leader, "v"), plan(one, "w"))).toEqual([undefined, undefined]);
+    await contend();
+    expect(await inARow(plan(leader, "x"), plan(one, "y"))).toEqual([undefined, expect.any(ActionRefusedError)]);
   });
 
   it("keeps the order of each member's concurrent calls, also after a wrong forecast", async () => {
@@ -311,6 +324,29 @@ describeWithSqlite("a trial that builds on the end of the log", () => {
     for (const id of "abc")
       expect(rows.filter((text) => text.startsWith(id))).toEqual(numbers.map((number) => id + String(number)));
     expect(Object.values(seen).flat().length).toBeGreaterThan(rows.length + 5);
+  });
+
+  it("keeps that order if the repeated calls exceed the node's limit", async () => {
+    await cluster.stop();
+    await open({ maxPendingProposals: 8 });
+    const send = (...all: string[]) => Promise.all(all.map((text) => one.run("append", text)));
+    await inARow(
+      () => Promise.all([leader.run("append", "0"), send("1", "2", "3", "4", "5", "6")]),
+      () => send("7", "8"),
+    );
+    expect(seen["6"]).toHaveLength(3);
+    await expectRows(["0", "1", "2", "3", "4", "5", "6", "7", "8"]);
+  });
+
+  it("also saves the wait for a very slow commit", async () => {
+    cluster.syncMs = 140;
+    await contend();
+    const outcomes = await inARow(
+      () => other.run("append", "x"),
+      () => one.run("append", "y"),
+      () => Promise.resolve(seen["y"]),
+    );
+    expect(outcomes).toEqual([[], ["x"], [["x"]]]);
   });
 
   it("lets a timer fire under constant writes", async () => {

@@ -6,13 +6,13 @@ import { valueCodec } from "../../../../lib/store/sqlite/entries.js";
 
 const tableAt = (head: string) => ({ head, neededVersion: 0, hasAnswerFor: () => false });
 
-function entryOf(index: number, term: number, after: string, head: string, kind = "effect"): Entry {
+function entryOf(index: number, term: number, after: string, head: string, kind = "effect", more = {}): Entry {
   const command = { kind, seed: head, writes: [[0, [], 1]] };
   return {
     kind: "command",
     index,
     term,
-    payload: valueCodec.encode({ type: "plain", command, basis: { after, head } }),
+    payload: valueCodec.encode({ type: "plain", command, basis: { after, head }, ...more }),
   };
 }
 
@@ -31,6 +31,19 @@ describe("the tail of a database's log", () => {
     tail.noteApplied({ after: "a", head: "b" }, false, { index: 1, term: 1 });
     tail.noteApplied({ after: "b", head: "d" }, false, { index: 2, term: 2 });
     expect(verdicts).toEqual(["b applies", "c is stale", "d applies"]);
+  });
+
+  it("corrects a wrong forecast, unless the entry has a turn", () => {
+    tail.add([entryOf(1, 1, "x", "b", "probe"), entryOf(2, 1, "b", "c")]);
+    tail.forecast(tableAt("a"));
+    tail.noteApplied({ after: "x", head: "b" }, false, { index: 1, term: 1 });
+    tail.noteApplied({ after: "b", head: "c", turn: ["a", 50, "always"] }, false, { index: 2, term: 1 });
+    expect(verdicts).toEqual(["b is stale", "c is stale", "b applies"]);
+  });
+
+  it("has no forecast beyond an entry of a later release", () => {
+    tail.add([entryOf(1, 1, "a", "b", "effect", { format: 1_000 })]);
+    expect(tail.forecast(tableAt("a"))).toBeNull();
   });
 
   it("forgets the entries that a new leader replaces", () => {
