@@ -383,7 +383,7 @@ export interface ForwardRequest extends MessageHeader {
   /** Chosen by the follower. The reply has the same id. */
   readonly id: number;
   readonly operation: "propose" | "readIndex" | "admin";
-  /** The encoded command or administrative request; empty for `readIndex`. */
+  /** The encoded command or administrative request. For `readIndex`: the follower's term and incarnation, or empty. */
   readonly payload: Uint8Array;
   /** How long the follower waits for the reply. */
   readonly timeoutMs: number;

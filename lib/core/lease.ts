@@ -12,12 +12,13 @@
  */
 import { isOnlyVoter, quorumReached } from "./configuration.js";
 import type { NodeId } from "./entry.js";
+import { isReplaced } from "./identity.js";
 import type { AppendReply, HeartbeatReply } from "./messages.js";
 import type { CoreOptions } from "./options.js";
 import type { PeerProgress } from "./progress.js";
 import { becomeFollower } from "./roles.js";
 import type { LeaderState, RaftState } from "./state.js";
-import type { ReadInput } from "./turn.js";
+import type { ReadInput, ReadOrigin } from "./turn.js";
 
 /**
  * Begins a round: sends a heartbeat to every peer. The heartbeat's commit index is capped at the last entry that the
@@ -231,23 +232,44 @@ export function setLease(raft: RaftState, leadership: LeaderState, valid: boolea
 /**
  * Handles a read by the ReadIndex method (thesis §6.4). The read index is the commit index when the read arrives, or
  * the index of the leader's no-op entry if that is higher. The read waits for a new round, which confirms that this
- * server still leads. A lease read needs no round while the lease is valid (thesis §6.4.1).
+ * server still leads. A lease read needs no round while the lease is valid (thesis §6.4.1). Nor does a forwarded read
+ * whose request is confirmation enough (see `isConfirmedBy`).
  *
- * Both kinds of read also wait until an entry of the leader's own term is committed. Until then, the leader's commit
+ * All reads also wait until an entry of the leader's own term is committed. Until then, the leader's commit
  * index may be lower than the previous leader's.
  */
-export function handleRead(raft: RaftState, { id, lease }: ReadInput): void {
+export function handleRead(raft: RaftState, { id, lease, origin }: ReadInput): void {
   const { leadership, commitIndex } = raft;
   if (leadership === null) {
     raft.outbox.reads.push({ id, index: 0, refusal: "notLeader" });
   } else if (lease && leadership.leaseValid && commitIndex >= leadership.noopIndex) {
     raft.outbox.reads.push({ id, index: commitIndex, refusal: null });
   } else {
-    leadership.waitingReads.push({ id, index: commitIndex });
+    const isConfirmed = origin !== undefined && isConfirmedBy(raft, origin);
+    if (isConfirmed && commitIndex >= leadership.noopIndex)
+      raft.outbox.reads.push({ id, index: commitIndex, refusal: null });
+    else leadership.waitingReads.push({ id, index: commitIndex });
     // A follower may have forwarded this read. The follower can't serve the read until it learns that the read index is
     // committed, so announce the current commit index at once.
     leadership.urgentCommitIndex = Math.max(leadership.urgentCommitIndex, commitIndex);
   }
+}
+
+/**
+ * True if a follower's request proves that no later leader had been elected when its reads began. The request counts
+ * like an echo: the follower was in this term after the reads had begun, and this leader still is. So neither had voted
+ * in a later term. If the two are a quorum, as among three voters, no election can have been won without them.
+ *
+ * The proof needs no clock, so it holds for a late request, and during a transfer of leadership. The follower's term
+ * need not be durable: a vote is durable before it is sent, so no restart takes a server back behind its votes. But only
+ * the incarnation that the configuration lists knows the votes that count.
+ *
+ * Unlike an echo, a request does not tell when it was sent. So it confirms no other read, and renews no lease.
+ */
+function isConfirmedBy({ id, term, configuration }: RaftState, origin: ReadOrigin): boolean {
+  if (origin.term !== term) return false;
+  if (isReplaced(configuration, origin.id, origin.incarnation)) return false;
+  return quorumReached(configuration, (voter) => Number(voter === id || voter === origin.id)) === 1;
 }
 
 /**

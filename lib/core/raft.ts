@@ -15,7 +15,7 @@ import {
   rescheduleElection,
   waitForSlowDisks,
 } from "./election.js";
-import type { Entry, LogId, NodeId, Term } from "./entry.js";
+import type { Entry, Incarnation, LogId, NodeId, Term } from "./entry.js";
 import type { UnfitReason } from "./events.js";
 import { handleHealth, judgeFitness } from "./fitness.js";
 import { handleAppend, handleHeartbeat, replyToLeader } from "./follower.js";
@@ -130,6 +130,14 @@ export class RaftCore {
 
   get term(): Term {
     return this.#raft.term;
+  }
+
+  /**
+   * Identifies this server's data (see `identity.ts`).
+   * @internal
+   */
+  get incarnation(): Incarnation {
+    return this.#raft.incarnation;
   }
 
   get leaderId(): NodeId | null {

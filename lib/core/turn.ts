@@ -1,5 +1,5 @@
 import type { Configuration, Versions } from "./configuration.js";
-import type { Entry, LogId, LogIndex, NodeId, Term } from "./entry.js";
+import type { Entry, Incarnation, LogId, LogIndex, NodeId, Term } from "./entry.js";
 import type { RaftEventBody } from "./events.js";
 import type { MembershipChange } from "./membership.js";
 import type { InstallSnapshot, Outbound, RaftMessage, SnapshotMeta } from "./messages.js";
@@ -77,6 +77,21 @@ export interface ReadInput {
   readonly type: "read";
   readonly id: number;
   readonly lease: boolean;
+  /**
+   * Set if a follower has forwarded the read.
+   * @internal
+   */
+  readonly origin?: ReadOrigin;
+}
+
+/**
+ * The follower that has forwarded a read, as it was at some moment after the read had begun.
+ * @internal
+ */
+export interface ReadOrigin {
+  readonly id: NodeId;
+  readonly term: Term;
+  readonly incarnation: Incarnation;
 }
 
 /** The write with this id, and every earlier one, is durable. */

@@ -47,7 +47,9 @@ describe("a recorded run", () => {
       },
     });
     await Promise.all(cluster.ids.map((id) => cluster.start(id)));
-    const { node } = await cluster.leader();
+    const leader = await cluster.leader();
+    const { node } = leader;
+    await defined(cluster.others(leader)[0]).node.read(""); // its input names the follower, and so saves a round
     for (let i = 0; i < 40; i += 1) {
       const answered = node.propose(`calm-${i}`);
       await cluster.settle();

@@ -11,12 +11,12 @@ import { long } from "../support/long.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "4da0c2de773db522", committed: 115 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "b67f9057f04519bc", committed: 115 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "a4f8ad5eaea599f0",
+    digest: "376c6b01229791df",
     committed: 109,
   },
   {
@@ -26,7 +26,7 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     digest: "bc93636c31bf8f9c",
     committed: 44,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "8a8435c906d5ebb3", committed: 75 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "5b190efff53bca7c", committed: 75 },
 ];
 
 for (const { digest, committed, ...options } of PINNED)

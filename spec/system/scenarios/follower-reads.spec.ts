@@ -29,14 +29,11 @@ describe("S55 a read on a follower", () => {
   });
 
   test("gets no read index from a leader that can't confirm its leadership", async () => {
+    await leader.node.changeMembership({ demote: [follower.id] }); // a voter's request would be the confirmation
     cluster.network.block(leader.id, defined(cluster.others(leader)[1]).id);
-    cluster.network.intercept((from, _to, message) =>
-      from === follower.id && message.type === "heartbeatReply" ? "drop" : "deliver",
-    );
     const read = outcomeOf(follower.node.read("", { timeoutMs: 100 }));
     await cluster.advance(100);
     expect(read).toMatchObject({ state: "rejected", error: { name: "TimeoutError" } });
-    cluster.network.intercept(null);
   });
 
   test("sets `stalenessMs` to 0, unless it is a stale read; `stalenessMs` is infinite at first, and grows between reads", async () => {

@@ -18,7 +18,7 @@ import {
   isTraceparent,
 } from "../../../base/ports.js";
 import { SlotMap } from "../../../base/slot-map.js";
-import { EMPTY_PAYLOAD, type LogIndex, type NodeId, type Term } from "../../../core/entry.js";
+import type { LogIndex, NodeId, Term } from "../../../core/entry.js";
 import type { EventBodies } from "../../../core/events.js";
 import { hashOf } from "../../../core/identity.js";
 import { Queue } from "../../../core/queue.js";
@@ -29,9 +29,12 @@ import type { NodeContext } from "../context.js";
 import type { Hold } from "./hold.js";
 import { decodeLeftOut, joinCommands, joinedBytes, MAX_JOINED } from "./joined-commands.js";
 import { Proposal } from "./proposal.js";
+import { encodeReadOrigin } from "./read-origin.js";
 import type { PendingRead } from "./reads.js";
 
 type Forwardable = Proposal | PendingRead | ForwardedAdminCall;
+
+type RequestContent = Pick<ForwardRequest, "operation" | "payload">;
 
 type ForwardedOutcome = EventBodies["ProposalForwarded"]["outcome"];
 
@@ -73,7 +76,6 @@ const ORPHAN_MS = 1_000;
 const RESEND_MS = 250;
 /** The replies to this many of the latest resends count, because a round trip may take longer than `RESEND_MS`. */
 const MAX_RESENDS = 16;
-const READ_INDEX = { operation: "readIndex", payload: EMPTY_PAYLOAD } as const;
 
 /** A membership change or a leadership transfer on its way to the leader. Resolves with the encoded outcome. */
 export class ForwardedAdminCall extends ClientCall<Uint8Array> {
@@ -220,7 +222,8 @@ export class Forwarder {
     this.resends.push(slot);
     const deadline = calls.reduce((latest, { call }) => Math.max(latest, call.deadline), now);
     const timeoutMs = Math.max(1, Math.ceil(deadline - now));
-    this.node.transport.send(leaderId, { type: "forwardRequest", id: this.firstId + slot, timeoutMs, ...READ_INDEX });
+    const content = readIndexContent(this.node.core);
+    this.node.transport.send(leaderId, { type: "forwardRequest", id: this.firstId + slot, timeoutMs, ...content });
   }
 
   /** The reads that have waited for this leader's reply since the time `since`, or longer. */
@@ -282,7 +285,7 @@ export class Forwarder {
       each.count = each.call.count;
       payloads.push(...each.call.payloads);
     }
-    const content = call instanceof Proposal ? joinCommands(payloads) : contentOf(call);
+    const content = call instanceof Proposal ? joinCommands(payloads) : contentOf(call, this.node.core);
     const cost = call.operation === "read" ? 0 : COST.request + payloads.length * COST.command + content.payload.length;
     const request = { leaderId, calls, cost, sentAt: this.node.clock.now() };
     const slot = this.pending.add(request);
@@ -437,8 +440,12 @@ function answerResent({ calls }: SentRequest, outcome: ForwardOutcome): void {
     if (!call.isDone) onReply(call as never, outcome.index, outcome.term, outcome.value);
 }
 
-function contentOf(call: PendingRead | ForwardedAdminCall): Pick<ForwardRequest, "operation" | "payload"> {
-  return call.operation === "admin" ? { operation: "admin", payload: call.payload } : READ_INDEX;
+function contentOf(call: PendingRead | ForwardedAdminCall, core: RaftCore): RequestContent {
+  return call.operation === "admin" ? { operation: "admin", payload: call.payload } : readIndexContent(core);
+}
+
+function readIndexContent(core: RaftCore): RequestContent {
+  return { operation: "readIndex", payload: encodeReadOrigin(core) };
 }
 
 /** The leader has a lower limit than this node, and has refused the whole request. */

@@ -8,6 +8,7 @@ import type { ClientCalls } from "./client-calls.js";
 import { refusalOf, RemoteProposal, SeenRequests } from "./forwarded-requests.js";
 import { decodeLeftOut, hasCommands, splitCommands } from "./joined-commands.js";
 import { checkCommandSize } from "./proposal.js";
+import { decodeReadOrigin } from "./read-origin.js";
 import { PendingRead } from "./reads.js";
 
 /** Holds the windows of eight followers. Further requests are refused. */
@@ -82,6 +83,7 @@ export class Intake {
       } else {
         const read = new PendingRead(undefined, "linearizable", at, request.timeoutMs);
         read.isRemote = true;
+        read.origin = decodeReadOrigin(from, request.payload);
         read.promise.then(
           (index) => this.reply(arrival, { ok: true, index: index as LogIndex, term: core.term, value: EMPTY_PAYLOAD }),
           refuse,

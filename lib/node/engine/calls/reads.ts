@@ -3,7 +3,7 @@ import { ConfigError, OverloadedError } from "../../../base/errors.js";
 import { isPromise } from "../../../base/ports.js";
 import { SlotMap } from "../../../base/slot-map.js";
 import type { LogIndex } from "../../../core/entry.js";
-import type { ReadOutcome } from "../../../core/turn.js";
+import type { ReadOrigin, ReadOutcome } from "../../../core/turn.js";
 import type { NodeContext } from "../context.js";
 
 /** A placeholder query: the read waits for up-to-date state as usual, but does not query the state machine. */
@@ -18,6 +18,8 @@ export function missingQueryError(): ConfigError {
 /** One `read` call. */
 export class PendingRead extends ClientCall<unknown> {
   readonly operation = "read";
+  /** Null unless a follower has forwarded this read, and has stated its term and incarnation. */
+  origin: ReadOrigin | null = null;
 
   constructor(
     readonly query: unknown,
@@ -82,7 +84,8 @@ export class ReadTable {
   add(read: PendingRead): void {
     const limit = this.node.limits.maxPendingReads;
     if (this.pending.size >= limit) return read.reject(new OverloadedError("maxPendingReads", limit));
-    this.node.loop.enqueue({ type: "read", id: this.track(read), lease: read.consistency === "lease" });
+    const input = { type: "read", id: this.track(read), lease: read.consistency === "lease" } as const;
+    this.node.loop.enqueue(read.origin === null ? input : { origin: read.origin, ...input });
   }
 
   /** Answers a read from the state that this node has applied so far. */
