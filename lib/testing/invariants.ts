@@ -49,6 +49,7 @@ import {
   termAndCommitAreMonotonic,
   turnsLeaveNothingDue,
 } from "./invariants/protocol.js";
+import { forwardedReadsHaveAQuorum } from "./invariants/reads.js";
 
 export interface ObservedRun {
   readonly runId: string;
@@ -210,6 +211,7 @@ export class Invariants {
     leaderCompleteness(this.log, id, run.log, turn.output.events);
     configurationsFollowOneAnother(id, before, turn.output.events);
     this.#quorums.observeTurn(server, run, before, turn);
+    if (before !== null) forwardedReadsHaveAQuorum(id, before, turn);
     operatorsAreAnsweredOnce(id, run, turn);
     for (const { to, message } of turn.output.messages) durableBeforeSent(server, run, to, message);
     oneVotePerTerm(server, turn.output);

@@ -168,7 +168,11 @@ function checkOptions(
   const { seed, nodes, turns, plan = {}, machine = WORKLOADS.journal, compare } = options;
   const problems: ConfigProblem[] = [
     ...unknownOptions(options, ["seed", "nodes", "turns", "plan", "machine", "compare", "skip", "tamper"]),
-    ...unknownOptions(plan, [...Object.keys(planOf(1)), "commandBytes", "endsWithMistake", "hasPipes"], "plan"),
+    ...unknownOptions(
+      plan,
+      [...Object.keys(planOf(1)), "commandBytes", "endsWithMistake", "hasPipes", "lateReadMs"],
+      "plan",
+    ),
   ];
   const refuse = (option: string, value: unknown, allowed: string): void =>
     void problems.push({ option, value, allowed });

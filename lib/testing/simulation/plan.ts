@@ -142,6 +142,12 @@ export interface SimulationPlan {
    * @internal
    */
   readonly hasPipes?: boolean;
+  /**
+   * Half of the forwarded reads take this long to reach the leader, so they outlive terms and disks. `planOf` never sets
+   * it. Default: they travel like other messages.
+   * @internal
+   */
+  readonly lateReadMs?: Range;
   /** True if the founders have `founding: 'manual'`, and an operator calls `found()`. Default false. */
   readonly isFoundedManually?: boolean;
   /**

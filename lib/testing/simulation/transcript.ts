@@ -122,6 +122,8 @@ function inputText(input: Input): string {
       return `${input.from}: ${messageText(input.message)}`;
     case "propose":
       return `propose ${input.payloads.length}${input.hasRemoteCaller === true ? ", for a remote caller" : ""}`;
+    case "read":
+      return input.origin === undefined ? "read" : `read of ${input.origin.id} t${input.origin.term}`;
     case "persisted":
       return `persisted ${input.writeId}`;
     case "applied":

@@ -4,6 +4,7 @@ import { DISK_MUTANTS } from "./disk-mutants.js";
 import { EVENT_MUTANTS } from "./event-mutants.js";
 import { MISTAKE_MUTANTS } from "./mistake-mutants.js";
 import { PIPE_MUTANTS } from "./pipe-mutants.js";
+import { READ_MUTANTS } from "./read-mutants.js";
 import { STORE_MUTANTS } from "./store-mutants.js";
 import { TIME_MUTANTS } from "./time-mutants.js";
 
@@ -562,4 +563,5 @@ export const MUTANTS: readonly Mutant[] = [
   ...EVENT_MUTANTS,
   ...COMPARISON_MUTANTS,
   ...PIPE_MUTANTS,
+  ...READ_MUTANTS,
 ];
