@@ -3,23 +3,28 @@ import type { Clock } from "../../../base/ports.js";
 /** A member speculates for this long after a write has met another. So a lone caller pays nothing. */
 const CONTENTION_MS = 1_000;
 /** The share of the time that trials may take, on average over about `ms`. */
-const TRIALS = { share: Number(process.env["SH"] ?? 0.1), ms: 1_000 };
+const TRIALS = { share: 0.1, ms: 1_000 };
+/** The jobs that a round may have, on average over about so many `rounds`. A few larger rounds would fill the tail. */
+const ROUND_SIZE = { jobs: 6, rounds: 8 };
 
 /**
  * Decides whether trials build on the `Tail`. That saves waiting, but costs CPU time: rounds get smaller, and each repeats
- * the entries before it. So a member whose trials keep it busy waits for commits instead.
+ * the entries before it. So a member whose trials keep it busy, or whose rounds are large, waits for commits
+ * instead.
  */
 export class Speculation {
   private othersWroteAt = -Infinity;
   private contendedAt = -Infinity;
   /** The time that trials have taken. It decays. */
   private spent = { ms: 0, at: -Infinity };
+  private jobsPerRound = 0;
 
   constructor(private readonly clock: Pick<Clock, "now">) {}
 
   get isWorthwhile(): boolean {
     const now = this.clock.now();
-    return now < this.contendedAt + CONTENTION_MS && this.spentMsAt(now) < TRIALS.share * TRIALS.ms;
+    if (now >= this.contendedAt + CONTENTION_MS) return false;
+    return this.jobsPerRound <= ROUND_SIZE.jobs && this.spentMsAt(now) < TRIALS.share * TRIALS.ms;
   }
 
   noteOtherWriter(): void {
@@ -31,9 +36,10 @@ export class Speculation {
     if (isRoundUnderWay || now < this.othersWroteAt + CONTENTION_MS) this.contendedAt = now;
   }
 
-  noteTrial(ms: number): void {
+  noteTrial(ms: number, jobs: number): void {
     const at = this.clock.now();
     this.spent = { ms: this.spentMsAt(at) + ms, at };
+    this.jobsPerRound += (jobs - this.jobsPerRound) / ROUND_SIZE.rounds;
   }
 
   private spentMsAt(now: number): number {

@@ -137,6 +137,25 @@ describeWithSqlite("a trial that builds on the end of the log", () => {
     expect(follows).not.toHaveBeenCalled();
   });
 
+  it.each([
+    ["slow trials", () => one.run("compute", 150)],
+    ["large rounds", () => Promise.all(Array.from({ length: 60 }, () => one.run("script")))],
+  ])("is given up for a while after %s", async (_, work) => {
+    const runsEarly = async (text: string) => {
+      const outcomes = await inARow(
+        () => leader.run("append", "before"),
+        () => one.run("append", text),
+        () => Promise.resolve(seen[text]?.at(-1)?.at(-1) === "before"),
+      );
+      return outcomes.at(-1);
+    };
+    await cluster.drive<unknown>(work());
+    expect(await runsEarly("x")).toBe(false);
+    await cluster.advance(1_000);
+    await contend();
+    expect(await runsEarly("y")).toBe(true);
+  });
+
   it("doesn't count if a lock ends before the entry that it builds on, and neither does its refusal", async () => {
     const outcomes = await inARow(await doomedCall(), () => one.run("first", "x"));
     expect(outcomes).toEqual([expect.any(LockLostError), undefined]);
