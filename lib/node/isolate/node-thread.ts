@@ -69,8 +69,9 @@ function startWorker(
     eval: true,
     workerData: { ...setup, warnings, secret: secret?.renewable, tls: tls?.renewable } satisfies WorkerData,
     transferList: credentials === null ? [warnings] : [warnings, credentials.renewable.renewals],
-    // Under load, this saves about 30 MiB compared with the default, at the same speed.
-    resourceLimits: { maxYoungGenerationSizeMb: 12 },
+    // Under load, this saves over 30 MiB compared with the default. It also frees dead buffers sooner: with twice the
+    // size, they pile up between minor collections, and V8 runs about 60 % more full collections.
+    resourceLimits: { maxYoungGenerationSizeMb: 6 },
     name: `rxraft ${setup.resolved.core.id}`,
     // Keep the thread from loading the application's `--require` and `--import` modules, which may have side effects
     // such as opening a port.
