@@ -51,7 +51,7 @@ export class QueryIndex {
 
   /**
    * True if there were writes since the query's last run, but none to its tables. It is then safe to run it alone: it
-   * reads the same rows, and never those of a database that is closed or has been emptied for a restore.
+   * reads the same rows, and never those of a database that is closed or has been replaced by a restore.
    */
   isSkipped(query: FollowedQuery): boolean {
     const readSet = this.readSets.get(query) ?? UNKNOWN;

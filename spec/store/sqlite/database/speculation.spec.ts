@@ -9,6 +9,7 @@ import { LocalBackend } from "../../../../lib/node/engine/local-backend.js";
 import type { TransactionContext } from "../../../../lib/open/sqlite/index.js";
 import { Stamps } from "../../../../lib/store/coordination/stamps.js";
 import { TimerTable } from "../../../../lib/store/coordination/timer-table.js";
+import { Upkeep } from "../../../../lib/store/sqlite/disk/upkeep.js";
 import { Trial } from "../../../../lib/store/sqlite/effects/trial.js";
 import { SqliteMachine } from "../../../../lib/store/sqlite/machine.js";
 import { defined } from "../../../support/defined.js";
@@ -290,15 +291,20 @@ describeWithSqlite("a trial that builds on the end of the log", () => {
     expect(before).not.toEqual([]);
   });
 
-  it("waits for the commit of an entry that it can't repeat", async () => {
-    const assumed = jest.spyOn(Trial.prototype, "assume").mockReturnValue(false);
+  it("waits for the commit of an entry that it can't repeat, as on a tight disk", async () => {
+    const { beginTrial } = Upkeep.prototype;
+    jest.spyOn(Upkeep.prototype, "beginTrial").mockImplementation(function (this: Upkeep, room) {
+      this.isTight = true;
+      return beginTrial.call(this, room);
+    });
+    const assumed = jest.spyOn(Trial.prototype, "assume");
     expect(
       await inARow(
         () => leader.run("append", "x"),
         () => one.run("append", "y"),
       ),
     ).toEqual([[], ["x"]]);
-    expect(assumed).toHaveBeenCalledTimes(1);
+    expect(assumed.mock.results).toEqual([{ type: "return", value: false }]);
   });
 
   it("sees the value that random() will give", async () => {
