@@ -7,7 +7,7 @@ import { defined } from "../../support/defined.js";
 import { type Id, type Order, post, shutDown, URLS, whenReady } from "./orders.js";
 import { describeWithSqlite } from "./support.js";
 
-const PAGE = "docs/guides/sqlite.md";
+const PAGE = "examples/README.md";
 const RECOVERY_PAGE = "docs/operations/backup-and-recovery.md";
 
 describeWithSqlite(`a reader of ${PAGE}`, () => {
@@ -17,7 +17,7 @@ describeWithSqlite(`a reader of ${PAGE}`, () => {
   let exported = "";
 
   it("starts the example, backs it up, replaces a node, recovers it and restores it", async () => {
-    await follow("The orders service");
+    await follow("Run the orders service");
     await allList("teapot");
 
     await operate("back it up");
