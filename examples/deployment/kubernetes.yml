@@ -48,6 +48,7 @@ kind: StatefulSet
 metadata: { name: rxraft }
 spec:
   serviceName: rxraft-peers
+  # This number doesn't change the membership, so use no autoscaler.
   replicas: 3
   # By default, the second pod starts when the first is ready. But no node is ready without the others.
   podManagementPolicy: Parallel
@@ -82,9 +83,10 @@ spec:
           args:
             - serve
             - --id=$(POD_NAME)
+            # Use host names: a new pod has a new IP address, and members look the name up for each connection.
             # With the namespace in the names, clients in other namespaces can follow the members.
             - --peers=rxraft-0=rxraft-0.rxraft-peers.$(NAMESPACE).svc:7101/8101,rxraft-1=rxraft-1.rxraft-peers.$(NAMESPACE).svc:7101/8101,rxraft-2=rxraft-2.rxraft-peers.$(NAMESPACE).svc:7101/8101
-            # Only `rxraft init` founds the cluster, so lost volumes can't found a second one.
+            # Only `rxraft init` bootstraps the cluster, so pods with lost volumes can't bootstrap a second one.
             - --founding=manual
             # The pod's own name may not resolve yet, or may still have the old IP address.
             - --listen=0.0.0.0:7101
@@ -92,6 +94,7 @@ spec:
             - --data=/data/node
             - --secret-file=/etc/rxraft/secret
             - --tokens=/etc/rxraft/tokens
+            # A member refuses other host names with 403. Add that of your Ingress.
             - --allowed-hosts=rxraft,rxraft.$(NAMESPACE),rxraft.$(NAMESPACE).svc,rxraft.$(NAMESPACE).svc.cluster.local,$(POD_NAME).rxraft-peers,$(POD_NAME).rxraft-peers.$(NAMESPACE),$(POD_NAME).rxraft-peers.$(NAMESPACE).svc.cluster.local
           env:
             - { name: NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
@@ -109,6 +112,7 @@ spec:
           livenessProbe:
             httpGet: { path: /healthz, port: http }
             timeoutSeconds: 5
+          # With /readyz, a rolling update stops the next pod only after this one has caught up.
           readinessProbe:
             httpGet: { path: /readyz, port: http }
             periodSeconds: 2
