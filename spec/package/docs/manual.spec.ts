@@ -1,11 +1,12 @@
 /** Rules for the manual as a whole. */
-import { existsSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { defined } from "../../support/defined.js";
 import { readDocuments, ROOT } from "./markdown.js";
 import { sourcesIn } from "./sources.js";
 
-const pages = readDocuments().filter(({ path }) => path.startsWith("docs/"));
+const documents = readDocuments();
+const pages = documents.filter(({ path }) => path.startsWith("docs/"));
 
 it("docs/README.md lists every page", () => {
   const contents = defined(pages.find(({ path }) => path === "docs/README.md"));
@@ -13,10 +14,42 @@ it("docs/README.md lists every page", () => {
   expect(pages.filter((page) => page !== contents && !isListed(page.path)).map(({ path }) => path)).toEqual([]);
 });
 
+describe("only the upgrade notes and the change log name earlier releases", () => {
+  const changeLog = defined(documents.find(({ path }) => path === "CHANGELOG.md"));
+  const { version } = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8")) as { readonly version: string };
+  const versions = [...changeLog.text.matchAll(/(?<=^## )\d+\.\d+\.\d+/gm)]
+    .map(([each]) => each)
+    .filter((each) => each !== version);
+  // The release 31703e7e has no folder.
+  const commits = ["31703e7e", ...readdirSync(join(ROOT, "spec/releases"))]
+    .filter((name) => /^[\da-f]{7,}$/.test(name))
+    .map((name) => name.slice(0, 7));
+  /** The benchmarks name raft-wal, whose versions look like ours. */
+  const namesRelease = (line: string): boolean =>
+    commits.some((commit) => line.includes(commit)) ||
+    [...line.matchAll(/(?<![\d.]|raft-wal )\d+(?:\.\d+)+/g)].some(([number]) => versions.includes(number));
+
+  it.each([
+    ["Members of 0.3.0.", true],
+    ["`14a46ae` ignores it", true],
+    ["10.0.1.0 and 0.1.0.7", false],
+    ["hashicorp/raft 1.7.2 with raft-wal 0.3.0", false],
+  ])("'%s' names one: %s", (line, expected) => {
+    expect(namesRelease(line)).toBe(expected);
+  });
+
+  it.each([
+    ...documents.filter(({ path }) => /^(docs\/|examples\/|README|SECURITY)/.test(path)),
+    ...sourcesIn("examples"),
+  ])("$path names none", ({ text }) => {
+    expect(text.split("\n").filter(namesRelease)).toEqual([]);
+  });
+});
+
 it.each(pages.filter(({ path }) => /^docs\/(guides\/|getting-started|concepts)/.test(path)))(
-  "$path names no release and no format, because the page about upgrades has those",
+  "$path names no format, and not even the current release",
   ({ text }) => {
-    const release = /(?<![\w.-])0\.\d+\.\d+(?![.\d]*\d)|\b(14a46ae|31703e7e|9f8f2c74|558c4bf2)/;
+    const release = /(?<![\w.-])0\.\d+\.\d+(?![.\d]*\d)/;
     const format = /\bformats? \d|\bformat to \d/i;
     expect(text.split("\n").filter((line) => release.test(line) || format.test(line))).toEqual([]);
   },

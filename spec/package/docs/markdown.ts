@@ -47,9 +47,11 @@ export function readDocuments(): Document[] {
   return [
     "README.md",
     "CHANGELOG.md",
+    "UPGRADE-NOTES.md",
     "CONTRIBUTING.md",
     "SECURITY.md",
     "lib/README.md",
+    "playground/README.md",
     "spec/releases/README.md",
     "spec/system/scenarios/README.md",
     "spec/system/simulate/README.md",

@@ -40,6 +40,10 @@ describe("the package", () => {
     expect(pages.map(({ path }) => path).filter((path) => !shipped.has(path))).toEqual([]);
   });
 
+  it.each(["CHANGELOG.md", "UPGRADE-NOTES.md"])("has %s", (path) => {
+    expect([...shipped]).toContain(path);
+  });
+
   it("has no data, secrets or dependencies of the examples", () => {
     expect(LEFTOVERS.filter((path) => shipped.has(path))).toEqual([]);
   });
