@@ -17,7 +17,7 @@ import { recorded } from "../../../support/recorded.js";
 import { dropLog } from "../members.js";
 import { describeWithSqlite, scratchDirectories } from "../support.js";
 import { add, execute, failureOf, NOTES, texts } from "./support.js";
-import { VirtualCluster } from "./virtual-cluster.js";
+import { VirtualDatabases } from "./virtual-databases.js";
 
 /** Far longer than a message takes, so several calls fit between an entry and its commit. */
 const SYNC_MS = 20;
@@ -27,7 +27,7 @@ describeWithSqlite("a trial that builds on the end of the log", () => {
   const emptyDirectory = scratchDirectories();
   /** For each text, the rows that each run of `append` has seen. */
   let seen: Record<string, string[][]>;
-  let cluster: VirtualCluster<typeof transactions>;
+  let cluster: VirtualDatabases<typeof transactions>;
   let leader: (typeof cluster.members)[number];
   let [one, other] = [] as unknown as [typeof leader, typeof leader];
 
@@ -103,7 +103,7 @@ describeWithSqlite("a trial that builds on the end of the log", () => {
 
   async function open(node = {}): Promise<void> {
     seen = {};
-    cluster = new VirtualCluster();
+    cluster = new VirtualDatabases();
     await cluster.open(emptyDirectory, { migrations: [NOTES], transactions }, { maxCommandBytes: MAX_BYTES, ...node });
     await contend();
     [leader, one, other] = cluster.byRole;

@@ -3,14 +3,14 @@ import { Speculation } from "../../../../lib/store/sqlite/effects/speculation.js
 import { defined } from "../../../support/defined.js";
 import { describeWithSqlite, scratchDirectories } from "../support.js";
 import { PROGRAM } from "./support.js";
-import { VirtualCluster } from "./virtual-cluster.js";
+import { VirtualDatabases } from "./virtual-databases.js";
 
 /** Each message takes 1 ms, and nothing else takes any time. */
 const ROUND_MS = { ofLeader: 2, ofFollower: 4 };
 
 describeWithSqlite("the waits of openDatabase", () => {
   const emptyDirectory = scratchDirectories();
-  let cluster: VirtualCluster<typeof PROGRAM.transactions>;
+  let cluster: VirtualDatabases<typeof PROGRAM.transactions>;
 
   /** Calls again and again, each time from a task of its own. Resolves with the longest wait, once all have settled in. */
   async function longestWait(db: (typeof cluster.members)[number]): Promise<number> {
@@ -26,7 +26,7 @@ describeWithSqlite("the waits of openDatabase", () => {
   }
 
   beforeEach(async () => {
-    cluster = new VirtualCluster();
+    cluster = new VirtualDatabases();
     await cluster.open(emptyDirectory, PROGRAM, { commitNoticeDelayMs: 30 });
   });
   afterEach(async () => {
