@@ -163,7 +163,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   /** @internal */
   readonly served: Served<S, A>;
 
-  private readonly surroundings: ClockAndRandom & { readonly requestTimeoutMs: number };
+  private readonly environment: ClockAndRandom & { readonly requestTimeoutMs: number };
   private madeLocker: Locker | null = null;
   private readonly queries: MemberQueries;
   private readonly readState: ReplicatedNode<S, A>["read"];
@@ -230,7 +230,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       tableVersions,
       isReadable: readabilityOf(node, isStateReady),
     };
-    this.surroundings = { clock, random, requestTimeoutMs };
+    this.environment = { clock, random, requestTimeoutMs };
     const states = shown.pipe(
       filter((each: Shown<S>, position) => position === 0 || each.isRepeat !== true),
       map(({ state }) => state),
@@ -331,7 +331,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
    */
   get locker(): Locker {
     if (this.madeLocker !== null) return this.madeLocker;
-    const { clock, random, requestTimeoutMs } = this.surroundings;
+    const { clock, random, requestTimeoutMs } = this.environment;
     const coordinationService = requireCoordinationService(this.metrics);
     const coordinator = coordinationService.coordinatorOf({ user: "", owner: this.node.id });
     const { failures, stream } = internalsOf(this.metrics) ?? {};
@@ -411,7 +411,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   private async checkLastActions(): Promise<void> {
     const { comparison, applied } = this.metrics.value;
     if ((comparison?.equalIndex ?? Infinity) >= applied.index) return;
-    const limits = limitsOf("compare", {}, CLOSE_TIMEOUT_MS, this.surroundings.clock);
+    const limits = limitsOf("compare", {}, CLOSE_TIMEOUT_MS, this.environment.clock);
     await internalsOf(this.metrics)
       ?.compareNow?.(limits)
       .catch(() => undefined); // the replay then checks an earlier state

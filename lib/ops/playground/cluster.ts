@@ -12,7 +12,7 @@ import {
   type Scene,
   SceneHistory,
 } from "./scene.js";
-import { Server, type ClockAndRandom } from "./server.js";
+import { Server, type Environment } from "./server.js";
 
 export const MIN_NODES = 3;
 export const MAX_NODES = 7;
@@ -36,7 +36,7 @@ export interface ClusterOptions {
  * The playground's cluster: real nodes with in-memory adapters and a virtual clock. Runs are deterministic: the same
  * options, and the same calls at the same virtual times, give the same run.
  */
-export class Cluster implements ClockAndRandom {
+export class Cluster implements Environment {
   readonly clock = new VirtualClock({ wallTimeAtStart: Date.now() });
   readonly network = new MemoryNetwork({ clock: this.clock });
   readonly updates = new Subject<Update>();

@@ -22,7 +22,7 @@ type Write = Keys[number];
 export type PlaygroundNode = RaftNode<Write, Reduced, never, unknown>;
 
 /** The environment shared by all servers in a cluster. */
-export interface ClockAndRandom {
+export interface Environment {
   readonly clock: Clock;
   readonly network: MemoryNetwork;
   readonly updates: Observer<Update>;
@@ -58,11 +58,11 @@ export class Server {
   /** Starts the node. @throws {ConfigError} if the id is not valid. */
   constructor(
     readonly id: NodeId,
-    private readonly surroundings: ClockAndRandom,
+    private readonly environment: Environment,
   ) {
     this.#disk = new MemoryDisk({
-      clock: surroundings.clock,
-      incarnation: surroundings.nextSeed(),
+      clock: environment.clock,
+      incarnation: environment.nextSeed(),
       syncLatencyMs: () => (this.#isDiskSlow ? SLOW_DISK_MS : DISK_MS),
     });
     this.node = this.#startNode();
@@ -75,8 +75,8 @@ export class Server {
     this.#view = null;
     this.#killed.next();
     this.#disk.crash();
-    this.surroundings.network.detach(this.id);
-    this.surroundings.updates.next({ type: "disconnected", node: this.id, reason });
+    this.environment.network.detach(this.id);
+    this.environment.updates.next({ type: "disconnected", node: this.id, reason });
   }
 
   restart(): void {
@@ -124,8 +124,8 @@ export class Server {
 
   #startNode(): PlaygroundNode {
     const { id } = this;
-    const { clock, network, updates, events, founders, maxAppendBytes } = this.surroundings;
-    const seed = this.surroundings.nextSeed();
+    const { clock, network, updates, events, founders, maxAppendBytes } = this.environment;
+    const seed = this.environment.nextSeed();
     const isAlive = (): boolean => this.#isUp && this.node === node;
     const stateMachine = replicatedMachine(setKey, []);
     const node: PlaygroundNode = createRaftNode({
@@ -166,10 +166,10 @@ export class Server {
   }
 
   #observe({ now, wakeAt, output }: ObservedTurn, keys: Keys): void {
-    this.#wakeAtMs = this.surroundings.clock.wallTime() + (wakeAt - now);
+    this.#wakeAtMs = this.environment.clock.wallTime() + (wakeAt - now);
     this.#keys = keys;
     this.#view = null;
-    for (const { to, message } of output.messages) this.surroundings.noticeSent(this.id, to, message);
+    for (const { to, message } of output.messages) this.environment.noticeSent(this.id, to, message);
   }
 
   /** The log, including entries that are not synced yet. Returns the same array until the log changes. */

@@ -120,7 +120,7 @@ export class CoordinationService {
     this.lifetime.add(stream && watchOverdueSlots(this, stream, machine.coordinationEvents.catchUp));
     this.countDown<Claim>(machine.locksChanged, {
       maxTickMs: TICK_MS,
-      items: () => this.historyWait.lapsing(),
+      items: () => this.historyWait.expirables(),
       expire: (due) => this.expire(due),
     });
   }

@@ -35,10 +35,10 @@ const MEMBER_SHARE = 0.8;
 export function hedged<T>(
   request: HedgedRequest<T>,
   limits: Limits,
-  surroundings: ClockAndRandom,
+  environment: ClockAndRandom,
   hedging: Hedging,
 ): Promise<Confirmation<T>> {
-  const { clock } = surroundings;
+  const { clock } = environment;
   const {
     attemptMs,
     steadyAttempts,
@@ -73,7 +73,7 @@ export function hedged<T>(
           },
         );
       });
-    retryUntil(attemptOnce, { ...limits, signal }, surroundings, hedging).catch(reject);
+    retryUntil(attemptOnce, { ...limits, signal }, environment, hedging).catch(reject);
   }).finally(() => {
     stopListening();
     signal.abort(null);

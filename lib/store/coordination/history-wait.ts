@@ -51,7 +51,7 @@ export class HistoryWait {
   }
 
   /** The claims that end unless they are renewed. */
-  *lapsing(): IterableIterator<Claim> {
+  *expirables(): IterableIterator<Claim> {
     const wait = waitOf(this.metrics.value);
     for (const claim of this.locks().claims())
       if (wait === undefined || claim.name !== HISTORY_LOCK || claim.id !== recordOf(wait).id) yield claim;

@@ -70,6 +70,7 @@ export class Locker {
   constructor(
     /** Called for each claim, because a client's user may change while a claim stays with its own. */
     private readonly newCoordinator: () => Coordinator,
+    /** The clock and the random numbers. The name is part of the public type of `store.locker`. */
     readonly surroundings: ClockAndRandom,
     readonly requestTimeoutMs: number,
     /** Takes the exceptions of the subscribers of jobs. */

@@ -72,13 +72,13 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
   private running: Promise<void> | null = null;
 
   constructor(
-    private readonly mandate: RightToRun<G>,
+    private readonly right: RightToRun<G>,
     private readonly job: (context: G & { readonly signal: AbortSignal }) => ObservableInput<T> | TeardownLogic,
     private readonly settings: JobSettings,
     /** Names the runs in events. Missing for a schedule, which reports its slots instead. */
     private readonly reporting: JobReporting = { name: "", outbox: undefined },
   ) {
-    this.tenures = mandate.tenures(() => this.whenIdle());
+    this.tenures = right.tenures(() => this.whenIdle());
     this.values = new Observable((subscriber) => {
       this.wasSubscribed = true;
       this.runsFor(subscriber).subscribe(subscriber);
@@ -100,7 +100,7 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
       await this.running;
       warning.unsubscribe();
     }
-    await this.mandate.ended();
+    await this.right.ended();
   }
 
   /** A run that ends may leave an async teardown, which becomes `running` in turn. */
@@ -144,7 +144,7 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
 
   /** @param failures the number of runs that have failed in a row. */
   private run(owner: Owner<T>, tenure: G, subscriber: Subscriber<T>, failures: number): void {
-    this.mandate.check();
+    this.right.check();
     if (subscriber.closed) return;
     const { clock, retryDelayMs, maxRetryDelayMs, streak } = this.settings;
     const controller = new AbortController();

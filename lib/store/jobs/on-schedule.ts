@@ -33,7 +33,7 @@ import { type Job, JobRunner, type RightToRun } from "./job-runner.js";
 import { functionProblems, JOB_OPTIONS, type JobOptions, jobSettings } from "./job-settings.js";
 import { type SlotProgress, Schedule, type ScheduleSettings, type Slot } from "./schedule.js";
 import { Slots } from "./slots.js";
-import { type HoldingContext, type LockingStore, LockMandate } from "./while-holding.js";
+import { type HoldingContext, type LockingStore, LockRightToRun } from "./while-holding.js";
 import { type JobContext, jobProblems, leadershipOf } from "./while-leader.js";
 
 /** The node of a replicated store, or a node whose state machine was created with `withSessions`. */
@@ -176,18 +176,18 @@ export function onSchedule(
 
 /** Who may run the slots, and how their progress is recorded. */
 interface Venue<G extends { readonly fencingToken: number }> {
-  readonly mandate: RightToRun<G>;
+  readonly right: RightToRun<G>;
   readonly ledger: SlotProgress<G & { readonly signal: AbortSignal }>;
 }
 
 function runnerOf<G extends { readonly fencingToken: number }>(
-  { mandate, ledger }: Venue<G>,
+  { right, ledger }: Venue<G>,
   slots: Slots,
   job: (context: never) => unknown,
   settings: ScheduleSettings,
 ): Job {
   const schedule = new Schedule(ledger, slots, job as (context: unknown) => unknown, settings);
-  const runner = new JobRunner(mandate, (context) => schedule.lead(context), settings);
+  const runner = new JobRunner(right, (context) => schedule.lead(context), settings);
   return {
     stop() {
       schedule.noteStop();
@@ -217,7 +217,7 @@ function onLeader(node: ScheduleNode, clock: Clock): Venue<Omit<JobContext, "sig
     check: () => checkLease(node),
     hasEnded: () => metrics.value.runningState !== "running",
   };
-  return { mandate: leadershipOf(node), ledger };
+  return { right: leadershipOf(node), ledger };
 }
 
 function underLock(
@@ -225,15 +225,15 @@ function underLock(
   slots: Slots,
   settings: ScheduleSettings & { readonly ttlMs: number },
 ): Venue<Omit<HoldingContext, "signal">> {
-  const mandate = new LockMandate(locker, lockOfSchedule(settings.name), settings);
+  const right = new LockRightToRun(locker, lockOfSchedule(settings.name), settings);
   const ledger: SlotProgress<HoldingContext> = {
     record(step, _holding, signal) {
       const next = slots.after(step.type === "openSchedule" ? settings.clock.wallTime() : step.slot);
-      const request = { step, claim: mandate.claimId, ...(next < Infinity && { next }) };
+      const request = { step, claim: right.claimId, ...(next < Infinity && { next }) };
       return locker.record(request, { signal, timeoutMs: Infinity }).catch((error: unknown) => {
         if (!(error instanceof ConfigError)) throw error;
         // The members refuse the clock of this process, so another one should run the schedule.
-        mandate.standBack(error);
+        right.standBack(error);
         throw signal.aborted ? signal.reason : error;
       });
     },
@@ -241,10 +241,10 @@ function underLock(
       const [step, next] = [{ type: "openSchedule", name, slot: stopped.slot } as const, slots.after(stopped.slot)];
       await locker.record({ step, stopped, ...(next < Infinity && { next }) }, { signal, timeoutMs: Infinity });
     },
-    check: () => mandate.check(),
+    check: () => right.check(),
     hasEnded: () => locker.stopped.aborted,
   };
-  return { mandate, ledger };
+  return { right, ledger };
 }
 
 function storeProblems(source: unknown, job: unknown): ConfigProblem[] {

@@ -76,13 +76,13 @@ export function underLock(
   const clock = given.clock ?? calendarOf(locker.surroundings.clock);
   const reporting = { name, outbox: locker.outbox };
   const settings = jobSettings(`the job "${name}"`, { ...given, clock }, reporting);
-  return { right: new LockMandate(locker, name, { ...settings, ttlMs: given.ttlMs }), settings, reporting };
+  return { right: new LockRightToRun(locker, name, { ...settings, ttlMs: given.ttlMs }), settings, reporting };
 }
 
 type Holding = Omit<HoldingContext, "signal">;
 
 /** A lock as the right to run a job. It is released, or claimed anew, only after the run has ended. */
-export class LockMandate implements RightToRun<Holding> {
+export class LockRightToRun implements RightToRun<Holding> {
   private lock: HeldLock | null = null;
   /** Why the latest tenure was ended from within; null if it was not. */
   private failure: Error | null = null;

@@ -87,7 +87,7 @@ export class KeyTable {
   }
 
   /** The current minute, for a `Countdown`. Its number serves as the `index`. */
-  lapsing(): Expirable[] {
+  expirables(): Expirable[] {
     return this.keys.size === 0 ? [] : [{ index: this.minute, ttlMs: 60_000 }];
   }
 

@@ -51,7 +51,7 @@ export interface Session extends Omit<SessionLimits, "maxSessions"> {
   readonly generation: number;
 }
 
-export interface LapsingSession extends Expirable {
+export interface ExpirableSession extends Expirable {
   readonly id: SessionId;
   readonly isRemote: boolean;
 }
@@ -184,7 +184,7 @@ export class SessionTable {
   }
 
   /** The sessions that a `Countdown` watches. */
-  *lapsing(): IterableIterator<LapsingSession> {
+  *expirables(): IterableIterator<ExpirableSession> {
     if (this.format < COORDINATION_FORMAT) return;
     for (const { id, activeIndex, sessionTimeoutMs, remote } of this.sessions.values())
       yield { id, index: activeIndex, ttlMs: sessionTimeoutMs, isRemote: remote !== null };

@@ -12,7 +12,7 @@ import { CoordinationEvents } from "../coordination/coordination-events.js";
 import type { CoordinationTables } from "../coordination/tables.js";
 import type { TimerTable } from "../coordination/timer-table.js";
 import type { ExpiryCommand, SessionCommand } from "./session-command.js";
-import type { LapsingSession, SessionTable } from "./session-table.js";
+import type { ExpirableSession, SessionTable } from "./session-table.js";
 import { Wills } from "./wills.js";
 
 const TICK_MS = 1_000;
@@ -62,7 +62,7 @@ export class TableWatch implements CoordinatedMachine {
         sessionsChanged: this.sessionsChanged,
       });
     }
-    const isKeptByWills = ({ id }: LapsingSession): boolean => timed?.timers.willOwner(id)?.isRenewing === true;
+    const isKeptByWills = ({ id }: ExpirableSession): boolean => timed?.timers.willOwner(id)?.isRenewing === true;
     const propose = (command: ExpiryCommand | SessionCommand<never>): Promise<unknown> =>
       coordinationService.propose(
         command,
@@ -73,7 +73,7 @@ export class TableWatch implements CoordinatedMachine {
     // A wrapper knows `expire` only if its program has remote stores or keys. Its table may have format 2 anyway, from
     // a lock or from the stamps of an earlier release. Unlike `expire`, `closeSession` also ends a session that is used
     // at the last moment. That is safe: its client learns of it as of any expiry.
-    const end = (due: readonly LapsingSession[]): Promise<unknown> =>
+    const end = (due: readonly ExpirableSession[]): Promise<unknown> =>
       isWrapped && !due.some(({ isRemote }) => isRemote)
         ? Promise.all(
             due.map(({ id }) =>
@@ -84,14 +84,14 @@ export class TableWatch implements CoordinatedMachine {
     coordinationService.countDown(this.sessionsChanged, {
       maxTickMs: TICK_MS,
       isOfLeader: true, // a follower that lags would close a session that is in use
-      items: () => [...this.table().lapsing()].filter((session) => !isKeptByWills(session)),
+      items: () => [...this.table().expirables()].filter((session) => !isKeptByWills(session)),
       expire: (due) => end(due.slice(0, MAX_SESSIONS_PER_ENTRY)),
     });
     coordinationService.countDown(this.sessionsChanged, {
       maxTickMs: TICK_MS,
       isOfLeader: true,
       isFinal: true,
-      items: () => this.table().keys.lapsing(),
+      items: () => this.table().keys.expirables(),
       expire: ([minute]) => expire({ sessions: [], minute: minute?.index ?? 0 }),
     });
     return coordinationService;

@@ -26,7 +26,7 @@ const MAX_SILENT = 200;
 
 type Renewal = StayCommand["sessions"][number];
 
-interface LapsingWills extends Expirable {
+interface ExpirableWills extends Expirable {
   readonly id: SessionId;
 }
 
@@ -50,7 +50,7 @@ export class Wills implements ClientWills {
   private readonly renewals: EntryBatcher<Renewal, null>;
   /** The sessions whose routine renewal is not applied yet. */
   private readonly gathered = new Set<SessionId>();
-  private readonly countdown: Countdown<LapsingWills>;
+  private readonly countdown: Countdown<ExpirableWills>;
 
   constructor(
     private readonly coordinationService: CoordinationService,
@@ -68,12 +68,12 @@ export class Wills implements ClientWills {
     });
     this.countdown = coordinationService.countDown(changes, {
       maxTickMs: TICK_MS,
-      items: () => this.lapsing(),
+      items: () => this.expirables(),
       expire: (due) => this.fire(due.slice(0, MAX_SILENT)),
     });
     coordinationService.countDown(changes, {
       maxTickMs: TICK_MS,
-      items: () => this.ownLapsing(),
+      items: () => this.ownExpirables(),
       expire: (due) => Promise.all(due.map(({ id }) => this.renewals.add([[id, null]], GATHER_MS))),
     });
   }
@@ -107,7 +107,7 @@ export class Wills implements ClientWills {
   }
 
   /** The wills of a session that has ended are due at once. */
-  private *lapsing(): IterableIterator<LapsingWills> {
+  private *expirables(): IterableIterator<ExpirableWills> {
     const { table, timers } = this.parts;
     for (const { id, isRenewing } of timers.willOwners()) {
       const index = table().activeIndexOf(id);
@@ -115,14 +115,14 @@ export class Wills implements ClientWills {
     }
   }
 
-  private *ownLapsing(): IterableIterator<LapsingWills> {
+  private *ownExpirables(): IterableIterator<ExpirableWills> {
     for (const id of this.ownSessions) {
       const index = this.parts.table().activeIndexOf(id);
       if (index !== 0 && this.has(id)) yield { id, index, ttlMs: WILL_MS.renewal };
     }
   }
 
-  private fire(due: readonly LapsingWills[]): Promise<void> {
+  private fire(due: readonly ExpirableWills[]): Promise<void> {
     const silent = due.map(({ id, index }) => [id, index] as const);
     return this.propose(() => ({
       type: "fire",

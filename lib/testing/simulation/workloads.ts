@@ -48,7 +48,7 @@ const jsonCodec: Codec<unknown> = {
  * repeated or misplaced command changes the result.
  */
 const journal: SimulatedMachine<JournalCommand, JournalState, null, JournalState> = {
-  create: () => new CoordinationEvents(),
+  create: () => new JournalMachine(),
   nextCommand: (dice) => ({ id: dice.whole(1, 2 ** 31), bytes: dice.pick([8, 8, 64, 200]) }),
   nextQuery: () => null,
   commandCodec: {
@@ -104,7 +104,7 @@ export const WORKLOADS = {
   store: LISTS as unknown as AnyMachine,
 } as const;
 
-class CoordinationEvents implements StateMachine<JournalCommand, JournalState, null, JournalState> {
+class JournalMachine implements StateMachine<JournalCommand, JournalState, null, JournalState> {
   #state = EMPTY_JOURNAL;
 
   apply(batch: readonly Committed<JournalCommand>[]): JournalState[] {

@@ -166,7 +166,7 @@ describe("a key", () => {
     for (let minute = 0; minute < 60; minute += 1) for (const again of [minute, minute]) table.endMinute(again);
     expect(table.find("", "k")).toBeDefined();
     table.endMinute(60);
-    expect([table.find("", "k"), table.lapsing()]).toEqual([undefined, []]);
+    expect([table.find("", "k"), table.expirables()]).toEqual([undefined, []]);
   });
 
   test("is refused when its user has too many, and other users go on", () => {

@@ -54,7 +54,7 @@ export interface LinkParts {
   readonly guardsReads: boolean;
   /** True if a proxy holds back all frames. */
   readonly isBuffered: boolean;
-  readonly weather: () => NetworkConditions;
+  readonly conditions: () => NetworkConditions;
   /** The member that the link's address leads to now; null if nothing listens there. */
   readonly member: () => LinkEnd | null;
   /** Called when a member has answered several queries of one request. */
@@ -115,9 +115,9 @@ export class SimulatedLink implements Link {
     isRead: boolean,
     serve: (service: StoreService, copy: Body, gone: CallSignal) => Promise<T>,
   ): Promise<T> {
-    const { dice, process, weather, member } = this.parts;
+    const { dice, process, conditions, member } = this.parts;
     const bytes = this.#codec.encode(body);
-    const copies = dice.chance(weather().duplicateRate) ? 2 : 1;
+    const copies = dice.chance(conditions().duplicateRate) ? 2 : 1;
     return new Promise((resolve, reject) => {
       const answer = (settle: () => void): void => this.#carry("answerDelayMs", () => process.run(settle));
       const arrive = ({ run, service }: LinkEnd): void => {
@@ -130,7 +130,7 @@ export class SimulatedLink implements Link {
       };
       const refusal = this.#refusal(isRead);
       if (refusal !== null) return answer(() => reject(refusal));
-      if (dice.chance(weather().resetRate)) answer(() => reject(reset()));
+      if (dice.chance(conditions().resetRate)) answer(() => reject(reset()));
       for (let copy = 0; copy < copies; copy += 1)
         this.#carry("callDelayMs", () => {
           const found = member();
@@ -141,7 +141,7 @@ export class SimulatedLink implements Link {
   }
 
   #stream(subscriber: Subscriber<Uint8Array | null>, following: Following | undefined, identity?: Identity): void {
-    const { clock, dice, caller, weather, member, isBuffered } = this.parts;
+    const { clock, dice, caller, conditions, member, isBuffered } = this.parts;
     const rights = this.parts.rights(identity);
     const send = this.#inOrder(subscriber);
     const refusal = this.#refusal(true);
@@ -155,7 +155,7 @@ export class SimulatedLink implements Link {
           {
             write(frame, onWritten) {
               if (!isBuffered) send(() => subscriber.next(frame.slice()));
-              clock.schedule(dice.between(weather().readMs), () => run.inApplication(onWritten));
+              clock.schedule(dice.between(conditions().readMs), () => run.inApplication(onWritten));
             },
             end: () => send(() => subscriber.error(new TransportError("the stream has ended"))),
           },
@@ -181,7 +181,7 @@ export class SimulatedLink implements Link {
   }
 
   #refusal(isRead: boolean): Error | null {
-    const { status } = this.parts.weather();
+    const { status } = this.parts.conditions();
     if (status === undefined) return null;
     if (status > 403) return new (status === 429 ? UnsentError : TransportError)(`status ${status}`);
     if (isRead && !this.parts.guardsReads) return null;
@@ -190,11 +190,11 @@ export class SimulatedLink implements Link {
 
   /** Returns a function that sends to the client. A stream keeps its order, and has no gaps. */
   #inOrder(subscriber: Subscriber<unknown>): (arrive: () => void) => void {
-    const { clock, dice, process, weather } = this.parts;
+    const { clock, dice, process, conditions } = this.parts;
     const arrivals = new Queue<() => void>();
     let isSilent = false;
     return (arrive) => {
-      const { lossRate, resetRate, answerDelayMs } = weather();
+      const { lossRate, resetRate, answerDelayMs } = conditions();
       // TCP repairs most losses.
       isSilent ||= dice.chance(lossRate ** 2);
       if (isSilent) return;
@@ -205,8 +205,8 @@ export class SimulatedLink implements Link {
 
   #carry(delay: "callDelayMs" | "answerDelayMs", arrive: () => void): void {
     const { clock, dice } = this.parts;
-    const weather = this.parts.weather();
-    if (!dice.chance(weather.lossRate)) clock.schedule(dice.between(weather[delay]), arrive);
+    const conditions = this.parts.conditions();
+    if (!dice.chance(conditions.lossRate)) clock.schedule(dice.between(conditions[delay]), arrive);
   }
 }
 

@@ -41,7 +41,7 @@ export class RemoteClient {
   readonly maySleep: boolean;
   #isShown = new BehaviorSubject(true);
   readonly #dice: Dice;
-  #weather: NetworkConditions;
+  #conditions: NetworkConditions;
   #resumedAt = -Infinity;
   #runs = 0;
 
@@ -52,10 +52,10 @@ export class RemoteClient {
   ) {
     this.#dice = new Dice(cluster.seed, name);
     this.maySleep = this.#dice.chance(0.5);
-    this.#weather = this.#usualWeather;
+    this.#conditions = this.#usualConditions;
   }
 
-  get #usualWeather(): NetworkConditions {
+  get #usualConditions(): NetworkConditions {
     const { lossRate, duplicateRate, delayMs } = this.cluster.plan.link;
     return { ...CALM, lossRate, duplicateRate, callDelayMs: delayMs, answerDelayMs: delayMs };
   }
@@ -96,15 +96,15 @@ export class RemoteClient {
 
   /** Changes the network for a time from `durationMs`. */
   suffer(change: Partial<NetworkConditions>, durationMs: Range): void {
-    const weather = { ...this.#usualWeather, ...change };
-    this.#weather = weather;
+    const conditions = { ...this.#usualConditions, ...change };
+    this.#conditions = conditions;
     this.cluster.faults.later(this.#dice.between(durationMs), () => {
-      if (this.#weather === weather) this.#weather = this.#usualWeather;
+      if (this.#conditions === conditions) this.#conditions = this.#usualConditions;
     });
   }
 
   endFaults(): void {
-    this.#weather = CALM;
+    this.#conditions = CALM;
     this.#resume();
     this.#show();
   }
@@ -192,7 +192,15 @@ export class RemoteClient {
   #links(caller: { id: string; owner: string }, access: Access, process: Process, dice: Dice): SimulatedLink[] {
     const { cluster, stores } = this;
     const onBatch = (): void => cluster.count("checked", "batch of queries");
-    const parts = { clock: cluster.clock, dice, process, caller, ...access, onBatch, weather: () => this.#weather };
+    const parts = {
+      clock: cluster.clock,
+      dice,
+      process,
+      caller,
+      ...access,
+      onBatch,
+      conditions: () => this.#conditions,
+    };
     const isBuffered = dice.chance(0.15);
     const memberAt = (place: number): ServingMember | null => {
       const { members } = cluster;

@@ -16,7 +16,7 @@ type Page = RemoteStore<undefined, Action, Order | null, typeof queries>;
 
 /** Longer than the silence after which a will fires. */
 const IN_TOUCH_MS = 12_000;
-const WEATHER: NetworkConditions = {
+const CONDITIONS: NetworkConditions = {
   lossRate: 0,
   duplicateRate: 0,
   resetRate: 0,
@@ -99,7 +99,7 @@ export class Users {
     const rights = rightsOf({ user, queries: ["all", "online"], allow: true });
     const parts = {
       ...{ clock, dice, process, caller: { id: newSecret(random), owner: user } },
-      ...{ rights: () => rights, guardsReads: true, isBuffered: false, weather: () => WEATHER },
+      ...{ rights: () => rights, guardsReads: true, isBuffered: false, conditions: () => CONDITIONS },
     };
     const links = isBalanced
       ? [new SimulatedLink("balancer", { ...parts, member: () => this.#balance() })]
