@@ -14,8 +14,8 @@ const FOLDERS = [
   "not-in-browsers",
   "index",
   "remote",
-  "testing",
   "ops",
+  "testing",
   "cli",
 ];
 
@@ -38,9 +38,8 @@ const LAYERS = [
   ["remote/watch", "store/sqlite"],
   ["open/sqlite", "ops/sqlite-files"],
   ["remote/client", "remote/react"],
-  ["testing"],
-  ["ops/dashboard"],
-  ["ops/http", "ops/playground"],
+  ["ops/dashboard", "testing"],
+  ["ops/http"],
   ["cli/kv-service"],
   ["cli"],
 ];
@@ -146,7 +145,8 @@ export default defineConfig(
 
   {
     files: [
-      "{lib,spec}/ops/{dashboard,playground}/**/*.{ts,tsx}",
+      "{lib,spec}/ops/dashboard/**/*.{ts,tsx}",
+      "{playground,spec/playground}/**/*.{ts,tsx}",
       "spec/package/browser/**",
       "spec/support/browser.ts",
     ],

@@ -13,7 +13,7 @@ const { port, out } = program
   .parse()
   .opts();
 
-const html = await bundlePage("rxraft playground", ["lib/ops/playground/main.tsx"]);
+const html = await bundlePage("rxraft playground", ["playground/main.tsx"]);
 if (out === undefined) serve();
 else write(resolve(process.env.INIT_CWD ?? ".", out, "index.html"));
 

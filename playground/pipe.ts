@@ -1,5 +1,5 @@
 import { map, type Observable, Subscription } from "rxjs";
-import { describeEvent, type EventType, ofType, type RaftEvent } from "../../index.js";
+import { describeEvent, type EventType, ofType, type RaftEvent } from "../lib/index.js";
 
 /** What the pipe emits. */
 export type Line = RaftEvent & { readonly text: string };

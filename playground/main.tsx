@@ -10,7 +10,7 @@ import {
   pairwise,
   type Subscription,
 } from "rxjs";
-import { mountPage } from "../dashboard/page.js";
+import { mountPage } from "../lib/ops/dashboard/page.js";
 import { Player } from "./player.js";
 import { Stage } from "./stage.js";
 

@@ -1,7 +1,7 @@
 import { Subject } from "rxjs";
-import { messageOf } from "../../base/errors.js";
-import type { Action, Source } from "../dashboard/source.js";
-import type { EventType } from "../../index.js";
+import { messageOf } from "../lib/base/errors.js";
+import type { Action, Source } from "../lib/ops/dashboard/source.js";
+import type { EventType } from "../lib/index.js";
 import { Cluster, MAX_NODES, MIN_NODES } from "./cluster.js";
 import { Pipe } from "./pipe.js";
 import { type Step, STORIES, type Story } from "./stories.js";

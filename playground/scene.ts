@@ -1,4 +1,4 @@
-import type { Configuration, EntryKind, LogId, LogIndex, NodeId, PeerMessage, Role, Term } from "../../index.js";
+import type { Configuration, EntryKind, LogId, LogIndex, NodeId, PeerMessage, Role, Term } from "../lib/index.js";
 
 /** Everything needed to draw the cluster at one moment. Scenes are immutable, so they can share unchanged parts. */
 export interface Scene {

@@ -1,8 +1,8 @@
 import { compileFunction } from "node:vm";
 import * as rxjs from "rxjs";
-import { describeEvent, type EventType, ofType } from "../../../lib/index.js";
-import { type Line, MAX_LINES } from "../../../lib/ops/playground/pipe.js";
-import { Player } from "../../../lib/ops/playground/player.js";
+import { describeEvent, type EventType, ofType } from "../../lib/index.js";
+import { type Line, MAX_LINES } from "../../playground/pipe.js";
+import { Player } from "../../playground/player.js";
 
 function playerOf(place: string, kinds: readonly EventType[]): Player {
   const player = new Player(place);

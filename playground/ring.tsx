@@ -1,5 +1,5 @@
 import type { JSX } from "preact";
-import type { NodeId, PeerMessage } from "../../index.js";
+import type { NodeId, PeerMessage } from "../lib/index.js";
 import { type Flight, linkName, type LinkState, linkState, type NodeView, pairsOf, type Scene } from "./scene.js";
 import { MAX_TIMEOUT_MS } from "./server.js";
 

@@ -1,10 +1,10 @@
-import { framesOf } from "../../../lib/ops/dashboard/cluster.js";
-import { History } from "../../../lib/ops/dashboard/history.js";
-import { incidentsOf } from "../../../lib/ops/dashboard/incidents.js";
-import { partsOf } from "../../../lib/ops/dashboard/words.js";
-import type { RaftEvent } from "../../../lib/index.js";
-import { Player } from "../../../lib/ops/playground/player.js";
-import { STORIES } from "../../../lib/ops/playground/stories.js";
+import { framesOf } from "../../lib/ops/dashboard/cluster.js";
+import { History } from "../../lib/ops/dashboard/history.js";
+import { incidentsOf } from "../../lib/ops/dashboard/incidents.js";
+import { partsOf } from "../../lib/ops/dashboard/words.js";
+import type { RaftEvent } from "../../lib/index.js";
+import { Player } from "../../playground/player.js";
+import { STORIES } from "../../playground/stories.js";
 
 /** The cluster at the end of a step. Most texts have one word for each node, from A to E. */
 function factsOf({ cluster, answer }: Player, events: readonly RaftEvent[]) {

@@ -1,6 +1,6 @@
 import type { JSX } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import type { LogIndex } from "../../index.js";
+import type { LogIndex } from "../lib/index.js";
 import { roleName } from "./ring.js";
 import type { EntryView, NodeView } from "./scene.js";
 

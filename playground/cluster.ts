@@ -1,7 +1,7 @@
 import { Subject } from "rxjs";
-import type { Action, Update } from "../dashboard/source.js";
-import { MemoryNetwork, type NodeId, type PeerMessage, type RaftEvent } from "../../index.js";
-import { VirtualClock } from "../../testing/virtual-clock.js";
+import type { Action, Update } from "../lib/ops/dashboard/source.js";
+import { MemoryNetwork, type NodeId, type PeerMessage, type RaftEvent } from "../lib/index.js";
+import { VirtualClock } from "../lib/testing/virtual-clock.js";
 import {
   type Flight,
   leaderOf,

@@ -1,4 +1,4 @@
-import type { LogIndex, NodeId, PeerMessage } from "../../index.js";
+import type { LogIndex, NodeId, PeerMessage } from "../lib/index.js";
 import type { Cluster, ClusterOptions } from "./cluster.js";
 import type { NodeView } from "./scene.js";
 
@@ -10,7 +10,7 @@ export interface Story extends ClusterOptions {
   readonly steps: readonly Step[];
 }
 
-/** One step of a story. `spec/ops/playground/stories.spec.ts` checks that the cluster does what `text` says. */
+/** One step of a story. `spec/playground/stories.spec.ts` checks that the cluster does what `text` says. */
 export interface Step {
   readonly text: string;
   /**

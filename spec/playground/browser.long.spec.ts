@@ -3,8 +3,8 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { pathToFileURL } from "node:url";
-import { STORIES } from "../../../lib/ops/playground/stories.js";
-import { describeInBrowser } from "../../support/browser.js";
+import { STORIES } from "../../playground/stories.js";
+import { describeInBrowser } from "../support/browser.js";
 
 describeInBrowser("the playground, opened from a file", (openTab) => {
   let folder: string;
@@ -12,7 +12,7 @@ describeInBrowser("the playground, opened from a file", (openTab) => {
   beforeAll(() => {
     folder = mkdtempSync(join(tmpdir(), "rxraft-playground-"));
     execFileSync(process.execPath, ["scripts/playground.mjs", "--out", folder], {
-      cwd: resolve(__dirname, "../../.."),
+      cwd: resolve(__dirname, "../.."),
     });
     url = pathToFileURL(join(folder, "index.html")).href;
   });

@@ -1,7 +1,7 @@
-import type { Action } from "../../../lib/ops/dashboard/source.js";
-import { Player } from "../../../lib/ops/playground/player.js";
-import { describeScene, SceneHistory } from "../../../lib/ops/playground/scene.js";
-import { long } from "../../support/long.js";
+import type { Action } from "../../lib/ops/dashboard/source.js";
+import { Player } from "../../playground/player.js";
+import { describeScene, SceneHistory } from "../../playground/scene.js";
+import { long } from "../support/long.js";
 
 async function open(place: string): Promise<Player> {
   const player = new Player(place);

@@ -1,6 +1,6 @@
 import { firstValueFrom, map, merge, type Observer, Subject, takeUntil } from "rxjs";
-import { textOf } from "../../base/errors.js";
-import type { Update } from "../dashboard/source.js";
+import { textOf } from "../lib/base/errors.js";
+import type { Update } from "../lib/ops/dashboard/source.js";
 import {
   type Clock,
   createRaftNode,
@@ -15,7 +15,7 @@ import {
   type RaftNode,
   type Reduced,
   replicatedMachine,
-} from "../../index.js";
+} from "../lib/index.js";
 import type { EntryView, Keys, NodeView } from "./scene.js";
 
 type Write = Keys[number];
