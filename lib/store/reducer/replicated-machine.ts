@@ -1,38 +1,29 @@
 import type { BehaviorSubject } from "rxjs";
-import { ByteReader } from "../../base/chunks.js";
-import { type Comparable, NotYetComparable, type Page, StablePage } from "../../base/comparable.js";
-import { BUFFER_FORMAT, PROTOTYPE_FORMAT } from "../../base/formats.js";
+import { freezeWithPrototypes } from "../../base/codec/prototypes.js";
+import type { Comparable, Page } from "../../base/comparable.js";
+import { PROTOTYPE_FORMAT } from "../../base/formats.js";
 import type { Codec, Committed, StateMachine } from "../../base/ports.js";
 import { type Warn, warn } from "../../base/warning.js";
-import { digestOf } from "../../base/codec/digest.js";
-import { decodeFrozenAtOnce, msgpackCodec } from "../../base/codec/index.js";
-import { freezeWithPrototypes } from "../../base/codec/prototypes.js";
-import { stablePage } from "../../node/comparison/sample.js";
-import type { PipeStep } from "../coordination/pipes/commands.js";
-import { type Timer, TimerTable } from "../coordination/timer-table.js";
-import type { LogId, LogIndex } from "../../core/entry.js";
+import type { LogIndex } from "../../core/entry.js";
 import { warnerOf } from "../../events/warnings.js";
-import { BugWarnings } from "../bug-warnings.js";
-import { checkedState, synchronous } from "./checked-state.js";
-import { Contexts, type EntryContext, type ReducerContext, TIMER_BYTES } from "../context.js";
-import type { StateChange } from "./changes.js";
-import { Evolution, type Program } from "./evolution.js";
-import { ShownState } from "./shown-state.js";
-import { ReducerMigrator } from "./migrator.js";
+import type { EntryContext } from "../context.js";
+import type { PipeStep } from "../coordination/pipes/commands.js";
+import type { TimerTable } from "../coordination/timer-table.js";
 import { ActionGaps } from "../sessions/action-gaps.js";
 import type { Hosting } from "../sessions/hosting.js";
 import { Refusals } from "../sessions/refusals.js";
-import { RecentExceptions } from "../recent-exceptions.js";
-import { refusalMessageOf } from "../refusal-message.js";
-import { type Head, MERE_INITIAL, readHead, withHead } from "./snapshot-head.js";
 import type { TransitionFeed } from "../transition-feed.js";
-import { type Begun, TransitionRecorder } from "./transition-recorder.js";
+import type { StateChange } from "./changes.js";
+import { Evolution } from "./evolution.js";
+import { ReducerMigrator } from "./migrator.js";
+import { ACCEPTED, type ReducerOptions, ReducerState } from "./reducer-state.js";
+import { ShownState } from "./shown-state.js";
+import { stateComparison } from "./state-comparison.js";
+import { stateSnapshots } from "./state-snapshots.js";
 import { StateGuard } from "./unchecked-state.js";
 
 /** Returns the next state. Must be deterministic (no time, no randomness) and must not change its arguments. */
 export type Reducer<S, A> = (state: S, action: A) => S;
-
-type AnyReducer<S, A> = (state: S, action: A, context?: ReducerContext<A>) => S;
 
 /**
  * The outcome of an action. A reducer refuses an action by throwing an exception. It must refuse the same actions on
@@ -67,10 +58,7 @@ export function replicatedMachine<S, A>(reducer: Reducer<S, A>, initial: S, code
   return storeMachine({ reducer, initial, stateCodec: codec });
 }
 
-interface StoreMachineOptions<S, A> extends Program<S, A> {
-  readonly result?: ((state: S, action: A, previous: S) => unknown) | undefined;
-  /** True if the reducer, and each `before`, gets a `ReducerContext`. */
-  readonly context?: boolean | undefined;
+interface StoreMachineOptions<S, A> extends ReducerOptions<S, A> {
   readonly comparable?: ((state: S, from?: unknown) => Page) | undefined;
   /** True if the node writes `initial` and the migrations into the log. No code of the application may see its commands. */
   readonly logsInitial?: boolean;
@@ -130,9 +118,6 @@ export interface LocalOutcomes {
   readonly transitions: Pick<TransitionFeed<unknown, unknown>, "values" | "beginWith">;
 }
 
-/** One frozen object for all actions, so that the session table encodes it only once. */
-const ACCEPTED: Reduced = Object.freeze({ ok: true });
-
 /** Like `replicatedMachine`, with a result for each action, and with migrations. */
 export function storeMachine<S, A>(
   options: StoreMachineOptions<S, A>,
@@ -143,166 +128,11 @@ export function storeMachine<S, A>(
   /** Once the machine has a node, its warnings are events of that node, too. */
   let warner: Warn = warn;
   const warnOfMachine: Warn = (...warning) => warner(...warning);
-  const guard = new StateGuard(warnOfMachine);
-  const evolution = new Evolution({ ...options, initial }, options.logsInitial === true, warnOfMachine);
+  const program = { ...options, initial };
+  const evolution = new Evolution(program, options.logsInitial === true, warnOfMachine);
   const shown = new ShownState(evolution);
-  const resultCodec = msgpackCodec<unknown>();
-  const exceptions = new RecentExceptions();
-  const bugs = new BugWarnings();
-  const timers = new TimerTable(TIMER_BYTES);
-  const contexts = new Contexts<A>(timers);
-  const recorder = new TransitionRecorder<S, A>(() => frozenState());
-  const { journal } = recorder;
-  /** The state in the shape that the log has given it, and the entry that has changed it last. */
-  let state = initial;
-  let index = 0;
-  /** The state that `reset` has dropped, until a snapshot takes its place. */
-  let dropped: S | undefined;
-
-  const checked = (next: S, previous: S, { format = 0, isUnchecked }: Committed<A>): S => {
-    if (isUnchecked === true) return next;
-    checkedState(next, "a reducer");
-    if (!evolution.formOf().isFrozen) return next;
-    if (format >= PROTOTYPE_FORMAT) return guard.checkedOrCopied(next, previous);
-    return guard.checked(next, previous, format >= BUFFER_FORMAT);
-  };
-
-  /** Encodes the result at once. So every attempt of a dispatch gets the same copy, which shares nothing with the state. */
-  const accepted = (action: Committed<A>, previous: S, previousVersion: number): Reduced => {
-    if (result === undefined) return ACCEPTED;
-    try {
-      const value = evolution.resultOf(result, state, action.command, previous, previousVersion);
-      return { ok: true, result: resultCodec.encode(synchronous(value, "`result`")) };
-    } catch (error) {
-      exceptions.set(index, error);
-      bugs.note(error, "`result`", "result", index);
-      return ACCEPTED;
-    }
-  };
-
-  /** Call it before each action. Returns the version whose reducer applies. */
-  const begin = (action: Committed<A>): number => {
-    state = evolution.begun(state);
-    if (!evolution.formOf().isFrozen) evolution.forgetTrial();
-    else if (action.isUnchecked === true) state = guard.thawed(state);
-    else guard.freeze(state);
-    index = action.index;
-    return Math.max(evolution.version, action.version ?? 0);
-  };
-
-  /** @param payer the user whose share the action's timers take. @throws what refuses the action. */
-  const nextState = (action: StoreEntry<A>, version: number, payer?: string): S => {
-    const reducer = (evolution.migrationFrom(version)?.before ?? options.reducer) as AnyReducer<S, A>;
-    const { command, entryContext } = action;
-    if (!hasContext || entryContext === undefined) return checked(reducer(state, command), state, action);
-    const work = (context: ReducerContext<A>): S => checked(reducer(state, command, context), state, action);
-    return contexts.run(entryContext, action.index, payer ?? entryContext.user, work);
-  };
-
-  const reduce = (action: StoreEntry<A>): Reduced => {
-    const transition = beginTransition(action, 1);
-    const version = begin(action);
-    const previous = state;
-    try {
-      state = nextState(action, version);
-    } catch (error) {
-      exceptions.set(index, error);
-      if (transition !== null) recorder.end(transition, { error });
-      const message = refusalMessageOf(error);
-      bugs.note(error, "the reducer", "action", index);
-      return { ok: false, message };
-    }
-    if (transition !== null) recorder.end(transition);
-    evolution.noteAccepted(action.version ?? 0);
-    return accepted(action, previous, version);
-  };
-
-  /** Even if nothing is due, the entry counts as a change. Otherwise the index would depend on this node's `initial`. */
-  const fire = (entry: Required<StoreEntry<A>>, fired: A[]): Reduced => {
-    const { term, firing, entryContext } = entry;
-    begin(entry);
-    timers.fire(firing, index, entryContext.now, (timer) => {
-      const action = { index, term, command: contexts.actionOf(timer), format: PROTOTYPE_FORMAT, entryContext };
-      fired.push(action.command);
-      const transition = beginTransition(action, fired.length, timer);
-      try {
-        state = nextState(action, begin(action), timer.user);
-      } catch (error) {
-        if (transition !== null) recorder.end(transition, { error });
-        bugs.note(error, "the reducer", "timer", index);
-        throw error;
-      }
-      if (transition !== null) recorder.end(transition);
-    });
-    return ACCEPTED;
-  };
-
-  const beginTransition = (action: StoreEntry<A>, nth: number, timer?: Timer): Begun<S, A> | null => {
-    recorder.feed.latest = action.index;
-    if (!recorder.isWanted) return null;
-    state = evolution.begun(state);
-    return recorder.begin(action, nth, timer);
-  };
-
-  /** Undefined if the next action may change the state in place. */
-  const frozenState = (): S | undefined => {
-    guard.freeze(state);
-    return evolution.formOf().isFrozen ? state : undefined;
-  };
-
-  const applyEntry = (entry: StoreEntry<A>): Reduced => {
-    if (entry.pipe !== undefined) {
-      journal.apply(entry, entry.pipe);
-      return ACCEPTED;
-    }
-    if (entry.change !== undefined) return change(entry.change, entry);
-    if (entry.firing === undefined)
-      return probe === undefined ? reduce(entry) : probe(entry, () => reduce(entry), machine);
-    const fired: A[] = [];
-    const fireAll = (): Reduced => fire(entry as Required<StoreEntry<A>>, fired);
-    return probe === undefined ? fireAll() : probe({ ...entry, command: fired }, fireAll, machine);
-  };
-
-  const change = (entry: StateChange, at: LogId): Reduced => {
-    const before = frozenState();
-    const changed = evolution.apply(entry, stored().state, timers, index, at.index);
-    if (changed === null) return ACCEPTED;
-    if (changed.state !== state) guard.reset();
-    // An `initial` that follows actions brings the leader's state, as a snapshot does.
-    const isReplaced = index > 0 && changed.state !== state;
-    [state, index] = [changed.state, at.index];
-    if (entry.type === "migrate") recorder.noteMigration(at, before);
-    else if (isReplaced) recorder.noteSnapshot(index, before);
-    if (entry.type === "initial" && entry.state !== null)
-      timers.restore(entry.timers === undefined ? [] : (decodeFrozenAtOnce(entry.timers) as Timer[]));
-    return ACCEPTED;
-  };
-
-  const stored = (): { readonly state: S; readonly index: LogIndex } => {
-    guard.freeze(state);
-    return { state, index };
-  };
-
-  /** The option `comparable` is of this program, so it gets the state in this program's shape. */
-  const pageOf = (of: S, version: number, from: unknown, ofTimers: string | undefined): Page => {
-    const page =
-      comparable === undefined
-        ? evolution.formOf(version).pageOf(of)
-        : comparable(evolution.upToDate(of, version), from);
-    if (from !== undefined || ofTimers === undefined) return page;
-    const { data, next, isOfAnyVersion } = stablePage(page);
-    return new StablePage(data, next, isOfAnyVersion, ofTimers);
-  };
-
-  const restoreState = async (head: Head, reader: ByteReader): Promise<void> => {
-    evolution.restore(head.lineage, head.version);
-    [state, index] = [await evolution.formOf().restore(reader.rest()), head.index];
-    timers.restore(head.timers ?? []);
-    guard.reset();
-    if (index > 0) recorder.noteSnapshot(index, dropped);
-    shown.showRestored(state, index);
-    recorder.feed.publish();
-  };
+  const held = new ReducerState(program, evolution, new StateGuard(warnOfMachine));
+  const { timers, contexts, recorder, resultCodec, exceptions, bugs } = held;
 
   const machine: ReturnType<typeof storeMachine<S, A>> = {
     current: shown.current,
@@ -310,7 +140,7 @@ export function storeMachine<S, A>(
     timers,
     hasContext,
     timelessAt: () => contexts.timelessAt,
-    stored,
+    stored: () => held.stored(),
     resultCodec: result === undefined ? null : resultCodec,
     exceptions,
     format: isFrozen ? PROTOTYPE_FORMAT : 0,
@@ -318,7 +148,7 @@ export function storeMachine<S, A>(
     transitions: recorder.feed,
     hosting: {
       timers,
-      journaling: { journal },
+      journaling: { journal: recorder.journal },
       refusals: new Refusals(),
       actionGaps: new ActionGaps(shown.current, (entry) => (entry.change ?? entry.firing ?? entry.pipe) === undefined),
       evolves: true,
@@ -335,70 +165,37 @@ export function storeMachine<S, A>(
     },
     apply(batch: readonly StoreEntry<A>[]): Reduced[] {
       exceptions.trim();
-      const outcomes = batch.map(applyEntry);
+      const outcomes = batch.map((entry) => applyEntry(entry, held, probe, machine));
       timers.publish();
       const mayRepeat = batch.every((entry) => (entry.change ?? entry.pipe) !== undefined);
-      if (batch.length === 0 || batch.some((entry) => entry.pipe === undefined)) shown.show(state, index, mayRepeat);
+      if (batch.length === 0 || batch.some((entry) => entry.pipe === undefined))
+        shown.show(held.state, held.index, mayRepeat);
       recorder.publish();
       return outcomes;
     },
-    query: () => evolution.upToDate(state),
-    comparable(from) {
-      evolution.requireRightBeginning();
-      if (evolution.isLogged && index === 0) throw new NotYetComparable("it has applied no action yet");
-      // Such a page would change if `up` is corrected, and that is no difference.
-      if (comparable !== undefined && evolution.pending !== null)
-        throw new NotYetComparable("it waits for a migration");
-      const ofTables = journal.hasPipes ? digestOf([timers.digest, journal.comparable]).text : timers.digest;
-      return pageOf(stored().state, evolution.version, from, ofTables);
-    },
-    comparableAfter(migration) {
-      if (migration !== 0 && migration !== evolution.pending)
-        throw new RangeError(`migration ${migration} is not the next one`);
-      const tried = migration === 0 ? stored().state : evolution.tryNext(stored().state);
-      const edits = migration !== 0 && evolution.migratesTimers ? evolution.tryTimers(timers, index) : [];
-      const ofTimers = edits.length === 0 ? timers.digest : digestOf([timers.digest, edits]).text;
-      return (from) => pageOf(tried, migration === 0 ? evolution.version : migration, from, ofTimers);
-    },
-    snapshot() {
-      evolution.requireRightBeginning(); // a snapshot would keep the wrong state for good
-      const view = journal.view();
-      const head = {
-        index: index === 0 && evolution.newest > 0 ? MERE_INITIAL : index,
-        lineage: evolution.lineage,
-        ...evolution.headVersion,
-        ...(view && { journal: view }),
-      };
-      return withHead(
-        timers.size === 0 ? head : { ...head, timers: timers.view() },
-        evolution.formOf().slicesOf(stored().state),
-      );
-    },
-    async restore(chunks: AsyncIterable<Uint8Array>) {
-      const reader = new ByteReader(chunks);
-      try {
-        const head = await readHead(reader);
-        if (Object.is(head.index, MERE_INITIAL)) await machine.reset();
-        else await restoreState(head, reader);
-        journal.restore(head.journal);
-        journal.publish();
-      } finally {
-        dropped = undefined;
-        await reader.close();
-      }
-    },
-    reset() {
-      dropped = frozenState();
-      [state, index] = [initial, 0];
-      guard.reset();
-      evolution.reset();
-      timers.restore([]);
-      journal.restore(undefined);
-      contexts.reset();
-      shown.show(state, index, false);
-    },
+    query: () => evolution.upToDate(held.state),
+    ...stateComparison(held, comparable),
+    ...stateSnapshots(held, shown, initial, () => machine.reset()),
   };
   return machine;
+}
+
+function applyEntry<S, A>(
+  entry: StoreEntry<A>,
+  held: ReducerState<S, A>,
+  probe: Probe | undefined,
+  machine: { comparable: Comparable },
+): Reduced {
+  if (entry.pipe !== undefined) {
+    held.recorder.journal.apply(entry, entry.pipe);
+    return ACCEPTED;
+  }
+  if (entry.change !== undefined) return held.change(entry.change, entry);
+  if (entry.firing === undefined)
+    return probe === undefined ? held.reduce(entry) : probe(entry, () => held.reduce(entry), machine);
+  const fired: A[] = [];
+  const fireAll = (): Reduced => held.fire(entry as Required<StoreEntry<A>>, fired);
+  return probe === undefined ? fireAll() : probe({ ...entry, command: fired }, fireAll, machine);
 }
 
 export function shortenedForKey(outcome: Reduced, characters: number): Reduced {

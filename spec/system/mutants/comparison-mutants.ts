@@ -63,8 +63,8 @@ export const COMPARISON_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "applies actions with its newest reducer before the migration",
-    file: "lib/store/reducer/replicated-machine.ts",
-    edits: [["evolution.migrationFrom(version)?.before ?? options.reducer", "options.reducer"]],
+    file: "lib/store/reducer/reducer-state.ts",
+    edits: [["this.evolution.migrationFrom(version)?.before ?? this.options.reducer", "this.options.reducer"]],
     circumstances: MIGRATIONS,
     expectedFailure: /gets the reducer of the state's version/,
   },

@@ -23,7 +23,7 @@ export const PIPE_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "leaves the journal's tail out of a snapshot",
-    file: "lib/store/reducer/replicated-machine.ts",
+    file: "lib/store/reducer/state-snapshots.ts",
     edits: [["{ journal: view }", "{ journal: { ...view, tail: new Uint8Array(0) } }"]],
     circumstances: PIPES,
     expectedFailure: /all replicas have equal tables/,

@@ -120,8 +120,8 @@ export const STORE_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "emits no transition for a snapshot from the leader",
-    file: "lib/store/reducer/replicated-machine.ts",
-    edits: [["if (index > 0) recorder.noteSnapshot(index, dropped);", ""]],
+    file: "lib/store/reducer/state-snapshots.ts",
+    edits: [["if (held.index > 0) recorder.noteSnapshot(held.index, dropped);", ""]],
     circumstances: {
       turns: 1000,
       plan: {

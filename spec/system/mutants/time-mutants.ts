@@ -51,7 +51,7 @@ export const TIME_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "forgets its timers when it restores a snapshot",
-    file: "lib/store/reducer/replicated-machine.ts",
+    file: "lib/store/reducer/state-snapshots.ts",
     edits: [["timers.restore(head.timers ?? []);", ""]],
     circumstances: {
       turns: 500,

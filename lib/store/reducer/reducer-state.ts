@@ -1,0 +1,175 @@
+import { decodeFrozenAtOnce, msgpackCodec } from "../../base/codec/index.js";
+import { BUFFER_FORMAT, PROTOTYPE_FORMAT } from "../../base/formats.js";
+import type { Committed } from "../../base/ports.js";
+import type { LogId, LogIndex } from "../../core/entry.js";
+import { BugWarnings } from "../bug-warnings.js";
+import { Contexts, type ReducerContext, TIMER_BYTES } from "../context.js";
+import { type Timer, TimerTable } from "../coordination/timer-table.js";
+import { RecentExceptions } from "../recent-exceptions.js";
+import { refusalMessageOf } from "../refusal-message.js";
+import type { StateChange } from "./changes.js";
+import { checkedState, synchronous } from "./checked-state.js";
+import type { Evolution, Program } from "./evolution.js";
+import type { Reduced, StoreEntry } from "./replicated-machine.js";
+import { type Begun, TransitionRecorder } from "./transition-recorder.js";
+import type { StateGuard } from "./unchecked-state.js";
+
+export interface ReducerOptions<S, A> extends Program<S, A> {
+  readonly result?: ((state: S, action: A, previous: S) => unknown) | undefined;
+  /** True if the reducer, and each `before`, gets a `ReducerContext`. */
+  readonly context?: boolean | undefined;
+}
+
+type AnyReducer<S, A> = (state: S, action: A, context?: ReducerContext<A>) => S;
+
+/** One frozen object for all actions, so that the session table encodes it only once. */
+export const ACCEPTED: Reduced = Object.freeze({ ok: true });
+
+/** The state and the timers of a store, and how an action, a firing of timers or a migration changes them. */
+export class ReducerState<S, A> {
+  /** The state in the shape that the log has given it. Unlike that of `stored()`, it may not be frozen yet. */
+  state: S;
+  /** The entry that has changed the state last. */
+  index: LogIndex = 0;
+  readonly timers = new TimerTable(TIMER_BYTES);
+  readonly contexts = new Contexts<A>(this.timers);
+  readonly recorder = new TransitionRecorder<S, A>(() => this.frozenState());
+  readonly resultCodec = msgpackCodec<unknown>();
+  readonly exceptions = new RecentExceptions();
+  readonly bugs = new BugWarnings();
+
+  constructor(
+    private readonly options: ReducerOptions<S, A>,
+    readonly evolution: Evolution<S, A>,
+    private readonly guard: StateGuard,
+  ) {
+    this.state = options.initial;
+  }
+
+  reduce(action: StoreEntry<A>): Reduced {
+    const transition = this.beginTransition(action, 1);
+    const version = this.begin(action);
+    const previous = this.state;
+    try {
+      this.state = this.nextState(action, version);
+    } catch (error) {
+      this.exceptions.set(this.index, error);
+      if (transition !== null) this.recorder.end(transition, { error });
+      const message = refusalMessageOf(error);
+      this.bugs.note(error, "the reducer", "action", this.index);
+      return { ok: false, message };
+    }
+    if (transition !== null) this.recorder.end(transition);
+    this.evolution.noteAccepted(action.version ?? 0);
+    return this.accepted(action, previous, version);
+  }
+
+  /** Even if nothing is due, the entry counts as a change. Otherwise the index would depend on this node's `initial`. */
+  fire(entry: Required<StoreEntry<A>>, fired: A[]): Reduced {
+    const { term, firing, entryContext } = entry;
+    this.begin(entry);
+    this.timers.fire(firing, this.index, entryContext.now, (timer) => {
+      const action = {
+        index: this.index,
+        term,
+        command: this.contexts.actionOf(timer),
+        format: PROTOTYPE_FORMAT,
+        entryContext,
+      };
+      fired.push(action.command);
+      const transition = this.beginTransition(action, fired.length, timer);
+      try {
+        this.state = this.nextState(action, this.begin(action), timer.user);
+      } catch (error) {
+        if (transition !== null) this.recorder.end(transition, { error });
+        this.bugs.note(error, "the reducer", "timer", this.index);
+        throw error;
+      }
+      if (transition !== null) this.recorder.end(transition);
+    });
+    return ACCEPTED;
+  }
+
+  change(entry: StateChange, at: LogId): Reduced {
+    const before = this.frozenState();
+    const changed = this.evolution.apply(entry, this.stored().state, this.timers, this.index, at.index);
+    if (changed === null) return ACCEPTED;
+    if (changed.state !== this.state) this.guard.reset();
+    // An `initial` that follows actions brings the leader's state, as a snapshot does.
+    const isReplaced = this.index > 0 && changed.state !== this.state;
+    [this.state, this.index] = [changed.state, at.index];
+    if (entry.type === "migrate") this.recorder.noteMigration(at, before);
+    else if (isReplaced) this.recorder.noteSnapshot(this.index, before);
+    if (entry.type === "initial" && entry.state !== null)
+      this.timers.restore(entry.timers === undefined ? [] : (decodeFrozenAtOnce(entry.timers) as Timer[]));
+    return ACCEPTED;
+  }
+
+  stored(): { readonly state: S; readonly index: LogIndex } {
+    this.guard.freeze(this.state);
+    return { state: this.state, index: this.index };
+  }
+
+  /** Undefined if the next action may change the state in place. */
+  frozenState(): S | undefined {
+    this.guard.freeze(this.state);
+    return this.evolution.formOf().isFrozen ? this.state : undefined;
+  }
+
+  /** Takes the state of a snapshot, or `initial`. */
+  replace(state: S, index: LogIndex): void {
+    this.state = state;
+    this.index = index;
+    this.guard.reset();
+  }
+
+  private beginTransition(action: StoreEntry<A>, nth: number, timer?: Timer): Begun<S, A> | null {
+    this.recorder.feed.latest = action.index;
+    if (!this.recorder.isWanted) return null;
+    this.state = this.evolution.begun(this.state);
+    return this.recorder.begin(action, nth, timer);
+  }
+
+  /** Call it before each action. Returns the version whose reducer applies. */
+  private begin(action: Committed<A>): number {
+    this.state = this.evolution.begun(this.state);
+    if (!this.evolution.formOf().isFrozen) this.evolution.forgetTrial();
+    else if (action.isUnchecked === true) this.state = this.guard.thawed(this.state);
+    else this.guard.freeze(this.state);
+    this.index = action.index;
+    return Math.max(this.evolution.version, action.version ?? 0);
+  }
+
+  /** @param payer the user whose share the action's timers take. @throws what refuses the action. */
+  private nextState(action: StoreEntry<A>, version: number, payer?: string): S {
+    const reducer = (this.evolution.migrationFrom(version)?.before ?? this.options.reducer) as AnyReducer<S, A>;
+    const { command, entryContext } = action;
+    if (this.options.context !== true || entryContext === undefined)
+      return this.checked(reducer(this.state, command), this.state, action);
+    const work = (context: ReducerContext<A>): S =>
+      this.checked(reducer(this.state, command, context), this.state, action);
+    return this.contexts.run(entryContext, action.index, payer ?? entryContext.user, work);
+  }
+
+  private checked(next: S, previous: S, { format = 0, isUnchecked }: Committed<A>): S {
+    if (isUnchecked === true) return next;
+    checkedState(next, "a reducer");
+    if (!this.evolution.formOf().isFrozen) return next;
+    if (format >= PROTOTYPE_FORMAT) return this.guard.checkedOrCopied(next, previous);
+    return this.guard.checked(next, previous, format >= BUFFER_FORMAT);
+  }
+
+  /** Encodes the result at once. So every attempt of a dispatch gets the same copy, which shares nothing with the state. */
+  private accepted(action: Committed<A>, previous: S, previousVersion: number): Reduced {
+    const { result } = this.options;
+    if (result === undefined) return ACCEPTED;
+    try {
+      const value = this.evolution.resultOf(result, this.state, action.command, previous, previousVersion);
+      return { ok: true, result: this.resultCodec.encode(synchronous(value, "`result`")) };
+    } catch (error) {
+      this.exceptions.set(this.index, error);
+      this.bugs.note(error, "`result`", "result", this.index);
+      return ACCEPTED;
+    }
+  }
+}
