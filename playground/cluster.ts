@@ -74,7 +74,7 @@ export class Cluster implements Environment {
     this.record();
     await this.run(FOUNDING_MS);
     await this.run(FOUNDING_MS, () => !this.isAtRest);
-    if (!(await this.run(FOUNDING_MS, () => this.isAtRest))) throw new Error("the nodes did not found a cluster");
+    if (!(await this.run(FOUNDING_MS, () => this.isAtRest))) throw new Error("the nodes did not bootstrap a cluster");
   }
 
   /**

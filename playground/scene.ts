@@ -73,7 +73,7 @@ export function describeScene(scene: Scene): string {
   const leader = leaderOf(running);
   const voters = (leader ?? running[0])?.configuration.voters;
   if (voters === undefined) return "All nodes are down, but their disks keep the logs. Restart a majority.";
-  if (voters.length === 0) return "The nodes are founding a cluster.";
+  if (voters.length === 0) return "The nodes are bootstrapping a cluster.";
   const majority = Math.floor(voters.length / 2) + 1;
   const quorum = `${majority} of the ${voters.length} voters`;
   const reachesMajority = (node: NodeView): boolean =>

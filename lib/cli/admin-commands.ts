@@ -15,7 +15,7 @@ export const initCommand: ClientCommand = {
   name: "init",
   arguments: "",
   summary:
-    "Found a cluster whose nodes run with --founding manual. Ask the node whose id sorts first. Run it once, by hand: in a start script, it may found a second cluster.",
+    "Bootstrap a cluster whose nodes run with --founding manual. Ask the node whose id sorts first. Run it once, by hand: in a start script, it may bootstrap a second cluster.",
   options: [],
   examples: [["rxraft init --endpoint 10.0.0.1:8101", ""]],
   run: async (context) => {

@@ -195,7 +195,7 @@ function reportDelay(
   founders: Readonly<Record<"silent" | "members" | "disagreeing", NodeId[]>>,
 ): void {
   const message =
-    "this node has no data, and founds a cluster only when all its `peers` answer and have no data either." +
+    "this node has no data, and bootstraps a cluster only when all its `peers` answer and have no data either." +
     (founding.isManual ? ` ${adviceForManual(founding)}.` : "") +
     sentence(
       "Refused, because their clusters have none of the other `peers` at the same address",
@@ -203,7 +203,7 @@ function reportDelay(
       "if such a cluster is a stranger, correct this node's address there; if it is the right one, start this node without `peers`",
     ) +
     sentence("No answer", founders.silent, "start them, or check their addresses") +
-    sentence("Different `peers` or `founding`", founders.disagreeing, "give all founders the same list and mode") +
+    sentence("Different `peers` or `founding`", founders.disagreeing, "give all peers the same list and mode") +
     sentence(
       "In a cluster already",
       founders.members,
@@ -216,7 +216,7 @@ function reportDelay(
 }
 
 function adviceForManual({ configuration: { voters } }: Founding): string {
-  return `The founding is manual: if the cluster has never existed, run \`rxraft init\` or call found() on ${voters[0] ?? ""}; otherwise wait for its leader`;
+  return `The bootstrap is manual: if the cluster has never existed, run \`rxraft init\` or call found() on ${voters[0] ?? ""}; otherwise wait for its leader`;
 }
 
 /**

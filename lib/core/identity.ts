@@ -52,7 +52,7 @@ const MAX_REPORTED_SERVERS = 256;
 
 /** The reason why a message or a connection from another cluster is refused. */
 export const ANOTHER_CLUSTER =
-  "the two servers belong to different clusters. Either an address is wrong, or one side has lost its data and founded a new cluster. " +
+  "the two servers belong to different clusters. Either an address is wrong, or one side has lost its data and bootstrapped a new cluster. " +
   "Check the addresses, and keep both data directories until you know which one has your data";
 
 /** The reason why a message from a server outside the configuration is refused. */
@@ -169,7 +169,7 @@ function checkFoundedAlone(raft: RaftState, from: NodeId): void {
     !isFoundedAlone(raft),
     () =>
       `${from} belongs to another cluster. That cluster lists a member ${id} at this server's address. ` +
-      "If this server is that member, it has lost its data and founded a second cluster: " +
+      "If this server is that member, it has lost its data and bootstrapped a second cluster: " +
       `move its data directory aside, and start it without \`peers\`. Otherwise correct the address of ${id} in the cluster of ${from}`,
   );
 }

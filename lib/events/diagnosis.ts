@@ -34,12 +34,12 @@ export function diagnose(view: ClusterView): string {
     const hasMoreToSay = founding.isManual || founding.strangers.refused.size > 0;
     if ((outage === null || hasMoreToSay) && founding.reported !== "") return `no leader, because ${founding.reported}`;
     if (founding.isManual && !founding.isPermitted)
-      return "no leader, because this node has no data, and founds a cluster only during `rxraft init` or found()";
+      return "no leader, because this node has no data, and bootstraps a cluster only during `rxraft init` or found()";
     if (others.length === 0)
       return "no leader, because this node has no data, and first listens whether a cluster lists it as a member; retry shortly";
     const silent = others.filter((id) => !founding.answers.has(id));
     const wait = silent.length === 0 ? "retry shortly" : `no answer yet from ${listed(silent)}; start every peer`;
-    return `no leader, because a new cluster is founded only when all its peers are running; ${outage ?? wait}`;
+    return `no leader, because a new cluster is bootstrapped only when all its peers are running; ${outage ?? wait}`;
   }
   if (!isMember(configuration, nodeId))
     return "no leader, because this node is in no cluster; to create a cluster, start every node listed in `peers`; to join a cluster, call changeMembership() on one of its members";

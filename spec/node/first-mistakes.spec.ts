@@ -101,7 +101,7 @@ describe.each([true, false])("first mistakes with isolate: %s", (isolate) => {
     do message = await store.dispatch(1, { timeoutMs: 50 }).then(() => "", String);
     while (message.startsWith("TimeoutError") && !message.includes("are unreachable"));
     await store.stop();
-    expect(message).toMatch(/within 50 ms: no leader.*founded.*b and c are unreachable \(ECONNREFUSED\)/);
+    expect(message).toMatch(/within 50 ms: no leader.*bootstrapped.*b and c are unreachable \(ECONNREFUSED\)/);
   });
 
   it("says that dataDir is a file", async () => {

@@ -79,8 +79,8 @@ describe("a replicated store without a leader", () => {
   it("a timeout names the missing founder", async () => {
     const [a] = await Promise.all([open("a"), open("b")]);
     expect(await resultsOf(a.dispatch(1, { timeoutMs: 2999.9 }), a.read({ timeoutMs: 3000 }))).toEqual([
-      expect.stringMatching(/dispatch did not finish within 3000 ms: no leader.*founds a cluster.*No answer: c;/),
-      expect.stringMatching(/read did not finish within 3000 ms: no leader.*founds a cluster.*No answer: c;/),
+      expect.stringMatching(/dispatch did not finish within 3000 ms: no leader.*bootstraps a cluster.*No answer: c;/),
+      expect.stringMatching(/read did not finish within 3000 ms: no leader.*bootstraps a cluster.*No answer: c;/),
     ]);
   });
 

@@ -265,7 +265,7 @@ export function healthOf(cluster: ClusterView, metrics: ReadonlyMap<NodeId, Raft
     return {
       tone: "info",
       headline: "No cluster yet",
-      detail: "New nodes wait until all founders answer, or until a leader adds them.",
+      detail: "New nodes wait until all their peers answer, or until a leader adds them.",
     };
 
   const members = configuration.voters.length > 0 ? Object.keys(configuration.nodes) : [...nodes.keys()];

@@ -77,7 +77,7 @@ function* notesOf(id: NodeId, node: NodeView, cluster: ClusterView, own: RaftMet
     yield own === undefined ? "No events from this node for the time shown." : "These are its last known numbers.";
     return;
   }
-  if (node.status === "waiting") yield "Has no data. Waits for the other founders, or for a leader.";
+  if (node.status === "waiting") yield "Has no data. Waits for its peers, or for a leader.";
   else if (node.status === "removed") yield "Is no longer a member.";
   else if (node.status === "unknown") yield "Its events don't reveal its role.";
   else if (own.role === "leader") yield cluster.leader === id ? "Orders all writes." : "Last reported that it leads.";
@@ -98,7 +98,7 @@ function* notesOf(id: NodeId, node: NodeView, cluster: ClusterView, own: RaftMet
 function* notesOnState(id: NodeId, { difference, outvoted, changedReplays }: Comparison): Iterable<string> {
   const { groups = [] } = difference ?? {};
   const others = groups.filter((group) => !group.includes(id));
-  if (outvoted.includes(id)) yield "Is outvoted: a majority has another state.";
+  if (outvoted.includes(id)) yield "Has diverged: a majority has another state.";
   else if (others.length < groups.length) yield `Has another state than ${list(others.flat().map(named))}.`;
   if (changedReplays.includes(id)) yield "Its log has led to another state than before its restart.";
 }

@@ -59,7 +59,7 @@ export const ADMIN_ROUTES: Routes = {
     }),
   },
   "/init": {
-    help: "POST: this node founds the cluster of its peers, if the founding is manual; only the peer whose id sorts first can",
+    help: "POST: this node bootstraps the cluster of its peers, if the bootstrap is manual; only the peer whose id sorts first can",
     POST: command(async (body, exchange, { node, limits }) => {
       checked(body, {});
       if (node.found === undefined) throw lacking("found");
@@ -202,7 +202,7 @@ function foundingProblemOf(error: unknown, node: ServedNode): unknown {
   if (error instanceof TimeoutError) return new HttpProblem(503, "founding_delayed", error.message);
   if (!(error instanceof ConfigError)) return error;
   const needs = error.problems.map(({ option, allowed }) => `${option} must be ${allowed}`).join("; ");
-  return new HttpProblem(421, "not_founder", `node ${node.id} can't found a cluster: ${needs}`);
+  return new HttpProblem(421, "not_founder", `node ${node.id} can't bootstrap a cluster: ${needs}`);
 }
 
 function requireApplied(node: ServedNode): void {

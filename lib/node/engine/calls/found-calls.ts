@@ -60,7 +60,7 @@ export class FoundCalls {
       throw new ConfigError([{ option: "peers", value: undefined, allowed }]);
     }
     if (first === id) return;
-    const allowed = `"${first}", because only the peer whose id sorts first founds the cluster; call found() or \`rxraft init\` there`;
+    const allowed = `"${first}", because only the peer whose id sorts first bootstraps the cluster; call found() or \`rxraft init\` there`;
     throw new ConfigError([{ option: "id", value: id, allowed }]);
   }
 }

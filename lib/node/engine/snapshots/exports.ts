@@ -172,6 +172,6 @@ async function* exactly(bytes: number, chunks: AsyncIterable<Uint8Array>): Async
   if (left === 0) return;
   throw new StorageError(
     "exportSnapshot",
-    "the data disk is full or the state is in doubt, and two snapshots of the same state differ in length, so the state can't be streamed; free space on the data disk, or use another node",
+    "the data disk is full or the member may have diverged, and two snapshots of the same state differ in length, so the state can't be streamed; free space on the data disk, or use another node",
   );
 }
