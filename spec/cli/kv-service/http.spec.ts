@@ -290,7 +290,10 @@ describe("the HTTP service", () => {
     await eventually(() => http.node.pending === 1);
     useFakeTimers();
     const onClosed = jest.fn();
-    const ended = Promise.all([expect(reply).rejects.toThrow(), http.service.close(30).then(onClosed)]);
+    const ended = Promise.all([
+      expect(reply).rejects.toMatchObject({ code: "ECONNRESET" }),
+      http.service.close(30).then(onClosed),
+    ]);
     await expectAfter(30, () => onClosed.mock.calls.length > 0);
     await ended;
     await eventually(() => http.node.pending === 0);

@@ -293,7 +293,9 @@ describe("KvMachine with locks", () => {
     const snapshot = await snapshotOf(locked());
     for (let at = 0; at < snapshot.length; at += 1) {
       const damaged = snapshot.map((byte, i) => (i === at ? byte ^ 1 : byte));
-      await expect(new KvMachine().restore(chunksOf(damaged))).rejects.toThrow();
+      await expect(new KvMachine().restore(chunksOf(damaged))).rejects.toThrow(
+        /the snapshot|not a snapshot|not a valid MessagePack value/,
+      );
     }
   });
 

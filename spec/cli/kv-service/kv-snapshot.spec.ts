@@ -54,7 +54,7 @@ describe("a snapshot of the store", () => {
     for (let bit = 0; bit < bytes.length * 8; bit += 1) {
       const damaged = bytes.slice();
       damaged[bit >> 3] = (damaged[bit >> 3] ?? 0) ^ (1 << (bit & 7));
-      expect(() => decode([damaged])).toThrow();
+      expect(() => decode([damaged])).toThrow(/the snapshot|not a snapshot/);
     }
   });
 

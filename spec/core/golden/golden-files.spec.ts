@@ -53,7 +53,7 @@ describe("GoldenFiles", () => {
         files.checkStale(["S2-y"]);
       };
       if (accepts) act();
-      else expect(act).toThrow();
+      else expect(act).toThrow("there is no transcript S2-y.txt");
       expect(readdirSync(folder).sort()).toEqual(["README.md", accepts ? "S2-y.txt" : "S1-x.txt"]);
     },
   );

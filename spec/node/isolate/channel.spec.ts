@@ -210,7 +210,7 @@ describe("frames", () => {
 
   it("contain nothing of a message that can't be serialized", () => {
     const writer = new BatchWriter();
-    expect(() => pack(writer, { type: "answered", id: 1, value: () => 1 })).toThrow();
+    expect(() => pack(writer, { type: "answered", id: 1, value: () => 1 })).toThrow("could not be cloned");
     expect(writer.bytes).toBe(0);
   });
 

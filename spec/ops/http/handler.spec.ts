@@ -163,7 +163,7 @@ it("a backup that fails halfway is cut off and reported", async () => {
     await Promise.reject(new Error("EIO"));
   }
   node.exportSnapshot = () => Promise.resolve({ meta: { configuration: NO_CONFIGURATION }, chunks: chunks() } as never);
-  await expect(ask(`${url}/backup`, { method: "POST" })).rejects.toThrow();
+  await expect(ask(`${url}/backup`, { method: "POST" })).rejects.toMatchObject({ code: "ECONNRESET" });
   await eventually(() => errors.length > 0);
   expect(errors).toEqual([new Error("EIO")]);
 });

@@ -8,6 +8,9 @@ import type { Clause, PROGRAM } from "./stage.js";
 /** A member warns of a query that has failed for a client, unless its handler has `onError`. */
 const FRAGILE_HAS_FAILED = /the query "fragile" has failed/;
 
+/** A member's own caller gets the query's exception. A client must not see it. */
+const failureOfFragile = (store: object) => ("node" in store ? SyntaxError : EncodingError);
+
 const asking = (store: object) => store as Querying<(typeof PROGRAM)["queries"]>;
 
 export function queries(test: Clause): void {
@@ -38,7 +41,7 @@ export function queries(test: Clause): void {
     const [before, failed, after] = [0, 1, 2].map((part) =>
       Promise.all(part === 1 ? [asking(store).query("fragile")] : positions.map((at) => asking(store).query("at", at))),
     );
-    await expect(failed).rejects.toThrow();
+    await expect(failed).rejects.toThrow(failureOfFragile(store));
     for (const answers of [before, after])
       expect(await answers).toEqual(positions.map((at) => (at === 0 ? "apple" : null)));
   });
@@ -100,7 +103,7 @@ export function queries(test: Clause): void {
       ["fine", expect.stringMatching(/^error/)],
       [0, 1, 2],
     ]);
-    await expect(asking(store).query("fragile")).rejects.toThrow();
+    await expect(asking(store).query("fragile")).rejects.toThrow(failureOfFragile(store));
   });
 
   test("a wrong name or argument is an error of the call or the stream", async ({ store }) => {

@@ -141,7 +141,9 @@ describe("a certificate is no substitute for the secret", () => {
   it("when a node accepts", async () => {
     const a = await start("a", NEW);
     const rejection = first(a.rejections);
-    await expect(once(connectTls(a.address, authority.node("test", "b")), "secureConnect")).rejects.toThrow();
+    await expect(once(connectTls(a.address, authority.node("test", "b")), "secureConnect")).rejects.toThrow(
+      "alert handshake failure",
+    );
     expect((await rejection).reason).toContain("the other side has not shown the secret");
   });
 });
@@ -156,14 +158,14 @@ describe("the key of a secret", () => {
     const socket = connectTls(a.address, { pskCallback: () => ({ identity, psk }) });
     const [session] = (await once(socket.resume(), "session")) as [Buffer];
     expect(socket.getProtocol()).toBe("TLSv1.3");
-    await expect(once(connectTls(a.address, { session }), "secureConnect")).rejects.toThrow();
+    await expect(once(connectTls(a.address, { session }), "secureConnect")).rejects.toThrow("alert handshake failure");
   });
 
   it("is needed, not only its name, which travels unencrypted", async () => {
     const a = await start("a", OLD);
     const rejection = first(a.rejections);
     const socket = connectTls(a.address, { pskCallback: () => ({ identity, psk: randomBytes(32) }) });
-    await expect(once(socket, "secureConnect")).rejects.toThrow();
+    await expect(once(socket, "secureConnect")).rejects.toThrow(/alert (illegal parameter|decrypt error)/);
     expect((await rejection).reason).toBe("the TLS handshake failed: binder does not verify");
   });
 });

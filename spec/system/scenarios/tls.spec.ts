@@ -418,7 +418,7 @@ describe("certificates", () => {
     const a = await start("a", () => current);
     current = { ...good, key: authority.node(CLUSTER, "b").key };
     const rejection = first(a.rejections);
-    await expect(dialTls(a.address, authority.node(CLUSTER, "b"))).rejects.toThrow();
+    await expect(dialTls(a.address, authority.node(CLUSTER, "b"))).rejects.toMatchObject({ code: "ECONNRESET" });
     expect((await rejection).reason).toMatch(/^key does not fit cert: /);
     const b = await startNode("b");
     expect(await failureOf(a, "b", b.address)).toMatch(/^key does not fit cert: /);
@@ -434,7 +434,7 @@ describe("certificates", () => {
     current = { ...good, key: authority.node(CLUSTER, "b").key };
     for (let attempt = 1; attempt <= 4; attempt += 1) {
       const rejection = first(a.rejections);
-      await expect(dialTls(a.address, authority.node(CLUSTER, "b"))).rejects.toThrow();
+      await expect(dialTls(a.address, authority.node(CLUSTER, "b"))).rejects.toMatchObject({ code: "ECONNRESET" });
       expect((await rejection).reason).toMatch(/^key does not fit cert: /);
     }
   });

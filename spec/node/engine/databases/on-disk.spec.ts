@@ -1,7 +1,7 @@
 import { text } from "node:stream/consumers";
 import { isCheckpoint, CHECKPOINT_HEADER, watchForCheckpoint } from "../../../../lib/base/checkpoint.js";
 import { databaseOf } from "../../../../lib/base/database.js";
-import { ConfigError, msgpackCodec, onDisk, withSessions } from "../../../../lib/index.js";
+import { ConfigError, msgpackCodec, onDisk, StoppedError, withSessions } from "../../../../lib/index.js";
 import { DatabaseMachine, SimulatedDatabase } from "../../../../lib/testing/simulation/database.js";
 import { openTestNodes } from "../../../../lib/testing/test-cluster.js";
 import { defined } from "../../../support/defined.js";
@@ -122,7 +122,7 @@ describe("a checkpoint", () => {
     const machine = defined(cluster.machines.get("a"));
     const close = jest.spyOn(machine, "close");
     machine.sync = () => Promise.reject(new Error("EIO"));
-    await expect(cluster.checkpoint("a")).rejects.toThrow();
+    await expect(cluster.checkpoint("a")).rejects.toThrow(StoppedError);
     await cluster.result(cluster.node("a").stop());
     expect(cluster.eventsOf("a", "FatalErrorRaised")).toMatchObject([{ operation: "sync", error: "EIO" }]);
     expect([cluster.stored("a"), close.mock.calls.length]).toEqual(["nothing", 1]);
