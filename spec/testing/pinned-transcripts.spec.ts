@@ -23,7 +23,7 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "bc93636c31bf8f9c",
+    digest: "f62e147bb6f0c424",
     committed: 44,
   },
   { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "5b190efff53bca7c", committed: 75 },
