@@ -1,5 +1,6 @@
 /**
- * An orders service on a replicated SQLite. docs/guides/sqlite.md explains it, and starts three members. This starts one:
+ * An orders service on a replicated SQLite. docs/guides/sqlite.md explains it, and examples/README.md starts three
+ * members. This starts one:
  *
  *   npx tsx examples/orders/server.ts
  *   curl http://127.0.0.1:8501/orders --json '{"item":"teapot"}'

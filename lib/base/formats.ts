@@ -1,6 +1,14 @@
 /**
  * What each cluster format has added, and what a node does with a command of a newer one. `core/versions.ts` keeps such
  * commands out of the log. An entry applies by the rules of its own format for ever, so none of these numbers may change.
+ *
+ * Each file and protocol also has a version of its own, which stands beside its codec:
+ * - protocols: node/transport/tcp/greeting.ts, remote/member/protocol.ts;
+ * - the data directory and its files: node/storage/file/;
+ * - snapshots: store/sessions/table-codec.ts, cli/kv-service/kv-snapshot.ts;
+ * - databases: store/sqlite/own-tables.ts, node/engine/databases/mark.ts. A checkpoint and its mark never leave their
+ *   node, so they don't wait for the format;
+ * - backups and recordings: ops/recovery/backup.ts, ops/dashboard/recording.ts.
  */
 import type { LogIndex } from "../core/entry.js";
 import { FORMAT } from "../core/versions.js";

@@ -143,6 +143,9 @@ export interface StateMachine<C, R, Q = never, A = never> {
    * each later one gets the `next` of the page before, until that is undefined. Commands may be applied between two
    * pages. Keep a page to about 1,000 rows, because the node copies it at once. Only members with the same `version`
    * are compared. A wrapper must forward it.
+   *
+   * If a member lacks a row, the report may name the last row of that page instead. A restart compares the replayed
+   * state with the previous one only if the whole state is one page.
    */
   comparable?(from?: unknown): { readonly data: unknown; readonly next?: unknown };
   /**

@@ -26,10 +26,16 @@ export interface ApplicationEventBodies {
     /** The next slots of those changed schedules that this member has called `onSchedule` for. */
     readonly plans: readonly ScheduleSlot[];
   };
-  /** ⊞ The sizes of the replicated tables after the entry at `index`. Comes when one of them has changed. */
+  /**
+   * ⊞ The numbers of locks, claims, schedules, sessions, keys and timers after the entry at `index`. Comes when one of
+   * them has changed.
+   */
   TablesCounted: TableSizes & {
     readonly index: LogIndex;
-    /** True after a start or a snapshot, and while the member catches up. The tables have then changed without `LocksChanged` or `SlotsChanged`. */
+    /**
+     * True after a start or a snapshot, and while the member catches up. Locks and schedules have then changed without
+     * `LocksChanged` or `SlotsChanged`.
+     */
     readonly isLoaded: boolean;
   };
   /**
@@ -58,7 +64,10 @@ export interface ApplicationEventBodies {
     readonly failedNames?: readonly string[];
     readonly error: string | null;
   };
-  /** ⊞ The entry at `index` has found clients stopped or silent, so their wills fire. Each is a reducer's `client`. */
+  /**
+   * ⊞ The entry at `index` has found clients stopped or silent, so their wills fire. `clients` has their ids, which a
+   * reducer knows as `client`.
+   */
   ClientsGone: { readonly index: LogIndex; readonly clients: readonly number[] };
 
   // — Pipes —
@@ -90,7 +99,7 @@ export interface ApplicationEventBodies {
     /** While stale: why. */
     readonly reason: string | null;
   };
-  /** ⊞ This store has got or released locks, and now has `locksHeld`. Comes up to 50 ms after the first change. */
+  /** ⊞ This store has acquired or released locks, and now has `locksHeld`. Comes up to 50 ms after the first change. */
   OwnLocksChanged: { readonly locksHeld: number; readonly changes: readonly OwnLockChange[] };
   /** This store has lost a lock that it has not released, and now has `locksHeld`. */
   LockLost: { readonly name: string; readonly token: number; readonly reason: string; readonly locksHeld: number };
@@ -137,7 +146,10 @@ export interface LockChange {
   readonly name: string;
   /** `released` and `expired` end the claim of a holder or of a waiting caller. */
   readonly change: "queued" | "granted" | "released" | "expired";
-  /** 0 for the holder, 1 for the first of the queue, and so on. A grant has 1 if the claim has waited, otherwise 0. */
+  /**
+   * 0 for the holder, 1 for the first of the queue, and so on. For `granted`, it is 1 if the claim has waited,
+   * otherwise 0.
+   */
   readonly place: number;
   /** The id of a member, or the `name` of a remote store. */
   readonly owner: string;
@@ -145,7 +157,7 @@ export interface LockChange {
   readonly user: string | null;
   /** The fencing token; null for a claim that waits. */
   readonly token: number | null;
-  /** A renewal may raise it unreported. */
+  /** A renewal may raise it without an event. */
   readonly ttlMs: number;
 }
 
@@ -227,7 +239,7 @@ export interface OwnLockChange {
   readonly change: "granted" | "released";
   readonly name: string;
   readonly token: number;
-  /** The time from the call until the grant. */
+  /** The time from the call until the lock was acquired. */
   readonly waitedMs: number;
 }
 
@@ -237,7 +249,10 @@ export interface JobRun {
   readonly name: string;
   /** The slot of a schedule, in ms since 1970; null for another job. */
   readonly slot: number | null;
-  /** From 1. Counts the attempts at a slot, or the runs of another job that have failed in a row, plus one. */
+  /**
+   * From 1. For a schedule, it counts the attempts at the slot. For another job, it is one more than the number of runs
+   * that have failed in a row.
+   */
   readonly attempt: number;
   /** The fencing token. */
   readonly token: number;

@@ -24,7 +24,7 @@ export interface Configuration {
   readonly learners: readonly NodeId[];
   /** The address and settings of every member. */
   readonly nodes: Readonly<Record<NodeId, NodeInfo>>;
-  /** Missing only before the cluster is founded. */
+  /** Missing only before the cluster is bootstrapped. */
   readonly identity?: ClusterIdentity;
   /** The versions that the members have agreed on (see `versions.ts`). Missing while both are 0. */
   readonly versions?: Versions;
@@ -49,8 +49,8 @@ export function isVersions(value: unknown): value is Versions {
  */
 export interface ClusterIdentity {
   /**
-   * Identifies the cluster. The value is the incarnation of the server that founded the cluster, or a new random number
-   * after `rxraft recover --lost-majority` or `rxraft restore`.
+   * Identifies the cluster. The value is the incarnation of the server that bootstrapped the cluster, or a new random
+   * number after `rxraft recover --lost-majority` or `rxraft restore`.
    */
   readonly history: Incarnation;
   /** The incarnation of every voter. Votes and acknowledgements from other incarnations don't count. */
@@ -61,7 +61,10 @@ export interface ClusterIdentity {
   readonly lockWait?: LockWait;
 }
 
-/** How long a new history grants no lock. The core only carries it (see `coordination/history-wait.ts`). */
+/**
+ * The time after a recovery or a restore in which nobody can acquire a lock. The core only carries it (see
+ * `coordination/history-wait.ts`).
+ */
 export interface LockWait {
   /** The last entry that the new history has taken over from the old one. */
   readonly afterIndex: LogIndex;

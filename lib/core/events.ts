@@ -41,20 +41,21 @@ export interface EventBodies extends ApplicationEventBodies {
      */
     readonly committedConfiguration: Configuration;
     readonly committedConfigurationIndex: LogIndex;
-    /** The versions that this node reads. Missing in the events of older releases. */
+    /** The versions that this node reads. A recorded or remote event may lack them. */
     readonly versions?: Versions;
   };
   /** This node has written the first configuration of a new cluster to its empty storage. */
   ClusterBootstrapped: { readonly configuration: Configuration };
   /**
-   * This node has no data and can't found a cluster yet. The founders are the nodes in the option `peers`.
+   * This node has no data and can't yet bootstrap a cluster with the nodes in the option `peers`.
    *
-   * - `silent`: founders that have not answered.
+   * - `silent`: peers that have not answered.
    * - `members`: nodes that belong to a cluster already. If that cluster lists this node, this node rejoins by itself.
    *   Otherwise it must be added to that cluster.
-   * - `disagreeing`: founders that have a different list of `peers`, or a different `founding`.
+   * - `disagreeing`: peers that have a different list of `peers`, or a different `founding`.
    *
-   * The message also says if the node waits for `found()`, or has refused the cluster of a stranger.
+   * The message also says if the node waits for `found()`, or has refused to join a cluster that none of its peers is
+   * known to belong to.
    */
   FoundingDelayed: {
     readonly silent: readonly NodeId[];
@@ -94,9 +95,9 @@ export interface EventBodies extends ApplicationEventBodies {
    */
   EventLoopStalled: { readonly stalledMs: number };
   /**
-   * This node's wall clock is `aheadMs` ahead of the time that a majority of the voters' clocks has reached, or behind it
-   * if the number is negative. Comes at a difference of a second, and for each further second; with 0 once the clock is
-   * right again. Only a cluster that uses the time compares its clocks.
+   * This node's wall clock is `aheadMs` ahead of the time that a majority of the voters' clocks has reached, or behind
+   * it if the number is negative. The event comes when the difference reaches a second, and for each further second.
+   * Once the clock is right again, it comes with 0. Only a cluster that uses the time compares its clocks.
    */
   ClockDiffers: { readonly aheadMs: number };
 
@@ -180,7 +181,10 @@ export interface EventBodies extends ApplicationEventBodies {
   NewLeader: { readonly leaderId: NodeId; readonly previousLeaderId: NodeId | null };
   /** This node no longer knows a leader. */
   LeaderLost: { readonly previousLeaderId: NodeId };
-  /** This node has become the leader. `noopIndex` is the index of the first entry of its term. */
+  /**
+   * This node has become the leader. `noopIndex` is the index of the first entry of its term. Exactly one
+   * `LeadershipLost` follows, unless the process ends first.
+   */
   LeadershipAcquired: { readonly noopIndex: LogIndex };
   /**
    * A quorum has acknowledged this leader, and an entry of its term is committed. From now on this leader can serve
@@ -231,7 +235,7 @@ export interface EventBodies extends ApplicationEventBodies {
   };
   /** ⊞ The commit index moved. A leader first emits the `ReplicationProgressed` events that justify the commit. */
   CommitAdvanced: { readonly from: LogIndex; readonly to: LogId };
-  /** ⊞ The state machine applied entries. */
+  /** ⊞ The state machine applied entries. The replay at a start reports none. */
   EntriesApplied: { readonly from: LogIndex; readonly to: LogId; readonly applyMs: number };
   /** The log has dropped its entries up to `through`. A snapshot covers them. */
   LogCompacted: { readonly through: LogId };
@@ -422,14 +426,14 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly sqliteConflict?: string;
   };
   /**
-   * This member can't show its state to a check, so a difference would go unnoticed. It reports this once in each run.
+   * This member's state can't be compared, so a difference would go unnoticed. It reports this once in each run.
    * `compare: false` turns the checks off.
    */
   StateNotCompared: { readonly reason: string };
   /** This member has begun a backup through the entry at `index`, although its state may be wrong. */
   BackupInDoubt: {
     readonly index: LogIndex;
-    /** Says why the state is in doubt. */
+    /** Says why the state may be wrong. */
     readonly message: string;
   };
   /**
@@ -488,7 +492,10 @@ export interface EventBodies extends ApplicationEventBodies {
   /** The disk has no space for the log or the SQLite database to grow. The node refuses commands until `StorageFreed`. */
   StorageFull: {
     readonly error: string;
-    /** True if the log still has space. Only transactions that need more are refused, once no majority has it. */
+    /**
+     * True if the log still has space. Only transactions that grow the database are then refused, and only if no
+     * majority has room for them.
+     */
     readonly isOnlyGrowthRefused?: boolean;
   };
   /** The disk has space again after `StorageFull`. */
@@ -585,7 +592,7 @@ export interface Comparison {
   readonly equalIndex: LogIndex;
   /** Null unless members differ from each other. */
   readonly difference: Difference | null;
-  /** The members against which a majority of the voters has agreed twice running. */
+  /** The members that have diverged from a majority of the voters in two checks in a row. */
   readonly outvoted: readonly NodeId[];
   /** The members whose log has led to another state than before their restart. */
   readonly changedReplays: readonly NodeId[];
@@ -595,7 +602,7 @@ export interface Comparison {
   readonly isStrict?: boolean;
 }
 
-/** Where members differ. It has no values. */
+/** Where the members' states differ. It doesn't contain the differing values. */
 export interface Difference {
   /** The entry after which the states were compared. */
   readonly index: LogIndex;
@@ -681,8 +688,8 @@ export interface EventEnvelope {
   readonly runId: string;
   readonly nodeId: NodeId;
   /**
-   * The time of the turn on the node's monotonic clock, in ms. If the node has a thread of its own, an event about locks,
-   * jobs or clients is no later than the turns that still wait for the application.
+   * The time of the turn on the node's monotonic clock, in ms. If the node has a thread of its own, turns may wait for
+   * the application. An event about locks, jobs or clients then gets a time that is no later than theirs.
    */
   readonly at: number;
   /** The machine's calendar time, in ms since 1970. */

@@ -24,6 +24,7 @@ export interface RaftNode<C, R, Q = never, A = never> {
   /**
    * Every state transition, in order and without gaps. A hot Observable. The events of a turn are published after the
    * turn's write has started and its messages were sent. An exception in a handler goes to `onUnhandledError`.
+   * While events queue up for slow listeners, a new subscriber skips them, and begins after `metrics.value.seq`.
    */
   readonly events: Observable<RaftEvent>;
   /** The node's state. Emits on subscription, then at most once in each turn, before the turn's events. */

@@ -350,7 +350,8 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   /**
    * Emits each action once, in log order: first the existing actions from index `from` on, then every new action.
    * Without `from`, emits only actions that this node has not applied yet. The observable is cold. It completes when
-   * the node stops, and errors when the node fails.
+   * the node stops, and errors when the node fails. At a clean stop, it first emits the last applied actions, unless
+   * its subscriber is far behind.
    *
    * A refused action has a `refusal`. The log has no outcomes, so the member marks only what it has applied or replayed
    * since it was opened, and remembers the latest 8 MiB of refusals. With `openDatabase`, it marks all.

@@ -80,7 +80,12 @@ export interface TestCluster<M> extends AsyncDisposable {
   caughtUp(): Promise<void>;
   /**
    * Lets `ms` milliseconds pass on `clock`, as fast as the members can work. After the first minute, it jumps over the
-   * time in which a healthy cluster would only send heartbeats and renewals. A jump waits for pending I/O and real timers.
+   * time in which a healthy cluster would only send heartbeats and renewals. A jump waits for:
+   * - a leader that all running members and clients reach;
+   * - the next renewal of each lock, will and session, and the end of each run of a schedule;
+   * - a wait for a lock, a store's call that is being retried, and any call whose timeout exceeds a minute;
+   * - pending I/O and real timers, for up to 30 minutes on `clock`;
+   * - a request that a callback of `clock` may have sent over an open connection, for up to 5 minutes on `clock`.
    */
   advance(ms: number): Promise<void>;
   /** Cuts all links between these members and the others. */

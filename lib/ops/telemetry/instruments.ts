@@ -86,10 +86,10 @@ export const READINGS: readonly Reading[] = [
   compared(
     "differs",
     "",
-    "1 while members have different states, or a replay has changed.",
+    "1 while members have different states, or a restart has changed a member's state.",
     (c) => c.verdict === "differ",
   ),
-  compared("outvoted", "", "1 while a majority has another state than this node.", (c, id) => c.outvoted.includes(id)),
+  compared("outvoted", "", "1 while this member has diverged from the majority.", (c, id) => c.outvoted.includes(id)),
   compared(
     "equal_index",
     "",
@@ -177,8 +177,8 @@ export const READINGS: readonly Reading[] = [
   ofApplication("gauge", "table.sessions", "{session}", "Open sessions of members and clients.", "sessions"),
   ofApplication("gauge", "table.keys", "{key}", "Remembered keys of dispatch.", "keys"),
   ofApplication("gauge", "table.timers", "{timer}", "Timers and wills that have not fired yet.", "timers"),
-  ofApplication("gauge", "table.fullness", "1", "How near the fullest table is to its limit, from 0 to 1.", "fullness"),
-  ofApplication("counter", "locks.granted", "{lock}", "Locks that the cluster has granted.", "locksGranted"),
+  ofApplication("gauge", "table.fullness", "1", "The largest share of a limit that claims, schedules, sessions, keys or timers use, from 0 to 1.", "fullness"),
+  ofApplication("counter", "locks.granted", "{lock}", "Locks that callers have acquired.", "locksGranted"),
   ofApplication("counter", "locks.expired", "{lock}", "Locks whose holder has stopped renewing them.", "locksExpired"),
   ofApplication("counter", "actions.refused", "{action}", "Dispatched actions that were refused.", "actionsRefused"),
   ofApplication("counter", "timers.fired", "{timer}", "Timers and wills that have fired.", "timersFired"),

@@ -62,7 +62,8 @@ export interface ScheduleOptions extends JobOptions {
   /**
    * A slot is given up after this many failed or interrupted attempts. With 1, no slot starts twice. Default 5, not
    * counting the attempts that `job.stop()` has ended or, only with `anywhere`, `store.stop()`. A number that you set
-   * counts those too, and so does a cluster below format 5.
+   * counts those too, and so does a cluster below format 5. A stop also counts if the process reaches no leader within
+   * 2 s, or if your own wrapper or codec sees the commands of `withSessions`.
    */
   readonly maxAttempts?: number;
   /**

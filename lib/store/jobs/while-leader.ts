@@ -30,7 +30,11 @@ export interface JobContext extends ActiveLeadership {
  *     leadership  ──┤ term 3 ├────────┤ term 7 ├──
  *     job           ├─a──b──x         ├─a──b──x
  *
- * The job starts again with each new leadership, and when a lease becomes valid again in the same term.
+ * The job starts again with each new leadership, and when a lease becomes valid again in the same term. A leader that
+ * hands over waits up to `electionTimeoutMinMs` for the signal to abort. A failed transfer can restart the job.
+ *
+ * A suspended machine ends its job within a heartbeat interval of waking up. If its wall clock stood still too, as in
+ * some virtual machines, an expired lease can look valid for up to an election timeout.
  *
  * - **A job that returns a promise** needs no subscriber. Its `signal` tells it to end. The next run on this node waits
  *   until the promise has settled. A rejection goes to `onError`, and the job starts again after a pause. If the promise
@@ -41,6 +45,7 @@ export interface JobContext extends ActiveLeadership {
  * - **A generator** runs like an Observable job if it has a subscriber, and otherwise like a job that returns a promise.
  * - **A job that returns a Subscription or a function** needs no subscriber. It ends by `unsubscribe`, or by a call of
  *   the function.
+ * - A readable stream counts as a generator, and an array as an Observable.
  * - Any other result, except nothing at all, ends the job for good with a `JobError`.
  *
  * @returns the values of the job. An Observable job runs separately for each subscriber. A job that returns a promise

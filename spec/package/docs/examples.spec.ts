@@ -20,8 +20,7 @@ const documents = readDocuments().map((document) => ({
 /** The commands of this page use its service, so they have a test of their own. */
 const gettingStarted = defined(documents.find(({ path }) => path === "docs/getting-started.md"));
 const service = defined(gettingStarted.programs.find(({ source }) => source.includes("NODE_ID")));
-/** `spec/store/sqlite/manual.long.spec.ts` runs the commands of the page about SQLite. */
-const otherDocuments = documents.filter((each) => each !== gettingStarted && each.path !== "docs/guides/sqlite.md");
+const otherDocuments = documents.filter((each) => each !== gettingStarted);
 const programs = [...documents.flatMap((document) => document.programs), ...readExamples()].filter(
   (program) => program !== service,
 );

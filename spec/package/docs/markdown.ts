@@ -52,6 +52,7 @@ export function readDocuments(): Document[] {
     "SECURITY.md",
     "lib/README.md",
     "playground/README.md",
+    "spec/README.md",
     "spec/releases/README.md",
     "spec/system/scenarios/README.md",
     "spec/system/simulate/README.md",

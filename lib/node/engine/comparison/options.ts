@@ -7,8 +7,8 @@ import { isRecord } from "../../../core/membership.js";
 /** How a node compares its state. */
 export interface CompareOptions {
   /**
-   * A node that a majority has outvoted is unfit and refuses calls, and a node whose replay has changed does not start.
-   * Default false: a difference is only reported.
+   * A member that has diverged from the majority is unfit and refuses calls. A node does not start if its log leads to
+   * another state than before the restart. Default false: a difference is only reported.
    */
   readonly strict: boolean;
   /** Paths whose values may differ, such as `state.users.*.seenAt`. The list of the leader counts. */

@@ -28,7 +28,7 @@ export interface Reservation {
  * - Before a migration, or a transaction that was slow recently, a member logs a *reservation*. That entry changes the
  *   head, so the entries that others have under way become stale, and not the slow one. The others then wait.
  * - During any slow trial, the node's thread logs *notices*. They prolong its reservation. They also tell
- *   the others not to try a call whose client has failed over to them.
+ *   the others not to try a call whose client has failed over to them. With `isolate: false`, there are no notices.
  */
 export class SlowWork {
   /** By the name of a job: how long its latest slow trial took, and after how many fast ones that is forgotten. */

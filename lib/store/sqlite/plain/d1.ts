@@ -19,6 +19,7 @@ const SCRIPT = { bounds: { rows: 0, bytes: 0 }, isScript: true };
  *
  * If a statement is not allowed or fails, the call rejects with a `TransactionRefusedError`. Its other errors are those
  * of `dispatch` and `read`. A binding holds no resources, so each request may make one for its `user`.
+ * A batch has the user of the binding whose `batch` is called.
  *
  * @throws {ConfigError} if `db` is not from `openDatabase`, or an option is wrong.
  * @example
