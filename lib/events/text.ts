@@ -71,7 +71,7 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
         ? `${node} started without data`
         : `${node} started as ${ROLES[role]}, with a log up to entry ${lastLog.index} and ${members(configuration)}`,
   ],
-  ClusterBootstrapped: ["info", (e, node) => `${node} founded a new cluster with ${members(e.configuration)}`],
+  ClusterBootstrapped: ["info", (e, node) => `${node} bootstrapped a new cluster with ${members(e.configuration)}`],
   // The nodes of a new cluster rarely start together, so a delay is normal. Warn only if their `peers` options differ.
   FoundingDelayed: [(e) => warnIf(e.disagreeing.length > 0), (e) => e.message],
   PeersIgnored: ["warn", (e) => e.message],
