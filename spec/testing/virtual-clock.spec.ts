@@ -16,6 +16,14 @@ describe("VirtualClock", () => {
     expect(clock.now()).toBe(10);
   });
 
+  test("a delay that is negative or not a number counts as 0", async () => {
+    const clock = new VirtualClock();
+    const ran: string[] = [];
+    for (const delayMs of [5, NaN, 1, -1]) clock.schedule(delayMs, () => ran.push(`${delayMs} at ${clock.now()}`));
+    await clock.advance(10);
+    expect(ran).toEqual(["NaN at 0", "-1 at 0", "1 at 1", "5 at 5"]);
+  });
+
   test("time and wall time change only when the clock is advanced", async () => {
     const clock = new VirtualClock({ wallTimeAtStart: 1_000_000 });
     await settled();
