@@ -325,8 +325,8 @@ export interface Storage {
    * skip values, and a crash may lose the newest ones, but `close` makes the last one durable. If it can't keep a final
    * value, `close` rejects. Without this method, a restarted node has the state of its snapshot until a leader answers.
    * @param isFinal true if the node stops cleanly: `close` follows, and the node has applied nothing after `last`.
-   * @param note at most 200 ASCII characters to keep with the value. Without them, a node can't notice that its replay
-   * has changed, and forgets that it was outvoted.
+   * @param note at most 200 ASCII characters to keep with the value. Without them, a node can't notice that a restart
+   * has changed its state, and forgets that it has diverged.
    * @param applied comes with a final value if the node has applied the log only through this earlier entry. Keep it with
    * the value, so that `store.transitions` can mark the actions that the next start applies for the first time.
    */

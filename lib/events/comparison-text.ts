@@ -10,7 +10,7 @@ export function describeComparison(comparison: Comparison): string {
     listed(Object.keys(unchecked).filter((id) => unchecked[id] === reason));
   const findings = [
     ...(difference === null ? [] : [`the states differ ${placeOf(difference)}`]),
-    ...(changedReplays.length === 0 ? [] : [`the replay has changed on ${listed(changedReplays)}`]),
+    ...(changedReplays.length === 0 ? [] : [`a restart has changed the state of ${listed(changedReplays)}`]),
     ...(outvoted.length === 0 ? [] : [`outvoted: ${listed(outvoted)}`]),
     ...reasons.map((reason) => `not compared: ${membersWith(reason)} (${reason})`),
   ];

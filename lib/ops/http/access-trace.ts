@@ -21,7 +21,7 @@ export class AccessTrace {
 
   readonly readings: readonly Reading[] = [
     counterBy("reason", "http.denied", "Requests that were answered with 401 or 403.", () => this.#denied),
-    counterBy("resource", "http.admin_requests", "Granted requests that need the role admin.", () => this.#granted),
+    counterBy("resource", "http.admin_requests", "Allowed requests that need the role admin.", () => this.#granted),
   ];
 
   constructor(
