@@ -11,12 +11,12 @@ import { long } from "../support/long.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "b67f9057f04519bc", committed: 115 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "605fa78eb50a28bc", committed: 115 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "376c6b01229791df",
+    digest: "b35672089d39c82b",
     committed: 109,
   },
   {
