@@ -32,7 +32,9 @@ export class KvCluster {
     const ports = await findFree(2 * ids.length);
     for (const id of ids) cluster.#ports.set(id, { raft: defined(ports.pop()), http: defined(ports.pop()) });
     await Promise.all([...cluster.#ports.keys()].map((id) => cluster.start(id, builds[id])));
-    await eventually(() => [...cluster.#servers.values()].every(({ node }) => node.metrics.value.leaderId !== null));
+    // A node hears of the leader before it stores the configuration. If it stopped then, it would restart as an empty node.
+    const hasJoined = ({ leaderId, persisted }: RaftMetrics): boolean => leaderId !== null && persisted.index > 0;
+    await eventually(() => [...cluster.#servers.values()].every(({ node }) => hasJoined(node.metrics.value)));
     return cluster;
   }
 
