@@ -17,4 +17,7 @@ const authorize = bearerTokens({ write: process.env.STORE_TOKEN });
 const server = createServer(storeHandler(store, { authorize, basePath: url.pathname }));
 server.listen(Number(url.port), url.hostname, () => console.log(`the store is at ${url.href}`));
 
-process.once("SIGTERM", () => server.close(() => void store.stop()));
+process.once("SIGTERM", () => {
+  setTimeout(() => server.closeAllConnections(), 5_000).unref(); // a silent connection would keep the server open
+  server.close(() => void store.stop());
+});

@@ -51,4 +51,7 @@ const server = express()
     console.log(`the page is at ${origins[id]}/?user=ada`);
   });
 
-process.once("SIGTERM", () => server.close(() => void store.stop()));
+process.once("SIGTERM", () => {
+  setTimeout(() => server.closeAllConnections(), 5_000).unref(); // a silent connection would keep the server open
+  server.close(() => void store.stop());
+});
