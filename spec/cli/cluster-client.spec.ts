@@ -9,7 +9,7 @@ import { HttpClient } from "../../lib/cli/http-client.js";
 import { HttpService } from "../../lib/cli/kv-service/http.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { FakeKvNode } from "../support/fake-kv-node.js";
-import { eventually } from "../support/http-fixture.js";
+import { eventually } from "../support/eventually.js";
 
 describe("ClusterClient", () => {
   const fixture = new ClientFixture();

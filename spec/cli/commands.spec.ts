@@ -8,7 +8,8 @@ import { systemClock } from "../../lib/base/ports.js";
 import { type Configuration, configurationOf } from "../../lib/core/configuration.js";
 import { attachInternals } from "../../lib/events/internals.js";
 import { ClientFixture, type CommandResult } from "../support/client-fixture.js";
-import { eventually, HttpFixture } from "../support/http-fixture.js";
+import { eventually } from "../support/eventually.js";
+import { HttpFixture } from "../support/http-fixture.js";
 import { MemoryCluster, outcomeOf } from "../support/memory-cluster.js";
 
 /** Node `b` leads, and node `a` follows. The member `c` is down. The HTTP address of the member `d` is unknown. */

@@ -2,7 +2,7 @@ import { firstValueFrom } from "rxjs";
 import { eventsOf, tailEvents } from "../../lib/cli/event-tail.js";
 import { HttpService } from "../../lib/cli/kv-service/http.js";
 import { FakeKvNode } from "../support/fake-kv-node.js";
-import { eventually } from "../support/http-fixture.js";
+import { eventually } from "../support/eventually.js";
 
 describe("tailEvents", () => {
   it("follows a node through a lost connection and a restart, without gaps and duplicates", async () => {

@@ -1,7 +1,8 @@
 import { OUTPUT_CLOSED } from "../../lib/cli/terminal.js";
 import { type Configuration, configurationOf } from "../../lib/core/configuration.js";
 import { ClientFixture, type CommandResult } from "../support/client-fixture.js";
-import { eventually, HttpFixture } from "../support/http-fixture.js";
+import { eventually } from "../support/eventually.js";
+import { HttpFixture } from "../support/http-fixture.js";
 
 /** Nodes a, b and c serve HTTP. Nodes a and b report the members of the cluster. */
 describe("rxraft events", () => {

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { bearerTokens } from "../../lib/ops/http/index.js";
 import { Authority } from "../support/certificates.js";
 import { ClientFixture } from "../support/client-fixture.js";
-import { eventually } from "../support/http-fixture.js";
+import { eventually } from "../support/eventually.js";
 import { KvCluster } from "../support/kv-cluster.js";
 import { type RunningCommand, RxraftCommand } from "../support/rxraft-command.js";
 

@@ -100,18 +100,6 @@ export class RawClient {
   }
 }
 
-/**
- * Resolves once the condition holds. Checks the condition in every turn of the event loop. Rejects after a minute, so
- * that a test that hangs ends.
- */
-export async function eventually(isTrue: () => boolean): Promise<void> {
-  const giveUpAt = performance.now() + 60_000;
-  while (!isTrue()) {
-    if (performance.now() > giveUpAt) throw new Error(`the condition still fails after a minute: ${String(isTrue)}`);
-    await new Promise((resolve) => setImmediate(resolve));
-  }
-}
-
 /** The status and the error of a refused request. */
 export function refusal(reply: HttpReply): { status: number; code: string; message: string } {
   const { error } = JSON.parse(reply.body.toString()) as { error: { code: string; message: string } };

@@ -1,6 +1,6 @@
 import type { IncomingMessage } from "node:http";
 import { type SseMessage, SseParser } from "../../lib/remote/watch/sse-parser.js";
-import { eventually } from "./http-fixture.js";
+import { eventually } from "./eventually.js";
 import { ask, begin } from "./http-request.js";
 
 interface Listed {

@@ -11,7 +11,7 @@ import { type KvServer, openKvServer } from "../../lib/cli/kv-service/kv-server.
 import type { Store } from "../../lib/store/interface.js";
 import { defined } from "./defined.js";
 import { temporaryDirectory } from "./file-fixture.js";
-import { eventually } from "./http-fixture.js";
+import { eventually } from "./eventually.js";
 
 /** Real nodes of the key-value service in this process, and clients of their locks. */
 export class KvCluster {

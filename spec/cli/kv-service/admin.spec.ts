@@ -8,7 +8,8 @@ import {
   TransferError,
 } from "../../../lib/base/errors.js";
 import { type Configuration, configurationOf } from "../../../lib/core/configuration.js";
-import { eventually, HttpFixture, refusal } from "../../support/http-fixture.js";
+import { eventually } from "../../support/eventually.js";
+import { HttpFixture, refusal } from "../../support/http-fixture.js";
 
 const CONFIGURATION: Configuration = {
   ...configurationOf({ a: "h:1", b: "h:2" }),

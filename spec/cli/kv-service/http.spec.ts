@@ -11,7 +11,8 @@ import {
 import { HttpService } from "../../../lib/cli/kv-service/http.js";
 import { FakeKvNode } from "../../support/fake-kv-node.js";
 import { expectAfter, useFakeTimers } from "../../support/fake-timers.js";
-import { eventually, HttpFixture, refusal } from "../../support/http-fixture.js";
+import { eventually } from "../../support/eventually.js";
+import { HttpFixture, refusal } from "../../support/http-fixture.js";
 
 describe("the HTTP service", () => {
   let http: HttpFixture;

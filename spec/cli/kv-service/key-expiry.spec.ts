@@ -7,7 +7,7 @@ import { openKvServer } from "../../../lib/cli/kv-service/kv-server.js";
 import { Quota } from "../../../lib/cli/kv-service/quota.js";
 import { markOf, WatchCursor } from "../../../lib/cli/kv-service/watch-cursor.js";
 import { ClientFixture } from "../../support/client-fixture.js";
-import { eventually } from "../../support/http-fixture.js";
+import { eventually } from "../../support/eventually.js";
 import { ask } from "../../support/http-request.js";
 import { KeyWatcher } from "../../support/key-watcher.js";
 import { KvCluster } from "../../support/kv-cluster.js";

@@ -2,7 +2,8 @@ import { firstValueFrom, ReplaySubject } from "rxjs";
 import { connect, onSchedule } from "../../../lib/remote/client/index.js";
 import type { ApplicationOverview } from "../../../lib/store/coordination/overview.js";
 import { type AccessRecord, bearerTokens } from "../../../lib/ops/http/index.js";
-import { eventually, HttpFixture, refusal } from "../../support/http-fixture.js";
+import { eventually } from "../../support/eventually.js";
+import { HttpFixture, refusal } from "../../support/http-fixture.js";
 import { KvCluster } from "../../support/kv-cluster.js";
 
 let cluster: KvCluster;

@@ -2,7 +2,8 @@ import { ProposalRejectedError } from "../../../lib/base/errors.js";
 import { KvMachine } from "../../../lib/cli/kv-service/kv-machine.js";
 import { defaultQuotaBytes, Quota } from "../../../lib/cli/kv-service/quota.js";
 import { ClientFixture } from "../../support/client-fixture.js";
-import { eventually, HttpFixture, refusal } from "../../support/http-fixture.js";
+import { eventually } from "../../support/eventually.js";
+import { HttpFixture, refusal } from "../../support/http-fixture.js";
 
 /** Room for two keys of one character, each with a value of 487 bytes and 512 bytes of overhead. */
 const QUOTA = 2000;

@@ -1,7 +1,7 @@
 import { Random } from "../../../lib/core/random.js";
 import { saveBackup } from "../../../lib/ops/recovery/index.js";
 import { defined } from "../../support/defined.js";
-import { eventually } from "../../support/http-fixture.js";
+import { eventually } from "../../support/eventually.js";
 import { ask } from "../../support/http-request.js";
 import { KeyWatcher } from "../../support/key-watcher.js";
 import { KvCluster } from "../../support/kv-cluster.js";

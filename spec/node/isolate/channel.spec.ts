@@ -8,6 +8,7 @@ import type { Message } from "../../../lib/node/isolate/messages.js";
 import { pack, unpack } from "../../../lib/node/isolate/packing.js";
 import { realClock } from "../../../lib/node/isolate/real-clock.js";
 import { body, EVENT_TYPES } from "../../support/events.js";
+import { eventually } from "../../support/eventually.js";
 
 describe("a channel between threads", () => {
   let ports: MessageChannel;
@@ -17,9 +18,6 @@ describe("a channel between threads", () => {
   afterEach(() => ports.port1.close());
 
   const payload = new Uint8Array(1000);
-  const settled = async (condition: () => boolean): Promise<void> => {
-    while (!condition()) await new Promise((resolve) => setImmediate(resolve));
-  };
 
   it("sends the messages of one task in order, in a single frame or, if they are long, in several", async () => {
     const frames: number[] = [];
@@ -37,7 +35,7 @@ describe("a channel between threads", () => {
     await Promise.resolve();
     here.post({ type: "stop" });
     expect(frames).toEqual([]);
-    await settled(() => arrived.length === 11);
+    await eventually(() => arrived.length === 11);
     expect(frames).toHaveLength(1);
     expect(arrived.map((message) => (message.type === "chunk" ? message.stream : message.type))).toEqual([
       0,
@@ -54,7 +52,7 @@ describe("a channel between threads", () => {
     ]);
     for (let stream = 0; stream < 1000; stream += 1) here.post({ type: "chunk", stream, data: payload });
     expect(Math.max(...frames)).toBeLessThan(70_000);
-    await settled(() => arrived.length === 1011);
+    await eventually(() => arrived.length === 1011);
     there.close();
   });
 
@@ -80,7 +78,7 @@ describe("a channel between threads", () => {
     const there = new Channel<Message, Message>(ports.port2, realClock, () => (count += 1));
     for (let stream = 0; stream < 1000; stream += 1) here.post({ type: "chunk", stream, data: payload });
     expect(here.backlogBytes).toBeGreaterThan(1_000_000);
-    await settled(() => count === 1000 && here.backlogBytes < 70_000);
+    await eventually(() => count === 1000 && here.backlogBytes < 70_000);
     here.close();
     here.post({ type: "stop" });
     there.post({ type: "stop" });

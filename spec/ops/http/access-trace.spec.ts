@@ -12,7 +12,7 @@ import {
 } from "../../../lib/ops/http/index.js";
 import { FakeKvNode } from "../../support/fake-kv-node.js";
 import { useFakeTimers } from "../../support/fake-timers.js";
-import { eventually } from "../../support/http-fixture.js";
+import { eventually } from "../../support/eventually.js";
 import { ask, begin } from "../../support/http-request.js";
 
 const TOKENS = { read: "read-0123456789abcdef", admin: "admin-0123456789abcdef" };

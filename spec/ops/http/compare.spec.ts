@@ -7,6 +7,7 @@ import { FakeKvNode } from "../../support/fake-kv-node.js";
 import { ask, begin } from "../../support/http-request.js";
 import { MemoryCluster } from "../../support/memory-cluster.js";
 import { NOTES, ServedCluster, SHOUTED_NOTES } from "./served-cluster.js";
+import { eventually } from "../../support/eventually.js";
 
 let served: ServedCluster;
 afterEach(() => served.close());
@@ -81,7 +82,7 @@ describe("POST /compare", () => {
       const server = defined(served.servers.get("b")).setTimeout(60_000);
       const answer = ask(`${served.url("b")}/compare`, post());
       const [{ socket }] = (await once(server, "request")) as [IncomingMessage];
-      while (socket.timeout !== 0) await new Promise(setImmediate);
+      await eventually(() => socket.timeout === 0);
       expect(await served.during(answer)).toMatch(/^200 .*"verdict":"equal"/);
     });
 

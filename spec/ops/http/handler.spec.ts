@@ -16,7 +16,7 @@ import {
 import { Readiness } from "../../../lib/ops/http/status-routes.js";
 import { defined } from "../../support/defined.js";
 import { FakeKvNode } from "../../support/fake-kv-node.js";
-import { eventually } from "../../support/http-fixture.js";
+import { eventually } from "../../support/eventually.js";
 import { ask, begin } from "../../support/http-request.js";
 import { MemoryCluster, outcomeOf } from "../../support/memory-cluster.js";
 import { written } from "../../support/stream-items.js";

@@ -10,6 +10,7 @@ import { assertEntries, bytesOf, commands, Store } from "../../../lib/testing/st
 import { fileFixture } from "../../support/file-fixture.js";
 import { ListMachine } from "../../support/list-machine.js";
 import { itOnPosix } from "../../support/platform.js";
+import { eventually } from "../../support/eventually.js";
 
 let fixture: ReturnType<typeof fileFixture>;
 let store: Store;
@@ -162,7 +163,7 @@ it("S107: stop() rejects while the disk hangs, and the directory stays locked un
     // The thread has 512 KiB to write, so it needs a reader.
     await readFile(join(fixture.path, "log-0000000002.tmp"));
   }
-  while (readdirSync(fixture.path).some((name) => name.startsWith("lock-"))) await nextTurn();
+  await eventually(() => !readdirSync(fixture.path).some((name) => name.startsWith("lock-")));
 });
 
 it("S107 appends reject when the disk thread dies, and the storage can be opened again", async () => {

@@ -3,7 +3,8 @@ import type { Server } from "node:http";
 import type { Socket } from "node:net";
 import type { CallSignal } from "../../../lib/base/ports.js";
 import { expectAfter, useFakeTimers } from "../../support/fake-timers.js";
-import { eventually, HttpFixture, type RawClient } from "../../support/http-fixture.js";
+import { eventually } from "../../support/eventually.js";
+import { HttpFixture, type RawClient } from "../../support/http-fixture.js";
 import { nextAccepted } from "../../node/transport/tcp/raw-peer.js";
 
 const MIB = 1024 * 1024;

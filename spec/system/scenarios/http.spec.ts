@@ -1,4 +1,5 @@
-import { eventually, HttpFixture, refusal } from "../../support/http-fixture.js";
+import { eventually } from "../../support/eventually.js";
+import { HttpFixture, refusal } from "../../support/http-fixture.js";
 
 /** Scenario 78: a request that is invalid or exceeds a limit is refused with a reason, and leaks no resource. */
 describe("bad HTTP requests", () => {
