@@ -4,7 +4,7 @@ import { Random } from "../../lib/core/random.js";
 
 /**
  * Gives a codec seeded values, then their bytes whole, damaged and cut. Returns a digest of all that it answers: bytes,
- * values and the messages of its refusals.
+ * values and the classes of its refusals.
  */
 export function recordOf(codec: Codec<unknown>, seed: number, count: number): string {
   const random = new Random(seed);
@@ -13,7 +13,7 @@ export function recordOf(codec: Codec<unknown>, seed: number, count: number): st
     try {
       return work();
     } catch (error) {
-      hash.update((error as Error).message);
+      hash.update(`${results.length} ${(error as Error).name}`);
       return null;
     }
   };

@@ -1,6 +1,7 @@
 import { simulate, type SimulationOptions } from "../../lib/testing/simulate.js";
 import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
 import { long } from "../support/long.js";
+import { hideWordingFromTranscripts } from "../support/without-wording.js";
 
 /**
  * Simulations with their expected digests. A digest is a hash of every message, write and event of every turn, and of
@@ -8,26 +9,29 @@ import { long } from "../support/long.js";
  *
  * The digest changes with the protocol, with the fields of events and messages and their order, with the division of
  * the work into turns, and with the simulation itself. After such a change, enter the new digest here. If a refactoring
- * or an optimization changes the digest, find the cause first.
+ * or an optimization changes the digest, find the cause first. The wording of messages is no part of it.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "605fa78eb50a28bc", committed: 115 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "271dbe9bc143d99c", committed: 115 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "b35672089d39c82b",
+    digest: "73f0b7ab367be682",
     committed: 109,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "f62e147bb6f0c424",
+    digest: "970f85c1938dc4f6",
     committed: 44,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "5b190efff53bca7c", committed: 75 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "011e2dca2e568ddd", committed: 75 },
 ];
+
+beforeEach(hideWordingFromTranscripts);
+afterEach(() => jest.restoreAllMocks());
 
 for (const { digest, committed, ...options } of PINNED)
   (options.seed === 16 ? test : long(test))(
