@@ -6,5 +6,4 @@ export default {
   globals: { RXRAFT_LONG_TESTS: { depth: 0 } },
   testPathIgnorePatterns: [],
   maxWorkers: "100%",
-  testTimeout: 3_600_000,
 };

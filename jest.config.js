@@ -4,6 +4,8 @@ import { availableParallelism } from "node:os";
 // With this variable, Node.js 20 parses all root certificates at every start, which takes 0.1 s. The tests start
 // hundreds of processes, and none of them connects to another machine.
 delete process.env.NODE_EXTRA_CA_CERTS;
+// What untimed-queries.ts does inside Jest, this does for the processes that the tests start.
+process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ""} --disable-warning=RXRAFT_SLOW_QUERY`;
 
 /**
  * `npm test` runs the quick tests. jest.all.config.js adds the long ones.
@@ -17,15 +19,15 @@ export default {
   globalSetup: "<rootDir>/spec/support/global-setup.js",
   testResultsProcessor: "<rootDir>/spec/support/skipped-line.js",
   testEnvironment: "<rootDir>/spec/support/environment.ts",
-  setupFilesAfterEnv: ["<rootDir>/spec/support/fixed-chance.ts"],
+  setupFilesAfterEnv: ["<rootDir>/spec/support/fixed-chance.ts", "<rootDir>/spec/support/untimed-queries.ts"],
   testSequencer: "<rootDir>/spec/support/sequencer.js",
   roots: ["<rootDir>/spec"],
   testMatch: ["**/*.spec.ts"],
   testPathIgnorePatterns: ["\\.long\\.spec\\.ts$"],
   // Many tests wait for real timers and disks. The extra worker keeps the cores busy meanwhile.
   maxWorkers: availableParallelism() + 1,
-  // This ends a test that hangs. No test may need a limit of its own, because a busy machine can be slow without end.
-  testTimeout: 600_000,
+  // This only ends a test that hangs. A long test that can take more passes its own limit, as its last argument.
+  testTimeout: 240_000,
   moduleNameMapper: {
     // Jest loads all modules again for each test file. RxJS has over 200, and this bundle has them in one.
     "^rxjs$": "<rootDir>/node_modules/rxjs/dist/bundles/rxjs.umd.js",

@@ -16,6 +16,8 @@ import { MemoryStorage } from "../../lib/node/storage/memory.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { StoreCluster } from "../support/store-cluster.js";
 
+jest.unmock("../../lib/store/queries/runner.js"); // so that queries are timed
+
 let events: RaftEvent[];
 let warned: jest.SpyInstance;
 const reporter = (event: RaftEvent): void => void events.push(event);

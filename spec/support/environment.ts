@@ -1,11 +1,13 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { createRequire } from "node:module";
+import { relative } from "node:path";
 import { setFlagsFromString } from "node:v8";
 import vm from "node:vm";
 import type { Circus } from "@jest/types";
 import { TestEnvironment } from "jest-environment-node";
 // Jest loads an environment without the `moduleNameMapper`, so the import must name the TypeScript file.
 import { Leftovers } from "./leftovers.ts";
+import { Watchdog } from "./watchdog.ts";
 
 // V8 optimizes the same functions again for each test file, and most files end before this pays off. This flag makes V8
 // wait longer, which saves about 15 % of a worker's processor time. Later versions of Node.js don't have the flag.
@@ -39,10 +41,13 @@ AsyncLocalStorage.prototype.run = new Proxy(Reflect.get(AsyncLocalStorage.protot
   },
 });
 
-/** Jest's Node.js environment, with faster globals and without its leak. It fails a file that has leftovers. */
+const watchdog = new Watchdog();
+
+/** Jest's Node.js environment, with faster globals and without its leak. It fails a file that hangs or has leftovers. */
 // eslint-disable-next-line no-restricted-exports -- Jest requires a default export
 export default class Environment extends TestEnvironment {
   readonly #leftovers: Leftovers;
+  readonly #file: string;
 
   /**
    * Gives the sandbox an ordinary global object. Jest's global object is a proxy, which makes each use of a global a
@@ -54,14 +59,26 @@ export default class Environment extends TestEnvironment {
     super(...args);
     vm.createContext = createContext;
     this.#leftovers = new Leftovers(args[1].console);
+    this.#file = relative(args[0].projectConfig.rootDir, args[1].testPath);
   }
 
   async handleTestEvent(event: Circus.Event, state: Circus.State): Promise<void> {
+    this.#watch(event, state);
     if (event.name === "test_start") this.#leftovers.test = event.test.name;
     if (event.name !== "run_finish") return;
     await new Promise((resolve) => process.nextTick(resolve)); // Node.js emits a warning in the next tick
     const problems = this.#leftovers.problems();
     if (problems.length > 0) state.unhandledErrors.push(new Error(problems.join("\n")));
+  }
+
+  /** A test shares its limit with its `beforeEach` and `afterEach`. */
+  #watch(event: Circus.Event, { testTimeout, currentlyRunningTest }: Circus.State): void {
+    const file = this.#file;
+    if (event.name === "setup" || event.name === "test_done") watchdog.watch(`The file ${file}`, testTimeout);
+    else if (event.name === "test_start")
+      watchdog.watch(`The test "${event.test.name}" in ${file}`, event.test.timeout ?? testTimeout);
+    else if (event.name === "hook_start" && !currentlyRunningTest)
+      watchdog.watch(`A hook ${event.hook.type} in ${file}`, event.hook.timeout ?? testTimeout);
   }
 
   /**
@@ -74,6 +91,7 @@ export default class Environment extends TestEnvironment {
     for (const storage of storages) storage.disable();
     storages.clear();
     resetSqliteErrors();
+    watchdog.rest();
   }
 }
 

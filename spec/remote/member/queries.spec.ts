@@ -9,6 +9,8 @@ import { MemoryLink } from "../../../lib/testing/memory-link.js";
 import { recorded } from "../../support/recorded.js";
 import { StoreCluster, type Words } from "../../support/store-cluster.js";
 
+jest.unmock("../../../lib/store/queries/runner.js"); // so that queries are timed
+
 interface Context {
   readonly state: Words;
   readonly user: string;
