@@ -8,24 +8,25 @@ delete process.env.NODE_EXTRA_CA_CERTS;
 process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ""} --disable-warning=RXRAFT_SLOW_QUERY`;
 
 /**
- * `npm test` runs the quick tests. jest.all.config.js adds the long ones.
+ * `npm test` runs the quick tests. jest.integration.config.js and jest.all.config.js have the other tiers.
  * Tests run as CommonJS through ts-jest, which doesn't check types. `spec/package/types/project.spec.ts` checks them once for all files.
  */
 export default {
-  // Names the folder of the cache. By default, jest.all.config.js would have another.
+  // Names the folder of the cache. By default, each configuration would have its own.
   id: createHash("sha1")
     .update(import.meta.url)
     .digest("hex"),
   globalSetup: "<rootDir>/spec/support/global-setup.js",
-  testResultsProcessor: "<rootDir>/spec/support/skipped-line.js",
+  testResultsProcessor: "<rootDir>/spec/support/last-lines.js",
   testEnvironment: "<rootDir>/spec/support/environment.ts",
   setupFilesAfterEnv: ["<rootDir>/spec/support/fixed-chance.ts", "<rootDir>/spec/support/untimed-queries.ts"],
   testSequencer: "<rootDir>/spec/support/sequencer.js",
   roots: ["<rootDir>/spec"],
   testMatch: ["**/*.spec.ts"],
-  testPathIgnorePatterns: ["\\.long\\.spec\\.ts$"],
-  // Many tests wait for real timers and disks. The extra worker keeps the cores busy meanwhile.
-  maxWorkers: availableParallelism() + 1,
+  testPathIgnorePatterns: ["\\.(integration|long)\\.spec\\.ts$"],
+  maxWorkers: availableParallelism(),
+  // On a busy machine, a worker needs more than Jest's 0.5 s to free its heap. One that a test keeps alive is still reported.
+  workerGracefulExitTimeout: 30_000,
   // This only ends a test that hangs. A long test that can take more passes its own limit, as its last argument.
   testTimeout: 240_000,
   moduleNameMapper: {

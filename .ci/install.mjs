@@ -11,7 +11,7 @@ import { pathToFileURL } from "node:url";
 import { freePorts, manifestOf, ROOT, scratch, serve } from "../spec/releases/common.mjs";
 
 /** Ends a command that does not end by itself. */
-const HANG_MS = 600_000;
+const HANG_MS = 300_000;
 
 const { version } = manifestOf(ROOT);
 const directory = scratch();

@@ -10,7 +10,7 @@ export interface Story extends ClusterOptions {
   readonly steps: readonly Step[];
 }
 
-/** One step of a story. `spec/playground/stories.spec.ts` checks that the cluster does what `text` says. */
+/** One step of a story. `spec/playground/stories.integration.spec.ts` checks that the cluster does what `text` says. */
 export interface Step {
   readonly text: string;
   /**

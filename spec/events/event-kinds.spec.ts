@@ -3,9 +3,9 @@ import type { EventType, RaftEvent } from "../../lib/core/events.js";
 import { EVENT_SCENARIOS, type EventScenario } from "../support/event-scenarios.js";
 import { EVENT_TYPES } from "../support/events.js";
 
-/** These need files, so spec/open/directory-v2/directories.spec.ts and spec/node/disk-use.spec.ts check them. */
+/** These need files, so spec/open/directory-v2/directories.integration.spec.ts and spec/node/disk-use.integration.spec.ts check them. */
 type OnFiles = "DataMigrated" | "StorageMeasured";
-/** These need a port, so secret.spec.ts and certificate-expiry.spec.ts in spec/system/scenarios check them. */
+/** These need a port, so secret.integration.spec.ts and certificate-expiry.integration.spec.ts in spec/system/scenarios check them. */
 type OnTcp = "ExposureChanged" | "CertificateExpiryChanged";
 /** Needs a wrong clock, so spec/store/time/context.spec.ts checks it. */
 type OfClocks = "ClockDiffers";

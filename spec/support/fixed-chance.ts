@@ -28,7 +28,7 @@ beforeEach(seedMathRandom);
 function seedMathRandom(): void {
   const { testPath = "", currentTestName = "" } = expect.getState();
   const digest = createHash("sha256")
-    .update(`${SEED} ${basename(testPath)} ${currentTestName}`)
+    .update(`${SEED} ${basename(testPath).replace(".integration.", ".")} ${currentTestName}`)
     .digest();
   const below = numbers(digest.readInt32LE());
   Math.random = () => below(2 ** 32) / 2 ** 32;

@@ -5,6 +5,10 @@ import { join, resolve } from "node:path";
 const FILES = {
   warns: 'test("warns", () => process.emitWarning("on purpose"));',
   leaks: 'test("leaks", async () => void (await require("node:fs/promises").open(__filename)));',
+  waits: 'test("waits for ever", () => new Promise(() => {}), 500);',
+  loops: 'test("loops", () => { for (;;); }, 500);',
+  prepares: 'beforeAll(async () => { for (;;) await null; }, 500); test("is never reached", () => {});',
+  passes: 'test("passes", () => {});',
   skips: `test("passes", () => {});
     require("../../spec/support/skipping.js").needing("a tool", false, test)("skips", () => {});`,
 };
@@ -21,13 +25,28 @@ describe("a run of the tests", () => {
   const runNode = (...args: string[]): SpawnSyncReturns<string> =>
     spawnSync(process.execPath, args, { encoding: "utf8" });
   const runJest = (...args: string[]): SpawnSyncReturns<string> =>
-    runNode("node_modules/jest/bin/jest.js", ...args, "--runInBand", "--globalSetup=", "--roots", directory);
+    runNode("node_modules/jest/bin/jest.js", ...args, "--globalSetup=", "--roots", directory);
 
   it("fails a file that prints a warning, and one that leaves a file handle open", () => {
     const { stderr } = runJest("warns.spec", "leaks.spec");
     expect(stderr).toContain('the test "warns" has printed "Warning: on purpose"');
     expect(stderr).toMatch(/the test "leaks" has left .*leaks.spec.ts open/);
     expect(stderr).toContain("2 failed");
+  });
+
+  it("names the tests that hang, even if they block their thread, and runs the other files", () => {
+    const files = ["waits.spec", "loops.spec", "prepares.spec", "passes.spec"];
+    const { status, stderr } = runJest(...files, "--maxWorkers=2");
+    expect(stderr).toContain("waits for ever");
+    expect(stderr).toMatch(/The test "loops" in .*loops.spec.ts has not ended within 0.5 s/);
+    expect(stderr).toMatch(/A hook beforeAll in .*prepares.spec.ts has not ended within 0.5 s/);
+    expect(stderr).toContain("Test Suites: 3 failed, 1 passed");
+    expect(status).toBe(1);
+  });
+
+  it("names the other tiers in the last line of npm test", () => {
+    const { stderr } = spawnSync("npm test -- spec/support/tool.spec", { encoding: "utf8", shell: true });
+    expect(stderr).toMatch(/`.ci\/run`.*`.ci\/run all`.*\n$/);
   });
 
   it("passes with a skipped test and says what it needs, but not in CI", () => {

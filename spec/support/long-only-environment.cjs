@@ -1,7 +1,7 @@
 // Jest loads an environment without the `moduleNameMapper`, so the import must name the TypeScript file.
 const { default: Environment } = require("./environment.ts");
 
-/** Leaves out the quick tests of a file that has both kinds. CI uses it, because it has already run `npm test`. */
+/** Leaves out the tests that are not long. CI uses it, because it has already run those. */
 module.exports = class LongOnlyEnvironment extends Environment {
   #isLongFile;
   #quickTests = new Set();

@@ -1,5 +1,5 @@
 /**
- * Marks a slow test in a file that also has quick ones. It is defined only in `npm run test:all`.
+ * Marks a slow test in a file that also has faster ones. It is defined only in `npm run test:all`.
  *
  *     long(it)("survives a restart", async () => { … });
  *     long(it.each([1, 2]))("works with %i nodes", async (nodes) => { … });

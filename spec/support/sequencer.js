@@ -3,7 +3,7 @@ import Sequencer from "@jest/test-sequencer";
 /** The test files that take longest, mostly because they wait for other processes and real timers. */
 const SLOWEST = [
   ...["store/sqlite/contract", "node/contract", "store/contract/stores", "testing/simulation"],
-  ...["package/docs/examples", "system/scenarios/ways-back", "cli/cluster", "system/scenarios/isolated"],
+  ...["store/sqlite/disk/room", "system/scenarios/ways-back", "cli/cluster", "store/pipes/delivery"],
   ...["system/mutants/mutants.long", "system/tla/mistakes.long", "testing/simulation.long", "testing/faults.long"],
   ...["system/life/life.long", "system/chaos/chaos.long", "store/sqlite/orders.long", "store/sqlite/simulation.long"],
   ...["cli/check/main.long", "remote/client/disturbances/table.long", "store/sqlite/kills.long"],
@@ -15,7 +15,8 @@ const SLOWEST = [
  */
 export default class SlowestFirst extends Sequencer {
   sort(tests) {
-    const isSlow = ({ path }) => SLOWEST.some((name) => path.replaceAll("\\", "/").endsWith(`/spec/${name}.spec.ts`));
+    const nameOf = (path) => path.replaceAll("\\", "/").replace(/^.*\/spec\/|(\.integration)?\.spec\.ts$/g, "");
+    const isSlow = ({ path }) => SLOWEST.includes(nameOf(path));
     const sorted = super.sort(tests);
     return [...sorted.filter(isSlow), ...sorted.filter((test) => !isSlow(test))];
   }

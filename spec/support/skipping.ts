@@ -1,6 +1,6 @@
 /**
  * Returns `describe` or `it` for tests that need something which a machine may lack. Without it, they are skipped, and
- * their name says what they need. skipped-line.js reads it from there.
+ * their name says what they need. last-lines.js reads it from there.
  *
  *     needing("Linux", process.platform === "linux", it)("reads /proc", () => { … });
  */

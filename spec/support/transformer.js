@@ -8,7 +8,7 @@ const SETTINGS = ["package-lock.json", "jest.config.js", "tsconfig.json", "tscon
   .digest("hex");
 
 /**
- * ts-jest, with one cache for the quick and the long tests. Its own key contains all of Jest's configuration, so each
+ * ts-jest, with one cache for all tiers. Its own key contains all of Jest's configuration, so each
  * kind of run would transpile the same files again.
  */
 class SharedTransformer extends TsJestTransformer {

@@ -135,7 +135,7 @@ describe("many fixed seeds", () => {
   );
 });
 
-describe("more seeds than in `npm test`", () => {
+describe("more seeds than in the gate", () => {
   test.each([12, 13])("seed %i gives the same result when it runs again", async (seed) => {
     expect(await simulate({ seed, turns: 500 })).toEqual(await simulate({ seed, turns: 500 }));
   });

@@ -59,7 +59,7 @@ function open(members: Members, id: "a" | "b", settings: Partial<StoreSettings> 
   );
 }
 
-// The quick tests try only the actions and locks of a member with `openDatabase`.
+// The gate tries only the actions and locks of a member with `openDatabase`.
 describeWithSqlite("SQLite, with openDatabase", () => describeStores(openDatabase));
 long(describeWithSqlite)("SQLite, with openSqlite", () => describeStores(openSqlite));
 

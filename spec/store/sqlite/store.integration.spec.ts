@@ -234,7 +234,7 @@ describeBoth("a SQLite store", (opener) => {
       await expect(stage.client.dispatch(["add", "one"])).rejects.toThrow(/^the reducer refused the action: UNIQUE/);
     });
 
-    // With `openDatabase`, every call needs all migrations; see database/releases.spec.ts.
+    // With `openDatabase`, every call needs all migrations; see database/releases.integration.spec.ts.
     if (opener !== openSqlite) return;
 
     it("tells it that the migration of its transaction is refused", async () => {

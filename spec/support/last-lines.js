@@ -1,8 +1,11 @@
+const OTHER_TIERS =
+  "These were the quick tests. `.ci/run` adds the integration tests (`npm run test:integration`), and `.ci/run all` the long ones.\n";
+
 /**
- * Ends a run with one line that says which tests this machine can't run. Jest calls this after all its reporters.
+ * Ends a run with the tests that it has left out. Jest calls this after all its reporters.
  * @param {import("@jest/test-result").AggregatedResult} results
  */
-export default function printSkipped(results) {
+export default function printLastLines(results) {
   /** @type {Map<string, number>} */
   const counts = new Map();
   for (const { fullName, status } of results.testResults.flatMap(({ testResults }) => testResults)) {
@@ -11,5 +14,6 @@ export default function printSkipped(results) {
   }
   const parts = [...counts].map(([need, count]) => `${count} ${count === 1 ? "test needs" : "tests need"} ${need}`);
   if (parts.length > 0) process.stderr.write(`Skipped: ${parts.join("; ")}.\n`);
+  if (process.env.npm_lifecycle_event === "test") process.stderr.write(OTHER_TIERS);
   return results;
 }

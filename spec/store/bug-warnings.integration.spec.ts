@@ -64,7 +64,7 @@ for (const [name, describeKind, open] of [
       await run(store, () => 1);
       expect(warnings).toEqual([
         expect.stringMatching(
-          /^RXRAFT_LIKELY_BUG: .*was refused at entry \d+.*\nTypeError: .*secret.*\n +at .*bug-warnings.spec/,
+          /^RXRAFT_LIKELY_BUG: .*was refused at entry \d+.*\nTypeError: .*secret.*\n +at .*bug-warnings.integration.spec/,
         ),
         expect.stringContaining("elsewhere"),
       ]);
@@ -131,7 +131,7 @@ for (const [name, describeKind, open] of [
 ] as const)
   describeKind(`an exception without a caller, in ${name}`, () => {
     const dropped: unknown = expect.stringMatching(
-      /timer or will was dropped.*\nTypeError: .*\n +at .*bug-warnings.spec/,
+      /timer or will was dropped.*\nTypeError: .*\n +at .*bug-warnings.integration.spec/,
     );
 
     it("is reported for a timer, unless it is deliberate", async () => {
@@ -187,7 +187,7 @@ describeBoth("an error of SQLite", (open) => {
     for (const step of [1, 2, 3, 1]) await expect(db.run("faulty", step)).rejects.toThrow(ActionRefusedError);
     expect(ofKind.warnings).toEqual(
       ["no such column", "syntax error", "sqlite_version"].map((text): unknown =>
-        expect.stringMatching(`the transaction faulty [^]*${text}[^]*bug-warnings.spec`),
+        expect.stringMatching(`the transaction faulty [^]*${text}[^]*bug-warnings.integration.spec`),
       ),
     );
     expect(Error.stackTraceLimit).toBe(10);
@@ -240,7 +240,7 @@ describeWithSqlite("openDatabase", () => {
       transactions: { faulty },
     });
     await expect(test.member("a").run("faulty")).rejects.toThrow(ActionRefusedError);
-    expect(warnings).toEqual([expect.stringMatching(/malformed JSON[^]*bug-warnings.spec/)]);
+    expect(warnings).toEqual([expect.stringMatching(/malformed JSON[^]*bug-warnings.integration.spec/)]);
   });
 
   it("reports nothing if a transaction has thrown only because its member was behind", async () => {

@@ -8,7 +8,7 @@ import { RARE_SITUATIONS } from "./rare-situations.js";
 
 const seeds = new KeptSeeds();
 
-long(test.each(Object.entries(RANDOM_SIMULATIONS)))(
+test.each(Object.entries(RANDOM_SIMULATIONS))(
   "a simulated cluster keeps every invariant after every turn, and converges once the faults end: %s",
   async (_, options) => {
     await expect(simulate({ ...options, seed: 1 })).resolves.toMatchObject({ seed: 1 });
