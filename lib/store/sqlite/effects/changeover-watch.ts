@@ -53,16 +53,16 @@ export class ChangeoverWatch {
   /** @param onChange is called when `followsRestore` may have changed, although the database has not. */
   start(onChange: () => void): void {
     const { machine } = this.parts;
-    const turns = this.internals.stream.published.pipe(
+    const updates = this.internals.stream.published.pipe(
       startWith(null),
       takeWhile(() => !machine.logsEffects),
     );
-    const reasons = turns.pipe(
+    const reasons = updates.pipe(
       map(() => this.delay),
       distinctUntilChanged(),
       filter((reason) => reason !== null),
     );
-    const changes = turns.pipe(
+    const changes = updates.pipe(
       map(() => this.followsRestore),
       distinctUntilChanged(),
     );

@@ -10,7 +10,7 @@ export interface Changeover {
   readonly kind: "changeover";
 }
 
-/** Writes nothing: its basis is about turns, or asks for an answer that the session table has. */
+/** Writes nothing: its basis is about the `WriterLine`, or asks for an answer that the session table has. */
 export interface Probe {
   readonly kind: "probe";
 }

@@ -11,15 +11,15 @@ import { type Basis, isStale } from "../../sessions/basis.js";
 import type { Host } from "../../sessions/hosting.js";
 import type { SqliteMachine } from "../machine.js";
 import { type EffectEntry, PROBE } from "./entries.js";
-import type { JobQueue, Pending } from "./job-queue.js";
+import type { WorkQueue, Pending } from "./work-queue.js";
 import type { SlowWork } from "./slow-work.js";
 import { type Forecast, isAnswered, nameOf, type Table } from "./tail.js";
 import type { Trial } from "./trial.js";
-import type { Turn } from "./turns.js";
+import type { Bid } from "./writer-line.js";
 
-/** A round takes no further job once it has so many, or has blocked the thread for so long. */
-export const FULL_ROUND = { jobs: 512, ms: 20 };
-/** How long a round waits for its entries: `max` once they are in the log, and until then what its jobs ask for. */
+/** A round takes no further item once it has so many, or has blocked the thread for so long. */
+export const FULL_ROUND = { items: 512, ms: 20 };
+/** How long a round waits for its entries: `max` once they are in the log, and until then what its items ask for. */
 export const ENTRY_MS = { min: 1_000, max: 10_000 };
 
 /** How many entries of one call may be under way. A further run waits for their verdicts. */
@@ -29,7 +29,7 @@ const MAX_ATTEMPTS = 3;
 export interface Ground {
   readonly table: Table;
   readonly forecast: Forecast;
-  /** Their jobs run again, before those of the queue. */
+  /** Their items run again, before those of the queue. */
   readonly likelyStale: readonly Attempt[];
   /** False if nothing depends on the forecast. */
   readonly isSpeculative: boolean;
@@ -39,29 +39,29 @@ export interface RoundParts {
   readonly host: Pick<Host, "submit">;
   readonly machine: Pick<SqliteMachine, "exceptions" | "bugs" | "noted">;
   readonly clock: Pick<Clock, "now">;
-  readonly queue: JobQueue;
+  readonly queue: WorkQueue;
   readonly slowWork: SlowWork;
   readonly newHead: () => string;
 }
 
-/** One run of a job, and its entry. */
+/** One run of an item, and its entry. */
 export interface Attempt {
   readonly pending: Pending;
   readonly entry: EffectEntry;
   /** What the transaction has thrown. */
   readonly error?: unknown;
   basis: Basis;
-  /** The job's previous attempt, if that was only foreseen to be stale. */
+  /** The item's previous attempt, if that was only foreseen to be stale. */
   readonly earlier: Attempt | undefined;
   /** Missing until the entry is proposed. */
   outcome?: Promise<Outcome>;
-  /** A later attempt settles the job of one that is `repeated`. */
+  /** A later attempt settles the item of one that is `repeated`. */
   state: "undecided" | "repeated" | "decided";
 }
 
 type Outcome = { readonly applied: Applied<unknown>; readonly attempt: Attempt } | { readonly failure: unknown };
 
-/** The jobs of one trial, and their entries. */
+/** The work items of one trial, and their entries. */
 export class Round {
   readonly attempts: Attempt[] = [];
 
@@ -71,7 +71,7 @@ export class Round {
   ) {}
 
   /** The trial must have reached the state of the forecast. */
-  tryJobs(trial: Trial): void {
+  tryItems(trial: Trial): void {
     const { table, forecast, likelyStale, isSpeculative } = this.ground;
     const { clock, queue, slowWork, machine } = this.parts;
     const { attempts } = this;
@@ -82,42 +82,42 @@ export class Round {
       const earlier = likelyStale[attempts.length];
       const pending = earlier?.pending ?? queue.first;
       if (pending === undefined || (isSpeculative && pending.needsAppliedState)) return;
-      if (attempts.length > 0 && slowWork.needsReservation(pending.job)) return;
-      const { envelope } = pending.job;
+      if (attempts.length > 0 && slowWork.needsReservation(pending.item)) return;
+      const { envelope } = pending.item;
       queue.take(pending);
       try {
         if (envelope.type === "command" && isAnswered(envelope, table, answered))
           attempts.push({ pending, entry: PROBE, basis: { after: null }, earlier, state: "undecided" });
-        else after = this.tryJob(pending, earlier, trial, after);
+        else after = this.tryItem(pending, earlier, trial, after);
       } catch (thrown) {
         const error = machine.noted(thrown);
         if (!isSpeculative) return pending.reject(error);
         // No verdict would confirm this error, and rows that never commit may have caused it.
         pending.needsAppliedState = true;
-        if (earlier === undefined) queue.putBack([pending]); // otherwise the earlier attempt still owns the job
+        if (earlier === undefined) queue.putBack([pending]); // otherwise the earlier attempt still owns the item
         return;
       }
       if (envelope.type === "command") answered.add(nameOf(envelope));
-    } while (trial.takesMore && attempts.length < FULL_ROUND.jobs && clock.now() < endAt);
+    } while (trial.takesMore && attempts.length < FULL_ROUND.items && clock.now() < endAt);
   }
 
-  /** Settles the jobs, except those whose entries are stale. Resolves with these. The round must not be empty. */
-  async propose(turn: Turn): Promise<Pending[]> {
+  /** Settles the items, except those whose entries are stale. Resolves with these. The round must not be empty. */
+  async propose(bid: Bid): Promise<Pending[]> {
     const { attempts } = this;
     const last = attempts.at(-1) as Attempt;
-    last.basis = { ...last.basis, turn };
+    last.basis = { ...last.basis, turn: bid };
     // Only proposals with equal time limits share a message. The queue keeps the limit of each caller.
     const timeoutMs = Math.min(
       ENTRY_MS.max,
-      Math.max(ENTRY_MS.min, ...attempts.map(({ pending: { job } }) => job.attemptMs ?? job.limits.timeoutMs)),
+      Math.max(ENTRY_MS.min, ...attempts.map(({ pending: { item } }) => item.attemptMs ?? item.limits.timeoutMs)),
     );
     const stale = await Promise.all(attempts.map((attempt) => this.decide(attempt, timeoutMs)));
     return stale.filter((pending) => pending !== null);
   }
 
-  /** Adds the job's entry to the round, and returns the head after it. */
-  private tryJob(pending: Pending, earlier: Attempt | undefined, trial: Trial, after: string): string {
-    const tried = this.parts.slowWork.run(pending.job, () => pending.job.run(trial));
+  /** Adds the item's entry to the round, and returns the head after it. */
+  private tryItem(pending: Pending, earlier: Attempt | undefined, trial: Trial, after: string): string {
+    const tried = this.parts.slowWork.run(pending.item, () => pending.item.run(trial));
     if (tried === null) {
       pending.resolve(null);
       return after;
@@ -143,7 +143,7 @@ export class Round {
 
   private submit(attempt: Attempt, timeoutMs: number): Promise<Outcome> {
     const { pending, entry, basis } = attempt;
-    const { envelope, limits, traceparent } = pending.job;
+    const { envelope, limits, traceparent } = pending.item;
     const options = {
       timeoutMs,
       commitTimeoutMs: ENTRY_MS.max,
@@ -158,7 +158,7 @@ export class Round {
     );
   }
 
-  /** Returns the job if it must run again. */
+  /** Returns the item if it must run again. */
   private settle(attempt: Attempt, outcome: Outcome): Pending | null {
     const { pending } = attempt;
     attempt.state = "decided";
@@ -186,7 +186,7 @@ export class Round {
 }
 
 /**
- * The attempts of undecided rounds that the next round must repeat before any other job. Null if it must wait, because
+ * The attempts of undecided rounds that the next round must repeat before any other item. Null if it must wait, because
  * it might overtake a call whose verdict can't be foreseen.
  */
 export function likelyStaleIn(rounds: Iterable<Round>, forecast: Forecast | null): Attempt[] | null {

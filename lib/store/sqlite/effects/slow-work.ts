@@ -4,8 +4,8 @@ import { fieldsOf, isCount } from "../../../base/fields.js";
 import type { Clock } from "../../../base/ports.js";
 import type { NodeId } from "../../../core/entry.js";
 import { PROBE } from "./entries.js";
-import type { Job } from "./job-queue.js";
-import type { Turns } from "./turns.js";
+import type { WorkItem } from "./work-queue.js";
+import type { WriterLine } from "./writer-line.js";
 
 /** A trial of this length is worth the commit that a reservation costs. */
 const SLOW_MS = 250;
@@ -16,7 +16,7 @@ const GRACE_MS = 2_000;
 /** The label of a call is its session and its sequence number. No session has the number 0. */
 const MIGRATION: WorkLabel = [0, 0];
 
-/** Takes the place of a `Turn` in a basis, as a notice does. Earlier releases ignore both, because they are no arrays. */
+/** Takes the place of a `Bid` in a basis, as a notice does. Earlier releases ignore both, because they are no arrays. */
 export interface Reservation {
   readonly member: NodeId;
   readonly reservedMs: number;
@@ -31,14 +31,14 @@ export interface Reservation {
  *   the others not to try a call whose client has failed over to them. With `isolate: false`, there are no notices.
  */
 export class SlowWork {
-  /** By the name of a job: how long its latest slow trial took, and after how many fast ones that is forgotten. */
+  /** By the name of an item: how long its latest slow trial took, and after how many fast ones that is forgotten. */
   private readonly slow = new Map<string, { readonly ms: number; fastRunsLeft: number }>();
   /** The calls that other members are trying. */
   private readonly elsewhere = new Map<NodeId, { readonly label: WorkLabel; readonly until: number }>();
 
   constructor(
     private readonly self: NodeId,
-    private readonly turns: Turns,
+    private readonly line: WriterLine,
     private readonly notices: BusyNotices,
     private readonly clock: Pick<Clock, "now">,
   ) {}
@@ -49,30 +49,30 @@ export class SlowWork {
     });
   }
 
-  /** Takes the `turn` of an entry, with its verdict or the forecast of that. */
-  note(turn: unknown, isStale: boolean): void {
-    const { member, reservedMs, busyWith } = fieldsOf(turn);
+  /** Takes the `Basis.turn` of an entry, with its verdict or the forecast of that. */
+  note(news: unknown, isStale: boolean): void {
+    const { member, reservedMs, busyWith } = fieldsOf(news);
     if (typeof member !== "string") return;
-    if (isCount(reservedMs) && !isStale) return this.turns.reserve(member, reservedMs);
+    if (isCount(reservedMs) && !isStale) return this.line.reserve(member, reservedMs);
     const label = decodeLabel(busyWith);
     if (label === null || member === this.self) return;
-    if (label[0] === MIGRATION[0]) return this.turns.reserve(member, GRACE_MS);
-    this.turns.prolong(member, GRACE_MS);
+    if (label[0] === MIGRATION[0]) return this.line.reserve(member, GRACE_MS);
+    this.line.prolong(member, GRACE_MS);
     this.elsewhere.set(member, { label, until: this.clock.now() + GRACE_MS });
   }
 
   /** A reservation for the copy of a call would make the trial of its original stale. */
-  needsReservation(job: Job): boolean {
-    return job.isAlone === true || (this.slow.has(job.name) && this.memberTrying(labelOf(job)) === null);
+  needsReservation(item: WorkItem): boolean {
+    return item.isAlone === true || (this.slow.has(item.name) && this.memberTrying(labelOf(item)) === null);
   }
 
-  reservationFor({ name }: Job): Reservation {
+  reservationFor({ name }: WorkItem): Reservation {
     return { member: this.self, reservedMs: Math.ceil(GRACE_MS + 2 * (this.slow.get(name)?.ms ?? 0)) };
   }
 
-  /** Runs the trial of a job. @throws {ProposalIndeterminateError} if another member is trying it. Its client asks again. */
-  run<T>(job: Job, trial: () => T): T {
-    const [label, startedAt] = [labelOf(job), this.clock.now()];
+  /** Runs the trial of an item. @throws {ProposalIndeterminateError} if another member is trying it. Its client asks again. */
+  run<T>(item: WorkItem, trial: () => T): T {
+    const [label, startedAt] = [labelOf(item), this.clock.now()];
     const other = this.memberTrying(label);
     if (other !== null)
       throw new ProposalIndeterminateError("timeout", { diagnosis: `${other} is still running the transaction` });
@@ -81,7 +81,7 @@ export class SlowWork {
       return trial();
     } finally {
       this.notices.setWork(null);
-      this.noteDuration(job.name, this.clock.now() - startedAt);
+      this.noteDuration(item.name, this.clock.now() - startedAt);
     }
   }
 
@@ -102,7 +102,7 @@ export class SlowWork {
   }
 }
 
-function labelOf({ envelope, isAlone }: Job): WorkLabel | null {
+function labelOf({ envelope, isAlone }: WorkItem): WorkLabel | null {
   if (envelope.type === "command") return [envelope.session, envelope.sequence];
   return isAlone === true ? MIGRATION : null;
 }

@@ -111,8 +111,8 @@ export function timerIn([name, time, user, payload]: readonly unknown[]): Timer 
   return { name, time, user, payload } as Timer;
 }
 
-/** A timer is as slow as its transaction. See `Job.name`. */
-export function jobNameOf(timer: Timer | undefined): string {
+/** A timer is as slow as its transaction. See `WorkItem.name`. */
+export function workNameOf(timer: Timer | undefined): string {
   return timer === undefined ? "(timer)" : actionOf(timer)[0];
 }
 

@@ -1,9 +1,9 @@
 import { placeholder, withLabel, type WorkLabel } from "../../../../lib/base/busy-notice.js";
 import { ProposalIndeterminateError } from "../../../../lib/index.js";
-import type { Job } from "../../../../lib/store/sqlite/effects/job-queue.js";
+import type { WorkItem } from "../../../../lib/store/sqlite/effects/work-queue.js";
 import { SlowWork } from "../../../../lib/store/sqlite/effects/slow-work.js";
 import { Trial } from "../../../../lib/store/sqlite/effects/trial.js";
-import { Turns } from "../../../../lib/store/sqlite/effects/turns.js";
+import { WriterLine } from "../../../../lib/store/sqlite/effects/writer-line.js";
 import { openTestDatabases } from "../../../../lib/testing/index.js";
 import { describeWithSqlite } from "../support.js";
 import { NOTES, PROGRAM } from "./support.js";
@@ -41,42 +41,43 @@ describeWithSqlite("a timer", () => {
 });
 
 describe("slow work", () => {
-  const call = (sequence: number) => ({ name: "purge", envelope: { type: "command", session: 7, sequence } }) as Job;
+  const call = (sequence: number) =>
+    ({ name: "purge", envelope: { type: "command", session: 7, sequence } }) as WorkItem;
   const noticeOf = (label: WorkLabel) => ({ member: "a", busyWith: withLabel(placeholder(), label) });
   let now: number;
-  let turns: Turns;
+  let line: WriterLine;
   let work: SlowWork;
 
   beforeEach(() => {
     const clock = { now: () => now };
     now = 0;
-    turns = new Turns("b", clock);
-    work = new SlowWork("b", turns, { prepare: jest.fn(), setWork: jest.fn() }, clock);
+    line = new WriterLine("b", clock);
+    work = new SlowWork("b", line, { prepare: jest.fn(), setWork: jest.fn() }, clock);
   });
 
   it("makes the others wait during a migration, until 2 s after its last notice", () => {
     work.note({ member: "a", reservedMs: 2_000 }, false);
-    expect(turns.waitsUntil()).toBe(2_000);
+    expect(line.waitsUntil()).toBe(2_000);
     now = 1_500;
     work.note(noticeOf([0, 0]), true);
-    expect(turns.waitsUntil()).toBe(3_500);
+    expect(line.waitsUntil()).toBe(3_500);
     now = 3_500;
-    expect(turns.waitsUntil()).toBeNull();
+    expect(line.waitsUntil()).toBeNull();
   });
 
   it("keeps its reservation while a transaction is slower than expected", () => {
     work.note({ member: "a", reservedMs: 3_000 }, false);
     now = 2_500;
     work.note(noticeOf([7, 2]), true);
-    expect(turns.waitsUntil()).toBe(4_500);
+    expect(line.waitsUntil()).toBe(4_500);
   });
 
-  it("makes nobody wait after a stale reservation, or once its member has passed the turn", () => {
+  it("makes nobody wait after a stale reservation, or once its member has left the line", () => {
     work.note({ member: "a", reservedMs: 2_000 }, true);
-    expect(turns.waitsUntil()).toBeNull();
+    expect(line.waitsUntil()).toBeNull();
     work.note({ member: "a", reservedMs: 2_000 }, false);
-    turns.note(["a", 50, "never"], true);
-    expect(turns.waitsUntil()).toBeNull();
+    line.note(["a", 50, "never"], true);
+    expect(line.waitsUntil()).toBeNull();
   });
 
   it("gets a reservation until its transaction has been fast many times", () => {
@@ -91,7 +92,7 @@ describe("slow work", () => {
   it("is not begun again by another member while its notices come, and holds up no other call", () => {
     work.run(call(1), () => (now += 4_000));
     work.note(noticeOf([7, 2]), true);
-    expect([work.needsReservation(call(2)), turns.waitsUntil()]).toEqual([false, null]);
+    expect([work.needsReservation(call(2)), line.waitsUntil()]).toEqual([false, null]);
     expect(() => work.run(call(2), () => "tried")).toThrow(ProposalIndeterminateError);
     expect(work.run(call(3), () => "tried")).toBe("tried");
     now += 2_000;

@@ -33,7 +33,7 @@ describe("the tail of a database's log", () => {
     expect(verdicts).toEqual(["b applies", "c is stale", "d applies"]);
   });
 
-  it("corrects a wrong forecast, unless the entry has a turn", () => {
+  it("corrects a wrong forecast, unless the entry has a bid", () => {
     tail.add([entryOf(1, 1, "x", "b", "probe"), entryOf(2, 1, "b", "c")]);
     tail.forecast(tableAt("a"));
     tail.noteApplied({ after: "x", head: "b" }, false, { index: 1, term: 1 });

@@ -7,8 +7,8 @@ import type { NumberedCommand } from "../../sessions/session-command.js";
 import type { Trial, Tried } from "./trial.js";
 
 /** A call, a due timer or a migration. */
-export interface Job {
-  /** Jobs of one name run the same code, so they may be equally slow. The program bounds the number of names. */
+export interface WorkItem {
+  /** Items of one name run the same code, so they may be equally slow. The program bounds the number of names. */
   readonly name: string;
   /** The session's command, whose `command` the trial replaces. */
   readonly envelope: NumberedCommand<unknown> | { readonly type: "plain" };
@@ -24,10 +24,10 @@ export interface Job {
 }
 
 export interface Pending {
-  readonly job: Job;
+  readonly item: WorkItem;
   /** Its place in the order of arrival. */
   readonly number: number;
-  /** True if the job must not be tried on entries that are not applied yet, because it may end without an entry. */
+  /** True if the item must not be tried on entries that are not applied yet, because it may end without an entry. */
   needsAppliedState: boolean;
   resolve(applied: Applied<unknown> | null): void;
   reject(error: unknown): void;
@@ -40,30 +40,30 @@ export interface QueueBounds {
 
 interface QueueParts extends QueueBounds {
   readonly clock: Clock;
-  /** True if the member has been working through its jobs since that time. */
+  /** True if the member has been working through its items since that time. */
   readonly isBusySince: (time: number) => boolean;
   readonly diagnose: () => string;
 }
 
-/** How long a job outlasts its caller's time limit, if it keeps its place. */
+/** How long an item outlasts its caller's time limit, if it keeps its place. */
 const LINGER_MS = 10_000;
 
 interface Limit {
   deadline: number;
-  /** Ends the caller's wait, but not the job. Null once it has. */
+  /** Ends the caller's wait, but not the item. Null once it has. */
   release: ((error: Error) => void) | null;
 }
 
 /**
- * The jobs that wait for a round, and the time limits of all jobs.
+ * The items that wait for a round, and the time limits of all items.
  *
- * A client gives each attempt only a part of its call's time. If a job that merely waits behind others ended with its
- * attempt, the next attempt would line up behind later calls. So such a job keeps its place, like a proposal that has
+ * A client gives each attempt only a part of its call's time. If an item that merely waits behind others ended with its
+ * attempt, the next attempt would line up behind later calls. So such an item keeps its place, like a proposal that has
  * reached the log, and its caller hears that the outcome is unknown.
  */
-export class JobQueue {
+export class WorkQueue {
   private waiting = new Set<Pending>();
-  /** Also of the jobs in a round. */
+  /** Also of the items in a round. */
   private readonly limits = new Map<Pending, Limit>();
   private readonly bytes: PendingBytes;
   private readonly deadlines: Deadlines;
@@ -78,26 +78,26 @@ export class JobQueue {
     return this.waiting.values().next().value;
   }
 
-  add(job: Job): Promise<Applied<unknown> | null> {
+  add(item: WorkItem): Promise<Applied<unknown> | null> {
     return new Promise((resolve, reject) => {
       const { maxPendingProposals } = this.parts;
       if (this.limits.size >= maxPendingProposals)
         throw new OverloadedError("maxPendingProposals", maxPendingProposals);
-      const { signal, deadline } = job.limits;
+      const { signal, deadline } = item.limits;
       signal?.throwIfAborted();
-      this.bytes.add(job.bytes);
+      this.bytes.add(item.bytes);
       const stopListening = listen(signal, () => this.waiting.has(pending) && pending.reject(signal?.reason));
       const ending =
         <T>(settle: (value: T) => void) =>
         (value: T): void => {
           stopListening();
           this.waiting.delete(pending);
-          if (this.limits.delete(pending)) this.bytes.remove(job.bytes);
+          if (this.limits.delete(pending)) this.bytes.remove(item.bytes);
           settle(value);
         };
-      const needsAppliedState = job.envelope.type === "plain";
+      const needsAppliedState = item.envelope.type === "plain";
       const pending: Pending = {
-        job,
+        item,
         number: (this.added += 1),
         needsAppliedState,
         resolve: ending(resolve),
@@ -109,23 +109,23 @@ export class JobQueue {
     });
   }
 
-  /** From now on, the caller must settle the job, or put it back. */
+  /** From now on, the caller must settle the item, or put it back. */
   take(pending: Pending): void {
     this.waiting.delete(pending);
   }
 
-  /** They keep their place before all later jobs. */
-  putBack(jobs: readonly Pending[]): void {
-    if (jobs.length === 0) return;
-    this.waiting = new Set([...jobs, ...this.waiting].sort((a, b) => a.number - b.number));
-    for (const pending of jobs) {
-      const { signal } = pending.job.limits;
+  /** They keep their place before all later items. */
+  putBack(items: readonly Pending[]): void {
+    if (items.length === 0) return;
+    this.waiting = new Set([...items, ...this.waiting].sort((a, b) => a.number - b.number));
+    for (const pending of items) {
+      const { signal } = pending.item.limits;
       if (signal?.aborted === true) pending.reject(signal.reason);
     }
     this.deadlines.watch(this.expire(this.parts.clock.now()));
   }
 
-  /** @param proposed the jobs whose entries are under way. They are left out, because they may still take effect. */
+  /** @param proposed the items whose entries are under way. They are left out, because they may still take effect. */
   rejectAll(error: unknown, proposed: ReadonlySet<Pending>): void {
     for (const pending of this.limits.keys()) if (!proposed.has(pending)) pending.reject(error);
   }
@@ -146,7 +146,7 @@ export class JobQueue {
   }
 
   private timeOut(pending: Pending, limit: Limit, now: number, diagnosis: string): void {
-    const { operation, deadline, timeoutMs } = pending.job.limits;
+    const { operation, deadline, timeoutMs } = pending.item.limits;
     const isWaiting = this.waiting.has(pending);
     if (limit.release !== null && (!isWaiting || this.parts.isBusySince(deadline - timeoutMs))) {
       limit.release(new ProposalIndeterminateError("timeout", { diagnosis }));

@@ -5,27 +5,28 @@ import type { NodeId } from "../../../core/entry.js";
 /**
  * What the last entry of a round says of its member: how long the others should wait for its next round, and when it
  * wants one. `trialMs` tells what it would cost to repeat the round. Earlier releases neither write nor read it.
+ * The log has it in the field `Basis.turn`.
  */
-export type Turn = readonly [
+export type Bid = readonly [
   member: NodeId,
   patienceMs: number,
   wanted: "always" | "ifStale" | "never",
   trialMs?: number,
 ];
 
-export function isTurn(turn: unknown): turn is Turn {
-  return Array.isArray(turn) && isCount(turn[1]);
+export function isBid(bid: unknown): bid is Bid {
+  return Array.isArray(bid) && isCount(bid[1]);
 }
 
 /**
  * The line of the members that want to write. Of two rounds that are tried at once, one is stale, so a slow member would
  * never succeed without it. Every member reads the line from the log. Only speed depends on it.
  */
-export class Turns {
+export class WriterLine {
   /** In their order, with the patience that each has asked for. */
-  private readonly line = new Map<NodeId, number>();
+  private readonly members = new Map<NodeId, number>();
   private firstSince = 0;
-  /** Goes before the line, until the next `Turn` of its member. See `SlowWork`. */
+  /** Goes before the line, until the next `Bid` of its member. See `SlowWork`. */
   private reserved: { readonly member: NodeId; readonly until: number } | null = null;
 
   constructor(
@@ -34,29 +35,29 @@ export class Turns {
   ) {}
 
   get isInLine(): boolean {
-    return this.line.has(this.self) || this.reserved?.member === this.self;
+    return this.members.has(this.self) || this.reserved?.member === this.self;
   }
 
   get areOthersInLine(): boolean {
-    return this.line.size > Number(this.line.has(this.self));
+    return this.members.size > Number(this.members.has(this.self));
   }
 
   /** When the others stop waiting for this member, if it is the first in the line. */
-  get endOfOwnTurn(): number {
+  get endOfPatience(): number {
     return this.reserved?.member === this.self
       ? this.reserved.until
-      : this.firstSince + (this.line.get(this.self) ?? 0);
+      : this.firstSince + (this.members.get(this.self) ?? 0);
   }
 
-  /** Takes the `turn` of an entry, with its verdict or the forecast of that. */
-  note(turn: unknown, isStale: boolean): void {
-    if (!isTurn(turn)) return;
-    const [member, patienceMs, wanted] = turn;
+  /** Takes the `Basis.turn` of an entry, with its verdict or the forecast of that. */
+  note(bid: unknown, isStale: boolean): void {
+    if (!isBid(bid)) return;
+    const [member, patienceMs, wanted] = bid;
     if (this.reserved?.member === member) this.endReservation();
-    const [first = member] = this.line.keys();
+    const [first = member] = this.members.keys();
     if (first === member) this.firstSince = this.clock.now();
-    this.line.delete(member);
-    if (wanted === "always" || (wanted === "ifStale" && isStale)) this.line.set(member, patienceMs);
+    this.members.delete(member);
+    if (wanted === "always" || (wanted === "ifStale" && isStale)) this.members.set(member, patienceMs);
   }
 
   reserve(member: NodeId, ms: number): void {
@@ -80,13 +81,13 @@ export class Turns {
       const { member, until } = this.reserved;
       if (member === this.self) return null;
       if (now < until) return until;
-      this.line.delete(member);
+      this.members.delete(member);
       this.endReservation();
     }
-    for (const [member, patienceMs] of this.line) {
+    for (const [member, patienceMs] of this.members) {
       if (member === this.self) break;
       if (now < this.firstSince + patienceMs) return this.firstSince + patienceMs;
-      this.line.delete(member);
+      this.members.delete(member);
       this.firstSince = now;
     }
     return null;
