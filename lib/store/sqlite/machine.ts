@@ -1,16 +1,15 @@
-import { randomUUID } from "node:crypto";
 import { BehaviorSubject, Subject } from "rxjs";
 import type { Page } from "../../base/comparable.js";
 import type { DiskMachine } from "../../base/disk-machine.js";
 import { messageOf, StoppedError, StorageError } from "../../base/errors.js";
-import { SCHEMA_RULES_FORMAT } from "../../base/formats.js";
 import type { Clock, Committed } from "../../base/ports.js";
 import { isPipeCommand } from "../coordination/pipes/commands.js";
 import { TimerTable } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
+import { invariant } from "../../core/invariant.js";
 import type { OwnDatabase } from "../../node/engine/databases/own-database.js";
 import { REJOIN } from "../../node/engine/databases/start.js";
-import { BugWarnings, withLongStacks } from "../bug-warnings.js";
+import { BugWarnings } from "../bug-warnings.js";
 import { TIMER_BYTES } from "../context.js";
 import type { Shown } from "../reducer/shown-state.js";
 import { RecentExceptions } from "../recent-exceptions.js";
@@ -21,30 +20,26 @@ import { isDamage } from "./damage.js";
 import { DatabaseDisk } from "./disk/disk.js";
 import { codeOf, type Database, type Driver } from "./driver.js";
 import { Access } from "./effects/access.js";
-import { applyEffects, loggedOutcomeOf, type ApplyContext, type Divergence } from "./effects/apply.js";
+import { loggedOutcomeOf, type Divergence } from "./effects/apply.js";
 import { DatabaseJournal } from "./effects/database-journal.js";
 import { type EffectEntry, isEffectEntry, isKind } from "./effects/entries.js";
-import { OpenTransaction } from "./effects/open-transaction.js";
-import { type Execute, type Executed, readerOf } from "./effects/statements.js";
+import { EffectsMachine } from "./effects/machine.js";
+import type { OpenTransaction } from "./effects/open-transaction.js";
+import { type Execute, readerOf } from "./effects/statements.js";
 import { TableTracker } from "./effects/table-tracker.js";
-import { TimerRows } from "./effects/timer-rows.js";
-import { Trial } from "./effects/trial.js";
-import { prepared, Writer } from "./effects/writer.js";
+import type { Trial } from "./effects/trial.js";
 import { type Entry, entryOf, isCall, isMigration, type Migration } from "./entries.js";
 import { DatabaseFile } from "./file.js";
-import { applyCalls, applyMigration, type ApplyContext as LegacyApplyContext } from "./legacy/apply.js";
-import { Connection, type Rules } from "./legacy/connection.js";
-import { doubtAbout } from "./legacy/doubt.js";
-import { hazardsIn } from "./legacy/hazards.js";
+import type { Connected, Files, InnerMachine } from "./inner-machine.js";
+import type { Rules } from "./legacy/connection.js";
+import { LegacyMachine } from "./legacy/machine.js";
 import { type Conflict, conflictBetween } from "./migration-list.js";
 import { type LoggedMigration, OwnTables } from "./own-tables.js";
 import { pageOf } from "./pages.js";
 import type { MemberProgram, Sql, SqliteState } from "./program.js";
-import { definitionsOf, refusedTimesIn } from "./schema.js";
-import { ownSql } from "./sql.js";
 import { isTransition, transitionOf } from "./transitions.js";
 import { VersionWatch } from "./versions.js";
-import { commitFailed, legacyHazard, migrationSkipped, timerWaits, type Warning } from "./warnings.js";
+import { commitFailed, type Warning } from "./warnings.js";
 
 /** Without a function, the answer is the `SqliteState`. */
 export type Query = ((sql: Sql) => unknown) | undefined;
@@ -60,21 +55,20 @@ interface MachineParts {
   readonly cluster?: { now(): number; agreedFormat(): number };
 }
 
-interface Files {
-  readonly file: DatabaseFile;
-  readonly calendar: Database;
-  readonly disk: DatabaseDisk;
-  readonly versions: VersionWatch;
+interface Opened extends Connected {
+  readonly read: Execute;
+  /** Null before the changeover. */
+  readonly effects: EffectsMachine | null;
 }
-
-/** What exists while the database is open. */
-type Opened = Files & { readonly read: Execute } & (ApplyContext | LegacyApplyContext);
 
 type Logged = Entry | EffectEntry;
 
 type News = Pick<Shown<SqliteState>, "hasNewRows">;
 
-/** SQLite as a state machine. It applies the log by the rules in `legacy/` until the changeover, and then by `effects/`. */
+/**
+ * SQLite as a state machine. It owns the file, and publishes what has changed. An `InnerMachine` applies the entries:
+ * the `LegacyMachine` up to the changeover, and then an `EffectsMachine`.
+ */
 export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknown>, OwnDatabase<Logged, Reduced> {
   /** Emits after each batch, and after each restore. The state is the same object until the version changes. */
   readonly current = new BehaviorSubject<Shown<SqliteState>>({ state: Object.freeze({ version: 0 }), index: 0 });
@@ -104,31 +98,36 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   readonly access: Access;
   /** The tag of all queries. It outlasts a restore. */
   readonly sql: Sql;
-  rules: Rules | "effects" = "example";
+  readonly legacy: LegacyMachine;
+  /** True from the changeover on. */
+  logsEffects = false;
   /** Null if the program's migrations continue the logged ones. */
   conflict: Conflict | null = null;
-  /** See `legacy/doubt.ts`. */
-  doubtedAt: LogIndex | null = null;
-  /** The size of the results that were stored since `boundResults` has last dropped some. */
-  newResultBytes = 0;
   private place: Opened | null = null;
 
   constructor(private readonly parts: MachineParts) {
-    const { orm, logsEffects } = parts.program;
+    const { program, clock, compares = false } = parts;
     this.access = new Access(
       this.tracker.tracking((text, values, shape) =>
-        this.answering((place) => {
-          const run = (): Executed => place.read(text, values, shape);
-          return "writer" in place ? place.writer.read(this.access.reading, run) : run();
-        }),
+        this.answering(({ read }) => this.inner.read(() => read(text, values, shape))),
       ),
-      (text) =>
-        ("writer" in this.opened ? this.opened.writer.prepare(text) : prepared(this.opened.file.db, text)).statement,
-      orm,
+      (text) => this.inner.statementOf(text),
+      program.orm,
     );
-    const legacySql: Sql = (text, ...values) =>
-      this.answering((place) => (place as LegacyApplyContext).connection.querySql(text, ...values));
-    this.sql = logsEffects === true ? this.access.sql : legacySql;
+    this.legacy = new LegacyMachine({
+      program,
+      clock,
+      compares,
+      exceptions: this.exceptions,
+      bugs: this.bugs,
+      version: () => this.version,
+      warn: (warning) => this.warnings.next(warning),
+      answering: (read) => this.answering(read),
+      reconnect: () => this.reconnect(),
+      reattach: () => this.reattach(),
+      attach: () => this.attach(this.opened),
+    });
+    this.sql = program.logsEffects === true ? this.access.sql : this.legacy.sql;
   }
 
   get isOpen(): boolean {
@@ -147,8 +146,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     return this.current.value.state.version;
   }
 
-  get logsEffects(): boolean {
-    return this.rules === "effects";
+  get rules(): Rules | "effects" {
+    return this.logsEffects ? "effects" : this.legacy.rules;
   }
 
   get hasTimersTable(): boolean {
@@ -188,26 +187,14 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   prepare(command: Logged): Logged {
     const entry = entryOf(this.parts.program, command);
-    return isCall(entry) ? { ...entry, now: this.parts.clock.wallTime(), seed: randomUUID() } : entry;
+    return isCall(entry) ? this.legacy.prepare(entry) : entry;
   }
 
   /** Lets `work` try transactions, and rolls them back. Call it only after the changeover. */
   rehearse<T>(now: number, maxEntryBytes: number, work: (trial: Trial) => T): T {
-    const { upkeep } = this.disk;
-    const room = this.reading(() => upkeep.makeRoom());
-    const admission = this.reading(() => upkeep.beginTrial(room));
-    const trial = this.reading(
-      (place) => new Trial(place as ApplyContext, now, maxEntryBytes, admission, this.agreedFormat),
-    );
-    try {
-      return withLongStacks(() => work(trial));
-    } finally {
-      try {
-        trial.end();
-      } finally {
-        upkeep.endTrial(admission, trial.hasFilledDisk);
-      }
-    }
+    const { effects } = this.opened;
+    invariant(effects !== null, () => "a trial would begin before the changeover");
+    return effects.rehearse(now, maxEntryBytes, work);
   }
 
   isAlone(command: Logged): boolean {
@@ -222,11 +209,9 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     const usesOwnClock = this.rules === "example";
     const wills = this.transitions.isObserved || this.journaling.hasTable ? new Set<LogIndex>() : null;
     this.exceptions.trim();
-    const outcomes = this.withRoom(() => {
+    const { outcomes, changesOnlyRows, hasLoggedMigration } = this.withRoom(() => {
       if (pipe !== undefined && !this.journaling.hasTable) this.createJournal(index);
-      const place = this.opened;
-      if ("writer" in place) return applyEffects(place, batch, mark, changedAt ?? this.current.value.index, wills);
-      return isKind("changeover", command) ? this.changeOver(index, mark) : this.applyLegacy(place, batch, mark);
+      return this.inner.apply(batch, mark, changedAt ?? this.current.value.index, wills);
     });
     this.tracker.noteApplied(batch);
     this.transitions.latest =
@@ -237,15 +222,9 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
         const transition = transitionOf(entry, outcomes[at] as Reduced, standing);
         if (transition !== null) this.transitions.note(transition);
       }
-    const isPlain = this.logsEffects
-      ? !this.isAlone(command)
-      : batch.every((each) => isCall(each.command) && each.command.name !== null);
-    if (!isPlain) this.showAll(index);
+    if (!changesOnlyRows) this.showAll(index);
     else if (changedAt !== undefined) this.show(changedAt);
-    const wasNext = isMigration(command)
-      ? command.migration === version + 1
-      : isKind("migration", command) && this.version > version;
-    if (wasNext) this.migrated.next({ ...(this.migrations.value.at(-1) as LoggedMigration), index });
+    if (hasLoggedMigration) this.migrated.next({ ...(this.migrations.value.at(-1) as LoggedMigration), index });
     if (isKind("changeover", command)) this.changedOver.next(index);
     this.transitions.publish();
     this.journaling.journal.publish();
@@ -270,7 +249,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
         const { tables } = this.opened;
         tables.mark = mark;
         tables.dropResults(keepResultsAfter);
-        if (this.doubtedAt === null && tables.doubtedAt !== null) tables.doubtedAt = null;
+        this.legacy.storeEndOfDoubt(tables);
       });
     // This checkpoint can wait, so it must not end the backup of a full disk.
     if (this.logsEffects && this.disk.copies.isFrozen) this.reading(store);
@@ -286,16 +265,6 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   /** Runs a query that nobody follows. */
   answerOnce<T>(query: () => T): T {
     return this.access.once(this.parts.cluster?.now() ?? this.parts.clock.wallTime(), query);
-  }
-
-  /** @throws {DivergedError} while this member may lack acknowledged writes. */
-  requireNoDoubt(): void {
-    if (this.doubtedAt !== null) throw doubtAbout(this.doubtedAt);
-  }
-
-  /** The next checkpoint stores this. After a crash before it, the next comparison ends the doubt again. */
-  endDoubt(): void {
-    this.doubtedAt = null;
   }
 
   comparable(from?: unknown): Page {
@@ -342,43 +311,6 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     if (!isDamage(cause)) return error;
     if (this.isOpen) this.transaction?.noteDamage();
     return this.damaged(messageOf(cause), { cause });
-  }
-
-  private applyLegacy(place: LegacyApplyContext, batch: readonly Committed<Logged>[], mark: string): Reduced[] {
-    const last = batch.at(-1) as Committed<Logged>;
-    const { command } = last;
-    if (isMigration(command) && command.migration === this.version + 1) return this.migrate({ ...last, command }, mark);
-    const mayDoubt =
-      this.version < place.program.migrations.length && this.rules === "strict" && this.parts.compares === true;
-    const outcomes = applyCalls(place, batch, mark, mayDoubt);
-    const doubtedAt = mayDoubt ? place.tables.doubtedAt : null;
-    if (batch.some(({ index }) => index === doubtedAt)) this.doubtedAt = doubtedAt;
-    for (const outcome of outcomes) this.newResultBytes += (outcome.ok ? outcome.result : outcome.message)?.length ?? 0;
-    return outcomes;
-  }
-
-  /** The first migration already follows the strict rules. A replaced function stays so as long as its connection. */
-  private migrate(entry: Committed<Migration>, mark: string): Reduced[] {
-    if (this.rules === "strict") return applyMigration(this.opened as LegacyApplyContext, entry, mark);
-    this.reconnect();
-    const outcomes = applyMigration(this.attach(this.opened, "strict") as LegacyApplyContext, entry, mark);
-    if (outcomes.every(({ ok }) => ok)) return outcomes;
-    this.reconnect();
-    this.attach(this.opened);
-    return outcomes;
-  }
-
-  /** Is durable at once, because the code that the earlier entries need may now be deleted. */
-  private changeOver(index: LogIndex, mark: string): Reduced[] {
-    const { file, tables } = this.opened;
-    this.requireOpenDatabase();
-    file.commitDurably(() => {
-      tables.changeOver();
-      tables.advance(mark, index);
-    });
-    if (this.rules === "example") this.reconnect();
-    this.attach(this.opened);
-    return [loggedOutcomeOf(null)];
   }
 
   /** The empty table means nothing yet, so it needs no mark. */
@@ -431,74 +363,51 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     file.reconnect();
   }
 
-  /** Takes a new connection to the same rows into use. The batches that wait for their commit hold the old `place`. */
+  /** Takes a new connection to the same rows into use. */
   private reattach(): void {
-    const { opened, transaction } = this;
-    transaction?.moveTo(opened.file.db);
-    Object.assign(opened, this.placeOf(opened, transaction));
+    const { file, effects } = this.opened;
+    const connected = this.connect(this.opened, new OwnTables(file.db));
+    this.inner.connect(connected);
+    this.place = { effects, ...connected };
   }
 
-  /** Takes the file's connection into use, and reads what its rows say. */
-  private attach(files: Files, rules?: Rules): Opened {
+  /** Takes the file's connection into use, and reads what its rows say. They decide which machine applies the log. */
+  private attach(files: Files): Opened {
     this.tracker.invalidateAll();
     const tables = new OwnTables(files.file.db);
-    this.rules = tables.logsEffects ? "effects" : (rules ?? rulesAfter(tables.migrations));
-    this.doubtedAt = this.parts.compares === true ? tables.doubtedAt : null;
+    this.logsEffects = tables.logsEffects;
+    this.legacy.load(tables);
     files.versions.lacksWritesOf = tables.lacksWritesOf;
-    const place = this.placeOf(files, null);
-    if ("timers" in place) place.timers.refreshAll();
+    const connected = this.connect(files, tables);
+    const effects = this.logsEffects ? this.effectsOn(connected) : null;
+    if (effects === null) this.legacy.connect(connected);
     this.journaling.load();
-    return (this.place = place);
+    return (this.place = { effects, ...connected });
   }
 
-  /** Makes all that belongs to one connection, such as its statements and what is known of its root pages. */
-  private placeOf({ file, calendar, disk, versions }: Files, transaction: OpenTransaction | null): Opened {
-    const { db } = file;
-    const { program } = this.parts;
-    const common = { file, calendar, disk, versions, tables: new OwnTables(db), program, read: readerOf(db) };
-    this.journaling.connect(db);
-    this.tracker.connect(this.logsEffects ? db : null);
-    if (this.rules !== "effects") {
-      const connection = new Connection(db, this.rules, calendar, (hazard) => this.warnOfHazard(hazard));
-      return { ...common, connection, exceptions: this.exceptions, bugs: this.bugs };
-    }
-    this.requireOpenDatabase();
-    return {
-      ...common,
-      access: this.access,
-      journal: this.journaling,
-      sql: ownSql(db),
-      writer: new Writer(db, calendar),
-      transaction:
-        transaction ?? new OpenTransaction(db, this.parts.clock, (error) => this.alerts.next(commitFailed(error))),
-      timers: new TimerRows(db, this.timers, program.transactions, (reason) => this.warnings.next(timerWaits(reason))),
-      onDiverged: (divergence) => this.diverged.next(divergence),
-    };
+  private connect({ file, calendar, disk, versions }: Files, tables: OwnTables): Omit<Opened, "effects"> {
+    this.journaling.connect(file.db);
+    this.tracker.connect(this.logsEffects ? file.db : null);
+    return { file, calendar, disk, versions, tables, read: readerOf(file.db) };
   }
 
-  private requireOpenDatabase(): void {
-    if (this.parts.program.logsEffects === true) return;
-    throw new StorageError(
-      "open",
-      "the cluster has changed over to openDatabase, whose log openSqlite can't apply; call openDatabase with the same options",
+  private effectsOn(connected: Connected): EffectsMachine {
+    const { program, clock, cluster } = this.parts;
+    return new EffectsMachine(
+      {
+        program,
+        clock,
+        access: this.access,
+        journal: this.journaling,
+        timers: this.timers,
+        agreedFormat: () => cluster?.agreedFormat() ?? 0,
+        reading: (read) => this.reading(read),
+        warn: (warning) => this.warnings.next(warning),
+        onCommitFailed: (error) => this.alerts.next(commitFailed(error)),
+        onDiverged: (divergence) => this.diverged.next(divergence),
+      },
+      connected,
     );
-  }
-
-  private warnOfHazard(hazard: string): void {
-    if (this.parts.program.logsEffects !== true) this.warnings.next(legacyHazard(hazard));
-  }
-
-  private warnOfSchema(): void {
-    const definitions = definitionsOf(this.opened.file.db);
-    if (this.rules === "strict") for (const hazard of hazardsIn(definitions)) this.warnOfHazard(hazard);
-    if (!this.logsEffects || this.pending !== null) return;
-    // A member that starts doesn't know the agreed format yet.
-    const [refused] = refusedTimesIn(definitions, this.agreedFormat || SCHEMA_RULES_FORMAT);
-    if (refused !== undefined) this.warnings.next({ code: "RXRAFT_SQL_HAZARD", message: refused.message });
-  }
-
-  private get agreedFormat(): number {
-    return this.parts.cluster?.agreedFormat() ?? 0;
   }
 
   /** If `write` finds the disk full, frees what can be freed, and tries once more. */
@@ -520,7 +429,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   }
 
   private answering<T>(read: (place: Opened) => T): T {
-    this.requireNoDoubt();
+    this.legacy.requireNoDoubt();
     return this.reading(read);
   }
 
@@ -539,10 +448,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     this.migrations.next(migrations);
     this.show(index, news);
     this.journaling.journal.publish();
-    this.warnOfSchema();
-    const declared = this.parts.program.migrations.length;
-    if (this.logsEffects && migrations.length === 0 && declared < inherited)
-      this.warnings.next(migrationSkipped(inherited, declared));
+    this.inner.warnOfSchema(this.pending !== null);
   }
 
   private show(index: LogIndex, news?: News): void {
@@ -563,16 +469,15 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   /** Null before the changeover, when each batch has its own. */
   private get transaction(): OpenTransaction | null {
-    const place = this.opened;
-    return "transaction" in place ? place.transaction : null;
+    return this.opened.effects?.transaction ?? null;
+  }
+
+  private get inner(): InnerMachine {
+    return this.opened.effects ?? this.legacy;
   }
 
   private get opened(): Opened {
     if (this.place === null) throw new StoppedError("stopped");
     return this.place;
   }
-}
-
-function rulesAfter(migrations: readonly LoggedMigration[]): Rules {
-  return migrations.some(({ refusal }) => refusal === null) ? "strict" : "example";
 }

@@ -38,8 +38,8 @@ export class DoubtWatch {
     this.gate = new Gate(clock, maxPendingProposals);
     lifetime.add(() => this.gate.close(host.node.metrics.value.runningState));
     const review = (): void => {
-      const { doubtedAt } = machine;
-      if (doubtedAt !== null && host.node.comparer.confirmedAt >= doubtedAt) machine.endDoubt();
+      const { doubtedAt } = machine.legacy;
+      if (doubtedAt !== null && host.node.comparer.confirmedAt >= doubtedAt) machine.legacy.endDoubt();
       this.gate.review();
     };
     lifetime.add(stream.published.subscribe(review));
@@ -50,14 +50,14 @@ export class DoubtWatch {
     const { host, machine } = this.parts;
     const limits = limitsOf("propose", options, timeoutMs, this.internals.clock);
     const wholeMs = Math.max(limits.timeoutMs, options.commitTimeoutMs ?? 0);
-    machine.requireNoDoubt();
+    machine.legacy.requireNoDoubt();
     const applied = await host.submit(command, options);
-    const { doubtedAt } = machine;
+    const { doubtedAt } = machine.legacy;
     if (doubtedAt === null) return applied;
     const cause = doubtAbout(doubtedAt);
     const unknown = new ProposalIndeterminateError("resultLost", { cause, diagnosis: cause.message });
     const isOpen = (): boolean =>
-      machine.doubtedAt !== null && this.internals.stream.fold.current.comparison?.verdict !== "differ";
+      machine.legacy.doubtedAt !== null && this.internals.stream.fold.current.comparison?.verdict !== "differ";
     // The comparison may outlast an attempt, and the doubt would refuse the next one. So wait for the call's whole time.
     const whole = { ...limits, timeoutMs: wholeMs, deadline: limits.deadline + wholeMs - limits.timeoutMs };
     await this.gate
@@ -65,7 +65,7 @@ export class DoubtWatch {
       .catch(() => {
         throw unknown;
       });
-    if (machine.doubtedAt !== null) throw unknown;
+    if (machine.legacy.doubtedAt !== null) throw unknown;
     return applied;
   }
 }

@@ -80,7 +80,7 @@ export class LegacyMember extends Member {
 
   intercept(command: unknown, options: CallOptions, timeoutMs: number): Promise<Applied<unknown>> | null {
     const { machine } = this.parts;
-    const mayDoubt = machine.pending !== null || machine.doubtedAt !== null;
+    const mayDoubt = machine.pending !== null || machine.legacy.doubtedAt !== null;
     return mayDoubt && this.isTransaction(command) ? this.doubts.propose(command, options, timeoutMs) : null;
   }
 

@@ -8,13 +8,13 @@ const RESULT_BYTES = 32 << 20;
 /** Takes a checkpoint whenever the stored results have grown too much. The snapshot policy counts only the entries. */
 export function boundResults(machine: SqliteMachine, node: HostNode): Subscription {
   const dropResults = async (): Promise<void> => {
-    machine.newResultBytes = 0;
+    machine.legacy.newResultBytes = 0;
     await node.takeSnapshot();
     node.compactLog(1); // while the log is whole, a start may replay all of it, and needs every result
   };
   return machine.current
     .pipe(
-      filter(() => machine.newResultBytes > RESULT_BYTES),
+      filter(() => machine.legacy.newResultBytes > RESULT_BYTES),
       exhaustMap(() => dropResults().catch(() => undefined)), // `SnapshotFailed` reports it, or the node has ended
     )
     .subscribe();
