@@ -567,7 +567,7 @@ export class Engine {
   /**
    * Handles a fatal error. No further turn runs. `onFault` is called in a microtask, after the current turn has ended.
    */
-  private fail(operation: string, error: unknown): void {
+  fail(operation: string, error: unknown): void {
     if (this.hasEnded) return;
     this.hasEnded = true;
     this.loop.close();

@@ -6,7 +6,7 @@ import type { Clock, Committed } from "../../base/ports.js";
 import { isPipeCommand } from "../coordination/pipes/commands.js";
 import { TimerTable } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
-import { invariant } from "../../core/invariant.js";
+import { invariant, InvariantError } from "../../core/invariant.js";
 import type { OwnDatabase } from "../../node/engine/databases/own-database.js";
 import { REJOIN } from "../../node/engine/databases/start.js";
 import { BugWarnings } from "../bug-warnings.js";
@@ -84,6 +84,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   /** Emits the entry of the changeover. */
   readonly changedOver = new Subject<LogIndex>();
   readonly diverged = new Subject<Divergence>();
+  /** Emits if a commit that nobody waits for finds an invariant broken. */
+  readonly broken = new Subject<InvariantError>();
   /** May repeat itself. */
   readonly warnings = new Subject<Warning>();
   /** Warnings about the disk and the driver. Each is news, even if its text is not. */
@@ -403,7 +405,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
         agreedFormat: () => cluster?.agreedFormat() ?? 0,
         reading: (read) => this.reading(read),
         warn: (warning) => this.warnings.next(warning),
-        onCommitFailed: (error) => this.alerts.next(commitFailed(error)),
+        onCommitFailed: (error) =>
+          error instanceof InvariantError ? this.broken.next(error) : this.alerts.next(commitFailed(error)),
         onDiverged: (divergence) => this.diverged.next(divergence),
       },
       connected,

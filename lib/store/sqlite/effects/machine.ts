@@ -2,6 +2,7 @@ import type { Statement } from "better-sqlite3";
 import { SCHEMA_RULES_FORMAT } from "../../../base/formats.js";
 import type { Clock } from "../../../base/ports.js";
 import type { LogIndex } from "../../../core/entry.js";
+import { invariant } from "../../../core/invariant.js";
 import { withLongStacks } from "../../bug-warnings.js";
 import type { TimerTable } from "../../coordination/timer-table.js";
 import type { StoreEntry } from "../../reducer/replicated-machine.js";
@@ -35,6 +36,8 @@ interface EffectsParts extends Pick<ApplyContext, "program" | "access" | "journa
 export class EffectsMachine implements InnerMachine {
   readonly transaction: OpenTransaction;
   private readonly place: ApplyContext & Connected;
+  /** The last entry that this machine has applied. */
+  private appliedIndex: LogIndex = 0;
 
   constructor(
     private readonly parts: EffectsParts,
@@ -75,8 +78,11 @@ export class EffectsMachine implements InnerMachine {
     changedAt: LogIndex,
     wills: Set<LogIndex> | null,
   ): BatchReport {
-    const { command } = batch.at(-1) as StoreEntry<unknown>;
+    const { index: first } = batch[0] as StoreEntry<unknown>;
+    const { index, command } = batch.at(-1) as StoreEntry<unknown>;
+    invariant(first > this.appliedIndex, () => `entry ${first} would be applied after entry ${this.appliedIndex}`);
     const outcomes = applyEffects(this.place, batch, mark, changedAt, wills);
+    this.appliedIndex = index;
     const kind = isEffectEntry(command) ? command.kind : null;
     return {
       outcomes,

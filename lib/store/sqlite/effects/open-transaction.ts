@@ -1,6 +1,6 @@
 import { StorageError, StorageFullError } from "../../../base/errors.js";
 import type { Clock } from "../../../base/ports.js";
-import { invariant } from "../../../core/invariant.js";
+import { invariant, InvariantError } from "../../../core/invariant.js";
 import { rollBack } from "../batch.js";
 import { codeOf, type Database, reasonOf } from "../driver.js";
 import type { Sql } from "../program.js";
@@ -55,6 +55,7 @@ export class OpenTransaction {
 
   /** Comes before the statements of a batch. */
   begin(): void {
+    invariant(this.trial === "none", () => "a batch would be applied inside a trial, and be rolled back with it");
     if (this.db.inTransaction) return;
     this.restore();
     if (this.batches.length === 0) this.sql`BEGIN`;
@@ -100,6 +101,7 @@ export class OpenTransaction {
 
   /** Throws like `recover`. No transaction of the application may name this savepoint; see `Writer`. */
   beginTrial(): void {
+    invariant(this.trial === "none", () => "a trial would begin inside another, and see its writes");
     this.recover();
     this.orRollBack(() => (this.db.inTransaction ? this.sql`SAVEPOINT raft_calls` : this.sql`BEGIN`));
     this.trial = "running";
@@ -174,7 +176,7 @@ export class OpenTransaction {
     try {
       this.commit();
     } catch (error) {
-      if (!this.hasFailed) this.onFailure(error);
+      if (!this.hasFailed || error instanceof InvariantError) this.onFailure(error);
       this.hasFailed = true;
       this.cancelTimer = this.clock.schedule(RETRY_MS, () => this.commitOnTime());
     }

@@ -7,6 +7,7 @@ import {
 } from "../../../base/errors.js";
 import { fieldsOf } from "../../../base/fields.js";
 import type { Clock } from "../../../base/ports.js";
+import { invariant, InvariantError } from "../../../core/invariant.js";
 import { type Basis, isStale } from "../../sessions/basis.js";
 import type { Host } from "../../sessions/hosting.js";
 import type { SqliteMachine } from "../machine.js";
@@ -90,6 +91,7 @@ export class Round {
           attempts.push({ pending, entry: PROBE, basis: { after: null }, earlier, state: "undecided" });
         else after = this.tryItem(pending, earlier, trial, after);
       } catch (thrown) {
+        if (thrown instanceof InvariantError) throw thrown;
         const error = machine.noted(thrown);
         if (!isSpeculative) return pending.reject(error);
         // No verdict would confirm this error, and rows that never commit may have caused it.
@@ -104,6 +106,7 @@ export class Round {
   /** Settles the items, except those whose entries are stale. Resolves with these. The round must not be empty. */
   async propose(bid: Bid): Promise<Pending[]> {
     const { attempts } = this;
+    this.checkAttempts();
     const last = attempts.at(-1) as Attempt;
     last.basis = { ...last.basis, turn: bid };
     // Only proposals with equal time limits share a message. The queue keeps the limit of each caller.
@@ -127,6 +130,24 @@ export class Round {
     const basis: Basis = hasWritten ? { after, head: this.parts.newHead() } : { after };
     this.attempts.push({ pending, entry, error, basis, earlier, state: "undecided" });
     return basis.head ?? after;
+  }
+
+  /** Comes before the first entry is proposed, so that a bug stops this member, and doesn't reach the log. */
+  private checkAttempts(): void {
+    const { attempts, ground } = this;
+    let previous = 0;
+    for (const { pending, entry, earlier } of attempts) {
+      invariant(pending.number > previous, () => `work item ${pending.number} has run after item ${previous}`);
+      previous = pending.number;
+      // Its trial has rolled back all that came before it.
+      invariant(
+        entry.kind !== "migration" || (attempts.length === 1 && ground.forecast.effects.length === 0),
+        () => "a migration has shared its trial with other entries",
+      );
+      if (earlier === undefined) continue;
+      invariant(earlier.state === "undecided", () => `an attempt that is ${earlier.state} would be repeated`);
+      invariant(pending.item.envelope.type === "command", () => "work without a session might take effect twice");
+    }
   }
 
   /**

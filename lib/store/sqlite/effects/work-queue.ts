@@ -2,6 +2,7 @@ import { type Applied, Deadlines, listen } from "../../../base/call.js";
 import { OverloadedError, ProposalIndeterminateError, TimeoutError } from "../../../base/errors.js";
 import type { Limits } from "../../../base/limits.js";
 import type { Clock } from "../../../base/ports.js";
+import { invariant } from "../../../core/invariant.js";
 import { PendingBytes } from "../../pending-bytes.js";
 import type { NumberedCommand } from "../../sessions/session-command.js";
 import type { Trial, Tried } from "./trial.js";
@@ -117,6 +118,7 @@ export class WorkQueue {
   /** They keep their place before all later items. */
   putBack(items: readonly Pending[]): void {
     if (items.length === 0) return;
+    invariant(!items.some((each) => this.waiting.has(each)), () => "a work item was both in a round and in the queue");
     this.waiting = new Set([...items, ...this.waiting].sort((a, b) => a.number - b.number));
     for (const pending of items) {
       const { signal } = pending.item.limits;

@@ -2,6 +2,7 @@ import { cpSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
 import Database from "better-sqlite3";
+import { InvariantError } from "../../../../lib/core/invariant.js";
 import { StorageError, StorageFullError } from "../../../../lib/index.js";
 import { loadDriver } from "../../../../lib/store/sqlite/driver.js";
 import type { Effect, EffectEntry } from "../../../../lib/store/sqlite/effects/entries.js";
@@ -102,6 +103,18 @@ describeWithSqlite("the commits of openDatabase", () => {
     expect(await afterKill()).toEqual({ mark: "mark 2", texts: [] });
     await member.clock.advance(1);
     expect(await afterKill()).toEqual({ mark: "mark 4", texts: ACKNOWLEDGED });
+  });
+
+  it("assert that neither a batch nor a trial comes inside a trial, and lose no row by that", () => {
+    const entry = member.try("add", "three");
+    for (const intrude of [() => member.apply(entry), () => member.try("add", "four")])
+      expect(() => member.machine.rehearse<unknown>(0, 4 << 20, intrude)).toThrow(InvariantError);
+    expect(member.machine.query(texts)).toEqual(ACKNOWLEDGED);
+  });
+
+  it("assert that a migration has a batch of its own", () => {
+    const { entry } = member.machine.rehearse(0, 4 << 20, (trial) => trial.migrate("CREATE TABLE more (id)"));
+    expect(() => member.apply(member.try("add", "three"), entry)).toThrow(InvariantError);
   });
 
   it("come at once when the entries reach 1 MiB", async () => {

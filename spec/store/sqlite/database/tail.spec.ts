@@ -1,5 +1,6 @@
 import { MAX_TAIL } from "../../../../lib/base/node-hook.js";
 import type { Entry } from "../../../../lib/core/entry.js";
+import { InvariantError } from "../../../../lib/core/invariant.js";
 import { TailFeed } from "../../../../lib/node/engine/tail-feed.js";
 import { Tail } from "../../../../lib/store/sqlite/effects/tail.js";
 import { valueCodec } from "../../../../lib/store/sqlite/entries.js";
@@ -50,6 +51,16 @@ describe("the tail of a database's log", () => {
     tail.add([entryOf(1, 1, "a", "b"), entryOf(2, 1, "b", "c"), entryOf(3, 1, "c", "d")]);
     tail.add([entryOf(1, 1, "a", "b"), entryOf(2, 2, "b", "e")]);
     expect(tail.forecast(tableAt("a"))).toMatchObject({ head: "e", effects: [{ seed: "b" }, { seed: "e" }] });
+  });
+
+  it("asserts that its entries are in order", () => {
+    tail.add([entryOf(2, 1, "a", "b"), entryOf(1, 1, "b", "c")]);
+    expect(() => tail.forecast(tableAt("a"))).toThrow(InvariantError);
+  });
+
+  it("asserts that no uncommitted write leads back to the applied head", () => {
+    tail.add([entryOf(1, 1, "a", "b"), entryOf(2, 1, "b", "a")]);
+    expect(() => tail.forecast(tableAt("a"))).toThrow(InvariantError);
   });
 
   it("repeats no entry that a snapshot has brought", () => {
