@@ -91,10 +91,10 @@ describeWithSqlite("a broken invariant of openDatabase", () => {
   });
 });
 
-describeWithSqlite("a broken invariant in the application's thread", () => {
+long(describeWithSqlite)("a broken invariant in the application's thread", () => {
   const cluster = clusters();
 
-  long(it)("stops the node's own thread too, and the member starts again with its rows", async () => {
+  it("stops the node's own thread too, and the member starts again with its rows", async () => {
     const members = await cluster("a");
     const db = await members.database("a", PROGRAM, { isolate: true });
     await db.run("add", "first");
