@@ -37,6 +37,8 @@ export class TimerInvariants {
   readonly #uses = new Map<LogIndex, { readonly index: LogIndex; readonly at: number }>();
   /** The sessions that may end at any moment: those that are closed, and those of members, which may be evicted. */
   readonly #mayEnd = new Set<LogIndex>();
+  /** The entry that has ended each session. */
+  readonly #endedAt = new Map<LogIndex, LogIndex>();
   #now = 0;
 
   /** @param wrongId the server whose wall clock may be wrong. */
@@ -66,6 +68,11 @@ export class TimerInvariants {
       "timers fire alike on all members",
       () => `at ${index}, the reducer of ${id} gets ${textOf(reduction)}, that of another server ${textOf(agreed)}`,
     );
+  }
+
+  /** Call this when a server has ended a session. It may come before `applied` for earlier entries of the batch. */
+  sessionEnded(session: LogIndex, index: LogIndex): void {
+    this.#endedAt.set(session, index);
   }
 
   /** Call this when the first server has applied an entry. @param action what it has passed to the reducer. */
@@ -136,6 +143,9 @@ export class TimerInvariants {
       () =>
         `entry ${index} fires the wills of session ${session}, ${silentMs.toFixed(0)} ms after its entry ${use.index}`,
     );
+    // The proposer did not know of that end. A later entry, with the index 0, fires these wills.
+    if (activeIndex !== 0 && (this.#endedAt.get(session) ?? Infinity) < index)
+      return this.cluster.count("checked", "will that the end of its session has put off");
     this.cluster.count("checked", activeIndex === 0 ? "will of a client that has stopped" : "will of a silent client");
     for (const [name, { ring }] of wills) {
       this.#pending.delete(name);

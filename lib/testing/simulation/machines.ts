@@ -142,6 +142,10 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
     passDatabase(sessions, this);
     passComparable(sessions, this);
     this.notices = sessions.notices;
+    sessions.notices.subscribe((notice) => {
+      if (notice.type === "SessionExpired" || notice.type === "SessionClosed")
+        server.cluster.stores?.time?.timers.sessionEnded(notice.session, notice.index);
+    });
     this.layers = { inner, sessions };
     this.versioning = { version, neededFor: (command) => sessions.versioning?.neededFor(command) ?? 0 };
   }
