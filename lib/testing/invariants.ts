@@ -1,5 +1,5 @@
 import { RaftError } from "../base/errors.js";
-import { type Configuration, membersOf, NO_CONFIGURATION } from "../core/configuration.js";
+import { type Configuration, isOnlyVoter, membersOf, NO_CONFIGURATION } from "../core/configuration.js";
 import {
   type Entry,
   type Incarnation,
@@ -295,6 +295,16 @@ export class Invariants {
   /** The last index that the server's core knows to be applied; 0 if the server is down. */
   appliedIndexOf(id: NodeId): LogIndex {
     return this.#server(id).run?.status?.applied.index ?? 0;
+  }
+
+  /**
+   * True if the server's core leads this term as the only voter, so that its lease has no deadline.
+   * @internal
+   */
+  hasEndlessLease(id: NodeId, term: Term): boolean {
+    const status = this.#servers.get(id)?.run?.status;
+    if (status?.term !== term || status.leadership?.leaseValid !== true) return false;
+    return isOnlyVoter(status.effective.configuration, id);
   }
 
   /** Call this once the faults have ended. Checks that every member has applied the same log up to index `through`. */

@@ -80,7 +80,12 @@ export class Jobs {
     return onSchedule(run.node as ScheduleNode, "* * * * * *", job, options);
   }
 
-  /** The check waits until the simulation has reached the time that a busy thread's own clock shows already. */
+  /**
+   * The check waits until the simulation has reached the time that a busy thread's own clock shows already.
+   *
+   * Unlike a real thread, that thread reads the lease as it was before its work. A deadline still tells it the truth. But a
+   * sole voter's lease has none, and may end during the work. So such a start is checked at the time of that reading.
+   */
   #checkStart(run: ServerRun, term: Term, what: string): void {
     const { cluster } = this;
     const check = (): void => {
@@ -93,7 +98,7 @@ export class Jobs {
       );
     };
     const busyMs = run.thread?.busyMs ?? 0;
-    if (busyMs === 0) cluster.guard(check);
+    if (busyMs === 0 || cluster.invariants.hasEndlessLease(run.server.id, term)) cluster.guard(check);
     else run.process.schedule(busyMs, () => cluster.guard(check));
   }
 
