@@ -19,7 +19,7 @@ interface Recipe {
 
 const go = (module: string, path: string): Recipe => ({
   sources: ["peers/load", `peers/${module}`],
-  script: `go build -C "$BENCH/peers/${module}" -trimpath -o "$PWD/program" ${path}`,
+  script: `go build -C "$BENCH/peers/${module}" -mod=readonly -trimpath -o "$PWD/program" ${path}`,
 });
 
 /** Without a better-sqlite3 of its own, a release finds the compiled one of this repository. */
@@ -30,24 +30,25 @@ const releaseAt = (commit: string): Recipe => ({
     rm -rf node_modules/better-sqlite3`,
 });
 
-/** How to build each peer from its usual packages, and the two programs that slow down disks and links. */
+/** How to build each peer from its locked packages, and the two programs that slow down disks and links. */
 const RECIPES = {
   "hashicorp/raft": go("hashicorp", "."),
   "etcd/raft": go("etcd", "./raft"),
   "etcd's client": go("etcd", "./client"),
   "etcd's locks and watches": go("etcd", "./store"),
   etcd3: {
-    sources: [],
-    script: `echo {} > package.json; npm install --silent --no-audit --no-fund --ignore-scripts etcd3@1.1.2
+    sources: ["peers/etcd3"],
+    script: `cp "$BENCH"/peers/etcd3/package*.json .; npm ci --silent --no-audit --no-fund --ignore-scripts
       ln -s node_modules/etcd3 program`,
   },
+  // Like PostgreSQL and Redis, the server has the version that the distribution ships. The report names it.
   etcd: {
     sources: [],
     script: "apt-get download etcd-server; dpkg -x etcd-server_*.deb deb; mv deb/usr/bin/etcd program; rm -r *deb",
   },
   openraft: {
     sources: ["peers/openraft"],
-    script: `cp -R "$BENCH/peers/openraft/." .; cargo build --release --target-dir ../target
+    script: `cp -R "$BENCH/peers/openraft/." .; cargo build --locked --release --target-dir ../target
       cp ../target/release/bench-openraft program`,
   },
   [BASELINE]: releaseAt(BASELINE),
