@@ -178,7 +178,7 @@ describe("npm run bench", () => {
   });
 
   it.each([
-    [["latency"], 'there is no part "latency"; the parts are spread, light, '],
+    [["latency"], 'there is no part "latency"; the parts are counted, spread, light, '],
     [
       ["--against", "nowhere"],
       "--against: nowhere has no index.js; run `npm run build` in that clone and name its dist directory",

@@ -11,19 +11,16 @@ import { lockEvents } from "./parts/clients/events.js";
 import { handOver, heldLocks } from "./parts/clients/locks.js";
 import { liveState } from "./parts/clients/state.js";
 import { comparison } from "./parts/comparison.js";
+import { counted, LAST_RELEASE } from "./parts/counted.js";
 import { data } from "./parts/data.js";
-import { database } from "./parts/database.js";
 import { delays, stalls } from "./parts/delays.js";
 import { followed } from "./parts/followed.js";
 import { hops } from "./parts/hops.js";
 import { largeCommands, library, manyKeys } from "./parts/library.js";
 import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
 import { largeState, restart } from "./parts/recovery.js";
-import { regression } from "./parts/regression.js";
 import { rejoin } from "./parts/rejoin.js";
-import { release } from "./parts/release.js";
 import { requests } from "./parts/requests.js";
-import { saturated } from "./parts/saturated.js";
 import { service } from "./parts/service.js";
 import { soak } from "./parts/soak.js";
 import { sqlite } from "./parts/sqlite.js";
@@ -38,16 +35,14 @@ import { type Setting, Stage } from "./stage.js";
 
 /** The parts, in the order in which they run. Parts with the same function run together. */
 const PARTS = [
+  { name: "counted", measure: counted, title: `the work for one call, counted and not timed, beside ${LAST_RELEASE}` },
   { name: "spread", measure: requests, title: "separate calls on all members, beside hashicorp/raft and etcd" },
   { name: "light", measure: requests, title: "latency and CPU time at 10 to 1,000 writes a second, beside the same" },
-  { name: "orders", measure: orders, title: "writes and reads of openDatabase, beside PostgreSQL and rxraft 0.2.0" },
-  { name: "limiter", measure: limiter, title: "writes and reads of a rate limiter, beside Redis and rxraft 0.2.0" },
+  { name: "orders", measure: orders, title: "writes and reads of openDatabase, beside PostgreSQL" },
+  { name: "limiter", measure: limiter, title: "writes and reads of a rate limiter, beside Redis" },
   { name: "zones", measure: zones, title: "the orders and a hot row with slow links and disks, beside PostgreSQL" },
   { name: "hops", measure: hops, title: "the orders in three zones on a virtual clock, beside rxraft 0.3.0" },
-  { name: "saturated", measure: saturated, title: "the peak rate of orders on loopback, beside rxraft 0.3.0" },
   { name: "followed", measure: followed, title: "the cost of 1,000 followed queries for the writes of their member" },
-  { name: "regression", measure: regression, title: "the rates and the memory of spread, beside rxraft 0.2.0" },
-  { name: "release", measure: release, title: "calls, arrays, catch-up and replay, beside rxraft 0.1.0" },
   { name: "dispatch", measure: library, title: "a store in three processes, beside hashicorp/raft" },
   { name: "propose", measure: library, title: "a state machine in three processes, beside hashicorp/raft" },
   { name: "secret", measure: library, title: "dispatch with the option secret" },
@@ -68,7 +63,7 @@ const PARTS = [
   { name: "data", measure: data, title: "a Table of a million rows; 1,000 live queries on it, and on SQLite" },
   { name: "subscriber", measure: subscriber, title: "the cost of events" },
   { name: "events", measure: lockEvents, title: "the cost of the events of locks, also in the bundle" },
-  { name: "transitions", measure: transitions, title: "the cost of store.transitions, beside rxraft 0.2.0" },
+  { name: "transitions", measure: transitions, title: "the cost of store.transitions" },
   { name: "compare", measure: comparison, title: "the cost of comparing the members' states" },
   { name: "delays", measure: delays, title: "slow disks and slow links" },
   { name: "stalls", measure: stalls, title: "a blocked application and stalled disks" },
@@ -76,27 +71,21 @@ const PARTS = [
   { name: "state", measure: largeState, title: "snapshots of a large state, beside a writer" },
   { name: "step", measure: longestStep, title: "the longest synchronous step" },
   { name: "waiting", measure: waiting, title: "the cost of a proposal while others wait" },
-  {
-    name: "database",
-    measure: database,
-    title: "only on request: orders with openDatabase, beside openSqlite of 0.2.0",
-  },
   { name: "batch", measure: batch, title: "only on request: an order as a batch of d1Of, beside a transaction" },
-  { name: "pipe", measure: pipe, title: "only on request: the cost of a pipe and of its backlog, beside rxraft 0.3.0" },
+  { name: "pipe", measure: pipe, title: "only on request: the cost of a pipe and of its backlog" },
   { name: "sqlite", measure: sqlite, title: "only on request: rxraft/sqlite with a small and a large database" },
   { name: "rejoin", measure: rejoin, title: "only on request: the disk space and the time to replace a SQLite member" },
   { name: "soak", measure: soak, title: "only on request: the memory of the orders service over 30 minutes" },
 ];
 const NAMES = PARTS.map(({ name }) => name);
-const ON_REQUEST = ["database", "batch", "pipe", "sqlite", "rejoin", "soak"];
+const ON_REQUEST = ["batch", "pipe", "sqlite", "rejoin", "soak"];
 
 const USAGE = `npm run bench -- [part …] [options]
 
 Measures this library beside its peers, and prints its figures and budgets. The first run builds the peers in
 .build/peers, with Go, Rust, npm and apt. It names a peer that it can't build, and leaves it out.
 The parts orders and zones start PostgreSQL, and limiter starts Redis: apt install postgresql redis-server.
-The parts orders, zones, hops, saturated, followed, data, database, batch, pipe, sqlite, rejoin and soak need
-npm run build:sqlite.
+The parts counted, orders, zones, hops, followed, data, batch, pipe, sqlite, rejoin and soak need npm run build:sqlite.
 
 Parts (default: all but those on request):
 ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
@@ -112,11 +101,12 @@ ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
   --only <words>        in the parts orders and limiter, measure only the rows with all these words, such as
                         read,remote,64. May be given more than once. The words are write, read or stale; follower,
                         remote or spread; 1, 3 or 64 callers; and budget, for a row that has one.
+                        In the part counted, they are propose, dispatch, limiter, order or read; and 1, 63 or 64.
   --no-peers            measure only rxraft
   --build <directory>   the build to measure (default: dist)
   --against <build>     another build, such as ../other-clone/dist, which takes turns with this one in the parts
                         spread, light, orders, limiter, dispatch, propose, memory, service, handover, live, remote,
-                        held, large, transitions, pipe, rejoin and zones. In hops and saturated, it replaces the release.
+                        held, large, rejoin and zones. In counted and hops, it replaces the release.
                         May be given more than once. "--against dist" shows how much the ratios vary by chance.
   --help                this text
 `;

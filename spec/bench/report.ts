@@ -1,12 +1,18 @@
+import { MEASURES } from "./counted/costs.js";
 import type { Contestant, Results } from "./turns.js";
 
 const besideHeader = (server: string): string[] => [
   ...["call", "callers are", "callers", "rxraft, per second", `${server}, per second`, `rxraft / ${server}`],
-  ...["0.2.0, per second", "rxraft / 0.2.0", "rxraft's p99, ms", `${server}'s p99, ms`],
+  ...["rxraft's p99, ms", `${server}'s p99, ms`],
 ];
 
 const TABLES = {
   budgets: { title: "Budgets", header: ["workload", "measured", "budget", "verdict"] },
+  counted: { title: "Counted costs of one call, on all three members", header: ["workload", "build", ...MEASURES] },
+  changes: {
+    title: "The largest changes of the counted costs",
+    header: ["workload", "against", "change for one call", "function or statement"],
+  },
   rates: { title: "Rates", header: ["workload", "system", "calls per second", "p99, ms", "first row / this row"] },
   orders: { title: "Orders, beside PostgreSQL", header: besideHeader("PostgreSQL") },
   limiter: { title: "A rate limiter, beside Redis", header: besideHeader("Redis") },
@@ -47,6 +53,8 @@ type Budget = { readonly atLeast: readonly number[] } | { readonly atMost: reado
 export class Report {
   readonly #rows: Record<Table, string[][]> = {
     budgets: [],
+    counted: [],
+    changes: [],
     rates: [],
     orders: [],
     limiter: [],
@@ -64,7 +72,7 @@ export class Report {
   constructor(private readonly show: (text: string) => void) {}
 
   /** @param measured one value for each limit; none if a peer is missing. */
-  budget(workload: string, measured: readonly number[], budget: Budget): void {
+  budget(workload: string, measured: readonly number[], budget: Budget, format = numbers): void {
     const isUpper = "atMost" in budget;
     const limits = isUpper ? budget.atMost : budget.atLeast;
     const verdicts = measured.map((value, at) => {
@@ -72,7 +80,7 @@ export class Report {
       return (isUpper ? value <= limit : value >= limit) ? "met" : "**missed**";
     });
     const verdict = (new Set(verdicts).size > 1 ? verdicts.join(" / ") : verdicts[0]) ?? "not measured";
-    this.row("budgets", workload, numbers(measured), `${isUpper ? "at most " : ""}${numbers(limits)}`, verdict);
+    this.row("budgets", workload, format(measured), `${isUpper ? "at most " : ""}${numbers(limits)}`, verdict);
   }
 
   /** Adds a row for each contestant. */

@@ -9,7 +9,7 @@ import { buildTool, type Tool } from "./tools.js";
 
 export interface Setting {
   readonly parts: readonly string[];
-  /** Selects rows of the parts `orders` and `limiter`; see `selectRows`. */
+  /** Selects rows of the parts `orders`, `limiter` and `counted`; see rows.ts. */
   readonly only: readonly string[];
   /** The directory with the library's `index.js`. */
   readonly build: string;
@@ -103,9 +103,9 @@ export class Stage {
   }
 
   /** Starts what a part's budgets refer to: the builds of `--against`, or else a release. */
-  async baselines<T>(name: string, release: Tool, start: (name: string, build: string) => Promise<T>): Promise<T[]> {
+  async baselines<T>(release: Tool, start: (name: string, build: string) => Promise<T>): Promise<T[]> {
     if (this.setting.against.length > 0) return await this.otherBuilds(start);
-    return await this.peer(name, () => start(name, this.tool(release)));
+    return await this.peer(release, (name) => start(name, this.tool(release)));
   }
 
   async close(): Promise<void> {

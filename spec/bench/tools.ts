@@ -3,13 +3,6 @@ import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 
-/** Release 0.1.0, which the budgets of the part `release` refer to. */
-export const BASELINE = "9f8f2c74";
-/** Release 0.2.0, which those of the other parts refer to. */
-export const SQLITE_BASELINE = "558c4bf2";
-/** Release 0.3.0, the last one without pipes. */
-export const PIPE_BASELINE = "63e16fed";
-
 interface Recipe {
   /** Folders of spec/bench. A change in them causes a new build. */
   readonly sources: readonly string[];
@@ -51,9 +44,8 @@ const RECIPES = {
     script: `cp -R "$BENCH/peers/openraft/." .; cargo build --locked --release --target-dir ../target
       cp ../target/release/bench-openraft program`,
   },
-  [BASELINE]: releaseAt(BASELINE),
-  [SQLITE_BASELINE]: releaseAt(SQLITE_BASELINE),
-  [PIPE_BASELINE]: releaseAt(PIPE_BASELINE),
+  "rxraft 0.3.0": releaseAt("63e16fed"),
+  "rxraft 0.4.0": releaseAt("2fe6aace"),
   "slow disk": { sources: ["delays"], script: 'cc -O2 -shared -fPIC -o program "$BENCH/delays/slow-disk.c" -ldl' },
   "slow link": { sources: ["delays"], script: 'cc -O2 -pthread -o program "$BENCH/delays/slow-link.c"' },
 } satisfies Record<string, Recipe>;

@@ -5,7 +5,7 @@ import { startWorkloadCluster, type WorkloadCluster } from "../workload-cluster.
 /** An order as a batch of `d1Of`, beside the declared transaction with the same statements. The callers are on a follower. */
 export async function batch(stage: Stage): Promise<void> {
   const start = async (name: string, usesBatches: boolean): Promise<WorkloadCluster> => {
-    const task = { build: stage.setting.build, work: "orders", opener: "openDatabase", usesBatches } as const;
+    const task = { build: stage.setting.build, work: "orders", usesBatches } as const;
     return await warmUp(stage, await startWorkloadCluster(stage, name, task), 1, 64);
   };
   const declared = await start("a declared transaction", false);

@@ -4,7 +4,6 @@ import { numbers } from "../report.js";
 import { BUDGETS, type Row, selectRows, wordsOf } from "../rows.js";
 import { type Server, startPostgres, startRedis } from "../servers.js";
 import type { Stage } from "../stage.js";
-import { SQLITE_BASELINE } from "../tools.js";
 import { type Contestant, inTurns, type Results, run } from "../turns.js";
 import { startClient, startWorkloadCluster } from "../workload-cluster.js";
 import { requireOptimizedDriver } from "../sqlite-driver.js";
@@ -22,7 +21,6 @@ const PLACES = { follower: "on a follower", remote: "in a client", spread: "on a
 interface Systems {
   readonly own: Contestant;
   readonly server: Contestant | undefined;
-  readonly release: Contestant | undefined;
   readonly others: readonly Contestant[];
 }
 
@@ -41,23 +39,19 @@ async function besideServer(stage: Stage, work: Work, startServer: (stage: Stage
   const rows = selectRows(work, only);
   if (rows.length === 0) return stage.report.note(`--only selects no row of the part "${work}"`);
   const start = (name: string, of: string): Promise<Contestant> =>
-    startWorkloadCluster(stage, name, { build: of, work, opener: "openDatabase" });
+    startWorkloadCluster(stage, name, { build: of, work });
 
   const server = hasPeers ? await contestantOf(stage, await startServer(stage), rows) : undefined;
   const own = await start("rxraft", build);
-  const [release] = await stage.peer("rxraft 0.2.0", async (name): Promise<Contestant> => {
-    const task = { build: stage.tool(SQLITE_BASELINE), work, opener: "openSqlite" } as const;
-    return { ...(await startWorkloadCluster(stage, name, task)), takes: ({ operation }) => operation !== "stale" };
-  });
   const others = await stage.otherBuilds(start);
 
-  const contestants = [own, server, release, ...others].filter((each) => each !== undefined);
+  const contestants = [own, server, ...others].filter((each) => each !== undefined);
   for (const each of contestants) {
     const taken = rows.filter((row) => each.takes?.(row) ?? true);
     await warmUp(stage, each, each === server ? taken.map((row) => ({ ...row, place: FIRST_WRITES.place })) : taken);
   }
   const results = await inTurns(stage, contestants, rows, { rounds, seconds: TURN_SHARE * seconds });
-  report(stage, work, rows, results, { own, server, release, others });
+  report(stage, work, rows, results, { own, server, others });
 }
 
 /** A server has one kind of read, and its callers have one place. So rows that differ only in these share a turn. */
@@ -85,28 +79,25 @@ async function warmUp(stage: Stage, contestant: Contestant, rows: readonly Row[]
 }
 
 function report({ report }: Stage, work: Work, rows: readonly Row[], results: Results, systems: Systems): void {
-  const { own, server, release, others } = systems;
+  const { own, server, others } = systems;
   for (const row of rows) {
-    /** Empty if the system has been left out, or lacks the operation. */
+    /** Empty if the system has been left out. */
     const median = (system: Contestant | undefined, measure: "perSecond" | "p99Ms" = "perSecond"): number[] => {
       const at = system === server ? firstAlike(rows, row) : rows.indexOf(row);
-      const value = system === undefined ? NaN : (results.medians(system, measure)[at] ?? NaN);
-      return Number.isNaN(value) ? [] : [value];
+      return system === undefined ? [] : [results.medians(system, measure)[at] ?? NaN];
     };
     const over = (system: Contestant | undefined): number[] =>
       median(system).map((rate) => (median(own)[0] ?? NaN) / rate);
 
     const callers = row.place === "spread" ? `3 × ${Math.floor(row.callers / 3)}` : String(row.callers);
     const labels = [OPERATIONS[row.operation], PLACES[row.place], callers];
-    const rates = [median(own), median(server), over(server), median(release), over(release)];
+    const rates = [median(own), median(server), over(server)];
     report.row(work, ...labels, ...[...rates, median(own, "p99Ms"), median(server, "p99Ms")].map(numbers));
 
     const title = `${work}: ${OPERATIONS[row.operation]}, ${callers} ${PLACES[row.place]}`;
     for (const other of others)
       report.row("rates", title, other.name, ...[median(other), median(other, "p99Ms"), over(other)].map(numbers));
-    for (const budget of BUDGETS[work].filter((each) => each.row === wordsOf(row))) {
-      const name = budget.over === "release" ? "0.2.0" : (server?.name ?? "the server");
-      report.budget(`${title}, over ${name}`, over(systems[budget.over]), { atLeast: [budget.atLeast] });
-    }
+    for (const { atLeast } of BUDGETS[work].filter((each) => each.row === wordsOf(row)))
+      report.budget(`${title}, over ${server?.name ?? "the server"}`, over(server), { atLeast: [atLeast] });
   }
 }

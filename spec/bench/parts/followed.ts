@@ -13,7 +13,7 @@ const TURN_FACTOR = 2;
 export async function followed(stage: Stage): Promise<void> {
   requireOptimizedDriver();
   const { report, setting } = stage;
-  const task = { build: setting.build, work: "orders", opener: "openDatabase" } as const;
+  const task = { build: setting.build, work: "orders" } as const;
   const plain = await startWorkloadCluster(stage, "without followed queries", task);
   const following: Contestant = {
     name: "with 1,000 followed queries",

@@ -4,7 +4,6 @@ import { pooled } from "../open-loop.js";
 import type { VirtualZonesOrders } from "../programs/virtual-zones.js";
 import { numbers } from "../report.js";
 import { type Stage, urlOf } from "../stage.js";
-import { PIPE_BASELINE } from "../tools.js";
 import { noteFailures } from "../turns.js";
 
 const READS = { title: "a follower's read", order: "readOnFollowers", perSecond: 100 } as const;
@@ -23,7 +22,7 @@ interface Latencies {
 export async function hops(stage: Stage): Promise<void> {
   const { report, setting } = stage;
   const own = await measure(stage, "rxraft", setting.build);
-  const others = await stage.baselines("rxraft 0.3.0", PIPE_BASELINE, (name, build) => measure(stage, name, build));
+  const others = await stage.baselines("rxraft 0.3.0", (name, build) => measure(stage, name, build));
   for (const { name, read, write } of others) {
     report.budget(`virtual clock: ${READS.title}, p50 ÷ ${name}`, [own.read.p50Ms / read.p50Ms], { atMost: [0.55] });
     const ratios = [own.write.p50Ms / write.p50Ms, own.write.p99Ms / write.p99Ms];

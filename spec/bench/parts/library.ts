@@ -38,7 +38,7 @@ export async function library(stage: Stage): Promise<void> {
   const otherBuilds = (call: "dispatch" | "propose"): Promise<Cluster[]> =>
     stage.otherBuilds((name, build) => enter(startRxraft(stage, `\`${call}\` of ${name}`, call, { build })));
   if (wants("dispatch")) await otherBuilds("dispatch");
-  const baselines = propose ? await otherBuilds("propose") : [];
+  const others = propose ? await otherBuilds("propose") : [];
 
   const results = await inTurns(stage, clusters, CALLERS);
   report.rates("three processes, 1 / 64 / 1,024 callers", results);
@@ -47,13 +47,7 @@ export async function library(stage: Stage): Promise<void> {
     report.figure(`\`dispatch\` in a cluster's first ${2 * setting.seconds} s over its warm rate, 64 callers`, [share]);
   }
   if (propose) report.figure("memory of three nodes after that load", [residentMiB(propose.members)], "MiB");
-  if (propose)
-    for (const other of baselines) {
-      const ratios = results.ratios(propose, other).slice(1);
-      report.budget(`plain writes, 64 / 1,024 callers ÷ ${other.name}`, ratios, { atLeast: [0.95, 0.95] });
-      const memory = residentMiB(propose.members) / residentMiB(other.members);
-      report.budget(`memory after those writes ÷ ${other.name}`, [memory], { atMost: [1.1] });
-    }
+  for (const { name, members } of others) report.figure(`the same for ${name}`, [residentMiB(members)], "MiB");
   if (secret)
     report.figure(
       "rate with `secret` over without, 1 / 64 / 1,024 callers",

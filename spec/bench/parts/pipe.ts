@@ -1,14 +1,13 @@
 import type { WorkloadMemberTask } from "../programs/workload-member.js";
 import type { Work } from "../programs/workloads.js";
 import type { Stage } from "../stage.js";
-import { PIPE_BASELINE } from "../tools.js";
 import { inTurns, run, warmUp } from "../turns.js";
 import { startWorkloadCluster, type WorkloadCluster } from "../workload-cluster.js";
 
 const WRITES = { callers: 64 };
 const KINDS = { limiter: "a reducer", orders: "SQLite" } as const;
 
-type Start = (name: string, task?: Partial<Pick<WorkloadMemberTask, "build" | "pipe">>) => Promise<WorkloadCluster>;
+type Start = (name: string, task?: Pick<WorkloadMemberTask, "pipe">) => Promise<WorkloadCluster>;
 
 /** What a pipe costs the writes of 64 callers on a follower, with a consumer that costs nothing. */
 export async function pipe(stage: Stage): Promise<void> {
@@ -16,12 +15,7 @@ export async function pipe(stage: Stage): Promise<void> {
     for (const measure of [keepingUp, behind]) {
       const started: WorkloadCluster[] = [];
       const start: Start = async (name, task) => {
-        const cluster = await startWorkloadCluster(stage, name, {
-          build: stage.setting.build,
-          work,
-          opener: "openDatabase",
-          ...task,
-        });
+        const cluster = await startWorkloadCluster(stage, name, { build: stage.setting.build, work, ...task });
         started.push(cluster);
         return await warmUp(stage, cluster, 1, WRITES.callers);
       };
@@ -34,16 +28,12 @@ async function keepingUp(stage: Stage, start: Start, kind: string): Promise<void
   const { report } = stage;
   const plain = await start("without a pipe");
   const piped = await start("with a pipe", { pipe: { isStuck: false } });
-  const earlier = await stage.peer("rxraft 0.3.0", (name) => start(name, { build: stage.tool(PIPE_BASELINE) }));
-  const others = await stage.otherBuilds((name, build) => start(name, { build }));
-  const results = await inTurns(stage, [plain, piped, ...earlier, ...others], [WRITES]);
+  const results = await inTurns(stage, [plain, piped], [WRITES]);
   report.rates(`${kind}, 64 callers`, results);
   report.budget(`${kind}: rate with a pipe ÷ without`, results.ratios(piped, plain), { atLeast: [0.8] });
   report.budget(`${kind}: the pipe keeps up, oldest age of its backlog, ms`, [(await backlogOf(piped)).oldestMs], {
     atMost: [1_000],
   });
-  for (const other of [...earlier, ...others])
-    report.budget(`${kind}: rate without a pipe ÷ ${other.name}`, results.ratios(plain, other), { atLeast: [0.97] });
 }
 
 /** Both clusters get the same load while the larger journal fills, so that their states stay alike. */

@@ -44,7 +44,7 @@ export async function rejoin(stage: Stage): Promise<void> {
   report.budget(`${title}: ${peaks}`, peaksOf(own), { atMost: [1.1, 1.1] });
   for (const other of others) {
     const ratio = median(of(own, "seconds")) / median(of(other, "seconds"));
-    report.budget(`the same: median time over that of ${other.cluster.name}`, [ratio], { atMost: [1] });
+    report.figure(`the same: median time over that of ${other.cluster.name}`, [ratio]);
   }
   for (const filled of all) {
     report.figure(`${title}, ${filled.cluster.name}: each round`, of(filled, "seconds"), "s");

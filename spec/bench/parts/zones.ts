@@ -30,12 +30,7 @@ export async function zones(stage: Stage): Promise<void> {
   const { report, setting } = stage;
   const delays = new Delays(stage);
   const start = async (name: string, build: string): Promise<Service> => {
-    const { members } = await startWorkloadCluster(
-      stage,
-      name,
-      { build, work: "orders", opener: "openDatabase" },
-      delays,
-    );
+    const { members } = await startWorkloadCluster(stage, name, { build, work: "orders" }, delays);
     return await warmUp(stage, serviceOf(name, members), 1);
   };
   const postgres = setting.hasPeers ? [await startOnPostgres(stage, delays)] : [];

@@ -27,7 +27,9 @@ describe("openraft/Cargo.lock", () => {
     const [own = ""] = allOf(/name = "bench-openraft"[^\]]*/g, lock);
     expect(required).not.toEqual([]);
     expect(allOf(/(?<=^ ")[\w-]+/gm, own)).toEqual(required.map(([, name]) => name).sort());
-    const unmet = required.filter(([, name = "", version = ""]) => !`${versions.get(name) ?? ""}.`.startsWith(`${version}.`));
+    const unmet = required.filter(
+      ([, name = "", version = ""]) => !`${versions.get(name) ?? ""}.`.startsWith(`${version}.`),
+    );
     expect(unmet.map(([line]) => line)).toEqual([]);
   });
 

@@ -1,6 +1,4 @@
-import { join } from "node:path";
 import type * as Library from "../../../lib/index.js";
-import { growingFile } from "./growing-file.js";
 
 export interface NodeOptions {
   readonly id: string;
@@ -9,8 +7,9 @@ export interface NodeOptions {
   readonly listen?: string;
   readonly isolate?: boolean;
   readonly secret?: string;
-  readonly snapshotPolicy?: null | { readonly keepEntries: number };
+  readonly snapshotPolicy?: null;
   readonly compare?: false;
+  readonly seed?: number;
 }
 
 interface Application {
@@ -18,7 +17,7 @@ interface Application {
     read(query: undefined, options: Library.CallOptions): Promise<unknown>;
   };
   /** Returns the function that writes a value of this size. */
-  readonly writer: (valueBytes: number, operation: string) => (key: string) => Promise<unknown>;
+  readonly writer: (valueBytes: number) => (key: string) => Promise<unknown>;
 }
 
 interface Put<Value> {
@@ -30,14 +29,11 @@ interface Put<Value> {
 /** What a member runs. Each gets the library as an argument, because the benchmark can measure any build. */
 export const APPLICATIONS = {
   dispatch: openSum,
-  stamped: (library: typeof Library, node: NodeOptions) => openSum(library, node, { context: true }),
   audited: openAudited,
   rows: openRows,
-  list: openList,
   propose: openMap,
   tables: openTables,
   records: openRecords,
-  file: openFile,
 };
 
 /** A table has 1,000 records, which encode to this size. */
@@ -46,8 +42,8 @@ const RECORDS = 1_000;
 const PAIRS_PER_CHUNK = 200;
 
 /** A store whose reducer costs next to nothing. */
-async function openSum({ openReplicated }: typeof Library, node: NodeOptions, more = {}): Promise<Application> {
-  return puttingInto(await openReplicated({ node, reducer: addLength, initial: 0, ...more }));
+async function openSum({ openReplicated }: typeof Library, node: NodeOptions): Promise<Application> {
+  return puttingInto(await openReplicated({ node, reducer: addLength, initial: 0 }));
 }
 
 /** The same store, with a subscriber that follows the chain of its transitions. */
@@ -80,24 +76,6 @@ function puttingInto(store: Pick<Application, "node"> & { dispatch(put: Put<stri
       return (key) => store.dispatch({ type: "put", key, value });
     },
   };
-}
-
-/** A store with an array of 10,000 elements. Each operation moves most of them to another place. */
-async function openList({ openReplicated }: typeof Library, node: NodeOptions): Promise<Application> {
-  const initial: readonly object[] = Array.from({ length: 10 }, (_, at) => tableFrom(at * RECORDS)).flat();
-  const reducer = (list: typeof initial, operation: string): typeof initial => {
-    const added = { id: -1, text: operation };
-    if (operation === "filter") return [...list.filter((each) => each !== list[1]), added];
-    return operation === "prepend" ? [added, ...list.slice(0, -1)] : [...list.slice(1), added];
-  };
-  const store = await openReplicated({ node, reducer, initial });
-  return { node: store.node, writer: (_, operation) => () => store.dispatch(operation) };
-}
-
-/** A state machine on disk. */
-async function openFile({ onDisk, openRaftNode }: typeof Library, options: NodeOptions): Promise<Application> {
-  const node = await openRaftNode({ ...options, stateMachine: onDisk(growingFile(join(options.dataDir, "state"))) });
-  return { node, writer: (bytes) => () => node.propose(bytes, { timeoutMs: 60_000 }) };
 }
 
 /** A node whose state machine is a `Map`. */

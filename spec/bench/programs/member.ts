@@ -27,9 +27,9 @@ let names: readonly string[] = [];
 let writes = 0;
 
 /** Returns a function that writes to one key after the other. */
-function nextWrite(keys = KEYS, valueBytes = PAYLOAD_BYTES, operation = ""): () => Promise<unknown> {
+function nextWrite(keys = KEYS, valueBytes = PAYLOAD_BYTES): () => Promise<unknown> {
   if (names.length < keys) names = keyNames(keys);
-  const write = writer(valueBytes, operation);
+  const write = writer(valueBytes);
   return () => write(names[(writes += 1) % keys] ?? "");
 }
 
@@ -43,9 +43,8 @@ let loneWriter: ReturnType<typeof startWriter> | undefined;
 const ORDERS = {
   leads: () => node.metrics.value.leadership?.established === true,
   term: () => node.metrics.value.term,
-  directory: () => options.dataDir,
   equalIndex: () => node.metrics.value.comparison?.equalIndex ?? 0,
-  load: (order: LoadOrder) => closedLoop(order, nextWrite(order.keys, order.valueBytes, order.operation)),
+  load: (order: LoadOrder) => closedLoop(order, nextWrite(order.keys, order.valueBytes)),
 
   /** Makes exactly `count` writes. */
   async fill({ count, callers, keys, valueBytes }: { count: number } & Omit<LoadOrder, "seconds" | "warmSeconds">) {

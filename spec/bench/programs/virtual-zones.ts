@@ -5,6 +5,7 @@ import type * as Library from "../../../lib/index.js";
 import type { openDatabaseIn } from "../../../lib/open/sqlite/open.js";
 import { settled, VirtualClock } from "../../../lib/testing/virtual-clock.js";
 import { IDS } from "../cluster.js";
+import { seededRandom } from "../counted/randomness.js";
 import { type Arrivals, openLoop, type Samples } from "../open-loop.js";
 import { obey } from "../orders.js";
 import { type Calls, callsOf, PING_MS, SHOP, SYNC_MS } from "./workloads.js";
@@ -67,8 +68,7 @@ async function arrive(arrivals: Arrivals, operation: "write" | "read"): Promise<
   await sleep(REST_MS);
   const followers = members.filter((member) => !member.leads());
   const called = operation === "read" ? followers : [...followers, ...members.filter((member) => member.leads())];
-  let seed = 12_345;
-  const random = (): number => (seed = (seed * 48_271) % 0x7fff_ffff) / 0x7fff_ffff; // MINSTD
+  const random = seededRandom(12_345);
   const call = (): Promise<unknown> => (called[Math.floor(random() * called.length)] as Member)[operation]();
   return await openLoop(arrivals, call, { now: () => clock.now(), sleep, random });
 }

@@ -9,14 +9,12 @@ import type { Load, LoadOrder } from "../load.js";
 import type { Arrivals } from "../open-loop.js";
 import { obey } from "../orders.js";
 import type { NodeOptions } from "./applications.js";
-import { anyId, callsOf, EXPIRY_MS, loadWith, NOTE, SHOP, trafficWith, type Work } from "./workloads.js";
+import { anyId, callsOf, loadWith, NOTE, openLimiter, SHOP, trafficWith, type Work } from "./workloads.js";
 
 export interface WorkloadMemberTask {
   /** URL of the directory with the library's `index.js`. */
   readonly build: string;
   readonly work: Work;
-  /** For the orders. */
-  readonly opener: "openDatabase" | "openSqlite";
   /** A pipe whose consumer does nothing, or never answers. */
   readonly pipe?: { readonly isStuck: boolean; readonly maxBacklogBytes?: number } | undefined;
   /** Sends each order as a batch of `d1Of`. */
@@ -28,47 +26,25 @@ export interface WorkloadMemberTask {
 
 export type WorkloadMemberOrders = typeof ORDERS;
 
-interface Hit {
-  readonly type: "hit" | "forget";
-  readonly user: string;
-}
-
-const { build, work, opener, pipe, usesBatches, node, port, token } = JSON.parse(
-  process.argv[2] ?? "",
-) as WorkloadMemberTask;
+const { build, work, pipe, usesBatches, node, port, token } = JSON.parse(process.argv[2] ?? "") as WorkloadMemberTask;
 
 async function openOrders() {
-  const library = (await import(`${build}sqlite/index.js`)) as Record<typeof opener, typeof Sqlite.openDatabase>;
-  return await library[opener]({ node, ...SHOP });
+  const { openDatabase } = (await import(`${build}sqlite/index.js`)) as typeof Sqlite;
+  return await openDatabase({ node, ...SHOP });
 }
 
-async function openLimiter() {
-  const { openReplicated, Table } = (await import(`${build}index.js`)) as typeof Library;
-  return await openReplicated({
-    node,
-    context: true,
-    initial: new Table<number, string>(),
-    reducer(hits, { type, user }: Hit, { now, at }) {
-      if (type === "forget") return hits.without(user);
-      at(user, now + EXPIRY_MS, { type: "forget", user });
-      return hits.with(user, (hits.get(user) ?? 0) + 1);
-    },
-    queries: { hits: ({ state }, user: string) => state.get(user) },
-  });
-}
-
-const store = work === "orders" ? await openOrders() : await openLimiter();
+const library = (await import(`${build}index.js`)) as typeof Library;
+const store = work === "orders" ? await openOrders() : await openLimiter(library, node);
 const { bearerTokens, storeHandler } = (await import(`${build}ops/index.js`)) as typeof Ops;
 const server = createServer(storeHandler(store as never, { authorize: bearerTokens({ write: token }) }));
 await once(server.listen(port, "127.0.0.1"), "listening");
 await store.read({ timeoutMs: 60_000 });
 let oldestMs = 0;
 if (pipe !== undefined) {
-  const { pipeTransitions } = (await import(`${build}index.js`)) as typeof Library;
   const { isStuck, ...options } = pipe;
   const consume = (): Promise<void> => (isStuck ? new Promise(() => undefined) : Promise.resolve());
   if (isStuck) process.removeAllListeners("warning"); // the overflow is what is measured
-  await pipeTransitions(store as never, "bench", consume, options).started;
+  await library.pipeTransitions(store as never, "bench", consume, options).started;
   setInterval(
     () => (oldestMs = Math.max(oldestMs, store.metrics.value.application?.pipes?.[0]?.ageMs ?? 0)),
     500,

@@ -1,7 +1,9 @@
 // The two services that rxraft runs beside a database server: a shop's orders, and a rate limiter.
-import type { QueryContext } from "../../../lib/store/sqlite/program.js";
+import type * as Library from "../../../lib/index.js";
+import type { QueryContext } from "../../../lib/open/sqlite/index.js";
 import { closedLoop, KEYS, type Load, type LoadOrder } from "../load.js";
 import { type Arrivals, openLoop, type Samples } from "../open-loop.js";
+import type { NodeOptions } from "./applications.js";
 
 export type Work = "orders" | "limiter";
 /** `stale` is a read with `consistency: "stale"`. */
@@ -57,6 +59,25 @@ export function schemaOfOrders(idType: "INTEGER" | "BIGSERIAL"): string {
     INSERT INTO orders (customer, item) SELECT id, item FROM customers, stock WHERE item < 3 ORDER BY item, id`;
 }
 
+interface Hit {
+  readonly type: "hit" | "forget";
+  readonly user: string;
+}
+
+export async function openLimiter({ openReplicated, Table }: typeof Library, node: NodeOptions) {
+  return await openReplicated({
+    node,
+    context: true,
+    initial: new Table<number, string>(),
+    reducer(hits, { type, user }: Hit, { now, at }) {
+      if (type === "forget") return hits.without(user);
+      at(user, now + EXPIRY_MS, { type: "forget", user });
+      return hits.with(user, (hits.get(user) ?? 0) + 1);
+    },
+    queries: { hits: ({ state }, user: string) => state.get(user) },
+  });
+}
+
 /** A customer or an item. */
 export function anyId(): number {
   return Math.floor(Math.random() * KEYS);
@@ -66,7 +87,7 @@ export function anyUser(): string {
   return `u${anyId()}`;
 }
 
-/** What the stores of members and of clients have in common, in every release. */
+/** What the stores of members and of clients have in common. */
 export interface AnyStore {
   dispatch(action: unknown): Promise<unknown>;
   query(name: string, argument: unknown, options?: { readonly consistency: "stale" }): Promise<unknown>;

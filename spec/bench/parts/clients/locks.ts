@@ -3,7 +3,6 @@ import { TTL_MS } from "../../../../lib/store/coordination/claim.js";
 import { RENEWAL_SHARE } from "../../../../lib/store/coordination/lock.js";
 import { keyNames, loadOf, timeOf } from "../../load.js";
 import type { Stage } from "../../stage.js";
-import { BASELINE } from "../../tools.js";
 import { type Contestant, inTurns } from "../../turns.js";
 import { cpuMs } from "../../usage.js";
 import { addressFor, type Client, startEtcdWithGo, startOtherBuilds, startStore, type System } from "./systems.js";
@@ -82,18 +81,13 @@ export async function heldLocks(stage: Stage): Promise<void> {
   const own = await holdMany(stage, await startStore(stage));
   const etcd = await Promise.all((await startEtcdWithGo(stage)).map((system) => holdMany(stage, system)));
   const holdIn = async (name: string, build: string) => holdMany(stage, await startStore(stage, name, build));
-  const release = await stage.peer("rxraft 0.1.0", (name) => holdIn(name, stage.tool(BASELINE)));
   const others = await stage.otherBuilds(holdIn);
   stage.report.compare(
     "1,000 held locks: entries / ms of the servers' CPU, per second",
-    [own, ...etcd, ...release, ...others],
+    [own, ...etcd, ...others],
     (each) => [each.entries, each.busyMs],
   );
   stage.report.budget("entries per second for 1,000 held locks", [own.entries], { atMost: [8] });
-  const ratios = release.map(({ busyMs }) => own.busyMs / busyMs);
-  stage.report.budget("CPU time for 1,000 held locks over that of 0.1.0", ratios, {
-    atMost: [0.3],
-  });
 }
 
 /** The locks are taken over one period of renewal. Renewing each on its own would then need the most entries. */
