@@ -68,7 +68,7 @@ async function openCluster(): Promise<Member[]> {
 async function count({ calls }: { calls: number }): Promise<Costs> {
   Math.random = seededRandom(4711); // the same keys, however many numbers a build has drawn to start
   await loop.run(() => makeCalls(WARM_UP_SHARE * calls));
-  await inspector.post("Profiler.takePreciseCoverage");
+  await inspector.post("Profiler.takePreciseCoverage"); // resets the counts
   takeStatements();
   Object.assign(counts, zeroCounts());
 

@@ -41,10 +41,11 @@ await once(server.listen(port, "127.0.0.1"), "listening");
 await store.read({ timeoutMs: 60_000 });
 let oldestMs = 0;
 if (pipe !== undefined) {
+  const { pipeTransitions } = library;
   const { isStuck, ...options } = pipe;
   const consume = (): Promise<void> => (isStuck ? new Promise(() => undefined) : Promise.resolve());
   if (isStuck) process.removeAllListeners("warning"); // the overflow is what is measured
-  await library.pipeTransitions(store as never, "bench", consume, options).started;
+  await pipeTransitions(store as never, "bench", consume, options).started;
   setInterval(
     () => (oldestMs = Math.max(oldestMs, store.metrics.value.application?.pipes?.[0]?.ageMs ?? 0)),
     500,
