@@ -10,15 +10,15 @@ import { releases } from "./releases.mjs";
 const FIRST_RELEASE = "84c3197";
 
 /**
- * Builds the releases that the command line names, or all that can share a cluster with this build. The folder in
- * `RXRAFT_BUILDS` keeps the builds for the next call.
+ * Builds the releases that the command line names, or all that can share a cluster with this build. The word `newest`
+ * names the latest release. The folder in `RXRAFT_BUILDS` keeps the builds for the next call.
  * @returns `{ release, root }` for each, with its abilities.
  */
 export async function builtReleases() {
   const all = releases().filter((release) => release !== FIRST_RELEASE);
-  const given = process.argv.slice(2);
+  const given = process.argv.slice(2).map((name) => (name === "newest" ? all.at(-1) : name));
   if (!given.every((release) => all.includes(release))) {
-    console.error(`usage: node ${process.argv[1]} [${all.join(" | ")}]...`);
+    console.error(`usage: node ${process.argv[1]} [${all.join(" | ")} | newest]...`);
     process.exit(2);
   }
   const folder = resolve(process.env.RXRAFT_BUILDS ?? scratch());
@@ -34,11 +34,11 @@ export async function builtReleases() {
 
 /**
  * Locks came with the client. Wills, TTLs, watches and comparisons came with queries, as did `rxraft/sqlite`.
- * Commit hints and `rxraft/react` came with `openDatabase`.
+ * Commit hints and `rxraft/react` came with `openDatabase`. Plain SQL came with pipes, which have no entry point.
  */
 export function abilitiesOf(root) {
-  const { exports } = manifestOf(root);
-  return { hasClient: "./client" in exports, hasQueries: "./sqlite" in exports, hasDatabase: "./react" in exports };
+  const { exports, version } = manifestOf(root);
+  return { hasClient: "./client" in exports, hasQueries: "./sqlite" in exports, hasDatabase: "./react" in exports, hasPipes: version.localeCompare("0.4.0", "en", { numeric: true }) >= 0 };
 }
 
 /** Returns a copy of a build that can use SQLite. Only this repository's better-sqlite3 is compiled. */

@@ -1,6 +1,6 @@
 /**
  * Clients and members are upgraded at different times, so each build must understand the other. The clients of an
- * earlier release call members of this build, and the reverse. Usage: node spec/releases/clients.mjs [release]...
+ * earlier release call members of this build, and the reverse. Usage: node spec/releases/clients.mjs [release | newest]...
  */
 import assert from "node:assert/strict";
 import { join } from "node:path";
@@ -11,11 +11,13 @@ import { cliOf, FinalError, finish, freePorts, PATIENCE_MS, ROOT, scratch, serve
 import { Lanes } from "./lanes.mjs";
 import { load } from "./load.mjs";
 import { OF_AN_UPGRADE_OF_ORDERS, OF_ORDERS, OF_ORDERS_FOR_NEWER_CLIENTS } from "./orders-cases.mjs";
+import { OF_AN_UPGRADE_OF_PIPES, OF_PIPES } from "./pipes-cases.mjs";
 import { OF_AN_UPGRADE_OF_ROOMS, OF_ROOMS } from "./rooms-cases.mjs";
 
 const NEW = { release: "this build", root: ROOT, ...abilitiesOf(ROOT) };
 const SHOP = { script: "shop-member.mjs", cases: OF_A_STORE, upgrades: OF_AN_UPGRADE };
 const ROOMS = { script: "rooms-member.mjs", cases: OF_ROOMS, upgrades: OF_AN_UPGRADE_OF_ROOMS };
+const PIPES = { script: "pipes-member.mjs", cases: OF_PIPES, upgrades: OF_AN_UPGRADE_OF_PIPES };
 const LIMIT = { timeout: 5 * PATIENCE_MS };
 const IN_TURN = { concurrency: 1 };
 
@@ -31,6 +33,7 @@ describe("clients and members of different builds", { concurrency: true }, () =>
   const both = (ability) => (client, member) => client[ability] && member[ability];
   describeEach("the queries", both("hasQueries"), (client, member) => testStore(client, member, ROOMS));
   describeEach("a database", (client, member) => client.hasQueries && member.hasDatabase, testDatabase);
+  describeEach("a database with pipes", both("hasPipes"), testPipes);
   describeEach("a store", both("hasClient"), (client, member) => testStore(client, member, SHOP));
   describeEach("the service", () => true, testService);
 });
@@ -48,6 +51,10 @@ function testDatabase(client, member) {
   const cases = { ...OF_ORDERS, ...(client.hasDatabase && OF_ORDERS_FOR_NEWER_CLIENTS) };
   const program = { script: "orders-member.mjs", cases, upgrades: OF_AN_UPGRADE_OF_ORDERS };
   testStore(client, { ...member, root: withDriver(member.root) }, program);
+}
+
+function testPipes(client, member) {
+  testStore(client, { ...member, root: withDriver(member.root) }, PIPES);
 }
 
 function testStore(client, member, { script, cases, upgrades }) {

@@ -2,18 +2,29 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
-import { connect, cronCoordinator } from "rxraft/client";
+import { connect, cronCoordinator, onSchedule } from "rxraft/client";
 import { opsHandler, storeHandler } from "rxraft/ops";
 import { show } from "./apps.mjs";
 import { call, freePorts, lockRoutes, PATIENCE_MS } from "./common.mjs";
+import { interrupt } from "./interrupt.mjs";
 
 const PATIENT = { timeoutMs: PATIENCE_MS };
 
 /** @param round `isLast` lets the check use up the claims */
 export async function checkServiceCoordination(port, expected, round) {
   await checkLocks(port, expected.locks, round);
+  await withClient(port, (store) => checkSchedules(port, store, expected));
+}
+
+/** Gives `check` a client of `rxraft serve`. */
+export async function withClient(port, check) {
   const store = await connect(`http://127.0.0.1:${port}/store`, { state: false, ...PATIENT });
-  await checkSchedules(port, store, expected).finally(() => store.stop());
+  await check(store).finally(() => store.stop());
+}
+
+/** A slot whose attempts were all ended by clean stops runs again. */
+export async function checkInterrupted(store, [slot, attempt]) {
+  assert.deepEqual(await interrupt(onSchedule, store), [slot, attempt + 1]);
 }
 
 export function checkStoreCoordination(store, expected, round) {

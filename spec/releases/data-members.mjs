@@ -10,8 +10,8 @@ import { PATIENCE_MS, until } from "./common.mjs";
 export const STRICT = { compare: { strict: true } };
 
 /** Restores the folder's backup, if it has one, and returns the options of its nodes. */
-export async function strictNodesOf(folder, peers) {
-  await restoreAnyBackup(folder, peers);
+export async function strictNodesOf(folder, peers, restoreOptions) {
+  await restoreAnyBackup(folder, peers, restoreOptions);
   return Object.keys(peers).map((id) => ({
     id,
     peers,
@@ -21,9 +21,9 @@ export async function strictNodesOf(folder, peers) {
   }));
 }
 
-export async function restoreAnyBackup(folder, peers) {
+export async function restoreAnyBackup(folder, peers, options) {
   const backup = join(folder, "backup");
-  if (existsSync(backup)) await restoreBackup(backup, { id: "a", peers, dataDir: join(folder, "a") });
+  if (existsSync(backup)) await restoreBackup(backup, { id: "a", peers, dataDir: join(folder, "a"), ...options });
 }
 
 /** Give `reporter` to nodes that have the `initial` of their data. `check` fails if one has taken it for another. */

@@ -25,10 +25,11 @@ import {
   until,
 } from "./common.mjs";
 import { checkBoard } from "./data-board.mjs";
-import { checkServiceCoordination, checkStoreCoordination } from "./data-coordination.mjs";
+import { checkInterrupted, checkServiceCoordination, checkStoreCoordination, withClient } from "./data-coordination.mjs";
 import { restoreAnyBackup, stopAll, STRICT, watchInitial } from "./data-members.mjs";
 import { checkShop } from "./data-shop.mjs";
 import { checkDatabase } from "./data-sqlite.mjs";
+import { checkTill } from "./data-till.mjs";
 import { pathIn, releases } from "./releases.mjs";
 
 const CHECKS = {
@@ -36,6 +37,7 @@ const CHECKS = {
   board: checkBoard,
   sqlite: checkDatabase,
   shop: checkShop,
+  till: checkTill,
   machine: checkMachine,
   kv: checkService,
   recording: checkRecording,
@@ -92,6 +94,10 @@ async function checkStore(folder, expected, stores) {
   };
 
   await Promise.all(ids.map(open));
+  if (expected.beginsWithGap) {
+    const { origin } = await firstValueFrom(stores[0].transitions.pipe(timeout(PATIENCE_MS)));
+    assert.equal(origin, "snapshot", "the first transition");
+  }
   for (const store of stores) assert.equal(show(await read(store)), state, `the state of ${store.node.id}`);
   const [first] = stores;
   if (actions !== undefined)
@@ -102,6 +108,7 @@ async function checkStore(folder, expected, stores) {
   }
   checkVersions(first.metrics.value, versions);
   if (locks !== undefined) await checkStoreCoordination(first, expected, { isLast: false });
+  if (expected.interrupted) await checkInterrupted(first, expected.interrupted);
   assert.equal(show(await read(first)), state, "the state after the repeated keys");
 
   const { reducer, next } = APPS[app];
@@ -171,6 +178,7 @@ async function checkService(folder, expected, runs) {
     for (const [name, claim] of expected.released ?? [])
       assert.equal((await lockRoutes(port, "/store").put(name, { claim })).error?.code, "lost", "a released claim");
     if (locks !== undefined) await checkServiceCoordination(port, expected, { isLast });
+    if (expected.interrupted && !isLast) await withClient(port, (store) => checkInterrupted(store, expected.interrupted));
     const { json } = await until("a write", () => call(port, "PUT", "/kv/later", "x"));
     keys.later = [Buffer.from("x").toString("base64"), json.revision];
     await stopAll(runs);

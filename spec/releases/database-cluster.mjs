@@ -14,7 +14,7 @@ export class DatabaseCluster extends ThreeNodes {
   #writers = [];
   #isWriting = true;
 
-  /** @param program what the next process runs: the function `open`, and the `count` of its migrations */
+  /** @param program what the next process runs: the function `open`, the `count` of its migrations, and any `sink` */
   constructor(program) {
     super();
     this.program = program;

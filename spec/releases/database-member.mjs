@@ -1,16 +1,19 @@
 /**
  * The application of rolling-database.mjs, on the library of any release. An order takes the next number, so two members
- * that wrote on the same rows would clash. From the second migration on, it has random bytes and a timer.
+ * that wrote on the same rows would clash. From the second migration on, it has random bytes and a timer. With `sink`, a
+ * pipe appends to that file, and each order has its item as its user. Every tenth is then plain SQL.
  *
- * Usage: node spec/releases/database-member.mjs <built checkout> <JSON of id, nodes, dataDir, open and count>
+ * Usage: node spec/releases/database-member.mjs <built checkout> <JSON of id, nodes, dataDir, open, count and sink>
  */
+import { appendFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { load } from "./load.mjs";
 
+const { pipeTransitions } = load(process.argv[2], "rxraft");
 const { opsHandler, storeHandler } = load(process.argv[2], "rxraft/ops");
 const sqlite = load(process.argv[2], "rxraft/sqlite");
 
-const { id, nodes, dataDir, open, count } = JSON.parse(process.argv[3]);
+const { id, nodes, dataDir, open, count, sink } = JSON.parse(process.argv[3]);
 const peers = Object.fromEntries(
   Object.entries(nodes).map(([id, [raft, http]]) => [
     id,
@@ -50,6 +53,19 @@ const db = await sqlite[open]({
   },
 });
 
+const pipe = sink && pipeTransitions(db, "audit", append, { maxBatch: 20, ttlMs: 4000 });
+
+function append(batch) {
+  appendFileSync(sink, batch.map((each) => `${JSON.stringify({ pid: process.pid, ...each })}\n`).join(""));
+}
+
+async function placeOrder(item) {
+  if (!sink) return db.run("place", item);
+  if (!item.endsWith("0")) return (await db.dispatch(["place", item], { user: item })).value;
+  const insert = "INSERT INTO orders (number, item, code) SELECT count(*) + 1, ?, hex(randomblob(4)) FROM orders RETURNING number, item, code, at";
+  return sqlite.d1Of(db, { user: item }).prepare(insert).bind(item).first();
+}
+
 const [ops, store] = [
   opsHandler(db, { authorize: () => "admin" }),
   storeHandler(db, { authorize: () => "write", basePath: "/store" }),
@@ -57,7 +73,7 @@ const [ops, store] = [
 const server = createServer((request, response) => {
   const [, first, item] = request.url.split("/");
   if (first !== "orders") return (first === "store" ? store : ops)(request, response);
-  (item ? db.run("place", item) : db.query("newest", -1)).then(
+  (item ? placeOrder(item) : db.query("newest", -1)).then(
     (value) => response.end(JSON.stringify(value)),
     (error) => response.writeHead(500).end(error.name + ": " + error.message),
   );
@@ -65,6 +81,7 @@ const server = createServer((request, response) => {
 
 process.once("SIGTERM", async () => {
   server.close();
+  await pipe?.stop();
   await db.stop();
   process.exit(0);
 });

@@ -6,10 +6,15 @@ import { join } from "node:path";
 
 export const CHECKSUMS = "SHA256SUMS";
 
+/** The names don't show their order, and a copy of the repository may lack its history. */
+const RELEASES = ["84c3197", "14a46ae", "9f8f2c74", "558c4bf2", "63e16fed", "2fe6aace"];
+
+/** The releases, the oldest first. */
 export function releases() {
   const folders = readdirSync(import.meta.dirname, { withFileTypes: true }).filter((entry) => entry.isDirectory());
-  assert.notEqual(folders.length, 0, "there is no release to check");
-  return folders.map(({ name }) => name);
+  const names = folders.map(({ name }) => name);
+  assert.deepEqual(names.sort(), RELEASES.toSorted(), `RELEASES in releases.mjs must list the folders ${names}`);
+  return RELEASES;
 }
 
 export function pathIn(release, ...parts) {

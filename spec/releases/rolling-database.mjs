@@ -1,20 +1,23 @@
 // The rolling upgrade of an application with rxraft/sqlite.
 import assert from "node:assert/strict";
+import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { withDriver } from "./build-release.mjs";
-import { PATIENCE_MS, ROOT, until } from "./common.mjs";
+import { PATIENCE_MS, ROOT, scratch, until } from "./common.mjs";
 import { DatabaseCluster } from "./database-cluster.mjs";
 import { load } from "./load.mjs";
+import { checkPipe } from "./rolling-pipe.mjs";
 import { IDS } from "./three-nodes.mjs";
 
 /**
  * No call of a running member fails, no row is lost or doubled, and each timer fires once. A client of the release keeps
  * its lock, its key and its query. A release without `openDatabase` runs `openSqlite`, and changes over at the end.
  */
-export async function rollDatabase({ root, hasDatabase }, say) {
+export async function rollDatabase({ root, hasDatabase, hasPipes }, say) {
   const oldRoot = withDriver(root);
+  const sink = hasPipes ? join(scratch(), "piped") : undefined;
   const cluster = new DatabaseCluster(
-    hasDatabase ? { open: "openDatabase", count: 2 } : { open: "openSqlite", count: 1 },
+    hasDatabase ? { open: "openDatabase", count: 2, sink } : { open: "openSqlite", count: 1 },
   );
   await cluster.start(oldRoot);
   const urls = IDS.map((id) => `${cluster.urlOf(id)}/store`);
@@ -41,6 +44,10 @@ export async function rollDatabase({ root, hasDatabase }, say) {
   }
   assert.deepEqual(errors, []);
   await cluster.checkEqual();
+  if (hasPipes) {
+    const { json: rows } = await cluster.send("a", "GET", "/orders");
+    say(await checkPipe(sink, rows.map(({ item }) => item).reverse()));
+  }
   await client.stop();
   await cluster.stop();
   say(`all members hold all ${cluster.acknowledged.length} acknowledged rows, and no call has failed`);

@@ -1,6 +1,6 @@
 /**
  * Upgrades three processes of an earlier release to this build, one by one, while clients write through all of them.
- * It does so for `rxraft serve`, a store and a database. Usage: node spec/releases/rolling.mjs [release]...
+ * It does so for `rxraft serve`, a store and a database. Usage: node spec/releases/rolling.mjs [release | newest]...
  *
  * While the versions are mixed, each must lead once, and must accept the writes that the other forwards. Each upgraded
  * node must catch up from a snapshot. A node that goes back must read the snapshot and the log that this build has
