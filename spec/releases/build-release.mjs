@@ -38,7 +38,12 @@ export async function builtReleases() {
  */
 export function abilitiesOf(root) {
   const { exports, version } = manifestOf(root);
-  return { hasClient: "./client" in exports, hasQueries: "./sqlite" in exports, hasDatabase: "./react" in exports, hasPipes: version.localeCompare("0.4.0", "en", { numeric: true }) >= 0 };
+  return {
+    hasClient: "./client" in exports,
+    hasQueries: "./sqlite" in exports,
+    hasDatabase: "./react" in exports,
+    hasPipes: version.localeCompare("0.4.0", "en", { numeric: true }) >= 0,
+  };
 }
 
 /** Returns a copy of a build that can use SQLite. Only this repository's better-sqlite3 is compiled. */

@@ -25,7 +25,12 @@ import {
   until,
 } from "./common.mjs";
 import { checkBoard } from "./data-board.mjs";
-import { checkInterrupted, checkServiceCoordination, checkStoreCoordination, withClient } from "./data-coordination.mjs";
+import {
+  checkInterrupted,
+  checkServiceCoordination,
+  checkStoreCoordination,
+  withClient,
+} from "./data-coordination.mjs";
 import { restoreAnyBackup, stopAll, STRICT, watchInitial } from "./data-members.mjs";
 import { checkShop } from "./data-shop.mjs";
 import { checkDatabase } from "./data-sqlite.mjs";
@@ -178,7 +183,8 @@ async function checkService(folder, expected, runs) {
     for (const [name, claim] of expected.released ?? [])
       assert.equal((await lockRoutes(port, "/store").put(name, { claim })).error?.code, "lost", "a released claim");
     if (locks !== undefined) await checkServiceCoordination(port, expected, { isLast });
-    if (expected.interrupted && !isLast) await withClient(port, (store) => checkInterrupted(store, expected.interrupted));
+    if (expected.interrupted && !isLast)
+      await withClient(port, (store) => checkInterrupted(store, expected.interrupted));
     const { json } = await until("a write", () => call(port, "PUT", "/kv/later", "x"));
     keys.later = [Buffer.from("x").toString("base64"), json.revision];
     await stopAll(runs);

@@ -62,7 +62,8 @@ function append(batch) {
 async function placeOrder(item) {
   if (!sink) return db.run("place", item);
   if (!item.endsWith("0")) return (await db.dispatch(["place", item], { user: item })).value;
-  const insert = "INSERT INTO orders (number, item, code) SELECT count(*) + 1, ?, hex(randomblob(4)) FROM orders RETURNING number, item, code, at";
+  const insert =
+    "INSERT INTO orders (number, item, code) SELECT count(*) + 1, ?, hex(randomblob(4)) FROM orders RETURNING number, item, code, at";
   return sqlite.d1Of(db, { user: item }).prepare(insert).bind(item).first();
 }
 

@@ -4,7 +4,15 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { call, until } from "./common.mjs";
 import { interrupt } from "./interrupt.mjs";
 
-const METRICS = ["pipe_waiting", "pipe_backlog_size_bytes", "pipe_backlog_limit_bytes", "pipe_backlog_age_seconds", "pipe_missed_transitions", "database_size_bytes", "disk_free_bytes"];
+const METRICS = [
+  "pipe_waiting",
+  "pipe_backlog_size_bytes",
+  "pipe_backlog_limit_bytes",
+  "pipe_backlog_age_seconds",
+  "pipe_missed_transitions",
+  "database_size_bytes",
+  "disk_free_bytes",
+];
 
 export const OF_PIPES = {
   async "visitors share a client, and a query refuses one of them"({ own }) {
@@ -20,7 +28,8 @@ export const OF_PIPES = {
   async "a client's clean stops don't count as attempts at a slot"({ own }) {
     const store = await own.open({ state: false });
     const [slot] = await interrupt(own.onSchedule, store);
-    for (let attempt = 2; attempt <= 6; attempt++) assert.deepEqual(await interrupt(own.onSchedule, store), [slot, attempt]);
+    for (let attempt = 2; attempt <= 6; attempt++)
+      assert.deepEqual(await interrupt(own.onSchedule, store), [slot, attempt]);
   },
   async "rxraft sql, status, reset-pipe and snapshot --shrink, and the metrics of pipes and disks"({ port, json }) {
     const rxraft = (...args) => json(...args, "--endpoint", `http://127.0.0.1:${port}/raft`);
