@@ -10,6 +10,12 @@ import type { ChaosReport } from "./report.js";
 /** Long enough for the slowest machine. The tests assert no durations. */
 const BOUND_MS = 400_000;
 
+const VERIFIED_OF_SQLITE = [
+  /^SQLite: all nodes have the same [\d,]+ rows, and each of [1-9][\d,]* acknowledged ones once$/,
+  /^SQLite: [1-9][\d,]* queries and all transactions are linearizable$/,
+  /^SQLite: the pipe delivered exactly these rows in order/,
+].map((pattern) => expect.stringMatching(pattern) as string);
+
 describe("npm run chaos", () => {
   let built: Transpiled;
   let data: string;
@@ -68,6 +74,7 @@ describe("npm run chaos", () => {
               expect.stringMatching(/^[\d,]+ grants of 3 locks never overlapped/) as string,
               expect.stringMatching(/^[\d,]+ queries and all draws are linearizable; [1-9]/) as string,
             ]),
+        ...VERIFIED_OF_SQLITE,
         "no member has reported a difference, and the last states are equal",
         expect.stringMatching(/^[\d,]+ calls on [\d,]+ keys are linearizable$/),
       ]);
@@ -88,6 +95,18 @@ describe("npm run chaos", () => {
       expect(report.failovers?.count ?? 0).toBeGreaterThan(0);
       expect(livingPids(output)).toEqual([]);
       expect(readdirSync(data)).toEqual([]);
+    },
+    BOUND_MS,
+  );
+
+  it(
+    "keeps the rows and the pipe of SQLite when all members are killed, and when one is replaced",
+    async () => {
+      const chaos = run("--remotes", "0", "--rate", "20", "--rounds", "1", "--faults", "kill-all,replace");
+      const code = await chaos.process.ended;
+      const { problems, faults, verified } = chaos.report();
+      expect({ code, problems, faults }).toEqual({ code: 0, problems: [], faults: { "kill-all": 1, replace: 1 } });
+      expect(verified).toEqual(expect.arrayContaining(VERIFIED_OF_SQLITE));
     },
     BOUND_MS,
   );

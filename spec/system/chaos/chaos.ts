@@ -13,6 +13,7 @@ import { converge, foldProblems, judgeHistory, readBack } from "./checks.js";
 import { Clients } from "./clients.js";
 import { ChaosCluster, type MemberPlan } from "./cluster.js";
 import { Comparisons } from "./comparisons.js";
+import { DatabaseClients } from "./database-clients.js";
 import { EventWatch } from "./events.js";
 import type { FaultContext } from "./fault-context.js";
 import { FAULTS } from "./faults.js";
@@ -63,6 +64,7 @@ export class Chaos {
   readonly #cluster: ChaosCluster;
   readonly #clients: Clients;
   readonly #store: StoreClients;
+  readonly #database: DatabaseClients;
   readonly #remotes: Remotes;
   readonly #problems: string[] = [];
   readonly #verified: string[] = [];
@@ -96,6 +98,7 @@ export class Chaos {
       onFinding: (finding) => this.#comparisons.add(finding),
     });
     this.#store = new StoreClients(this.#cluster, flags.seed);
+    this.#database = new DatabaseClients(this.#cluster);
     this.#remotes = new Remotes({
       count: flags.remotes,
       seed: flags.seed,
@@ -151,7 +154,8 @@ export class Chaos {
     const { pids } = this.#remotes;
     if (pids.length > 0)
       this.#parts.terminal.line(`  the remote stores run, pids ${pids.join(", ")}; they have faults of their own`);
-    await this.#store.settle(SERVES_WITHIN_MS);
+    this.#database.start();
+    await this.#settle();
     this.#clients.start();
     this.#store.start();
   }
@@ -180,7 +184,7 @@ export class Chaos {
     this.#isInterrupted = interrupt.aborted;
     await this.#clients.stop();
     this.#loadMs = performance.now() - startedAt;
-    await Promise.all([this.#store.stop(), this.#remotes.calm()]);
+    await Promise.all([this.#store.stop(), this.#database.stop(), this.#remotes.calm()]);
   }
 
   async #take(step: Step, ending: AbortSignal): Promise<void> {
@@ -200,12 +204,16 @@ export class Chaos {
       throw new Error(
         `no write was acknowledged within ${SERVES_WITHIN_MS / 1000} s of the end of step ${step.number}`,
       );
-    await this.#store.settle(SERVES_WITHIN_MS);
+    await this.#settle();
     this.#remotes.excuse(begunAt, machineTime());
     for (const problem of await foldProblems(this.#cluster)) this.#problem(problem);
     this.#parts.terminal.line(
       `        repaired; the next write was acknowledged ${seconds(servedAt - healedAt)} later`,
     );
+  }
+
+  async #settle(): Promise<void> {
+    await Promise.all([this.#store.settle(SERVES_WITHIN_MS), this.#database.settle(SERVES_WITHIN_MS)]);
   }
 
   async #inject(step: Step, { kind, seed }: PlannedFault, ending: AbortSignal): Promise<void> {
@@ -250,7 +258,9 @@ export class Chaos {
   async #judge(): Promise<void> {
     // The remote stores show their progress meanwhile. They must have stopped before the tickets are counted.
     const [remotes, lastKeyIndex] = await Promise.all([this.#remotes.judge(SERVES_WITHIN_MS), this.#judgeKeys()]);
-    for (const { problems, verified } of [await this.#store.judge(SERVES_WITHIN_MS), remotes]) {
+    const store = await this.#store.judge(SERVES_WITHIN_MS);
+    const database = await this.#database.judge(SERVES_WITHIN_MS);
+    for (const { problems, verified } of [store, remotes, database]) {
       for (const problem of problems) this.#problem(problem);
       this.#verified.push(...verified);
     }
@@ -317,7 +327,8 @@ export class Chaos {
     await this.#clients.stop();
     await this.#remotes.close();
     this.#events.close();
-    await Promise.all([this.#store.stop(), this.#cluster.close()]); // the end of a process ends its draws
+    // The end of a process ends its draws.
+    await Promise.all([this.#store.stop(), this.#database.stop(), this.#cluster.close()]);
     await this.#network.close();
     this.#http.close();
     this.#admin.close();

@@ -13,6 +13,7 @@ import { messageOf } from "../../../lib/cli/terminal.js";
 import type { NodeInfo } from "../../../lib/core/configuration.js";
 import { HTTP_LABEL } from "../../../lib/ops/http/member-report.js";
 import type { Finding } from "./comparisons.js";
+import type { DatabaseAnswer, DatabaseOrder } from "./database-host.js";
 import type { Guard } from "./guard.js";
 import type { Network } from "./network.js";
 import type { ChildAnswer, ChildMessage, ChildOptions, ChildOrder } from "./node.js";
@@ -179,6 +180,11 @@ export class ChaosCluster {
     return answer.type === "stored" ? answer.answer : { type: "unknown", why: "the node's process ended" };
   }
 
+  async askDatabase(member: ChaosMember, order: DatabaseOrder): Promise<DatabaseAnswer> {
+    const answer = await this.#request(member, (request) => ({ type: "database", request, order }));
+    return answer.type === "database" ? answer.answer : { type: "unknown", why: "the node's process ended" };
+  }
+
   /** Resolves with the answer of the member's process, or with its exit if it ends first. */
   async #request(
     member: ChaosMember,
@@ -205,9 +211,11 @@ export class ChaosCluster {
     await this.#processes.kill();
   }
 
-  async #connect({ id, proxyPort, raftPort, storeProxyPort, storePort }: ChaosMember): Promise<void> {
-    await this.#parts.network.add(id, proxyPort, raftPort);
-    await this.#parts.network.addSide(id, storeProxyPort, storePort);
+  async #connect(member: ChaosMember): Promise<void> {
+    const { network } = this.#parts;
+    await network.add(member.id, member.proxyPort, member.raftPort);
+    await network.addSide(member.id, member.storeProxyPort, member.storePort);
+    await network.addSide(member.id, member.databaseProxyPort, member.databasePort);
   }
 
   #ended(process: NodeProcess, exit: Exit): void {
@@ -226,6 +234,9 @@ export interface ChaosMember extends NodePlan {
   readonly storeHttpPort: number;
   /** The address under which the peers know the store's node. */
   readonly storeAddress: string;
+  readonly databasePort: number;
+  readonly databaseProxyPort: number;
+  readonly databaseAddress: string;
 }
 
 interface Ports {
@@ -235,6 +246,8 @@ interface Ports {
   readonly store: number;
   readonly storeProxy: number;
   readonly storeHttp: number;
+  readonly database: number;
+  readonly databaseProxy: number;
 }
 
 const CLUSTER_ID = "rxraft-chaos";
@@ -260,14 +273,16 @@ export class MemberPlan {
 
   /** Looks for free ports. @param directory of all nodes' data and logs. */
   static async open(directory: string, nodes: number): Promise<MemberPlan> {
-    const free = await findFree(6 * (nodes + SPARE));
+    const free = await findFree(8 * (nodes + SPARE));
     const ports = Array.from({ length: nodes + SPARE }, (_, i) => ({
-      proxy: free[6 * i] ?? 0,
-      raft: free[6 * i + 1] ?? 0,
-      http: free[6 * i + 2] ?? 0,
-      store: free[6 * i + 3] ?? 0,
-      storeProxy: free[6 * i + 4] ?? 0,
-      storeHttp: free[6 * i + 5] ?? 0,
+      proxy: free[8 * i] ?? 0,
+      raft: free[8 * i + 1] ?? 0,
+      http: free[8 * i + 2] ?? 0,
+      store: free[8 * i + 3] ?? 0,
+      storeProxy: free[8 * i + 4] ?? 0,
+      storeHttp: free[8 * i + 5] ?? 0,
+      database: free[8 * i + 6] ?? 0,
+      databaseProxy: free[8 * i + 7] ?? 0,
     }));
     return new MemberPlan(directory, ports);
   }
@@ -326,6 +341,13 @@ export class MemberPlan {
         dataDir: `${dataDir}-store`,
         httpPort: ports.storeHttp,
       },
+      database: {
+        id,
+        peers: peersBy(databaseAddressOf),
+        listen: `${HOST}:${ports.database}`,
+        dataDir: join(dataDir, "database"), // on the disk that the faults fill
+        sinkDir: this.directory,
+      },
     };
     return {
       id,
@@ -337,6 +359,9 @@ export class MemberPlan {
       storeProxyPort: ports.storeProxy,
       storeHttpPort: ports.storeHttp,
       storeAddress: storeAddressOf(ports),
+      databasePort: ports.database,
+      databaseProxyPort: ports.databaseProxy,
+      databaseAddress: databaseAddressOf(ports),
       url: `http://${HOST}:${ports.http}`,
       args: [JSON.stringify(options)],
       dataDir,
@@ -347,6 +372,10 @@ export class MemberPlan {
 
 function storeAddressOf({ storeProxy }: Ports): string {
   return `${HOST}:${storeProxy}`;
+}
+
+function databaseAddressOf({ databaseProxy }: Ports): string {
+  return `${HOST}:${databaseProxy}`;
 }
 
 function infoOf({ proxy, http }: Pick<Ports, "proxy" | "http">): NodeInfo {

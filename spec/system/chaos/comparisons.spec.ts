@@ -18,12 +18,21 @@ describe("the comparisons of a run", () => {
     const judged = comparisons.untilEqual(9, new AbortController().signal);
     comparisons.add(defined(findingOf("store", verdict)));
     await judged;
-    expect([comparisons.equalVerdicts, comparisons.verified.length, problems]).toEqual([{ keys: 2, store: 1 }, 1, []]);
+    expect([comparisons.equalVerdicts, comparisons.verified.length, problems]).toEqual([
+      { keys: 2, store: 1, database: 0 },
+      1,
+      [],
+    ]);
   });
 
   it("fail the run at a difference", () => {
     comparisons.add(defined(findingOf("store", event(1, "StatesDiffer"))));
     expect([problems, comparisons.verified]).toEqual([[expect.stringMatching(/in the store.*state\.total/)], []]);
+  });
+
+  it("fail the run if a transaction has another outcome on one member", () => {
+    comparisons.add(defined(findingOf("database", event(1, "TransactionDiverged"))));
+    expect([problems, comparisons.verified]).toEqual([[expect.stringContaining("in the database")], []]);
   });
 
   it("fail a run whose last states were not compared", async () => {

@@ -1,8 +1,8 @@
 import { poll } from "../../../lib/cli/cluster.js";
 import { describeEvent, type RaftEvent } from "../../../lib/index.js";
 
-/** Each process has a member of two clusters: the key-value service, and the store. */
-export type Workload = "keys" | "store";
+/** Each process has a member of three clusters: the key-value service, the store, and the SQLite database. */
+export type Workload = "keys" | "store" | "database";
 
 /** What a member has learned from a comparison of the states. */
 export type Finding = { readonly workload: Workload } & (
@@ -10,7 +10,7 @@ export type Finding = { readonly workload: Workload } & (
 );
 
 export function findingOf(workload: Workload, event: RaftEvent): Finding | null {
-  if (event.type === "StatesDiffer")
+  if (event.type === "StatesDiffer" || event.type === "TransactionDiverged")
     return { workload, type: "differ", sentence: `node ${event.nodeId}: ${describeEvent(event)}` };
   const isEqual = event.type === "ComparisonChanged" && event.comparison.verdict === "equal";
   return isEqual ? { workload, type: "equal", index: event.comparison.equalIndex } : null;
@@ -19,14 +19,14 @@ export function findingOf(workload: Workload, event: RaftEvent): Finding | null 
 /** No fault may make the members differ, or raise a false alarm. Silence proves that only if they are compared. */
 export class Comparisons {
   /** Every member reports each verdict, so they count by their index. */
-  readonly #equalAt: Record<Workload, Set<number>> = { keys: new Set(), store: new Set() };
-  readonly #latest: Record<Workload, number> = { keys: 0, store: 0 };
+  readonly #equalAt: Record<Workload, Set<number>> = { keys: new Set(), store: new Set(), database: new Set() };
+  readonly #latest: Record<Workload, number> = { keys: 0, store: 0, database: 0 };
   #hasDiffered = false;
 
   constructor(private readonly onProblem: (sentence: string) => void) {}
 
   get equalVerdicts(): Record<Workload, number> {
-    return { keys: this.#equalAt.keys.size, store: this.#equalAt.store.size };
+    return { keys: this.#equalAt.keys.size, store: this.#equalAt.store.size, database: this.#equalAt.database.size };
   }
 
   /** Call it after `untilEqual`. */
@@ -41,13 +41,14 @@ export class Comparisons {
       this.#latest[workload] = Math.max(this.#latest[workload], finding.index);
     } else {
       this.#hasDiffered = true;
-      this.onProblem(`StatesDiffer in the ${workload}, ${finding.sentence}`);
+      this.onProblem(`a difference in the ${workload}, ${finding.sentence}`);
     }
   }
 
   /**
    * Waits for verdicts on the final states, unless the run has failed already. The store's schedule writes every second,
-   * so the store needs a new verdict. Rejects if the signal aborts first.
+   * so the store needs a new verdict. The database needs none, because its clients compare all rows.
+   * Rejects if the signal aborts first.
    */
   async untilEqual(lastKeyIndex: number, signal: AbortSignal): Promise<void> {
     const needed = { keys: Math.max(1, lastKeyIndex), store: this.#latest.store + 1 };

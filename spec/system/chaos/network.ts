@@ -6,8 +6,8 @@ import { Connection, type LinkCondition, OPEN } from "./connection.js";
 export class Network {
   readonly #conditions = new Conditions();
   readonly #proxies = new Map<string, Proxy>();
-  /** Of the second cluster that the same processes run. */
-  readonly #sideProxies = new Map<string, Proxy>();
+  /** Of the further clusters that the same processes run. */
+  readonly #sideProxies = new Map<string, readonly Proxy[]>();
 
   constructor(
     /** Returns a random number from 0 to 1. It is used for jitter and damaged bits. */
@@ -21,11 +21,11 @@ export class Network {
     this.#proxies.set(node, proxy);
   }
 
-  /** Starts a second proxy for a node. It shares the conditions and resets of the first, but damages no bytes. */
+  /** Starts a further proxy for a node. It shares the conditions and resets of the first, but damages no bytes. */
   async addSide(node: string, port: number, nodePort: number): Promise<void> {
     const proxy = new Proxy(node, nodePort, this.#conditions.of, this.random);
     await proxy.listen(port);
-    this.#sideProxies.set(node, proxy);
+    this.#sideProxies.set(node, [...(this.#sideProxies.get(node) ?? []), proxy]);
   }
 
   async remove(node: string): Promise<void> {

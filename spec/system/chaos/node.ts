@@ -6,6 +6,7 @@ import { reduceMetrics } from "../../../lib/events/metrics-fold.js";
 import { initialMetrics, type RaftMetrics } from "../../../lib/events/metrics.js";
 import { type KvNode, type KvStateMachine, openKvServer } from "../../../lib/cli/kv-service/kv-server.js";
 import { type Finding, findingOf, type Workload } from "./comparisons.js";
+import { type DatabaseAnswer, DatabaseHost, type DatabaseHostOptions, type DatabaseOrder } from "./database-host.js";
 import { type SessionAnswer, SessionedStore, SessionHost, type SessionWrite } from "./sessions.js";
 import type { JobRecord } from "./store-checks.js";
 import { type StoreAnswer, StoreHost, type StoreOptions, type StoreOrder } from "./store-host.js";
@@ -23,8 +24,9 @@ export interface ChildOptions {
   readonly eventBuffer: number;
   readonly snapshotEntries: number;
   readonly keepEntries: number;
-  /** The process also runs a store, which is a Raft cluster of its own. */
+  /** The process also runs a store and a database. Each is a Raft cluster of its own. */
   readonly store: StoreOptions;
+  readonly database: DatabaseHostOptions;
 }
 
 /** Requests to a node's process over IPC. */
@@ -35,13 +37,15 @@ export type ChildOrder =
   | { readonly type: "fold"; readonly request: number }
   /** Writes through a session of this process. */
   | { readonly type: "write"; readonly request: number; readonly write: SessionWrite }
-  | { readonly type: "store"; readonly request: number; readonly order: StoreOrder };
+  | { readonly type: "store"; readonly request: number; readonly order: StoreOrder }
+  | { readonly type: "database"; readonly request: number; readonly order: DatabaseOrder };
 
 /** The answers to the requests. `difference` is null if the metrics equal the fold of the events. */
 export type ChildAnswer =
   | { readonly type: "folded"; readonly request: number; readonly difference: string | null }
   | { readonly type: "written"; readonly request: number; readonly answer: SessionAnswer }
-  | { readonly type: "stored"; readonly request: number; readonly answer: StoreAnswer };
+  | { readonly type: "stored"; readonly request: number; readonly answer: StoreAnswer }
+  | { readonly type: "database"; readonly request: number; readonly answer: DatabaseAnswer };
 
 /** Everything that a node's process sends. */
 export type ChildMessage =
@@ -67,6 +71,9 @@ async function main(): Promise<number> {
     onJobError: (error) => say(`a job of the store reported: ${messageOf(error)}`),
     onFailed: fail,
   });
+  let database: DatabaseHost | null = null;
+  const askDatabase = async (order: DatabaseOrder): Promise<DatabaseAnswer> =>
+    (await database?.handle(order)) ?? { type: "refused", why: "the database is not open yet" };
   const server = await openKvServer(
     {
       id,
@@ -79,22 +86,34 @@ async function main(): Promise<number> {
       stopTimeoutMs: STOP_TIMEOUT_MS,
       snapshotPolicy: { entries: snapshotEntries, keepEntries },
       stateMachine: new SessionedStore() as unknown as KvStateMachine,
-      onCreated: (node) => handleRequests(node, store, fail),
+      onCreated: (node) => handleRequests(node, store, askDatabase, fail),
     },
     {
       limits: { maxBufferedEvents: options.eventBuffer },
       onError: (error) => say(`a request failed: ${messageOf(error)}`),
     },
   );
+  // The database opens last. If the service refuses damaged files, a fault may put back a copy of their common
+  // directory, so the database must not have acknowledged anything meanwhile.
+  database = await DatabaseHost.open(options.database, {
+    onEvent: (event) => sendFinding("database", event),
+    onJobError: (error) => say(`the pipe of the database reported: ${messageOf(error)}`),
+    onFailed: fail,
+  });
   process.send?.({ type: "ready", http: `127.0.0.1:${server.http.port}` });
   const end = await Promise.race([failed, stopped]);
   if (typeof end !== "string") say(`the node failed: ${messageOf(end.error)}`);
-  await Promise.all([server.stop(), store.stop()]);
+  await Promise.all([server.stop(), store.stop(), database.stop()]);
   return typeof end === "string" ? 0 : 1;
 }
 
 /** Folds the events, and executes the requests of the parent process. */
-function handleRequests(node: KvNode, store: StoreHost, onFailed: (error: unknown) => void): void {
+function handleRequests(
+  node: KvNode,
+  store: StoreHost,
+  askDatabase: (order: DatabaseOrder) => Promise<DatabaseAnswer>,
+  onFailed: (error: unknown) => void,
+): void {
   let folded = initialMetrics();
   let blockMs = 0;
   const sessions = new SessionHost(node);
@@ -115,6 +134,8 @@ function handleRequests(node: KvNode, store: StoreHost, onFailed: (error: unknow
       void sessions.write(order.write).then((answer) => send({ type: "written", request: order.request, answer }));
     else if (order.type === "store")
       void store.handle(order.order).then((answer) => send({ type: "stored", request: order.request, answer }));
+    else if (order.type === "database")
+      void askDatabase(order.order).then((answer) => send({ type: "database", request: order.request, answer }));
     else send({ type: "folded", request: order.request, difference: difference(node.metrics.value, folded) });
   });
 }

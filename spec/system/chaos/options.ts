@@ -29,7 +29,10 @@ the metrics are the fold of the events.
 Each process also runs a store with timers, a job and a schedule. Checks that each dispatch takes effect once and gets its
 own result, that no timer is lost or doubled, that fencing tokens never go back, and that no finished slot starts again.
 
-The members compare their keys and their stores all the time. Checks that they never differ, and are equal in the end.
+Each process also runs a SQLite database with a pipe, and writes to it. Checks that no acknowledged row is lost or
+doubled, that the history is linearizable, and that the pipe delivers exactly the committed rows, in order.
+
+The members compare their keys, stores and rows all the time. Checks that they never differ, and are equal in the end.
 
 Remote stores, each in a process of its own, contend for the store's locks and dispatch over HTTP. They are killed, paused
 and cut off, too. Checks that no two of them hold a lock at once, that tokens grow, and that each gets a lock in the end.

@@ -112,7 +112,7 @@ export function reportLines(report: ChaosReport, histogram: readonly string[], s
     ),
     row(
       "compared",
-      `${number(report.equalVerdicts.keys)} equal verdicts on the keys, ${number(report.equalVerdicts.store)} on the store`,
+      `${number(report.equalVerdicts.keys)} equal verdicts on the keys, ${number(report.equalVerdicts.store)} on the store, ${number(report.equalVerdicts.database)} on the database`,
     ),
     ...report.verified.map((text) => row("verified", text)),
     ...problems.slice(0, MAX_PROBLEMS).map((problem) => row(style("bad", "problem"), problem)),

@@ -1,15 +1,15 @@
 import { systemClock } from "../../../lib/base/ports.js";
 import { pause } from "../../../lib/base/waits.js";
 import { poll } from "../../../lib/cli/cluster.js";
-import { messageOf, number } from "../../../lib/cli/terminal.js";
+import { number } from "../../../lib/cli/terminal.js";
 import { Dice } from "../../../lib/testing/simulation/plan.js";
 import type { ChaosCluster } from "./cluster.js";
 import { machineTime } from "./machine-time.js";
 import { jobProblems, type JobRecord, TicketLedger, type Tickets, timerProblems } from "./store-checks.js";
+import type { StoreAnswer } from "./store-host.js";
+import { keepDrawing, PAUSE_AFTER_FAILURE_MS, untilAnswer } from "./ticket-calls.js";
 
 const DRAWERS = 4;
-const PAUSE_MS = 50;
-const PAUSE_AFTER_FAILURE_MS = 500;
 
 /** Draws tickets from the store in the nodes' processes, and collects what its job and schedule do. */
 export class StoreClients {
@@ -17,7 +17,6 @@ export class StoreClients {
   readonly #records: JobRecord[] = [];
   readonly #stopping = new AbortController();
   #drawers: readonly Promise<void>[] = [];
-  #names = 0;
 
   constructor(
     private readonly cluster: ChaosCluster,
@@ -29,7 +28,7 @@ export class StoreClients {
   }
 
   start(): void {
-    this.#drawers = Array.from({ length: DRAWERS }, (_, at) => this.#draw(new Dice(this.seed, `drawer ${at}`)));
+    this.#drawers = Array.from({ length: DRAWERS }, (_, at) => this.#keepDrawing(at));
   }
 
   async stop(): Promise<void> {
@@ -45,15 +44,8 @@ export class StoreClients {
     const states = new Map<string, Tickets>();
     // A new member comes last, so it is asked only when the others have added it.
     for (const member of cluster.members) {
-      let why = "";
-      const stateOf = async (): Promise<Tickets | null> => {
-        const answer = await cluster.askStore(member, { type: "settle", members });
-        if ("why" in answer) why = answer.why;
-        return answer.type === "settled" ? answer.state : null;
-      };
-      const state = await poll(stateOf, signal, `the store of node ${member.id}`).catch((cause: unknown) => {
-        throw new Error(`${messageOf(cause)}: ${why}`, { cause });
-      });
+      const ask = (): Promise<StoreAnswer> => cluster.askStore(member, { type: "settle", members });
+      const { state } = await untilAnswer("settled", ask, signal, `the store of node ${member.id}`);
       states.set(member.id, state);
     }
     return states;
@@ -93,24 +85,10 @@ export class StoreClients {
     }
   }
 
-  async #draw(dice: Dice): Promise<void> {
-    const { signal } = this.#stopping;
-    for (let drawer = this.#newName(); !signal.aborted;) {
-      const before = machineTime();
-      const answer = await this.cluster.askStore(dice.pick(this.cluster.members), { type: "draw", drawer });
-      if (answer.type === "drawn") {
-        this.ledger.noteDrawn(drawer, answer);
-        this.ledger.history.note("draw", { before, after: machineTime(), count: answer.ticket });
-      }
-      if (answer.type === "unknown") {
-        this.ledger.noteUnknown(drawer);
-        drawer = this.#newName();
-      }
-      await pause(answer.type === "drawn" ? PAUSE_MS : PAUSE_AFTER_FAILURE_MS, systemClock, signal);
-    }
-  }
-
-  #newName(): string {
-    return `d${++this.#names}`;
+  #keepDrawing(at: number): Promise<void> {
+    const dice = new Dice(this.seed, `drawer ${at}`);
+    const draw = (drawer: string): Promise<StoreAnswer> =>
+      this.cluster.askStore(dice.pick(this.cluster.members), { type: "draw", drawer });
+    return keepDrawing(`d${at + 1}`, draw, this.ledger, this.#stopping.signal);
   }
 }

@@ -9,6 +9,7 @@ import {
   openReplicated,
   ProposalIndeterminateError,
   type RaftEvent,
+  type RaftNode,
   type ReplicatedStore,
   StorageError,
   whileLeader,
@@ -53,8 +54,13 @@ export type StoreAnswer =
       readonly failures: readonly string[];
       readonly terms: readonly [number, number];
     }
-  /** `unknown`: the action may have taken effect. */
-  | { readonly type: "refused" | "unknown"; readonly why: string };
+  | Failure;
+
+/** `unknown`: the action may have taken effect. */
+export interface Failure {
+  readonly type: "refused" | "unknown";
+  readonly why: string;
+}
 
 export interface StoreListener {
   onRecord(record: JobRecord): void;
@@ -128,10 +134,10 @@ export class StoreHost {
     try {
       if (order.type === "draw") return { type: "drawn", ...(await this.#store.dispatch(order.drawer)).value };
       if (order.type === "burst") return await this.#burst(order.calls);
-      await this.#adopt(order.members);
+      await adoptMembers(this.#store.node, order.members);
       return { type: "settled", state: await this.#store.read() };
     } catch (error) {
-      return { type: error instanceof ProposalIndeterminateError ? "unknown" : "refused", why: messageOf(error) };
+      return failureOf(error);
     }
   }
 
@@ -153,14 +159,21 @@ export class StoreHost {
     await this.#store.read();
     return this.#store.node.metrics.value.term;
   }
+}
 
-  async #adopt(members: Readonly<Record<string, string>>): Promise<void> {
-    const { node } = this.#store;
-    const voters = Object.keys(members).sort();
-    const { committed } = node.metrics.value.membership;
-    const current = [...committed.voters, ...committed.votersOutgoing].sort();
-    if (String(current) !== String(voters)) await node.changeMembership({ voters, nodes: members });
-  }
+/** Makes these nodes the voters unless they are. */
+export async function adoptMembers(
+  node: Pick<RaftNode<unknown, unknown>, "metrics" | "changeMembership">,
+  members: Readonly<Record<string, string>>,
+): Promise<void> {
+  const voters = Object.keys(members).sort();
+  const { committed } = node.metrics.value.membership;
+  const current = [...committed.voters, ...committed.votersOutgoing].sort();
+  if (String(current) !== String(voters)) await node.changeMembership({ voters, nodes: members });
+}
+
+export function failureOf(error: unknown): Failure {
+  return { type: error instanceof ProposalIndeterminateError ? "unknown" : "refused", why: messageOf(error) };
 }
 
 function isCompacted(error: unknown, { metrics }: Pick<ReplicatedStore<unknown, never>, "metrics">): boolean {
