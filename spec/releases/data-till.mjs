@@ -44,7 +44,7 @@ async function checkKeys(store, keys) {
 async function checkKeyOfScript(db, script) {
   const handler = opsHandler(db, { authorize: () => "admin", sql: "write" });
   const post = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(script) };
-  const answer = await handler.fetch(new Request("http://localhost/sql", post));
+  const answer = await handler.fetch(new globalThis.Request("http://localhost/sql", post));
   assert.equal((await answer.json()).changes, 1, "the outcome of the key of rxraft sql");
 }
 
