@@ -8,7 +8,7 @@
  */
 import assert from "node:assert/strict";
 import { builtReleases } from "./build-release.mjs";
-import { ROOT } from "./common.mjs";
+import { PATIENCE_MS, ROOT } from "./common.mjs";
 import { Lanes } from "./lanes.mjs";
 import { RollingCluster } from "./rolling-cluster.mjs";
 import { rollDatabase } from "./rolling-database.mjs";
@@ -50,11 +50,13 @@ function checksOf(old) {
 
 async function run({ name, work }) {
   await lanes.enter();
+  const limit = setTimeout(() => assert.fail(`${name}: the check has not ended within five minutes`), 5 * PATIENCE_MS);
   try {
     await work((text) => console.log(`${name}: ${text}`));
   } catch (cause) {
     throw new Error(`${name}: the check has failed`, { cause });
   }
+  clearTimeout(limit);
   lanes.leave();
 }
 
