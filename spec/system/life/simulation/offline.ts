@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { Readable } from "node:stream";
 import { recoverLostMajority, restoreBackup } from "../../../../lib/ops/recovery/index.js";
 import { FileStorage } from "../../../../lib/node/storage/file.js";
+import { freezeRealTimers, withPatches } from "../../simulate/patches.js";
 import type { Server } from "./server.js";
 
 export function restore(server: Server, backup: readonly Uint8Array[], peers: Record<string, string>): Promise<void> {
@@ -24,8 +25,10 @@ export function recover(server: Server): Promise<void> {
 async function inDirectory(server: Server, command: (dataDir: string) => Promise<void>): Promise<void> {
   const directory = await mkdtemp(join(tmpdir(), "rxraft-life-"));
   try {
-    await command(join(directory, "data"));
-    await readDirectory(server, join(directory, "data"));
+    await withPatches([freezeRealTimers()], async () => {
+      await command(join(directory, "data"));
+      await readDirectory(server, join(directory, "data"));
+    });
   } finally {
     await rm(directory, { recursive: true });
   }
