@@ -1,20 +1,32 @@
+import { spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
 import { createTerminal, EXIT } from "../../../lib/cli/terminal.js";
-import { addCounts, emptyCounts, type SimulationCounts } from "../../../lib/testing/simulation/transcript.js";
+import { addCounts, count, emptyCounts, type SimulationCounts } from "../../../lib/testing/simulation/transcript.js";
+import { type SituationCounts, sumOf } from "../../store/sqlite/simulation/situations.js";
 import { Progress, runTool } from "../../support/tool.js";
-import { parseFlags, type SimulateFlags, USAGE } from "./options.js";
+import { needsSqlite, parseFlags, type SimulateFlags, simulationOf, USAGE } from "./options.js";
 import { hasPassed, headOf, reportLines } from "./report.js";
 import type { SimulationAnswer, SimulationFailure, SimulationTask } from "./worker.js";
 
 /** Runs a simulation for each seed. The report goes to standard output, progress to standard error. */
 async function main(flags: SimulateFlags): Promise<number> {
   const terminal = createTerminal(process.stderr, process.env);
+  if (needsSqlite(flags) && !provideDriver()) {
+    terminal.line("The seeds that run SQLite need better-sqlite3. To go without it, add --simulation nodes.");
+    return EXIT.failed;
+  }
   const progress = new Progress(terminal);
   const startedAt = performance.now();
   const seconds = (): number => (performance.now() - startedAt) / 1000;
+  const ofNodes = `${flags.nodes} nodes, ${flags.turns} turns each`;
+  const plan = {
+    nodes: ofNodes,
+    sqlite: "all with SQLite",
+    both: `every third with SQLite, the others with ${ofNodes}`,
+  };
   terminal.line(
-    `${flags.seeds} seeds from ${flags.seed}, ${flags.nodes} nodes, ${flags.turns} turns each, ${flags.jobs} at a time`,
+    `${flags.seeds} seeds from ${flags.seed}, ${plan[flags.simulation ?? "both"]}, ${flags.jobs} at a time`,
   );
   let failed = 0;
   const tally = await runSimulations(flags, new URL("./worker.js", import.meta.url), (soFar) => {
@@ -26,13 +38,24 @@ async function main(flags: SimulateFlags): Promise<number> {
   return hasPassed(flags, tally) ? EXIT.ok : EXIT.failed;
 }
 
+/** Compiles better-sqlite3 as `npm test` does, unless it loads. If that fails, prints why and returns false. */
+function provideDriver(): boolean {
+  const { execPath, stderr } = process;
+  return (
+    spawnSync(execPath, ["scripts/build-sqlite.mjs", "--for-tests"], { stdio: ["ignore", stderr, stderr] }).status === 0
+  );
+}
+
 function progressText({ seeds }: SimulateFlags, { runs, turns, failures }: Tally, seconds: number): string {
   const left = (seconds / runs) * (seeds - runs);
   return `${runs} of ${seeds} runs, ${turns.toLocaleString("en")} turns, ${failures.length} failed, ${seconds.toFixed(0)} s, about ${left.toFixed(0)} s left`;
 }
 
 export interface Tally {
+  /** Of both simulations. */
   runs: number;
+  sqliteRuns: number;
+  situations: SituationCounts;
   turns: number;
   committed: number;
   virtualMs: number;
@@ -47,13 +70,23 @@ const MAX_SHRUNK = 3;
 
 /** Runs every seed, several at a time in worker threads. Ends early after too many failures. */
 async function runSimulations(flags: SimulateFlags, worker: URL, onProgress: (tally: Tally) => void): Promise<Tally> {
-  const tally: Tally = { runs: 0, turns: 0, committed: 0, virtualMs: 0, counts: emptyCounts(), failures: [] };
+  const tally: Tally = {
+    runs: 0,
+    sqliteRuns: 0,
+    situations: sumOf([]),
+    turns: 0,
+    committed: 0,
+    virtualMs: 0,
+    counts: emptyCounts(),
+    failures: [],
+  };
   let next = 0;
   const takeTask = (): SimulationTask | null => {
     if (next >= flags.seeds || tally.failures.length >= MAX_FAILURES) return null;
     const { turns, nodes, faults, skip } = flags;
     const shrinkRuns = tally.failures.length < MAX_SHRUNK ? flags.shrinkRuns : 0;
-    return { seed: flags.seed + next++, turns, nodes, faults, skip, shrinkRuns };
+    const seed = flags.seed + next++;
+    return { simulation: simulationOf(flags, seed), seed, turns, nodes, faults, skip, shrinkRuns };
   };
   const onAnswer = (answer: SimulationAnswer): void => {
     add(tally, answer);
@@ -86,7 +119,14 @@ async function ask(worker: Worker, task: SimulationTask): Promise<SimulationAnsw
 function add(tally: Tally, answer: SimulationAnswer): void {
   tally.runs += 1;
   if (!answer.ok) {
+    if (answer.task.simulation === "sqlite") tally.sqliteRuns += 1;
     tally.failures.push(answer);
+    return;
+  }
+  for (const step of answer.stepsOfLife ?? []) count(tally.counts, "checked", `step of a life: ${step}`);
+  if ("situations" in answer) {
+    tally.sqliteRuns += 1;
+    tally.situations = sumOf([tally.situations, answer.situations]);
     return;
   }
   const { turns, committed, virtualMs, counts } = answer.result;

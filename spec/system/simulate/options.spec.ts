@@ -1,8 +1,10 @@
 import { FAULT_NAMES } from "../../../lib/testing/simulation/faults.js";
 import { OPERATION_NAMES } from "../../../lib/testing/simulation/operators.js";
 import { emptyCounts } from "../../../lib/testing/simulation/transcript.js";
-import { commandFor, parseFlags } from "./options.js";
-import { coverageOf } from "./report.js";
+import { sumOf, SITUATIONS } from "../../store/sqlite/simulation/situations.js";
+import { defined } from "../../support/defined.js";
+import { commandFor, needsSqlite, parseFlags, simulationOf } from "./options.js";
+import { coverageOf, hasPassed, reportLines } from "./report.js";
 
 describe("the command that replays a failure", () => {
   test.each([
@@ -16,7 +18,7 @@ describe("the command that replays a failure", () => {
       'npm run simulate -- --seeds 1 --seed 7 --turns 30 --nodes 3 --faults "none" --skip "calls" --shrink 0',
     ],
   ])("has every relevant flag, and can be parsed again: %j", (circumstances, command) => {
-    const flags = { seed: 7, turns: 30, nodes: 3, ...circumstances };
+    const flags = { simulation: "nodes" as const, seed: 7, turns: 30, nodes: 3, ...circumstances };
     expect(commandFor(flags)).toBe(command);
     const args = [...command.replace("npm run simulate -- ", "").matchAll(/"([^"]*)"|(\S+)/g)].map(
       ([, quoted, plain]) => quoted ?? plain ?? "",
@@ -30,6 +32,55 @@ describe("the command that replays a failure", () => {
     );
     expect(() => parseFlags(["--skip", "f1,crahs"])).toThrow(/--skip: .*skip is "crahs"; allowed: a fault/s);
   });
+});
+
+describe("the simulation of a seed", () => {
+  const flagsOf = (line: string) => defined(parseFlags(line.split(" ")));
+
+  test.each([
+    ["--shrink 0 --jobs 1", ["sqlite", "nodes", "nodes"]],
+    ["--simulation sqlite", ["sqlite", "sqlite", "sqlite"]],
+    ...["--simulation nodes", "--turns 30", "--nodes 3", "--faults none", "--skip f1"].map(
+      (line): [string, string[]] => [line, ["nodes", "nodes", "nodes"]],
+    ),
+  ])("follows from %s", (line, simulations) => {
+    expect([6, 7, 8].map((seed) => simulationOf(flagsOf(line), seed))).toEqual(simulations);
+  });
+
+  test("is kept by the command that replays it", () => {
+    const line = "--seeds 1 --seed 7 --simulation sqlite";
+    expect(commandFor(flagsOf(line))).toBe(`npm run simulate -- ${line}`);
+  });
+
+  test("decides whether the driver is needed", () => {
+    const lines = ["--seed 7 --seeds 2", "--seed 7 --seeds 3", "--simulation nodes"];
+    expect(lines.map((line) => needsSqlite(flagsOf(line)))).toEqual([false, true, false]);
+  });
+
+  test("is refused if it is unknown, or lacks an option", () => {
+    expect(() => flagsOf("--simulation sql")).toThrow('--simulation: "sql" is not a simulation');
+    expect(() => flagsOf("--simulation sqlite --turns 30")).toThrow(
+      '--turns: the simulation "sqlite" has no such option',
+    );
+  });
+});
+
+test("300 runs with SQLite fail if a situation has not occurred", () => {
+  const flags = defined(parseFlags(["--simulation", "sqlite"]));
+  const situations = sumOf([]);
+  for (const name of SITUATIONS) if (name !== "wrong forecast") situations[name] = 1;
+  const tallyOf = (runs: number) => ({
+    runs,
+    sqliteRuns: runs,
+    situations,
+    turns: 0,
+    committed: 0,
+    virtualMs: 0,
+    counts: emptyCounts(),
+    failures: [],
+  });
+  expect([299, 300].map((runs) => hasPassed(flags, tallyOf(runs)))).toEqual([true, false]);
+  expect(reportLines(flags, tallyOf(300), 1)).toContain("\nFAILED: did not occur in 300 runs: wrong forecast");
 });
 
 test("the coverage names every fault, operation and event that did not occur", () => {

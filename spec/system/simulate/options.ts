@@ -5,7 +5,12 @@ import { compactSkip } from "../../../lib/testing/simulation/plan.js";
 import { integerFlag, namingFlag } from "../../support/tool.js";
 import { MIN_SEEDS_FOR_COVERAGE } from "./report.js";
 
+/** `nodes` is `simulate` of rxraft/testing, and `sqlite` runs members of `openDatabase`. */
+export type SimulationName = "nodes" | "sqlite";
+
 export interface SimulateFlags {
+  /** Null to let the seed decide. */
+  readonly simulation: SimulationName | null;
   /** The first seed. The other seeds are the next numbers. */
   readonly seed: number;
   readonly seeds: number;
@@ -22,28 +27,36 @@ export interface SimulateFlags {
 }
 
 export const SEEDS_PER_LIFE = 20;
+const SEEDS_PER_SQLITE = 3;
+const FLAGS_OF_NODES = ["turns", "nodes", "faults", "skip"] as const;
 
 export const USAGE = `npm run simulate -- [options]
 
-Simulates whole clusters in virtual time, one for each seed, and checks Raft's invariants after every turn. A seed that
+Simulates whole clusters in virtual time, one for each seed. A seed that is divisible by ${SEEDS_PER_SQLITE} runs the simulation "sqlite",
+which checks the answers of openDatabase. The others run "nodes", which checks Raft's invariants after every turn. A seed that
 is divisible by ${SEEDS_PER_LIFE} also simulates the life of a service, with restores and a lost majority, unless --faults or --skip is given.
 
   --seeds <count>   the number of seeds (default 100)
   --seed <number>   the first seed; the other seeds are the next numbers (default: random; the program prints it)
+  --simulation <name>
+                    nodes or sqlite, for all seeds (default: each seed decides)
+  --jobs <count>    the number of simulations at once (default: one for each processor)
+  --shrink <runs>   how many runs may be used to reduce a failure of "nodes" to fewer steps (default 200; 0 for none)
+  --help            this text
+
+Each of these options implies --simulation nodes:
+
   --turns <count>   how many turns each node runs while faults occur (default 2000)
   --nodes <count>   the number of nodes in each cluster (default 5)
-  --jobs <count>    the number of simulations at once (default: one for each processor)
   --faults <names>  the faults that may occur, separated by commas, or none (default: each seed decides)
   --skip <list>     faults, operations and calls to leave out, separated by commas: a name, such as crash, or numbers
                     (f3-9 for faults, o4 for operations, c7 for clients' calls)
-  --shrink <runs>   how many runs may be used to reduce a failure to fewer steps (default 200; 0 for none)
-  --help            this text
 
-Exit codes: 0 every run passed, 1 a run failed. For each failure, the program prints a reduced transcript and the command
+Exit codes: 0 every run passed, 1 a run failed. For each failure, the program prints a transcript and the command
 that repeats the failure.
 
-With ${MIN_SEEDS_FOR_COVERAGE} or more seeds, the program also fails if a fault, operation or event has not occurred in any run.
-Rare events must occur only with 10,000 or more seeds.
+Once a simulation has run ${MIN_SEEDS_FOR_COVERAGE} seeds, the program also fails if one of its faults, operations, events or situations has
+not occurred in any run. Rare events must occur only with 10,000 or more seeds.
 `;
 
 const MAX_SEED = 0xffff_ffff;
@@ -54,6 +67,7 @@ export function parseFlags(args: readonly string[]): SimulateFlags | null {
   const { values } = parseArgs({
     args: [...args],
     options: {
+      simulation: text,
       seeds: text,
       seed: text,
       turns: text,
@@ -73,6 +87,10 @@ export function parseFlags(args: readonly string[]): SimulateFlags | null {
     otherwise: number,
   ): number => integerFlag(name, values[name], min, max, otherwise);
   return {
+    simulation: simulationIn(
+      values.simulation,
+      FLAGS_OF_NODES.find((name) => values[name] !== undefined),
+    ),
     seeds: read("seeds", 1, 10_000_000, 100),
     seed: read("seed", 0, MAX_SEED, Math.floor(Math.random() * 1_000_000_000)),
     turns: read("turns", 1, 10_000_000, 2000),
@@ -84,19 +102,41 @@ export function parseFlags(args: readonly string[]): SimulateFlags | null {
   };
 }
 
+export function simulationOf({ simulation }: Pick<SimulateFlags, "simulation">, seed: number): SimulationName {
+  return simulation ?? (seed % SEEDS_PER_SQLITE === 0 ? "sqlite" : "nodes");
+}
+
+export function needsSqlite(flags: SimulateFlags): boolean {
+  const firstSeeds = Array.from({ length: Math.min(flags.seeds, SEEDS_PER_SQLITE) }, (_, at) => flags.seed + at);
+  return firstSeeds.some((seed) => simulationOf(flags, seed) === "sqlite");
+}
+
 /** The command that repeats a run exactly. */
 export function commandFor({
+  simulation,
   seed,
   turns,
   nodes,
   faults,
   skip,
-}: Pick<SimulateFlags, "seed" | "turns" | "nodes" | "faults" | "skip">): string {
+}: Pick<SimulateFlags, "simulation" | "seed" | "turns" | "nodes" | "faults" | "skip">): string {
+  if (simulation === "sqlite") return `npm run simulate -- --seeds 1 --seed ${seed} --simulation sqlite`;
   const parts = [`npm run simulate -- --seeds 1 --seed ${seed} --turns ${turns} --nodes ${nodes}`];
   if (faults !== null) parts.push(`--faults "${faults.length === 0 ? "none" : faults.join(",")}"`);
   if (skip.length > 0) parts.push(`--skip "${skip.join(",")}"`);
   parts.push("--shrink 0"); // the failure is already reduced
   return parts.join(" ");
+}
+
+function simulationIn(text: string | undefined, flagOfNodes: string | undefined): SimulationName | null {
+  if (text === undefined) return flagOfNodes === undefined ? null : "nodes";
+  if (text !== "nodes" && text !== "sqlite")
+    throw new Error(`--simulation: ${JSON.stringify(text)} is not a simulation; use nodes or sqlite`);
+  if (text === "sqlite" && flagOfNodes !== undefined)
+    throw new Error(
+      `--${flagOfNodes}: the simulation "sqlite" has no such option, because its seed decides; leave it out`,
+    );
+  return text;
 }
 
 function faultsIn(text: string): readonly FaultName[] {

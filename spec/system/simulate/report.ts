@@ -3,6 +3,7 @@ import { EVENT_TYPES } from "../../../lib/events/text.js";
 import { FAULT_NAMES } from "../../../lib/testing/simulation/faults.js";
 import { OPERATION_NAMES } from "../../../lib/testing/simulation/operators.js";
 import { type CountFamily, countsText, type SimulationCounts } from "../../../lib/testing/simulation/transcript.js";
+import { missingIn, type Situation, SITUATIONS } from "../../store/sqlite/simulation/situations.js";
 import type { Tally } from "./main.js";
 import { commandFor, type SimulateFlags } from "./options.js";
 import type { SimulationFailure } from "./worker.js";
@@ -10,23 +11,55 @@ import type { SimulationFailure } from "./worker.js";
 /** The report shows only the last lines of a longer transcript. */
 const MAX_TRANSCRIPT_LINES = 400;
 
-/** True if no run failed, and the runs had every fault, operation and event that this many seeds should have. */
+/** True if no run failed, and the runs had every fault, operation, event and situation that this many seeds should have. */
 export function hasPassed(flags: SimulateFlags, tally: Tally): boolean {
-  return tally.failures.length === 0 && overdue(flags, tally, coverageOf(tally.counts)).length === 0;
+  return (
+    tally.failures.length === 0 &&
+    overdue(flags, tally, coverageOf(tally.counts)).length === 0 &&
+    overdueSituations(tally).length === 0
+  );
 }
 
 /** The report: counts, failures with the commands that replay them, and the result. */
 export function reportLines(flags: SimulateFlags, tally: Tally, seconds: number): string[] {
-  const { runs, turns, committed, virtualMs, counts, failures } = tally;
+  const { runs, sqliteRuns, failures } = tally;
+  return [
+    ...(runs > sqliteRuns ? nodeLines(flags, tally) : []),
+    ...(sqliteRuns > 0 ? sqliteLines(tally) : []),
+    `${runs} runs (seeds ${flags.seed} to ${flags.seed + runs - 1}) in ${seconds.toFixed(1)} s`,
+    ...failures.flatMap(failureLines),
+    failures.length === 0 ? "every invariant held" : `\n${failures.length} of ${runs} runs failed`,
+  ];
+}
+
+function nodeLines(flags: SimulateFlags, tally: Tally): string[] {
+  const { runs, sqliteRuns, turns, committed, virtualMs, counts } = tally;
   const coverage = coverageOf(counts);
   return [
     countsText(withZeros(counts, coverage)),
     "",
-    `${runs} runs (seeds ${flags.seed} to ${flags.seed + runs - 1}), ${turns.toLocaleString("en")} turns, ${committed.toLocaleString("en")} entries committed, ${(virtualMs / 1000).toLocaleString("en", { maximumFractionDigits: 0 })} virtual seconds in ${seconds.toFixed(1)} s`,
-    ...failures.flatMap(failureLines),
+    `${runs - sqliteRuns} runs of nodes, ${turns.toLocaleString("en")} turns, ${committed.toLocaleString("en")} entries committed, ${(virtualMs / 1000).toLocaleString("en", { maximumFractionDigits: 0 })} virtual seconds`,
     ...coverageLines(flags, tally, coverage),
-    failures.length === 0 ? "every invariant held after every turn" : `\n${failures.length} of ${runs} runs failed`,
+    "",
   ];
+}
+
+function sqliteLines(tally: Tally): string[] {
+  const { sqliteRuns, situations } = tally;
+  const width = Math.max(...SITUATIONS.map(({ length }) => length));
+  const late = overdueSituations(tally);
+  return [
+    "situations with SQLite",
+    ...SITUATIONS.map((name) => `  ${name.padEnd(width)} ${situations[name].toLocaleString("en").padStart(14)}`),
+    "",
+    `${sqliteRuns} runs with SQLite, ${SITUATIONS.length - missingIn(situations).length} of ${SITUATIONS.length} situations occurred`,
+    ...(late.length > 0 ? [`\nFAILED: did not occur in ${sqliteRuns} runs: ${late.join(", ")}`] : []),
+    "",
+  ];
+}
+
+function overdueSituations({ sqliteRuns, situations, failures }: Tally): Situation[] {
+  return sqliteRuns >= MIN_SEEDS_FOR_COVERAGE && failures.length === 0 ? missingIn(situations) : [];
 }
 
 /** The first line of a failure's message: the seed and the broken invariant. */
@@ -45,10 +78,14 @@ function coverageLines(flags: SimulateFlags, tally: Tally, { unmet, known }: Cov
   const others = unmet.filter((each) => !late.includes(each));
   for (const seeds of new Set(others.map(({ withinSeeds }) => withinSeeds))) {
     const names = others.filter(({ withinSeeds }) => withinSeeds === seeds).map(({ words }) => words);
-    lines.push(`did not occur (from ${seeds.toLocaleString("en")} seeds on, this is a failure): ${names.join(", ")}`);
+    lines.push(
+      `did not occur (from ${seeds.toLocaleString("en")} runs of nodes on, this is a failure): ${names.join(", ")}`,
+    );
   }
   if (late.length > 0)
-    lines.push(`\nFAILED: did not occur in ${tally.runs} runs: ${late.map(({ words }) => words).join(", ")}`);
+    lines.push(
+      `\nFAILED: did not occur in ${tally.runs - tally.sqliteRuns} runs: ${late.map(({ words }) => words).join(", ")}`,
+    );
   return lines;
 }
 
@@ -58,11 +95,11 @@ function coverageLines(flags: SimulateFlags, tally: Tally, { unmet, known }: Cov
  */
 function overdue(
   { turns, nodes, faults, skip }: SimulateFlags,
-  { runs, failures }: Tally,
+  { runs, sqliteRuns, failures }: Tally,
   { unmet }: Pick<Coverage, "unmet">,
 ): Unmet[] {
   const isUsual = turns >= 2000 && nodes >= 5 && faults === null && skip.length === 0 && failures.length === 0;
-  return isUsual ? unmet.filter(({ withinSeeds }) => runs >= withinSeeds) : [];
+  return isUsual ? unmet.filter(({ withinSeeds }) => runs - sqliteRuns >= withinSeeds) : [];
 }
 
 /** Adds a row with 0 for everything that never occurred. */

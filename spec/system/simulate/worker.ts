@@ -1,16 +1,21 @@
+import { inspect } from "node:util";
 import { parentPort } from "node:worker_threads";
+import { InvariantViolation } from "../../../lib/testing/invariants.js";
+import { LinearizabilityError } from "../../../lib/testing/index.js";
 import { shrink } from "../../../lib/testing/shrink.js";
 import { simulate, SimulationError, type SimulationResult } from "../../../lib/testing/simulate.js";
 import type { FaultName } from "../../../lib/testing/simulation/faults.js";
 import { PIPE_WARNINGS } from "../../../lib/testing/simulation/pipes/pipes.js";
 import { planOf } from "../../../lib/testing/simulation/plan.js";
-import { count } from "../../../lib/testing/simulation/transcript.js";
+import { DatabaseRunError, simulateDatabases } from "../../store/sqlite/simulation/simulate.js";
+import type { SituationCounts } from "../../store/sqlite/simulation/situations.js";
 import { catchWarnings } from "../../support/warnings.js";
 import { simulateLife } from "../life/simulation/simulate.js";
-import { SEEDS_PER_LIFE } from "./options.js";
+import { SEEDS_PER_LIFE, type SimulationName } from "./options.js";
 
 /** The options of one simulation. */
 export interface SimulationTask {
+  readonly simulation: SimulationName;
   readonly seed: number;
   readonly turns: number;
   readonly nodes: number;
@@ -34,8 +39,12 @@ export interface SimulationFailure {
   readonly smallest: SimulationTask;
 }
 
+type Success = { readonly ok: true; readonly stepsOfLife?: readonly string[] } & (
+  { readonly result: SimulationResult } | { readonly situations: SituationCounts }
+);
+
 /** The worker's answer to a task. */
-export type SimulationAnswer = { readonly ok: true; readonly result: SimulationResult } | SimulationFailure;
+export type SimulationAnswer = Success | SimulationFailure;
 
 /** Runs one simulation for each message from the main thread. */
 parentPort?.on("message", (task: SimulationTask) => {
@@ -43,6 +52,24 @@ parentPort?.on("message", (task: SimulationTask) => {
 });
 
 async function answer(task: SimulationTask): Promise<SimulationAnswer> {
+  const outcome = await (task.simulation === "sqlite" ? runSqlite(task) : runNodes(task));
+  return outcome.ok ? withLife(task, outcome) : outcome;
+}
+
+async function runSqlite(task: SimulationTask): Promise<SimulationAnswer> {
+  Error.stackTraceLimit = 20;
+  try {
+    return { ok: true, situations: (await simulateDatabases(task.seed)).counts };
+  } catch (error) {
+    if (!(error instanceof DatabaseRunError)) throw error;
+    const { cause, story } = error;
+    const isOfCheck = cause instanceof InvariantViolation || cause instanceof LinearizabilityError;
+    const message = isOfCheck ? error.message : `${error.message}\n${inspect(cause)}`;
+    return { ok: false, task, message, story, smallest: task };
+  }
+}
+
+async function runNodes(task: SimulationTask): Promise<SimulationAnswer> {
   const { seed, turns, nodes, faults, skip, shrinkRuns } = task;
   const hasPipes = planOf(seed).workload === "store" && seed % 2 === 1;
   const plan = { ...(faults !== null && { faults }), ...(hasPipes && { hasPipes }) };
@@ -57,7 +84,7 @@ async function answer(task: SimulationTask): Promise<SimulationAnswer> {
       await simulate(options);
       throw error;
     });
-    return await withLife(task, result);
+    return { ok: true, result };
   } catch (error) {
     if (!(error instanceof SimulationError))
       return {
@@ -77,10 +104,9 @@ async function answer(task: SimulationTask): Promise<SimulationAnswer> {
 }
 
 /** Some seeds also simulate the life of a service, unless the flags choose what happens. */
-async function withLife(task: SimulationTask, result: SimulationResult): Promise<SimulationAnswer> {
-  if (task.seed % SEEDS_PER_LIFE !== 0 || task.faults !== null || task.skip.length > 0) return { ok: true, result };
+async function withLife(task: SimulationTask, success: Success): Promise<SimulationAnswer> {
+  if (task.seed % SEEDS_PER_LIFE !== 0 || task.faults !== null || task.skip.length > 0) return success;
   const { steps, story, failure } = await simulateLife(task.seed);
   if (failure !== null) return { ok: false, task, message: failure, story, smallest: task };
-  for (const step of steps) count(result.counts, "checked", `step of a life: ${step}`, 1);
-  return { ok: true, result };
+  return { stepsOfLife: steps, ...success };
 }

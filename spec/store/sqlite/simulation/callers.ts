@@ -1,154 +1,151 @@
-import { pause } from "../../../../lib/base/waits.js";
 import {
-  ActionRefusedError,
+  LockLostError,
   NotLeaderError,
   ProposalIndeterminateError,
   StoppedError,
   TimeoutError,
 } from "../../../../lib/index.js";
-import { d1Of, type Sql } from "../../../../lib/open/sqlite/index.js";
-import { assertLinearizable, type CallHandle, History } from "../../../../lib/testing/index.js";
+import { d1Of } from "../../../../lib/open/sqlite/index.js";
 import { defined } from "../../../support/defined.js";
-import { ACCOUNT_MODEL, type Answer, balanceOf, type Booking } from "./releases.js";
-import type { Bank, Server, World } from "./server.js";
+import { Answers } from "./answers.js";
+import { LockedWrites } from "./locked-writes.js";
+import type { Members } from "./members.js";
+import { type Answer, balanceOf, type Bank, type Booking, bookInPlainSql, refusalIn, type Rows } from "./releases.js";
+import type { Situation } from "./situations.js";
+import type { Views } from "./views.js";
+import type { World } from "./world.js";
 
 export const MAX_DELAY_MS = 3_000;
 const LIMIT = { timeoutMs: 1_500 };
+/** So large that a balance which includes a wrong booking is hardly ever right by chance. */
+const MAX_AMOUNT = 1_000_000;
+const KINDS = [
+  "read",
+  "read",
+  "queryStale",
+  "book",
+  "bookWithKey",
+  "bookWithLock",
+  "bookWithLock",
+  "bookWithLock",
+  "plan",
+  "batch",
+] as const;
 
-export function rowsOf(sql: Sql) {
-  return {
-    schema: sql`SELECT sql FROM sqlite_schema WHERE name NOT LIKE 'raft%' ORDER BY name`,
-    accounts: sql`SELECT rowid, * FROM accounts`,
-    ledger: sql<{ id: number; balance: number; at: number }>`SELECT rowid, * FROM ledger`,
-    planned: sql<{ id: number; due: number }>`SELECT rowid, * FROM planned`,
-    audit: sql<{ id: number }>`SELECT rowid, * FROM audit`,
-    timers: sql`SELECT name FROM raft_timers`,
-  };
-}
+type Work<T> = (bank: Bank) => Promise<T>;
 
-/** Calls random members, and judges their answers in the end. */
+/** Calls random members, and records their answers. */
 export class Callers {
-  readonly counts = { bookings: 0, batches: 0, refusals: 0, reads: 0, repeatedKeys: 0, timers: 0, unanswered: 0 };
-  private readonly history = new History<Booking, Answer>();
-  /** By booking. One with a key may have several answers. */
-  private readonly answers = new Map<number, Answer[]>();
-  private readonly acknowledgedPlans: number[] = [];
-  /** The bookings whose error says that they have had no effect. */
-  private readonly denied: number[] = [];
-  /** The ledger will tell what has become of these bookings. */
-  private readonly open = new Map<number, CallHandle<Answer>>();
+  private readonly answers = new Answers();
+  private readonly locked: LockedWrites;
   private lastId = 0;
 
   constructor(
     private readonly world: World,
-    private readonly servers: readonly Server[],
-  ) {}
+    private readonly members: Members,
+    private readonly views: Views,
+  ) {
+    this.locked = new LockedWrites(world);
+  }
 
   async callUntil(endAt: number, name: string): Promise<void> {
-    const { clock, random } = this.world;
+    const { clock, dice } = this.world;
     while (clock.now() < endAt) {
-      const kind = defined((["read", "book", "book", "bookWithKey", "plan", "batch"] as const)[random.below(6)]);
-      const sign = kind === "read" ? 0 : kind === "plan" || kind === "batch" || random.below(4) === 0 ? 1 : -1;
+      const kind = dice.pick(KINDS);
+      const sign = kind === "read" ? 0 : kind === "plan" || dice.chance(0.25) ? 1 : -1;
       const booking = {
         id: (this.lastId += 1),
-        account: `account ${random.below(3)}`,
-        amount: sign * (1 + random.below(99)),
+        account: `account ${dice.whole(1, 3)}`,
+        amount: sign * dice.whole(1, MAX_AMOUNT),
       };
-      const call = this.history.begin(name, booking);
-      const answer = await this[kind](booking);
-      if (answer === null) this.open.set(booking.id, call);
-      else call.done(answer);
-      await pause(1 + random.below(200), clock);
+      await this.answers.record(name, booking, () => this[kind](booking));
+      await this.world.pauseUpTo(100);
     }
   }
 
   /** Call it once no call can take effect any more. */
-  check({ ledger, planned, audit, timers }: ReturnType<typeof rowsOf>): void {
-    const booked = new Map(ledger.map((row) => [row.id, row]));
-    for (const [id, call] of this.open) {
-      const row = booked.get(id);
-      if (row === undefined) call.failed();
-      else call.happened(row.balance);
-    }
-    assertLinearizable(ACCOUNT_MODEL, this.history.calls);
-    const idsOf = (rows: readonly { id: number }[]): number[] => rows.map(({ id }) => id);
-    const problems = {
-      doubled: [ledger, planned].flatMap((rows) => idsOf(rows).filter((id, at, all) => all.indexOf(id) < at)),
-      wronglyAnswered: [...this.answers].filter(([id, answers]) =>
-        answers.some((answer) => answer !== (booked.get(id)?.balance ?? "overdrawn")),
-      ),
-      wronglyDenied: this.denied.filter((id) => booked.has(id)),
-      lostPlans: this.acknowledgedPlans.filter((id) => !idsOf(planned).includes(id)),
-      firedEarlyOrNever: planned.filter(({ id, due }) => (booked.get(id)?.at ?? 0) < due),
-      timers,
-    };
-    expect(Object.entries(problems).filter(([, found]) => found.length > 0)).toEqual([]);
-    expect(idsOf(audit)).toEqual(idsOf(ledger));
-    this.counts.timers = planned.length;
+  check(rows: Rows): void {
+    this.answers.check(rows);
+    this.locked.check(rows);
+    this.world.count("timer fired", rows.planned.length);
   }
 
   private async read({ account }: Booking): Promise<Answer | null> {
-    const balance = await this.attempt((bank) => bank.read((sql) => balanceOf(sql, account), LIMIT));
-    if (balance !== null) this.counts.reads += 1;
+    const text = "SELECT total(balance) AS balance FROM accounts WHERE name = ?";
+    const [situation, read] = this.world.dice.pick<[Situation, Work<number>]>([
+      ["read", (bank) => bank.read((sql) => balanceOf(sql, account), LIMIT)],
+      ["query", (bank) => bank.query("balance", account, LIMIT)],
+      [
+        "read in plain SQL",
+        async (bank) => defined(await d1Of(bank).prepare(text).bind(account).first<number>("balance")),
+      ],
+    ]);
+    const balance = await this.attempt(read);
+    if (balance !== null) this.world.count(situation);
     return balance;
   }
 
-  private async book(booking: Booking, options: { key?: string } = {}): Promise<Answer | null> {
-    const answer = await this.attempt(
-      async (bank) => (await bank.dispatch(["book", booking], { ...LIMIT, ...options })).value,
-      () => options.key === undefined && this.denied.push(booking.id),
-    );
-    if (answer === null) return null;
-    const earlier = this.answers.get(booking.id) ?? [];
-    this.answers.set(booking.id, [...earlier, answer]);
-    this.counts[earlier.length > 0 ? "repeatedKeys" : answer === "overdrawn" ? "refusals" : "bookings"] += 1;
-    return answer;
+  private async queryStale(): Promise<null> {
+    await this.attempt((bank) => this.views.queryStale(bank, LIMIT.timeoutMs));
+    return null;
   }
 
-  /** Pays money in, with plain SQL. */
-  private async batch({ id, account, amount }: Booking): Promise<Answer | null> {
-    const send = async (bank: Bank): Promise<number> => {
-      const d1 = d1Of(bank);
-      const [, booked] = await d1.batch<{ balance: number }>([
-        d1
-          .prepare("INSERT INTO accounts VALUES (?1, ?2) ON CONFLICT DO UPDATE SET balance = balance + ?2")
-          .bind(account, amount),
-        d1
-          .prepare("INSERT INTO ledger (id, balance) SELECT ?, balance FROM accounts WHERE name = ? RETURNING balance")
-          .bind(id, account),
-      ]);
-      return defined(booked?.results[0]).balance;
-    };
-    const answer = await this.attempt(send, () => this.denied.push(id));
-    if (answer === null) return null;
-    this.answers.set(id, [answer]);
-    this.counts.batches += 1;
+  private async book(booking: Booking, options: { key?: string } = {}): Promise<Answer | null> {
+    const send: Work<number> = async (bank) => (await bank.dispatch(["book", booking], { ...LIMIT, ...options })).value;
+    const answer = await this.write(booking, send, { isRepeated: options.key !== undefined });
+    if (answer !== null)
+      this.world.count(typeof answer === "number" ? "result of a transaction" : "refusal by a transaction");
     return answer;
   }
 
   /** Sends the key twice at once, and then once more. */
   private async bookWithKey(booking: Booking): Promise<Answer | null> {
-    const send = () => this.book(booking, { key: `key ${booking.id}` });
+    const send = (): Promise<Answer | null> => this.book(booking, { key: `key ${booking.id}` });
     const [first, second] = await Promise.all([send(), send()]);
     return (await send()) ?? first ?? second;
   }
 
+  private bookWithLock(booking: Booking): Promise<Answer | null> {
+    return this.write(booking, (bank) => this.locked.book(bank, booking, LIMIT.timeoutMs));
+  }
+
+  private async batch(booking: Booking): Promise<Answer | null> {
+    const answer = await this.write(booking, (bank) => bookInPlainSql(bank, booking));
+    if (answer !== null) this.world.count(typeof answer === "number" ? "write in plain SQL" : "refusal of plain SQL");
+    return answer;
+  }
+
   private async plan(booking: Booking): Promise<null> {
-    const action = ["plan", booking, this.world.random.below(MAX_DELAY_MS)] as const;
-    const due = await this.attempt(async (bank) => (await bank.dispatch(action, LIMIT)).value);
-    if (due !== null) this.acknowledgedPlans.push(booking.id);
+    await this.attempt(async (bank) => {
+      await bank.dispatch(["plan", booking, this.world.dice.whole(0, MAX_DELAY_MS)], LIMIT);
+      this.answers.acknowledgedPlans.push(booking.id);
+      this.views.noteWrite(bank, ["planned"], booking.id);
+    });
     return null;
   }
 
-  /** Resolves with null after an error that a fault explains. */
-  private async attempt(work: (bank: Bank) => Promise<number>, onNoEffect?: () => unknown): Promise<Answer | null> {
+  private async write({ id }: Booking, send: Work<number>, { isRepeated = false } = {}): Promise<Answer | null> {
+    const { ofWrites, denied } = this.answers;
+    const work: Work<Answer> = async (bank) => {
+      const answer = await send(bank).catch(refusalIn);
+      if (typeof answer === "number") this.views.noteWrite(bank, ["ledger", "audit"], id);
+      return answer;
+    };
+    const answer = await this.attempt(work, () => !isRepeated && denied.push(id));
+    if (answer === null) return null;
+    if (ofWrites.has(id)) this.world.count("repeated idempotency key");
+    ofWrites.set(id, [...(ofWrites.get(id) ?? []), answer]);
+    return answer;
+  }
+
+  /** Resolves with null after an error that a fault, or the end of a lock, explains. */
+  private async attempt<T>(work: Work<T>, onNoEffect?: () => unknown): Promise<T | null> {
     try {
-      return await defined(this.servers[this.world.random.below(this.servers.length)]).call(work);
+      return await this.world.dice.pick(this.members.servers).call(work);
     } catch (error) {
-      if (error instanceof ActionRefusedError && error.reason === "overdrawn") return "overdrawn";
-      if (error instanceof NotLeaderError || error instanceof TimeoutError) onNoEffect?.();
+      if ([NotLeaderError, TimeoutError, LockLostError].some((kind) => error instanceof kind)) onNoEffect?.();
       else if (!(error instanceof ProposalIndeterminateError || error instanceof StoppedError)) throw error;
-      this.counts.unanswered += 1;
+      if (!(error instanceof LockLostError)) this.world.count("unanswered call");
       return null;
     }
   }

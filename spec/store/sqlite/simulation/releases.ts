@@ -3,8 +3,16 @@
  * the new balance in JavaScript, so a stale entry that took effect would lose an update.
  */
 import { randomUUID } from "node:crypto";
-import type { Sql, TransactionContext } from "../../../../lib/open/sqlite/index.js";
+import { ActionRefusedError } from "../../../../lib/index.js";
+import {
+  d1Of,
+  type DatabaseStore,
+  type QueryContext,
+  type Sql,
+  type TransactionContext,
+} from "../../../../lib/open/sqlite/index.js";
 import type { Model } from "../../../../lib/testing/index.js";
+import { defined } from "../../../support/defined.js";
 
 /** An amount of 0 stands for a read. */
 export interface Booking {
@@ -13,7 +21,27 @@ export interface Booking {
   readonly amount: number;
 }
 
-export type Answer = number | "overdrawn";
+/** The new balance, or a refusal. One that comes from JavaScript names the balance that it has refused. */
+export type Answer = number | "overdrawn" | `overdrawn to ${number}`;
+
+/** The tables that only grow. Only a trigger writes to `audit`. */
+export type Table = "ledger" | "planned" | "audit";
+
+export interface Row {
+  readonly rowid: number;
+  /** The id of the booking. */
+  readonly id: number;
+  readonly [column: string]: unknown;
+}
+
+export interface Rows {
+  readonly schema: readonly unknown[];
+  readonly accounts: readonly unknown[];
+  readonly ledger: readonly (Row & { readonly balance: number; readonly at: number })[];
+  readonly planned: readonly (Row & { readonly due: number })[];
+  readonly audit: readonly Row[];
+  readonly timers: readonly unknown[];
+}
 
 type Write = (context: TransactionContext, booking: Booking, balance: number) => void;
 
@@ -21,10 +49,12 @@ type Write = (context: TransactionContext, booking: Booking, balance: number) =>
 export const MIGRATIONS = [
   `CREATE TABLE accounts (name TEXT PRIMARY KEY, balance INTEGER);
    CREATE TABLE ledger (id INTEGER, balance INTEGER, at INTEGER);
+   CREATE TABLE debts (balance INTEGER CONSTRAINT overdrawn CHECK (balance >= 0));
    CREATE TABLE planned (id INTEGER, due INTEGER)`,
-  // From here on, a refusal rolls back SQLite's whole transaction, with the acknowledged bookings in it.
+  // From here on, every other refusal rolls back SQLite's whole transaction, with the acknowledged bookings in it.
   `ALTER TABLE ledger ADD receipt TEXT; UPDATE ledger SET receipt = hex(randomblob(4));
-   CREATE TRIGGER covered BEFORE INSERT ON ledger WHEN new.balance < 0 BEGIN SELECT RAISE(ROLLBACK, 'overdrawn'); END`,
+   CREATE TRIGGER covered BEFORE INSERT ON ledger WHEN new.balance < 0 AND new.id % 2
+   BEGIN SELECT RAISE(ROLLBACK, 'overdrawn'); END`,
   `CREATE TABLE audit (id INTEGER, chance DEFAULT (random()), at DEFAULT CURRENT_TIMESTAMP);
    INSERT INTO audit (id) SELECT id FROM ledger;
    CREATE TRIGGER audited AFTER INSERT ON ledger BEGIN INSERT INTO audit (id) VALUES (new.id); END`,
@@ -45,13 +75,19 @@ const WRITES: readonly Write[] = [
   },
 ];
 
+const LAST_ROWS: Readonly<Record<Table, (sql: Sql) => readonly Row[]>> = {
+  ledger: (sql) => sql`SELECT rowid, * FROM ledger ORDER BY rowid DESC LIMIT 1`,
+  planned: (sql) => sql`SELECT rowid, * FROM planned ORDER BY rowid DESC LIMIT 1`,
+  audit: (sql) => sql`SELECT rowid, * FROM audit ORDER BY rowid DESC LIMIT 1`,
+};
+
 export const RELEASES = WRITES.map((write, at) => ({
   migrations: MIGRATIONS.slice(0, at + 1),
   transactions: {
     book(context: TransactionContext, booking: Booking): number {
       const balance = balanceOf(context.sql, booking.account) + booking.amount;
       write(context, booking, balance);
-      if (balance < 0) throw new Error("overdrawn");
+      if (balance < 0) throw new Error(`overdrawn to ${balance}`);
       return balance;
     },
     plan({ sql, now, at }: TransactionContext, booking: Booking, delayMs: number): number {
@@ -60,9 +96,56 @@ export const RELEASES = WRITES.map((write, at) => ({
       return now + delayMs;
     },
   },
+  queries: {
+    balance: ({ sql }: QueryContext, account: string): number => balanceOf(sql, account),
+    lastRow: ({ sql }: QueryContext, table: Table): Row | null => LAST_ROWS[table](sql)[0] ?? null,
+  },
 }));
 
 export type Release = (typeof RELEASES)[number];
+
+export type Bank = DatabaseStore<Release["transactions"], Release["queries"]>;
+
+export function tablesOf({ migrations }: Release): Table[] {
+  return migrations.length < MIGRATIONS.length ? ["ledger", "planned"] : ["ledger", "planned", "audit"];
+}
+
+/** Means the same as the transaction `book`. If the last statement fails, the others must have no effect. */
+export async function bookInPlainSql(bank: Bank, { id, account, amount }: Booking): Promise<number> {
+  const d1 = d1Of(bank);
+  const [, booked] = await d1.batch<{ balance: number }>([
+    d1
+      .prepare("INSERT INTO accounts VALUES (?1, ?2) ON CONFLICT DO UPDATE SET balance = balance + ?2")
+      .bind(account, amount),
+    d1
+      .prepare("INSERT INTO ledger (id, balance) SELECT ?, balance FROM accounts WHERE name = ? RETURNING balance")
+      .bind(id, account),
+    d1.prepare("INSERT INTO debts SELECT balance FROM accounts WHERE balance < 0"),
+  ]);
+  return defined(booked?.results[0]).balance;
+}
+
+/** @throws the error, unless the bank has refused a booking. */
+export function refusalIn(error: unknown): Answer {
+  const refusal = error instanceof ActionRefusedError ? /overdrawn( to -\d+)?$/.exec(error.reason) : null;
+  if (refusal === null) throw error;
+  return refusal[0] as Answer;
+}
+
+export function rowsOf(sql: Sql): Rows {
+  return {
+    schema: sql`SELECT sql FROM sqlite_schema WHERE name NOT LIKE 'raft%' ORDER BY name`,
+    accounts: sql`SELECT rowid, * FROM accounts`,
+    ledger: sql`SELECT rowid, * FROM ledger`,
+    planned: sql`SELECT rowid, * FROM planned`,
+    audit: sql`SELECT rowid, * FROM audit`,
+    timers: sql`SELECT name FROM raft_timers`,
+  };
+}
+
+export function isPartOf(columns: object, row: Row | undefined): boolean {
+  return Object.entries(columns).every(([name, value]) => row?.[name] === value);
+}
 
 export function balanceOf(sql: Sql, account: string): number {
   return sql<{ balance: number }>`SELECT balance FROM accounts WHERE name = ${account}`[0]?.balance ?? 0;
@@ -71,11 +154,12 @@ export function balanceOf(sql: Sql, account: string): number {
 export const ACCOUNT_MODEL: Model<number, Booking, Answer> = {
   initial: 0,
   step(balance, { amount }, answer) {
-    if (balance + amount < 0) return answer === "overdrawn" ? balance : undefined;
+    if (balance + amount < 0)
+      return answer === "overdrawn" || answer === `overdrawn to ${balance + amount}` ? balance : undefined;
     return answer === balance + amount ? answer : undefined;
   },
   stepOpen: (balance, { amount }) => (balance + amount < 0 ? undefined : balance + amount),
   identify: String,
   partition: ({ account }) => account,
-  isRead: ({ amount }, answer) => amount === 0 || answer === "overdrawn",
+  isRead: ({ amount }, answer) => amount === 0 || typeof answer === "string",
 };

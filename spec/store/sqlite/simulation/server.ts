@@ -1,35 +1,23 @@
 import { setMaxListeners } from "node:events";
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { isJoint, isVoter } from "../../../../lib/core/configuration.js";
-import type { Random } from "../../../../lib/core/random.js";
-import {
-  type Clock,
-  MemoryDisk,
-  type MemoryNetwork,
-  MemoryStorage,
-  type RaftEvent,
-  StoppedError,
-} from "../../../../lib/index.js";
-import type { DatabaseStore } from "../../../../lib/open/sqlite/index.js";
+import { type Clock, MemoryDisk, MemoryStorage, type RaftMetrics, StoppedError } from "../../../../lib/index.js";
 import { SqliteMachine } from "../../../../lib/store/sqlite/machine.js";
 import { openDatabaseIn } from "../../../../lib/open/sqlite/open.js";
 import { defined } from "../../../support/defined.js";
+import { patch, withPatches } from "../../../system/simulate/patches.js";
 import type { BankPipes } from "./bank-pipes.js";
-import type { Release } from "./releases.js";
+import { type Bank, type Release, tablesOf } from "./releases.js";
+import type { Views } from "./views.js";
+import type { World } from "./world.js";
 
-export type Bank = DatabaseStore<Release["transactions"]>;
-
-export interface World {
-  readonly clock: Clock;
-  readonly network: MemoryNetwork;
-  readonly random: Random;
+export interface ServerParts {
+  readonly world: World;
+  /** Has a folder for each server. */
   readonly directory: string;
-  readonly peers: Readonly<Record<string, string>>;
   /** Null in a run without pipes. */
   readonly pipes: BankPipes | null;
-  readonly onEvent: (event: RaftEvent) => void;
-  readonly onError: (error: unknown) => void;
+  readonly views: Views;
 }
 
 type Files = readonly (readonly [name: string, bytes: Buffer])[];
@@ -44,16 +32,17 @@ interface Process {
 export class Server {
   private process: Process | null = null;
   private disk: MemoryDisk;
-  private isFounder = true;
   /** The database as of its last sync. */
   private durable: Files = [];
   private readonly directory: string;
 
   constructor(
     readonly id: string,
-    private readonly world: World,
+    /** Null unless it founds the cluster. */
+    private peers: Readonly<Record<string, string>> | null,
+    private readonly parts: ServerParts,
   ) {
-    this.directory = join(world.directory, id);
+    this.directory = join(parts.directory, id);
     this.disk = this.newDisk();
   }
 
@@ -61,11 +50,12 @@ export class Server {
     return this.process !== null;
   }
 
-  /** True if this member knows that all of these vote with the disks that they have now. */
-  knowsAsVoters(servers: readonly Server[]): boolean {
-    const committed = this.process?.bank.metrics.value.membership.committed;
-    if (committed === undefined || isJoint(committed)) return false;
-    return servers.every(({ id, disk }) => isVoter(committed, id, disk.image.incarnation));
+  get metrics(): RaftMetrics | undefined {
+    return this.process?.bank.metrics.value;
+  }
+
+  get incarnation(): number {
+    return this.disk.image.incarnation;
   }
 
   /** Rejects if the process dies first, as a request would. */
@@ -83,36 +73,42 @@ export class Server {
 
   /** Start one server at a time. */
   async start(release: Release): Promise<void> {
-    const { clock, network, random, peers, pipes, onEvent, onError } = this.world;
+    const { world, pipes, views } = this.parts;
+    const { clock, network, dice } = world;
     const killed = new AbortController();
     setMaxListeners(Infinity, killed.signal); // one for each call
     const node = {
       id: this.id,
-      ...(this.isFounder && { peers }),
+      ...(this.peers !== null && { peers: this.peers }),
       storage: new MemoryStorage(this.disk),
       transport: network.transport(),
       clock: clockUntil(killed.signal, clock),
-      seed: random.below(2 ** 31),
-      snapshotPolicy: { entries: 50 + random.below(300), keepEntries: random.below(100) },
+      seed: dice.whole(0, 2 ** 31),
+      snapshotPolicy: { entries: dice.whole(50, 350), keepEntries: dice.whole(0, 100) },
     };
-    const { open } = SqliteMachine.prototype;
-    const opens = jest.spyOn(SqliteMachine.prototype, "open").mockImplementation(function (this: SqliteMachine) {
-      // The replay comes before the store, and may be the first to apply an entry.
-      if (pipes !== null) this.transitions.values.subscribe((transition) => pipes.observe(transition));
-      return open.call(this);
-    });
-    try {
-      const bank = await openDatabaseIn<Release["transactions"], object, undefined>(
+    const opened: SqliteMachine[] = [];
+    const watch = patch(
+      SqliteMachine.prototype,
+      "open",
+      (open) =>
+        function (this: SqliteMachine) {
+          opened.push(this);
+          // The replay comes before the store, and may be the first to apply an entry.
+          if (pipes !== null) this.transitions.values.subscribe((transition) => pipes.observe(transition));
+          return open.call(this);
+        },
+    );
+    const bank = await withPatches([watch], () =>
+      openDatabaseIn<Release["transactions"], Release["queries"], undefined>(
         this.directory,
         { ...release, node: node as never },
-        ({ events }) => events.subscribe({ next: onEvent, error: onError }),
-      );
-      this.process = { bank, machine: opens.mock.contexts[0] as SqliteMachine, killed };
-      this.watchSyncs(this.process.machine);
-      pipes?.runOn({ name: this.id, store: bank, clock: node.clock });
-    } finally {
-      opens.mockRestore();
-    }
+        ({ events }) => events.subscribe({ next: (event) => world.events.next(event), error: world.fail }),
+      ),
+    );
+    this.process = { bank, machine: defined(opened[0]), killed };
+    this.watchSyncs(this.process.machine);
+    pipes?.runOn({ name: this.id, store: bank, clock: node.clock });
+    views.followOn(bank, tablesOf(release), node.clock);
   }
 
   /** Ends the process between two callbacks. @param loss what goes with it. */
@@ -121,15 +117,15 @@ export class Server {
     const files = { memory: this.readFiles(), power: this.durable, disk: [] }[loss];
     this.process = null;
     killed.abort();
-    this.world.network.detach(this.id);
-    this.disk.crash({ survivingWrites: this.world.random.below(3) });
+    this.parts.world.network.detach(this.id);
+    this.disk.crash({ survivingWrites: this.parts.world.dice.whole(0, 2) });
     if (machine.isOpen) await machine.close();
     rmSync(this.directory, { recursive: true });
     mkdirSync(this.directory);
     for (const [name, bytes] of files) writeFileSync(join(this.directory, name), bytes);
     if (loss !== "disk") return;
     this.disk = this.newDisk();
-    this.isFounder = false;
+    this.peers = null;
   }
 
   private watchSyncs(machine: SqliteMachine): void {
@@ -156,8 +152,12 @@ export class Server {
   }
 
   private newDisk(): MemoryDisk {
-    const { clock, random } = this.world;
-    return new MemoryDisk({ clock, syncLatencyMs: () => random.below(5), incarnation: 1 + random.below(2 ** 31) });
+    const { clock, dice, maxSyncMs } = this.parts.world;
+    return new MemoryDisk({
+      clock,
+      syncLatencyMs: () => dice.whole(0, maxSyncMs),
+      incarnation: dice.whole(1, 2 ** 31),
+    });
   }
 }
 

@@ -2,182 +2,139 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { isDeepStrictEqual } from "node:util";
+import { messageOf } from "../../../../lib/base/errors.js";
 import { pause } from "../../../../lib/base/waits.js";
-import { Random } from "../../../../lib/core/random.js";
-import { MemoryNetwork, type RaftEvent } from "../../../../lib/index.js";
-import { DatabaseMember } from "../../../../lib/store/sqlite/effects/member.js";
-import { Trial } from "../../../../lib/store/sqlite/effects/trial.js";
-import { settled, VirtualClock } from "../../../../lib/testing/index.js";
+import type { RaftEvent } from "../../../../lib/index.js";
+import { InvariantViolation, must } from "../../../../lib/testing/invariants.js";
 import { PIPE_WARNINGS } from "../../../../lib/testing/simulation/pipes/pipes.js";
 import { Dice } from "../../../../lib/testing/simulation/plan.js";
 import { defined } from "../../../support/defined.js";
 import { catchWarnings } from "../../../support/warnings.js";
+import { freezeRealTimers, patch, withPatches } from "../../../system/simulate/patches.js";
 import { BankPipes } from "./bank-pipes.js";
-import { Callers, MAX_DELAY_MS, rowsOf } from "./callers.js";
-import { RELEASES } from "./releases.js";
-import { Server, type World } from "./server.js";
+import { Callers, MAX_DELAY_MS } from "./callers.js";
+import { Faults, FAULTS_MS } from "./faults.js";
+import { Forecasts } from "./forecasts.js";
+import { Members } from "./members.js";
+import { rowsOf } from "./releases.js";
+import type { SituationCounts } from "./situations.js";
+import { Views } from "./views.js";
+import { World } from "./world.js";
 
 const CALLERS = 8;
-const FAULTS_MS = 20_000;
 /** After the faults, the cluster has this long to become whole and to fire all timers. */
 const HEALING_MS = 15_000 + MAX_DELAY_MS;
-const USUAL_LINK = { delayMs: [1, 5] } as const;
 const FORBIDDEN_EVENTS: readonly RaftEvent["type"][] = ["StatesDiffer", "TransactionDiverged", "MigrationFailed"];
 
-/**
- * Resolves with how often each situation has occurred. Rejects unless the members are equal and linearizable, and their
- * pipes have missed nothing.
- */
-export async function simulateDatabases(seed: number, { hasPipes = false } = {}) {
-  // The releases leave their timers as they are, so that new code gets old actions.
-  using _warnings = catchWarnings(/RXRAFT_TIMERS_NOT_MIGRATED/);
-  using _ofPipes = catchWarnings(PIPE_WARNINGS);
-  using _chance = seedCrypto(seed);
-  const directory = mkdtempSync(join(tmpdir(), "rxraft-simulation-"));
-  const simulation = new Simulation(seed, directory, hasPipes);
-  const verdicts = jest.spyOn(DatabaseMember.prototype, "noteBasis");
-  const assumed = jest.spyOn(Trial.prototype, "assume");
-  try {
-    await simulation.run();
-    // Only an entry with writes names a head.
-    const stale = new Set(verdicts.mock.calls.flatMap(([{ head }, isStale]) => (isStale ? (head ?? []) : [])));
-    return {
-      ...simulation.counts,
-      ...simulation.callers.counts,
-      ...simulation.pipes?.counts,
-      staleEntries: stale.size,
-      assumedEntries: assumed.mock.calls.length,
-    };
-  } finally {
-    verdicts.mockRestore();
-    assumed.mockRestore();
-    await simulation.close();
-    rmSync(directory, { recursive: true });
+export interface DatabaseRun {
+  readonly counts: SituationCounts;
+  /** The faults, starts and changes of members, with their virtual times. */
+  readonly story: readonly string[];
+}
+
+/** Its `cause` is the broken invariant, or an error that no fault explains. */
+export class DatabaseRunError extends Error {
+  override readonly name = "DatabaseRunError";
+  readonly story: readonly string[];
+
+  constructor({ seed, clock, story }: World, cause: unknown) {
+    super(`seed ${seed}, at ${clock.now()} ms with SQLite: ${messageOf(cause)}`, { cause });
+    this.story = story;
   }
+}
+
+/** Run one at a time in a thread. spec/system/simulate/README.md lists the checks. @throws {DatabaseRunError} */
+export async function simulateDatabases(seed: number, { hasPipes = seed % 2 === 1 } = {}): Promise<DatabaseRun> {
+  const world = new World(seed);
+  const forecasts = new Forecasts();
+  const patches = [
+    // The releases leave their timers as they are, so that new code gets old actions.
+    catchWarnings(/RXRAFT_TIMERS_NOT_MIGRATED/),
+    catchWarnings(PIPE_WARNINGS),
+    seedCrypto(seed),
+    freezeRealTimers(),
+    ...forecasts.watch(),
+  ];
+  try {
+    await withPatches(patches, () => new Simulation(world, hasPipes).run());
+  } catch (cause) {
+    throw new DatabaseRunError(world, cause);
+  }
+  return { counts: { ...world.counts, ...forecasts.counts }, story: world.story };
 }
 
 /** A store draws the pauses between the attempts of its locks from `crypto`. */
 function seedCrypto(seed: number): Disposable {
   const dice = new Dice(seed, "crypto");
-  const draws = jest.spyOn(crypto, "getRandomValues").mockImplementation((array) => {
+  return patch(crypto, "getRandomValues", () => (array) => {
     const bytes = new Uint8Array(array.buffer, array.byteOffset, array.byteLength);
     bytes.set(bytes.map(() => dice.whole(0, 255)));
     return array;
   });
-  return { [Symbol.dispose]: () => draws.mockRestore() };
 }
 
 class Simulation {
-  readonly counts = { kills: 0, powerCuts: 0, wipes: 0, partitions: 0, lossyTimes: 0, rollbacks: 0, copies: 0 };
-  readonly callers: Callers;
-  readonly pipes: BankPipes | null;
-  private readonly clock = new VirtualClock({ granularityMs: 1 });
-  private readonly world: World;
-  private readonly servers: readonly Server[];
-  private readonly releases = new Map<Server, number>();
-  private readonly forbidden: RaftEvent[] = [];
-  private readonly errors: unknown[] = [];
+  private readonly directory = mkdtempSync(join(tmpdir(), "rxraft-simulation-"));
+  private readonly pipes: BankPipes | null;
+  private readonly views: Views;
+  private readonly members: Members;
+  private readonly callers: Callers;
 
-  constructor(seed: number, directory: string, hasPipes: boolean) {
-    const { clock } = this;
-    const ids = seed % 5 === 0 ? ["a", "b", "c", "d", "e"] : ["a", "b", "c"];
-    const onError = (error: unknown): void => void this.errors.push(error);
-    this.pipes = hasPipes ? new BankPipes(seed, clock, onError) : null;
-    this.world = {
-      clock,
-      directory,
-      network: new MemoryNetwork({ seed, clock }),
-      random: new Random(seed),
-      peers: Object.fromEntries(ids.map((id) => [id, id])),
-      pipes: this.pipes,
-      onEvent: (event) => this.note(event),
-      onError,
-    };
-    this.servers = ids.map((id) => new Server(id, this.world));
-    this.callers = new Callers(this.world, this.servers);
+  constructor(
+    private readonly world: World,
+    hasPipes: boolean,
+  ) {
+    this.pipes = hasPipes ? new BankPipes(world) : null;
+    this.views = new Views(world);
+    this.members = new Members({ world, directory: this.directory, pipes: this.pipes, views: this.views });
+    this.callers = new Callers(world, this.members, this.views);
+    world.events.subscribe((event) => this.note(event));
   }
 
-  /** The time stands still while a file call is under way, so the real disk decides nothing. */
   async run(): Promise<void> {
-    const story = { hasEnded: false };
-    this.play().then(() => (story.hasEnded = true), this.world.onError);
-    for (;;) {
-      do await settled();
-      while (process.getActiveResourcesInfo().some((kind) => /^(FSReq|CloseReq)/.test(kind)));
-      if (this.errors.length > 0) throw this.errors[0];
-      if (story.hasEnded) return;
-      if (!this.clock.runNext() || this.clock.now() > 10 * FAULTS_MS) throw new Error("a call or a start never ends");
+    try {
+      await this.world.run(() => this.play());
+    } finally {
+      for (const server of this.members.servers) if (server.isRunning) await server.crash("disk");
+      rmSync(this.directory, { recursive: true });
     }
-  }
-
-  async close(): Promise<void> {
-    for (const server of this.servers) if (server.isRunning) await server.crash("disk");
   }
 
   private async play(): Promise<void> {
-    const { servers, callers, clock } = this;
-    await this.repair();
+    const { world, members, callers, views } = this;
+    const faults = new Faults(world, members);
+    await faults.repair();
+    world.clock.schedule(FAULTS_MS, () => views.keepSubscriptions());
     const calls = Array.from({ length: CALLERS }, (_, at) => callers.callUntil(FAULTS_MS + 2_000, `caller ${at}`));
-    await Promise.all([...calls, this.causeFaults()]);
+    await Promise.all([...calls, faults.cause()]);
     this.pipes?.heal();
-    await pause(HEALING_MS, clock);
-    expect(this.isWhole).toBe(true);
+    await pause(HEALING_MS, world.clock);
+    await this.check();
+  }
+
+  private async check(): Promise<void> {
+    const { wantedServers: servers, isWhole } = this.members;
+    must(isWhole, "the cluster becomes whole", () =>
+      JSON.stringify(servers.map(({ id, metrics }) => [id, metrics?.membership.committed])),
+    );
     const all = await Promise.all(servers.map((server) => server.call((bank) => bank.read(rowsOf))));
-    callers.check(defined(all[0]));
-    this.pipes?.check(defined(all[0]));
-    for (const rows of all) expect(rows).toEqual(all[0]);
-    expect(this.forbidden).toEqual([]);
-  }
-
-  private async causeFaults(): Promise<void> {
-    const { clock, random } = this.world;
-    while (clock.now() < FAULTS_MS) {
-      await pause(random.below(2_000), clock);
-      for (let left = 1 + random.below(3); left > 0; left -= 1) {
-        await this.causeFault(defined(this.servers[random.below(this.servers.length)]));
-        await pause(random.below(1_000), clock);
-      }
-      await this.repair();
-    }
-    // Every run ends with all migrations.
-    const first = defined(this.servers[0]);
-    await pause(1, clock);
-    await first.crash("memory");
-    await this.start(first, RELEASES.length - 1);
-  }
-
-  private async causeFault(server: Server): Promise<void> {
-    const { network, random } = this.world;
-    const fault = defined((["kills", "powerCuts", "wipes", "partitions", "lossyTimes"] as const)[random.below(5)]);
-    // Raft promises nothing once a majority has lost its data.
-    if (!server.isRunning || (fault === "wipes" && !this.isWhole)) return;
-    this.counts[fault] += 1;
-    if (fault === "partitions") network.isolate(server.id);
-    else if (fault === "lossyTimes") network.setFaults({ lossRate: 0.15, duplicateRate: 0.1, delayMs: [1, 40] });
-    else await server.crash(({ kills: "memory", powerCuts: "power", wipes: "disk" } as const)[fault]);
-  }
-
-  /** The releases appear one after the other. A server starts with any that exists, also with an older one. */
-  private async repair(): Promise<void> {
-    const { network, random, clock } = this.world;
-    const available = Math.min(RELEASES.length, 1 + Math.ceil((3 * clock.now()) / FAULTS_MS));
-    network.heal();
-    network.setFaults(USUAL_LINK);
-    for (const server of this.servers) if (!server.isRunning) await this.start(server, random.below(available));
-  }
-
-  private start(server: Server, release: number): Promise<void> {
-    if (release < (this.releases.get(server) ?? 0)) this.counts.rollbacks += 1;
-    this.releases.set(server, release);
-    return server.start(defined(RELEASES[release]));
-  }
-
-  private get isWhole(): boolean {
-    return this.servers.every((server) => server.knowsAsVoters(this.servers));
+    const rows = defined(all[0]);
+    this.callers.check(rows);
+    this.views.check(
+      rows,
+      servers.map(({ id }) => id),
+    );
+    this.pipes?.check(rows);
+    for (const [at, { id }] of servers.entries())
+      must(isDeepStrictEqual(all[at], rows), "the members end equal", () => `${id} differs from ${servers[0]?.id}`);
   }
 
   private note(event: RaftEvent): void {
-    if (event.type === "SnapshotInstalled") this.counts.copies += 1;
-    if (FORBIDDEN_EVENTS.includes(event.type)) this.forbidden.push(event);
+    const { world } = this;
+    if (event.type === "SnapshotInstalled") world.count("database copied");
+    if (event.type === "LogTruncated") world.count("log truncated");
+    if (FORBIDDEN_EVENTS.includes(event.type))
+      world.fail(new InvariantViolation(`no member reports ${event.type}`, JSON.stringify(event)));
   }
 }
