@@ -248,12 +248,13 @@ export interface ModelWords<State, Operation, Result> {
 function wordsOf<State, Operation, Result>(
   model: Model<State, Operation, Result>,
 ): ModelWords<State, Operation, Result> {
+  const textOf = (value: unknown): string => (value === undefined ? "undefined" : JSON.stringify(value));
   return (
     model.words ?? {
-      operation: (operation) => JSON.stringify(operation),
-      result: (result) => JSON.stringify(result),
-      state: (state) => JSON.stringify(state),
-      needs: (_, result) => `a state that gives ${JSON.stringify(result)}`,
+      operation: textOf,
+      result: textOf,
+      state: textOf,
+      needs: (_, result) => `a state that gives ${textOf(result)}`,
     }
   );
 }

@@ -26,6 +26,22 @@ describe("checkLinearizable", () => {
     expect(checkLinearizable(keyValueModel, calls).type).toBe("not linearizable");
   });
 
+  it("explains a failure whose calls have returned undefined", () => {
+    const once: Model<boolean, string, undefined> = {
+      initial: false,
+      step: (isTaken) => (isTaken ? undefined : true),
+      stepOpen: () => true,
+      identify: String,
+    };
+    const calls = [1, 3].map((start): Call<string, undefined> => ({
+      client: "a",
+      operation: "take",
+      start,
+      outcome: { type: "returned", at: start + 1, result: undefined },
+    }));
+    expect(checkLinearizable(once, calls).text).toMatch(/"take".* undefined +◄ fits nowhere/);
+  });
+
   it("prints a small part of the history that fails, and why its calls have no order", () => {
     const { text } = checkLinearizable(
       keyValueModel,
