@@ -9,10 +9,12 @@ describeWithSqlite("the pipes of simulated SQLite members", () => {
   afterEach(() => jest.restoreAllMocks());
 
   it("deliver each transition or announce its gap, through power cuts and wiped disks", async () => {
-    const counts = await simulateDatabases(1, { hasPipes: true });
+    const { counts } = await simulateDatabases(15, { hasPipes: true });
     const occurred = Object.entries(counts).flatMap(([name, times]) => (times > 0 ? name : []));
     const values = ["start", "dispatch", "timer", "migration", "overflow"].map((kind) => `${kind} in a pipe`);
-    expect(occurred).toEqual(expect.arrayContaining(["powerCuts", "wipes", "copies", "batches", ...values]));
+    expect(occurred).toEqual(
+      expect.arrayContaining(["power cut", "wiped disk", "database copied", "write in plain SQL", ...values]),
+    );
   });
 
   it("are caught if a commit leaves out the journal's tail", async () => {
@@ -27,8 +29,7 @@ describeWithSqlite("the pipes of simulated SQLite members", () => {
       }
     };
     await expect(search()).rejects.toMatchObject({
-      name: "InvariantViolation",
-      property: "each transition is delivered or lies in an announced gap",
+      cause: { name: "InvariantViolation", property: "each transition is delivered or lies in an announced gap" },
     });
   });
 });

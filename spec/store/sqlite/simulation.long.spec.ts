@@ -7,7 +7,9 @@ const SEEDS = Array.from({ length: RUNS }, (_, run) => 1_000 * SEED + run);
 
 describeWithSqlite("simulated SQLite members with different code", () => {
   it.each(SEEDS)("stay equal and linearizable with seed %i", async (seed) => {
-    expect((await simulateDatabases(seed, { hasPipes: seed % 2 === 1 })).staleEntries).toBeGreaterThan(0);
+    const { counts } = await simulateDatabases(seed);
+    expect(counts["stale entry"]).toBeGreaterThan(0);
+    expect(counts["wrong forecast"]).toBeGreaterThan(0);
   });
 
   it("repeat a run from its seed", async () => {

@@ -15,12 +15,6 @@ interface Judge {
 describeWithSqlite("simulated SQLite members with different code", () => {
   afterEach(() => jest.restoreAllMocks());
 
-  it("stay equal and linearizable through stale entries and every kind of fault", async () => {
-    const runs = [await simulateDatabases(2), await simulateDatabases(3)] as const;
-    const situations = Object.keys(runs[0]) as (keyof (typeof runs)[0])[];
-    expect(situations.filter((name) => runs.every((counts) => counts[name] === 0))).toEqual([]);
-  });
-
   it("are not linearizable if stale calls take effect", async () => {
     const judge = JudgedBatch.prototype as unknown as Judge;
     const { isStale } = judge;
@@ -33,6 +27,9 @@ describeWithSqlite("simulated SQLite members with different code", () => {
       return isStale.call(this, logged, index) && !(isCall && schemaAt.get(this.table.head) === schema);
     });
     jest.spyOn(process, "emitWarning").mockReturnValue(); // of a timer that fires twice
-    await expect(simulateDatabases(1)).rejects.toThrow(LinearizabilityError);
+    await expect(simulateDatabases(1, { hasPipes: false })).rejects.toHaveProperty(
+      "cause",
+      expect.any(LinearizabilityError),
+    );
   });
 });

@@ -17,7 +17,8 @@ export class LockedWrites {
     world.events.subscribe((event) => {
       if (event.type !== "LocksChanged") return;
       for (const { change, name, token, index } of event.changes) {
-        if (token === null || change === "granted" || this.ends.has(`${name} ${token}`)) continue;
+        // An entry may grant a lock twice with its index as the token, and only the last holder hears of it.
+        if (token === null || token === index || this.ends.has(`${name} ${token}`)) continue;
         this.ends.set(`${name} ${token}`, index);
         if (change === "expired") world.count("lock expired");
       }

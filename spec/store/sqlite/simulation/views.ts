@@ -69,18 +69,20 @@ export class Views {
 
   /** Call it once the cluster has healed. */
   check(rows: Rows, members: readonly string[]): void {
-    for (const { kind, member, table, row, includes } of this.seen) {
-      const all: readonly Row[] = rows[table];
-      const place = row?.rowid ?? 0;
-      const finding = (): string => `${member} has shown row ${place} of ${table} with call ${row?.id}`;
+    for (const view of this.seen) {
+      const { kind, table, row } = view;
       // A migration may have added a column since.
-      const isCommitted = isPartOf(row ?? {}, all[place - 1]);
-      must(isCommitted, `a ${kind} has only committed rows`, finding);
-      const least = all.find(({ id }) => id === includes)?.rowid ?? 0;
+      must(row === null || isPartOf(row, rows[table][row.rowid - 1]), `a ${kind} has only committed rows`, () =>
+        textOf(view),
+      );
+    }
+    for (const view of this.seen) {
+      const { kind, table, row, includes } = view;
+      const least = rows[table].find(({ id }) => id === includes)?.rowid ?? 0;
       must(
-        place >= least,
+        (row?.rowid ?? 0) >= least,
         `a ${kind} includes earlier writes and answers`,
-        () => `${finding()}, but needs row ${least}`,
+        () => `${textOf(view)}, but needs row ${least}`,
       );
     }
     for (const member of members) this.checkCaughtUp(member, rows);
@@ -118,4 +120,8 @@ export class Views {
       this.follow(bank, table, clock);
     });
   }
+}
+
+function textOf({ member, table, row }: View): string {
+  return `${member} has shown ${row === null ? "no row" : `call ${row.id} in row ${row.rowid}`} of ${table}`;
 }
