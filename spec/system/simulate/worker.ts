@@ -12,6 +12,7 @@ import type { SituationCounts } from "../../store/sqlite/simulation/situations.j
 import { catchWarnings } from "../../support/warnings.js";
 import { simulateLife } from "../life/simulation/simulate.js";
 import { SEEDS_PER_LIFE, type SimulationName } from "./options.js";
+import { withPatches } from "./patches.js";
 
 /** The options of one simulation. */
 export interface SimulationTask {
@@ -48,7 +49,9 @@ export type SimulationAnswer = Success | SimulationFailure;
 
 /** Runs one simulation for each message from the main thread. */
 parentPort?.on("message", (task: SimulationTask) => {
-  void answer(task).then((message) => parentPort?.postMessage(message));
+  void withPatches([catchWarnings(PIPE_WARNINGS)], () => answer(task)).then((message) =>
+    parentPort?.postMessage(message),
+  );
 });
 
 async function answer(task: SimulationTask): Promise<SimulationAnswer> {
@@ -74,7 +77,6 @@ async function runNodes(task: SimulationTask): Promise<SimulationAnswer> {
   const hasPipes = planOf(seed).workload === "store" && seed % 2 === 1;
   const plan = { ...(faults !== null && { faults }), ...(hasPipes && { hasPipes }) };
   const options = { seed, turns, nodes, skip, ...(Object.keys(plan).length > 0 && { plan }) };
-  const warnings = catchWarnings(PIPE_WARNINGS);
   try {
     // Clients get thousands of errors in a run, and their stack traces take 5 % of its time. So only a run that has
     // failed is repeated with stack traces.
@@ -98,8 +100,6 @@ async function runNodes(task: SimulationTask): Promise<SimulationAnswer> {
     const { message, story } = small?.error ?? error;
     const { nodes: fewest = nodes, turns: fewestTurns = turns, skip: all = skip } = small?.options ?? {};
     return { ok: false, task, message, story, smallest: { ...task, nodes: fewest, turns: fewestTurns, skip: all } };
-  } finally {
-    warnings[Symbol.dispose]();
   }
 }
 
