@@ -3,7 +3,7 @@ import { missingIn, type SituationCounts, sumOf } from "./simulation/situations.
 import { describeWithSqlite } from "./support.js";
 
 /** If a change makes these miss a situation, `npm run simulate -- --simulation sqlite --seeds 1 --seed …` shows what others have. */
-const SEEDS = [1, 10, 12];
+const SEEDS = [10, 13, 14];
 
 describeWithSqlite("simulated SQLite members with different code", () => {
   it("stay equal and answer rightly through every situation, and through many wrong forecasts", async () => {

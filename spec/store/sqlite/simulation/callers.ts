@@ -24,6 +24,8 @@ const KINDS = [
   "read",
   "queryStale",
   "book",
+  "overdraw",
+  "overdraw",
   "bookWithKey",
   "bookWithLock",
   "bookWithLock",
@@ -31,6 +33,8 @@ const KINDS = [
   "plan",
   "batch",
 ] as const;
+/** Multiplies the amount. An overdraft is there to be refused, because its refusal names the balance that it has seen. */
+const FACTORS: Partial<Record<(typeof KINDS)[number], number>> = { read: 0, plan: 1, overdraw: -1_000 };
 
 type Work<T> = (bank: Bank) => Promise<T>;
 
@@ -52,13 +56,13 @@ export class Callers {
     const { clock, dice } = this.world;
     while (clock.now() < endAt) {
       const kind = dice.pick(KINDS);
-      const sign = kind === "read" ? 0 : kind === "plan" || dice.chance(0.25) ? 1 : -1;
+      const factor = FACTORS[kind] ?? (dice.chance(0.25) ? 1 : -1);
       const booking = {
         id: (this.lastId += 1),
-        account: `account ${dice.whole(1, 3)}`,
-        amount: sign * dice.whole(1, MAX_AMOUNT),
+        account: `account ${dice.whole(1, 2)}`,
+        amount: factor * dice.whole(1, MAX_AMOUNT),
       };
-      await this.answers.record(name, booking, () => this[kind](booking));
+      await this.answers.record(name, booking, () => this[kind === "overdraw" ? "book" : kind](booking));
       await this.world.pauseUpTo(100);
     }
   }

@@ -51,9 +51,9 @@ export const MIGRATIONS = [
    CREATE TABLE ledger (id INTEGER, balance INTEGER, at INTEGER);
    CREATE TABLE debts (balance INTEGER CONSTRAINT overdrawn CHECK (balance >= 0));
    CREATE TABLE planned (id INTEGER, due INTEGER)`,
-  // From here on, every other refusal rolls back SQLite's whole transaction, with the acknowledged bookings in it.
+  // From here on, every fourth refusal rolls back SQLite's whole transaction, with the acknowledged bookings in it.
   `ALTER TABLE ledger ADD receipt TEXT; UPDATE ledger SET receipt = hex(randomblob(4));
-   CREATE TRIGGER covered BEFORE INSERT ON ledger WHEN new.balance < 0 AND new.id % 2
+   CREATE TRIGGER covered BEFORE INSERT ON ledger WHEN new.balance < 0 AND new.id % 4 = 0
    BEGIN SELECT RAISE(ROLLBACK, 'overdrawn'); END`,
   `CREATE TABLE audit (id INTEGER, chance DEFAULT (random()), at DEFAULT CURRENT_TIMESTAMP);
    INSERT INTO audit (id) SELECT id FROM ledger;
