@@ -1,4 +1,4 @@
-/** Thrown if an invariant of the core is broken. The node must stop, because its data may be wrong. */
+/** Thrown if an invariant is broken. The node must stop, because its data may be wrong. */
 export class InvariantError extends Error {
   override readonly name = "InvariantError";
 }

@@ -378,7 +378,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     this.tracker.invalidateAll();
     const tables = new OwnTables(files.file.db);
     this.logsEffects = tables.logsEffects;
-    this.legacy.load(tables);
+    this.legacy.load(tables); // throws if `openSqlite` meets rows that have changed over
     files.versions.lacksWritesOf = tables.lacksWritesOf;
     const connected = this.connect(files, tables);
     const effects = this.logsEffects ? this.effectsOn(connected) : null;

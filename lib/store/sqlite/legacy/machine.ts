@@ -26,10 +26,13 @@ interface LegacyParts extends Pick<ApplyContext, "program" | "exceptions" | "bug
   /** The number of migrations before the batch. */
   readonly version: () => number;
   readonly warn: (warning: Warning) => void;
-  /** These four are the methods of `SqliteMachine`. */
+  /** Runs a query, unless the member is in doubt. */
   readonly answering: <T>(read: () => T) => T;
+  /** Gives the file a new connection. One of the next two must follow. */
   readonly reconnect: () => void;
+  /** Takes the connection into use, with the same machine. */
   readonly reattach: () => void;
+  /** Takes the connection into use, with the machine that the rows call for. */
   readonly attach: () => void;
 }
 
