@@ -17,6 +17,7 @@ export default {
     .update(import.meta.url)
     .digest("hex"),
   globalSetup: "<rootDir>/spec/support/global-setup.js",
+  globalTeardown: "<rootDir>/spec/support/global-teardown.js",
   testResultsProcessor: "<rootDir>/spec/support/last-lines.js",
   testEnvironment: "<rootDir>/spec/support/environment.ts",
   setupFilesAfterEnv: ["<rootDir>/spec/support/fixed-chance.ts", "<rootDir>/spec/support/untimed-queries.ts"],
@@ -27,7 +28,7 @@ export default {
   maxWorkers: availableParallelism(),
   // On a busy machine, a worker needs more than Jest's 0.5 s to free its heap. One that a test keeps alive is still reported.
   workerGracefulExitTimeout: 30_000,
-  // This only ends a test that hangs. A long test that can take more passes its own limit, as its last argument.
+  // This only ends a test that hangs. A long test that can take more sets its own limit.
   testTimeout: 240_000,
   moduleNameMapper: {
     // Jest loads all modules again for each test file. RxJS has over 200, and this bundle has them in one.

@@ -63,22 +63,12 @@ export default class Environment extends TestEnvironment {
   }
 
   async handleTestEvent(event: Circus.Event, state: Circus.State): Promise<void> {
-    this.#watch(event, state);
+    watchdog.note(this.#file, event, state.testTimeout);
     if (event.name === "test_start") this.#leftovers.test = event.test.name;
     if (event.name !== "run_finish") return;
     await new Promise((resolve) => process.nextTick(resolve)); // Node.js emits a warning in the next tick
     const problems = this.#leftovers.problems();
     if (problems.length > 0) state.unhandledErrors.push(new Error(problems.join("\n")));
-  }
-
-  /** A test shares its limit with its `beforeEach` and `afterEach`. */
-  #watch(event: Circus.Event, { testTimeout, currentlyRunningTest }: Circus.State): void {
-    const file = this.#file;
-    if (event.name === "setup" || event.name === "test_done") watchdog.watch(`The file ${file}`, testTimeout);
-    else if (event.name === "test_start")
-      watchdog.watch(`The test "${event.test.name}" in ${file}`, event.test.timeout ?? testTimeout);
-    else if (event.name === "hook_start" && !currentlyRunningTest)
-      watchdog.watch(`A hook ${event.hook.type} in ${file}`, event.hook.timeout ?? testTimeout);
   }
 
   /**

@@ -1,12 +1,17 @@
 import { spawnSync, type SpawnSyncReturns } from "node:child_process";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
+import { describeWith } from "./programs.js";
 
 const FILES = {
   warns: 'test("warns", () => process.emitWarning("on purpose"));',
   leaks: 'test("leaks", async () => void (await require("node:fs/promises").open(__filename)));',
   waits: 'test("waits for ever", () => new Promise(() => {}), 500);',
-  loops: 'test("loops", () => { for (;;); }, 500);',
+  // The child has Jest's stderr, so the run ends only if the child does.
+  loops: `require("node:child_process").spawn(process.execPath, ["-e", "setInterval(Date, 1000)"], { stdio: "inherit" });
+    test.concurrent("loops", async () => { await new Promise(setImmediate); for (;;); }, 500);
+    test.concurrent("ends meanwhile", async () => {});`,
+  lingers: 'test("lingers", () => void require("node:net").createServer().listen(0, "127.0.0.1"));',
   prepares: 'beforeAll(async () => { for (;;) await null; }, 500); test("is never reached", () => {});',
   passes: 'test("passes", () => {});',
   skips: `test("passes", () => {});
@@ -34,14 +39,23 @@ describe("a run of the tests", () => {
     expect(stderr).toContain("2 failed");
   });
 
-  it("names the tests that hang, even if they block their thread, and runs the other files", () => {
-    const files = ["waits.spec", "loops.spec", "prepares.spec", "passes.spec"];
-    const { status, stderr } = runJest(...files, "--maxWorkers=2");
-    expect(stderr).toContain("waits for ever");
-    expect(stderr).toMatch(/The test "loops" in .*loops.spec.ts has not ended within 0.5 s/);
-    expect(stderr).toMatch(/A hook beforeAll in .*prepares.spec.ts has not ended within 0.5 s/);
-    expect(stderr).toContain("Test Suites: 3 failed, 1 passed");
-    expect(status).toBe(1);
+  describeWith("pgrep", "with tests that hang", () => {
+    it("names them, even if they block their thread, and runs the other files", () => {
+      const files = ["waits.spec", "loops.spec", "prepares.spec", "passes.spec"];
+      const { status, stderr } = runJest(...files, "--maxWorkers=2");
+      expect(stderr).toContain("waits for ever");
+      expect(stderr).toMatch(/The test "loops" in .*loops.spec.ts has not ended within 0.5 s/);
+      expect(stderr).toMatch(/A hook beforeAll in .*prepares.spec.ts has not ended within 0.5 s/);
+      expect(stderr).toContain("Test Suites: 3 failed, 1 passed");
+      expect(status).toBe(1);
+    });
+  });
+
+  it("ends and fails if a test leaves a server listening", () => {
+    expect(runJest("lingers.spec", "--workerGracefulExitTimeout=100")).toMatchObject({
+      status: 1,
+      stderr: expect.stringMatching(/left one of these open: .*TCPServer/),
+    });
   });
 
   it("names the other tiers in the last line of npm test", () => {

@@ -22,6 +22,8 @@ const FOUNDERS = ["a", "b", "c"];
 /** The page holds a lock with the longest TTL, for which a new history would wait. The data knows that holder. */
 const SHORT_LOCK_WAIT = ["--lock-wait-s", "1"];
 
+jest.setTimeout(900_000); // a life takes minutes on a slow machine
+
 describeWith("HAProxy", "the life of a service", () => {
   const copy = useCopyOf("orders");
   const cleanUps: (() => unknown)[] = [];
