@@ -6,6 +6,7 @@ import { RunningCommand } from "../../support/rxraft-command.js";
 import { SEED } from "../../support/seed.js";
 import { transpile, type Transpiled } from "../../support/transpile.js";
 import type { ChaosReport } from "./report.js";
+import { describeWithSqlite } from "../../store/sqlite/support.js";
 
 /** Long enough for the slowest machine. The tests assert no durations. */
 const BOUND_MS = 400_000;
@@ -16,7 +17,7 @@ const VERIFIED_OF_SQLITE = [
   /^SQLite: the pipe delivered exactly these rows in order/,
 ].map((pattern) => expect.stringMatching(pattern) as string);
 
-describe("npm run chaos", () => {
+describeWithSqlite("npm run chaos", () => {
   let built: Transpiled;
   let data: string;
   const running = new Set<ChildProcess>();

@@ -1,4 +1,4 @@
-import { ActionRefusedError, type Job, pipeTransitions } from "../../../lib/index.js";
+import { ActionRefusedError, type Job, pipeTransitions, RaftError } from "../../../lib/index.js";
 import { type DatabaseStore, openDatabase, type Sql } from "../../../lib/open/sqlite/index.js";
 import { defined } from "../../support/defined.js";
 import type { TicketRow } from "./database-checks.js";
@@ -62,7 +62,8 @@ export class DatabaseHost {
       transactions: TRANSACTIONS,
     });
     db.state.subscribe({ error: (error: unknown) => listener.onFailed(error) });
-    const onError = (error: unknown): void => listener.onJobError(error);
+    const onError = (error: unknown): void =>
+      isOfFault(error) ? listener.onJobError(error) : listener.onFailed(error);
     const pipe = pipeTransitions(db, "tickets", sinkIn(sinkDir, node.id), { onError, ...PIPE });
     return new DatabaseHost(db, pipe, listener);
   }
@@ -80,8 +81,7 @@ export class DatabaseHost {
       if (order.type === "settle") await adoptMembers(this.db.node, order.members);
       return { type: "rows", rows: await this.db.read(order.type === "all" ? all : newest) };
     } catch (error) {
-      // The transaction never throws, so no fault excuses this error.
-      if (error instanceof ActionRefusedError) this.listener.onFailed(error);
+      if (!isOfFault(error)) this.listener.onFailed(error);
       return failureOf(error);
     }
   }
@@ -90,6 +90,12 @@ export class DatabaseHost {
     await this.pipe.stop();
     await this.db.stop();
   }
+}
+
+/** The transaction never throws, so no fault excuses a refusal. */
+function isOfFault(error: unknown): boolean {
+  if ((error as NodeJS.ErrnoException).code === "EFBIG") return true; // a limit on file sizes also holds for the sink
+  return error instanceof RaftError && !(error instanceof ActionRefusedError);
 }
 
 function newest(sql: Sql): TicketRow[] {
