@@ -90,7 +90,7 @@ export class Stage {
     }
   }
 
-  /** Like `optional`, for another system or release. */
+  /** Like `optional`, for another system. */
   async peer<T>(name: string, start: (name: string) => Promise<T>): Promise<T[]> {
     return this.setting.hasPeers ? await this.optional(name, () => start(name)) : [];
   }
@@ -102,10 +102,10 @@ export class Stage {
     return started;
   }
 
-  /** Starts what a part's budgets refer to: the builds of `--against`, or else a release. */
+  /** Starts what a part's budgets refer to: the builds of `--against`, or else a release, which must build. */
   async baselines<T>(release: Tool, start: (name: string, build: string) => Promise<T>): Promise<T[]> {
     if (this.setting.against.length > 0) return await this.otherBuilds(start);
-    return await this.peer(release, (name) => start(name, this.tool(release)));
+    return this.setting.hasPeers ? [await start(release, this.tool(release))] : [];
   }
 
   async close(): Promise<void> {
