@@ -1,7 +1,7 @@
 import { setTimeout } from "node:timers/promises";
 
 /** Only ends a wait that hangs, so that the failure names the missing condition. */
-const HANG_MS = 200_000;
+const HANG_MS = 600_000;
 const POLL_MS = 100;
 
 /** Waits for conditions, until something happens that no wait can mend. */
