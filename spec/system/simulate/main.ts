@@ -67,6 +67,8 @@ export interface Tally {
 const MAX_FAILURES = 10;
 /** How many failures are reduced to fewer steps. Each needs many runs. */
 const MAX_SHRUNK = 3;
+/** For one seed, including the runs that reduce its failure. */
+const HANG_MS = 3_600_000;
 
 /** Runs every seed, several at a time in worker threads. Ends early after too many failures. */
 async function runSimulations(flags: SimulateFlags, worker: URL, onProgress: (tally: Tally) => void): Promise<Tally> {
@@ -111,9 +113,13 @@ async function work(
 
 async function ask(worker: Worker, task: SimulationTask): Promise<SimulationAnswer> {
   worker.postMessage(task);
-  // `once` rejects if the worker emits an error.
-  const [answer] = (await once(worker, "message")) as [SimulationAnswer];
-  return answer;
+  try {
+    // `once` rejects if the worker emits an error.
+    const [answer] = (await once(worker, "message", { signal: AbortSignal.timeout(HANG_MS) })) as [SimulationAnswer];
+    return answer;
+  } catch (cause) {
+    throw new Error(`the simulation "${task.simulation}" of seed ${task.seed} has hung or crashed`, { cause });
+  }
 }
 
 function add(tally: Tally, answer: SimulationAnswer): void {

@@ -56,7 +56,7 @@ Exit codes: 0 every run passed, 1 a run failed. For each failure, the program pr
 that repeats the failure.
 
 Once a simulation has run ${MIN_SEEDS_FOR_COVERAGE} seeds, the program also fails if one of its faults, operations, events or situations has
-not occurred in any run. Rare events must occur only with 10,000 or more seeds.
+not occurred in any run. Rare events must occur only with 10,000 or more runs of nodes.
 `;
 
 const MAX_SEED = 0xffff_ffff;

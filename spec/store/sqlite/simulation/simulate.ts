@@ -1,5 +1,6 @@
 /** Members of `openDatabase` that run different releases, on a virtual clock. The seed decides all calls and faults. */
-import { mkdtempSync, rmSync } from "node:fs";
+import fs, { mkdtempSync, rmSync } from "node:fs";
+import { syncBuiltinESMExports } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
@@ -54,6 +55,7 @@ export async function simulateDatabases(seed: number, { hasPipes = seed % 2 === 
     catchWarnings(PIPE_WARNINGS),
     seedCrypto(seed),
     freezeRealTimers(),
+    reportRoomyDisk(),
     ...forecasts.watch(),
   ];
   try {
@@ -74,6 +76,19 @@ function seedCrypto(seed: number): Disposable {
   });
 }
 
+/** Members act on the free space of their disk, which differs between machines. */
+function reportRoomyDisk(): Disposable {
+  const volume = { bsize: 4096, blocks: 2 ** 26, bavail: 2 ** 25 };
+  const patched = patch(fs, "statfsSync", () => (() => volume) as unknown as typeof fs.statfsSync);
+  syncBuiltinESMExports();
+  return {
+    [Symbol.dispose]() {
+      patched[Symbol.dispose]();
+      syncBuiltinESMExports();
+    },
+  };
+}
+
 class Simulation {
   private readonly directory = mkdtempSync(join(tmpdir(), "rxraft-simulation-"));
   private readonly pipes: BankPipes | null;
@@ -92,13 +107,14 @@ class Simulation {
     world.events.subscribe((event) => this.note(event));
   }
 
+  /** Throws the first error, because a broken run may also fail to clean up. */
   async run(): Promise<void> {
-    try {
-      await this.world.run(() => this.play());
-    } finally {
-      for (const server of this.members.servers) if (server.isRunning) await server.crash("disk");
-      rmSync(this.directory, { recursive: true });
-    }
+    const errors: unknown[] = [];
+    const keep = (error: unknown): void => void errors.push(error);
+    await this.world.run(() => this.play()).catch(keep);
+    for (const server of this.members.servers) if (server.isRunning) await server.crash("disk").catch(keep);
+    rmSync(this.directory, { recursive: true });
+    if (errors.length > 0) throw errors[0];
   }
 
   private async play(): Promise<void> {

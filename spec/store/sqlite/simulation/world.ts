@@ -45,6 +45,7 @@ export class World {
   readonly fail = (error: unknown): void => void this.errors.push(error);
 
   count(situation: Situation, times = 1): void {
+    if (!(situation in this.counts)) this.fail(new Error(`situations.ts lacks "${situation}"`));
     this.counts[situation] += times;
   }
 
