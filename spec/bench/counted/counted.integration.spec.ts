@@ -1,7 +1,7 @@
 import { appendFileSync, mkdtempSync, rmSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { describeWithSqlite } from "../../store/sqlite/support.js";
-import { copyBuildTo, sharedBuild } from "../../support/built-once.js";
+import { copyBuildTo } from "../../support/built-once.js";
 import { Child } from "../../support/child.js";
 import { long } from "../../support/long.js";
 import { needing } from "../../support/skipping.js";
@@ -25,26 +25,24 @@ module.exports = {
   },
 };`;
 
-/** Counts a copy of the build against the build itself, and returns the cells of the report's rows. */
+/**
+ * Counts one copy of the build against another, and returns the cells of the report's rows. The shared build is no
+ * baseline, because other tests give it a bundled RxJS.
+ */
 async function countCopy(flags: readonly string[], addedCode = ""): Promise<string[][]> {
   const main = transpile([MAIN]).file(MAIN);
-  const copy = mkdtempSync(resolve("node_modules/.cache/counted-")); // where it finds its dependencies
+  const directory = mkdtempSync(resolve("node_modules/.cache/counted-")); // where they find their dependencies
+  const [copy, baseline] = [join(directory, "modified"), join(directory, "baseline")];
   try {
     copyBuildTo(copy);
+    copyBuildTo(baseline);
     appendFileSync(join(copy, "cjs/sqlite/index.js"), addedCode);
-    const { code, lines, stderr } = await Child.node(
-      main,
-      "counted",
-      "--build",
-      copy,
-      "--against",
-      sharedBuild(),
-      ...flags,
-    ).ended;
+    const { code, lines, stderr } = await Child.node(main, "counted", "--build", copy, "--against", baseline, ...flags)
+      .ended;
     if (code !== 0) throw new Error(`the benchmark failed:\n${stderr}`);
     return lines.map((line) => line.slice(2, -2).split(" | "));
   } finally {
-    rmSync(copy, { recursive: true });
+    rmSync(directory, { recursive: true });
   }
 }
 
@@ -77,7 +75,9 @@ describeOnLinux("npm run bench", () => {
     it("says that a planted cost misses the budget, and names its function and its statement", async () => {
       const rows = await countCopy(["--only", "order,1"], PLANTED_COST);
       expect(verdictsIn(rows)).toEqual(["**missed**"]);
-      expect(rows.filter(([, against]) => against === sharedBuild()).map((cells) => cells.slice(2))).toEqual([
+      expect(
+        rows.filter(([, against]) => /^\/.*\/baseline$/.test(against ?? "")).map((cells) => cells.slice(2)),
+      ).toEqual([
         ["+30,000 steps", expect.stringMatching(/ planted$/)],
         ["+2 statements", "SELECT 42"],
       ]);
