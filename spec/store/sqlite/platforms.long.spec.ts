@@ -29,7 +29,14 @@ const onLinux = process.platform === "linux" ? it : it.skip;
 /** The files that this process has open, with the deleted ones. */
 function openFiles(): string[] {
   const links = fs.readdirSync("/proc/self/fd").map((descriptor) => `/proc/self/fd/${descriptor}`);
-  return links.filter((link) => fs.existsSync(link)).map((link) => fs.readlinkSync(link));
+  return links.flatMap((link) => {
+    try {
+      return [fs.readlinkSync(link)];
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code === "ENOENT") return []; // other threads close files at any moment
+      throw error;
+    }
+  });
 }
 
 afterEach(() => jest.restoreAllMocks());
