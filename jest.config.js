@@ -28,7 +28,7 @@ export default {
   maxWorkers: availableParallelism(),
   // On a busy machine, a worker needs more than Jest's 0.5 s to free its heap. One that a test keeps alive is still reported.
   workerGracefulExitTimeout: 30_000,
-  // This only ends a test that hangs. A long test that can take more sets its own limit.
+  // This only ends a test that hangs. A test that can take more sets its own limit.
   testTimeout: 240_000,
   moduleNameMapper: {
     // Jest loads all modules again for each test file. RxJS has over 200, and this bundle has them in one.

@@ -6,6 +6,7 @@ const SLOWEST = [
   ...["store/sqlite/disk/room", "system/scenarios/ways-back", "cli/cluster", "store/pipes/delivery"],
   ...["system/mutants/mutants.long", "system/tla/mistakes.long", "testing/simulation.long", "testing/faults.long"],
   ...["system/life/life.long", "system/chaos/chaos.long", "store/sqlite/orders.long", "store/sqlite/simulation.long"],
+  ...["store/sqlite/simulation", "system/simulate/sqlite-mutants.long"],
   ...["cli/check/main.long", "remote/client/disturbances/table.long", "store/sqlite/kills.long"],
 ];
 

@@ -8,6 +8,8 @@ import type { SimulatedServer } from "../../lib/testing/simulation/server.js";
 import { KeptSeeds } from "../support/kept-seeds.js";
 import { CHURN } from "./random-simulations.js";
 
+jest.setTimeout(900_000); // a test searches all seeds if its kept seed misses
+
 const seeds = new KeptSeeds();
 
 describe("a simulation with frequent membership changes", () => {

@@ -1,6 +1,8 @@
 import { simulate } from "../../lib/testing/simulate.js";
 import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
 
+jest.setTimeout(900_000); // one test simulates many seeds
+
 test("a simulation fails when a server starts with a corrupt disk", async () => {
   const attempts = Array.from({ length: 6 }, (_, i) =>
     simulate({

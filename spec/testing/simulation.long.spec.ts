@@ -6,6 +6,8 @@ import { addCounts, emptyCounts, type SimulationCounts } from "../../lib/testing
 import { adding, addingWithoutQueries } from "./adder.js";
 import { CHURN, RANDOM_SIMULATIONS } from "./random-simulations.js";
 
+jest.setTimeout(1_800_000); // one test simulates many seeds
+
 describe("many fixed seeds", () => {
   /** Simulates the seeds from 1 to `count`. Returns the sums of their counts. */
   async function simulateSeeds(

@@ -10,6 +10,8 @@ import { keyOf, Webhook } from "./orders-webhook.js";
 import { type Id, IDS, type Order, PEERS, post, shutDown, URLS, whenReady } from "./orders.js";
 import { describeWithSqlite } from "./support.js";
 
+jest.setTimeout(600_000); // a test starts and kills many processes
+
 describeWithSqlite("the orders service", () => {
   const copy = useCopyOf("orders");
 

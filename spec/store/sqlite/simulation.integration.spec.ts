@@ -5,6 +5,8 @@ import { describeWithSqlite } from "./support.js";
 /** If a change makes these miss a situation, `npm run simulate -- --simulation sqlite --seeds 1 --seed …` shows what others have. */
 const SEEDS = [10, 13, 14];
 
+jest.setTimeout(600_000); // one test simulates all seeds
+
 describeWithSqlite("simulated SQLite members with different code", () => {
   it("stay equal and answer rightly through every situation, and through many wrong forecasts", async () => {
     const runs: SituationCounts[] = [];

@@ -4,6 +4,8 @@ import { findFailure, SEEDS } from "./find-failure.js";
 import { MUTANTS } from "./mutants.js";
 import { READ_MUTANTS } from "./read-mutants.js";
 
+jest.setTimeout(1_800_000); // one test may simulate many seeds
+
 const seeds = new KeptSeeds();
 
 describe("the simulation", () => {

@@ -7,6 +7,8 @@ import { transpile, type Transpiled } from "../../support/transpile.js";
 import { simulationOf } from "./options.js";
 import { SQLITE_MUTANTS } from "./sqlite-mutants.js";
 
+jest.setTimeout(900_000); // a test searches many seeds
+
 const PROGRAM = "spec/system/simulate/main.ts";
 /** Any 30 seeds in a row must do, so none is kept. Those that don't run SQLite are left out to save time. */
 const SEEDS = Array.from({ length: 30 }, (_, at) => 1_000 * SEED + at).filter(

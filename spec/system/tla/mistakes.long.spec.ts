@@ -8,6 +8,8 @@ import { KeptSeeds } from "../../support/kept-seeds.js";
 import { describeWithTlc } from "./describe-with-tlc.js";
 import { checkTrace } from "./trace.js";
 
+jest.setTimeout(900_000); // a test searches all seeds if its kept seed misses
+
 const SCRIPT = "spec/system/tla/children/record-failure.ts";
 const LAST_SEED = 100;
 const seeds = new KeptSeeds();
