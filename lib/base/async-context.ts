@@ -1,0 +1,57 @@
+/**
+ * The rule for the async context, in which services keep their visitor (`AsyncLocalStorage`):
+ *
+ * - What runs for one call, subscription or job runs in the context in which that began, however long it was queued, and
+ *   also on a retry. Whoever queues such work keeps `currentContext()` with it.
+ * - What serves all callers, such as a reducer or a shared query, runs in the empty context: `withoutContext`.
+ *
+ * Otherwise, queued work would run as the visitor whose call has happened to wake the queue.
+ */
+import type * as AsyncHooks from "node:async_hooks";
+import { builtinModule } from "./builtin-module.js";
+
+/** A captured context. `runInAsyncScope` calls `work` at once; the promises and timers that `work` creates inherit the context. */
+export interface AsyncContext {
+  runInAsyncScope<T>(work: () => T): T;
+}
+
+export const currentContext: () => AsyncContext = /* @__PURE__ */ contextCapturer();
+
+const EMPTY_CONTEXT: AsyncContext = /* @__PURE__ */ emptyContext();
+
+/** Calls `work` in the context of no visitor. */
+export function withoutContext<T>(work: () => T): T {
+  // Takes a copy, because before Node.js 24, `run` and `enterWith` of a storage write to the context that is running.
+  return EMPTY_CONTEXT.runInAsyncScope(currentContext).runInAsyncScope(work);
+}
+
+function contextCapturer(): () => AsyncContext {
+  const hooks = builtinModule("node:async_hooks") as typeof AsyncHooks | undefined;
+  if (hooks === undefined) {
+    // Edge runtimes have this global. Browsers have no contexts.
+    const { AsyncLocalStorage: storages } = globalThis as {
+      readonly AsyncLocalStorage?: { snapshot?(): AsyncContext["runInAsyncScope"] };
+    };
+    return () => ({ runInAsyncScope: storages?.snapshot?.() ?? ((work) => work()) });
+  }
+  // On Node.js 20, `AsyncLocalStorage.snapshot()` costs many times as much.
+  class Resource extends hooks.AsyncResource {
+    /** Tells test runners that this is no open handle. */
+    hasRef(): boolean {
+      return false;
+    }
+  }
+  return () => new Resource("rxraft");
+}
+
+/**
+ * No runtime offers the empty context, so this is the one in which rxraft is loaded. That is a visitor's if a request
+ * imports rxraft. Node.js keeps the values of all storages under these symbols, so there they can be taken out.
+ */
+function emptyContext(): AsyncContext {
+  const context = currentContext();
+  for (const key of Object.getOwnPropertySymbols(context))
+    if (key.description === "kResourceStore" || key.description === "context_frame")
+      Reflect.set(context, key, undefined);
+  return context;
+}

@@ -1,0 +1,5 @@
+/** Returns a module of Node.js, or undefined in a browser. Unlike an import, this leaves nothing for a bundler to resolve. */
+export function builtinModule(name: `node:${string}`): unknown {
+  const { process } = globalThis as { readonly process?: { getBuiltinModule?(name: string): unknown } };
+  return process?.getBuiltinModule?.(name);
+}
