@@ -55,3 +55,25 @@ function emptyContext(): AsyncContext {
       Reflect.set(context, key, undefined);
   return context;
 }
+
+/**
+ * Returns a function that runs `work` in the current context, whoever calls it. Unlike `currentContext`, this also works
+ * where only an import reaches `AsyncLocalStorage`, because a reaction to a promise runs in the context that has added it.
+ */
+export function inCurrentContext<T>(work: () => T | Promise<T>): () => T | Promise<T> {
+  if (builtinModule("node:async_hooks") !== undefined) {
+    const context = currentContext();
+    return () => context.runInAsyncScope(work);
+  }
+  let begin: () => void;
+  const prepare = (): Promise<T> =>
+    new Promise<void>((resolve) => (begin = resolve)).then(() => {
+      next = prepare();
+      return work();
+    });
+  let next = prepare();
+  return () => {
+    begin();
+    return next;
+  };
+}

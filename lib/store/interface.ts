@@ -1,10 +1,10 @@
 import type { Observable } from "rxjs";
-import { type Applied, CALL_OPTIONS, type CallOptions } from "../base/call.js";
+import { type Applied, CALL_OPTIONS, type CallOptions, type ReadOptions } from "../base/call.js";
 import type { Lock, LockOptions } from "./coordination/lock.js";
 import type { RaftEvent } from "../core/events.js";
 import type { LiveValue, RaftCounters, RaftMetrics } from "../events/metrics.js";
 import type { OwnMetrics } from "../events/own-metrics.js";
-import type { Querying, UnknownQueries } from "./queries/interface.js";
+import type { AnswerOf, ArgumentOf, Querying, UnknownQueries } from "./queries/interface.js";
 
 /** What `dispatch` resolves with: the action's position in the log, and its `value` if the store has a `result`. */
 export type Dispatched<R = never> = [R] extends [never] ? Omit<Applied<void>, "value"> : Applied<R>;
@@ -61,10 +61,23 @@ export interface Store<S, A, R = never> extends AsyncDisposable {
 /**
  * What `connect` resolves with. `Q` is the type of the members' option `queries`. `Dispatch` is a more exact type of
  * `dispatch`, as a database has. `StoreOf` fills in all five.
+ *
+ * `dispatch`, `query` and `read` take the option `token`. For that call, it replaces the client's token, its cookies and
+ * its Authorization header. It never changes whose `state` the client shows. If it is present but undefined or empty,
+ * the call fails with a `ConfigError`, so that a missing login never acts as the client.
  */
 export interface RemoteStore<S = unknown, A = unknown, R = never, Q = UnknownQueries, Dispatch = unknown>
   extends Store<S, A, R>, Querying<Q> {
-  dispatch: Dispatch & Store<S, A, R>["dispatch"];
+  // The type of a method, because the compiler compares the parameters of other functions more strictly.
+  dispatch: Dispatch &
+    {
+      dispatch(action: A, options?: DispatchOptions & { readonly token?: string }): Promise<Dispatched<R>>;
+    }["dispatch"];
+  read(options?: CallOptions & { readonly token?: string }): Promise<S>;
+  query<Name extends keyof Q & string>(
+    name: Name,
+    ...rest: [...ArgumentOf<Q[Name]>, options?: ReadOptions & { readonly token?: string }]
+  ): Promise<AnswerOf<Q[Name]>>;
   /**
    * What this store says of itself: `ConnectionChanged`, `OwnLocksChanged`, `LockLost`, `JobStarted`, `JobEnded` and
    * `SubscriberFailed`. `nodeId` is its `name`, and `term` is 0. Hot; completes when the store stops.

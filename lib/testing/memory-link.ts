@@ -1,9 +1,9 @@
 import { Observable } from "rxjs";
 import { Interruption } from "../base/call.js";
 import type { CallSignal } from "../base/ports.js";
-import { UnsentError } from "../remote/client/links.js";
+import { UnsentError } from "../remote/client/link-errors.js";
 import { msgpackCodec } from "../base/codec/index.js";
-import type { Answer, Call, Caller, Following, Link } from "../remote/member/protocol.js";
+import type { Answer, Call, Caller, Following, Identity, Link } from "../remote/member/protocol.js";
 import type { Rights } from "../remote/member/rights.js";
 import type { OpenStream, StoreService } from "../remote/member/service.js";
 import { fromWire } from "../remote/member/wire-errors.js";
@@ -26,6 +26,8 @@ export class MemoryLink implements Link {
     private readonly wire: Wire,
     private readonly caller: Caller,
     private readonly rights: Rights,
+    /** Those of a call with the option `token`. It throws to refuse the token. */
+    private readonly rightsOfToken: (token: string) => Rights = () => rights,
   ) {}
 
   frames(following?: Following): Observable<Uint8Array | null> {
@@ -61,14 +63,16 @@ export class MemoryLink implements Link {
     });
   }
 
-  call(call: Call, signal: CallSignal): Promise<Answer> {
+  call(call: Call, signal: CallSignal, _onLife?: () => void, identity?: Identity): Promise<Answer> {
     return new Promise((resolve, reject) => {
       if (!this.wire.isUp()) return;
       const service = this.wire.service();
       if (service === null) return reject(refused());
+      const token = identity?.headers["Authorization"]?.slice("Bearer ".length);
+      const rights = token === undefined ? this.rights : this.rightsOfToken(token);
       const gone = new Interruption();
       signal.addEventListener("abort", () => gone.abort(signal.reason));
-      void service.answer(this.#copy(call), this.caller, this.rights, gone).then((answer) => {
+      void service.answer(this.#copy(call), this.caller, rights, gone).then((answer) => {
         if (this.wire.isUp()) resolve(this.#copy(answer));
       });
     });

@@ -1,5 +1,5 @@
 import { anything, checked, rule, whole } from "../base/check.js";
-import { ConfigError, messageOf } from "../base/errors.js";
+import { AccessError, ConfigError, messageOf } from "../base/errors.js";
 import type { Clock } from "../base/ports.js";
 import { LISTENER_OPTIONS, openRemoteStore } from "../remote/client/remote-store.js";
 import { requireCoordinationService } from "../store/coordination/coordination-service.js";
@@ -9,15 +9,19 @@ import type { NodeId } from "../core/entry.js";
 import { DEFAULT_LIMITS } from "../node/engine/options.js";
 import type { Reporter } from "../events/reporter.js";
 import { callerOf } from "../remote/member/protocol.js";
-import { type Grant, rightsOf } from "../remote/member/rights.js";
+import { type Grant, type Rights, rightsOf } from "../remote/member/rights.js";
 import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../remote/member/service.js";
 import type { RemoteStore, Store } from "../store/interface.js";
 import type { ReplicatedStore } from "../store/store.js";
 import { MemoryLink } from "./memory-link.js";
 
 export interface TestClientOptions<S, A> {
-  /** What the members' `authorize` returns for this client. Default: the role `write`. */
-  readonly grant?: "read" | "write" | Grant<S, A>;
+  /**
+   * What the members' `authorize` returns for this client. A function gets the `token` of a call, or undefined for the
+   * client itself, and returns null to refuse it. Default: the role `write`.
+   */
+  readonly grant?:
+    "read" | "write" | Grant<S, A> | ((token: string | undefined) => "read" | "write" | Grant<S, A> | null);
   /** The members that the client knows. It begins with the first. Default: all. */
   readonly members?: readonly NodeId[];
   /** As in `connect`. */
@@ -73,13 +77,26 @@ export class TestClients {
       presence: anything(undefined),
       ...LISTENER_OPTIONS,
     });
+    const authorize = (token?: string): Rights => {
+      if (typeof grant !== "function") return rightsOf(grant);
+      const verdict = (grant as (token?: string) => unknown)(token);
+      if (!verdict) throw new AccessError("unauthorized", "the function `grant` has refused the token");
+      return rightsOf(verdict);
+    };
     const [rights, caller, network] = [
-      rightsOf(grant),
+      authorize(),
       callerOf(newSecret(secureRandom), version, name),
       { isCutOff: false },
     ];
     const links = members.map(
-      (id) => new MemoryLink(id, { service: () => this.#serviceOf(id), isUp: () => !network.isCutOff }, caller, rights),
+      (id) =>
+        new MemoryLink(
+          id,
+          { service: () => this.#serviceOf(id), isUp: () => !network.isCutOff },
+          caller,
+          rights,
+          authorize,
+        ),
     );
     const settings = {
       clock: this.clock,

@@ -3,6 +3,7 @@ import { CommandTooLargeError } from "../../base/errors.js";
 import type { CallSignal, Clock } from "../../base/ports.js";
 import { type Answer, type Call, type Identity, MAX_BATCH } from "../member/protocol.js";
 import { clientClock } from "./page.js";
+import type { Pipeline } from "./pipeline.js";
 import { SLOW_MS } from "./policies.js";
 
 /** Stays below the 1 MiB that nginx and Fastify take by default, also in base64. A larger action travels alone. */
@@ -13,7 +14,7 @@ const CALL_BYTES = 1 << 10;
 const QUERY_BYTES = 2 << 10;
 const QUERY_FACTOR = 8;
 
-interface WaitingCall {
+export interface WaitingCall {
   readonly call: Call;
   readonly signal: CallSignal;
   readonly onLife: (() => void) | undefined;
@@ -49,7 +50,7 @@ export type BatchClock = Pick<Clock, "now" | "yield">;
 
 /**
  * Sends calls in batches: those that are made together, and those that have waited for an earlier request. Only calls
- * with equal credentials share a batch, and users don't wait for each other.
+ * with equal credentials share a request, and users don't wait for each other.
  */
 export class Batcher {
   maxCalls = MAX_BATCH;
@@ -62,13 +63,15 @@ export class Batcher {
     /** After this time without a request, one more than `maxRequests` may begin. */
     private readonly slowMs = SLOW_MS,
     private readonly clock = BATCH_CLOCK,
+    /** Lets a batch of actions have different credentials. */
+    private readonly pipeline?: Pipeline,
   ) {}
 
   /** A call whose signal has aborted may never settle. @param onLife see `Link.call`. */
   add(call: Call, signal: CallSignal, onLife?: () => void, identity?: Identity): Promise<Answer> {
     return new Promise((resolve, reject) => {
       if (signal.aborted) return reject(signal.reason as Error);
-      const key = call.type === "dispatch" ? call.secret : identity;
+      const key = call.type === "dispatch" ? call.secret : identity?.bearer;
       let queue = this.#queues.get(key);
       if (queue === undefined)
         this.#queues.set(key, (queue = { key, waiting: new Set(), requests: 0, requestedAt: 0, isDue: false }));
@@ -104,7 +107,8 @@ export class Batcher {
     let bytes = 0;
     for (const waiting of queue.waiting) {
       bytes += CALL_BYTES + bytesOf(waiting.call);
-      const fits = batch.length < this.maxCalls && bytes <= MAX_BATCH_BYTES && waiting.identity === batch[0]?.identity;
+      const fits =
+        batch.length < this.maxCalls && bytes <= MAX_BATCH_BYTES && (this.pipeline || isLikeFirst(waiting, batch));
       if (batch.length > 0 && !fits) break;
       batch.push(waiting);
       queue.waiting.delete(waiting);
@@ -115,13 +119,19 @@ export class Batcher {
   }
 
   async #request(queue: Queue, batch: readonly WaitingCall[]): Promise<void> {
-    const request = new Interruption();
-    let left = batch.length;
-    for (const { signal } of batch) signal.addEventListener("abort", () => --left === 0 && request.abort(null));
+    const onLife = (): void => {
+      for (const calls of [batch, queue.waiting]) for (const waiting of calls) waiting.onLife?.();
+    };
+    const deliver = (calls: readonly WaitingCall[]): Promise<void> => {
+      const request = new Interruption();
+      let left = calls.length;
+      for (const { signal } of calls) signal.addEventListener("abort", () => --left === 0 && request.abort(null));
+      return this.#deliver(calls, request, onLife);
+    };
     queue.requests += 1;
-    await this.#deliver(batch, request, () => {
-      for (const calls of [batch, queue.waiting]) for (const { onLife } of calls) onLife?.();
-    });
+    await (batch.every((waiting) => isLikeFirst(waiting, batch))
+      ? deliver(batch)
+      : this.pipeline?.send(batch, deliver));
     queue.requests -= 1;
     if (queue.waiting.size > 0) this.#flushSoon(queue);
     else if (queue.requests === 0 && !queue.isDue) this.#queues.delete(queue.key);
@@ -129,12 +139,13 @@ export class Batcher {
 
   /** A proxy or a body parser may refuse a batch for its size, although it would take each of the calls. */
   async #deliver(batch: readonly WaitingCall[], signal: CallSignal, onLife: () => void): Promise<void> {
+    const identity = batch.at(-1)?.identity;
     try {
       const answers = await this.send(
         batch.map(({ call }) => call),
         signal,
         onLife,
-        batch[0]?.identity,
+        identity && batch.length > 1 ? { ...identity, context: null } : identity,
       );
       if (answers.some((answer) => "value" in answer)) onLife();
       batch.forEach((waiting, i) => waiting.resolve(answers[i] as Answer));
@@ -145,6 +156,10 @@ export class Batcher {
       } else for (const waiting of batch) waiting.reject(error);
     }
   }
+}
+
+function isLikeFirst({ identity }: WaitingCall, batch: readonly WaitingCall[]): boolean {
+  return identity?.bearer === batch[0]?.identity?.bearer;
 }
 
 function bytesOf(call: Call): number {

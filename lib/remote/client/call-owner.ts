@@ -1,8 +1,7 @@
 import { AccessError } from "../../base/errors.js";
 import { isPromise } from "../../base/ports.js";
-import type { Attempt } from "../../store/coordination/coordinator.js";
 import type { Identity } from "../member/protocol.js";
-import type { Links } from "./links.js";
+import type { Identify, LinkAttempt, Links } from "./links.js";
 import type { Login } from "./logins.js";
 import { isPage } from "./page.js";
 
@@ -10,7 +9,7 @@ import { isPage } from "./page.js";
  * Finds the user to whom an action or a claim belongs: that of the credentials with which it was called. Its requests
  * then name that user, and members refuse them under another. So a retry may bring a new token, but no new login.
  *
- * Where nothing tells that user, the call stays with the one who had logged in last when it began.
+ * Where nothing tells that user, the call stays with the one who had logged in last when it began, unless it has a `token`.
  */
 export class CallOwner {
   /** Undefined while the members name no users. */
@@ -23,15 +22,20 @@ export class CallOwner {
   readonly #identifying: Promise<unknown> | undefined;
 
   /** Call it in the caller's async context. */
-  constructor(private readonly links: Links) {
+  constructor(
+    private readonly links: Links,
+    readonly identify: Identify,
+    readonly hasToken = false,
+  ) {
     this.#login = links.logins.current;
-    this.user = this.#login.user;
+    this.user = hasToken ? undefined : this.#login.user;
     const note = (identity: Identity): void => {
-      if (identity.user !== undefined || this.user === undefined) this.stage = "recognised";
+      const { user } = identity.bearer;
+      if (user !== undefined || (this.user === undefined && !hasToken)) this.stage = "recognised";
       this.identity = identity;
-      this.user = identity.user ?? this.user;
+      this.user = user ?? this.user;
     };
-    const identity = links.identify();
+    const identity = identify();
     // After a failure, `find` asks again, and reports one that lasts.
     if (isPromise(identity)) this.#identifying = identity.then(note, () => undefined);
     else note(identity);
@@ -42,28 +46,33 @@ export class CallOwner {
   }
 
   /** Makes one attempt to learn the user. @throws like `Links.call`. */
-  async find(attempt: Attempt): Promise<void> {
+  async find(attempt: LinkAttempt): Promise<void> {
     await this.#identifying;
     if (this.isKnown) return;
     // Any later request of a page may carry the cookies of the next user.
-    const mayAsk = this.stage === "new" || !isPage();
+    const mayAsk = this.stage === "new" || this.hasToken || !isPage();
     this.stage = "asking";
     const user = mayAsk ? await this.#ask(attempt) : undefined;
     if (!this.isKnown) this.user = user ?? this.user;
     this.stage = "found";
   }
 
-  async #ask(attempt: Attempt): Promise<string | undefined> {
-    const { links, identity } = this;
+  async #ask(attempt: LinkAttempt): Promise<string | undefined> {
+    const { links, identity, identify, hasToken } = this;
     const request = isPage() ? { isRepeat: false } : {}; // see `mayHedge`: a copy would be a later request too
     try {
       if (identity)
         return (await links.call("hello", request, { identify: () => identity, sentAs: this.#login, ...attempt })).user;
     } catch (error) {
-      if (!(error instanceof AccessError)) throw error; // else the token may have been refreshed meanwhile
+      if (hasToken || !(error instanceof AccessError)) throw error; // else the token may have been refreshed meanwhile
+    }
+    const reply = await links.call("hello", request, { identify, ...attempt });
+    const { user } = reply;
+    if (hasToken) {
+      this.identity = reply.identity;
+      return user;
     }
     // Newer credentials may be the next user's. But they are the caller's own if the store itself still gets another user's.
-    const { user } = await links.call("hello", request, attempt);
     const asStore = { identify: links.identifyStore, sentAs: { user }, ...attempt };
     const ofStore = user === this.user ? undefined : await links.call("hello", request, asStore);
     return (ofStore?.user ?? user) === user ? undefined : user;

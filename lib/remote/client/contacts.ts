@@ -20,6 +20,7 @@ import {
   switchMap,
   take,
   tap,
+  throttle,
   throwError,
 } from "rxjs";
 import { Interruption } from "../../base/call.js";
@@ -84,14 +85,21 @@ export function contacts(parts: ContactParts): Observable<Contact> {
 function ofCalls({ links, clock, random, backgroundClock = clock }: ContactParts): Observable<Contact> {
   const pause = (failures: number): Observable<void> =>
     after(Math.min(PROBE_PAUSE_MS.max, PROBE_PAUSE_MS.first * 2 ** failures) * (0.5 + random() / 2), backgroundClock);
-  const probe = defer(() => {
+  const hello = defer(() => {
     const signal = new Interruption();
-    // The call that has failed may be that of a visitor with a bad token.
     const attempt = { timeoutMs: HELLO_POLICY.attemptMs, signal, identify: links.identifyStore };
     const answer = links.call("hello", { needsLeader: true }, attempt);
     return from(answer).pipe(finalize(() => signal.abort(null)));
-  }).pipe(retry({ delay: (_, failures) => pause(failures) }));
-  return links.answering.pipe(
+  });
+  const probe = hello.pipe(retry({ delay: (_, failures) => pause(failures) }));
+  // The call that has failed may be that of a visitor with a bad token, so the store's own credentials decide.
+  const checks = links.suspicions.pipe(
+    filter(() => links.answering.value !== null),
+    throttle(() => after(PROBE_PAUSE_MS.max, backgroundClock), { trailing: true }),
+    switchMap(() => hello.pipe(catchError(() => EMPTY))), // `answering` tells of a failure
+    ignoreElements(),
+  );
+  return merge(links.answering, checks).pipe(
     distinctUntilChanged(),
     switchMap((link) =>
       link

@@ -1,10 +1,10 @@
 /** What a client adds to each request: its token, and the application's own headers. */
-import { type ConfigProblem, messageOf } from "../../base/errors.js";
+import { currentContext } from "../../base/async-context.js";
+import { ConfigError, type ConfigProblem } from "../../base/errors.js";
 import { kindOf } from "../../base/codec/plain-data.js";
 import type { Identity } from "../member/protocol.js";
 import { misconfigured } from "../member/wire-errors.js";
-import { type Identify, UnsentError } from "./links.js";
-import { clientClock } from "./page.js";
+import { Lookup } from "./lookup.js";
 
 /** A value, or a function that returns the current one. The function is called for each attempt at a call. */
 type Current<T> = T | (() => T | null | undefined | Promise<T | null | undefined>);
@@ -14,7 +14,8 @@ type HeaderValues = Readonly<Record<string, string | null | undefined>>;
 export interface Credentials {
   /**
    * Sent as `Authorization: Bearer <token>`. Without it, a page sends its cookies. A function is called for each attempt
-   * at a call, in the async context of its caller. So on a server, it may return the token of the current visitor.
+   * at a call, in the async context of its caller. While one answer is pending, other calls wait, so that an expired token is
+   * refreshed once. To act for a visitor, pass `token` to `dispatch`, `query` or `read`.
    */
   readonly token?: Current<string> | undefined;
   /**
@@ -24,7 +25,13 @@ export interface Credentials {
   readonly headers?: Current<HeaderValues> | undefined;
 }
 
-const FUNCTION_MS = 5_000;
+/**
+ * Tells the credentials of whoever calls it.
+ * @param leftMs see `Lookup.current`.
+ * @param token the option of the call.
+ */
+export type Identifier = (source: Identity["source"], leftMs: number, token?: string) => Identity | Promise<Identity>;
+
 /** The memory for credentials that are recognised. Before an action, a member must name the user of all others. */
 const KNOWN_BYTES = { all: 4 << 20, besideEach: 256 };
 const TOKEN_RULE = "the text of a token, without `Bearer`, spaces and line breaks";
@@ -32,6 +39,7 @@ const HEADERS_RULE =
   "a plain object with a line of ASCII text for each header, except Rxraft-Protocol, those that describe the body, and Authorization beside `token`";
 /** These differ for each call, and would keep all calls from travelling together. */
 const TRACING_HEADER = /^((x-)?(request|correlation)-id|trace(parent|state)|sentry-trace|x-amzn-trace-id)$/i;
+const LOGIN_HEADER = /^(authorization|cookie)$/i;
 const OWN_HEADER = /^(rxraft-protocol|content-(type|length|encoding)|transfer-encoding|accept-encoding)$/i;
 
 /** The values are secrets, so no problem shows them. */
@@ -46,61 +54,62 @@ export function credentialProblems({ token, headers }: Credentials): ConfigProbl
   ];
 }
 
-/** Returns the function that tells the credentials of whoever calls it. */
-export function identifier(credentials: Credentials): Identify {
-  const hasCookies = credentials.token === undefined;
-  const known = new Map<string, Identity>();
+/** Returns the option `token` of a call. @throws {ConfigError} so that a missing login never acts as the client. */
+export function tokenOf(options: object): string | undefined {
+  if (!("token" in options)) return undefined;
+  const { token } = options;
+  if (isToken(token)) return token;
+  const allowed = `${TOKEN_RULE}; check the login first, or leave the option out to act as the client`;
+  throw new ConfigError([{ option: "token", value: token && "(hidden)", allowed }]);
+}
+
+export function identifier({ token, headers }: Credentials): Identifier {
+  const hasCookies = token === undefined;
+  const bearerOf = bearerCache();
+  const lookups = { token: new Lookup("token", token), headers: new Lookup("headers", headers) };
+  return (source, leftMs, ownToken) => {
+    const identityOf = (current: unknown, given: unknown): Identity => {
+      const isOfOption = source === "option";
+      const entries = headersOf(current ?? null, given ?? {}, !hasCookies, isOfOption);
+      const bearer = bearerOf(JSON.stringify([isOfOption, entries.filter(([name]) => !TRACING_HEADER.test(name))]));
+      return { headers: Object.fromEntries(entries), hasCookies, source, bearer, context: currentContext() };
+    };
+    const given = ownToken ?? token;
+    const lookUp = async (): Promise<Identity> =>
+      identityOf(
+        typeof given === "function" ? await lookups.token.current(leftMs) : given,
+        await lookups.headers.current(leftMs),
+      );
+    return typeof given === "function" || typeof headers === "function" ? lookUp() : identityOf(given, headers);
+  };
+}
+
+function bearerCache(): (key: string) => Identity["bearer"] {
+  const known = new Map<string, Identity["bearer"]>();
   let bytes = 0;
-  const identityOf = (token: unknown, given: unknown): Identity => {
-    const headers = headersOf(token ?? null, given ?? {}, !hasCookies);
-    const key = JSON.stringify(Object.entries(headers).filter(([name]) => !TRACING_HEADER.test(name)));
+  return (key) => {
     if (bytes > KNOWN_BYTES.all) {
       known.clear();
       bytes = 0;
     }
     if (!known.has(key)) {
       bytes += KNOWN_BYTES.besideEach + 2 * key.length;
-      known.set(key, { headers, hasCookies });
+      known.set(key, {});
     }
-    return Object.assign(known.get(key) as Identity, { headers });
+    return known.get(key) as Identity["bearer"];
   };
-  const { token, headers } = credentials;
-  if (typeof token === "function" || typeof headers === "function")
-    return async () =>
-      identityOf(
-        typeof token === "function" ? await currentOf("token", credentials) : token,
-        await currentOf("headers", credentials),
-      );
-  // A program may change its object of headers later.
-  const fixed = headers === undefined ? identityOf(token, headers) : null;
-  return () => fixed ?? identityOf(token, headers);
 }
 
 /** @throws {ConfigError} if a function has returned nonsense. */
-function headersOf(token: unknown, headers: unknown, hasToken: boolean): Record<string, string> {
+function headersOf(token: unknown, headers: unknown, hasToken: boolean, replacesLogin: boolean): [string, string][] {
   if (token !== null && !isToken(token))
     throw misconfigured("the function `token` has returned no token; return its text, without `Bearer` and spaces");
   if (!areHeaders(headers, hasToken)) throw misconfigured(`the function \`headers\` must return ${HEADERS_RULE}`);
-  const given = Object.entries(headers).filter((entry): entry is [string, string] => typeof entry[1] === "string");
-  return { ...Object.fromEntries(given), ...(token !== null && { Authorization: `Bearer ${token}` }) };
-}
-
-async function currentOf(option: keyof Credentials, credentials: Credentials): Promise<unknown> {
-  const value = credentials[option];
-  try {
-    return typeof value === "function" ? await inTime(value()) : value;
-  } catch (cause) {
-    throw new UnsentError(`the function \`${option}\` has failed: ${messageOf(cause)}`, { cause });
-  }
-}
-
-/** Actions keep their order, so a value that never comes would hold up all later ones. */
-function inTime(value: unknown): unknown {
-  if (typeof value !== "object") return value;
-  return new Promise((resolve, reject) => {
-    const cancel = clientClock.schedule(FUNCTION_MS, () => reject(new Error(`no answer within ${FUNCTION_MS} ms`)));
-    Promise.resolve(value).finally(cancel).then(resolve, reject);
-  });
+  const given = Object.entries(headers).filter(
+    (entry): entry is [string, string] =>
+      typeof entry[1] === "string" && !(replacesLogin && LOGIN_HEADER.test(entry[0])),
+  );
+  return token === null ? given : [...given, ["Authorization", `Bearer ${token}`]];
 }
 
 function isToken(value: unknown): value is string {

@@ -3,7 +3,7 @@ import { AccessError, CommandTooLargeError, messageOf, RaftError, TransportError
 import { misconfigured } from "../member/wire-errors.js";
 import { withoutQueries } from "../../store/queries/question.js";
 import { bodyOf, type HttpResponse } from "./http.js";
-import { NoStoreError, UnsentError } from "./links.js";
+import { CredentialsError, HandlerError, NoStoreError, UnsentError } from "./link-errors.js";
 
 /** An answer other than the expected one. */
 export interface Refusal {
@@ -32,7 +32,7 @@ export async function refusalOf(response: HttpResponse, url: string, bodyBytes: 
   if (status === 429) {
     const restMs = restOf(response, REST_MS.ofLimiter);
     const text = `${message}: too many requests, so the next one waits for ${Math.ceil(restMs / 1_000)} s`;
-    return { error: new UnsentError(text), restMs };
+    return { error: new CredentialsError(text), restMs };
   }
   // A member's own 503 has a code. It concerns that member, and a balancer may lead the next request to another.
   const restMs = status === 503 && code === undefined ? restOf(response, REST_MS.ofOutage) : 0;
@@ -46,7 +46,8 @@ function errorOf(status: number, code: unknown, message: string, url: string, bo
     const text = `${url} or a proxy before it refuses a request of ${bodyBytes} bytes (${message}); split the action, or raise that limit`;
     return Object.assign(new CommandTooLargeError(bodyBytes, NaN), { message: text });
   }
-  if (status >= 500 || status === 408) return new TransportError(message);
+  if (status === 500) return new HandlerError(message);
+  if (status > 500 || status === 408) return new TransportError(message);
   if (code === "method_not_allowed") return withoutQueries();
   if (code === "no_state" || code === "no_locks") return misconfigured(`${url}: ${message}`);
   const what =

@@ -1,4 +1,5 @@
 import { defer, Observable, type Subscriber } from "rxjs";
+import { withoutContext } from "../../base/async-context.js";
 import { toBase64 } from "../../base/base64.js";
 import { Interruption } from "../../base/call.js";
 import { AccessError, EncodingError, TransportError } from "../../base/errors.js";
@@ -28,10 +29,12 @@ import {
   type OpenRequest,
   request,
 } from "./http.js";
-import { answerTo, BALANCED_MEMBERS, UnsentError } from "./links.js";
+import { CredentialsError, UnsentError } from "./link-errors.js";
+import { answerTo, BALANCED_MEMBERS } from "./links.js";
 import { ConnectionShare } from "./page-connections.js";
-import { clientClock, foreignPageAdvice, isPage, isPageHidden } from "./page.js";
-import { REPEATS_GAP_MS } from "./policies.js";
+import { clientClock, foreignPageAdvice, hasFewConnections, isPage, isPageHidden } from "./page.js";
+import { Pipeline } from "./pipeline.js";
+import { ACTION_REQUESTS, REPEATS_GAP_MS } from "./policies.js";
 import { queryBatcher } from "./query-batcher.js";
 
 /** A call waits for the end of a rest that is this near. Its next attempt could be too late to renew a lock. */
@@ -56,10 +59,14 @@ export class HttpLink implements Link {
   readonly mayStream: Observable<boolean>;
   readonly #codec = msgpackCodec<unknown>();
   readonly #sendBatch: Send = (...batch) => this.#post(...batch);
-  /** One request at a time, so that actions keep their order. Locks don't wait for them. */
-  readonly #actions = new Batcher(1, this.#sendBatch);
+  readonly #pipeline = new Pipeline(
+    () => ACTION_REQUESTS[hasFewConnections(new URL(this.name).origin) ? "withFewConnections" : "usual"],
+    clientClock,
+  );
+  /** One batch at a time, so that actions keep their order. Locks don't wait for them. */
+  readonly #actions = new Batcher(1, this.#sendBatch, undefined, undefined, this.#pipeline);
   /** These wait for a slow commit, and must not keep new actions out of the log meanwhile. */
-  readonly #repeats = new Batcher(2, this.#sendBatch, REPEATS_GAP_MS);
+  readonly #repeats = new Batcher(2, this.#sendBatch, REPEATS_GAP_MS, undefined, this.#pipeline);
   readonly #locks = new Batcher(2, this.#sendBatch);
   /** A member holds renewals back to merge them, and a release must not wait for that. A page has few connections. */
   readonly #renewals = isPage() ? this.#locks : new Batcher(2, this.#sendBatch);
@@ -69,7 +76,7 @@ export class HttpLink implements Link {
   readonly #hedger = new Hedger(clientClock);
   readonly #share: ConnectionShare;
   /** A rate limiter may mean only one user. The link's own rests are for strangers. */
-  readonly #rests = new WeakMap<Identity | HttpLink, Rests>();
+  readonly #rests = new WeakMap<object, Rests>();
   /** The credentials with which a page looks for a free connection. */
   #latest: Identity | undefined;
   #needsNewConnection = false;
@@ -97,7 +104,7 @@ export class HttpLink implements Link {
       return (call.isRepeat === true ? this.#repeats : this.#actions).add(call, signal, onLife, identity);
     if (type === "wait") return this.#wait(call, signal, identity);
     return (
-      this.#batcherOf(call)?.add(call, signal, undefined, identity) ?? this.#callAlone(call, signal, onLife, identity)
+      this.#batcherOf(call)?.add(call, signal, onLife, identity) ?? this.#callAlone(call, signal, onLife, identity)
     );
   }
 
@@ -165,7 +172,7 @@ export class HttpLink implements Link {
     };
     if (onLife !== undefined && isLarge) void this.#accompanyUpload(body.length, uploaded, onLife, identity);
     try {
-      return await this.#hedger.send(calls, postOnce, signal, onLife, isLarge);
+      return await this.#share.inLine(this.#hedger.send(calls, postOnce, signal, onLife, isLarge), onLife);
     } finally {
       uploaded.abort(null);
     }
@@ -243,30 +250,34 @@ export class HttpLink implements Link {
   /** Resolves with a successful response of the given type. */
   async #request(path: string, query: string, type: string, outgoing: Outgoing): Promise<HttpResponse> {
     const { signal, body, identity } = outgoing;
-    const isStranger = identity?.user === undefined;
-    const limited = identity && (!isStranger || this.#rests.has(identity)) ? identity : this;
+    const bearer = identity?.bearer;
+    const isStranger = bearer?.user === undefined;
+    const limited = bearer && (!isStranger || this.#rests.has(bearer)) ? bearer : this;
     const leftMs = (this.#rests.get(limited)?.[path]?.until ?? -Infinity) - clientClock.now();
     if (leftMs > 0 && leftMs <= AWAITED_REST_MS) await pause(leftMs + 1, clientClock, signal);
     const rest = this.#rests.get(limited)?.[path];
-    if (rest !== undefined && clientClock.now() < rest.until) throw new UnsentError(rest.reason);
+    if (rest !== undefined && clientClock.now() < rest.until) throw new CredentialsError(rest.reason);
     const response = await this.#send(this.name + path + query, outgoing);
     if (response.status === 200 && response.header("content-type").startsWith(type)) return response;
     const { error, restMs } = await refusalOf(response, this.name, body?.length ?? 0);
-    const impose = (on: Identity | HttpLink, ms: number): unknown =>
+    const impose = (on: object, ms: number): unknown =>
       this.#rests.set(on, { ...this.#rests.get(on), [path]: { until: clientClock.now() + ms, reason: error.message } });
     if (restMs > 0 && isStranger) impose(this, Math.min(restMs, STRANGERS_REST_MS));
-    if (restMs > 0) impose(identity ?? this, restMs);
+    if (restMs > 0) impose(bearer ?? this, restMs);
     throw error;
   }
 
   async #send(url: string, { identity, ...options }: Outgoing): Promise<HttpResponse> {
-    this.#latest = identity;
+    const omitsCookies = identity?.source === "option";
+    if (!omitsCookies) this.#latest = identity;
     // The header makes a browser ask the member before a foreign page may send anything.
     const headers = { ...identity?.headers, "Rxraft-Protocol": String(PROTOCOL) };
     if (this.#needsNewConnection && this.open === undefined) closeIdleConnections(url);
     this.#needsNewConnection = false;
+    const start = (): Promise<HttpResponse> =>
+      request(url, { headers, hasCookies: identity?.hasCookies ?? true, omitsCookies, ...options }, this.open);
     try {
-      return await request(url, { headers, hasCookies: identity?.hasCookies ?? true, ...options }, this.open);
+      return await (identity?.context?.runInAsyncScope(start) ?? withoutContext(start));
     } catch (error) {
       if (options.signal.aborted && options.body !== undefined) this.#share.check(); // perhaps it has waited for a connection
       throw transportError(error, foreignPageAdvice(this.name));

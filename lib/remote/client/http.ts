@@ -1,10 +1,11 @@
 /** One HTTP request: with `node:http` where that exists, and otherwise with `fetch`. Neither follows a redirect. */
 // eslint-disable-next-line rxraft/imports -- only types, so no bundle has this import
 import type { Agent, ClientRequest, IncomingMessage, RequestOptions } from "node:http";
+import { builtinModule } from "../../base/builtin-module.js";
 import { listen } from "../../base/call.js";
 import { concatBytes } from "../../base/chunks.js";
 import type { CallSignal } from "../../base/ports.js";
-import { isPage, nodeModule, outsideZone } from "./page.js";
+import { isPage, outsideZone } from "./page.js";
 
 /** Base64 of the largest view that a member can be set to send. */
 export const MAX_BODY_BYTES = 96 << 20;
@@ -15,6 +16,8 @@ export interface HttpRequest {
   readonly body: string | undefined;
   /** Whether a page sends its cookies to a foreign site too. */
   readonly hasCookies: boolean;
+  /** Whether a page sends no cookies even to its own site. */
+  readonly omitsCookies?: boolean;
   /** Whether the request outlives its page. */
   readonly keepalive?: boolean;
   /** Ends the request and its response. */
@@ -68,7 +71,7 @@ export function closeIdleConnections(url: string): void {
 function nodeHttp(url: string): NodeHttp | undefined {
   return isPage()
     ? undefined
-    : (nodeModule(url.startsWith("https:") ? "node:https" : "node:http") as NodeHttp | undefined);
+    : (builtinModule(url.startsWith("https:") ? "node:https" : "node:http") as NodeHttp | undefined);
 }
 
 function withNode(open: OpenRequest, url: string, { headers, body, signal }: HttpRequest): Promise<HttpResponse> {
@@ -108,7 +111,7 @@ function responseOf(incoming: IncomingMessage): HttpResponse {
 
 async function withFetch(
   url: string,
-  { headers, body, hasCookies, keepalive, signal }: HttpRequest,
+  { headers, body, hasCookies, omitsCookies, keepalive, signal }: HttpRequest,
 ): Promise<HttpResponse> {
   signal.throwIfAborted();
   const ended = new AbortController();
@@ -117,7 +120,7 @@ async function withFetch(
     ...(body !== undefined && { method: "POST", body }),
     headers,
     keepalive,
-    credentials: hasCookies ? "include" : "same-origin",
+    credentials: omitsCookies ? "omit" : hasCookies ? "include" : "same-origin",
     redirect: "manual",
     cache: "no-store", // keeps a browser from holding a request back until an equal one has ended
     signal: ended.signal,

@@ -1,46 +1,42 @@
-import { BehaviorSubject, defer, map, Observable, of, switchMap } from "rxjs";
+import { BehaviorSubject, defer, map, Observable, of, Subject, switchMap } from "rxjs";
+import { inCurrentContext } from "../../base/async-context.js";
 import { Interruption, listen } from "../../base/call.js";
 import { AccessError, ConfigError, messageOf, TimeoutError, TransportError } from "../../base/errors.js";
 import { judge } from "../../base/judgement.js";
+import type { Limits } from "../../base/limits.js";
 import { isPromise } from "../../base/ports.js";
 import type { Attempt, PatientAttempt } from "../../store/coordination/coordinator.js";
 import { diagnosisOf } from "../../store/coordination/retrying.js";
 import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
 import type { Answer, Call, CallFields, Calls, Identity, Link } from "../member/protocol.js";
 import { fromWire, isSlow } from "../member/wire-errors.js";
-import { inCurrentContext } from "./async-context.js";
+import { type Identifier, identifier } from "./credentials.js";
+import { CredentialsError, HandlerError, mayBeOfCaller, NoStoreError, UnsentError } from "./link-errors.js";
 import { type Login, Logins } from "./logins.js";
-
-/** A link's error for a call that has certainly reached no member, such as after a refused connection. */
-export class UnsentError extends TransportError {}
-
-/** A link's error for an answer that comes from no store, such as a 404, a redirect or a page. */
-export class NoStoreError extends ConfigError {
-  constructor(
-    url: string,
-    readonly answer: string,
-    advice: string,
-  ) {
-    super([]);
-    this.message = `${url} does not serve a store (${answer}); ${advice}`;
-  }
-}
+import { isPage } from "./page.js";
 
 /**
  * Tells the credentials of its caller. Call it only in the async context of the call that needs them.
- * @throws {UnsentError | ConfigError} if a function of the application fails, or returns nonsense.
+ * @throws {CredentialsError | ConfigError} if a function of the application fails, or returns nonsense.
  */
 export type Identify = () => Identity | Promise<Identity>;
 
+/** The limits of a call, and how it gets its credentials. */
+export interface CallLimits extends Limits {
+  readonly identify: Identify;
+  /** True if the call has the option `token`. */
+  readonly hasToken?: boolean;
+}
+
 export interface LinkSettings extends ClockAndRandom {
   /** Default: the links have their own credentials. */
-  readonly identify?: Identify;
+  readonly identify?: Identifier;
   /** The position of the link to begin with. Default: a random one. */
   readonly firstLink?: number;
 }
 
 /** With a `deadline`, `timeoutMs` limits only silence: an attempt goes on until then while its bytes are moving. */
-interface LinkAttempt extends Attempt {
+export interface LinkAttempt extends Attempt {
   readonly deadline?: number;
   /** Default: `Links.identify`. */
   readonly identify?: Identify | undefined;
@@ -73,12 +69,16 @@ export const TOO_SLOW = "the data is still under way on a slow link; raise timeo
 export class Links {
   /** Emits the link that has answered the latest request; null if none could. */
   readonly answering = new BehaviorSubject<Link | null>(null);
+  /** Emits when a call has failed, perhaps only because of its caller's credentials. The store's own may still work. */
+  readonly suspicions = new Subject<void>();
   readonly logins: Logins;
-  readonly identify: Identify;
-  /** Like `identify`, but in the async context of `connect`. */
-  readonly identifyStore: () => Promise<Identity>;
-  /** The credentials of the latest request. A page that is being left can't wait for `identify`. */
-  latest: Identity = { headers: {} };
+  /** The credentials of what serves all callers, such as the stream. They are found in the async context of `connect`. */
+  readonly identifyStore: Identify;
+  /** The client's credentials in the latest request. A page that is being left can't wait for `identify`. */
+  latest: Identity | undefined;
+  /** That of the store's latest own request. */
+  #ownBearer: Identity["bearer"] | undefined;
+  readonly #identifier: Identifier;
   #serial = 0;
   #position: number;
   /** Why each link has failed last, until it works again. */
@@ -90,8 +90,8 @@ export class Links {
     private readonly settings: LinkSettings,
   ) {
     this.logins = new Logins(settings.clock);
-    this.identify = settings.identify ?? (() => this.latest);
-    this.identifyStore = inCurrentContext(this.identify);
+    this.#identifier = settings.identify ?? identifier({});
+    this.identifyStore = inCurrentContext(() => this.#identifier("store", Infinity));
     this.#position = settings.firstLink ?? Math.floor(settings.random() * links.length); // spreads the clients over the members
   }
 
@@ -106,6 +106,13 @@ export class Links {
 
   get current(): Link {
     return this.links[this.#position] as Link;
+  }
+
+  /** See `Identify`. The lookups of different users don't wait for each other, but a page has one user at a time. */
+  identify(leftMs = Infinity, token?: string): Identity | Promise<Identity> {
+    const { isShared, hasSeveralUsers } = this.logins;
+    const [source, isOneOfMany] = token ? (["option", hasSeveralUsers] as const) : (["caller", isShared] as const);
+    return this.#identifier(source, isOneOfMany && !isPage() ? 0 : Math.max(1, leftMs), token);
   }
 
   /**
@@ -125,6 +132,9 @@ export class Links {
     const deadline = clock.now() + attempt.timeoutMs;
     const first = this.#position;
     const refusals: unknown[] = [];
+    /** The failures that other callers may not have, and so must not see. */
+    const ownProblems: [Link, string][] = [];
+    let Failure = TransportError;
     let round = this.count;
     for (let tried = 0; tried < round && (tried === 0 || clock.now() < deadline); tried += 1) {
       const position = (first + tried) % this.count;
@@ -136,12 +146,12 @@ export class Links {
       (attempt as PatientAttempt).whenSlow?.((afterMs) => (moveHere(), this.#passOver(link, afterMs)));
       const timeoutMs = tried === 0 ? attempt.timeoutMs : deadline - clock.now();
       let answer: Answer | undefined;
+      const sent: { departure?: Departure } = {};
       try {
         // A spread before new fields would give each call a hidden class of its own.
         const call = Object.assign({}, request, { type, timeoutMs: Math.ceil(MEMBER_SHARE * timeoutMs) }) as Call;
-        let departure: Departure;
-        [answer, departure] = await this.#send(link, call, { ...attempt, timeoutMs });
-        const reply = this.#replyOf<T>(answer, departure);
+        answer = await this.#send(link, call, { ...attempt, timeoutMs }, sent);
+        const reply = this.#replyOf<T>(answer, sent.departure as Departure);
         moveHere();
         this.noteSuccess(link);
         return reply;
@@ -150,13 +160,23 @@ export class Links {
         const judgement = answer !== undefined && error instanceof AccessError ? "giveUp" : judge(error);
         const isAborted = attempt.signal?.aborted === true;
         if (isAborted || (judgement === "again" && !(error instanceof UnsentError))) onDoubt?.(error);
-        // A member's own refusal concerns one call. That of a middleware or of `authorize` shuts the client out.
-        if (answer === undefined && error instanceof AccessError) this.#noteShutOut(link, error);
+        const identity = sent.departure?.identity;
+        const isAsStore = attempt.identify === this.identifyStore || (identity && identity.bearer === this.#ownBearer);
+        const isOwnProblem = !isAsStore && (identity === undefined || mayBeOfCaller(thrown));
+        // A member's own refusal concerns one call. That of a middleware or of `authorize` shuts its credentials out.
+        if (answer === undefined && error instanceof AccessError)
+          if (isAsStore) this.#noteShutOut(link, error);
+          else if (identity?.source !== "option") this.suspicions.next();
         if (isAborted || judgement === "giveUp") throw error;
         // One caller's token can also cause a status such as 500, if it makes `authorize` throw.
         const isRefusal = judgement === "elsewhere" || (answer === undefined && error instanceof TransportError);
         if (!isRefusal) moveHere();
-        this.noteFailure(link, error, !isRefusal);
+        if (isOwnProblem) {
+          ownProblems.push([link, messageOf(error)]);
+          link.reconnect?.();
+        } else this.noteFailure(link, error, !isRefusal);
+        if (error instanceof HandlerError) Failure = HandlerError;
+        else if (isOwnProblem) Failure = CredentialsError;
         if (this.count === 1) round = answer === undefined || isSlow(error) ? tried + 1 : BALANCED_MEMBERS;
         if (judgement === "elsewhere") refusals.push(error);
       }
@@ -166,11 +186,14 @@ export class Links {
     const needsAll = type === "schedule" ? NoStoreError : ConfigError;
     const refusal = refusals.find((error) => !(error instanceof needsAll) || refusals.length === round);
     if (refusal !== undefined) throw refusal as Error;
-    this.answering.next(null);
+    if (ownProblems.length > 0) this.suspicions.next();
+    else this.answering.next(null);
     // A member whose share of the time was too short needs a longer attempt, which a `TimeoutError` brings.
     const isTimeUp = attempt.deadline !== undefined && deadline - clock.now() < attempt.timeoutMs / 4;
-    const diagnosis = this.diagnose();
-    throw isTimeUp ? new TimeoutError(type, attempt.timeoutMs, { diagnosis }) : new TransportError(diagnosis);
+    const diagnosis = this.diagnose(ownProblems);
+    throw isTimeUp && ownProblems.length === 0
+      ? new TimeoutError(type, attempt.timeoutMs, { diagnosis })
+      : new Failure(diagnosis);
   }
 
   /** One call on one link, without a time limit. Emits null at each sign of life, and then the reply. */
@@ -180,10 +203,10 @@ export class Links {
     );
   }
 
-  /** Begins a request for each subscriber, once its credentials are known. */
+  /** Begins a request for each subscriber, once the store's own credentials are known. */
   request<T>(begin: (departure: Departure) => Observable<T>): Observable<T> {
     return defer(() => {
-      const departure = this.#depart();
+      const departure = this.#depart(this.identifyStore);
       return isPromise(departure) ? departure : of(departure);
     }).pipe(switchMap(begin));
   }
@@ -210,14 +233,20 @@ export class Links {
     if (movesOn && link === this.current) this.#position = (this.#position + 1) % this.count;
   }
 
-  diagnose(): string {
-    const problems = [...this.#problems].map(([{ name }, problem]) => `${name}: ${problem}`);
+  diagnose(ownProblems: readonly [Link, string][] = []): string {
+    const problems = [...new Map([...this.#problems, ...ownProblems])].map(
+      ([{ name }, problem]) => `${name}: ${problem}`,
+    );
     return problems.length === 0 ? `${this.current.name} has not answered yet` : problems.join("; ");
   }
 
-  #depart(identify = this.identify, login = this.logins.current): Departure | Promise<Departure> {
+  #depart(identify: Identify = () => this.identify(), login = this.logins.current): Departure | Promise<Departure> {
     const serial = (this.#serial += 1);
-    const departureOf = (identity: Identity): Departure => ({ identity: (this.latest = identity), login, serial });
+    const departureOf = (identity: Identity): Departure => {
+      if (identity.source !== "option") this.latest = identity;
+      if (identity.source === "store") this.#ownBearer = identity.bearer;
+      return { identity, login, serial };
+    };
     const identity = identify();
     return isPromise(identity) ? identity.then(departureOf) : departureOf(identity);
   }
@@ -241,7 +270,8 @@ export class Links {
     return this.diagnose();
   }
 
-  #send(link: Link, call: Call, attempt: LinkAttempt): Promise<[Answer, Departure]> {
+  /** @param sent gets the departure, once the credentials are known. */
+  #send(link: Link, call: Call, attempt: LinkAttempt, sent: { departure?: Departure }): Promise<Answer> {
     const { timeoutMs, signal, deadline = -Infinity, identify, sentAs } = attempt;
     const { clock } = this.settings;
     const ended = new Interruption();
@@ -256,11 +286,15 @@ export class Links {
         stopListening();
       };
       let movedAt = -Infinity;
+      let identifiedAt = -Infinity;
       const watch = (ms: number, since: number): (() => void) =>
         clock.schedule(ms, () => {
           const now = clock.now();
-          const leftMs = Math.min(movedAt + timeoutMs, deadline) - now;
-          if (movedAt > since && leftMs > 0) return void (cancelTimer = watch(leftMs, movedAt));
+          // The wait for the credentials is no silence of the member.
+          const silentSince = sent.departure ? Math.max(movedAt, identifiedAt) : now;
+          const leftMs = Math.min(silentSince + timeoutMs, deadline) - now;
+          if (silentSince > since && leftMs > 0) return void (cancelTimer = watch(leftMs, silentSince));
+          if (!sent.departure) return end(new CredentialsError("the function `token` or `headers` has not answered"));
           const isSlow = now >= deadline && now < movedAt + timeoutMs;
           const diagnosis = isSlow ? TOO_SLOW : `no answer within ${Math.ceil(timeoutMs)} ms`;
           end(new TimeoutError(call.type, timeoutMs, { diagnosis }));
@@ -272,9 +306,11 @@ export class Links {
         const departing = this.#depart(identify, sentAs);
         const departure = isPromise(departing) ? await departing : departing;
         ended.throwIfAborted();
+        sent.departure = departure;
+        if (departure !== departing) identifiedAt = clock.now();
         const answer = await link.call(call, ended, () => (movedAt = clock.now()), departure.identity);
         release();
-        resolve([answer, departure]);
+        resolve(answer);
       };
       exchange().catch(end);
     });

@@ -21,21 +21,30 @@ export class Logins {
   readonly alternations = new Subject<void>();
   /** True once `alternations` has emitted. */
   isShared = false;
+  /** True if `isShared`, or once the tokens of single calls have named different users. */
+  hasSeveralUsers = false;
+  #firstUserOfOption: string | undefined;
   #times: number[] = [];
 
   constructor(private readonly clock: Pick<Clock, "now">) {}
 
   /**
    * Notes the user whom a member has named, and returns that user's login. A late answer brings no earlier user back.
+   * The `token` of a single call is no login.
    * @param sentAs what `current` was when the request began.
    */
-  note(user: string | undefined, sentAs: Login, identity: Identity): Login {
+  note(user: string | undefined, sentAs: Login, { bearer, source }: Identity): Login {
     if (user === undefined) return sentAs;
+    if (source === "option") {
+      bearer.user = user;
+      this.hasSeveralUsers ||= (this.#firstUserOfOption ??= user) !== user;
+      return this.current;
+    }
     const isLate = sentAs !== this.current;
-    if (!isLate || user === this.current.user || identity.user === undefined) identity.user = user;
+    if (!isLate || user === this.current.user || bearer.user === undefined) bearer.user = user;
     if ((this.current.user ??= user) === user) return this.current;
     const login = { user };
-    if (user !== sentAs.user) this.#countLogin();
+    if (user !== sentAs.user && source === "caller") this.#countLogin();
     if (!isLate) {
       this.current = login;
       this.changes.next();
@@ -47,7 +56,7 @@ export class Logins {
     const now = this.clock.now();
     this.#times = [...this.#times, now].slice(-ALTERNATION.logins).filter((at) => now - at < ALTERNATION.ms);
     if (this.#times.length < ALTERNATION.logins) return;
-    this.isShared = true;
+    this.isShared = this.hasSeveralUsers = true;
     this.alternations.next();
   }
 }

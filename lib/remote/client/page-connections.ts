@@ -20,7 +20,7 @@ import {
   switchMap,
 } from "rxjs";
 import { after } from "../../base/waits.js";
-import { clientClock, hasFewConnections } from "./page.js";
+import { clientClock, hasFewConnections, isPage } from "./page.js";
 
 /** For one page and one origin. Two connections remain for short requests. */
 const PLACES = { stream: 3, wait: 1 };
@@ -50,6 +50,8 @@ export class ConnectionShare {
     );
   });
   readonly #checks = new Subject<void>();
+  /** The signs of life of the requests that are under way, the oldest first. */
+  readonly #line = new Set<() => void>();
 
   /** @param hello makes a short request. */
   constructor(
@@ -64,6 +66,20 @@ export class ConnectionShare {
     if (isAdmitted(place)) return work().finally(() => leave(place));
     leave(place);
     return null;
+  }
+
+  /** A browser queues the requests that find no connection. So the response to an earlier one is a sign of life. */
+  async inLine<T>(responding: Promise<T>, onLife?: () => void): Promise<T> {
+    const own = (): void => onLife?.();
+    if (isPage()) this.#line.add(own);
+    try {
+      const response = await responding;
+      const line = [...this.#line];
+      for (const later of line.slice(line.indexOf(own) + 1)) later();
+      return response;
+    } finally {
+      this.#line.delete(own);
+    }
   }
 
   /** No page knows how many connections other windows keep. This gives up the stream if none is left. */

@@ -8,7 +8,6 @@ interface Globals {
   readonly process?: {
     readonly pid?: number;
     readonly env?: Readonly<Record<string, string | undefined>>;
-    getBuiltinModule?(name: string): unknown;
   };
   readonly Deno?: { readonly permissions?: { querySync?(permission: object): { readonly state: string } } };
   /** Of zone.js. */
@@ -101,9 +100,4 @@ export function processName(): string {
 function hostName(): string | undefined {
   const permission = globals.Deno?.permissions?.querySync?.({ name: "env", variable: "HOSTNAME" });
   return (permission?.state ?? "granted") === "granted" ? globals.process?.env?.["HOSTNAME"] : undefined;
-}
-
-/** Returns a module of Node.js, or undefined elsewhere. An `import` would break the bundles for browsers. */
-export function nodeModule(name: string): unknown {
-  return globals.process?.getBuiltinModule?.(name);
 }

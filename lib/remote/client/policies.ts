@@ -8,19 +8,26 @@
  * The attempts of locks and wills follow from their TTL instead, as on a member: see `attemptMsOf`.
  */
 import type { Call } from "../member/protocol.js";
+import { HandlerError } from "./link-errors.js";
 
-export const HELLO_POLICY = { attemptMs: 2_000 };
-export const READ_POLICY = { attemptMs: 3_000 };
+const isLasting = (error: unknown): boolean => error instanceof HandlerError;
+
+export const HELLO_POLICY = { attemptMs: 2_000, isLasting };
+export const READ_POLICY = { attemptMs: 3_000, isLasting };
 /** A slow commit needs no longer attempt, because the next one waits for the same entry. */
-export const ACTION_POLICY = { attemptMs: 2_000, steadyAttempts: 2 };
+export const ACTION_POLICY = { attemptMs: 2_000, steadyAttempts: 2, isLasting };
 /** The shortest attempt to open a session, however little time its caller has. */
 export const MIN_OPENING_MS = 250;
+/** For the functions `token` and `headers`. */
+export const LOOKUP_MS = 5_000;
 export const CLOSE_MS = 500;
 /** For a call that renews a stream, or changes its queries. */
 export const UPKEEP_MS = 2_000;
 
 /** The requests with queries of one user, of whom a member takes 32 by default. A page may have only six connections. */
 export const QUERY_REQUESTS = { first: 4, rest: 24, restInPage: 6 };
+/** The requests that the actions of one batch have side by side if their credentials differ. */
+export const ACTION_REQUESTS = { usual: 64, withFewConnections: 4 };
 /** After this time without a request, a `Batcher` may begin one more. It is the earliest second attempt at a claim. */
 export const SLOW_MS = 200;
 /** The same for repeated actions. It leaves a page connections for its locks while commits are slow. */

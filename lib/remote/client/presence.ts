@@ -22,7 +22,6 @@ export class Presence {
     private readonly parts: PresenceParts,
   ) {
     const { logins } = parts.links;
-    // The action needs the credentials of the new user, and so the async context of the call that has shown the login.
     logins.changes.subscribe(() => {
       const login = logins.current;
       void Promise.resolve(this.#restoring).then(() => login === logins.current && this.restore());
@@ -31,7 +30,8 @@ export class Presence {
 
   /** Dispatches the action, and resolves with its index. */
   async announce(limits: Limits): Promise<LogIndex> {
-    const { dispatched, wills } = await this.actions.dispatch(this.action, {}, limits);
+    const identify = this.parts.links.identifyStore;
+    const { dispatched, wills } = await this.actions.dispatch(this.action, {}, { ...limits, identify });
     this.#announced = { index: dispatched.index, wills };
     this.restore(); // its answer may have come late
     return dispatched.index;

@@ -1,4 +1,4 @@
-import { type Applied, Interruption } from "../../base/call.js";
+import type { Applied } from "../../base/call.js";
 import {
   ActionRefusedError,
   messageOf,
@@ -9,15 +9,17 @@ import {
   TimeoutError,
 } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
-import { pause, within } from "../../base/waits.js";
+import { within } from "../../base/waits.js";
 import { defaultCommandCodec } from "../../base/codec/index.js";
 import type { Attempt } from "../../store/coordination/coordinator.js";
-import { retryUntil } from "../../store/coordination/retrying.js";
+import { diagnosisOf, retryUntil } from "../../store/coordination/retrying.js";
 import { type Conditions, errorOfMetaRefusal } from "../../store/sessions/command-meta.js";
 import { isLoginChanged, loginChanged } from "../member/wire-errors.js";
 import { CallOwner } from "./call-owner.js";
 import { InOrder } from "./in-order.js";
-import { HELLO_POLICY } from "./policies.js";
+import { mayBeOfCaller } from "./link-errors.js";
+import type { CallLimits } from "./links.js";
+import { HELLO_POLICY, LOOKUP_MS } from "./policies.js";
 import { ADVICE, type Answered, type Outcome, RemoteSession, type SessionParts, unexpected } from "./remote-session.js";
 
 type RemoteDispatched = Omit<Applied<unknown>, "value"> & { readonly value?: unknown };
@@ -40,14 +42,17 @@ export class RemoteActions {
   readonly #codec = defaultCommandCodec<unknown>();
   readonly #pending = { calls: 0, bytes: 0 };
   /** By the user, the least recently used first. The first user has the key undefined, because its name may come late. */
-  readonly #sessions = new Map<string | undefined, RemoteSession>();
-  readonly #order = new InOrder();
+  readonly #sessions = new Map<unknown, RemoteSession>();
+  readonly #order: InOrder;
+  /** The actions that are in `#find`. */
+  #finding = 0;
 
   constructor(private readonly parts: SessionParts) {
+    this.#order = new InOrder(parts.clock);
     parts.links.logins.changes.subscribe(() => this.#sessions.forEach((session) => session.followLogin()));
   }
 
-  async dispatch(action: unknown, conditions: Conditions, limits: Limits): Promise<Delivery> {
+  async dispatch(action: unknown, conditions: Conditions, limits: CallLimits): Promise<Delivery> {
     const pending = this.#pending;
     const bytes = this.#codec.encode(action);
     if (pending.calls >= MAX_PENDING.calls || (pending.bytes > 0 && pending.bytes + bytes.length > MAX_PENDING.bytes))
@@ -55,8 +60,8 @@ export class RemoteActions {
     pending.calls += 1;
     pending.bytes += bytes.length;
     try {
-      const owner = new CallOwner(this.parts.links);
-      if (!owner.isKnown || this.#order.isBusy) await this.#find(owner, limits);
+      const owner = new CallOwner(this.parts.links, limits.identify, limits.hasToken);
+      if (!owner.isKnown || this.#finding > 0) await this.#find(owner, limits);
       return await this.#deliver(bytes, conditions, owner, limits);
     } finally {
       pending.calls -= 1;
@@ -69,16 +74,27 @@ export class RemoteActions {
     return Promise.all([...this.#sessions.values()].map((session) => session.close(isLeaving)));
   }
 
-  /** Only the first attempt holds up later actions, which may be those of other users. */
-  #find(owner: CallOwner, limits: Limits): Promise<void> {
+  /** Holds up later actions, which may be those of other users, until the user is found or the credentials fail. */
+  async #find(owner: CallOwner, limits: Limits): Promise<void> {
     const { clock, links } = this.parts;
-    const ended = new Interruption();
-    const release = pause(links.logins.isShared ? SHARED_HOLD_MS : Infinity, clock, ended);
-    let attempts = 0;
+    const { deadline } = limits;
+    let problem: unknown;
+    let leaveLine = (): void => undefined;
+    const holdMs = (): number => (links.logins.hasSeveralUsers ? SHARED_HOLD_MS : LOOKUP_MS);
+    const turn = this.#order.add(new Promise<void>((resolve) => (leaveLine = resolve)), deadline, holdMs);
     const attemptOnce = (attempt: Attempt): Promise<void> =>
-      attempts++ === 0 ? this.#order.add(owner.find(attempt), release) : owner.find(attempt);
-    const found = retryUntil(attemptOnce, limits, this.parts, HELLO_POLICY);
-    return within(found, limits, clock, () => links.diagnose()).finally(() => ended.abort(null));
+      owner.find({ deadline, ...attempt }).catch((error: unknown) => {
+        if (mayBeOfCaller((problem = error))) leaveLine();
+        throw error;
+      });
+    const found = retryUntil(attemptOnce, limits, this.parts, HELLO_POLICY).then(leaveLine);
+    this.#finding += 1;
+    try {
+      await within(Promise.all([found, turn]), limits, clock, () => diagnosisOf(problem) ?? links.diagnose());
+    } finally {
+      leaveLine();
+      this.#finding -= 1;
+    }
   }
 
   /**
@@ -89,15 +105,15 @@ export class RemoteActions {
   async #deliver(action: Uint8Array, conditions: Conditions, owner: CallOwner, limits: Limits): Promise<Delivery> {
     let isUncertain = false;
     for (let isFirst = true; ; isFirst = false) {
-      const session = this.#sessionOf(owner.user);
+      const session = this.#sessionOf(owner);
       const { delays } = session;
       let answered: Answered;
       try {
-        answered = await session.deliver({ action, ...conditions }, owner.identity, limits, () => (isUncertain = true));
+        answered = await session.deliver({ action, ...conditions }, owner, limits, () => (isUncertain = true));
       } catch (error) {
         if (isUncertain) throw inDoubt(error, limits);
         if (!isLoginChanged(error)) throw error;
-        const user = owner.identity?.user ?? owner.user;
+        const user = owner.identity?.bearer.user ?? owner.user;
         if (!isFirst || owner.stage === "found" || session.delays > delays || user === owner.user) throw loginChanged();
         owner.user = user;
         continue;
@@ -111,11 +127,12 @@ export class RemoteActions {
     }
   }
 
-  #sessionOf(user: string | undefined): RemoteSession {
+  #sessionOf({ user, hasToken, identity }: CallOwner): RemoteSession {
     const { parts } = this;
     const sessions = this.#sessions;
     const { first } = parts.links.logins;
-    const key = user === first.user ? undefined : user;
+    // Where members name no users, each token may be another user's.
+    const key = hasToken && user === undefined ? identity?.bearer : user === first.user ? undefined : user;
     const session = sessions.get(key) ?? new RemoteSession(key === undefined ? first : { user }, parts);
     if (sessions.size > 1) sessions.delete(key);
     for (const [otherKey, other] of sessions) {

@@ -16,12 +16,12 @@ export function remoteCoordinator(links: Links): Coordinator {
   return {
     async claim(request, attempt) {
       const isFirst = owner === undefined;
-      const own = (owner ??= new CallOwner(links));
+      const own = (owner ??= new CallOwner(links, () => links.identify(attempt.timeoutMs)));
       if (!own.isKnown) await own.find(attempt);
       let first = isFirst && own.stage === "recognised" ? own.identity : undefined;
       const sent = { user: first ? undefined : own.user, isRepeat, ...request };
       const identify: Identify = () => {
-        const identity = first ?? links.identify();
+        const identity = first ?? links.identify(attempt.timeoutMs);
         [first, sent.user] = [undefined, own.user]; // for the next link
         return identity;
       };

@@ -18,7 +18,7 @@ export class RemoteQueries {
     private readonly memberCount: number,
     parts: { readonly ended: Observable<never>; readonly failures: ListenerFailures },
   ) {
-    this.followed = new FollowedQueries({ ...parts, userOf: refuseUser, admit: (question) => this.#admit(question) });
+    this.followed = new FollowedQueries({ ...parts, userOf: refuseCaller, admit: (question) => this.#admit(question) });
     this.followed.changed.subscribe(() => (this.#edition += 1));
     this.changes = this.followed.changed.pipe(
       debounce(() => from(Promise.resolve())),
@@ -66,6 +66,13 @@ export class RemoteQueries {
     if (bytesOf(all) > MAX_FOLLOWED.bytes)
       throw new OverloadedError("bytes of the arguments of followed queries", MAX_FOLLOWED.bytes, advice);
   }
+}
+
+/** @throws {ConfigError} if the options of `follow` have a token or a user. */
+function refuseCaller(options: object): "" {
+  if (!("token" in Object(options))) return refuseUser(options);
+  const allowed = "left out, because a client follows with its own login; use `query`, or follow through a member";
+  throw new ConfigError([{ option: "token", value: "(hidden)", allowed }]);
 }
 
 /** @throws {ConfigError} if the options of a client's call name a user. */

@@ -1,4 +1,4 @@
-import { ProposalIndeterminateError } from "../../base/errors.js";
+import { AccessError, ProposalIndeterminateError } from "../../base/errors.js";
 import { judge } from "../../base/judgement.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { isPromise } from "../../base/ports.js";
@@ -11,6 +11,7 @@ import { isLoginChanged, isSlow } from "../member/wire-errors.js";
 import { SequenceWindow } from "../../store/sessions/sequence-window.js";
 import { type Conditions, errorOfMetaRefusal } from "../../store/sessions/command-meta.js";
 import { WaitingLine } from "../../store/sessions/waiting-line.js";
+import type { CallOwner } from "./call-owner.js";
 import { InOrder } from "./in-order.js";
 import type { Identify, Reply } from "./links.js";
 import type { Login } from "./logins.js";
@@ -34,7 +35,7 @@ interface Session {
 /** Why the caller with these credentials could open no session. */
 interface FailedOpening {
   readonly error: unknown;
-  readonly identity: Identity | undefined;
+  readonly bearer: Identity["bearer"] | undefined;
 }
 
 type Action = Conditions & { readonly action: Uint8Array };
@@ -61,13 +62,18 @@ export class RemoteSession {
   #openingProblem: string | undefined;
   /** The calls that wait for a session to open. */
   readonly #waiting: WaitingLine<Session | FailedOpening>;
-  readonly #order = new InOrder();
+  readonly #order: InOrder;
+  /** The same for all its retries, so that actions that have failed together return in their order. */
+  #jitter: number | undefined;
+  /** The credentials of the latest request that a member has answered. */
+  #latest: Identity | undefined;
   #calls = 0;
 
   constructor(
     private readonly owner: SessionHandle["owner"],
     private readonly parts: SessionParts,
   ) {
+    this.#order = new InOrder(parts.clock);
     this.#waiting = new WaitingLine(parts.clock, () => this.#openingProblem ?? parts.links.diagnose());
   }
 
@@ -82,23 +88,17 @@ export class RemoteSession {
 
   /**
    * Sends an action until a member tells its outcome.
-   * @param identity the credentials with which it was called.
    * @throws {AccessError} that `isLoginChanged` if a request was that of another user.
    */
-  async deliver(
-    action: Action,
-    identity: Identity | undefined,
-    limits: Limits,
-    onDoubt: () => void,
-  ): Promise<Answered> {
+  async deliver(action: Action, caller: CallOwner, limits: Limits, onDoubt: () => void): Promise<Answered> {
     this.#calls += 1;
     try {
       for (;;) {
-        const opened = await this.#session(identity, limits);
-        if ("handle" in opened) return await this.#deliverIn(opened, action, limits, onDoubt);
+        const opened = await this.#session(caller, limits);
+        if ("handle" in opened) return await this.#deliverIn(opened, action, caller, limits, onDoubt);
         // Other credentials may have more rights. And a call gives up at its own deadline, not at that of the opening.
         const { error } = opened;
-        if (opened.identity === identity && judge(error) !== "again") throw error;
+        if (opened.bearer === caller.identity?.bearer && judge(error) !== "again") throw error;
       }
     } finally {
       this.#calls -= 1;
@@ -125,12 +125,25 @@ export class RemoteSession {
   /** Never rejects: a session that can't be freed expires. */
   #free({ handle: { session, secret, owner } }: Session, isLeaving = false): Promise<unknown> {
     const { links } = this.parts;
-    const attempt = { timeoutMs: CLOSE_MS, signal: undefined, identify: isLeaving ? () => links.latest : undefined };
     // Closing the session of a former user is no login.
-    return links.call("close", { session, secret }, { sentAs: { ...owner }, ...attempt }).catch(() => undefined);
+    const attempt = { timeoutMs: CLOSE_MS, signal: undefined, sentAs: { ...owner } };
+    const close = (identify: Identify): Promise<unknown> =>
+      links.call("close", { session, secret }, { identify, ...attempt });
+    // The store's own login may lack the right to write, and a visitor's may have expired.
+    const isOfStore = owner === links.logins.first && this.#latest?.source !== "option";
+    const known = isLeaving ? links.latest : isOfStore ? undefined : this.#latest;
+    return close(known ? () => ({ ...known, context: null }) : links.identifyStore)
+      .catch((error: unknown) => known && error instanceof AccessError && close(links.identifyStore))
+      .catch(() => undefined);
   }
 
-  async #deliverIn(own: Session, call: Action, limits: Limits, onDoubt: () => void): Promise<Answered> {
+  async #deliverIn(
+    own: Session,
+    call: Action,
+    caller: CallOwner,
+    limits: Limits,
+    onDoubt: () => void,
+  ): Promise<Answered> {
     const { links, version, clock } = this.parts;
     const { handle, wills, window } = own;
     const { session, secret, owner } = handle;
@@ -138,20 +151,27 @@ export class RemoteSession {
     const flags = { isRenewing: true, isRepeat: false };
     // The spreads come last, because a field after a leading spread gives each object a hidden class of its own.
     const request = { session, secret, user: owner.user, sequence, ackedThrough: 0, version, ...flags, ...call };
+    const identify: Identify = () => {
+      const identity = caller.identify();
+      return isPromise(identity) || this.#order.isBusy ? this.#order.add(identity, limits.deadline) : identity;
+    };
+    // Wills outlast the call. Only a user whom the caller's context has brought needs that context for the renewals.
+    const isOfStore = caller.hasToken || caller.identify === links.identifyStore || owner === links.logins.first;
+    const renewAs = isOfStore ? links.identifyStore : undefined;
     const attemptOnce = async (attempt: Attempt): Promise<Answered> => {
       const sent = momentOf(clock);
       request.ackedThrough = window.ackedThrough;
-      const { value: outcome, login } = await links.call(
-        "dispatch",
-        request,
-        { deadline: limits.deadline, identify: this.#identifyInOrder, ...attempt },
-        (error) => {
-          request.isRepeat ||= isSlow(error);
-          wills.keep("mayBeMade");
-          onDoubt();
-        },
-      );
-      if (outcome.hasWills) wills.keep("made");
+      const {
+        value: outcome,
+        login,
+        identity,
+      } = await links.call("dispatch", request, { deadline: limits.deadline, identify, ...attempt }, (error) => {
+        request.isRepeat ||= isSlow(error);
+        wills.keep("mayBeMade", renewAs);
+        onDoubt();
+      });
+      this.#latest = identity;
+      if (outcome.hasWills) wills.keep("made", renewAs);
       if (outcome.type !== "refused" || outcome.reason !== "noSession") handle.usedAt = sent;
       else {
         if (this.#current === own) this.#current = null;
@@ -170,22 +190,17 @@ export class RemoteSession {
     }
   }
 
-  readonly #identifyInOrder: Identify = () => {
-    const identity = this.parts.links.identify();
-    return isPromise(identity) ? this.#order.add(identity) : identity;
-  };
-
-  #session(identity: Identity | undefined, limits: Limits): Session | Promise<Session | FailedOpening> {
+  #session(caller: CallOwner, limits: Limits): Session | Promise<Session | FailedOpening> {
     const current = this.#current;
     const isFresh = current !== null && msSince(current.handle.usedAt, this.parts.clock) < current.timeoutMs / 2;
     if (isFresh && !this.#isOpening) return current;
     const admitted = this.#waiting.wait(limits);
-    if (!this.#isOpening && this.#waiting.length > 0) void this.#openForWaiting(identity, limits);
+    if (!this.#isOpening && this.#waiting.length > 0) void this.#openForWaiting(caller, limits);
     return admitted;
   }
 
   /** Opens a session for the waiting calls, in the async context of the first. Never rejects. */
-  async #openForWaiting(identity: Identity | undefined, { timeoutMs, deadline, signal }: Limits): Promise<void> {
+  async #openForWaiting({ identity, identify }: CallOwner, { timeoutMs, deadline, signal }: Limits): Promise<void> {
     this.#isOpening = true;
     if (!this.#hasWills) this.#current = null;
     // The first attempt ends in time for the caller to learn a member's reason, such as a member that is not upgraded.
@@ -194,21 +209,27 @@ export class RemoteSession {
     const isTemporary = (error: unknown): boolean =>
       judge(error) === "again" && !signal?.aborted && this.parts.clock.now() < deadline;
     try {
-      this.#waiting.admitAll((this.#current = await this.#open({ attemptMs, isTemporary })));
+      this.#waiting.admitAll(
+        (this.#current = await this.#open(identify, { attemptMs, isTemporary, isLasting: ACTION_POLICY.isLasting })),
+      );
       this.#openingProblem = undefined;
     } catch (error) {
-      this.#waiting.admitAll({ error, identity });
+      this.#waiting.admitAll({ error, bearer: identity?.bearer });
     }
     this.#isOpening = false;
   }
 
-  async #open(retryPolicy: RetryPolicy): Promise<Session> {
+  async #open(identify: Identify, retryPolicy: RetryPolicy): Promise<Session> {
     const { links, clock, random, requestTimeoutMs, stopped } = this.parts;
     const secret = newSecret(random);
     const limits = limitsOf("openSession", { signal: stopped }, requestTimeoutMs, clock);
     const { owner } = this;
     const current = this.#current;
-    if (current !== null && (await current.wills.confirm(limits, () => (this.delays += 1))) && this.#current !== null) {
+    if (
+      current !== null &&
+      (await current.wills.confirm(limits, identify, () => (this.delays += 1))) &&
+      this.#current !== null
+    ) {
       this.delays += 1;
       return this.#current;
     }
@@ -218,12 +239,15 @@ export class RemoteSession {
     let usedAt = momentOf(clock);
     const attemptOnce = (attempt: Attempt): Promise<Reply<"open">> => {
       usedAt = momentOf(clock);
-      return links.call("open", request, { ...attempt, deadline: limits.deadline }, onDoubt).catch((error: unknown) => {
-        this.#openingProblem = diagnosisOf(error);
-        throw error;
-      });
+      return links
+        .call("open", request, { ...attempt, identify, deadline: limits.deadline }, onDoubt)
+        .catch((error: unknown) => {
+          this.#openingProblem = diagnosisOf(error);
+          throw error;
+        });
     };
-    const { value: opened } = await this.#retryUntil(attemptOnce, limits, retryPolicy);
+    const { value: opened, identity } = await this.#retryUntil(attemptOnce, limits, retryPolicy);
+    this.#latest = identity;
     if (opened.type !== "opened") throw errorOfMetaRefusal(opened, {}) ?? unexpected(opened);
     const window = new SequenceWindow(opened.maxResultsPerSession, clock, () => links.diagnose());
     const handle = { session: opened.session, secret, owner, usedAt };
@@ -238,7 +262,8 @@ export class RemoteSession {
       result.then(() => count(), count);
       return result;
     };
-    return retryUntil(counted, limits, this.parts, policy);
+    const { clock, random } = this.parts;
+    return retryUntil(counted, limits, { clock, random: () => (this.#jitter ??= random()) }, policy);
   }
 }
 

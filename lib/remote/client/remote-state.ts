@@ -1,4 +1,5 @@
 import { defer, endWith, filter, merge, type Observable, Subject, type Subscription } from "rxjs";
+import { withoutContext } from "../../base/async-context.js";
 import { Interruption } from "../../base/call.js";
 import { AccessError, messageOf } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
@@ -11,7 +12,7 @@ import type { Calls, QueryRequest } from "../member/protocol.js";
 import { type Contact, contacts, type ContactSettings } from "./contacts.js";
 import { Feed } from "./feed.js";
 import { FrameReader, type Received } from "./frames.js";
-import { type Links, type Reply, TOO_SLOW } from "./links.js";
+import { type CallLimits, type Links, type Reply, TOO_SLOW } from "./links.js";
 import type { Login } from "./logins.js";
 import { READ_POLICY } from "./policies.js";
 import type { RemoteFold } from "./remote-fold.js";
@@ -64,15 +65,20 @@ export class RemoteState {
     });
   }
 
-  async read(limits: Limits): Promise<unknown> {
+  async read(limits: CallLimits): Promise<unknown> {
+    // Even for the same user, a call's own token may have another grant. So its view never reaches the replica.
+    if (limits.hasToken) {
+      const { value } = await this.#persistently("read", {}, limits);
+      return this.#answerReader.valueAfter(undefined, value as Uint8Array); // only `known` can make it null
+    }
     const { received, login } = await this.#fetch(limits, this.replica.request(true));
     await this.#includeSoon(this.settings.hasState ? (received?.index ?? 0) : null, limits, login);
     return received?.view;
   }
 
-  async query(request: QueryRequest, limits: Limits): Promise<unknown> {
+  async query(request: QueryRequest, limits: CallLimits): Promise<unknown> {
     const { value, login } = await this.#persistently("query", request, limits);
-    if (login !== this.replica.shown.value?.login && this.replica.isWanted)
+    if (!limits.hasToken && login !== this.replica.shown.value?.login && this.replica.isWanted)
       await this.#includeSoon(null, limits, login);
     return this.#answerReader.valueAfter(undefined, value);
   }
@@ -90,7 +96,7 @@ export class RemoteState {
   async include(index: LogIndex, limits: Limits, login = this.links.logins.current): Promise<void> {
     const { replica } = this;
     const feed = this.#feed;
-    const { logins } = this.links;
+    const { logins, identifyStore: identify } = this.links;
     const { clock } = this.settings;
     if (!replica.isWanted || replica.includes(index) || login.user !== logins.current.user) return;
     const done = new Interruption();
@@ -102,7 +108,7 @@ export class RemoteState {
     while (!done.aborted && replica.isWanted && limits.signal?.aborted !== true && clock.now() < limits.deadline) {
       // On a slow link, a whole view would only hold up the frame that is arriving.
       if (feed.stream !== "receiving" && this.#fetching === null)
-        this.#fetching = this.#fetch({ ...limits, signal: this.#stopped }, replica.conditionalRequest())
+        this.#fetching = this.#fetch({ ...limits, identify, signal: this.#stopped }, replica.conditionalRequest())
           .catch(() => undefined) // the call has its outcome, and must not fail any more
           .finally(() => (this.#fetching = null));
       await wait(LATE_MS);
@@ -141,7 +147,7 @@ export class RemoteState {
 
   /** Fetches the view once, and with it the answers of the followed queries. */
   async #fetch(
-    limits: Limits,
+    limits: CallLimits,
     { body, reader, floor }: ViewRequest,
   ): Promise<{ received: Received | null; login: Login }> {
     const reply = await this.#persistently("read", body, limits);
@@ -150,9 +156,9 @@ export class RemoteState {
     return { received, login: reply.login };
   }
 
-  #persistently<T extends "read" | "query">(type: T, request: Calls[T][0], limits: Limits): Promise<Reply<T>> {
+  #persistently<T extends "read" | "query">(type: T, request: Calls[T][0], limits: CallLimits): Promise<Reply<T>> {
     const attemptOnce = (attempt: Attempt): Promise<Reply<T>> =>
-      this.links.call(type, request, { deadline: limits.deadline, ...attempt });
+      this.links.call(type, request, { deadline: limits.deadline, identify: limits.identify, ...attempt });
     return retryUntil(attemptOnce, limits, this.settings, READ_POLICY);
   }
 
@@ -161,7 +167,9 @@ export class RemoteState {
     if (member === this.#member) return;
     this.#member = member;
     const { outbox } = this.events;
-    outbox.report({ type: "ConnectionChanged", connection: member === null ? "stale" : "live", member, reason });
-    outbox.flush();
+    withoutContext(() => {
+      outbox.report({ type: "ConnectionChanged", connection: member === null ? "stale" : "live", member, reason });
+      outbox.flush();
+    });
   }
 }

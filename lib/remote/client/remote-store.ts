@@ -10,7 +10,9 @@ import {
   take,
   takeUntil,
 } from "rxjs";
+import { withoutContext } from "../../base/async-context.js";
 import {
+  CALL_OPTIONS,
   type CallOptions,
   Interruption,
   listen,
@@ -47,7 +49,8 @@ import { questionOf } from "../../store/queries/question.js";
 import { conditionsOf } from "../../store/sessions/command-meta.js";
 import { storeStreams } from "../../store/streams.js";
 import type { ContactSettings } from "./contacts.js";
-import { Links, type LinkSettings } from "./links.js";
+import { tokenOf } from "./credentials.js";
+import { type CallLimits, type Identify, Links, type LinkSettings } from "./links.js";
 import { pageHides } from "./page.js";
 import { HELLO_POLICY } from "./policies.js";
 import { Presence } from "./presence.js";
@@ -76,6 +79,12 @@ export const LISTENER_OPTIONS = {
     (value) => typeof value === "function",
     undefined,
   ),
+};
+
+const OPTIONS = {
+  dispatch: [...DISPATCH_OPTIONS, "token"],
+  read: [...CALL_OPTIONS, "token"],
+  query: [...READ_OPTIONS, "token"],
 };
 
 /** Opens a store on links of any kind. Resolves once a member has accepted the client, and has sent the view. */
@@ -135,7 +144,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
       locker: this.locker,
       stopped: this.stopped.signal,
       isLive: () => this.connection.value === "live",
-      onLoss: (error: unknown) => failures.ofListener()(error),
+      onLoss: (error: unknown) => withoutContext(() => failures.ofListener()(error)),
       onAnswer: () => this.presence.restore(),
     };
     this.actions = new RemoteActions(parts);
@@ -167,7 +176,9 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
   async open(limits: Limits): Promise<void> {
     const { links, remoteState, settings } = this;
     const { hasState } = settings;
-    if (!hasState) await retryUntil((attempt) => links.call("hello", {}, attempt), limits, settings, HELLO_POLICY);
+    const identify = links.identifyStore;
+    if (!hasState)
+      await retryUntil((attempt) => links.call("hello", {}, { identify, ...attempt }), limits, settings, HELLO_POLICY);
     remoteState.follow();
     if (hasState)
       await within(firstValueFrom(remoteState.reaching(0)), limits, settings.clock, () => remoteState.diagnose());
@@ -179,7 +190,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
   }
 
   dispatch(action: A, options: DispatchOptions = {}): Promise<Dispatched<R>> {
-    return this.limited("dispatch", options, DISPATCH_OPTIONS, async (limits) => {
+    return this.limited("dispatch", options, OPTIONS.dispatch, async (limits) => {
       const { dispatched, login } = await this.actions.dispatch(action, conditionsOf(options) ?? {}, limits);
       await this.remoteState.include(dispatched.index, limits, login);
       return dispatched as Dispatched<R>;
@@ -187,19 +198,19 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
   }
 
   read(options: CallOptions = {}): Promise<S> {
-    return this.limited("read", options, undefined, (limits) => this.remoteState.read(limits) as Promise<S>);
+    return this.limited("read", options, OPTIONS.read, (limits) => this.remoteState.read(limits) as Promise<S>);
   }
 
   query(name: string, ...[argument, options = {}]: readonly unknown[]): Promise<never> {
-    const ask = (limits: Limits): Promise<unknown> => {
+    const ask = (limits: CallLimits): Promise<unknown> => {
       const { consistency, maxStalenessMs } = options as ReadOptions;
-      readTimeoutOf(options as ReadOptions, 0);
+      readTimeoutOf({ consistency, maxStalenessMs } as ReadOptions, 0);
       const question = questionOf(name, argument, this.argumentCodec);
       const request =
         consistency === "stale" ? { minIndex: this.actions.lastIndex, maxStalenessMs, ...question } : question;
       return this.remoteState.query(request, limits);
     };
-    return this.limited("read", options as CallOptions, READ_OPTIONS, ask) as Promise<never>;
+    return this.limited("read", options as CallOptions, OPTIONS.query, ask) as Promise<never>;
   }
 
   follow(name: string, ...[argument, options]: readonly unknown[]): LiveAnswer<never> {
@@ -227,7 +238,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     const needsOneUser = (): boolean =>
       remoteState.replica.isWanted || settings.presence !== undefined || locker.hasClaims;
     const message =
-      "several users share this client, but state, follow, presence and held locks follow the latest login; connect with `state: false`, and follow through a member with the option `user`";
+      "several users share this client, and each change of the user disturbs its state, follow, presence and held locks; pass the option `token` to each call, and follow through a member with the option `user`";
     links.logins.alternations
       .pipe(filter(needsOneUser), take(1))
       .subscribe(() => (settings.warn ?? warn)("RXRAFT_SHARED_CLIENT", message));
@@ -238,16 +249,18 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     operation: Limits["operation"],
     options: CallOptions,
     knownNames: readonly string[] | undefined,
-    call: (limits: Limits) => Promise<T>,
+    call: (limits: CallLimits) => Promise<T>,
   ): Promise<T> {
     refuseUser(options);
     const limits = limitsOf(operation, options, this.settings.requestTimeoutMs, this.settings.clock, knownNames);
+    const token = tokenOf(options);
+    const identify: Identify = () => this.links.identify(limits.deadline - this.settings.clock.now(), token);
     const { signal: stopped } = this.stopped;
     stopped.throwIfAborted();
     const signal = new Interruption();
     const listeners = [limits.signal, stopped].map((source) => listen(source, () => signal.abort(source?.reason)));
     try {
-      return await call({ ...limits, signal });
+      return await call({ identify, hasToken: token !== undefined, ...limits, signal });
     } finally {
       for (const stopListening of listeners) stopListening();
     }

@@ -4,7 +4,7 @@ import { AccessError, EncodingError, TransportError } from "../../base/errors.js
 import { judge } from "../../base/judgement.js";
 import type { Limits } from "../../base/limits.js";
 import type { CallSignal } from "../../base/ports.js";
-import { type Attempt, WILL_MS, type WillStanding } from "../../store/coordination/coordinator.js";
+import { WILL_MS, type WillStanding } from "../../store/coordination/coordinator.js";
 import { type Confirmation, hedged } from "../../store/coordination/hedging.js";
 import type { Renewable } from "../../store/coordination/renewer.js";
 import { attemptMsOf, type Moment, momentOf, msSince } from "../../store/coordination/lock.js";
@@ -13,7 +13,7 @@ import { diagnosisOf } from "../../store/coordination/retrying.js";
 import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
 import type { LogIndex } from "../../core/entry.js";
 import { isLoginChanged } from "../member/wire-errors.js";
-import type { Links } from "./links.js";
+import type { Identify, LinkAttempt, Links } from "./links.js";
 
 /** A session in the cluster. It belongs to one user. */
 export interface SessionHandle {
@@ -64,15 +64,18 @@ export class RemoteWills {
     return this.#lapsedAt > index || !this.#isOfCurrentLogin;
   }
 
-  /** Call it when an action has made a will, or may have. The next renewal finds out. */
-  keep(certainty: "made" | "mayBeMade"): void {
+  /**
+   * Call it when an action has made a will, or may have. The next renewal finds out.
+   * @param identify default: the credentials of the current async context.
+   */
+  keep(certainty: "made" | "mayBeMade", identify?: Identify): void {
     const { locker, stopped, clock } = this.parts;
     this.#mayBeNew = true;
     this.#areConfirmed ||= certainty === "made";
     if (this.mayExist || this.areAbandoned || stopped.aborted) return;
     this.#renewals = new Interruption();
     const stopListening = listen(stopped, () => this.#end());
-    void locker.keeper.keep(this.#renewable(this.#renewals), momentOf(clock)).finally(stopListening);
+    void locker.keeper.keep(this.#renewable(this.#renewals, identify), momentOf(clock)).finally(stopListening);
   }
 
   abandon(): void {
@@ -81,16 +84,19 @@ export class RemoteWills {
   }
 
   /** True if the session still has wills. Asks the cluster, unless it is known to have none. */
-  async confirm(limits: Limits, onRetry: () => void): Promise<boolean> {
+  async confirm(limits: Limits, identify: Identify, onRetry: () => void): Promise<boolean> {
     const retryPolicy = { attemptMs: attemptMsOf(WILL_MS.silence), onDoubt: onRetry };
-    return this.mayExist && this.#note(await hedged((attempt) => this.#stay(attempt), limits, this.parts, retryPolicy));
+    return (
+      this.mayExist &&
+      this.#note(await hedged((attempt) => this.#stay({ identify, ...attempt }), limits, this.parts, retryPolicy))
+    );
   }
 
   get #isOfCurrentLogin(): boolean {
     return !this.areAbandoned && this.handle.owner.user === this.parts.links.logins.current.user;
   }
 
-  #renewable(signal: CallSignal): Renewable<WillStanding> {
+  #renewable(signal: CallSignal, identify?: Identify): Renewable<WillStanding> {
     return {
       ttlMs: WILL_MS.silence,
       periodMs: WILL_MS.renewal,
@@ -100,7 +106,7 @@ export class RemoteWills {
         // A browser slows the timers of a hidden page down to one a minute, so its wills would fire again and again.
         return this.parts.locker.hasClaims ? undefined : whenShown(this.parts);
       },
-      request: (attempt) => this.#stay(attempt),
+      request: (attempt) => this.#stay({ identify, ...attempt }),
       onAnswer: (confirmation) => {
         if (!this.#note(confirmation) && !this.#mayBeNew) this.#end();
       },
@@ -108,7 +114,7 @@ export class RemoteWills {
     };
   }
 
-  async #stay(attempt: Attempt): Promise<WillStanding> {
+  async #stay(attempt: LinkAttempt): Promise<WillStanding> {
     const { session, secret, owner } = this.handle;
     if (!this.#isOfCurrentLogin) return [false, 0];
     try {

@@ -30,10 +30,13 @@ export function isCall(value: unknown): value is Call {
     case "stay":
     case "close":
       return isCount(session) && isSecret(secret);
+    case "dispatchAfter":
+      return isCount(call["ticket"]) && isCount(call["after"]) && isCall({ ...call, type: "dispatch" });
     case "dispatch":
       return (
         [session, sequence, call["ackedThrough"], call["version"]].every(isCount) &&
         sequence !== 0 &&
+        isOptionalCount(call["ticket"]) &&
         isSecret(secret) &&
         kindOf(call["action"]) === "bytes" &&
         (key === undefined || isName(key)) &&

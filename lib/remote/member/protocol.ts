@@ -1,5 +1,6 @@
 /** What a remote store and a member say to each other. All of it is plain data, and travels as MessagePack. */
 import type { Observable } from "rxjs";
+import type { AsyncContext } from "../../base/async-context.js";
 import type { CallSignal } from "../../base/ports.js";
 import type { Delta, Signature } from "../../base/codec/delta.js";
 import type { ClaimId, ClaimRequest, ClaimState } from "../../store/coordination/claim.js";
@@ -25,6 +26,9 @@ export const RENEWAL_MS = 15_000;
 
 /** The most calls in one request. */
 export const MAX_BATCH = 256;
+
+/** For how long a member holds an action back until the previous one has come. */
+export const REORDER_MS = 800;
 
 /** Names a remote store, for its own streams and for the dashboard. Nothing trusts it. */
 export interface Caller {
@@ -66,6 +70,15 @@ export interface DispatchRequest extends OfSession, CallFields, Conditions {
   readonly version: number;
   /** True if the client calls `stay` while its session has wills. */
   readonly isRenewing?: boolean;
+  /** Numbers the actions whose requests are under way side by side. An action that is sent again gets a new number. */
+  readonly ticket?: number;
+}
+
+/** An action that must not overtake the one with the previous `ticket`, which may be in another request. */
+export interface PipelinedRequest extends DispatchRequest {
+  readonly ticket: number;
+  /** The `sequence` of that action. */
+  readonly after: number;
 }
 
 /** Members before 0.3.0 know only the question, and answer it after a linearizable read. */
@@ -112,6 +125,11 @@ export interface Calls {
   schedule: [ScheduleRequest, ScheduleProgress];
   open: [{ readonly secret: string } & CallFields, LoggedResult<never>];
   dispatch: [DispatchRequest, LoggedResult<Reduced> & { readonly hasResult?: boolean; readonly hasWills?: true }];
+  /**
+   * The answer is null, and the call has no effect, if the previous action has not come in time. It is a type of its own
+   * so that members up to 0.4.0 refuse it; they would overlook a field.
+   */
+  dispatchAfter: [PipelinedRequest, Calls["dispatch"][1] | null];
   /** Renews the wills of a session. */
   stay: [OfSession, WillStanding];
   close: [OfSession, null];
@@ -160,14 +178,20 @@ export type Frame =
   | { readonly type: "heartbeat" }
   | { readonly type: "end"; readonly error: WireError };
 
-/** The credentials of a request. Equal ones are the same object, and only their calls may share a request. */
+/** The credentials of one call. */
 export interface Identity {
-  /** Those of tracing are no credentials, and have the values of the latest call. */
-  headers: Readonly<Record<string, string>>;
+  readonly headers: Readonly<Record<string, string>>;
   /** Whether a page sends its cookies to a foreign site too. */
   readonly hasCookies?: boolean;
-  /** Whom a member has last named for these headers. In a page, that changes with the cookies. */
-  user?: string | undefined;
+  /** `option`: the call's own `token`. `store`: the client's credentials, in the context of `connect`. `caller`: in that of the call. */
+  readonly source: "option" | "store" | "caller";
+  /**
+   * The same object for equal credentials, and only their calls may share a request. Tracing headers don't count.
+   * `user` is whom a member has last named for them. In a page, that changes with the cookies.
+   */
+  readonly bearer: { user?: string | undefined };
+  /** In which the request is made, because a program may have wrapped `fetch`. Null for the empty context. */
+  readonly context: AsyncContext | null;
 }
 
 /** A client's way to one member. It may lose, delay and double calls, but a stream keeps its order until it breaks. */

@@ -18,6 +18,7 @@ import { Actions, tooOld } from "./actions.js";
 import { type AnswersParts, requireQuery } from "./answers.js";
 import { USER_SHARE } from "./backlog.js";
 import { isCall } from "./calls.js";
+import { ReorderBuffer } from "./reorder-buffer.js";
 import { SentState } from "./sent-state.js";
 import {
   type Answer,
@@ -84,6 +85,7 @@ export interface OpenStream {
 interface StateParts {
   readonly store: ServedStore;
   readonly actions: Actions;
+  readonly reorderBuffer: ReorderBuffer;
   readonly answering: AnswersParts;
   readonly scheduler: FairScheduler;
   readonly streams: Streams;
@@ -235,6 +237,7 @@ export class StoreService {
     return {
       store,
       actions: new Actions(coordinationService, store.served, rate, onError),
+      reorderBuffer: new ReorderBuffer(coordinationService),
       answering,
       scheduler,
       streams,
@@ -275,8 +278,11 @@ export class StoreService {
         return this.requireState().actions.stay(call, rights, this.coordinationService.limitsOf("keepAlive", attempt));
       case "close":
         return this.requireState().actions.close(call, rights, this.coordinationService.limitsOf("close", attempt));
+      case "dispatchAfter":
       case "dispatch": {
-        const { actions, streams } = this.requireState();
+        const { actions, streams, reorderBuffer } = this.requireState();
+        if (call.type === "dispatchAfter" && !(await reorderBuffer.mayBegin(call))) return null;
+        reorderBuffer.noteBegun(call);
         const result = await actions.dispatch(call, rights, this.coordinationService.limitsOf("dispatch", attempt));
         if (result.type === "applied" || result.type === "forgotten") streams.flush(caller, rights.user);
         return result;

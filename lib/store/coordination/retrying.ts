@@ -12,9 +12,12 @@ export interface RetryPolicy {
   readonly steadyAttempts?: number;
   /** Default: what `judge` says. */
   readonly isTemporary?: (error: unknown) => boolean;
+  /** True for an error that is unlikely to pass soon. The pauses after it are longer. */
+  readonly isLasting?: (error: unknown) => boolean;
 }
 
 const FIRST_PAUSE_MS = 20;
+const LONG_PAUSE_MS = { first: 250, max: 3_000 };
 export const MAX_GROWTH = 8;
 
 /**
@@ -26,7 +29,7 @@ export async function retryUntil<T>(
   call: (attempt: Attempt) => Promise<T>,
   { operation, deadline, timeoutMs, signal }: Limits,
   { clock, random }: ClockAndRandom,
-  { attemptMs, steadyAttempts = 1, isTemporary = (error) => judge(error) === "again" }: RetryPolicy,
+  { attemptMs, steadyAttempts = 1, isLasting, isTemporary = (error) => judge(error) === "again" }: RetryPolicy,
 ): Promise<T> {
   let cause: unknown;
   let limitMs = attemptMs;
@@ -45,7 +48,8 @@ export async function retryUntil<T>(
       const isTimeout = clock.now() - startedAt >= limitMs || error instanceof TimeoutError;
       if (isTimeout && ++timeouts >= steadyAttempts) limitMs = Math.min(2 * limitMs, MAX_GROWTH * attemptMs);
     }
-    const pauseMs = Math.min(attemptMs / 4, FIRST_PAUSE_MS * 2 ** failures) * (0.5 + random() / 2);
+    const { first, max } = isLasting?.(cause) ? LONG_PAUSE_MS : { first: FIRST_PAUSE_MS, max: attemptMs / 4 };
+    const pauseMs = Math.min(max, first * 2 ** failures) * (0.5 + random() / 2);
     await pause(Math.max(1, Math.min(pauseMs, deadline - clock.now())), clock, signal);
   }
 }

@@ -40,7 +40,7 @@ import { actionIn } from "./transitions.js";
 type ResultOf<T extends AnyTransactions> = ReturnType<T[keyof T]>;
 
 /** A `dispatch` whose `value` has the type that the named transaction returns. */
-export interface TypedDispatch<T extends AnyTransactions, Options = DispatchOptions> {
+export interface TypedDispatch<T extends AnyTransactions, Options = DispatchOptions & { readonly token?: string }> {
   dispatch<const Action extends ActionOf<T>>(
     action: Action,
     options?: Options,

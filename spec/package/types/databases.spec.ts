@@ -145,12 +145,14 @@ describe("a dispatch with a key has the result of its transaction", () => {
         orm: (connection) => drizzle(connection, { schema }),
         transactions,
       });
-      return (await (await cluster.connect()).dispatch(["add", "Bell"], { key })).value;
+      return (await (await cluster.connect()).dispatch(["add", "Bell"], { key, token: "ann" })).value;
     };
     expectTypeOf(_program).returns.resolves.toEqualTypeOf<Author>();
   });
 
-  it("and other clients keep the dispatch of every store", () => {
-    expectTypeOf<RemoteStore<number, string>["dispatch"]>().toEqualTypeOf<Store<number, string>["dispatch"]>();
+  it("and other clients keep the dispatch of every store, with the option token", () => {
+    expectTypeOf<RemoteStore<number, string>["dispatch"]>().toExtend<Store<number, string>["dispatch"]>();
+    expectTypeOf<Store<number, string>["dispatch"]>().toExtend<RemoteStore<number, string>["dispatch"]>();
+    expectTypeOf<RemoteStore<number, string>["dispatch"]>().toBeCallableWith("add", { token: "ann" });
   });
 });

@@ -1,5 +1,5 @@
 import { BehaviorSubject } from "rxjs";
-import { NoStoreError } from "../../../lib/remote/client/links.js";
+import { NoStoreError } from "../../../lib/remote/client/link-errors.js";
 import { msgpackCodec } from "../../../lib/base/codec/index.js";
 import { applicationOf } from "../../../lib/store/coordination/overview.js";
 import * as rx from "../../../lib/index.js";

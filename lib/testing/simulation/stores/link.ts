@@ -3,7 +3,7 @@ import { Interruption, listen } from "../../../base/call.js";
 import { AccessError, TransportError } from "../../../base/errors.js";
 import type { CallSignal } from "../../../base/ports.js";
 import { Hedger } from "../../../remote/client/hedger.js";
-import { UnsentError } from "../../../remote/client/links.js";
+import { UnsentError } from "../../../remote/client/link-errors.js";
 import { queryBatcher } from "../../../remote/client/query-batcher.js";
 import { msgpackCodec } from "../../../base/codec/index.js";
 import { Queue } from "../../../core/queue.js";
