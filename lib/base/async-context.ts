@@ -7,32 +7,47 @@
  *
  * Otherwise, queued work would run as the visitor whose call has happened to wake the queue.
  */
-import type * as AsyncHooks from "node:async_hooks";
 import { builtinModule } from "./builtin-module.js";
 
 /** A captured context. `runInAsyncScope` calls `work` at once; the promises and timers that `work` creates inherit the context. */
 export interface AsyncContext {
-  runInAsyncScope<T>(work: () => T): T;
+  runInAsyncScope<Args extends unknown[], T>(work: (...args: Args) => T, self?: unknown, ...args: Args): T;
 }
 
 export const currentContext: () => AsyncContext = /* @__PURE__ */ contextCapturer();
 
-const EMPTY_CONTEXT: AsyncContext = /* @__PURE__ */ emptyContext();
+const ROOT_CONTEXT: AsyncContext = /* @__PURE__ */ rootContext();
+
+/** Returns a function that runs `work` in `context`, whoever calls it. */
+export function bindContext<Args extends unknown[], T>(
+  work: (...args: Args) => T,
+  context = currentContext(),
+): (...args: Args) => T {
+  return (...args) => context.runInAsyncScope(work, undefined, ...args);
+}
 
 /** Calls `work` in the context of no visitor. */
 export function withoutContext<T>(work: () => T): T {
-  // Takes a copy, because before Node.js 24, `run` and `enterWith` of a storage write to the context that is running.
-  return EMPTY_CONTEXT.runInAsyncScope(currentContext).runInAsyncScope(work);
+  return emptyContext().runInAsyncScope(work);
+}
+
+/** Each is a copy, because before Node.js 24, `run` and `enterWith` of a storage write to the context that is running. */
+export function emptyContext(): AsyncContext {
+  return ROOT_CONTEXT.runInAsyncScope(currentContext);
 }
 
 function contextCapturer(): () => AsyncContext {
-  const hooks = builtinModule("node:async_hooks") as typeof AsyncHooks | undefined;
+  const hooks = builtinModule("node:async_hooks") as
+    { readonly AsyncResource: new (type: string) => AsyncContext } | undefined;
   if (hooks === undefined) {
     // Edge runtimes have this global. Browsers have no contexts.
     const { AsyncLocalStorage: storages } = globalThis as {
-      readonly AsyncLocalStorage?: { snapshot?(): AsyncContext["runInAsyncScope"] };
+      readonly AsyncLocalStorage?: { snapshot?(): <T>(work: () => T) => T };
     };
-    return () => ({ runInAsyncScope: storages?.snapshot?.() ?? ((work) => work()) });
+    return () => {
+      const run = storages?.snapshot?.() ?? ((work) => work());
+      return { runInAsyncScope: (work, self, ...args) => run(() => work.apply(self, args)) };
+    };
   }
   // On Node.js 20, `AsyncLocalStorage.snapshot()` costs many times as much.
   class Resource extends hooks.AsyncResource {
@@ -48,7 +63,7 @@ function contextCapturer(): () => AsyncContext {
  * No runtime offers the empty context, so this is the one in which rxraft is loaded. That is a visitor's if a request
  * imports rxraft. Node.js keeps the values of all storages under these symbols, so there they can be taken out.
  */
-function emptyContext(): AsyncContext {
+function rootContext(): AsyncContext {
   const context = currentContext();
   for (const key of Object.getOwnPropertySymbols(context))
     if (key.description === "kResourceStore" || key.description === "context_frame")

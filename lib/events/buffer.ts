@@ -13,6 +13,8 @@ import { fieldsOf } from "../base/fields.js";
 import { Ring } from "../base/ring.js";
 import type { RaftEvent } from "../core/events.js";
 import type { RaftMetrics } from "./metrics.js";
+import { currentContext } from "../base/async-context.js";
+import { subscribeIn } from "../base/context-operators.js";
 
 /** Takes the place of dropped events in a stream. Their `seq` numbers run from `from` through `to`. */
 export interface EventsMissed {
@@ -87,7 +89,11 @@ export function bufferEvents<E extends object, R>(
   return (source) =>
     new Observable((subscriber) => {
       const queue = new EventQueue<E>(capacity, onOverflow === "dropNewest" ? "oldest" : "newest");
-      const nextBatch = defer(() => consume(queue.takeAll())).pipe(subscribeOn(scheduler));
+      // A scheduler runs all its due work in the context of whoever came first.
+      const nextBatch = defer(() => consume(queue.takeAll())).pipe(
+        subscribeIn(currentContext()),
+        subscribeOn(scheduler),
+      );
       let isConsuming = false;
       let end: (() => void) | null = null;
 

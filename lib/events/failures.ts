@@ -16,6 +16,7 @@ export class ListenerFailures {
   constructor(
     private readonly onUnhandledError: (error: unknown) => void = reportUnhandled,
     private readonly report: () => void,
+    readonly hasNodeFailed: () => boolean,
   ) {}
 
   /** Returns the function that takes the exceptions of one listener. Only its first goes to `onUnhandledError`. */

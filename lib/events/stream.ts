@@ -10,6 +10,7 @@ import { Outbox, type Report } from "./outbox.js";
 import { type Pace, UNPACED } from "./pace.js";
 import { observerOf, type Reporter } from "./reporter.js";
 import { type EventSource, stamp } from "./stamp.js";
+import { withoutContext } from "../base/async-context.js";
 
 /** What a node did in one step: it took all inputs that had arrived, and these events resulted. */
 export interface Turn {
@@ -90,14 +91,15 @@ export class EventStream<F extends Fold = MetricsFold> {
     this.fold = fold;
     this.folds = folds;
     this.shown = defer(() => (this.hasEnded ? concat(of(fold), folds) : folds.pipe(pace.latest())));
-    this.failures = new ListenerFailures(onUnhandledError, () => this.reportFailures());
+    const hasFailed = (): boolean => fold.current.runningState === "failed";
+    this.failures = new ListenerFailures(onUnhandledError, () => this.reportFailures(), hasFailed);
     this.outbox = new Outbox(options.clock, (reports) => this.tell(reports), this);
     const snapshot = (): ReturnType<F["snapshot"]> => fold.snapshot() as ReturnType<F["snapshot"]>;
     this.metrics = new CurrentValue(this.shown.pipe(map(snapshot)), snapshot, this.failures);
     this.events = guarded(this.listenTo(events, pace), this.failures);
 
     const observer = observerOf(reporter);
-    if (observer !== null) this.events.subscribe(observer);
+    if (observer !== null) withoutContext(() => this.events.subscribe(observer));
   }
 
   /** False before `NodeStarted`, and after the end. */
@@ -121,7 +123,7 @@ export class EventStream<F extends Fold = MetricsFold> {
   tell(reports: readonly Report[]): void {
     if (!this.isOpen) return;
     const { term } = this.fold.current;
-    this.publish(this.ownTurn(reports.map((report) => ({ term, ...report }))));
+    withoutContext(() => this.publish(this.ownTurn(reports.map((report) => ({ term, ...report })))));
   }
 
   /** Ends all streams after the last turn. `fault` is null if the node has stopped, and its error if it has failed. */
@@ -172,7 +174,7 @@ export class EventStream<F extends Fold = MetricsFold> {
   }
 
   private reportFailures(): void {
-    if (this.isOpen) this.next(this.ownTurn([this.failures.take(this.fold.current.term)]));
+    if (this.isOpen) withoutContext(() => this.next(this.ownTurn([this.failures.take(this.fold.current.term)])));
   }
 }
 

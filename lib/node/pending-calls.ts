@@ -5,6 +5,7 @@ import type { Backend } from "./engine/backend.js";
 import { type Caller, CommandBatch } from "./engine/calls/command-batch.js";
 import { PendingRead } from "./engine/calls/reads.js";
 import type { NodeLimits } from "./engine/options.js";
+import { currentContext } from "../base/async-context.js";
 
 /** A batch this large leaves at once, so that the engine can work on it while the application fills the next one. */
 const BATCH_BYTES = 256 << 10;
@@ -112,8 +113,10 @@ export class PendingCalls {
   }
 }
 
-/** A subclass, because a callback for each read would be one more allocation. */
+/** A read of the application. It is a subclass, because a callback for each read would be one more allocation. */
 class CountedRead extends PendingRead {
+  private readonly context = currentContext();
+
   constructor(
     private readonly pending: PendingCalls,
     query: unknown,
@@ -122,6 +125,10 @@ class CountedRead extends PendingRead {
     timeoutMs: number,
   ) {
     super(query, consistency, startedAt, timeoutMs);
+  }
+
+  override answerFrom(machine: Parameters<PendingRead["answerFrom"]>[0]): unknown {
+    return this.context.runInAsyncScope(super.answerFrom, this, machine);
   }
 
   protected override finish(): void {

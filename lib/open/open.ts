@@ -30,6 +30,7 @@ import type { SessionLimits } from "../store/sessions/session-limits.js";
 import { type ReplicatedNode, ReplicatedStore, type ReplicatedStoreParts } from "../store/store.js";
 import { waitingRead } from "../store/waiting-read.js";
 import type { SecretSource, TlsSource } from "../node/transport/tcp.js";
+import { withoutContext } from "../base/async-context.js";
 
 /** The options of a node. The default codec is MessagePack. */
 export type RaftNodeOptions<C, R, Q = never, A = never> = Omit<NodeOptions<C, R, Q, A>, "commandCodec"> &
@@ -341,7 +342,7 @@ export async function assembleStore<S, A>(
   internals.setOpening(true);
   await started(node, announce, async () => {
     if (!hasAdapters) await awaitSoleFounding(node, given);
-    await catchUp(node).then(check);
+    await withoutContext(() => catchUp(node).then(check));
   });
   internals.setOpening(false);
   transitions.beginWith(gap.opened());

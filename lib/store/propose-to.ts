@@ -6,6 +6,7 @@ import { Queue } from "../core/queue.js";
 import { DEFAULT_LIMITS } from "../node/engine/options.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { estimateBytes, PendingBytes } from "./pending-bytes.js";
+import { type AsyncContext, currentContext } from "../base/async-context.js";
 
 /** A node or a client session. Use a session if each command must take effect exactly once. */
 export type Proposer<C, R> = Pick<RaftNode<C, R>, "propose">;
@@ -56,6 +57,8 @@ export type Proposed<C, R, D = Applied<R>> =
  * errors, the stream errors at once. If the source completes, the stream completes after the last result. If the stream
  * ends early, it drops the queued commands and aborts the pending proposals. An aborted proposal may still take effect.
  * The queue does not copy the commands, so the source must not change a command after emitting it.
+ *
+ * A command is proposed, and its result is emitted, in the async context in which the source has emitted the command.
  *
  * @throws {ConfigError} if an option is invalid.
  * @example
@@ -109,18 +112,27 @@ function proposerOf<C, R>(target: Proposer<C, R> | Dispatcher<C, Applied<R>>): P
 
 type Settings = Readonly<Required<Omit<ProposeToOptions, "timeoutMs">>> & { readonly timeoutMs: number | undefined };
 
+interface Queued<C> {
+  readonly command: C;
+  /** That of its emitter, in which a shared client finds the credentials. */
+  readonly context: AsyncContext;
+  readonly release: () => void;
+}
+
 /** A proposed command whose outcome was not emitted yet. */
 interface Slot<C, R> {
   /** Null until the proposal is settled. */
   outcome: Proposed<C, R> | null;
   /** Each command has its own controller, because Node.js warns of a memory leak if many calls listen to one signal. */
   readonly controller: AbortController;
+  readonly context: AsyncContext;
 }
 
 /** The commands of one subscription, in order. The first `concurrency` of them are proposed, the rest wait. */
 class ProposalLine<C, R> {
   private readonly outstanding = new Queue<Slot<C, R>>();
-  private queue = new Queue<{ readonly command: C; readonly release: () => void }>();
+  private queue = new Queue<Queued<C>>();
+  private readonly subscriberContext = currentContext();
   private readonly queuedBytes: PendingBytes;
   private isAdvancing = false;
   private hasEnded = false;
@@ -141,7 +153,11 @@ class ProposalLine<C, R> {
     if (this.outstanding.length + this.queue.length >= concurrency + maxQueued)
       return this.subscriber.error(new OverloadedError("the queue of proposeTo", maxQueued));
     try {
-      this.queue.push({ command, release: this.queuedBytes.reserve(estimateBytes(command)) });
+      this.queue.push({
+        command,
+        context: currentContext(),
+        release: this.queuedBytes.reserve(estimateBytes(command)),
+      });
     } catch (error) {
       return this.subscriber.error(error);
     }
@@ -158,7 +174,7 @@ class ProposalLine<C, R> {
     if (this.isOver) return;
     this.isOver = true;
     this.queue = new Queue();
-    for (const { controller } of this.outstanding) controller.abort();
+    for (const { controller, context } of this.outstanding) context.runInAsyncScope(() => controller.abort());
   }
 
   /**
@@ -173,27 +189,34 @@ class ProposalLine<C, R> {
     this.isAdvancing = false;
     if (this.mayGoOn() && this.hasEnded && this.outstanding.length === 0) {
       this.isOver = true;
-      this.subscriber.complete();
+      this.subscriberContext.runInAsyncScope(() => this.subscriber.complete());
     }
   }
 
   private emitFirst(): boolean {
     const outcome = this.outstanding.first?.outcome ?? null;
     if (outcome === null) return false;
-    this.outstanding.shift();
+    this.outstanding.shift()?.context.runInAsyncScope(() => this.emit(outcome));
+    return true;
+  }
+
+  private emit(outcome: Proposed<C, R>): void {
     if (this.settings.onError === "emit") this.subscriber.next(outcome);
     else if (outcome.ok) this.subscriber.next(outcome.applied);
     else this.subscriber.error(outcome.error);
-    return true;
   }
 
   private proposeNext(): boolean {
     if (this.hasFailed || this.outstanding.length >= this.settings.concurrency) return false;
     const queued = this.queue.shift();
     if (queued === undefined) return false;
-    const { command, release } = queued;
+    queued.context.runInAsyncScope(() => this.propose(queued));
+    return true;
+  }
+
+  private propose({ command, context, release }: Queued<C>): void {
     release();
-    const slot: Slot<C, R> = { outcome: null, controller: new AbortController() };
+    const slot: Slot<C, R> = { outcome: null, controller: new AbortController(), context };
     this.outstanding.push(slot);
     const { timeoutMs } = this.settings;
     this.proposer
@@ -202,7 +225,6 @@ class ProposalLine<C, R> {
         (applied) => this.settle(slot, { ok: true, command, applied }),
         (error: unknown) => this.settle(slot, { ok: false, command, error }),
       );
-    return true;
   }
 
   private settle(slot: Slot<C, R>, outcome: Proposed<C, R>): void {

@@ -3,6 +3,7 @@ import timers from "node:timers";
 import type { Calendar } from "../base/calendar.js";
 import type { Clock } from "../base/ports.js";
 import { VirtualClock } from "./virtual-clock.js";
+import { bindContext } from "../base/async-context.js";
 
 // Capture the real timer functions at import time, before a test can install fake timers.
 const { setImmediate, setInterval, clearInterval } = timers;
@@ -137,6 +138,7 @@ export class TestClock implements Calendar {
   }
 }
 
+/** Like a real timer, the callback keeps its async context. */
 function enqueue(queue: VirtualClock, now: number, delayMs: number, callback: () => void): () => void {
-  return queue.schedule(now + Math.max(0, delayMs) - queue.now(), callback);
+  return queue.schedule(now + Math.max(0, delayMs) - queue.now(), bindContext(callback));
 }

@@ -19,6 +19,7 @@ import { ComparisonLeader } from "./comparison-leader.js";
 import { type Delay, isTrial, MessageCodec, type Numbered, type Verdict } from "./messages.js";
 import { NOT_COMPARED } from "./pass.js";
 import { StateSampler } from "./state-sampler.js";
+import { withoutContext } from "../../base/async-context.js";
 
 /** A follower whose state no verdict covers asks for a check if the leader says nothing for this long. It doubles. */
 const FIRST_ASK_MS = 2_000;
@@ -153,7 +154,7 @@ export class Comparer implements Inspector {
     const ticket = (this.lastTicket += 1);
     const call = new PendingCall<Compared>(clock.now(), limits.timeoutMs);
     this.callers.set(ticket, call);
-    this.ask();
+    withoutContext(() => this.ask());
     return within(call.promise, limits, clock, () => this.diagnose()).finally(() => this.callers.delete(ticket));
   }
 

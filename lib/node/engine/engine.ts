@@ -45,6 +45,7 @@ import { Repairs } from "./snapshots/repairs.js";
 import { SnapshotSender } from "./snapshots/sender.js";
 import { TurnLoop, type TurnObserver } from "./turn-loop.js";
 import { WriteWatch } from "./write-watch.js";
+import { withoutContext } from "../../base/async-context.js";
 
 /**
  * If receiving and installing a snapshot takes longer than this, the node starts to refuse proposals and reads, so that
@@ -508,7 +509,8 @@ export class Engine {
       if (hinted !== null) return this.hints.handle(from, message.history ?? 0, hinted, isAnsweringHint(message));
       const channel = channelOf(message);
       if (channel === "versions") return this.upgrades.handle(from, message);
-      if (channel !== null && channel !== "commitHints") return this[channel].handle(from, message);
+      if (channel !== null && channel !== "commitHints")
+        return withoutContext(() => this[channel].handle(from, message));
       this.calls.handleForwarded(from, message);
       this.progressed.next();
     } else if (this.queuedMessages >= this.options.resolved.limits.maxQueuedMessages) {

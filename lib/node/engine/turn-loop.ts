@@ -5,6 +5,7 @@ import type { RaftCore } from "../../core/raft.js";
 import type { CoreStatus } from "../../core/state.js";
 import type { Input, TurnOutput } from "../../core/turn.js";
 import type { Turn } from "../../events/stream.js";
+import { emptyContext } from "../../base/async-context.js";
 
 /** A record of one turn. */
 export interface ObservedTurn {
@@ -76,6 +77,8 @@ export class TurnLoop {
   private isTurnDue = false;
   /** True if `planLazyTurn` has planned a turn, which begins once pending I/O has run. */
   private isLazyTurnPlanned = false;
+  /** A turn serves all callers, whoever has caused it. */
+  private readonly context = emptyContext();
   private lastYieldAt: number;
   private timerAt = Infinity;
   private cancelTimer: () => void = () => undefined;
@@ -129,6 +132,10 @@ export class TurnLoop {
    */
   run(now = this.options.clock.now()): void {
     if (this.phase === "running" || this.phase === "closed") return;
+    this.context.runInAsyncScope(this.runTurns, this, now);
+  }
+
+  private runTurns(now: number): void {
     this.phase = "running";
     try {
       do {

@@ -6,7 +6,6 @@ import { type Clock, type Codec, isPromise, type StateMachine } from "../../base
 import type { LogIndex } from "../../core/entry.js";
 import { Run } from "../../core/run.js";
 import type { CommandBatch } from "../engine/calls/command-batch.js";
-import { missingQueryError, NO_QUERY } from "../engine/calls/reads.js";
 import { commandsOf, type CommandRun } from "../engine/command-runs.js";
 import type { Inspector } from "../engine/comparison/port.js";
 import type { AppliedEvents } from "./applied-events.js";
@@ -60,13 +59,6 @@ export class MachineHost {
       default:
         return message satisfies never;
     }
-  }
-
-  query(query: unknown): unknown {
-    if (query === NO_QUERY) return undefined;
-    const { machine } = this.options;
-    if (machine.query === undefined) throw missingQueryError();
-    return machine.query(query);
   }
 
   /** If the node's thread has died, this closes the database in its place. */

@@ -21,8 +21,6 @@ export interface ThreadCall {
   readonly kind: "propose" | "read" | BackendRequest["type"];
   readonly call: PendingCall<never>;
   readonly signal: CallSignal | undefined;
-  /** The query of a read. */
-  readonly query: unknown;
   /** When this thread ends the call by itself. Infinity until it has noticed that the call is overdue or aborted. */
   giveUpAt: number;
 }
@@ -57,8 +55,8 @@ export class ThreadCalls {
   }
 
   /** Returns the id of the call. */
-  add(kind: ThreadCall["kind"], call: PendingCall<unknown>, signal: CallSignal | undefined, query?: unknown): number {
-    const id = this.calls.add({ kind, call: call as PendingCall<never>, signal, query, giveUpAt: Infinity });
+  add(kind: ThreadCall["kind"], call: PendingCall<unknown>, signal: CallSignal | undefined): number {
+    const id = this.calls.add({ kind, call: call as PendingCall<never>, signal, giveUpAt: Infinity });
     this.deadlines.watch(call.deadline);
     if (signal !== undefined)
       call.watch(signal, () => {

@@ -4,6 +4,7 @@ import type { CallSignal } from "../../base/ports.js";
 import { Backlog } from "../../remote/member/backlog.js";
 import { discardRest, type Exchange } from "./exchange.js";
 import type { HttpSocket, Incoming, Outgoing } from "./messages.js";
+import { bindContext } from "../../base/async-context.js";
 
 /** The estimated memory overhead of a request and its response, excluding headers and body. */
 const REQUEST_BYTES = 8 * 1024;
@@ -109,12 +110,13 @@ export class Connections {
     const [current = outgoing] = responses;
     if (connection.waiting === 0 && isWrite(current) && isWrite(outgoing)) return start(gone);
     connection.waiting += 1;
+    const startLater = bindContext(start); // a proxy sends the requests of many visitors over one connection
     outgoing.once("socket", () =>
       // Lets the other connections have their turn first.
       setImmediate(() => {
         connection.waiting -= 1;
         this.#release(outgoing);
-        if (!gone.aborted) start(gone);
+        if (!gone.aborted) startLater(gone);
       }),
     );
   }

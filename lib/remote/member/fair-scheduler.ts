@@ -2,6 +2,7 @@ import { TimeoutError } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
 import { Queue } from "../../core/queue.js";
+import { bindContext, withoutContext } from "../../base/async-context.js";
 
 /** The share of the thread that views and queries may take. */
 const SHARE = 1 / 3;
@@ -46,12 +47,12 @@ export class FairScheduler {
     this.plan(user);
   }
 
-  /** Like `run`, for work with a result. @throws {TimeoutError} if its turn comes too late. */
+  /** Like `run`, for work with a result. It keeps its async context. @throws {TimeoutError} if its turn comes too late. */
   result<T>(user: string, { operation, deadline, timeoutMs }: Limits, work: () => T): Promise<T> {
-    const inTime = (): T => {
+    const inTime = bindContext((): T => {
       if (this.clock.now() <= deadline) return work();
       throw new TimeoutError(operation, timeoutMs, { diagnosis: "the member is busy with views and queries" });
-    };
+    });
     return new Promise((resolve) => this.run(user, () => resolve(new Promise<T>((done) => done(inTime())))));
   }
 
@@ -100,7 +101,7 @@ export class FairScheduler {
 
   private carryOut(user: string, job: () => void): void {
     const startedAt = this.clock.now();
-    job();
+    withoutContext(job);
     const ms = this.clock.now() - startedAt;
     this.creditMs -= ms;
     this.sliceMs += ms;

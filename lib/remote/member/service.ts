@@ -43,6 +43,7 @@ import {
   unavailable,
   type WireError,
 } from "./wire-errors.js";
+import { withoutContext } from "../../base/async-context.js";
 
 export interface ServiceLimits extends StreamLimits {
   /** The largest view of the state together with the answers of a client's queries, encoded. Default 4 MiB. */
@@ -330,7 +331,7 @@ export class StoreService {
       if (answering.views.currentIndex === known) return null;
       streams.find(caller, rights.user)?.sentState.invalidate();
       try {
-        return sentState.update().frame;
+        return withoutContext(() => sentState.update().frame); // other clients may share the view
       } catch (error) {
         throw fromWire(this.viewFailure(error));
       } finally {

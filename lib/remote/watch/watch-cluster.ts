@@ -2,7 +2,7 @@ import { defer, distinctUntilChanged, filter, finalize, map, type Observable, sh
 import { anything, checked, oneOf } from "../../base/check.js";
 import { ConfigError, type ConfigProblem, TransportError } from "../../base/errors.js";
 import type { RaftEvent } from "../../core/events.js";
-import { CurrentValue } from "../../events/guard.js";
+import { CurrentValue, guarded } from "../../events/guard.js";
 import type { LiveValue } from "../../events/metrics.js";
 import { Balancers } from "./balancers.js";
 import { ClusterFold, type ClusterMetrics, NO_METRICS, type WatchNotice } from "./cluster-fold.js";
@@ -11,6 +11,8 @@ import { NodeClient } from "./node-client.js";
 import { isDenial } from "./refusal.js";
 import { mayCarryToken } from "./privacy.js";
 import { shareEach } from "./share-each.js";
+import { currentContext } from "../../base/async-context.js";
+import { subscribeIn } from "../../base/context-operators.js";
 
 export interface WatchOptions {
   /**
@@ -68,8 +70,8 @@ export function watchCluster(urls: string | readonly string[], options: WatchOpt
         if (current === fold) current = null; // `retry` subscribes again before this runs
       }),
     );
-  }).pipe(share());
-  const news = shareEach(turns);
+  }).pipe(subscribeIn(currentContext()), share());
+  const news = guarded(shareEach(turns), undefined);
   return {
     events: news.pipe(filter((each) => "seq" in each)),
     metrics: new CurrentValue(turns.pipe(startWith(null), map(getValue), distinctUntilChanged()), getValue, undefined),

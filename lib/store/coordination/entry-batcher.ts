@@ -1,6 +1,7 @@
 import { OverloadedError } from "../../base/errors.js";
 import type { Clock } from "../../base/ports.js";
 import { MAX_CLAIMS } from "./claim.js";
+import { withoutContext } from "../../base/async-context.js";
 
 /** A member writes at most one entry of renewals in this time. In a batch of 100, a renewal costs a thirtieth. */
 export const MERGE_MS = 50;
@@ -82,7 +83,7 @@ export class EntryBatcher<Step, Answer> {
 
   private async send(entry: readonly PendingCall<Step, Answer>[]): Promise<void> {
     try {
-      const answers = await this.parts.propose(entry.flatMap(({ steps }) => steps));
+      const answers = await withoutContext(() => this.parts.propose(entry.flatMap(({ steps }) => steps)));
       let taken = 0;
       for (const each of entry) each.resolve(answers[(taken += each.steps.length) - 1] as Answer); // one for each step
     } catch (error) {

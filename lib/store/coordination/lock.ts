@@ -6,6 +6,7 @@ import type { Coordinator } from "./coordinator.js";
 import type { Renewer, Renewable } from "./renewer.js";
 import { diagnosisOf } from "./retrying.js";
 import type { ClockAndRandom } from "./clock-and-random.js";
+import { currentContext } from "../../base/async-context.js";
 
 /** A lock that this process has taken. It is renewed until it is released or lost. A lost lock never returns. */
 export interface Lock extends AsyncDisposable {
@@ -91,6 +92,8 @@ export class HeldLock implements Lock {
   readonly signal: AbortSignal;
   readonly #parts: HeldLockParts;
   readonly #end = new AbortController();
+  /** The holder's, for the listeners of `signal`. */
+  readonly #context = currentContext();
   #sent: Moment;
   #cancelDeadline: () => void = () => undefined;
   #lastError: unknown;
@@ -174,7 +177,7 @@ export class HeldLock implements Lock {
 
   #lose(error: LockLostError): void {
     this.#cancelDeadline();
-    this.#end.abort(error);
+    this.#context.runInAsyncScope(() => this.#end.abort(error));
   }
 
   #giveUp(): void {

@@ -19,6 +19,8 @@ import { JobError } from "../../base/errors.js";
 import { classify, isSubscription, iterate } from "./job-result.js";
 import type { JobReporting, JobSettings } from "./job-settings.js";
 import { isAbort, RunReport } from "./run-report.js";
+import { bindContext, currentContext } from "../../base/async-context.js";
+import { inSubscriberContext, subscribeIn } from "../../base/context-operators.js";
 
 /** A job that runs whenever this process leads, or holds a lock. It ends when its node or store stops or fails. */
 export interface Job {
@@ -57,6 +59,8 @@ interface Owner<T> {
  */
 export class JobRunner<T, G extends { readonly fencingToken: number }> implements Job {
   readonly values: Observable<T>;
+  /** All runs begin and end in the async context in which the job was created. */
+  private readonly context = currentContext();
   private readonly tenures: Observable<G | null>;
   private readonly stopped = new ReplaySubject<void>(1);
   /** True once `values` has had a subscriber. */
@@ -78,7 +82,7 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
     /** Names the runs in events. Missing for a schedule, which reports its slots instead. */
     private readonly reporting: JobReporting = { name: "", outbox: undefined },
   ) {
-    this.tenures = right.tenures(() => this.whenIdle());
+    this.tenures = right.tenures(() => this.whenIdle()).pipe(inSubscriberContext, subscribeIn(this.context));
     this.values = new Observable((subscriber) => {
       this.wasSubscribed = true;
       this.runsFor(subscriber).subscribe(subscriber);
@@ -94,7 +98,7 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
   }
 
   async stop(): Promise<void> {
-    this.stopped.next();
+    this.context.runInAsyncScope(() => this.stopped.next());
     if (this.running !== null) {
       const warning = this.warnIfStuck("can't stop", new Subscription());
       await this.running;
@@ -148,7 +152,7 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
     if (subscriber.closed) return;
     const { clock, retryDelayMs, maxRetryDelayMs, streak } = this.settings;
     const controller = new AbortController();
-    const abort = new Subscription(() => controller.abort());
+    const abort = new Subscription(bindContext(() => controller.abort()));
     subscriber.add(abort);
     const startedAt = clock.now();
     const { name, outbox } = this.reporting;
@@ -170,7 +174,9 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
     };
     // The next run waits for an async teardown.
     const endOnAbort = (end: () => unknown): void =>
-      abort.add(() => this.runAsync(owner, run.endsWith(new Promise((resolve) => resolve(end()))), noop, report));
+      abort.add(
+        bindContext(() => this.runAsync(owner, run.endsWith(new Promise((resolve) => resolve(end()))), noop, report)),
+      );
 
     try {
       const result = classify<T>(this.job({ ...tenure, signal: controller.signal }));
@@ -244,7 +250,7 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
     const timer: Subscription = new Subscription(
       this.settings.clock.schedule(delayMs, () => {
         timer.unsubscribe();
-        callback();
+        this.context.runInAsyncScope(callback);
       }),
     );
     lifetime.add(timer);

@@ -4,6 +4,7 @@ import { type ConfigProblem, JobError } from "../../base/errors.js";
 import { type Clock, systemClock } from "../../base/ports.js";
 import type { Outbox } from "../../events/outbox.js";
 import { errorTextOf } from "./run-report.js";
+import { bindContext } from "../../base/async-context.js";
 
 export interface JobOptions {
   /**
@@ -50,9 +51,9 @@ export function jobSettings(
   const print = (...errors: unknown[]): void => console.error(`rxraft: error in ${title}:`, ...errors);
   const { onError = print, clock, retryDelayMs } = options;
   const { maxRetryDelayMs = Math.max(60_000, retryDelayMs) } = options;
-  const callOnError = (error: unknown): void => {
+  const callOnError = bindContext((error: unknown): void => {
     new Promise((resolve) => resolve(onError(error))).catch((own: unknown) => print(error, "onError failed too:", own));
-  };
+  });
   return {
     clock,
     maxRetryDelayMs,

@@ -7,6 +7,7 @@ import { isRecord } from "../../core/membership.js";
 import { synchronous } from "../reducer/checked-state.js";
 import type { Queries } from "./interface.js";
 import { type Question, unknownQuery } from "./question.js";
+import { withoutContext } from "../../base/async-context.js";
 
 const SLOW_MS = 50;
 
@@ -45,7 +46,8 @@ export class QueryRunner {
     const startedAt = this.clock.now();
     const query = (): unknown =>
       this.queries[name]?.(this.contextOf(user) as never, this.argumentOf(question) as never);
-    const answer = question.id === undefined ? this.answerOnce(query) : query();
+    // All who follow an equal question share its answer.
+    const answer = question.id === undefined ? this.answerOnce(query) : withoutContext(query);
     const ms = Math.round(this.clock.now() - startedAt);
     if (ms >= SLOW_MS && !this.slow.has(name)) {
       this.slow.add(name);

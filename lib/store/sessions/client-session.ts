@@ -23,6 +23,7 @@ import { KeepAlive } from "./keep-alive.js";
 import { SequenceWindow } from "./sequence-window.js";
 import type { LoggedResult, NumberedCommand, SessionCommand, SessionId, SessionResult } from "./session-command.js";
 import { errorOfMetaRefusal, type CommandMeta } from "./command-meta.js";
+import { withoutContext } from "../../base/async-context.js";
 
 /** The part of a `RaftNode` that a session uses. The node's state machine must be created with `withSessions`. */
 export type SessionNode<C, R> = Pick<RaftNode<SessionCommand<C>, SessionResult<R>>, "propose" | "serverMetrics"> &
@@ -178,7 +179,7 @@ export class ClientSession<C, R> {
     this.keepAlive = new KeepAlive({
       clock: expiresByWallTime ? calendarOf(clock) : clock,
       sessionTimeoutMs,
-      send: (limits) => this.sendKeepAlive(limits),
+      send: (limits) => withoutContext(() => this.sendKeepAlive(limits)),
     });
     this.pendingBytes = new PendingBytes(maxPendingBytes);
     const ownSessions = coordinationServiceOf(parts.node.metrics)?.wills?.ownSessions.add(parts.session);
@@ -361,8 +362,7 @@ export class ClientSession<C, R> {
 
   private async sendKeepAlive(limits: Limits): Promise<void> {
     const { session, clock, node, retrier } = this.parts;
-    // Don't trace keep-alives. Their timer inherits the async context of `openSession`, so they would all show up in
-    // the trace of the request that opened the session.
+    // A keep-alive belongs to no request, so it is not traced.
     const { result } = await retrier.retry(
       (attempt) =>
         node.propose(

@@ -17,6 +17,7 @@ import { checkCommand, COMMAND_HEAD_BYTES, keepActionBytes, STAMP_BYTES, writeHe
 import type { SessionCommand, SessionResult } from "./session-command.js";
 import { conditionsOf, hashed, type CommandMeta } from "./command-meta.js";
 import { WaitingLine } from "./waiting-line.js";
+import { type AsyncContext, currentContext } from "../../base/async-context.js";
 
 interface StoreSessionParts<A, R, T> extends Pick<
   NodeLimits,
@@ -89,7 +90,7 @@ export class StoreSession<A, R, T> {
       const terms = this.termsOf(options, payload);
       const coordinationService = terms && requireCoordinationService(this.node.metrics);
       this.pendingBytes.add(payload.length - this.headBytes);
-      const call = { payload, copy, terms, limits, isHandedOver: false, resolve, reject };
+      const call = { payload, copy, terms, limits, context: currentContext(), isHandedOver: false, resolve, reject };
       if (coordinationService === undefined) this.begin(call, now);
       else this.beginWhenReady(call, coordinationService);
     });
@@ -196,7 +197,7 @@ export class StoreSession<A, R, T> {
     for (const attempt of ended) {
       const result = attempt.answer?.value;
       if (result?.type === "applied") this.finish(attempt.call, result);
-      else this.retry(attempt);
+      else attempt.call.context.runInAsyncScope(this.retry, this, attempt);
     }
   }
 
@@ -270,6 +271,7 @@ interface Dispatch<A, T> {
   readonly copy: A;
   readonly terms: CommandMeta | undefined;
   readonly limits: Limits;
+  readonly context: AsyncContext;
   /** True once the node has got `payload` and `copy`. The log may then keep the one, and the reducer change the other. */
   isHandedOver: boolean;
   resolve(value: T): void;

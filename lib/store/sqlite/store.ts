@@ -36,6 +36,7 @@ import type {
 } from "./program.js";
 import { asTransactionRefused } from "./refusal.js";
 import { actionIn } from "./transitions.js";
+import { inSubscriberContext } from "../../base/context-operators.js";
 
 type ResultOf<T extends AnyTransactions> = ReturnType<T[keyof T]>;
 
@@ -147,6 +148,7 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
   /** Emits the answer of this member's database, and again whenever it changes. Is guarded and ends like `state`. */
   live<A>(query: (sql: Sql) => A): Observable<A> {
     const answers = merge(this.sqlite.machine.current, this.sqlite.member.changes).pipe(
+      inSubscriberContext,
       concatMap(() => this.answerNow(query)),
       distinctUntilChanged<A>(isDeepStrictEqual),
       takeUntil(this.state.pipe(ignoreElements(), endWith(null))),

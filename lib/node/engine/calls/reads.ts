@@ -10,7 +10,7 @@ import type { NodeContext } from "../context.js";
 export const NO_QUERY = Symbol.for("rxraft.noQuery");
 
 /** The error for a read if the state machine has no `query` method. */
-export function missingQueryError(): ConfigError {
+function missingQueryError(): ConfigError {
   const allowed = "a method; without it, the state machine answers no queries";
   return new ConfigError([{ option: "stateMachine.query", value: undefined, allowed }]);
 }
@@ -28,6 +28,13 @@ export class PendingRead extends ClientCall<unknown> {
     timeoutMs: number,
   ) {
     super(startedAt, timeoutMs);
+  }
+
+  /** Returns the state machine's answer, or its promise. */
+  answerFrom(machine: Pick<NodeContext["stateMachine"], "query">): unknown {
+    if (this.query === NO_QUERY) return undefined;
+    if (machine.query === undefined) throw missingQueryError();
+    return machine.query(this.query);
   }
 }
 
@@ -180,11 +187,8 @@ export class ReadTable {
   }
 
   private answer(read: PendingRead): void {
-    const { stateMachine } = this.node;
-    if (read.query === NO_QUERY) return read.resolve(undefined);
     try {
-      if (stateMachine.query === undefined) throw missingQueryError();
-      const answer = stateMachine.query(read.query);
+      const answer = read.answerFrom(this.node.stateMachine);
       if (!isPromise(answer)) return read.resolve(answer);
       answer.then(
         (value) => read.resolve(value),
