@@ -72,14 +72,11 @@ function rootContext(): AsyncContext {
 }
 
 /**
- * Returns a function that runs `work` in the current context, whoever calls it. Unlike `currentContext`, this also works
- * where only an import reaches `AsyncLocalStorage`, because a reaction to a promise runs in the context that has added it.
+ * Like `bindContext`, but `work` may begin a microtask later. This also works where only an import reaches
+ * `AsyncLocalStorage`, because a reaction to a promise runs in the context that has added it.
  */
 export function inCurrentContext<T>(work: () => T | Promise<T>): () => T | Promise<T> {
-  if (builtinModule("node:async_hooks") !== undefined) {
-    const context = currentContext();
-    return () => context.runInAsyncScope(work);
-  }
+  if (builtinModule("node:async_hooks") !== undefined) return bindContext(work);
   let begin: () => void;
   const prepare = (): Promise<T> =>
     new Promise<void>((resolve) => (begin = resolve)).then(() => {

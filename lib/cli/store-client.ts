@@ -2,7 +2,7 @@ import { hostname } from "node:os";
 import { messageOf } from "../base/errors.js";
 import { systemClock } from "../base/ports.js";
 import { HttpLink } from "../remote/client/http-link.js";
-import type { OpenRequest } from "../remote/client/http.js";
+import type { OpenRequest } from "../remote/client/node-http.js";
 import { UnsentError } from "../remote/client/link-errors.js";
 import { openRemoteStore } from "../remote/client/remote-store.js";
 import { newSecret, secureRandom } from "../store/coordination/clock-and-random.js";

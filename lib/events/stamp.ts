@@ -15,10 +15,11 @@ export interface EventSource {
  * @param fold includes the turn already.
  */
 export function stamp(
-  source: EventSource & { readonly clock: Pick<Clock, "wallTime"> },
+  source: EventSource & { readonly clock: Pick<Clock, "wallTime">; readonly stamped?: typeof stampedCopy },
   fold: Fold,
   audience: { readonly observed: boolean },
 ): OperatorFunction<Turn, RaftEvent> {
+  const { stamped = stampedCopy } = source;
   return (turns) =>
     new Observable((subscriber) =>
       turns.subscribe({
@@ -93,9 +94,19 @@ export function stamped(
       return { seq, runId, nodeId, at, wallTime, type, term, count, commitMs };
     }
     default:
-      // The spread must come last. If it came first, this line would take 600 ns.
-      return { seq, runId, nodeId, at, wallTime, ...copyOf(body) };
+      return stampedCopy(body, { runId, nodeId }, seq, at, wallTime);
   }
+}
+
+function stampedCopy(
+  body: RaftEventBody,
+  { runId, nodeId }: EventSource,
+  seq: number,
+  at: number,
+  wallTime: number,
+): RaftEvent {
+  // The spread must come last. If it came first, this line would take 600 ns.
+  return { seq, runId, nodeId, at, wallTime, ...copyOf(body) };
 }
 
 /** A deep copy of plain data. */

@@ -9,7 +9,7 @@ import type { LiveValue, RaftMetrics } from "./metrics.js";
 import { Outbox, type Report } from "./outbox.js";
 import { type Pace, UNPACED } from "./pace.js";
 import { observerOf, type Reporter } from "./reporter.js";
-import { type EventSource, stamp } from "./stamp.js";
+import { type EventSource, stamp, type stamped } from "./stamp.js";
 import { withoutContext } from "../base/async-context.js";
 
 /** What a node did in one step: it took all inputs that had arrived, and these events resulted. */
@@ -39,6 +39,8 @@ export interface EventStreamOptions extends EventSource {
   readonly onUnhandledError?: ((error: unknown) => void) | undefined;
   /** Default: listeners get each turn at once, however long they take. */
   readonly pace?: Pace;
+  /** A node passes this faster way to build its events. The bundle of a page does without it. */
+  readonly stamped?: typeof stamped;
 }
 
 /**

@@ -63,7 +63,7 @@ export class Batcher {
     /** After this time without a request, one more than `maxRequests` may begin. */
     private readonly slowMs = SLOW_MS,
     private readonly clock = BATCH_CLOCK,
-    /** Lets a batch of actions have different credentials. */
+    /** Required for actions, because those of one session may have different credentials. */
     private readonly pipeline?: Pipeline,
   ) {}
 
@@ -96,10 +96,9 @@ export class Batcher {
     });
   }
 
-  /** A slow claim goes on beside its next attempt, and must not hold that up. A single request keeps an order. */
+  /** A slow claim goes on beside its next attempt, and must not hold that up. */
   #mayRequest(queue: Queue): boolean {
-    const { maxRequests } = this;
-    return queue.requests < maxRequests || (maxRequests > 1 && this.clock.now() - queue.requestedAt >= this.slowMs);
+    return queue.requests < this.maxRequests || this.clock.now() - queue.requestedAt >= this.slowMs;
   }
 
   #take(queue: Queue): WaitingCall[] {
@@ -107,9 +106,7 @@ export class Batcher {
     let bytes = 0;
     for (const waiting of queue.waiting) {
       bytes += CALL_BYTES + bytesOf(waiting.call);
-      const fits =
-        batch.length < this.maxCalls && bytes <= MAX_BATCH_BYTES && (this.pipeline || isLikeFirst(waiting, batch));
-      if (batch.length > 0 && !fits) break;
+      if (batch.length > 0 && (batch.length >= this.maxCalls || bytes > MAX_BATCH_BYTES)) break;
       batch.push(waiting);
       queue.waiting.delete(waiting);
     }
@@ -129,9 +126,8 @@ export class Batcher {
       return this.#deliver(calls, request, onLife);
     };
     queue.requests += 1;
-    await (batch.every((waiting) => isLikeFirst(waiting, batch))
-      ? deliver(batch)
-      : this.pipeline?.send(batch, deliver));
+    const isMixed = batch.some(({ identity }) => identity?.bearer !== batch[0]?.identity?.bearer);
+    await (isMixed ? (this.pipeline as Pipeline).send(batch, deliver) : deliver(batch));
     queue.requests -= 1;
     if (queue.waiting.size > 0) this.#flushSoon(queue);
     else if (queue.requests === 0 && !queue.isDue) this.#queues.delete(queue.key);
@@ -139,6 +135,7 @@ export class Batcher {
 
   /** A proxy or a body parser may refuse a batch for its size, although it would take each of the calls. */
   async #deliver(batch: readonly WaitingCall[], signal: CallSignal, onLife: () => void): Promise<void> {
+    // A request for several calls has the tracing headers of the last, and the async context of none.
     const identity = batch.at(-1)?.identity;
     try {
       const answers = await this.send(
@@ -156,10 +153,6 @@ export class Batcher {
       } else for (const waiting of batch) waiting.reject(error);
     }
   }
-}
-
-function isLikeFirst({ identity }: WaitingCall, batch: readonly WaitingCall[]): boolean {
-  return identity?.bearer === batch[0]?.identity?.bearer;
 }
 
 function bytesOf(call: Call): number {

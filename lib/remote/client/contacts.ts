@@ -31,7 +31,7 @@ import type { ClockAndRandom } from "../../store/coordination/clock-and-random.j
 import type { Link } from "../member/protocol.js";
 import { type Feed, MissingQueryError } from "./feed.js";
 import type { Links } from "./links.js";
-import { HELLO_POLICY, PROBE_PAUSE_MS, RESUMED_PATIENCE_MS, STREAM_PAUSE_MS } from "./policies.js";
+import { CREDENTIALS_MS, HELLO_POLICY, PROBE_PAUSE_MS, RESUMED_PATIENCE_MS, STREAM_PAUSE_MS } from "./policies.js";
 import type { Replica, Shown } from "./replica.js";
 import { StreamRetries } from "./stream-retries.js";
 
@@ -87,7 +87,8 @@ function ofCalls({ links, clock, random, backgroundClock = clock }: ContactParts
     after(Math.min(PROBE_PAUSE_MS.max, PROBE_PAUSE_MS.first * 2 ** failures) * (0.5 + random() / 2), backgroundClock);
   const hello = defer(() => {
     const signal = new Interruption();
-    const attempt = { timeoutMs: HELLO_POLICY.attemptMs, signal, identify: links.identifyStore };
+    const deadline = clock.now() + CREDENTIALS_MS;
+    const attempt = { timeoutMs: HELLO_POLICY.attemptMs, deadline, signal, identify: links.identifyStore };
     const answer = links.call("hello", { needsLeader: true }, attempt);
     return from(answer).pipe(finalize(() => signal.abort(null)));
   });

@@ -20,17 +20,10 @@ import { Batcher, type Send } from "./batcher.js";
 import { frameSplitter } from "./frame-splitter.js";
 import { Hedger } from "./hedger.js";
 import { refusalOf, transportError } from "./http-errors.js";
-import {
-  bodyOf,
-  closeIdleConnections,
-  type HttpRequest,
-  type HttpResponse,
-  MAX_BODY_BYTES,
-  type OpenRequest,
-  request,
-} from "./http.js";
+import { bodyOf, type HttpRequest, type HttpResponse, MAX_BODY_BYTES, request } from "./http.js";
 import { CredentialsError, UnsentError } from "./link-errors.js";
 import { answerTo, BALANCED_MEMBERS } from "./links.js";
+import { closeIdleConnections, type OpenRequest } from "./node-http.js";
 import { ConnectionShare } from "./page-connections.js";
 import { clientClock, foreignPageAdvice, hasFewConnections, isPage, isPageHidden } from "./page.js";
 import { Pipeline } from "./pipeline.js";
@@ -64,9 +57,9 @@ export class HttpLink implements Link {
     clientClock,
   );
   /** One batch at a time, so that actions keep their order. Locks don't wait for them. */
-  readonly #actions = new Batcher(1, this.#sendBatch, undefined, undefined, this.#pipeline);
+  readonly #actions = new Batcher(1, this.#sendBatch, Infinity, undefined, this.#pipeline);
   /** These wait for a slow commit, and must not keep new actions out of the log meanwhile. */
-  readonly #repeats = new Batcher(2, this.#sendBatch, REPEATS_GAP_MS, undefined, this.#pipeline);
+  readonly #repeats = new Batcher(1, this.#sendBatch, REPEATS_GAP_MS, undefined, this.#pipeline);
   readonly #locks = new Batcher(2, this.#sendBatch);
   /** A member holds renewals back to merge them, and a release must not wait for that. A page has few connections. */
   readonly #renewals = isPage() ? this.#locks : new Batcher(2, this.#sendBatch);

@@ -1,10 +1,7 @@
 /** One HTTP request: with `node:http` where that exists, and otherwise with `fetch`. Neither follows a redirect. */
-// eslint-disable-next-line rxraft/imports -- only types, so no bundle has this import
-import type { Agent, ClientRequest, IncomingMessage, RequestOptions } from "node:http";
-import { builtinModule } from "../../base/builtin-module.js";
-import { listen } from "../../base/call.js";
 import { concatBytes } from "../../base/chunks.js";
 import type { CallSignal } from "../../base/ports.js";
+import { type OpenRequest, requestWithNode } from "./node-http.js";
 import { isPage, outsideZone } from "./page.js";
 
 /** Base64 of the largest view that a member can be set to send. */
@@ -35,17 +32,9 @@ export interface HttpResponse {
   cancel(): void;
 }
 
-/** Starts a request like `request` of `node:http`. */
-export type OpenRequest = (url: string, options: RequestOptions) => ClientRequest;
-
-interface NodeHttp {
-  readonly request: OpenRequest;
-  readonly globalAgent: Partial<Pick<Agent, "freeSockets">>;
-}
-
 /** In Node.js 20, a call with `fetch` takes much more CPU time than one with `node:http`. */
-export function request(url: string, options: HttpRequest, open = nodeHttp(url)?.request): Promise<HttpResponse> {
-  return open === undefined ? withFetch(url, options) : withNode(open, url, options);
+export function request(url: string, options: HttpRequest, open?: OpenRequest): Promise<HttpResponse> {
+  return (isPage() && open === undefined ? undefined : requestWithNode(url, options, open)) ?? withFetch(url, options);
 }
 
 /** Reads a whole body. @param onLife called for each further part of a body that arrives in several. */
@@ -57,56 +46,6 @@ export async function bodyOf(response: HttpResponse, onLife?: () => void): Promi
     if (chunks.push(chunk) > 1) onLife?.();
   });
   return concatBytes(chunks);
-}
-
-/** Makes the next request to a server open a new connection. `fetch` has no way to do that. */
-export function closeIdleConnections(url: string): void {
-  const { hostname, port, protocol } = new URL(url);
-  const prefix = `${hostname.replace(/^\[|\]$/g, "")}:${port || (protocol === "https:" ? 443 : 80)}:`; // see `Agent.getName`
-  for (const [name, sockets = []] of Object.entries(nodeHttp(url)?.globalAgent.freeSockets ?? {}))
-    if (name.startsWith(prefix)) for (const socket of [...sockets]) socket.destroy();
-}
-
-/** Its requests use the global agent, which keeps connections open, and which a program can give its certificates. */
-function nodeHttp(url: string): NodeHttp | undefined {
-  return isPage()
-    ? undefined
-    : (builtinModule(url.startsWith("https:") ? "node:https" : "node:http") as NodeHttp | undefined);
-}
-
-function withNode(open: OpenRequest, url: string, { headers, body, signal }: HttpRequest): Promise<HttpResponse> {
-  return new Promise((resolve, reject) => {
-    signal.throwIfAborted();
-    const outgoing = open(url, {
-      method: body === undefined ? "GET" : "POST",
-      headers: body === undefined ? headers : { ...headers, "Content-Type": "text/plain" },
-    });
-    const stopListening = listen(signal, () => outgoing.destroy());
-    outgoing.on("response", (incoming) => resolve(responseOf(incoming)));
-    outgoing.on("error", reject).on("close", stopListening).end(body);
-  });
-}
-
-function responseOf(incoming: IncomingMessage): HttpResponse {
-  // Listens at once, because the body may break off before `read` is called.
-  const closed = new Promise((resolve) => incoming.on("close", resolve));
-  return {
-    status: incoming.statusCode ?? 0,
-    header: (name) => String(incoming.headers[name] ?? ""),
-    async read(onChunk) {
-      incoming.on("data", (chunk: Uint8Array) => {
-        try {
-          onChunk(chunk);
-        } catch (error) {
-          incoming.destroy(error as Error);
-        }
-      });
-      await closed;
-      if (incoming.errored !== null || !incoming.readableEnded)
-        throw incoming.errored ?? new Error("the response has broken off");
-    },
-    cancel: () => void incoming.destroy(),
-  };
 }
 
 async function withFetch(

@@ -14,6 +14,7 @@ import { type Identifier, identifier } from "./credentials.js";
 import { CredentialsError, HandlerError, mayBeOfCaller, NoStoreError, UnsentError } from "./link-errors.js";
 import { type Login, Logins } from "./logins.js";
 import { isPage } from "./page.js";
+import { CREDENTIALS_MS } from "./policies.js";
 
 /**
  * Tells the credentials of its caller. Call it only in the async context of the call that needs them.
@@ -91,7 +92,7 @@ export class Links {
   ) {
     this.logins = new Logins(settings.clock);
     this.#identifier = settings.identify ?? identifier({});
-    this.identifyStore = inCurrentContext(() => this.#identifier("store", Infinity));
+    this.identifyStore = inCurrentContext(() => this.#identifier("store", CREDENTIALS_MS));
     this.#position = settings.firstLink ?? Math.floor(settings.random() * links.length); // spreads the clients over the members
   }
 
@@ -109,7 +110,7 @@ export class Links {
   }
 
   /** See `Identify`. The lookups of different users don't wait for each other, but a page has one user at a time. */
-  identify(leftMs = Infinity, token?: string): Identity | Promise<Identity> {
+  identify(leftMs = CREDENTIALS_MS, token?: string): Identity | Promise<Identity> {
     const { isShared, hasSeveralUsers } = this.logins;
     const [source, isOneOfMany] = token ? (["option", hasSeveralUsers] as const) : (["caller", isShared] as const);
     return this.#identifier(source, isOneOfMany && !isPage() ? 0 : Math.max(1, leftMs), token);

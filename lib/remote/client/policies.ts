@@ -20,6 +20,8 @@ export const ACTION_POLICY = { attemptMs: 2_000, steadyAttempts: 2, isLasting };
 export const MIN_OPENING_MS = 250;
 /** For the functions `token` and `headers`. */
 export const LOOKUP_MS = 5_000;
+/** The time that a request without a caller allows for its credentials: for another lookup that hangs, and for its own. */
+export const CREDENTIALS_MS = 2 * LOOKUP_MS;
 export const CLOSE_MS = 500;
 /** For a call that renews a stream, or changes its queries. */
 export const UPKEEP_MS = 2_000;

@@ -1,5 +1,4 @@
 import { defer, endWith, filter, merge, type Observable, Subject, type Subscription } from "rxjs";
-import { withoutContext } from "../../base/async-context.js";
 import { Interruption } from "../../base/call.js";
 import { AccessError, messageOf } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
@@ -167,9 +166,7 @@ export class RemoteState {
     if (member === this.#member) return;
     this.#member = member;
     const { outbox } = this.events;
-    withoutContext(() => {
-      outbox.report({ type: "ConnectionChanged", connection: member === null ? "stale" : "live", member, reason });
-      outbox.flush();
-    });
+    outbox.report({ type: "ConnectionChanged", connection: member === null ? "stale" : "live", member, reason });
+    outbox.flush();
   }
 }

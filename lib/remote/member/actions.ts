@@ -64,9 +64,7 @@ export class Actions {
     if (!(isPromise(verdict) ? await verdict : verdict))
       throw new AccessError("forbidden", "this client may not dispatch this action");
     try {
-      const { session, secret, sequence, isRepeat } = call;
-      const earlier =
-        isRepeat === true ? await this.recall((results) => results.ofCommand(session, secret, sequence), limits) : null;
+      const earlier = call.isRepeat === true ? await this.recallInOrder(call, limits) : null;
       const result = earlier ?? (await this.propose(this.commandOf(call, action, rights.user), limits));
       // The action had no effect, and will find room once its client has the answers to the earlier ones.
       if (result.type === "refused" && result.reason === "beyondWindow")
@@ -82,6 +80,16 @@ export class Actions {
       this.onError(error, "commandCodec or versionOf");
       throw new EncodingError("the member can't encode the action, or tell its version; its log has the reason");
     }
+  }
+
+  /** Each search ends at its own time, but the actions that it has not found must reach the log in order. */
+  private async recallInOrder(
+    { session, secret, sequence }: DispatchRequest,
+    limits: Limits,
+  ): Promise<LoggedResult<Reduced> | undefined> {
+    const recalled = this.recall((results) => results.ofCommand(session, secret, sequence), limits);
+    await this.inOrder(`repeats of ${secret}`, recalled.then(Boolean));
+    return recalled;
   }
 
   private recall(

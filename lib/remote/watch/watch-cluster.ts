@@ -1,5 +1,4 @@
 import { defer, distinctUntilChanged, filter, finalize, map, type Observable, share, startWith, tap } from "rxjs";
-import { inCurrentContext } from "../../base/async-context.js";
 import { anything, checked, oneOf } from "../../base/check.js";
 import { ConfigError, type ConfigProblem, TransportError } from "../../base/errors.js";
 import type { RaftEvent } from "../../core/events.js";
@@ -94,9 +93,7 @@ function settingsOf(urls: unknown, options: WatchOptions): { given: string[]; to
   if (token !== undefined && typeof token !== "function" && !isToken(token))
     problems.push({ option: "token", value: "(hidden)", allowed: TOKEN_RULE });
   const { since } = checked(options, { token: anything(token), since: oneOf(["now", "start"], "now") }, problems);
-  // All subscribers share the requests, so the first must not lend them its login.
-  const ownToken = typeof token === "function" ? inCurrentContext(token) : token;
-  return { given: list.flatMap((url) => urlOf(url) ?? []), token: ownToken, since };
+  return { given: list.flatMap((url) => urlOf(url) ?? []), token, since };
 }
 
 /** Returns the URL without a slash at its end; null if it is not valid. In a page, a path is valid too. */

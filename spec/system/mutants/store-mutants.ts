@@ -87,11 +87,11 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     expectedFailure: /a stale query sees its store's writes/,
   },
   {
-    name: "sends the queries of several users with the credentials of the first",
+    name: "sends the queries of several users with the credentials of one",
     file: "lib/remote/client/batcher.ts",
     edits: [
-      ["? call.secret : identity;", "? call.secret : null;"],
-      [" && waiting.identity === batch[0]?.identity", ""],
+      ["? call.secret : identity?.bearer;", "? call.secret : null;"],
+      ["await (isMixed ?", "await (isMixed && this.pipeline ?"],
     ],
     circumstances: QUERIES,
     expectedFailure: /a call has its caller's credentials/,

@@ -2,8 +2,10 @@ import { Observable, type Subscriber } from "rxjs";
 import { Interruption, listen } from "../../../base/call.js";
 import { AccessError, TransportError } from "../../../base/errors.js";
 import type { CallSignal } from "../../../base/ports.js";
+import { Batcher } from "../../../remote/client/batcher.js";
 import { Hedger } from "../../../remote/client/hedger.js";
 import { UnsentError } from "../../../remote/client/link-errors.js";
+import { Pipeline } from "../../../remote/client/pipeline.js";
 import { queryBatcher } from "../../../remote/client/query-batcher.js";
 import { msgpackCodec } from "../../../base/codec/index.js";
 import { Queue } from "../../../core/queue.js";
@@ -68,12 +70,20 @@ export class SimulatedLink implements Link {
   readonly #codec = msgpackCodec<unknown>();
   readonly #hedger: Hedger;
   readonly #query: ReturnType<typeof queryBatcher>;
+  readonly #actions: Batcher;
 
   constructor(
     readonly name: string,
     private readonly parts: LinkParts,
   ) {
     this.#hedger = new Hedger(parts.process);
+    this.#actions = new Batcher(
+      1,
+      (calls, signal, _, identity) => this.#hedger.send(calls, (own) => this.#send(calls, own, identity), signal),
+      Infinity,
+      parts.process,
+      new Pipeline(() => 4, parts.process),
+    );
     this.#query = queryBatcher(
       (calls, signal, _, identity) =>
         this.#hedger.send(calls, (own) => this.#sendQueries(calls, own, identity), signal),
@@ -87,15 +97,19 @@ export class SimulatedLink implements Link {
 
   async call(call: Call, signal: CallSignal, _onLife?: () => void, identity?: Identity): Promise<Answer> {
     if (call.type === "query") return this.#query(call, signal, undefined, identity);
-    return (await this.#hedger.send([call], (own) => this.#send(call, own, identity), signal))[0] as Answer;
+    // Without a token, each action travels alone, so that the network reorders them.
+    if (call.type === "dispatch" && identity?.headers["Authorization"] !== undefined)
+      return this.#actions.add(call, signal, undefined, identity);
+    return (await this.#hedger.send([call], (own) => this.#send([call], own, identity), signal))[0] as Answer;
   }
 
-  #send(call: Call, signal: CallSignal, identity?: Identity): Promise<Answer[]> {
+  #send(calls: readonly Call[], signal: CallSignal, identity?: Identity): Promise<Answer[]> {
     const { caller } = this.parts;
     const rights = this.parts.rights(identity);
-    return this.#request(call, signal, call.type === "read" || call.type === "hello", async (service, copy, gone) => [
-      await service.answer(copy, caller, rights, gone),
-    ]);
+    const isRead = calls.every(({ type }) => type === "read" || type === "hello");
+    return this.#request(calls, signal, isRead, (service, copies, gone) =>
+      Promise.all(copies.map((copy) => service.answer(copy, caller, rights, gone))),
+    );
   }
 
   /** Some batches meet a member of an earlier release, which answers only the first query. */

@@ -18,7 +18,10 @@ import type { Stores } from "./stores.js";
 
 type SharedStore = RemoteStore<string, TaggedCommand, Counts, typeof QUERIES>;
 
-/** Its visitors share one store. The function `token` finds the visitor in the async context, and often refreshes the token. */
+/**
+ * Its visitors share one store. The function `token` finds the visitor in the async context, and often refreshes the token.
+ * Some calls bring a new token of their own, for any user.
+ */
 export class WebServer {
   isRunning = true;
   #refreshes = 0;
@@ -65,26 +68,30 @@ export class WebServer {
     this.isRunning = false;
   }
 
-  async #visit(store: SharedStore, user: User): Promise<void> {
-    const kind = this.dice.pick(["query", "query", "read", "action", "action", "claim"] as const);
+  async #visit(store: SharedStore, visitor: User): Promise<void> {
+    const kind = this.dice.pick(["query", "query", "read", "action", "action", "burst", "claim"] as const);
+    const hasToken = kind === "burst" || (kind !== "claim" && this.dice.chance(0.3));
+    const user = hasToken ? this.dice.pick(USERS) : visitor;
+    const options = (): { token?: string } => (hasToken ? { token: `${user}-${(this.#refreshes += 1)}` } : {});
     try {
-      if (kind === "query") this.#check(kind, user, (await store.query("search", 0)).user);
-      else if (kind === "read") this.#check(kind, user, await store.read());
-      else if (kind === "action") await this.#dispatch(store, user);
+      if (kind === "query") this.#check(kind, user, (await store.query("search", 0, options())).user);
+      else if (kind === "read") this.#check(kind, user, await store.read(options()));
+      else if (kind === "action") await this.#dispatch(store, user, options());
+      else if (kind === "burst")
+        await Promise.all([1, 2, 3].map(() => this.#dispatch(store, user, options()).catch(throwUnlessExpected)));
       else await (await store.tryLock(user, { ttlMs: 1000 }))?.release();
     } catch (error) {
-      const isOfProxy = error instanceof AccessError && error.message === PROXY_REFUSAL;
-      if (!(isOfProxy || error instanceof ProposalIndeterminateError || isRefusal(error))) throw error;
+      throwUnlessExpected(error);
     }
   }
 
-  async #dispatch(store: SharedStore, user: User): Promise<void> {
+  async #dispatch(store: SharedStore, user: User, options: { token?: string }): Promise<void> {
     const { states } = this.stores;
     const { name } = this.settings;
     const action = states.newAction(name, { ...nextAction(this.dice, user), type: "put" }, user, undefined);
     const call = { lock: null };
     action.calls.add(call);
-    const { index, value } = await store.dispatch(action.tagged).catch((error: unknown) => {
+    const { index, value } = await store.dispatch(action.tagged, options).catch((error: unknown) => {
       if (!(error instanceof ProposalIndeterminateError)) states.refused(action, call);
       throw error;
     });
@@ -97,4 +104,9 @@ export class WebServer {
     this.cluster.count("checked", "call of a shared client");
     return true;
   }
+}
+
+function throwUnlessExpected(error: unknown): void {
+  const isOfProxy = error instanceof AccessError && error.message === PROXY_REFUSAL;
+  if (!(isOfProxy || error instanceof ProposalIndeterminateError || isRefusal(error))) throw error;
 }

@@ -4,7 +4,7 @@ import { type Rights, rightsOf } from "../../../../lib/remote/member/rights.js";
 import type { Member, StoreCluster } from "../../../support/store-cluster.js";
 
 export interface Conditions {
-  /** Whose cookie the requests carry, unless the header X-Visitor names another user. */
+  /** Whose cookie the requests carry, unless a token or the header X-Visitor names another user. */
   user: string;
   /** True while the clients make calls for visitors. */
   isShared: boolean;
@@ -35,6 +35,11 @@ const PACKET_BYTES = 8_000;
 /** Like HAProxy, the gateway tells a member late that a client has left its stream. */
 const LINGER_MS = 3_000;
 
+export function loginOf(init: RequestInit | undefined): string {
+  const headers = new Headers(init?.headers);
+  return headers.get("Authorization")?.replace("Bearer ", "") ?? headers.get("X-Visitor") ?? "";
+}
+
 /** All that lies between one client's `fetch` and the members' services. */
 export class Gateway {
   /** These two leave out the requests of visitors. */
@@ -49,13 +54,13 @@ export class Gateway {
   constructor(
     private readonly cluster: StoreCluster,
     private readonly conditions: Conditions,
-    private readonly grantOf: (user: string) => object,
+    private readonly grantOf: (user: string, login: string) => object,
   ) {}
 
   async fetch(url: URL, init: RequestInit): Promise<Response> {
     const { clock } = this.cluster;
     const { latencyMs, statusFor } = this.conditions;
-    const login = new Headers(init.headers).get("X-Visitor") ?? "";
+    const login = loginOf(init);
     const status = statusFor[login] ?? this.conditions.status;
     const visitor = /^(\w+)/.exec(login)?.[1];
     const user = visitor ?? this.conditions.user;
@@ -79,7 +84,7 @@ export class Gateway {
       });
 
     const { readable, send } = this.pipeFrom(member, signal, count);
-    const connection = { member, rights: rightsOf(this.grantOf(user)), signal, send };
+    const connection = { member, rights: rightsOf(this.grantOf(user, login)), signal, send };
     const content = body === "" ? undefined : CODEC.decode(Buffer.from(body, "base64"));
     const isStream = url.pathname === "/stream";
     if (this.conditions.frozen !== member.id)

@@ -67,6 +67,7 @@ export class World {
   /** The login of a server's visitor: the user, and after a dash anything. */
   readonly visitor = new AsyncLocalStorage<{ login: string }>();
   readonly forVisitors = { headers: () => ({ "X-Visitor": this.visitor.getStore()?.login }) };
+  allow: (action: Action, login: string) => boolean = () => true;
   readonly warnings = jest.spyOn(process, "emitWarning").mockReturnValue().mock.calls;
   private readonly gateways: Gateway[] = [];
   private readonly clients: Client[] = [];
@@ -111,10 +112,10 @@ export class World {
 
   async connect(options: ConnectOptions): Promise<{ store: Client; gateway: Gateway }> {
     const { cluster, conditions } = this;
-    const gateway = new Gateway(cluster, conditions, (user) => ({
+    const gateway = new Gateway(cluster, conditions, (user, login) => ({
       user,
       view: ({ tick }: State) => ({ user, rows: ROWS, tick }),
-      allow: true,
+      allow: (action: Action) => this.allow(action, login),
       locks: true,
       queries: () => true,
     }));
@@ -123,6 +124,12 @@ export class World {
     const store = await cluster.run(connect<Sight, Action>(urls, options));
     this.clients.push(store);
     return { store, gateway };
+  }
+
+  /** Puts a function between the clients and their gateways. */
+  intercept(around: (init: RequestInit, send: () => Promise<Response>) => Promise<Response>): void {
+    const inner = defined(jest.mocked(fetch).getMockImplementation());
+    jest.mocked(fetch).mockImplementation((input, init = {}) => around(init, () => inner(input, init)));
   }
 
   as<T>(login: string, work: () => T): T {
