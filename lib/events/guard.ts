@@ -1,5 +1,5 @@
 import { Observable, type Observer, type OperatorFunction, type Subscription } from "rxjs";
-import { FatalError, RaftError } from "../base/errors.js";
+import { RaftError } from "../base/errors.js";
 import { isPromise } from "../base/ports.js";
 import type { ListenerFailures } from "./failures.js";
 import type { LiveValue } from "./metrics.js";
@@ -139,6 +139,7 @@ function catching<T>(observer: Partial<Observer<T>>, failures: Failures, guard: 
 
 /** A call that fails inside a pipe, such as a refused `dispatch`, is the exception of an operator. */
 function isFatal(error: unknown, { failures, ownError }: Guard): boolean {
-  if (failures?.isEveryErrorFatal === true || error instanceof FatalError) return true;
-  return error instanceof RaftError && (error === ownError || failures?.hasNodeFailed?.() === true);
+  if (failures?.isEveryErrorFatal === true) return true;
+  if (!(error instanceof RaftError)) return false;
+  return error === ownError || error.code === "RAFT_FATAL" || failures?.hasNodeFailed?.() === true;
 }

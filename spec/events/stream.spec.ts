@@ -1,5 +1,18 @@
-import { config, type Connectable, finalize, map, publish, ReplaySubject, skip, Subject, Subscriber, take } from "rxjs";
-import { FatalError } from "../../lib/base/errors.js";
+import {
+  concatMap,
+  config,
+  type Connectable,
+  finalize,
+  map,
+  publish,
+  ReplaySubject,
+  skip,
+  Subject,
+  Subscriber,
+  take,
+  throwError,
+} from "rxjs";
+import { ActionRefusedError, FatalError, StoppedError, StorageError } from "../../lib/base/errors.js";
 import { nullReporter, systemClock } from "../../lib/base/ports.js";
 import type { RaftEvent } from "../../lib/core/events.js";
 import { ofType } from "../../lib/events/operators.js";
@@ -9,6 +22,7 @@ import { viewsOf } from "../../lib/events/views.js";
 import { body, electedIn, EVENT_TYPES } from "../support/events.js";
 import { FakeNode } from "../support/fake-node.js";
 import { recorded } from "../support/recorded.js";
+import { guarded } from "../../lib/events/guard.js";
 
 const ONE = [body("ReadServed")];
 const seqOf = (event: RaftEvent) => event.seq;
@@ -247,6 +261,31 @@ describe("a bug in a subscriber", () => {
     const fault = new FatalError("append", { cause: "disk" });
     stream.events.pipe(map(seqOf)).subscribe();
     expect([rethrownBy(() => stream.fail(fault)), unhandled]).toEqual([[fault], []]);
+  });
+
+  test("includes a call that is refused inside a pipe", () => {
+    const { stream, unhandled } = runningStream();
+    const refusal = new ActionRefusedError("out of stock");
+    stream.events.pipe(concatMap(() => throwError(() => refusal))).subscribe();
+    expect([rethrownBy(() => stream.turn(...ONE)), unhandled]).toEqual([[], [refusal]]);
+  });
+
+  test("does not include a call that fails because the node has", () => {
+    const { stream, unhandled } = runningStream();
+    const stopped = new StoppedError("failed");
+    stream.events.pipe(concatMap(() => throwError(() => stopped))).subscribe();
+    const rethrown = rethrownBy(() => stream.fail(new FatalError("append", { cause: "disk" })));
+    expect([rethrown, unhandled]).toEqual([[stopped], []]);
+  });
+
+  test("does not include an error with which rxraft ends the stream itself", () => {
+    const { stream, unhandled } = runningStream();
+    const compacted = new StorageError("read", "the entry is compacted");
+    const entries = guarded(
+      throwError(() => compacted),
+      stream.failures,
+    );
+    expect([rethrownBy(() => entries.pipe(take(1)).subscribe()), unhandled]).toEqual([[compacted], []]);
   });
 
   test("leaves `this` in an Observer, and `connect` on a published stream", () => {

@@ -12,6 +12,7 @@ import type { StateChange } from "./changes.js";
 import { fillTheGap, type Migration, type Migrations } from "./migrations.js";
 import { formOf, type StateForm } from "./state-form.js";
 import { timerEdits } from "./timer-edits.js";
+import { withoutContext } from "../../base/async-context.js";
 
 /** A replay that runs `up` this often is worth a warning. */
 const MANY_RESULTS = 1_000;
@@ -174,7 +175,10 @@ export class Evolution<S, A> {
   upToDate(state: S, version = this.version): S {
     this.requireRightBeginning();
     if (version >= this.newest) return state;
-    const next = version === this.version ? this.tryNext(state) : this.migrated(state, version + 1);
+    // The first reader may get here, but all share the result.
+    const next = withoutContext(() =>
+      version === this.version ? this.tryNext(state) : this.migrated(state, version + 1),
+    );
     return this.upToDate(next, version + 1);
   }
 

@@ -2,7 +2,6 @@ import { BehaviorSubject } from "rxjs";
 import { isEqual } from "../../base/codec/patch.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { Evolution } from "./evolution.js";
-import { withoutContext } from "../../base/async-context.js";
 
 export interface Shown<S> {
   readonly state: S;
@@ -76,7 +75,7 @@ export class ShownState<S> {
     return {
       index,
       get state() {
-        return (known ??= { state: withoutContext(migrated) }).state;
+        return (known ??= { state: migrated() }).state;
       },
     };
   }

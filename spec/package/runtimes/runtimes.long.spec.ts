@@ -22,7 +22,8 @@ const DENO_NOTICE = /^Deno.serve: request.signal aborts on successful responses.
 let project: string;
 beforeAll(async () => {
   project = await emptyProject();
-  for (const script of ["member.mjs", "client.mjs"]) cpSync(join(__dirname, script), join(project, script));
+  for (const script of ["member.mjs", "client.mjs", "contexts.mjs"])
+    cpSync(join(__dirname, script), join(project, script));
 });
 afterAll(() => rmSync(project, { recursive: true, force: true }));
 
@@ -77,6 +78,13 @@ for (const [runtime, flags] of Object.entries(RUNTIMES))
         lines: ['{"sum":305,"online":0}'],
       });
       for (const id of IDS) await metricsWhen(id, ({ application }) => application?.streams === 0);
+    });
+
+    it("keep the async contexts of visitors apart", async () => {
+      expect(await run("contexts.mjs").ended).toMatchObject({
+        code: 0,
+        lines: ["reducer: nobody", "subscriber of ann: ann", "subscriber of bob: bob"],
+      });
     });
 
     it("serve events, the dashboard and a backup, and refuse a body that is too large", async () => {
