@@ -34,6 +34,11 @@ export interface PlainSqlOptions<Q = NoQueries, Orm = never> extends CommonOptio
   readonly orm?: (connection: never) => Orm;
   /** What `query` and `follow` may ask, also from clients. They only read. */
   readonly queries?: Q & Queries<QueryContext<NoInfer<Orm>>>;
+  /**
+   * Promises that the queries read only the database, their argument and their user. A write then skips the followed
+   * queries that don't read its tables, even if there are 100 or fewer. Default false.
+   */
+  readonly pureQueries?: boolean | undefined;
   /** The option of `openSqlite`. It counts only until such a cluster has changed over. */
   readonly since?: Readonly<Record<string, number | undefined>>;
 }
@@ -83,8 +88,16 @@ export async function openDatabaseIn<T extends DatabaseTransactions<Orm>, Q, Orm
   onCreated?: OnCreated,
 ): Promise<DatabaseStore<T, Q>> {
   checkOptions(options, "openDatabase");
-  const { transactions = {}, since = {}, orm, timerMigrations = {} } = options;
-  const program = { migrations: [...options.migrations], transactions, since, orm, timerMigrations, logsEffects: true };
+  const { transactions = {}, since = {}, orm, timerMigrations = {}, pureQueries = false } = options;
+  const program = {
+    migrations: [...options.migrations],
+    transactions,
+    since,
+    orm,
+    timerMigrations,
+    pureQueries,
+    logsEffects: true,
+  };
   const store = await openMember(options, onCreated, {
     program,
     directory,

@@ -27,15 +27,20 @@ const NAMES = ["node", "migrations", "transactions", "since", "queries", "sessio
 
 /** The values inside `node` are checked when the node is created. @throws {ConfigError} */
 export function checkOptions(options: unknown, of: "openDatabase" | "openSqlite"): void {
-  const problems = unknownOptions(options, of === "openDatabase" ? [...NAMES, "orm", "timerMigrations"] : NAMES);
+  const problems = unknownOptions(
+    options,
+    of === "openDatabase" ? [...NAMES, "orm", "timerMigrations", "pureQueries"] : NAMES,
+  );
   if (isRecord(options)) {
-    const { node, queries, sessions = {}, onCreated, orm } = options;
+    const { node, queries, sessions = {}, onCreated, orm, pureQueries = false } = options;
     // `transactions: undefined` stays an error, because it usually comes from a wrong import.
     const program = of === "openDatabase" ? { transactions: {}, ...options } : options;
     problems.push(...programProblems(program, of === "openSqlite"), ...queryProblems(queries));
     problems.push(...unknownOptions(sessions, Object.keys(DEFAULT_SESSION_LIMITS), "sessions"));
     for (const [option, value] of Object.entries({ onCreated, orm }))
       if (value !== undefined && typeof value !== "function") problems.push({ option, value, allowed: "a function" });
+    if (typeof pureQueries !== "boolean")
+      problems.push({ option: "pureQueries", value: pureQueries, allowed: "true or false" });
     if (!isRecord(node) || "stateMachine" in node)
       problems.push({ option: "node", value: node, allowed: "{ id, peers, dataDir }, without a stateMachine" });
   }

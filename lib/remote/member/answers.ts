@@ -66,6 +66,10 @@ export class Answers {
     private readonly user: string,
   ) {}
 
+  get size(): number {
+    return this.asked.size;
+  }
+
   /** True if the client must be sent something, even if the state has not changed. */
   get isOwed(): boolean {
     return this.failures.size > 0 || [...this.asked.values()].some(({ sent }) => sent === null);
@@ -115,7 +119,7 @@ export class Answers {
   update(viewBytes: ViewBytes): News[] {
     const frames = new Map<number, Uint8Array>();
     const done: Asked[] = [];
-    const maySkip = !this.isOverdue;
+    const maySkip = !this.isOverdue && this.parts.tableVersions?.maySkipAmong() === true;
     let hasSkippedWrite = false;
     let spentMs = 0;
     for (const query of this.asked.values()) {

@@ -1,7 +1,7 @@
-import type { Observable } from "rxjs";
+import { filter, firstValueFrom, merge, type Observable } from "rxjs";
 import { READ_OPTIONS, type ReadOptions, readTimeoutOf, timeoutOf } from "../../base/call.js";
 import { refuseUnknownOptions } from "../../base/check.js";
-import { TimeoutError } from "../../base/errors.js";
+import { StoppedError, TimeoutError } from "../../base/errors.js";
 import { judge } from "../../base/judgement.js";
 import type { Clock } from "../../base/ports.js";
 import { defaultCommandCodec, frozenDecoder, viewCodec } from "../../base/codec/index.js";
@@ -17,6 +17,7 @@ import { type Question, questionOf } from "./question.js";
 import type { QueryRunner } from "./runner.js";
 import type { TableVersions } from "./table-versions.js";
 import { TimeSlice } from "./time-slice.js";
+import { after } from "../../base/waits.js";
 
 interface MemberQueriesParts {
   readonly runner: QueryRunner;
@@ -36,9 +37,11 @@ interface MemberQueriesParts {
 }
 
 const QUERY_OPTIONS = [...READ_OPTIONS, "user"];
+/** The pause after a refused read, as on a member that is catching up. */
+const RETRY_MS = 250;
 
 /**
- * The queries of a member's own code. They run with each change, as the subscribers of `state` do. A database skips those
+ * The queries of a member's own code. They run with each change, as the subscribers of `state` do. A database may skip those
  * whose tables it has not written. They run later in the background, because they may also read a variable or the clock.
  */
 export class MemberQueries {
@@ -68,7 +71,7 @@ export class MemberQueries {
       failures,
       diff: memberPatchBetween,
       userOf(options) {
-        refuseUnknownOptions(options, ["user"]);
+        refuseUnknownOptions(options, QUERY_OPTIONS); // a wrapper may pass the same options to `query` and `follow`
         return userOf(options);
       },
       admit: ({ name }) => runner.require(name),
@@ -116,10 +119,15 @@ export class MemberQueries {
         (error: unknown) => ({ error }),
       );
       if (failure?.error instanceof TimeoutError) continue;
-      const after = this.begunId;
+      if (failure !== null && judge(failure.error) === "again" && !(failure.error instanceof StoppedError)) {
+        const abandoned = this.followed.changed.pipe(filter(() => this.followed.size === 0));
+        if (this.followed.size > 0) await firstValueFrom(merge(after(RETRY_MS, this.parts.clock), abandoned));
+        continue;
+      }
+      const afterId = this.begunId;
       this.begunId = id;
-      if (failure === null) this.refresh(after);
-      else this.followed.show((query) => (query.id > after && query.id <= id ? failure : undefined));
+      if (failure === null) this.refresh(afterId);
+      else this.followed.show((query) => (query.id > afterId && query.id <= id ? failure : undefined));
     }
     this.isReading = false;
   }

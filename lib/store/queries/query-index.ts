@@ -39,11 +39,13 @@ export class QueryIndex {
     if (this.size === 0) this.versions.watchers.delete(this);
   }
 
-  /** Returns the queries whose tables were written since the last call, in the order in which they were followed. */
+  /** Returns the queries that must run for the writes since the last call, in the order in which they were followed. */
   takeAffected(): FollowedQuery[] {
     const affected = new Set<FollowedQuery>();
+    // Clients don't count here, so that their number changes nothing for the member's own code.
+    const runsAll = !this.versions.maySkipAmong([this]);
     for (const [table, queries] of this.byTable)
-      if (table === null || this.versions.isWrittenSince(table, this.takenVersion))
+      if (runsAll || table === null || this.versions.isWrittenSince(table, this.takenVersion))
         for (const query of queries) affected.add(query);
     this.takenVersion = this.versions.version;
     return [...affected].sort((a, b) => a.id - b.id);

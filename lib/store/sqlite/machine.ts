@@ -40,6 +40,7 @@ import type { MemberProgram, Sql, SqliteState } from "./program.js";
 import { isTransition, transitionOf } from "./transitions.js";
 import { VersionWatch } from "./versions.js";
 import { commitFailed, type Warning } from "./warnings.js";
+import { TableVersions } from "../queries/table-versions.js";
 
 /** Without a function, the answer is the `SqliteState`. */
 export type Query = ((sql: Sql) => unknown) | undefined;
@@ -96,7 +97,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     upkeep: () => this.disk.upkeep,
     reading: (read) => this.reading(read),
   });
-  readonly tracker = new TableTracker();
+  readonly tracker: TableTracker;
   readonly access: Access;
   /** The tag of all queries. It outlasts a restore. */
   readonly sql: Sql;
@@ -108,6 +109,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   private place: Opened | null = null;
 
   constructor(private readonly parts: MachineParts) {
+    this.tracker = new TableTracker(new TableVersions(parts.program.pureQueries));
     const { program, clock, compares = false } = parts;
     this.access = new Access(
       this.tracker.tracking((text, values, shape) =>

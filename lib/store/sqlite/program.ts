@@ -49,6 +49,7 @@ export interface MemberProgram {
   readonly since?: Readonly<Record<string, number | undefined>>;
   readonly orm?: ((connection: never) => unknown) | undefined;
   readonly timerMigrations?: Readonly<Record<number, (action: never, name: string) => unknown>>;
+  readonly pureQueries?: boolean;
   /** True for `openDatabase`. */
   readonly logsEffects?: boolean;
 }

@@ -11,7 +11,7 @@ import { ManualClock } from "../../support/manual-clock.js";
 
 /** Has one query, whose argument is the table that it reads. */
 function database() {
-  const [clock, tableVersions] = [new ManualClock(), new TableVersions()];
+  const [clock, tableVersions] = [new ManualClock(), new TableVersions(true)];
   const shown = new BehaviorSubject<{ readonly state: unknown; readonly index: number }>({ state: null, index: 1 });
   const runs: string[] = [];
   const rows = (_: unknown, table: string) => (runs.push(table), tableVersions.noteRead([table]));

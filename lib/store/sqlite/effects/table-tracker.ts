@@ -1,5 +1,5 @@
 import type { Committed } from "../../../base/ports.js";
-import { type Tables, TableVersions, unionOf } from "../../queries/table-versions.js";
+import { type Tables, type TableVersions, unionOf } from "../../queries/table-versions.js";
 import type { Database } from "../driver.js";
 import { isKind } from "./entries.js";
 import { StatementTables } from "./statement-tables.js";
@@ -7,10 +7,11 @@ import type { Execute } from "./statements.js";
 
 /** Notes in `versions` which tables followed queries read, and which ones applied entries write. */
 export class TableTracker {
-  readonly versions = new TableVersions();
   private db: Database | null = null;
   /** Made when a query is first followed with this schema and connection. */
   private statements: StatementTables | null = null;
+
+  constructor(readonly versions: TableVersions) {}
 
   /** @param db null before the changeover, when the log doesn't say what is written. */
   connect(db: Database | null): void {

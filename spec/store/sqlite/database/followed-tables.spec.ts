@@ -46,6 +46,7 @@ async function following(query: Query, schema = SCHEMA, ids = ["a"]) {
     migrations: [schema],
     orm: (connection: Connection) => connection,
     queries: { query },
+    pureQueries: true,
     transactions: {
       execute,
       attempt,

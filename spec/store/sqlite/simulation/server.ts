@@ -101,7 +101,7 @@ export class Server {
     const bank = await withPatches([watch], () =>
       openDatabaseIn<Release["transactions"], Release["queries"], undefined>(
         this.directory,
-        { ...release, node: node as never },
+        { ...release, pureQueries: this.id !== "a", node: node as never },
         ({ events }) => events.subscribe({ next: (event) => world.events.next(event), error: world.fail }),
       ),
     );
