@@ -61,7 +61,7 @@ export class Batcher {
     private readonly maxRequests: number,
     private readonly send: Send,
     /** After this time without a request, one more than `maxRequests` may begin. */
-    private readonly slowMs = SLOW_MS,
+    private readonly slowMs = maxRequests > 1 ? SLOW_MS : Infinity,
     private readonly clock = BATCH_CLOCK,
     /** Required for actions, because those of one session may have different credentials. */
     private readonly pipeline?: Pipeline,
