@@ -135,6 +135,7 @@ export class Links {
     const refusals: unknown[] = [];
     /** The failures that other callers may not have, and so must not see. */
     const ownProblems: [Link, string][] = [];
+    let isAsStore = true;
     let Failure = TransportError;
     let round = this.count;
     for (let tried = 0; tried < round && (tried === 0 || clock.now() < deadline); tried += 1) {
@@ -162,7 +163,7 @@ export class Links {
         const isAborted = attempt.signal?.aborted === true;
         if (isAborted || (judgement === "again" && !(error instanceof UnsentError))) onDoubt?.(error);
         const identity = sent.departure?.identity;
-        const isAsStore = attempt.identify === this.identifyStore || (identity && identity.bearer === this.#ownBearer);
+        isAsStore = attempt.identify === this.identifyStore || (!!identity && identity.bearer === this.#ownBearer);
         const isOwnProblem = !isAsStore && (identity === undefined || mayBeOfCaller(thrown));
         // A member's own refusal concerns one call. That of a middleware or of `authorize` shuts its credentials out.
         if (answer === undefined && error instanceof AccessError)
@@ -187,7 +188,8 @@ export class Links {
     const needsAll = type === "schedule" ? NoStoreError : ConfigError;
     const refusal = refusals.find((error) => !(error instanceof needsAll) || refusals.length === round);
     if (refusal !== undefined) throw refusal as Error;
-    if (ownProblems.length > 0) this.suspicions.next();
+    // A visitor's last attempt may have been too short for any member.
+    if (ownProblems.length > 0 || (!isAsStore && deadline >= (attempt.deadline ?? Infinity))) this.suspicions.next();
     else this.answering.next(null);
     // A member whose share of the time was too short needs a longer attempt, which a `TimeoutError` brings.
     const isTimeUp = attempt.deadline !== undefined && deadline - clock.now() < attempt.timeoutMs / 4;

@@ -73,12 +73,15 @@ describe("the page of options", () => {
 
   it("has exactly the options of calls", () => {
     expect(options.names("option", "Calls")).toEqual(
-      membersOf(
-        "store/interface.ts#DispatchOptions",
-        "store/user-option.ts#UserOptions",
-        "base/call.ts#ReadOptions",
-        "base/call.ts#MembershipOptions",
-      ),
+      [
+        ...membersOf(
+          "store/interface.ts#DispatchOptions",
+          "store/user-option.ts#UserOptions",
+          "base/call.ts#ReadOptions",
+          "base/call.ts#MembershipOptions",
+        ),
+        "token", // of `RemoteStore`, where its type has no name
+      ].sort(),
     );
   });
 

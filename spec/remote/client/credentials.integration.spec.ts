@@ -80,6 +80,13 @@ describe("one visitor's failure", () => {
     expect([calls, notes]).toMatchObject([[{ error }, { error }], ["live"]]);
   });
 
+  test("leaves it live if the visitor's time runs out before any member can answer", async () => {
+    const { store } = await world.connect({ state: false });
+    world.conditions.latencyMs = 50;
+    await expect(run(store.read({ token: "eve", timeoutMs: 10 }))).rejects.toThrow(TimeoutError);
+    expect(store.connection.value).toBe("live");
+  });
+
   test.each([401, 500])("makes it stale if its own login gets status %i too", async (status) => {
     const { store } = await world.connect({ state: false, token: visitor });
     world.conditions.status = status;
