@@ -12,10 +12,14 @@ export function inSubscriberContext<T>(source: Observable<T>): Observable<T> {
   return new Observable((subscriber) => source.subscribe(bindSubscriber(subscriber)));
 }
 
-/** Changes the subscriber in place, because a wrapper would hide from a synchronous source that it has unsubscribed. */
-export function bindSubscriber<T>(subscriber: Subscriber<T>): Subscriber<T> {
+/**
+ * Changes the subscriber in place, because a wrapper would hide from a synchronous source that it has unsubscribed.
+ * @param isBound returns false while a value must keep the context of its emitter.
+ */
+export function bindSubscriber<T>(subscriber: Subscriber<T>, isBound = (): boolean => true): Subscriber<T> {
   const context = currentContext();
-  subscriber.next = bindContext(subscriber.next.bind(subscriber), context);
+  const next = subscriber.next.bind(subscriber);
+  subscriber.next = (value) => (isBound() ? context.runInAsyncScope(next, undefined, value) : next(value));
   subscriber.error = bindContext(subscriber.error.bind(subscriber), context);
   subscriber.complete = bindContext(subscriber.complete.bind(subscriber), context);
   return subscriber;

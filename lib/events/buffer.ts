@@ -7,14 +7,14 @@ import {
   type SchedulerLike,
   subscribeOn,
 } from "rxjs";
+import { currentContext } from "../base/async-context.js";
+import { subscribeIn } from "../base/context-operators.js";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError, OverloadedError } from "../base/errors.js";
 import { fieldsOf } from "../base/fields.js";
 import { Ring } from "../base/ring.js";
 import type { RaftEvent } from "../core/events.js";
 import type { RaftMetrics } from "./metrics.js";
-import { currentContext } from "../base/async-context.js";
-import { subscribeIn } from "../base/context-operators.js";
 
 /** Takes the place of dropped events in a stream. Their `seq` numbers run from `from` through `to`. */
 export interface EventsMissed {

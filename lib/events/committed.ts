@@ -1,4 +1,5 @@
 import { Observable } from "rxjs";
+import { withoutContext } from "../base/async-context.js";
 import { checkSignal, type CommittedOptions } from "../base/call.js";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError } from "../base/errors.js";
@@ -56,7 +57,8 @@ export function committedEntries<C>(
         for (const { index, term, kind, payload } of entries) {
           if (isClosed(subscriber)) return;
           reader.next = index + 1;
-          if (kind === "command") subscriber.next({ index, term, command: codec.decode(payload) });
+          if (kind === "command")
+            subscriber.next({ index, term, command: withoutContext(() => codec.decode(payload)) });
           const pause = log.pause?.();
           if (pause !== undefined) await pause;
         }

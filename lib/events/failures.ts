@@ -1,5 +1,5 @@
 import { config } from "rxjs";
-import { messageOf } from "../base/errors.js";
+import { messageOf, RaftError } from "../base/errors.js";
 import type { Term } from "../core/entry.js";
 import type { RaftEventBody } from "../core/events.js";
 
@@ -11,12 +11,13 @@ export class ListenerFailures {
   private count = 0;
   private message = "";
   private mayReport = false;
+  private readonly streamErrors = new WeakSet<RaftError>();
 
   /** @param report publishes the event that `take` returns. It is never called during a turn. */
   constructor(
     private readonly onUnhandledError: (error: unknown) => void = reportUnhandled,
     private readonly report: () => void,
-    readonly hasNodeFailed: () => boolean,
+    private readonly hasNodeFailed: () => boolean,
   ) {}
 
   /** Returns the function that takes the exceptions of one listener. Only its first goes to `onUnhandledError`. */
@@ -33,6 +34,20 @@ export class ListenerFailures {
         // `SubscriberFailed` still reports the listener's exception.
       }
     };
+  }
+
+  /** Called with the error that ends one of the node's streams, before its subscriber gets it. */
+  noteStreamError(error: unknown): void {
+    if (error instanceof RaftError) this.streamErrors.add(error);
+  }
+
+  /**
+   * True if an error that finds no error handler must follow the rule of RxJS, and end the process. A call that fails
+   * inside a pipe, such as a refused `dispatch`, is only the exception of an operator.
+   */
+  isFatal(error: unknown): boolean {
+    if (!(error instanceof RaftError)) return false;
+    return this.streamErrors.has(error) || error.code === "RAFT_FATAL" || this.hasNodeFailed();
   }
 
   /** Called after each turn. */

@@ -1,25 +1,20 @@
-import { Observable, type Observer, type OperatorFunction, type Subscription } from "rxjs";
-import { RaftError } from "../base/errors.js";
+import { Observable, type Observer, type OperatorFunction, type Subscription, tap } from "rxjs";
+import { currentContext } from "../base/async-context.js";
+import { bindSubscriber, inSubscriberContext } from "../base/context-operators.js";
 import { isPromise } from "../base/ports.js";
 import type { ListenerFailures } from "./failures.js";
 import type { LiveValue } from "./metrics.js";
-import { currentContext } from "../base/async-context.js";
-import { bindSubscriber } from "../base/context-operators.js";
 
-interface Failures extends Pick<ListenerFailures, "ofListener"> {
-  /** True if every error that finds no error handler follows the rule of RxJS. */
-  readonly isEveryErrorFatal?: boolean;
-  hasNodeFailed?(): boolean;
-}
+type Failures = Pick<ListenerFailures, "ofListener" | "isFatal">;
 
 /** What a stream shares with all pipes that start at it. */
 interface Guard {
   /** Without it, exceptions follow the rule of RxJS. */
   readonly failures: Failures | undefined;
-  /** Counts the subscriptions that were bound to their async context. */
-  bound: number;
-  /** The latest error of the stream itself, as opposed to that of an operator. */
-  ownError?: unknown;
+  /** The subscriptions to the stream itself are numbered from 1. This is the latest number. */
+  subscriptions: number;
+  /** The number of the subscription that is getting a value at the moment; 0 if none is. */
+  receiver: number;
 }
 
 /**
@@ -29,20 +24,21 @@ interface Guard {
  * This covers the handlers of the stream and of every pipe that starts at it, also async ones. If rxraft itself ends
  * the stream, as when the node fails, an error that finds no error handler still follows the rule of RxJS.
  *
- * Each subscriber runs in the async context in which it has subscribed.
+ * Each subscriber gets the values in the async context in which it has subscribed.
  */
-export function guarded<T>(source: Observable<T>, failures: Failures | undefined): Observable<T> {
-  const guard = { failures, bound: 0 };
-  return new Guarded(shielded(source, guard), guard);
+export function guarded<T>(source: Observable<T>, failures: ListenerFailures | undefined): Observable<T> {
+  return new Guarded(...shielded(source, failures));
 }
 
 /**
  * Like `guarded`, for the values of a job. An error without a handler is not caught: it has ended the job, and a leader
  * that went on without its job would keep every other node from running it.
  */
-export function guardedJob<T>(source: Observable<T>, failures: Failures | undefined): Observable<T> {
-  const strict = failures && { ofListener: () => failures.ofListener(), isEveryErrorFatal: true };
-  return new Guarded(source, { failures: strict, bound: 0 });
+export function guardedJob<T>(source: Observable<T>, failures: ListenerFailures | undefined): Observable<T> {
+  if (failures === undefined) return source;
+  const strict = { ofListener: () => failures.ofListener(), isFatal: () => true };
+  const values = source.pipe(tap({ error: (error: unknown) => failures.noteStreamError(error) }));
+  return new Guarded(values, { failures: strict, subscriptions: 0, receiver: 0 });
 }
 
 class Guarded<T> extends Observable<T> {
@@ -50,15 +46,7 @@ class Guarded<T> extends Observable<T> {
   private readonly guard: Guard;
 
   constructor(values: Observable<T>, guard: Guard) {
-    super((subscriber) => {
-      const { bound } = guard;
-      subscriber.add(values.subscribe(subscriber));
-      // A subscription is bound once, as near to the source as it gets: a `share` may keep it from reaching `shielded`.
-      // Binding it again would take away the emitter's context from the values that a pipe merges in.
-      if (guard.bound !== bound) return;
-      guard.bound += 1;
-      bindSubscriber(subscriber);
-    });
+    super((subscriber) => values.subscribe(subscriber));
     this.guard = guard;
   }
 
@@ -68,15 +56,15 @@ class Guarded<T> extends Observable<T> {
     complete?: (() => void) | null,
   ): Subscription {
     const observer = typeof first === "object" && first !== null ? first : { next: first, error, complete };
-    const { guard } = this;
-    if (guard.failures === undefined || isSubscriber(observer)) return super.subscribe(observer as Observer<T>);
-    return super.subscribe(catching(observer as Partial<Observer<T>>, guard.failures, guard));
+    const { failures } = this.guard;
+    if (failures === undefined || isSubscriber(observer)) return super.subscribe(observer as Observer<T>);
+    return super.subscribe(catching(observer as Partial<Observer<T>>, failures));
   }
 
   override pipe(...operators: OperatorFunction<never, unknown>[]): Observable<never> {
     const piped = super.pipe(...(operators as [])) as Observable<never>;
     const isPlain = Object.getPrototypeOf(piped) === Observable.prototype; // not a Subject, and not connectable
-    return isPlain ? new Guarded(piped, this.guard) : piped;
+    return isPlain ? new Guarded(keepingContexts(piped, this.guard), this.guard) : piped;
   }
 }
 
@@ -85,10 +73,9 @@ export class CurrentValue<T> extends Guarded<T> implements LiveValue<T> {
   constructor(
     values: Observable<T>,
     readonly getValue: () => T,
-    failures: Failures | undefined,
+    failures: ListenerFailures | undefined,
   ) {
-    const guard = { failures, bound: 0 };
-    super(shielded(values, guard), guard);
+    super(...shielded(values, failures));
   }
 
   get value(): T {
@@ -97,17 +84,37 @@ export class CurrentValue<T> extends Guarded<T> implements LiveValue<T> {
 }
 
 /** Protects the source from a `Subscriber` that throws: one of a custom class, or one whose teardown throws. */
-function shielded<T>(source: Observable<T>, guard: Guard): Observable<T> {
-  const { failures } = guard;
-  if (failures === undefined) return source;
-  return new Observable((subscriber) => {
-    const [context, { next, error, complete }] = [currentContext(), catching(subscriber, failures, guard)];
-    guard.bound += 1;
+function shielded<T>(source: Observable<T>, failures: ListenerFailures | undefined): [Observable<T>, Guard] {
+  const guard = { failures, subscriptions: 0, receiver: 0 };
+  if (failures === undefined) return [inSubscriberContext(source), guard];
+  const values = new Observable<T>((subscriber) => {
+    const [context, observer] = [currentContext(), catching(subscriber, failures)];
+    const number = (guard.subscriptions += 1);
     return source.subscribe({
-      next: (value) => context.runInAsyncScope(next, undefined, value),
-      error: (cause: unknown) => context.runInAsyncScope(error, undefined, (guard.ownError = cause)),
-      complete: () => context.runInAsyncScope(complete),
+      next(value) {
+        const outer = guard.receiver;
+        guard.receiver = number;
+        context.runInAsyncScope(observer.next, observer, value);
+        guard.receiver = outer;
+      },
+      error(error: unknown) {
+        failures.noteStreamError(error);
+        context.runInAsyncScope(observer.error, observer, error);
+      },
+      complete: () => context.runInAsyncScope(observer.complete),
     });
+  });
+  return [values, guard];
+}
+
+/**
+ * Behind a `share`, a subscriber gets the values of an earlier subscription, and must leave that one's context. Other
+ * values keep the context that they have: the pipe may set one, or merge in the actions of visitors.
+ */
+function keepingContexts<T>(piped: Observable<T>, guard: Guard): Observable<T> {
+  return new Observable((subscriber) => {
+    const earlier = guard.subscriptions;
+    return piped.subscribe(bindSubscriber(subscriber, () => guard.receiver > 0 && guard.receiver <= earlier));
   });
 }
 
@@ -116,7 +123,7 @@ function isSubscriber(observer: object): boolean {
   return "closed" in observer && "add" in observer && "remove" in observer;
 }
 
-function catching<T>(observer: Partial<Observer<T>>, failures: Failures, guard: Guard): Observer<T> {
+function catching<T>(observer: Partial<Observer<T>>, failures: Failures): Observer<T> {
   const fail = failures.ofListener();
   const call = <V>(handler: ((value: V) => unknown) | undefined, value: V): void => {
     try {
@@ -131,15 +138,8 @@ function catching<T>(observer: Partial<Observer<T>>, failures: Failures, guard: 
     complete: () => call(observer.complete, undefined),
     error(error: unknown) {
       if (typeof observer.error === "function") call(observer.error, error);
-      else if (isFatal(error, guard)) throw error;
+      else if (failures.isFatal(error)) throw error;
       else fail(error);
     },
   };
-}
-
-/** A call that fails inside a pipe, such as a refused `dispatch`, is the exception of an operator. */
-function isFatal(error: unknown, { failures, ownError }: Guard): boolean {
-  if (failures?.isEveryErrorFatal === true) return true;
-  if (!(error instanceof RaftError)) return false;
-  return error === ownError || error.code === "RAFT_FATAL" || failures?.hasNodeFailed?.() === true;
 }

@@ -1,4 +1,5 @@
 import { BehaviorSubject, concat, defer, map, Observable, of, scan, skipWhile } from "rxjs";
+import { withoutContext } from "../base/async-context.js";
 import type { Clock } from "../base/ports.js";
 import { Broadcast } from "../base/subjects.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
@@ -10,7 +11,6 @@ import { Outbox, type Report } from "./outbox.js";
 import { type Pace, UNPACED } from "./pace.js";
 import { observerOf, type Reporter } from "./reporter.js";
 import { type EventSource, stamp } from "./stamp.js";
-import { withoutContext } from "../base/async-context.js";
 
 /** What a node did in one step: it took all inputs that had arrived, and these events resulted. */
 export interface Turn {

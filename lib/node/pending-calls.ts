@@ -1,3 +1,4 @@
+import { currentContext } from "../base/async-context.js";
 import type { ReadOptions } from "../base/call.js";
 import { OverloadedError } from "../base/errors.js";
 import type { CallSignal, Clock } from "../base/ports.js";
@@ -5,7 +6,6 @@ import type { Backend } from "./engine/backend.js";
 import { type Caller, CommandBatch } from "./engine/calls/command-batch.js";
 import { PendingRead } from "./engine/calls/reads.js";
 import type { NodeLimits } from "./engine/options.js";
-import { currentContext } from "../base/async-context.js";
 
 /** A batch this large leaves at once, so that the engine can work on it while the application fills the next one. */
 const BATCH_BYTES = 256 << 10;

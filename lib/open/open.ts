@@ -1,3 +1,4 @@
+import { withoutContext } from "../base/async-context.js";
 import { OWN_MACHINE } from "../base/node-hook.js";
 import { type Clock, type Codec, type StateMachine, systemClock } from "../base/ports.js";
 import { type Warn, warn } from "../base/warning.js";
@@ -30,7 +31,6 @@ import type { SessionLimits } from "../store/sessions/session-limits.js";
 import { type ReplicatedNode, ReplicatedStore, type ReplicatedStoreParts } from "../store/store.js";
 import { waitingRead } from "../store/waiting-read.js";
 import type { SecretSource, TlsSource } from "../node/transport/tcp.js";
-import { withoutContext } from "../base/async-context.js";
 
 /** The options of a node. The default codec is MessagePack. */
 export type RaftNodeOptions<C, R, Q = never, A = never> = Omit<NodeOptions<C, R, Q, A>, "commandCodec"> &

@@ -1,4 +1,5 @@
 import { Observable, type OperatorFunction, type Subscriber } from "rxjs";
+import { type AsyncContext, currentContext } from "../base/async-context.js";
 import type { Applied, CallOptions } from "../base/call.js";
 import { anything, checked, nodeOf, oneOf, type Rule, rule, whole } from "../base/check.js";
 import { OverloadedError } from "../base/errors.js";
@@ -6,7 +7,6 @@ import { Queue } from "../core/queue.js";
 import { DEFAULT_LIMITS } from "../node/engine/options.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { estimateBytes, PendingBytes } from "./pending-bytes.js";
-import { type AsyncContext, currentContext } from "../base/async-context.js";
 
 /** A node or a client session. Use a session if each command must take effect exactly once. */
 export type Proposer<C, R> = Pick<RaftNode<C, R>, "propose">;

@@ -1,9 +1,9 @@
 import { performance } from "node:perf_hooks";
 import timers from "node:timers";
+import { bindContext } from "../base/async-context.js";
 import type { Calendar } from "../base/calendar.js";
 import type { Clock } from "../base/ports.js";
 import { VirtualClock } from "./virtual-clock.js";
-import { bindContext } from "../base/async-context.js";
 
 // Capture the real timer functions at import time, before a test can install fake timers.
 const { setImmediate, setInterval, clearInterval } = timers;

@@ -1,8 +1,9 @@
 import { AsyncLocalStorage } from "node:async_hooks";
-import { ignoreElements, mergeWith, Subject } from "rxjs";
+import { Observable, share, Subject, switchMap } from "rxjs";
 import type * as Contexts from "../../lib/base/async-context.js";
 import { withoutContext } from "../../lib/base/async-context.js";
-import { FakeNode } from "../support/fake-node.js";
+import { proposeTo, whileLeader } from "../../lib/index.js";
+import { openTestStores } from "../../lib/testing/index.js";
 
 const visitor = new AsyncLocalStorage<string>();
 const current = () => visitor.getStore();
@@ -35,7 +36,9 @@ describe("without the modules of Node.js", () => {
     ["a bound function is simply called", {}, "hello bob"],
     ["the global of an edge runtime keeps the context", { AsyncLocalStorage }, "hello ann"],
   ])("%s", (_, globals, greeting) => {
-    jest.spyOn(process, "getBuiltinModule").mockReturnValue(undefined);
+    jest.spyOn(process, "getBuiltinModule").mockImplementation(() => {
+      throw new Error("not supported in the Edge Runtime");
+    });
     Object.assign(globalThis, globals);
     const { bindContext } = loadAnew();
     const greet = visitor.run("ann", () => bindContext((word: string) => `${word} ${current()}`));
@@ -43,9 +46,28 @@ describe("without the modules of Node.js", () => {
   });
 });
 
-test("a value that a pipe merges into a node's stream keeps the context of its emitter", () => {
-  const [actions, seen] = [new Subject<void>(), [] as unknown[]];
-  new FakeNode().events.pipe(ignoreElements(), mergeWith(actions)).subscribe(() => seen.push(current()));
+test("an action keeps the context of its emitter on its way through a pipe, a shared pipe or a job", async () => {
+  await using cluster = await openTestStores({ ids: ["a"], reducer: (count: number) => count + 1, initial: 0 });
+  const [store, actions, seen] = [cluster.member("a"), new Subject<void>(), [] as unknown[]];
+  const target = { dispatch: () => Promise.resolve(seen.push(current())) };
+  const piped = store.connection.pipe(switchMap(() => actions));
+  const shared = piped.pipe(share());
+  for (const source of [piped, shared, shared, whileLeader(store, () => actions)])
+    visitor.run("bob", () => source.pipe(proposeTo(target)).subscribe());
+  await cluster.advance(1_000);
   visitor.run("ann", () => actions.next());
-  expect(seen).toEqual(["ann"]);
+  expect(seen).toEqual(["ann", "ann", "ann", "ann"]);
+});
+
+test("an operator may give its subscriber another context", async () => {
+  await using cluster = await openTestStores({ ids: ["a"], reducer: (count: number) => count + 1, initial: 0 });
+  const seen: unknown[] = [];
+  const asAnn = (source: Observable<number>) =>
+    new Observable((subscriber) => source.subscribe((value) => visitor.run("ann", () => subscriber.next(value))));
+  cluster
+    .member("a")
+    .state.pipe(asAnn)
+    .subscribe(() => seen.push(current()));
+  await cluster.member("a").dispatch(null);
+  expect(seen).toEqual(["ann", "ann"]);
 });

@@ -278,14 +278,17 @@ describe("a bug in a subscriber", () => {
     expect([rethrown, unhandled]).toEqual([[stopped], []]);
   });
 
-  test("does not include an error with which rxraft ends the stream itself", () => {
+  test("does not include an error with which rxraft ends a stream itself", () => {
     const { stream, unhandled } = runningStream();
     const compacted = new StorageError("read", "the entry is compacted");
     const entries = guarded(
       throwError(() => compacted),
       stream.failures,
     );
-    expect([rethrownBy(() => entries.pipe(take(1)).subscribe()), unhandled]).toEqual([[compacted], []]);
+    expect([rethrownBy(() => stream.metrics.pipe(concatMap(() => entries)).subscribe()), unhandled]).toEqual([
+      [compacted],
+      [],
+    ]);
   });
 
   test("leaves `this` in an Observer, and `connect` on a published stream", () => {

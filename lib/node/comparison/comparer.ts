@@ -1,3 +1,4 @@
+import { withoutContext } from "../../base/async-context.js";
 import { PendingCall } from "../../base/call.js";
 import { DivergedError, OverloadedError, StoppedError } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
@@ -19,7 +20,6 @@ import { ComparisonLeader } from "./comparison-leader.js";
 import { type Delay, isTrial, MessageCodec, type Numbered, type Verdict } from "./messages.js";
 import { NOT_COMPARED } from "./pass.js";
 import { StateSampler } from "./state-sampler.js";
-import { withoutContext } from "../../base/async-context.js";
 
 /** A follower whose state no verdict covers asks for a check if the leader says nothing for this long. It doubles. */
 const FIRST_ASK_MS = 2_000;

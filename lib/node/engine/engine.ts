@@ -1,4 +1,5 @@
 import { type Observable, Subject, Subscription } from "rxjs";
+import { withoutContext } from "../../base/async-context.js";
 import { fullOf, savesCommit, spaceOf } from "../../base/abilities.js";
 import { hintedCommit, isAnsweringHint } from "../../base/commit-hint.js";
 import { databaseOf, hasFiles } from "../../base/database.js";
@@ -45,7 +46,6 @@ import { Repairs } from "./snapshots/repairs.js";
 import { SnapshotSender } from "./snapshots/sender.js";
 import { TurnLoop, type TurnObserver } from "./turn-loop.js";
 import { WriteWatch } from "./write-watch.js";
-import { withoutContext } from "../../base/async-context.js";
 
 /**
  * If receiving and installing a snapshot takes longer than this, the node starts to refuse proposals and reads, so that

@@ -1,3 +1,4 @@
+import { emptyContext } from "../../base/async-context.js";
 import { steadyWallTime } from "../../base/calendar.js";
 import type { Clock } from "../../base/ports.js";
 import type { RaftEventBody } from "../../core/events.js";
@@ -5,7 +6,6 @@ import type { RaftCore } from "../../core/raft.js";
 import type { CoreStatus } from "../../core/state.js";
 import type { Input, TurnOutput } from "../../core/turn.js";
 import type { Turn } from "../../events/stream.js";
-import { emptyContext } from "../../base/async-context.js";
 
 /** A record of one turn. */
 export interface ObservedTurn {

@@ -1,10 +1,10 @@
 import { Subject } from "rxjs";
+import { bindContext } from "../../base/async-context.js";
 import { Interruption } from "../../base/call.js";
 import type { CallSignal } from "../../base/ports.js";
 import { Backlog } from "../../remote/member/backlog.js";
 import { discardRest, type Exchange } from "./exchange.js";
 import type { HttpSocket, Incoming, Outgoing } from "./messages.js";
-import { bindContext } from "../../base/async-context.js";
 
 /** The estimated memory overhead of a request and its response, excluding headers and body. */
 const REQUEST_BYTES = 8 * 1024;

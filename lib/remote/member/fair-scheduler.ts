@@ -1,8 +1,8 @@
+import { bindContext, withoutContext } from "../../base/async-context.js";
 import { TimeoutError } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
 import { Queue } from "../../core/queue.js";
-import { bindContext, withoutContext } from "../../base/async-context.js";
 
 /** The share of the thread that views and queries may take. */
 const SHARE = 1 / 3;

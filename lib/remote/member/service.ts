@@ -1,3 +1,4 @@
+import { withoutContext } from "../../base/async-context.js";
 import { AccessError, EncodingError, OverloadedError, StoppedError, TransportError } from "../../base/errors.js";
 import { fieldsOf } from "../../base/fields.js";
 import { COORDINATION_FORMAT } from "../../base/formats.js";
@@ -43,7 +44,6 @@ import {
   unavailable,
   type WireError,
 } from "./wire-errors.js";
-import { withoutContext } from "../../base/async-context.js";
 
 export interface ServiceLimits extends StreamLimits {
   /** The largest view of the state together with the answers of a client's queries, encoded. Default 4 MiB. */

@@ -1,4 +1,6 @@
 import { defer, distinctUntilChanged, filter, finalize, map, type Observable, share, startWith, tap } from "rxjs";
+import { currentContext } from "../../base/async-context.js";
+import { subscribeIn } from "../../base/context-operators.js";
 import { anything, checked, oneOf } from "../../base/check.js";
 import { ConfigError, type ConfigProblem, TransportError } from "../../base/errors.js";
 import type { RaftEvent } from "../../core/events.js";
@@ -11,8 +13,6 @@ import { NodeClient } from "./node-client.js";
 import { isDenial } from "./refusal.js";
 import { mayCarryToken } from "./privacy.js";
 import { shareEach } from "./share-each.js";
-import { currentContext } from "../../base/async-context.js";
-import { subscribeIn } from "../../base/context-operators.js";
 
 export interface WatchOptions {
   /**

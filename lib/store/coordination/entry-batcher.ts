@@ -1,7 +1,7 @@
+import { withoutContext } from "../../base/async-context.js";
 import { OverloadedError } from "../../base/errors.js";
 import type { Clock } from "../../base/ports.js";
 import { MAX_CLAIMS } from "./claim.js";
-import { withoutContext } from "../../base/async-context.js";
 
 /** A member writes at most one entry of renewals in this time. In a batch of 100, a renewal costs a thirtieth. */
 export const MERGE_MS = 50;

@@ -1,3 +1,4 @@
+import { currentContext } from "../../base/async-context.js";
 import { steadyWallTime } from "../../base/calendar.js";
 import { LockLostError } from "../../base/errors.js";
 import type { CallSignal, Clock } from "../../base/ports.js";
@@ -6,7 +7,6 @@ import type { Coordinator } from "./coordinator.js";
 import type { Renewer, Renewable } from "./renewer.js";
 import { diagnosisOf } from "./retrying.js";
 import type { ClockAndRandom } from "./clock-and-random.js";
-import { currentContext } from "../../base/async-context.js";
 
 /** A lock that this process has taken. It is renewed until it is released or lost. A lost lock never returns. */
 export interface Lock extends AsyncDisposable {

@@ -74,7 +74,7 @@ export class Locker {
     readonly surroundings: ClockAndRandom,
     readonly requestTimeoutMs: number,
     /** Takes the exceptions of the subscribers of jobs. */
-    readonly failures?: Pick<ListenerFailures, "ofListener">,
+    readonly failures?: ListenerFailures,
     /** Takes the events of its locks and jobs. */
     readonly outbox?: Outbox,
   ) {

@@ -15,12 +15,12 @@ import {
   takeUntil,
   type TeardownLogic,
 } from "rxjs";
+import { type AsyncContext, bindContext, currentContext } from "../../base/async-context.js";
+import { bindSubscriber, inSubscriberContext, subscribeIn } from "../../base/context-operators.js";
 import { JobError } from "../../base/errors.js";
 import { classify, isSubscription, iterate } from "./job-result.js";
 import type { JobReporting, JobSettings } from "./job-settings.js";
 import { isAbort, RunReport } from "./run-report.js";
-import { bindContext, currentContext } from "../../base/async-context.js";
-import { inSubscriberContext, subscribeIn } from "../../base/context-operators.js";
 
 /** A job that runs whenever this process leads, or holds a lock. It ends when its node or store stops or fails. */
 export interface Job {
@@ -50,6 +50,7 @@ const STUCK_MS = 10_000;
 /** One subscription to a job, and the runs that it causes. */
 interface Owner<T> {
   readonly subscription: Subscription;
+  readonly context: AsyncContext;
   readonly runs: Observable<T>;
 }
 
@@ -85,7 +86,8 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
     this.tenures = right.tenures(() => this.whenIdle()).pipe(inSubscriberContext, subscribeIn(this.context));
     this.values = new Observable((subscriber) => {
       this.wasSubscribed = true;
-      this.runsFor(subscriber).subscribe(subscriber);
+      // The values of a job's Observable may be the actions of visitors, so they keep the context of their emitter.
+      this.runsFor(subscriber).subscribe(bindSubscriber(subscriber, () => this.asyncRuns.value !== null));
       this.ownSubscription.unsubscribe();
     });
     // An async job must run even without a subscriber, and the only way to tell whether a job is async is to call it.
@@ -119,11 +121,12 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
    * happened.
    */
   private runsFor(subscription: Subscription): Observable<T> {
+    const context = currentContext();
     const runs: Observable<T> = this.tenures.pipe(
       switchMap((tenure) =>
         tenure === null
           ? EMPTY
-          : new Observable<T>((subscriber) => this.start({ subscription, runs }, tenure, subscriber)),
+          : new Observable<T>((subscriber) => this.start({ subscription, context, runs }, tenure, subscriber)),
       ),
       takeUntil(this.stopped),
       share(),
@@ -202,7 +205,8 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
       // failed run.
       if (this.asyncRuns.value === null) owner.subscription.add(subscriber);
       // The tenure may have ended during the call of the job.
-      if (this.wasSubscribed && !subscriber.closed) result.values.pipe(run.following()).subscribe(subscriber);
+      if (this.wasSubscribed && !subscriber.closed)
+        result.values.pipe(run.following(), subscribeIn(owner.context)).subscribe(subscriber);
       else if (result.kind === "iterator") run.end("aborted");
     } catch (error) {
       run.fail(error);

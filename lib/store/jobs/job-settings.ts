@@ -1,10 +1,10 @@
+import { bindContext } from "../../base/async-context.js";
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { type Checked, rule, whole } from "../../base/check.js";
 import { type ConfigProblem, JobError } from "../../base/errors.js";
 import { type Clock, systemClock } from "../../base/ports.js";
 import type { Outbox } from "../../events/outbox.js";
 import { errorTextOf } from "./run-report.js";
-import { bindContext } from "../../base/async-context.js";
 
 export interface JobOptions {
   /**

@@ -1,3 +1,4 @@
+import { withoutContext } from "../../base/async-context.js";
 import type { ConfigProblem } from "../../base/errors.js";
 import type { Clock } from "../../base/ports.js";
 import type { Warn } from "../../base/warning.js";
@@ -7,7 +8,6 @@ import { isRecord } from "../../core/membership.js";
 import { synchronous } from "../reducer/checked-state.js";
 import type { Queries } from "./interface.js";
 import { type Question, unknownQuery } from "./question.js";
-import { withoutContext } from "../../base/async-context.js";
 
 const SLOW_MS = 50;
 

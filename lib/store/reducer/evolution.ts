@@ -1,4 +1,5 @@
 import { Subject } from "rxjs";
+import { withoutContext } from "../../base/async-context.js";
 import { START_AFRESH } from "../../base/development-advice.js";
 import { ConfigError, messageOf } from "../../base/errors.js";
 import { TIMER_EDITS_FORMAT } from "../../base/formats.js";
@@ -12,7 +13,6 @@ import type { StateChange } from "./changes.js";
 import { fillTheGap, type Migration, type Migrations } from "./migrations.js";
 import { formOf, type StateForm } from "./state-form.js";
 import { timerEdits } from "./timer-edits.js";
-import { withoutContext } from "../../base/async-context.js";
 
 /** A replay that runs `up` this often is worth a warning. */
 const MANY_RESULTS = 1_000;

@@ -1,3 +1,4 @@
+import { withoutContext } from "../../base/async-context.js";
 import { calendarOf } from "../../base/calendar.js";
 import type { Applied, CallOptions } from "../../base/call.js";
 import { anything, checked, nodeOf, type NodeOrStore, positive, rule } from "../../base/check.js";
@@ -23,7 +24,6 @@ import { KeepAlive } from "./keep-alive.js";
 import { SequenceWindow } from "./sequence-window.js";
 import type { LoggedResult, NumberedCommand, SessionCommand, SessionId, SessionResult } from "./session-command.js";
 import { errorOfMetaRefusal, type CommandMeta } from "./command-meta.js";
-import { withoutContext } from "../../base/async-context.js";
 
 /** The part of a `RaftNode` that a session uses. The node's state machine must be created with `withSessions`. */
 export type SessionNode<C, R> = Pick<RaftNode<SessionCommand<C>, SessionResult<R>>, "propose" | "serverMetrics"> &

@@ -1,3 +1,4 @@
+import { type AsyncContext, currentContext } from "../../base/async-context.js";
 import type { Applied } from "../../base/call.js";
 import { SessionExpiredError, TimeoutError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
@@ -17,7 +18,6 @@ import { checkCommand, COMMAND_HEAD_BYTES, keepActionBytes, STAMP_BYTES, writeHe
 import type { SessionCommand, SessionResult } from "./session-command.js";
 import { conditionsOf, hashed, type CommandMeta } from "./command-meta.js";
 import { WaitingLine } from "./waiting-line.js";
-import { type AsyncContext, currentContext } from "../../base/async-context.js";
 
 interface StoreSessionParts<A, R, T> extends Pick<
   NodeLimits,

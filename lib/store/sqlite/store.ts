@@ -10,6 +10,7 @@ import {
   type Observable,
   takeUntil,
 } from "rxjs";
+import { inSubscriberContext } from "../../base/context-operators.js";
 import { type Applied, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../base/call.js";
 import { ConfigError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
@@ -36,7 +37,6 @@ import type {
 } from "./program.js";
 import { asTransactionRefused } from "./refusal.js";
 import { actionIn } from "./transitions.js";
-import { inSubscriberContext } from "../../base/context-operators.js";
 
 type ResultOf<T extends AnyTransactions> = ReturnType<T[keyof T]>;
 

@@ -1,10 +1,11 @@
 import { rmSync } from "node:fs";
-import { finalize, map, NEVER, type Observable, share, Subject } from "rxjs";
+import { finalize, map, NEVER, type Observable, shareReplay, switchMap, timer } from "rxjs";
 import {
   bufferEvents,
   createRaftNode,
   MemoryNetwork,
   MemoryStorage,
+  MemoryTransport,
   msgpackCodec,
   onSchedule,
   openRaftNode,
@@ -76,6 +77,9 @@ export async function reducers(visitors: Visitors) {
     return count + 1;
   };
   const stateCodec = { ...msgpackCodec<number>() };
+  const { send } = MemoryTransport.prototype;
+  using _send = { [Symbol.dispose]: () => void (MemoryTransport.prototype.send = send) };
+  visitors.watching("a transport", MemoryTransport.prototype, ["send"]);
   await using cluster = await openTestStores({
     context: true,
     reducer,
@@ -108,7 +112,7 @@ export async function reducers(visitors: Visitors) {
     actions: store.actions(),
     follow: store.follow("followed"),
     recent: recent(store, 10),
-    "a shared pipe": state.pipe(share()),
+    "a shared pipe": state.pipe(shareReplay(1)).pipe(switchMap(() => state)),
   });
   await visitors.each((name) => {
     const consume = () => (visitors.note("the consumer of bufferEvents", name), []);
@@ -125,6 +129,7 @@ export async function reducers(visitors: Visitors) {
     ]),
   );
   await visitors.each((name) => store.query("once", name));
+  await subscribeToAll(visitors, { actions: store.actions({ from: 1 }) });
   await visitors.each(() => store.node.takeSnapshot());
 
   cluster.partition(leader.node.id); // the first attempts get lost
@@ -186,8 +191,8 @@ export async function jobs(visitors: Visitors) {
   await using cluster = await openTestStores({ reducer: (count: number, _name: string) => count + 1, initial: 0 });
   const leader = await cluster.leader();
   const store = cluster.members.find((member) => member !== leader) ?? leader;
-  const ticks = new Subject<void>();
-  await subscribeToAll(visitors, { "a job": whileLeader(store, () => ticks) });
+  await subscribeToAll(visitors, { "a job": whileLeader(store, () => timer(0)) });
+  await subscribeToAll(visitors, { "a job": whileLeader(store, () => Promise.resolve()) });
   await visitors.each(async (name) => {
     const note = (label: string) => () => visitors.note(label, name);
     const options = { clock: cluster.clock, onError: note("onError of a job") };
@@ -209,5 +214,4 @@ export async function jobs(visitors: Visitors) {
   await visitors.each((name) => store.dispatch(name));
   await cluster.advance(3_000);
   await eventually(() => visitors.hasRunForAll("the consumer of a pipe"));
-  ticks.next();
 }

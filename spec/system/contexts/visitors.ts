@@ -45,7 +45,9 @@ export class Visitors {
   watching<T extends object>(label: string, object: T, methods: readonly (keyof T)[]): T {
     for (const name of methods) {
       const method = object[name] as (...args: unknown[]) => unknown;
-      object[name] = ((...args: unknown[]) => (this.note(label), method.apply(object, args))) as never;
+      object[name] = new Proxy(method, {
+        apply: (target, self, args: unknown[]) => (this.note(label), target.apply(self, args)),
+      }) as never;
     }
     return object;
   }
