@@ -70,11 +70,14 @@ export function bufferEvents<E extends object = StreamItem, R = unknown>(
   consume: (batch: readonly (E | EventsMissed)[]) => ObservableInput<R>,
   options: BufferEventsOptions,
 ): OperatorFunction<E, R>;
-/** @hidden A program that takes the types of the parameters gets this last signature. */
-export function bufferEvents<E extends StreamItem, R>(
-  consume: (batch: readonly (E | EventsMissed)[]) => ObservableInput<R>,
+/**
+ * @hidden A program that takes the types of the parameters gets this last signature. The type parameters must equal those
+ * above, or a wrapper of the type `typeof bufferEvents` can't infer its parameters.
+ */
+export function bufferEvents<E extends object = StreamItem, R = unknown>(
+  consume: (batch: readonly (EventByDefault<E> | EventsMissed)[]) => ObservableInput<R>,
   options: BufferEventsOptions,
-): OperatorFunction<E, R>;
+): OperatorFunction<EventByDefault<E>, R>;
 export function bufferEvents<E extends object, R>(
   consume: (batch: readonly (E | EventsMissed)[]) => ObservableInput<R>,
   options: BufferEventsOptions,
@@ -130,6 +133,9 @@ export function bufferEvents<E extends object, R>(
       );
     });
 }
+
+/** `E`, which is a `StreamItem` where the compiler knows no more of it than `object`. */
+type EventByDefault<E> = E & (E extends unknown ? (object extends E ? StreamItem : unknown) : never);
 
 /** A bounded queue. A single `EventsMissed` takes the place of all items that were dropped since the last `takeAll`. */
 class EventQueue<E extends object> {

@@ -306,13 +306,13 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     return this.queries.query(name, argument, options as ReadOptions | undefined) as Promise<AnswerOf<Q[Name]>>;
   }
 
-  /** Follows a query while it has a subscriber. Only calls with an equal argument and `user` share their answers. */
+  /**
+   * Follows a query while it has a subscriber. It takes the argument and the options of `query`, of which only `user` has
+   * an effect. Only calls with an equal argument and `user` share their answers.
+   */
   follow<Name extends keyof Q & string>(
     name: Name,
-    // Unlike a longer tuple, the intersection lets generic code pass these arguments to a client's `follow`.
-    ...[argument, options]: ArgumentOf<
-      Q[Name] & ((context: never, ...rest: [...ArgumentOf<Q[Name]>, options?: UserOptions]) => unknown)
-    >
+    ...[argument, options]: ArgumentAndOptions<Q[Name]>
   ): LiveAnswer<AnswerOf<Q[Name]>> {
     return this.queries.followed.follow(name, argument, options);
   }
@@ -455,3 +455,15 @@ function dispatched(
 
 /** The longest time that `stop` waits for the session to close. */
 const CLOSE_TIMEOUT_MS = 500;
+
+/**
+ * Like its namesake in `queries/interface.ts`, with `user`. `toFixed` admits the index that `switchMap` passes; with
+ * `| number`, a wrapper could no longer read or spread its options.
+ */
+type ArgumentAndOptions<F> = ArgumentOf<
+  F &
+    ((
+      context: never,
+      ...rest: [...ArgumentOf<F>, options?: ReadOptions & UserOptions & { toFixed?: unknown }]
+    ) => unknown)
+>;

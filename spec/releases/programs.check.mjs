@@ -29,6 +29,11 @@ describe("the programs", { concurrency: Math.min(4, availableParallelism()) }, (
   }
 });
 
+test("wrappers that take their types from rxraft's functions compile", () => {
+  const errors = ts.getPreEmitDiagnostics(compile([join(import.meta.dirname, "wrappers.ts")]));
+  assert.equal(ts.formatDiagnostics(errors, FORMAT), "");
+});
+
 test("the TypeScript of each release compiles", () => {
   for (const release of releases()) {
     const errors = ts.getPreEmitDiagnostics(compile([pathIn(release, "types.ts")]));

@@ -46,11 +46,12 @@ export interface PlainSqlOptions<Q = NoQueries, Orm = never> extends CommonOptio
 /**
  * Fits a call without `transactions`. Programs derive types from the parameters of `openDatabase`, and rely on that option
  * there, so neither an optional field nor an overload would do. Only a call infers `List`, from its `migrations`.
- * Anywhere else it is a mere `Iterable`, without a length, and the `undefined` makes this type `never`.
+ * Anywhere else it is a mere `Iterable`, without a length, and the `undefined` makes this type `never`. The
+ * `object` lets the compiler see that also when it compares a wrapper with `typeof openDatabase`.
  */
-export type NoTransactions<List> = { readonly migrations: List } & (List extends { readonly length: number }
-  ? { readonly transactions?: never }
-  : undefined);
+export type NoTransactions<List> = object & { readonly migrations: List } & (List extends { readonly length: number }
+    ? { readonly transactions?: never }
+    : undefined);
 
 /**
  * Creates and starts one member of a replicated SQLite database. A transaction runs on the member that is called, and

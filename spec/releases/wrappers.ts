@@ -1,0 +1,108 @@
+// Code that derives its types from rxraft's functions. A further overload, parameter or union can break it, although
+// every plain call still compiles. Add to this file, and never change a line to suit a later release.
+import { from, of, switchMap, type ObservableInput } from "rxjs";
+import * as raft from "rxraft";
+import * as ops from "rxraft/ops";
+import * as sqlite from "rxraft/sqlite";
+import * as testing from "rxraft/testing";
+
+const node = { id: "a", dataDir: "d" };
+const store = await raft.openReplicated({
+  node,
+  reducer: (sum: number, by: number) => sum + by,
+  initial: 0,
+  queries: { plus: ({ state }, more: number) => state + more, sum: ({ state }) => state },
+});
+const handler = ops.storeHandler(store, { authorize: () => "write" });
+declare const remote: raft.StoreOf<typeof handler>;
+declare const bounds: raft.BufferEventsOptions;
+declare const answer: any;
+type OfMember = Parameters<typeof store.follow<"plus">>;
+type OfClient = Parameters<typeof remote.follow<"plus">>;
+
+// Written for 0.3.0
+
+const open: typeof sqlite.openDatabase = (options: sqlite.DatabaseOptions<any, any, any>) =>
+  sqlite.openDatabase(options) as any;
+const openInTest: typeof testing.openTestDatabases = (options: testing.TestDatabasesOptions<any, any, any>) =>
+  testing.openTestDatabases(options) as any;
+const openInferred: typeof sqlite.openDatabase = (options) => sqlite.openDatabase({ ...options, node });
+const openAlone: typeof testing.openTestDatabases = (options) => testing.openTestDatabases({ ...options, ids: ["a"] });
+
+const spreadToClient = (...args: OfMember) => remote.follow(...args);
+const spreadToMember = (...args: OfClient) => store.follow(...args);
+const askMember = (...args: OfMember) => store.query(...args);
+const askClient = (...args: OfClient) => remote.query(...args);
+const askClientBriefly = (...args: OfClient) => remote.query(...args, { timeoutMs: 100 });
+const toClient: typeof store.follow = (name, ...rest) => remote.follow(name, ...rest);
+const toMember: typeof remote.follow = (name, ...rest) => store.follow(name, ...rest);
+const passedOn: typeof remote.follow = (name, ...rest) => remote.follow(name, ...rest);
+const allPassedOn: typeof remote.follow = (...args) => remote.follow(...args);
+const fakeFollow: typeof remote.follow = () => answer;
+const allToMember: typeof remote.follow = (...args) => store.follow(...args);
+const allToClient: typeof store.follow = (...args) => remote.follow(...args);
+const bound: number | undefined = remote.follow.bind(remote)("plus", 1).value;
+const double: Pick<typeof remote, "follow"> & { calls: number } = {
+  calls: 0,
+  follow(name, ...rest) {
+    this.calls += 1;
+    return remote.follow(name, ...rest);
+  },
+};
+const exchanged: [typeof remote.follow, typeof store.follow] = [store.follow, remote.follow];
+const followAny = <Name extends "plus" | "sum">(...args: Parameters<typeof remote.follow<Name>>) =>
+  remote.follow<Name>(...args);
+const followInferred = <Name extends "plus" | "sum">(...args: Parameters<typeof remote.follow<Name>>) =>
+  remote.follow(...args);
+const spreadAny = <Name extends "plus" | "sum">(...args: Parameters<typeof store.follow<Name>>) =>
+  remote.follow(...args);
+const sum: number | undefined = remote.follow("plus", 1).value;
+// @ts-expect-error -- the argument is required
+remote.follow("plus");
+of(1).pipe(switchMap((store.follow<"plus">).bind(store, "plus")));
+of(1).pipe(switchMap((remote.follow<"plus">).bind(remote, "plus")));
+
+const buffer: typeof raft.bufferEvents = (consume, options) => raft.bufferEvents(consume, { ...options, capacity: 10 });
+const bufferAndLog: typeof raft.bufferEvents = (consume, options) =>
+  raft.bufferEvents((batch) => (console.log(batch.length), consume(batch)), options);
+const bufferAndName: typeof raft.bufferEvents = (consume, options) =>
+  raft.bufferEvents((batch) => (console.log(batch[0].type), consume(batch)), options);
+const bufferAnnotated: typeof raft.bufferEvents = <E extends raft.StreamItem, R>(
+  consume: (batch: readonly (E | raft.EventsMissed)[]) => ObservableInput<R>,
+) => raft.bufferEvents<E, R>(consume, bounds);
+const consumeEvents: Parameters<typeof raft.bufferEvents>[0] = (batch) => from(batch.map(({ type }) => type));
+const bufferSpread = (...args: Parameters<typeof raft.bufferEvents>) => raft.bufferEvents(...args);
+store.events.pipe(bufferSpread(consumeEvents, bounds));
+
+// Written for 0.4.0
+
+await sqlite.openDatabase({ node, migrations: [""] });
+await testing.openTestDatabases({ migrations: [""] });
+
+store.follow("plus", 1, { user: "ann" });
+const userOf = (...[, , options]: OfMember): string | number | undefined => options?.user;
+const optionsOf = (...[, , options]: OfMember): raft.UserOptions | undefined => options;
+const forUser = (user: string, ...args: OfClient) => store.follow(...args, { user });
+const followByName = <Q, Name extends keyof Q & string>(
+  source: raft.RemoteStore<unknown, unknown, unknown, Q>,
+  name: Name,
+  ...argument: raft.ArgumentOf<Q[Name]>
+): raft.LiveAnswer<raft.AnswerOf<Q[Name]>> => source.follow(name, ...argument);
+const asAnn = (...[name, more, options]: OfMember) => store.follow(name, more, { ...options, user: "ann" });
+// @ts-expect-error -- a client can't name its user
+remote.follow("plus", 1, { user: "ann" });
+// @ts-expect-error -- there is no such option
+store.follow("plus", 1, { usr: "ann" });
+
+store.transitions.pipe(raft.bufferEvents(async (batch) => batch.length, bounds));
+const consumeRows: Parameters<typeof raft.bufferEvents<{ row: number }>>[0] = async (batch) => batch.length;
+consumeRows([{ row: 1 }]);
+
+// Written for 0.5.0
+
+store.follow("sum", undefined, { timeoutMs: 100, consistency: "stale", user: "ann" });
+remote.follow("sum", undefined, { timeoutMs: 100 });
+const followLikeQuery = (...args: Parameters<typeof store.query<"plus">>) => store.follow(...args);
+const followLikeClientQuery = (...args: Parameters<typeof remote.query<"plus">>) => remote.follow(...args);
+// @ts-expect-error -- a client follows all its queries as one user
+remote.follow("plus", 1, { token: "secret" });
