@@ -27,7 +27,7 @@ export async function awaitSoleFounding(node: ObservedNode, settings: Settings):
   }
 }
 
-/** True if the program decides when time passes. A clock that only has another `wallTime` runs by itself. */
-export function isTestClock(clock: Clock = systemClock): boolean {
+/** True if the program may decide when time passes. A clock that only has another `wallTime` runs by itself. */
+export function isOwnClock(clock: Clock = systemClock): boolean {
   return clock.now !== systemClock.now || clock.schedule !== systemClock.schedule;
 }

@@ -14,7 +14,7 @@ import { reportWarning } from "../events/warnings.js";
 import { createNode, type ReadWrapper } from "../node/node.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { checkCreateOptions, checkOnCreated, checkOpenOptions, checkStoreOptions } from "./checks.js";
-import { awaitSoleFounding, isTestClock } from "./first-start.js";
+import { awaitSoleFounding, isOwnClock } from "./first-start.js";
 import { migrateBeforeThread, migrationFor } from "./migration.js";
 import { catchUp } from "../store/catch-up.js";
 import { type Standing, StartupGap } from "../store/startup-gap.js";
@@ -57,8 +57,8 @@ export function nodeOnAdapters<C, R, Q, A>(
   checkCreateOptions(options);
   const complete = { ...options, commandCodec: options.commandCodec ?? defaultCommandCodec<C>() };
   const starter = mayReplayLater(options) ? localStarter(systemClock) : undefined;
-  const hasTestClock = isTestClock(options.clock);
-  return createNode({ ...complete, ...migrationFor(complete), wrapRead, starter, hasTestClock }, engineMachine);
+  const hasOwnClock = isOwnClock(options.clock);
+  return createNode({ ...complete, ...migrationFor(complete), wrapRead, starter, hasOwnClock }, engineMachine);
 }
 
 /** See `Replay`. A store must have its whole state when it opens. */
@@ -171,7 +171,7 @@ async function nodeIn<C, R, Q, A>(
   const transport = new TcpTransport({ listen, secret: options.secret, ...(tls === undefined ? {} : { tls }) });
   const clock = options.clock ?? realClock;
   const starter = mayReplayLater(options) ? localStarter(realClock) : undefined;
-  const time = { clock, starter, hasTestClock: isTestClock(options.clock) };
+  const time = { clock, starter, hasOwnClock: isOwnClock(options.clock) };
   return createNode({ ...options, ...migration, ...time, commandCodec, storage, transport, wrapRead });
 }
 

@@ -68,7 +68,8 @@ interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "
    * without data then waits to be added to an existing cluster.
    */
   readonly founders: Configuration | null;
-  readonly hasTestClock?: boolean | undefined;
+  /** True if a sole founder must not listen first, because that would never end. */
+  readonly isClockStill?: boolean | undefined;
   /** What kind of snapshot the storage holds. Matters only if the state is in a database. */
   readonly base: Base;
   readonly inspector?: Inspector | null | undefined;
@@ -267,7 +268,7 @@ export class Engine {
         type: "found",
         configuration: founders,
         isManual: this.options.resolved.founding === "manual",
-        ...(mayBeCalled && this.options.hasTestClock !== true && { mayBeCalled }),
+        ...(mayBeCalled && this.options.isClockStill !== true && { mayBeCalled }),
       });
       if (core.configuration === NO_CONFIGURATION) this.peers.follow(founders);
     }

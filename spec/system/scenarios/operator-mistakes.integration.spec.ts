@@ -315,14 +315,29 @@ describe("a sole founder", () => {
     const standing: Clock = { ...systemClock, now: () => 0, schedule: () => () => undefined };
     const settings = { id: "a", peers: { a: "0.0.0.0:0" }, drainTimeoutMs: 0 };
 
-    test.each([
-      ["founds at once if the clock stands still", standing, ["a"]],
-      ["listens if only the wall time differs", { ...systemClock, wallTime: () => Date.now() + 1_000 }, []],
-    ])("%s", async (_, clock, voters) => {
+    async function votersAfterStart(clock: Clock): Promise<readonly NodeId[]> {
       const adapters = { storage: durable(new MemoryStorage()), transport: reachable(new MemoryNetwork().transport()) };
       await using node = createRaftNode({ ...settings, ...adapters, clock, stateMachine: new ListMachine() });
       await node.start();
-      expect(node.metrics.value.membership.effective.voters).toEqual(voters);
+      return node.metrics.value.membership.effective.voters;
+    }
+
+    test.each([
+      ["founds at once if the clock stands still", standing, ["a"]],
+      ["listens if only the wall time differs", { ...systemClock, wallTime: () => Date.now() + 1_000 }, []],
+      ["listens if its time runs", { ...systemClock, now: () => performance.now() }, []],
+      ["listens if its time is coarse", { ...systemClock, now: () => 50 * Math.floor(Date.now() / 50) }, []],
+      ["listens if its timers run", { ...systemClock, schedule: systemClock.schedule.bind(null) }, []],
+      ["founds at once if only its time stands still", { ...systemClock, now: () => 0 }, ["a"]],
+      ["founds at once if only its timers stand still", { ...standing, now: () => performance.now() }, ["a"]],
+    ])("%s", async (_, clock, voters) => {
+      expect(await votersAfterStart(clock)).toEqual(voters);
+    });
+
+    test("founds at once if fake timers hold its clock", async () => {
+      jest.useFakeTimers({ doNotFake: ["nextTick", "queueMicrotask", "setImmediate"] });
+      const voters = votersAfterStart({ ...systemClock, now: () => Date.now() });
+      expect(await voters.finally(() => jest.useRealTimers())).toEqual(["a"]);
     });
 
     test("founds at once in a dataDir, too", async () => {
