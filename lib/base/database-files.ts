@@ -32,13 +32,18 @@ export interface ClusterFacts {
   readonly peers: FactsByMember;
 }
 
+/**
+ * How badly a database needs the space that the log takes. With `some`, it is close to its reserve. With `urgent`, writes
+ * are refused, or are about to be.
+ */
+export type LogPressure = "none" | "some" | "urgent";
+
 export interface DiskSurvey {
   readonly facts: MemberFacts;
   readonly databaseBytes: number;
   /** Infinity if the file system doesn't tell. */
   readonly freeBytes: number;
-  /** True if the database is close to its reserve, so that the log should stay short. */
-  readonly needsLogSpace: boolean;
+  readonly logPressure: LogPressure;
   /** Why the database can't grow; null if it can. */
   readonly shortage: string | null;
   /** See the event `SqliteVersionsChanged`. */

@@ -14,6 +14,8 @@ export interface MemberFacts {
   readonly capacityBytes?: number;
   /** How much its disk can give to the journals of one transaction. */
   readonly workBytes?: number;
+  /** The room that work needs which it has just refused. Each member that has less frees the space of its log. */
+  readonly refusedBytes?: number;
 }
 
 export type FactsByMember = ReadonlyMap<NodeId, MemberFacts>;
@@ -23,6 +25,7 @@ const CHECKS: Record<keyof MemberFacts, (value: unknown) => boolean> = {
   lacksWritesOf: isVersion,
   capacityBytes: isCount,
   workBytes: isCount,
+  refusedBytes: isCount,
 };
 
 const MAX_BYTES = 4 << 10;

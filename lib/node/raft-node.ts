@@ -203,7 +203,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * see. `saveBackup` of `rxraft/recovery` writes such a snapshot to a file. Read the chunks before you stop the node,
    * because `stop` closes the snapshot. If the data disk is full, the chunks come straight from the state machine.
    * A database of `onDisk` is then read twice, and applies no command during the first pass. Such an export ends if
-   * nobody reads it for a minute, and so does one of SQLite; if that is compacted, after an hour.
+   * nobody reads it for a minute. One of SQLite waits for its reader, unless the disk has no room for a second database, or
+   * the file is to be shrunk.
    * If the comparison of states doubts this node's state, the node reports
    * `BackupInDoubt`, and stores no snapshot of a state in memory.
    * @param options `timeoutMs` and `signal` apply to the whole call. By default, read and snapshot have their own limits.

@@ -26,7 +26,7 @@ export class DiskWatch {
     private readonly node: Pick<NodeContext, "clock" | "core" | "fail" | "loop">,
     private readonly files: DatabaseFiles,
     private readonly facts: FactExchange,
-    private readonly keeper: Pick<SnapshotKeeper, "noteCrowded">,
+    private readonly keeper: Pick<SnapshotKeeper, "notePressure">,
   ) {}
 
   get versionConflict(): string | null {
@@ -79,7 +79,7 @@ export class DiskWatch {
     this.phase = "waiting";
     this.cancelTimer = clock.schedule(SURVEY_MS, () => this.survey());
     this.facts.share(survey.facts);
-    this.keeper.noteCrowded(survey.needsLogSpace);
+    this.keeper.notePressure(survey.logPressure);
     const { reported } = this;
     if (reported === null) return;
     const hasMoved =

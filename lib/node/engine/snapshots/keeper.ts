@@ -1,5 +1,6 @@
 import { spaceOf } from "../../../base/abilities.js";
 import { closeChunks, pacedSnapshot } from "../../../base/chunks.js";
+import type { LogPressure } from "../../../base/database-files.js";
 import { messageOf, type OutdatedError, StoppedError, StorageError, StorageFullError } from "../../../base/errors.js";
 import { Waits } from "../../../base/waits.js";
 import type { Entries } from "../../../core/entries.js";
@@ -35,7 +36,7 @@ export class SnapshotKeeper {
   outdated: OutdatedError | null = null;
   /** True from the discovery of damage in the stored snapshot until a new snapshot is saved. */
   isSnapshotDamaged = false;
-  /** See `Policy.isCrowded`. */
+  /** True while a database is close to its reserve. */
   isCrowded = false;
   /** The last entry that the state machine has applied. */
   applied: LogId;
@@ -112,10 +113,10 @@ export class SnapshotKeeper {
   }
 
   /** A full database may apply nothing more, so this looks for a due snapshot itself. */
-  noteCrowded(isCrowded: boolean): void {
-    this.isCrowded = isCrowded;
-    if (this.policy !== null) this.policy.isCrowded = isCrowded;
-    if (isCrowded && this.outdated === null) this.takeIfDue();
+  notePressure(pressure: LogPressure): void {
+    this.isCrowded = pressure !== "none";
+    if (this.policy !== null) this.policy.pressure = pressure;
+    if (this.isCrowded && this.outdated === null) this.takeIfDue();
   }
 
   /** Records that the entries through `last`, of this size, were applied before the engine began. */

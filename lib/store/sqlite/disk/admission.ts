@@ -43,12 +43,12 @@ export class Admission {
   /** Before the running transaction. */
   private size: Size;
 
-  /** @param onRefused gets the growth that was refused. */
+  /** @param onRefused gets the room that was needed, and for what. */
   constructor(
     private readonly file: DatabaseFile,
     private readonly account: DiskAccount,
     readonly room: Room,
-    private readonly onRefused: (growthBytes: number) => void,
+    private readonly onRefused: (bytes: number, purpose: "growth" | "journals") => void,
   ) {
     this.size = file.size;
     this.atStart = { ...this.size, freeBytes: account.freeForJournals };
@@ -82,17 +82,19 @@ export class Admission {
     const takenBytes =
       size.bytes - this.size.bytes > MIB ? size.bytes : size.usedBytes > this.size.usedBytes ? size.usedBytes : 0;
     if (takenBytes > room.capacityBytes && !(transaction?.onlyDeletes === true && this.fitsReserve(size))) {
-      this.onRefused(growthOf(this.size, size));
+      this.onRefused(growthOf(this.size, size), "growth");
       throw new StorageFullError(
         `the database would take ${describeBytes(takenBytes)}, and no majority of the members has room for more than ${describeBytes(room.capacityBytes)}; deleting rows makes room`,
       );
     }
     const changedBytes = journalBytes + growthOf(this.atStart, size);
     const workBytes = MIN_WORK_BYTES + changedBytes + Math.min(CACHE_BYTES, changedBytes);
-    if (workBytes > room.workBytes)
+    if (workBytes > room.workBytes) {
+      this.onRefused(workBytes, "journals");
       throw new StorageFullError(
         `the transaction needs ${describeBytes(workBytes)} while it runs, and no majority of the members has more than ${describeBytes(room.workBytes)}${changedBytes > MIB ? "; change fewer rows at a time" : ""}`,
       );
+    }
     this.size = size;
     this.isSpent = workBytes > room.workBytes / 8;
   }

@@ -1,5 +1,5 @@
 import { StorageError } from "../../../base/errors.js";
-import { Copy, type CopyContext } from "./copy.js";
+import { Copy, type CopyContext, type StallLimit } from "./copy.js";
 import { FrozenFile } from "./frozen-file.js";
 
 /** The open copies of a database. The file is frozen for as long as one of them reads it. */
@@ -24,13 +24,13 @@ export class OpenCopies {
   }
 
   /** No transaction may be open. Resolves with the length of the copy. */
-  async begin(id: number, form: Parameters<Copy["prepare"]>[0], maxStallMs: number): Promise<number> {
+  async begin(id: number, form: Parameters<Copy["prepare"]>[0], stallLimit: StallLimit): Promise<number> {
     try {
       this.frozen ??= new FrozenFile(this.context.file);
       const copy = new Copy(
         { ...this.context, onReleased: (reason) => this.thawIfUnused(reason) },
         this.frozen,
-        maxStallMs,
+        stallLimit,
       );
       this.copies.set(id, copy);
       return await copy.prepare(form);

@@ -22,6 +22,13 @@ export interface CopyContext {
   readonly onReleased: (reason: unknown) => void;
 }
 
+/** A frozen file costs more with each write. So a copy is ended if its readers get no further for `ms`. */
+export interface StallLimit {
+  readonly ms: number;
+  /** Asked whenever that time is over. True grants it once more. */
+  readonly isExtended?: () => boolean;
+}
+
 /** The database as of one moment, for a transfer or a backup. It reads the frozen file, or a compacted file of its own. */
 export class Copy {
   private image: Image;
@@ -35,8 +42,7 @@ export class Copy {
   constructor(
     private readonly context: CopyContext,
     frozen: FrozenFile,
-    /** A frozen file costs more with each write. So if its readers get no further for this long, the copy is ended. */
-    private readonly maxStallMs: number,
+    private readonly stallLimit: StallLimit,
   ) {
     this.image = frozen.image();
     this.frozen = frozen;
@@ -116,8 +122,14 @@ export class Copy {
   private watchProgress(): void {
     this.cancelTimer();
     if (!this.isFrozen) return;
-    this.cancelTimer = this.context.clock.schedule(this.maxStallMs, () => {
-      const message = `a copy of the database was ended, because nobody has read on for ${this.maxStallMs} ms; try again, and read without long pauses`;
+    const { ms, isExtended } = this.stallLimit;
+    this.cancelTimer = this.context.clock.schedule(ms, () => {
+      try {
+        if (isExtended?.() === true) return this.watchProgress();
+      } catch (error) {
+        return this.end(error); // thrown from a timer, it would end the process
+      }
+      const message = `a copy of the database was ended, because nobody has read on for ${ms} ms; try again, and read without long pauses`;
       this.end(new StorageError("snapshot", message));
     });
   }

@@ -16,7 +16,7 @@ import type { VersionWatch } from "../versions.js";
 import { describeBalance, MIB, roomForFile } from "./account.js";
 import { compactElsewhere, compactHere, completerOf } from "./compaction.js";
 import { OpenCopies } from "./copies.js";
-import type { CopyContext } from "./copy.js";
+import type { CopyContext, StallLimit } from "./copy.js";
 import { checkpointFrom, writeIncoming } from "./incoming.js";
 import { createDraft, keepReceived, receivedPath, removeDraft, removeDrafts } from "./side-files.js";
 import { Upkeep, type UpkeepContext } from "./upkeep.js";
@@ -24,7 +24,7 @@ import { Upkeep, type UpkeepContext } from "./upkeep.js";
 const POLL_MS = 250;
 /** An entry that waits for room is tried again after this time, even if the free space has not grown. */
 const RETRY_MS = 30_000;
-/** For how long the reader of a frozen file may pause. */
+/** For how long the reader of a frozen file may pause. A backup gets that time again while it is in nobody's way. */
 const MAX_STALL_MS = { usual: 60_000, backupWithRoom: 3_600_000 };
 
 /** What the disk needs of the state machine. */
@@ -47,6 +47,7 @@ export class DatabaseDisk implements OwnDisk {
   private readonly closing = new AbortController();
   /** The room that files which are being written may take. */
   private promisedBytes = 0;
+  private waitingShrinks = 0;
   private isWaitingForRoom = false;
   /** False during the start. */
   private isRunning = false;
@@ -65,30 +66,33 @@ export class DatabaseDisk implements OwnDisk {
     const room = this.isWaitingForRoom ? { capacityBytes: 0, workBytes: 0 } : { capacityBytes, workBytes };
     const shortage = isFull || this.isWaitingForRoom ? describeBalance(balance) : null;
     const versionConflict = versions.compareWith(cluster);
-    const needsLogSpace = balance.spareBytes < 2 * balance.reserveBytes;
+    const { pressure } = this.upkeep;
+    const logPressure = pressure.measure({ ...balance, ...room }, cluster.peers);
     this.isRunning = true;
     return {
-      facts: { ...versions.facts, ...room },
+      facts: { ...versions.facts, ...room, ...pressure.facts },
       databaseBytes,
       freeBytes,
-      needsLogSpace,
+      logPressure,
       shortage,
       versionConflict,
     };
   }
 
   async beginCopy(id: number, purpose: CopyPurpose): Promise<number> {
-    const { commit, rules } = this.context;
+    const { commit, file, rules } = this.context;
     try {
       commit();
-      if (purpose === "transfer") return await this.copies.begin(id, "plain", MAX_STALL_MS.usual);
-      const { usedBytes, spareBytes, reserveBytes } = this.upkeep.account.balance();
-      const hasRoom = usedBytes + this.promisedBytes <= spareBytes - reserveBytes;
-      const maxStallMs = MAX_STALL_MS[hasRoom ? "backupWithRoom" : "usual"];
+      if (purpose === "transfer") return await this.copies.begin(id, "plain", { ms: MAX_STALL_MS.usual });
+      const hasRoom = this.hasRoomForBackup;
+      const stallLimit: StallLimit = {
+        ms: MAX_STALL_MS[hasRoom ? "backupWithRoom" : "usual"],
+        isExtended: () => this.waitingShrinks === 0 && this.hasRoomForBackup,
+      };
       // The example's transactions may read `last_insert_rowid()`, which `VACUUM` changes.
       return await (hasRoom && rules() !== "example"
-        ? this.promising(usedBytes, () => this.copies.begin(id, "compacted", maxStallMs))
-        : this.copies.begin(id, "zeroed", maxStallMs));
+        ? this.promising(file.size.usedBytes, () => this.copies.begin(id, "compacted", stallLimit))
+        : this.copies.begin(id, "zeroed", stallLimit));
     } catch (error) {
       throw this.context.noted(asShortage(error, "the latest writes"));
     }
@@ -132,7 +136,9 @@ export class DatabaseDisk implements OwnDisk {
   }
 
   async whenThawed(signal: CallSignal): Promise<void> {
+    this.waitingShrinks += 1;
     while (this.copies.isFrozen && !signal.aborted) await pause(POLL_MS, this.context.clock, signal);
+    this.waitingShrinks -= 1;
     signal.throwIfAborted();
   }
 
@@ -189,6 +195,11 @@ export class DatabaseDisk implements OwnDisk {
     this.copies.giveUp("all");
   }
 
+  private get hasRoomForBackup(): boolean {
+    const { usedBytes, spareBytes, reserveBytes } = this.upkeep.account.balance();
+    return usedBytes + this.promisedBytes <= spareBytes - reserveBytes;
+  }
+
   /** No batch is applied meanwhile, so the file stands still. */
   private async compactInto(draft: string, signal: AbortSignal): Promise<void> {
     const { file, damaged } = this.context;
@@ -218,6 +229,7 @@ export class DatabaseDisk implements OwnDisk {
     const balance = this.upkeep.account.balance();
     const missingBytes = bytes + this.promisedBytes - roomForFile(balance);
     if (missingBytes <= 0) return;
+    this.upkeep.pressure.noteRefusal(bytes);
     const remedy = balance.databaseBytes > missingBytes ? `; ${advice}` : "";
     throw new StorageFullError(
       `${what} needs ${describeBytes(bytes)}, which is ${describeBytes(missingBytes)} more than the disk can spare (${describeBalance(balance)})${remedy}`,

@@ -5,6 +5,7 @@ import type { DatabaseFile } from "../file.js";
 import { type Balance, describeBalance, DiskAccount, marginOf, MIB, roomForFile, USUAL_WAL_BYTES } from "./account.js";
 import { Admission, type Leeway, type Room, roomOfMajority } from "./admission.js";
 import type { OpenCopies } from "./copies.js";
+import { LogPressureGauge } from "./log-pressure.js";
 
 /** Work whose journals are larger than this is followed by a new connection. */
 const LARGE_BYTES = 2 * USUAL_WAL_BYTES;
@@ -32,6 +33,7 @@ export interface UpkeepContext {
  */
 export class Upkeep {
   readonly account: DiskAccount;
+  readonly pressure = new LogPressureGauge();
   /** True while another process reads the file to shrink it. */
   isShrinking = false;
   /** As of the latest measurement. */
@@ -90,16 +92,19 @@ export class Upkeep {
   }
 
   beginTrial(room: Room): Admission {
-    return new Admission(this.context.file, this.account, room, (growthBytes) => {
+    return new Admission(this.context.file, this.account, room, (bytes, purpose) => {
+      this.pressure.noteRefusal(bytes);
       // A disk is not full only because one transaction is huge.
-      if (growthBytes <= LARGE_BYTES) this.wantedBytes = Math.max(growthBytes, 2 * FULL_BYTES);
+      if (purpose === "growth" && bytes <= LARGE_BYTES) this.wantedBytes = Math.max(bytes, 2 * FULL_BYTES);
     });
   }
 
   /** @param hasFilledDisk true if SQLite has run out of room. */
   endTrial({ journalBytes, room }: Admission, hasFilledDisk: boolean): void {
-    if (hasFilledDisk) this.freeRoom();
-    else if (journalBytes > Math.min(LARGE_BYTES, room.workBytes / 8)) this.afterLargeWork();
+    if (hasFilledDisk) {
+      this.freeRoom();
+      this.pressure.noteRefusal(this.account.balance().workBytes);
+    } else if (journalBytes > Math.min(LARGE_BYTES, room.workBytes / 8)) this.afterLargeWork();
   }
 
   /** A copy is optional work, and must not take the room that a write needs. */

@@ -4,6 +4,7 @@ import Database from "better-sqlite3";
 import { firstValueFrom } from "rxjs";
 import { ofType, StorageError, StorageFullError } from "../../../../lib/index.js";
 import { TransactionRefusedError } from "../../../../lib/open/sqlite/index.js";
+import * as compaction from "../../../../lib/store/sqlite/disk/compaction.js";
 import { openTestDatabases } from "../../../../lib/testing/test-databases.js";
 import { long } from "../../../support/long.js";
 import { execute } from "../database/support.js";
@@ -126,6 +127,40 @@ describeWithSqlite("the file of openDatabase", () => {
     await members.advance(60_000);
     await shrink(members.member("a"));
     await expect(contentsOf(backup, emptyDirectory())).rejects.toThrow(StorageError);
+  });
+
+  describe("with a backup that is read from the file itself", () => {
+    /** A jump would skip the members' timers. Rare heartbeats make an hour cheap without one. */
+    const node = { heartbeatIntervalMs: 10_000, electionTimeoutMinMs: 50_000, electionTimeoutMaxMs: 60_000 };
+
+    it("waits for over an hour while the disk has room", async () => {
+      smallDisks(() => 1_000 * MIB);
+      await using members = await openTestDatabases({ ...program, node, jumps: false });
+      await members.member("a").run("add", "kept", 10);
+      // As if compaction changed the schema.
+      const completerOf = jest.spyOn(compaction, "completerOf").mockReturnValueOnce(() => false);
+      const backup = await members.member("a").node.exportSnapshot();
+      expect(completerOf).toHaveBeenCalled();
+      await members.member("a").run("add", "later", 10);
+      await members.advance(3_660_000);
+      expect((await contentsOf(backup, emptyDirectory())).names).toEqual(["kept"]);
+    });
+
+    it.each(["the room is gone", "the file is to be shrunk"])("waits only until %s", async (end) => {
+      let bavail = 900;
+      jest.spyOn(fs, "statfsSync").mockImplementation(() => ({ bsize: MIB, blocks: 1_000, bavail }) as fs.StatsFs);
+      await using members = await openTestDatabases({ ...program, node, jumps: false });
+      const a = members.member("a");
+      await a.run("add", "kept", 10);
+      bavail = 30; // no room for compaction
+      const [first, second] = [await a.node.exportSnapshot(), await a.node.exportSnapshot()];
+      bavail = 900;
+      await members.advance(150_000);
+      expect((await contentsOf(first, emptyDirectory())).names).toEqual(["kept"]);
+      if (end === "the room is gone") bavail = 30;
+      await Promise.all([end === "the room is gone" || shrink(a), members.advance(60_000)]);
+      await expect(contentsOf(second, emptyDirectory())).rejects.toThrow(StorageError);
+    });
   });
 
   it("gives a compacted backup however late it is read", async () => {

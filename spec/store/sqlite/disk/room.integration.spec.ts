@@ -1,3 +1,4 @@
+import fs from "node:fs";
 import { basename } from "node:path";
 import Database from "better-sqlite3";
 import { StorageFullError } from "../../../../lib/index.js";
@@ -171,6 +172,48 @@ describeWithSqlite("a database on a small disk", () => {
     sizes = [7, 7, 7];
     await members.advance(2_000);
     expect(a.metrics.value.snapshot.index).toBeGreaterThan(before);
+  });
+
+  describe("with 6 MiB of log, and a reserve of 32 MiB", () => {
+    const explicit = { snapshotPolicy: { entries: 1_000_000, bytes: 1 << 30 } };
+
+    async function withLog(node: object) {
+      let freeMib = 1_000;
+      jest
+        .spyOn(fs, "statfsSync")
+        .mockImplementation(() => ({ bsize: MIB, blocks: 1_000, bavail: freeMib }) as fs.StatsFs);
+      const members = await openTestDatabases({ ...PROGRAM, node });
+      const { index } = await members.member("a").dispatch(["add", "first", 0]);
+      for (let count = 0; count < 6; count += 1) await members.member("a").run("remove", "x".repeat(MIB));
+      await members.advance(1_000);
+      /** The members that have taken a snapshot once the disks have had this much free space for a while. */
+      const snapshotsAt = async (mib: number): Promise<string[]> => {
+        freeMib = mib;
+        await members.advance(3_000);
+        return ["a", "b", "c"].filter((id) => members.member(id).metrics.value.snapshot.index > index);
+      };
+      return { a: members.member("a"), snapshotsAt, [Symbol.asyncDispose]: () => members.close() };
+    }
+
+    it("takes a snapshot by default as soon as the disk is low", async () => {
+      await using disks = await withLog({});
+      expect(await disks.snapshotsAt(70)).toEqual([]);
+      expect(await disks.snapshotsAt(60)).toEqual(["a", "b", "c"]);
+    });
+
+    it("follows an explicit policy until the next writes may be refused", async () => {
+      await using disks = await withLog(explicit);
+      expect(await disks.snapshotsAt(45)).toEqual([]);
+      expect(await disks.snapshotsAt(36)).toEqual(["a", "b", "c"]);
+      await disks.a.run("add", "new", MIB);
+    });
+
+    it("sets an explicit policy aside on all members once one has refused a large write", async () => {
+      await using disks = await withLog(explicit);
+      expect(await disks.snapshotsAt(43)).toEqual([]);
+      await expect(disks.a.run("add", "new".repeat(100), 14 * MIB)).rejects.toThrow(StorageFullError);
+      expect(await disks.snapshotsAt(43)).toEqual(["a", "b", "c"]);
+    });
   });
 
   it("warns while a second database fits, reports that it is full, and still grants locks", async () => {
