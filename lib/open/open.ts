@@ -1,3 +1,4 @@
+import { withoutContext } from "../base/async-context.js";
 import { OWN_MACHINE } from "../base/node-hook.js";
 import { type Clock, type Codec, type StateMachine, systemClock } from "../base/ports.js";
 import { type Warn, warn } from "../base/warning.js";
@@ -13,7 +14,7 @@ import { reportWarning } from "../events/warnings.js";
 import { createNode, type ReadWrapper } from "../node/node.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { checkCreateOptions, checkOnCreated, checkOpenOptions, checkStoreOptions } from "./checks.js";
-import { awaitSoleFounding, isTestClock } from "./first-start.js";
+import { awaitSoleFounding, isOwnClock } from "./first-start.js";
 import { migrateBeforeThread, migrationFor } from "./migration.js";
 import { catchUp } from "../store/catch-up.js";
 import { type Standing, StartupGap } from "../store/startup-gap.js";
@@ -30,7 +31,6 @@ import type { SessionLimits } from "../store/sessions/session-limits.js";
 import { type ReplicatedNode, ReplicatedStore, type ReplicatedStoreParts } from "../store/store.js";
 import { waitingRead } from "../store/waiting-read.js";
 import type { SecretSource, TlsSource } from "../node/transport/tcp.js";
-import { withoutContext } from "../base/async-context.js";
 
 /** The options of a node. The default codec is MessagePack. */
 export type RaftNodeOptions<C, R, Q = never, A = never> = Omit<NodeOptions<C, R, Q, A>, "commandCodec"> &
@@ -57,8 +57,8 @@ export function nodeOnAdapters<C, R, Q, A>(
   checkCreateOptions(options);
   const complete = { ...options, commandCodec: options.commandCodec ?? defaultCommandCodec<C>() };
   const starter = mayReplayLater(options) ? localStarter(systemClock) : undefined;
-  const hasTestClock = isTestClock(options.clock);
-  return createNode({ ...complete, ...migrationFor(complete), wrapRead, starter, hasTestClock }, engineMachine);
+  const hasOwnClock = isOwnClock(options.clock);
+  return createNode({ ...complete, ...migrationFor(complete), wrapRead, starter, hasOwnClock }, engineMachine);
 }
 
 /** See `Replay`. A store must have its whole state when it opens. */
@@ -171,7 +171,7 @@ async function nodeIn<C, R, Q, A>(
   const transport = new TcpTransport({ listen, secret: options.secret, ...(tls === undefined ? {} : { tls }) });
   const clock = options.clock ?? realClock;
   const starter = mayReplayLater(options) ? localStarter(realClock) : undefined;
-  const time = { clock, starter, hasTestClock: isTestClock(options.clock) };
+  const time = { clock, starter, hasOwnClock: isOwnClock(options.clock) };
   return createNode({ ...options, ...migration, ...time, commandCodec, storage, transport, wrapRead });
 }
 

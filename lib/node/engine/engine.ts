@@ -1,4 +1,5 @@
 import { type Observable, Subject, Subscription } from "rxjs";
+import { withoutContext } from "../../base/async-context.js";
 import { fullOf, savesCommit, spaceOf } from "../../base/abilities.js";
 import { hintedCommit, isAnsweringHint } from "../../base/commit-hint.js";
 import { databaseOf, hasFiles } from "../../base/database.js";
@@ -45,7 +46,6 @@ import { Repairs } from "./snapshots/repairs.js";
 import { SnapshotSender } from "./snapshots/sender.js";
 import { TurnLoop, type TurnObserver } from "./turn-loop.js";
 import { WriteWatch } from "./write-watch.js";
-import { withoutContext } from "../../base/async-context.js";
 
 /**
  * If receiving and installing a snapshot takes longer than this, the node starts to refuse proposals and reads, so that
@@ -68,7 +68,8 @@ interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "
    * without data then waits to be added to an existing cluster.
    */
   readonly founders: Configuration | null;
-  readonly hasTestClock?: boolean | undefined;
+  /** True if a sole founder must not listen first, because that would never end. */
+  readonly isClockStill?: boolean | undefined;
   /** What kind of snapshot the storage holds. Matters only if the state is in a database. */
   readonly base: Base;
   readonly inspector?: Inspector | null | undefined;
@@ -267,7 +268,7 @@ export class Engine {
         type: "found",
         configuration: founders,
         isManual: this.options.resolved.founding === "manual",
-        ...(mayBeCalled && this.options.hasTestClock !== true && { mayBeCalled }),
+        ...(mayBeCalled && this.options.isClockStill !== true && { mayBeCalled }),
       });
       if (core.configuration === NO_CONFIGURATION) this.peers.follow(founders);
     }
