@@ -1,5 +1,5 @@
 /** The errors that members and clients share. Import them from `errors.ts`. */
-import type { LogIndex, NodeId, Term } from "../core/entry.js";
+import type { LogIndex, Term } from "../core/entry.js";
 
 /**
  * The base class of all error classes that `rxraft` exports. `instanceof` also recognises the errors of another copy of
@@ -26,25 +26,6 @@ export interface RaftError {
   readonly code: string;
 }
 Object.defineProperty(RaftError.prototype, "code", { value: "RAFT_ERROR", writable: true });
-
-/**
- * This node is not the leader, or could not get an answer from the leader. The call had no effect. Retry on the node
- * `leaderId`. If `leaderId` is null, retry shortly.
- */
-export class NotLeaderError extends RaftError {
-  override readonly name = "NotLeaderError";
-  override readonly code = "RAFT_NOT_LEADER";
-
-  constructor(
-    readonly leaderId: NodeId | null,
-    readonly leaderAddress: string | null,
-    message = leaderId === null
-      ? "no leader is known at the moment; retry shortly"
-      : `this node is not the leader; ask ${leaderId}${leaderAddress ? ` at ${leaderAddress}` : ""}`,
-  ) {
-    super(message);
-  }
-}
 
 /**
  * The outcome of the command is unknown. The command may or may not take effect, so retry it only if it is idempotent.
@@ -76,19 +57,6 @@ export class ProposalIndeterminateError extends RaftError {
       options,
     );
     this.diagnosis = diagnosis ?? null;
-  }
-}
-
-/** The command did not take effect and never will. A retry is safe. */
-export class ProposalRejectedError extends RaftError {
-  override readonly name = "ProposalRejectedError";
-  override readonly code = "RAFT_PROPOSAL_REJECTED";
-
-  constructor(
-    readonly reason: string,
-    advice = "it is safe to retry",
-  ) {
-    super(`the proposal did not take effect (${reason}); ${advice}`);
   }
 }
 
@@ -377,9 +345,7 @@ export class ConfigError extends RaftError {
 /** Every class of this file, by its name. */
 export const COMMON_ERRORS = {
   RaftError,
-  NotLeaderError,
   ProposalIndeterminateError,
-  ProposalRejectedError,
   ActionRefusedError,
   ResultLostError,
   LockLostError,

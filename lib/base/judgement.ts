@@ -2,11 +2,10 @@ import {
   AccessError,
   ConfigError,
   DivergedError,
-  NotLeaderError,
   OutdatedError,
   OverloadedError,
   ProposalIndeterminateError,
-  ProposalRejectedError,
+  RaftError,
   StoppedError,
   StorageError,
   StorageFullError,
@@ -28,7 +27,8 @@ export function judge(error: unknown): Judgement {
   if (error instanceof AccessError) return error.reason === "unauthorized" ? "elsewhere" : "giveUp";
   const isOneOf = (...kinds: (abstract new (...args: never[]) => Error)[]): boolean =>
     kinds.some((kind) => error instanceof kind);
-  if (isOneOf(NotLeaderError, ProposalIndeterminateError, ProposalRejectedError)) return "again";
-  if (isOneOf(StoppedError, TimeoutError, TransportError)) return "again";
+  // The classes of these two would bring all errors of nodes into the bundle of a page.
+  if (error instanceof RaftError && ["RAFT_NOT_LEADER", "RAFT_PROPOSAL_REJECTED"].includes(error.code)) return "again";
+  if (isOneOf(ProposalIndeterminateError, StoppedError, TimeoutError, TransportError)) return "again";
   return isOneOf(ConfigError, DivergedError, OutdatedError, StorageFullError) ? "elsewhere" : "giveUp";
 }

@@ -1,7 +1,39 @@
 /** The errors of nodes and jobs. They have a file of their own, so that a page's bundle lacks them. Import them from `errors.ts`. */
 import type { Configuration } from "../core/configuration.js";
-import type { LogIndex } from "../core/entry.js";
+import type { LogIndex, NodeId } from "../core/entry.js";
 import { COMMON_ERRORS, messageOf, RaftError, recogniseAcrossCopies } from "./common-errors.js";
+
+/**
+ * This node is not the leader, or could not get an answer from the leader. The call had no effect. Retry on the node
+ * `leaderId`. If `leaderId` is null, retry shortly.
+ */
+export class NotLeaderError extends RaftError {
+  override readonly name = "NotLeaderError";
+  override readonly code = "RAFT_NOT_LEADER";
+
+  constructor(
+    readonly leaderId: NodeId | null,
+    readonly leaderAddress: string | null,
+    message = leaderId === null
+      ? "no leader is known at the moment; retry shortly"
+      : `this node is not the leader; ask ${leaderId}${leaderAddress ? ` at ${leaderAddress}` : ""}`,
+  ) {
+    super(message);
+  }
+}
+
+/** The command did not take effect and never will. A retry is safe. */
+export class ProposalRejectedError extends RaftError {
+  override readonly name = "ProposalRejectedError";
+  override readonly code = "RAFT_PROPOSAL_REJECTED";
+
+  constructor(
+    readonly reason: string,
+    advice = "it is safe to retry",
+  ) {
+    super(`the proposal did not take effect (${reason}); ${advice}`);
+  }
+}
 
 /** The command's session has expired, was closed or never existed. The command did not take effect. */
 export class SessionExpiredError extends RaftError {
@@ -120,6 +152,8 @@ export class FatalError extends RaftError {
 }
 
 const NODE_ERRORS = {
+  NotLeaderError,
+  ProposalRejectedError,
   SessionExpiredError,
   JobError,
   CorruptLogError,
