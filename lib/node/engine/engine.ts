@@ -229,14 +229,16 @@ export class Engine {
     const report = (event: RaftEventBody): void => this.loop.report(event);
     this.subscriptions.add(transport.messages.subscribe((inbound) => this.receive(inbound)));
     this.subscriptions.add(
-      transport.connections.subscribe((change) => {
-        if (change.up) this.hints.tell(change.peer);
-        this.facts.handleConnection(change);
-        this.calls.handleConnection(change);
-        this.sender.handleConnection(change.peer, change.up);
-        this.progressed.next();
-        this.loop.enqueue({ type: "connection", ...change });
-      }),
+      transport.connections.subscribe((change) =>
+        withoutContext(() => {
+          if (change.up) this.hints.tell(change.peer);
+          this.facts.handleConnection(change);
+          this.calls.handleConnection(change);
+          this.sender.handleConnection(change.peer, change.up);
+          this.progressed.next();
+          this.loop.enqueue({ type: "connection", ...change });
+        }),
+      ),
     );
     this.subscriptions.add(
       transport.rejections.subscribe((rejection) => report({ type: "MessageRejected", term: core.term, ...rejection })),
