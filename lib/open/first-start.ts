@@ -4,6 +4,7 @@ import { soleListenMs } from "../core/founding.js";
 import { DEFAULT_CORE_OPTIONS } from "../core/options.js";
 import type { NodeOptions } from "../node/engine/options.js";
 import { type ObservedNode, waitFor } from "../events/operators.js";
+import { runsByItself } from "../node/engine/clock-probe.js";
 
 type Settings = Pick<NodeOptions<never, never>, "peers" | "founding" | "clock" | "electionTimeoutMaxMs">;
 
@@ -17,7 +18,8 @@ const MARGIN_MS = 500;
 export async function awaitSoleFounding(node: ObservedNode, settings: Settings): Promise<void> {
   const { peers = {}, founding, clock, electionTimeoutMaxMs = DEFAULT_CORE_OPTIONS.electionTimeoutMaxMs } = settings;
   const isSoleFounder = Object.keys(peers).length === 1 && founding !== "manual";
-  if (!isSoleFounder || clock !== undefined || node.metrics.value.lastLog.index > 0) return;
+  if (!isSoleFounder || node.metrics.value.lastLog.index > 0) return;
+  if (clock !== undefined && !(isOwnClock(clock) && (await runsByItself(clock)))) return;
   const timeoutMs = soleListenMs(electionTimeoutMaxMs) + MARGIN_MS;
   try {
     await waitFor(node, ({ lastLog }) => lastLog.index > 0, { timeoutMs });

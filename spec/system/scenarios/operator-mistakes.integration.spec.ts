@@ -350,9 +350,13 @@ describe("a sole founder", () => {
     });
   });
 
-  test("is opened only once it has listened, so that its first calls have their whole time", async () => {
+  test.each([
+    ["the machine's clock", {}],
+    ["a running clock of its own", { clock: { ...systemClock, now: () => performance.now() } }],
+  ])("with %s is opened only once it has listened, so that its first calls have their whole time", async (_, time) => {
     const root = temporaryDirectory();
     const node = await openRaftNode({
+      ...time,
       ...{ id: "a", peers: { a: "0.0.0.0:0" }, dataDir: root, isolate: false, stateMachine: new ListMachine() },
       ...{ electionTimeoutMinMs: 100, electionTimeoutMaxMs: 200, heartbeatIntervalMs: 20 },
     });
