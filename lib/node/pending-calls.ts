@@ -128,7 +128,7 @@ class CountedRead extends PendingRead {
   }
 
   override answerFrom(machine: Parameters<PendingRead["answerFrom"]>[0]): unknown {
-    return this.context.runInAsyncScope(super.answerFrom, this, machine);
+    return this.context.runInAsyncScope(() => super.answerFrom(machine));
   }
 
   protected override finish(): void {

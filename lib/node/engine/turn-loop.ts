@@ -132,10 +132,10 @@ export class TurnLoop {
    */
   run(now = this.options.clock.now()): void {
     if (this.phase === "running" || this.phase === "closed") return;
-    this.context.runInAsyncScope(this.runTurns, this, now);
+    this.context.runInAsyncScope(this.runTurns, undefined, now);
   }
 
-  private runTurns(now: number): void {
+  private readonly runTurns = (now: number): void => {
     this.phase = "running";
     try {
       do {
@@ -151,7 +151,7 @@ export class TurnLoop {
     this.armTimer();
     if (this.hasWork()) this.schedule();
     else this.planLazyTurn();
-  }
+  };
 
   /** Runs turns until the queue is empty, without a time limit. Called before the node stops. */
   finish(): void {

@@ -1,3 +1,4 @@
+import { bindContext } from "../../base/async-context.js";
 import { holdJumps } from "../../base/calendar.js";
 import { Interruption, listen, timeoutOf } from "../../base/call.js";
 import { anything, checked, whole } from "../../base/check.js";
@@ -182,7 +183,7 @@ export class Locker {
     let isWithdrawing = false;
     let close = (): void => undefined;
     const claim: OpenClaim = {
-      stop,
+      stop: bindContext(stop), // a shared client releases the lock with its holder's credentials
       isInDoubt: false,
       closed: new Promise((resolve) => {
         close = () => {

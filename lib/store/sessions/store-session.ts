@@ -197,15 +197,17 @@ export class StoreSession<A, R, T> {
     for (const attempt of ended) {
       const result = attempt.answer?.value;
       if (result?.type === "applied") this.finish(attempt.call, result);
-      else attempt.call.context.runInAsyncScope(this.retry, this, attempt);
+      else this.retry(attempt);
     }
   }
 
   private retry({ call, session, sequence, leader, answer, error }: DirectAttempt<A, R, T>): void {
     const outcome = answer === null ? Promise.reject(error as Error) : Promise.resolve(answer);
-    this.follow(
-      call,
-      session.deliver(sequence, () => this.actionOf(call), call.limits, { leader, outcome }),
+    call.context.runInAsyncScope(() =>
+      this.follow(
+        call,
+        session.deliver(sequence, () => this.actionOf(call), call.limits, { leader, outcome }),
+      ),
     );
   }
 

@@ -124,6 +124,9 @@ describe("the async context", () => {
     contexts.clear();
     await advance(11_000);
     expect([contexts, world.state.online]).toEqual([new Set(["cy", "nobody"]), ["ann"]]);
+    contexts.clear();
+    await run(world.as("di", () => store.stop()));
+    expect(contexts).toContain("cy"); // releases the lock
   });
 
   test("and the tracing headers of a request are those of its own call, and a batch has no context", async () => {

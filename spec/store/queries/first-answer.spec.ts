@@ -1,4 +1,4 @@
-import { firstValueFrom } from "rxjs";
+import { firstValueFrom, type Observable } from "rxjs";
 import { DivergedError, OverloadedError } from "../../../lib/index.js";
 import { openTestStores } from "../../../lib/testing/index.js";
 import { recorded } from "../../support/recorded.js";
@@ -35,7 +35,8 @@ describe("a member's follow", () => {
 it.each(["member", "client"])("a %s's follow ignores the options of query", async (kind) => {
   await using cluster = await open();
   const store = kind === "member" ? cluster.member("a") : await cluster.connect();
-  const follow = (options: object) => firstValueFrom(Reflect.apply(store.follow, store, ["count", undefined, options]));
+  const follow = (options: object) =>
+    firstValueFrom(Reflect.apply(store.follow, store, ["count", undefined, options]) as Observable<number>);
   const { signal } = new AbortController();
   await expect(follow({ timeoutMs: 5_000, signal, consistency: "stale", maxStalenessMs: 1 })).resolves.toBe(7);
 });
