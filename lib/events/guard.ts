@@ -1,4 +1,4 @@
-import { Observable, type Observer, type OperatorFunction, type Subscription, tap } from "rxjs";
+import { Observable, type Observer, type OperatorFunction, type Subscriber, type Subscription, tap } from "rxjs";
 import { currentContext } from "../base/async-context.js";
 import { bindSubscriber, inSubscriberContext } from "../base/context-operators.js";
 import { isPromise } from "../base/ports.js";
@@ -56,9 +56,12 @@ class Guarded<T> extends Observable<T> {
     complete?: (() => void) | null,
   ): Subscription {
     const observer = typeof first === "object" && first !== null ? first : { next: first, error, complete };
-    const { failures } = this.guard;
+    const { failures, subscriptions } = this.guard;
     if (failures === undefined || isSubscriber(observer)) return super.subscribe(observer as Observer<T>);
-    return super.subscribe(catching(observer as Partial<Observer<T>>, failures));
+    const subscriber = super.subscribe(catching(observer as Partial<Observer<T>>, failures)) as Subscriber<T>;
+    // If an operator before a `share` delays the values, `keepingContexts` can't tell whose they are.
+    const hasJoinedAnother = subscriptions > 0 && subscriptions === this.guard.subscriptions;
+    return hasJoinedAnother ? bindSubscriber(subscriber) : subscriber;
   }
 
   override pipe(...operators: OperatorFunction<never, unknown>[]): Observable<never> {

@@ -1,4 +1,4 @@
-import { Observable, type OperatorFunction, type Subscriber } from "rxjs";
+import { defer, Observable, type OperatorFunction, type Subscriber } from "rxjs";
 import { type AsyncContext, currentContext } from "../base/async-context.js";
 import type { Applied, CallOptions } from "../base/call.js";
 import { anything, checked, nodeOf, oneOf, type Rule, rule, whole } from "../base/check.js";
@@ -94,7 +94,8 @@ export function proposeTo<C, R>(
       const line = new ProposalLine(proposer, settings, subscriber);
       subscriber.add(() => line.abort());
       subscriber.add(
-        source.subscribe({
+        // A node's stream would take these callbacks for a final subscriber, which may lose the emitter's context.
+        defer(() => source).subscribe({
           next: (command) => line.push(command),
           error: (error: unknown) => subscriber.error(error),
           complete: () => line.end(),

@@ -1,5 +1,5 @@
 import { AsyncLocalStorage } from "node:async_hooks";
-import { Observable, share, Subject, switchMap } from "rxjs";
+import { concatMap, Observable, share, Subject, switchMap } from "rxjs";
 import type * as Contexts from "../../lib/base/async-context.js";
 import { withoutContext } from "../../lib/base/async-context.js";
 import { proposeTo, whileLeader } from "../../lib/index.js";
@@ -70,4 +70,16 @@ test("an operator may give its subscriber another context", async () => {
     .subscribe(() => seen.push(current()));
   await cluster.member("a").dispatch(null);
   expect(seen).toEqual(["ann", "ann"]);
+});
+
+test("the subscribers of a shared pipe that delays its values keep their own contexts", async () => {
+  await using cluster = await openTestStores({ ids: ["a"], reducer: (count: number) => count + 1, initial: 0 });
+  const [store, seen] = [cluster.member("a"), [] as unknown[]];
+  const shared = store.state.pipe(
+    concatMap(() => store.read()),
+    share(),
+  );
+  for (const name of ["ann", "bob"]) visitor.run(name, () => shared.subscribe(() => seen.push(current())));
+  await cluster.advance(1_000);
+  expect(seen).toEqual(["ann", "bob"]);
 });
