@@ -3,7 +3,10 @@ import { isPromise } from "../../base/ports.js";
 import type { Identity } from "../member/protocol.js";
 import type { Identify, LinkAttempt, Links } from "./links.js";
 import type { Login } from "./logins.js";
-import { isPage } from "./page.js";
+import { clientClock, isPage } from "./page.js";
+
+/** Older credentials may have expired while their action has waited. */
+const FRESH_MS = 100;
 
 /**
  * Finds the user to whom an action or a claim belongs: that of the credentials with which it was called. Its requests
@@ -20,6 +23,8 @@ export class CallOwner {
   stage: "new" | "recognised" | "asking" | "found" = "new";
   readonly #login: Login;
   readonly #identifying: Promise<unknown> | undefined;
+  /** Until then, `identity` may serve one request. */
+  #freshUntil = -Infinity;
 
   /** Call it in the caller's async context. */
   constructor(
@@ -32,6 +37,7 @@ export class CallOwner {
     const note = (identity: Identity): void => {
       const { user } = identity.bearer;
       if (user !== undefined || (this.user === undefined && !hasToken)) this.stage = "recognised";
+      if (this.#identifying && this.isKnown) this.#freshUntil = clientClock.now() + FRESH_MS;
       this.identity = identity;
       this.user = user ?? this.user;
     };
@@ -43,6 +49,14 @@ export class CallOwner {
 
   get isKnown(): boolean {
     return this.stage === "recognised" || this.stage === "found";
+  }
+
+  /** Like `identify`, but saves the first attempt a second lookup, unless `find` has spent the first. */
+  identifyAttempt(): ReturnType<Identify> {
+    const isFresh =
+      this.#identifying && clientClock.now() < this.#freshUntil && this.#login === this.links.logins.current;
+    this.#freshUntil = -Infinity;
+    return isFresh ? Promise.resolve(this.identity as Identity) : this.identify();
   }
 
   /** Makes one attempt to learn the user. @throws like `Links.call`. */

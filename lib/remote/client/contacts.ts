@@ -31,6 +31,7 @@ import type { ClockAndRandom } from "../../store/coordination/clock-and-random.j
 import type { Link } from "../member/protocol.js";
 import { type Feed, MissingQueryError } from "./feed.js";
 import type { Links } from "./links.js";
+import type { Login } from "./logins.js";
 import { CREDENTIALS_MS, HELLO_POLICY, PROBE_PAUSE_MS, RESUMED_PATIENCE_MS, STREAM_PAUSE_MS } from "./policies.js";
 import type { Replica, Shown } from "./replica.js";
 import { StreamRetries } from "./stream-retries.js";
@@ -85,19 +86,20 @@ export function contacts(parts: ContactParts): Observable<Contact> {
 function ofCalls({ links, clock, random, backgroundClock = clock }: ContactParts): Observable<Contact> {
   const pause = (failures: number): Observable<void> =>
     after(Math.min(PROBE_PAUSE_MS.max, PROBE_PAUSE_MS.first * 2 ** failures) * (0.5 + random() / 2), backgroundClock);
-  const hello = defer(() => {
-    const signal = new Interruption();
-    const deadline = clock.now() + CREDENTIALS_MS;
-    const attempt = { timeoutMs: HELLO_POLICY.attemptMs, deadline, signal, identify: links.identifyStore };
-    const answer = links.call("hello", { needsLeader: true }, attempt);
-    return from(answer).pipe(finalize(() => signal.abort(null)));
-  });
-  const probe = hello.pipe(retry({ delay: (_, failures) => pause(failures) }));
-  // The call that has failed may be that of a visitor with a bad token, so the store's own credentials decide.
+  const hello = (sentAs?: Login): Observable<unknown> =>
+    defer(() => {
+      const signal = new Interruption();
+      const deadline = clock.now() + CREDENTIALS_MS;
+      const attempt = { timeoutMs: HELLO_POLICY.attemptMs, deadline, signal, sentAs, identify: links.identifyStore };
+      const answer = links.call("hello", { needsLeader: true }, attempt);
+      return from(answer).pipe(finalize(() => signal.abort(null)));
+    });
+  const probe = hello().pipe(retry({ delay: (_, failures) => pause(failures) }));
+  // The call that has failed may be that of a visitor with a bad token, so the store's own credentials decide. That is no login.
   const checks = links.suspicions.pipe(
     filter(() => links.answering.value !== null),
     throttle(() => after(PROBE_PAUSE_MS.max, backgroundClock), { trailing: true }),
-    switchMap(() => hello.pipe(catchError(() => EMPTY))), // `answering` tells of a failure
+    switchMap(() => hello({ user: undefined }).pipe(catchError(() => EMPTY))), // `answering` tells of a failure
     ignoreElements(),
   );
   return merge(links.answering, checks).pipe(

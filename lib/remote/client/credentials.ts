@@ -2,6 +2,7 @@
 import { currentContext } from "../../base/async-context.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
 import { kindOf } from "../../base/codec/plain-data.js";
+import type { CallSignal } from "../../base/ports.js";
 import type { Identity } from "../member/protocol.js";
 import { misconfigured } from "../member/wire-errors.js";
 import { Lookup } from "./lookup.js";
@@ -27,10 +28,15 @@ export interface Credentials {
 
 /**
  * Tells the credentials of whoever calls it.
- * @param leftMs see `Lookup.current`.
+ * See `Lookup.current` for `leftMs` and `signals`.
  * @param token the option of the call.
  */
-export type Identifier = (source: Identity["source"], leftMs: number, token?: string) => Identity | Promise<Identity>;
+export type Identifier = (
+  source: Identity["source"],
+  leftMs: number,
+  signals: readonly (CallSignal | undefined)[],
+  token?: string,
+) => Identity | Promise<Identity>;
 
 /** The memory for credentials that are recognised. Before an action, a member must name the user of all others. */
 const KNOWN_BYTES = { all: 4 << 20, besideEach: 256 };
@@ -67,7 +73,7 @@ export function identifier({ token, headers }: Credentials): Identifier {
   const hasCookies = token === undefined;
   const bearerOf = bearerCache();
   const lookups = { token: new Lookup("token", token), headers: new Lookup("headers", headers) };
-  return (source, leftMs, ownToken) => {
+  return (source, leftMs, signals, ownToken) => {
     const identityOf = (current: unknown, given: unknown): Identity => {
       const isOfOption = source === "option";
       const entries = headersOf(current ?? null, given ?? {}, !hasCookies, isOfOption);
@@ -77,8 +83,8 @@ export function identifier({ token, headers }: Credentials): Identifier {
     const given = ownToken ?? token;
     const lookUp = async (): Promise<Identity> =>
       identityOf(
-        typeof given === "function" ? await lookups.token.current(leftMs) : given,
-        await lookups.headers.current(leftMs),
+        typeof given === "function" ? await lookups.token.current(leftMs, signals) : given,
+        await lookups.headers.current(leftMs, signals),
       );
     return typeof given === "function" || typeof headers === "function" ? lookUp() : identityOf(given, headers);
   };

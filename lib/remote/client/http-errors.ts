@@ -3,7 +3,7 @@ import { AccessError, CommandTooLargeError, messageOf, RaftError, TransportError
 import { misconfigured } from "../member/wire-errors.js";
 import { withoutQueries } from "../../store/queries/question.js";
 import { bodyOf, type HttpResponse } from "./http.js";
-import { CredentialsError, HandlerError, NoStoreError, UnsentError } from "./link-errors.js";
+import { CallerError, HandlerError, NoStoreError, UnsentError } from "./link-errors.js";
 
 /** An answer other than the expected one. */
 export interface Refusal {
@@ -32,7 +32,7 @@ export async function refusalOf(response: HttpResponse, url: string, bodyBytes: 
   if (status === 429) {
     const restMs = restOf(response, REST_MS.ofLimiter);
     const text = `${message}: too many requests, so the next one waits for ${Math.ceil(restMs / 1_000)} s`;
-    return { error: new CredentialsError(text), restMs };
+    return { error: new CallerError(text), restMs };
   }
   // A member's own 503 has a code. It concerns that member, and a balancer may lead the next request to another.
   const restMs = status === 503 && code === undefined ? restOf(response, REST_MS.ofOutage) : 0;
@@ -42,6 +42,8 @@ export async function refusalOf(response: HttpResponse, url: string, bodyBytes: 
 function errorOf(status: number, code: unknown, message: string, url: string, bodyBytes: number): RaftError {
   if (status === 401 || status === 403)
     return new AccessError(status === 401 ? "unauthorized" : "forbidden", `${url}: ${message}`);
+  if (status === 431)
+    return new AccessError("unauthorized", `${url}: the headers are too large; shorten the token or cookies`);
   if (status === 413) {
     const text = `${url} or a proxy before it refuses a request of ${bodyBytes} bytes (${message}); split the action, or raise that limit`;
     return Object.assign(new CommandTooLargeError(bodyBytes, NaN), { message: text });

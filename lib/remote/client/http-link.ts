@@ -21,7 +21,7 @@ import { frameSplitter } from "./frame-splitter.js";
 import { Hedger } from "./hedger.js";
 import { refusalOf, transportError } from "./http-errors.js";
 import { bodyOf, type HttpRequest, type HttpResponse, MAX_BODY_BYTES, request } from "./http.js";
-import { CredentialsError, UnsentError } from "./link-errors.js";
+import { CallerError, UnsentError } from "./link-errors.js";
 import { answerTo, BALANCED_MEMBERS } from "./links.js";
 import { closeIdleConnections, type OpenRequest } from "./node-http.js";
 import { ConnectionShare } from "./page-connections.js";
@@ -249,7 +249,7 @@ export class HttpLink implements Link {
     const leftMs = (this.#rests.get(limited)?.[path]?.until ?? -Infinity) - clientClock.now();
     if (leftMs > 0 && leftMs <= AWAITED_REST_MS) await pause(leftMs + 1, clientClock, signal);
     const rest = this.#rests.get(limited)?.[path];
-    if (rest !== undefined && clientClock.now() < rest.until) throw new CredentialsError(rest.reason);
+    if (rest !== undefined && clientClock.now() < rest.until) throw new CallerError(rest.reason);
     const response = await this.#send(this.name + path + query, outgoing);
     if (response.status === 200 && response.header("content-type").startsWith(type)) return response;
     const { error, restMs } = await refusalOf(response, this.name, body?.length ?? 0);

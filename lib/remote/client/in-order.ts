@@ -1,14 +1,13 @@
+import { Interruption } from "../../base/call.js";
+import type { Limits } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
+import { pause } from "../../base/waits.js";
 import { LOOKUP_MS } from "./policies.js";
 
-interface Place {
-  /** Undefined until the value has come. */
-  pass?: () => void;
-}
-
-/** Lets promises settle in the order in which they were added, although some take longer, such as the tokens of actions. */
+/** Keeps calls in their order while each waits for a value, such as its token. */
 export class InOrder {
-  readonly #line = new Set<Place>();
+  /** Whether the value has come, for each place. A place aborts when it leaves the line. */
+  readonly #line = new Map<Interruption, boolean>();
 
   constructor(private readonly clock: Clock) {}
 
@@ -18,32 +17,30 @@ export class InOrder {
   }
 
   /**
-   * A value that never comes must fail no other. So once this one has come, it waits for half the time until `deadline`,
-   * and at most `maxMs()`. Then the earlier ones that are still missing lose their place.
+   * Resolves when the call leaves the line, which calls do in their order.
+   *
+   * A value that never comes must fail no other call. So once this one has come, it waits for half the time until
+   * `deadline`, and at most `maxMs()`. Then the earlier calls leave the line without their values.
    */
-  add<T>(value: T | Promise<T>, deadline: number, maxMs = (): number => LOOKUP_MS): Promise<T> {
+  add(value: unknown, { deadline, signal }: Limits, maxMs = (): number => LOOKUP_MS): Promise<void> {
     const { clock } = this;
-    const place: Place = {};
-    this.#line.add(place);
-    return new Promise((resolve) => {
-      void Promise.allSettled([value]).then(() => {
-        const waitMs = Math.max(0, Math.min(maxMs(), (deadline - clock.now()) / 2));
-        const cancelTimer = clock.schedule(waitMs, () => this.#advance(place));
-        place.pass = () => {
-          cancelTimer();
-          resolve(Promise.resolve(value)); // takes equally many microtasks for a promise and a plain value
-        };
-        if (this.#line.has(place)) this.#advance();
-        else place.pass();
-      });
+    const place = new Interruption();
+    this.#line.set(place, false);
+    void Promise.allSettled([value]).then(async () => {
+      if (place.aborted) return;
+      this.#line.set(place, true);
+      this.#advance();
+      await pause(Math.min(maxMs(), (deadline - clock.now()) / 2), clock, place, signal);
+      if (!place.aborted && !signal?.aborted && clock.now() < deadline) this.#advance(place);
     });
+    return pause(Infinity, clock, place);
   }
 
-  #advance(overdue?: Place): void {
-    for (const place of this.#line) {
-      if (place.pass === undefined && !(overdue && this.#line.has(overdue))) return;
+  #advance(overdue?: Interruption): void {
+    for (const [place, hasCome] of this.#line) {
+      if (!hasCome && overdue?.aborted !== false) return;
       this.#line.delete(place);
-      place.pass?.();
+      place.abort(null);
     }
   }
 }

@@ -16,13 +16,13 @@ export class NoStoreError extends ConfigError {
   }
 }
 
-/** The caller's credentials could not be found, or a rate limiter has stopped them. */
-export class CredentialsError extends UnsentError {}
+/** A failure that other callers may not have: the credentials could not be found, or a rate limiter has stopped them. */
+export class CallerError extends UnsentError {}
 
 /** Status 500, as when a token makes `authorize` throw. Another attempt is likely to do that again. */
 export class HandlerError extends TransportError {}
 
-/** True if a request with other credentials might have succeeded. Headers that are too long give a `NoStoreError`. */
+/** True if a request with other credentials might have succeeded. A proxy's 400 or redirect for a bad token gives a `NoStoreError`. */
 export function mayBeOfCaller(error: unknown): boolean {
-  return [AccessError, CredentialsError, HandlerError, NoStoreError].some((kind) => error instanceof kind);
+  return [AccessError, CallerError, HandlerError, NoStoreError].some((kind) => error instanceof kind);
 }

@@ -1,24 +1,24 @@
 import { BehaviorSubject, defer, map, Observable, of, Subject, switchMap } from "rxjs";
 import { inCurrentContext } from "../../base/async-context.js";
 import { Interruption, listen } from "../../base/call.js";
-import { AccessError, ConfigError, messageOf, TimeoutError, TransportError } from "../../base/errors.js";
-import { judge } from "../../base/judgement.js";
+import { AccessError, messageOf, TimeoutError, TransportError } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
-import { isPromise } from "../../base/ports.js";
+import { type CallSignal, isPromise } from "../../base/ports.js";
 import type { Attempt, PatientAttempt } from "../../store/coordination/coordinator.js";
 import { diagnosisOf } from "../../store/coordination/retrying.js";
 import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
 import type { Answer, Call, CallFields, Calls, Identity, Link } from "../member/protocol.js";
 import { fromWire, isSlow } from "../member/wire-errors.js";
 import { type Identifier, identifier } from "./credentials.js";
-import { CredentialsError, HandlerError, mayBeOfCaller, NoStoreError, UnsentError } from "./link-errors.js";
+import { CallerError, HandlerError, NoStoreError, UnsentError } from "./link-errors.js";
+import { classify, type Failure, refusalIn } from "./link-failures.js";
 import { type Login, Logins } from "./logins.js";
 import { isPage } from "./page.js";
 import { CREDENTIALS_MS } from "./policies.js";
 
 /**
  * Tells the credentials of its caller. Call it only in the async context of the call that needs them.
- * @throws {CredentialsError | ConfigError} if a function of the application fails, or returns nonsense.
+ * @throws {CallerError | ConfigError} if a function of the application fails, or returns nonsense.
  */
 export type Identify = () => Identity | Promise<Identity>;
 
@@ -42,7 +42,7 @@ export interface LinkAttempt extends Attempt {
   /** Default: `Links.identify`. */
   readonly identify?: Identify | undefined;
   /** The login in whose time the credentials were taken. Unless it is still current, the answer shows no new one. */
-  readonly sentAs?: Login;
+  readonly sentAs?: Login | undefined;
 }
 
 /** What was known when a request began. */
@@ -72,15 +72,19 @@ export class Links {
   readonly answering = new BehaviorSubject<Link | null>(null);
   /** Emits when a call has failed, perhaps only because of its caller's credentials. The store's own may still work. */
   readonly suspicions = new Subject<void>();
+  /** Abort it after the last request. It ends the lookups of credentials. */
+  readonly closed = new Interruption();
   readonly logins: Logins;
-  /** The credentials of what serves all callers, such as the stream. They are found in the async context of `connect`. */
+  /** The credentials with which the store checks its connection. They are found in the async context of `connect`. */
   readonly identifyStore: Identify;
   /** The client's credentials in the latest request. A page that is being left can't wait for `identify`. */
   latest: Identity | undefined;
-  /** That of the store's latest own request. */
+  /** That of the latest request in the async context of `connect`. */
   #ownBearer: Identity["bearer"] | undefined;
   readonly #identifier: Identifier;
   #serial = 0;
+  /** That of the latest request that a member has served. */
+  #servedSerial = 0;
   #position: number;
   /** Why each link has failed last, until it works again. */
   readonly #problems = new Map<Link, string>();
@@ -92,7 +96,7 @@ export class Links {
   ) {
     this.logins = new Logins(settings.clock);
     this.#identifier = settings.identify ?? identifier({});
-    this.identifyStore = inCurrentContext(() => this.#identifier("store", CREDENTIALS_MS));
+    this.identifyStore = inCurrentContext(() => this.#identifier("store", CREDENTIALS_MS, [this.closed]));
     this.#position = settings.firstLink ?? Math.floor(settings.random() * links.length); // spreads the clients over the members
   }
 
@@ -110,11 +114,10 @@ export class Links {
   }
 
   /** See `Identify`. The lookups of different users don't wait for each other, but a page has one user at a time. */
-  identify(leftMs = CREDENTIALS_MS, token?: string): Identity | Promise<Identity> {
-    const { isShared, hasSeveralUsers } = this.logins;
-    const [source, isOneOfMany] = token ? (["option", hasSeveralUsers] as const) : (["caller", isShared] as const);
-    return this.#identifier(source, isOneOfMany && !isPage() ? 0 : Math.max(1, leftMs), token);
-  }
+  readonly identify = (leftMs = CREDENTIALS_MS, signal?: CallSignal, token?: string): ReturnType<Identify> => {
+    const ms = this.logins.isShared && !isPage() ? 0 : Math.max(1, leftMs);
+    return this.#identifier(token ? "option" : "caller", ms, [signal, this.closed], token);
+  };
 
   /**
    * Makes one attempt at a call. If a link fails at once, the attempt goes on with the next, and so at most once around.
@@ -132,11 +135,7 @@ export class Links {
     const { clock } = this.settings;
     const deadline = clock.now() + attempt.timeoutMs;
     const first = this.#position;
-    const refusals: unknown[] = [];
-    /** The failures that other callers may not have, and so must not see. */
-    const ownProblems: [Link, string][] = [];
-    let isAsStore = true;
-    let Failure = TransportError;
+    const failures: Failure[] = [];
     let round = this.count;
     for (let tried = 0; tried < round && (tried === 0 || clock.now() < deadline); tried += 1) {
       const position = (first + tried) % this.count;
@@ -145,58 +144,49 @@ export class Links {
       const moveHere = (): void => {
         if (this.#position === first) this.#position = position;
       };
-      (attempt as PatientAttempt).whenSlow?.((afterMs) => (moveHere(), this.#passOver(link, afterMs)));
+      const sent: { departure?: Departure } = {};
+      const callerOf = (): Identity["source"] | undefined => {
+        const identity = sent.departure?.identity;
+        const isStore = attempt.identify === this.identifyStore || (identity && identity.bearer === this.#ownBearer);
+        return isStore ? "store" : identity?.source;
+      };
+      (attempt as PatientAttempt).whenSlow?.(
+        (afterMs) => (moveHere(), this.#passOver(link, afterMs, callerOf() === "store")),
+      );
       const timeoutMs = tried === 0 ? attempt.timeoutMs : deadline - clock.now();
       let answer: Answer | undefined;
-      const sent: { departure?: Departure } = {};
       try {
         // A spread before new fields would give each call a hidden class of its own.
         const call = Object.assign({}, request, { type, timeoutMs: Math.ceil(MEMBER_SHARE * timeoutMs) }) as Call;
         answer = await this.#send(link, call, { ...attempt, timeoutMs }, sent);
         const reply = this.#replyOf<T>(answer, sent.departure as Departure);
         moveHere();
-        this.noteSuccess(link);
+        this.#servedSerial = reply.serial;
+        // Only the client's own login makes it live again. The stream would resume in the context of this call.
+        if (reply.identity.source !== "option" || this.answering.value) this.noteSuccess(link);
         return reply;
       } catch (thrown) {
         const error = this.meaningOf(thrown);
-        const judgement = answer !== undefined && error instanceof AccessError ? "giveUp" : judge(error);
+        const caller = callerOf();
+        const isOvertaken = this.#servedSerial > (sent.departure?.serial ?? 0);
+        const failure = classify(link, thrown, error, caller, answer !== undefined, isOvertaken);
+        const { judgement, movesOn } = failure;
         const isAborted = attempt.signal?.aborted === true;
         if (isAborted || (judgement === "again" && !(error instanceof UnsentError))) onDoubt?.(error);
-        const identity = sent.departure?.identity;
-        isAsStore = attempt.identify === this.identifyStore || (!!identity && identity.bearer === this.#ownBearer);
-        const isOwnProblem = !isAsStore && (identity === undefined || mayBeOfCaller(thrown));
         // A member's own refusal concerns one call. That of a middleware or of `authorize` shuts its credentials out.
-        if (answer === undefined && error instanceof AccessError)
-          if (isAsStore) this.#noteShutOut(link, error);
-          else if (identity?.source !== "option") this.suspicions.next();
+        if (answer === undefined && error instanceof AccessError && caller !== "option") {
+          if (caller === "store") this.#problems.set(link, error.message);
+          this.#noteOutage(caller === "store");
+        }
         if (isAborted || judgement === "giveUp") throw error;
-        // One caller's token can also cause a status such as 500, if it makes `authorize` throw.
-        const isRefusal = judgement === "elsewhere" || (answer === undefined && error instanceof TransportError);
-        if (!isRefusal) moveHere();
-        if (isOwnProblem) {
-          ownProblems.push([link, messageOf(error)]);
-          link.reconnect?.();
-        } else this.noteFailure(link, error, !isRefusal);
-        if (error instanceof HandlerError) Failure = HandlerError;
-        else if (isOwnProblem) Failure = CredentialsError;
+        if (movesOn) moveHere();
+        if (failure.scope === "caller") link.reconnect?.();
+        else this.noteFailure(link, error, movesOn);
         if (this.count === 1) round = answer === undefined || isSlow(error) ? tried + 1 : BALANCED_MEMBERS;
-        if (judgement === "elsewhere") refusals.push(error);
+        failures.push(failure);
       }
     }
-    // A member that serves no store may just be older than the others. That counts only if all members say so.
-    // But the refusal of a schedule's time must reach its caller while a member is down, too.
-    const needsAll = type === "schedule" ? NoStoreError : ConfigError;
-    const refusal = refusals.find((error) => !(error instanceof needsAll) || refusals.length === round);
-    if (refusal !== undefined) throw refusal as Error;
-    // A visitor's last attempt may have been too short for any member.
-    if (ownProblems.length > 0 || (!isAsStore && deadline >= (attempt.deadline ?? Infinity))) this.suspicions.next();
-    else this.answering.next(null);
-    // A member whose share of the time was too short needs a longer attempt, which a `TimeoutError` brings.
-    const isTimeUp = attempt.deadline !== undefined && deadline - clock.now() < attempt.timeoutMs / 4;
-    const diagnosis = this.diagnose(ownProblems);
-    throw isTimeUp && ownProblems.length === 0
-      ? new TimeoutError(type, attempt.timeoutMs, { diagnosis })
-      : new Failure(diagnosis);
+    throw refusalIn(failures, type, round) ?? this.#endRound(failures, type, attempt, deadline);
   }
 
   /** One call on one link, without a time limit. Emits null at each sign of life, and then the reply. */
@@ -206,10 +196,10 @@ export class Links {
     );
   }
 
-  /** Begins a request for each subscriber, once the store's own credentials are known. */
+  /** Begins a request for each subscriber, once its credentials are known. */
   request<T>(begin: (departure: Departure) => Observable<T>): Observable<T> {
     return defer(() => {
-      const departure = this.#depart(this.identifyStore);
+      const departure = this.#depart();
       return isPromise(departure) ? departure : of(departure);
     }).pipe(switchMap(begin));
   }
@@ -243,11 +233,11 @@ export class Links {
     return problems.length === 0 ? `${this.current.name} has not answered yet` : problems.join("; ");
   }
 
-  #depart(identify: Identify = () => this.identify(), login = this.logins.current): Departure | Promise<Departure> {
+  #depart(identify: Identify = this.identify, login = this.logins.current): Departure | Promise<Departure> {
     const serial = (this.#serial += 1);
     const departureOf = (identity: Identity): Departure => {
       if (identity.source !== "option") this.latest = identity;
-      if (identity.source === "store") this.#ownBearer = identity.bearer;
+      if (identity.source === "store" || serial === 1) this.#ownBearer = identity.bearer;
       return { identity, login, serial };
     };
     const identity = identify();
@@ -261,15 +251,28 @@ export class Links {
     return { value: answer.value as Calls[T][1], user: answer.user, identity, login, serial };
   }
 
-  #noteShutOut(link: Link, error: AccessError): void {
-    this.#problems.set(link, error.message);
-    this.answering.next(null);
+  /** Notes that no link has served an attempt that had time until `deadline`, and returns its error. */
+  #endRound(failures: readonly Failure[], type: keyof Calls, attempt: LinkAttempt, deadline: number): Error {
+    // A visitor's last attempt may have been too short for any member.
+    const isLast = deadline >= (attempt.deadline ?? Infinity);
+    this.#noteOutage(failures.every(({ scope, caller }) => scope === "client" && (caller === "store" || !isLast)));
+    const own = failures.filter(({ scope }) => scope === "caller");
+    const diagnosis = this.diagnose(own.map(({ link, error }) => [link, messageOf(error)]));
+    // A member whose share of the time was too short needs a longer attempt, which a `TimeoutError` brings.
+    const isTimeUp = attempt.deadline !== undefined && deadline - this.settings.clock.now() < attempt.timeoutMs / 4;
+    if (isTimeUp && own.length === 0) return new TimeoutError(type, attempt.timeoutMs, { diagnosis });
+    if (failures.some(({ error }) => error instanceof HandlerError)) return new HandlerError(diagnosis);
+    return new (own.length > 0 ? CallerError : TransportError)(diagnosis);
+  }
+
+  #noteOutage(isCertain: boolean): void {
+    this.logins.context.runInAsyncScope(() => (isCertain ? this.answering.next(null) : this.suspicions.next()));
   }
 
   /** Moves on from a link whose answer may still come, and says what is known of all links. */
-  #passOver(link: Link, afterMs: number): string {
+  #passOver(link: Link, afterMs: number, isAsStore: boolean): string {
     this.noteFailure(link, this.#problems.get(link) ?? `no answer within ${afterMs} ms`);
-    this.answering.next(null);
+    this.#noteOutage(isAsStore);
     return this.diagnose();
   }
 
@@ -297,7 +300,7 @@ export class Links {
           const silentSince = sent.departure ? Math.max(movedAt, identifiedAt) : now;
           const leftMs = Math.min(silentSince + timeoutMs, deadline) - now;
           if (silentSince > since && leftMs > 0) return void (cancelTimer = watch(leftMs, silentSince));
-          if (!sent.departure) return end(new CredentialsError("the function `token` or `headers` has not answered"));
+          if (!sent.departure) return end(new CallerError("the function `token` or `headers` has not answered"));
           const isSlow = now >= deadline && now < movedAt + timeoutMs;
           const diagnosis = isSlow ? TOO_SLOW : `no answer within ${Math.ceil(timeoutMs)} ms`;
           end(new TimeoutError(call.type, timeoutMs, { diagnosis }));

@@ -1,4 +1,5 @@
 import { Subject } from "rxjs";
+import { type AsyncContext, currentContext } from "../../base/async-context.js";
 import type { Clock } from "../../base/ports.js";
 import type { Identity } from "../member/protocol.js";
 
@@ -15,18 +16,24 @@ const ALTERNATION = { logins: 3, ms: 60_000 };
 export class Logins {
   readonly first: Login = { user: undefined };
   current = this.first;
+  /** That of the call that has shown `current`. What a call with a `token` starts for the whole client runs in it. */
+  context: AsyncContext = currentContext();
   /** Emits after `current` has changed. */
   readonly changes = new Subject<void>();
   /** Emits at each further user, while users alternate so quickly that they must be sharing the client. */
   readonly alternations = new Subject<void>();
-  /** True once `alternations` has emitted. */
-  isShared = false;
-  /** True if `isShared`, or once the tokens of single calls have named different users. */
+  /** True once `alternations` has emitted, or once the tokens of single calls have named different users. */
   hasSeveralUsers = false;
   #firstUserOfOption: string | undefined;
   #times: number[] = [];
+  #sharedUntil = -Infinity;
 
   constructor(private readonly clock: Pick<Clock, "now">) {}
+
+  /** True if users have lately alternated with overlapping requests, unlike somebody who switches between accounts. */
+  get isShared(): boolean {
+    return this.clock.now() < this.#sharedUntil;
+  }
 
   /**
    * Notes the user whom a member has named, and returns that user's login. A late answer brings no earlier user back.
@@ -47,8 +54,10 @@ export class Logins {
     if (user !== sentAs.user && source === "caller") this.#countLogin();
     if (!isLate) {
       this.current = login;
+      this.context = currentContext();
       this.changes.next();
-    }
+    } else if (source === "caller" && this.#times.length === ALTERNATION.logins)
+      this.#sharedUntil = (this.#times[0] as number) + ALTERNATION.ms;
     return login;
   }
 
@@ -56,7 +65,7 @@ export class Logins {
     const now = this.clock.now();
     this.#times = [...this.#times, now].slice(-ALTERNATION.logins).filter((at) => now - at < ALTERNATION.ms);
     if (this.#times.length < ALTERNATION.logins) return;
-    this.isShared = this.hasSeveralUsers = true;
+    this.hasSeveralUsers = true;
     this.alternations.next();
   }
 }

@@ -1,57 +1,79 @@
 import { Interruption } from "../../base/call.js";
 import { messageOf } from "../../base/errors.js";
+import type { CallSignal } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";
-import { CredentialsError } from "./link-errors.js";
+import { CallerError } from "./link-errors.js";
 import { clientClock } from "./page.js";
 import { LOOKUP_MS } from "./policies.js";
 
-/** The share of its time that a call waits for the lookups of others, and the share of what is left of that for each. */
-const WAIT_SHARE = { all: 0.6, each: 5 / 6 };
+/** What a waiting call keeps for its requests: this share of its time, and at least so much. */
+const RESERVED_SHARE = 0.2;
+const RESERVED_MS = 300;
+/** An action may need a lookup for its user, one for its session, and one for itself. */
+const RESERVED_LOOKUPS = 3;
 
 /**
  * Calls the function `token` or `headers`. While it has not answered, it may be refreshing a token, and a second refresh
  * can end the login. So other calls wait. Then each asks for itself, because the answer may depend on the async context.
  *
- * If a lookup fails or hangs, one of the waiting calls asks next, and the rest waits for that.
+ * If a lookup fails or hangs, one of the waiting calls asks next, and the rest waits for that. A call whose time runs
+ * short asks early.
  */
 export class Lookup {
-  /** Aborts when nobody should wait for it any more, with the reason true if it has answered. */
+  /** Aborts when the lookup that others wait for has settled, with the reason true if it has answered. */
   #pending: Interruption | undefined;
+  #pendingUntil = 0;
+  /** How long the latest answer has taken. */
+  #tookMs = 0;
 
   constructor(
     private readonly option: string,
     private readonly value: unknown,
   ) {}
 
-  /** @param leftMs the caller's time; with 0, it neither waits nor holds others up. @throws {CredentialsError} */
-  async current(leftMs: number): Promise<unknown> {
-    const { value } = this;
-    if (typeof value !== "function") return value;
-    const until = clientClock.now() + WAIT_SHARE.all * leftMs;
-    while (leftMs > 0 && this.#pending?.aborted === false) {
-      const pending = this.#pending;
-      await pause(Math.min(LOOKUP_MS, WAIT_SHARE.each * (until - clientClock.now())), clientClock, pending);
-      if (pending.reason === true) break;
-      pending.abort(false);
-    }
-    const own = new Interruption();
+  /**
+   * @param leftMs the caller's time; with 0, it neither waits nor holds others up.
+   * @param signals end the call. Others still wait for a refresh that it has begun.
+   * @throws {CallerError}
+   */
+  async current(leftMs: number, signals: readonly (CallSignal | undefined)[]): Promise<unknown> {
+    if (typeof this.value !== "function") return this.value;
+    const ask = this.value as () => unknown;
+    const reservedMs = Math.max(RESERVED_MS, RESERVED_SHARE * leftMs) + RESERVED_LOOKUPS * this.#tookMs;
+    const until = clientClock.now() + leftMs - reservedMs;
     try {
-      const answer = (value as () => unknown)();
-      if (typeof (answer as Partial<PromiseLike<unknown>> | null)?.then !== "function") return answer;
-      if (leftMs > 0 && this.#pending?.aborted !== false) this.#pending = own;
-      const found = await inTime(answer);
-      own.abort(true);
-      return found;
+      let other: Interruption | undefined;
+      while (!other?.reason && (other = this.#awaited) && clientClock.now() < until) {
+        await pause(Math.min(until, this.#pendingUntil) - clientClock.now(), clientClock, other, ...signals);
+        for (const signal of signals) signal?.throwIfAborted();
+      }
+      const startedAt = clientClock.now();
+      let answer = ask();
+      if (typeof (answer as Partial<PromiseLike<unknown>> | null)?.then === "function") {
+        const own = new Interruption();
+        const first = Promise.resolve(answer);
+        const answers = [first];
+        // The refresh that this call could not wait for may still end before its own.
+        if (leftMs > 0 && other?.aborted === false)
+          answers.push(pause(Infinity, clientClock, other, own).then(() => (other?.reason ? ask() : first)));
+        if (leftMs > 0 && !this.#awaited) [this.#pending, this.#pendingUntil] = [own, startedAt + LOOKUP_MS];
+        const earliest = Promise.race(answers);
+        earliest.then(
+          () => own.abort(true),
+          () => own.abort(false),
+        );
+        await pause(LOOKUP_MS, clientClock, own, ...signals);
+        if (!own.aborted) throw new Error(`no answer within ${LOOKUP_MS} ms`);
+        answer = await earliest;
+      }
+      this.#tookMs = clientClock.now() - startedAt;
+      return answer;
     } catch (cause) {
-      own.abort(false);
-      throw new CredentialsError(`the function \`${this.option}\` has failed: ${messageOf(cause)}`, { cause });
+      throw new CallerError(`the function \`${this.option}\` has failed: ${messageOf(cause)}`, { cause });
     }
   }
-}
 
-function inTime(answer: unknown): Promise<unknown> {
-  return new Promise((resolve, reject) => {
-    const cancel = clientClock.schedule(LOOKUP_MS, () => reject(new Error(`no answer within ${LOOKUP_MS} ms`)));
-    Promise.resolve(answer).finally(cancel).then(resolve, reject);
-  });
+  get #awaited(): Interruption | undefined {
+    return this.#pending?.aborted || clientClock.now() >= this.#pendingUntil ? undefined : this.#pending;
+  }
 }

@@ -2,7 +2,7 @@ import { AccessError, messageOf, TransportError } from "../../base/errors.js";
 import type { Clock } from "../../base/ports.js";
 import { type Answer, type Call, type DispatchRequest, REORDER_MS } from "../member/protocol.js";
 import type { WaitingCall } from "./batcher.js";
-import { CredentialsError, mayBeOfCaller, UnsentError } from "./link-errors.js";
+import { CallerError, mayBeOfCaller, UnsentError } from "./link-errors.js";
 
 /** After a member has refused `dispatchAfter`, requests go one by one for this long. */
 const OLD_MEMBER_MS = 30_000;
@@ -45,7 +45,7 @@ export class Pipeline {
         if ("answer" in outcome) waiting.resolve(outcome.answer);
         // A token may be good for only one request. The next attempt gets a new one.
         else if (returned.has(waiting) && outcome.error instanceof AccessError)
-          waiting.reject(new CredentialsError(outcome.error.message));
+          waiting.reject(new CallerError(outcome.error.message));
         else waiting.reject(outcome.error);
       }
     if (failure !== undefined) rejectUnsent(left, failure);

@@ -30,7 +30,7 @@ export class Presence {
 
   /** Dispatches the action, and resolves with its index. */
   async announce(limits: Limits): Promise<LogIndex> {
-    const identify = this.parts.links.identifyStore;
+    const { identify } = this.parts.links;
     const { dispatched, wills } = await this.actions.dispatch(this.action, {}, { ...limits, identify });
     this.#announced = { index: dispatched.index, wills };
     this.restore(); // its answer may have come late
@@ -39,7 +39,11 @@ export class Presence {
 
   /** Dispatches the action again if its wills have fired, or another user has logged in. */
   restore(): void {
-    if (this.#isLost()) this.#restoring ??= this.#announceForLogin().finally(() => (this.#restoring = null));
+    // The action needs the credentials of the current user.
+    if (this.#isLost())
+      this.#restoring ??= this.parts.links.logins.context
+        .runInAsyncScope(() => this.#announceForLogin())
+        .finally(() => (this.#restoring = null));
   }
 
   /** Ends with the current login. Never rejects. */

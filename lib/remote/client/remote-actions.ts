@@ -46,6 +46,8 @@ export class RemoteActions {
   readonly #order: InOrder;
   /** The actions that are in `#find`. */
   #finding = 0;
+  /** By the credentials: settles once the actions that have left `#order` without their user can go on. */
+  readonly #overtaken = new Map<unknown, Promise<unknown>>();
 
   constructor(private readonly parts: SessionParts) {
     this.#order = new InOrder(parts.clock);
@@ -81,20 +83,33 @@ export class RemoteActions {
     let problem: unknown;
     let leaveLine = (): void => undefined;
     const holdMs = (): number => (links.logins.hasSeveralUsers ? SHARED_HOLD_MS : LOOKUP_MS);
-    const turn = this.#order.add(new Promise<void>((resolve) => (leaveLine = resolve)), deadline, holdMs);
+    const turn = this.#order.add(new Promise<void>((resolve) => (leaveLine = resolve)), limits, holdMs);
     const attemptOnce = (attempt: Attempt): Promise<void> =>
       owner.find({ deadline, ...attempt }).catch((error: unknown) => {
         if (mayBeOfCaller((problem = error))) leaveLine();
         throw error;
       });
     const found = retryUntil(attemptOnce, limits, this.parts, HELLO_POLICY).then(leaveLine);
+    const ready = turn.then(() => this.#behindEqualCredentials(owner, found));
     this.#finding += 1;
     try {
-      await within(Promise.all([found, turn]), limits, clock, () => diagnosisOf(problem) ?? links.diagnose());
+      await within(Promise.all([found, ready]), limits, clock, () => diagnosisOf(problem) ?? links.diagnose());
     } finally {
       leaveLine();
       this.#finding -= 1;
     }
+  }
+
+  /** Others may overtake an action whose user is still unknown, but none with the same credentials. */
+  #behindEqualCredentials({ identity, isKnown }: CallOwner, found: Promise<void>): Promise<unknown> | undefined {
+    const overtaken = this.#overtaken;
+    const bearer = identity?.bearer;
+    if (!bearer || (isKnown && !overtaken.has(bearer))) return undefined;
+    const own: Promise<unknown> = Promise.allSettled([overtaken.get(bearer), found]).then(
+      () => overtaken.get(bearer) === own && overtaken.delete(bearer),
+    );
+    overtaken.set(bearer, own);
+    return own;
   }
 
   /**

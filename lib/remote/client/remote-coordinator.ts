@@ -1,5 +1,5 @@
 import { LockLostError } from "../../base/errors.js";
-import type { Coordinator } from "../../store/coordination/coordinator.js";
+import type { Attempt, Coordinator } from "../../store/coordination/coordinator.js";
 import { isLoginChanged } from "../member/wire-errors.js";
 import { CallOwner } from "./call-owner.js";
 import type { Identify, Links } from "./links.js";
@@ -13,15 +13,17 @@ import type { Identify, Links } from "./links.js";
 export function remoteCoordinator(links: Links): Coordinator {
   let owner: CallOwner | undefined;
   let isRepeat = false;
+  let latest: Attempt;
   return {
     async claim(request, attempt) {
+      latest = attempt;
       const isFirst = owner === undefined;
-      const own = (owner ??= new CallOwner(links, () => links.identify(attempt.timeoutMs)));
+      const own = (owner ??= new CallOwner(links, () => links.identify(latest.timeoutMs, latest.signal)));
       if (!own.isKnown) await own.find(attempt);
       let first = isFirst && own.stage === "recognised" ? own.identity : undefined;
       const sent = { user: first ? undefined : own.user, isRepeat, ...request };
       const identify: Identify = () => {
-        const identity = first ?? links.identify(attempt.timeoutMs);
+        const identity = first ?? links.identify(attempt.timeoutMs, attempt.signal);
         [first, sent.user] = [undefined, own.user]; // for the next link
         return identity;
       };

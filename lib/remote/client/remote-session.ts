@@ -152,12 +152,14 @@ export class RemoteSession {
     // The spreads come last, because a field after a leading spread gives each object a hidden class of its own.
     const request = { session, secret, user: owner.user, sequence, ackedThrough: 0, version, ...flags, ...call };
     const identify: Identify = () => {
-      const identity = caller.identify();
-      return isPromise(identity) || this.#order.isBusy ? this.#order.add(identity, limits.deadline) : identity;
+      const identity = caller.identifyAttempt();
+      if (!isPromise(identity) && !this.#order.isBusy) return identity;
+      // `Promise.resolve` makes a plain value take as many microtasks as a promise.
+      return this.#order.add(identity, limits).then(() => Promise.resolve(identity));
     };
-    // Wills outlast the call. Only a user whom the caller's context has brought needs that context for the renewals.
-    const isOfStore = caller.hasToken || caller.identify === links.identifyStore || owner === links.logins.first;
-    const renewAs = isOfStore ? links.identifyStore : undefined;
+    // Wills outlast the call and its `token`, so the client's login renews them.
+    const keepWills = (certainty: "made" | "mayBeMade"): void =>
+      caller.hasToken ? links.logins.context.runInAsyncScope(() => wills.keep(certainty)) : wills.keep(certainty);
     const attemptOnce = async (attempt: Attempt): Promise<Answered> => {
       const sent = momentOf(clock);
       request.ackedThrough = window.ackedThrough;
@@ -167,11 +169,11 @@ export class RemoteSession {
         identity,
       } = await links.call("dispatch", request, { deadline: limits.deadline, identify, ...attempt }, (error) => {
         request.isRepeat ||= isSlow(error);
-        wills.keep("mayBeMade", renewAs);
+        keepWills("mayBeMade");
         onDoubt();
       });
       this.#latest = identity;
-      if (outcome.hasWills) wills.keep("made", renewAs);
+      if (outcome.hasWills) keepWills("made");
       if (outcome.type !== "refused" || outcome.reason !== "noSession") handle.usedAt = sent;
       else {
         if (this.#current === own) this.#current = null;

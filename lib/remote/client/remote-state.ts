@@ -1,7 +1,6 @@
 import { defer, endWith, filter, merge, type Observable, Subject, type Subscription } from "rxjs";
 import { Interruption } from "../../base/call.js";
 import { AccessError, messageOf } from "../../base/errors.js";
-import type { Limits } from "../../base/limits.js";
 import { pause } from "../../base/waits.js";
 import type { Attempt } from "../../store/coordination/coordinator.js";
 import { retryUntil } from "../../store/coordination/retrying.js";
@@ -90,12 +89,13 @@ export class RemoteState {
 
   /**
    * Resolves once the state includes the action at `index`, or when the limits are reached. Never rejects.
+   * A call with a `token` lacks the credentials to fetch the client's view, so it only waits, while the client is live.
    * @param login the caller's. Nobody waits for the state of another user.
    */
-  async include(index: LogIndex, limits: Limits, login = this.links.logins.current): Promise<void> {
+  async include(index: LogIndex, limits: CallLimits, login = this.links.logins.current): Promise<void> {
     const { replica } = this;
     const feed = this.#feed;
-    const { logins, identifyStore: identify } = this.links;
+    const { logins, identify } = this.links;
     const { clock } = this.settings;
     if (!replica.isWanted || replica.includes(index) || login.user !== logins.current.user) return;
     const done = new Interruption();
@@ -105,8 +105,9 @@ export class RemoteState {
       pause(Math.min(ms, limits.deadline - clock.now()), clock, done, limits.signal);
     if (feed.stream !== "none") await wait(LATE_MS);
     while (!done.aborted && replica.isWanted && limits.signal?.aborted !== true && clock.now() < limits.deadline) {
+      if (limits.hasToken && this.#member === null) break;
       // On a slow link, a whole view would only hold up the frame that is arriving.
-      if (feed.stream !== "receiving" && this.#fetching === null)
+      if (!limits.hasToken && feed.stream !== "receiving" && this.#fetching === null)
         this.#fetching = this.#fetch({ ...limits, identify, signal: this.#stopped }, replica.conditionalRequest())
           .catch(() => undefined) // the call has its outcome, and must not fail any more
           .finally(() => (this.#fetching = null));
@@ -139,7 +140,7 @@ export class RemoteState {
   }
 
   /** @param index null to wait only for the values of a new user. */
-  async #includeSoon(index: LogIndex | null, limits: Limits, login: Login): Promise<void> {
+  async #includeSoon(index: LogIndex | null, limits: CallLimits, login: Login): Promise<void> {
     const deadline = Math.min(limits.deadline, this.settings.clock.now() + SWITCH_MS);
     if (index !== null || this.replica.isOfFormerUser) await this.include(index ?? 0, { ...limits, deadline }, login);
   }

@@ -238,7 +238,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     const needsOneUser = (): boolean =>
       remoteState.replica.isWanted || settings.presence !== undefined || locker.hasClaims;
     const message =
-      "several users share this client, and each change of the user disturbs its state, follow, presence and held locks; pass the option `token` to each call, and follow through a member with the option `user`";
+      "several users share this client, but state, follow, presence and held locks follow the latest login; pass the option `token` to each call, and follow through a member with the option `user`";
     links.logins.alternations
       .pipe(filter(needsOneUser), take(1))
       .subscribe(() => (settings.warn ?? warn)("RXRAFT_SHARED_CLIENT", message));
@@ -254,7 +254,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     refuseUser(options);
     const limits = limitsOf(operation, options, this.settings.requestTimeoutMs, this.settings.clock, knownNames);
     const token = tokenOf(options);
-    const identify: Identify = () => this.links.identify(limits.deadline - this.settings.clock.now(), token);
+    const identify: Identify = () => this.links.identify(limits.deadline - this.settings.clock.now(), signal, token);
     const { signal: stopped } = this.stopped;
     stopped.throwIfAborted();
     const signal = new Interruption();
@@ -273,6 +273,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     this.stopped.abort(reason);
     this.remoteState.end();
     await closing;
+    this.links.closed.abort(reason);
     this.stream.outbox.flush();
     this.stream.end(null);
   }

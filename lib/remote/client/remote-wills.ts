@@ -64,18 +64,15 @@ export class RemoteWills {
     return this.#lapsedAt > index || !this.#isOfCurrentLogin;
   }
 
-  /**
-   * Call it when an action has made a will, or may have. The next renewal finds out.
-   * @param identify default: the credentials of the current async context.
-   */
-  keep(certainty: "made" | "mayBeMade", identify?: Identify): void {
+  /** Call it when an action has made a will, or may have. The next renewal finds out, in the current async context. */
+  keep(certainty: "made" | "mayBeMade"): void {
     const { locker, stopped, clock } = this.parts;
     this.#mayBeNew = true;
     this.#areConfirmed ||= certainty === "made";
     if (this.mayExist || this.areAbandoned || stopped.aborted) return;
     this.#renewals = new Interruption();
     const stopListening = listen(stopped, () => this.#end());
-    void locker.keeper.keep(this.#renewable(this.#renewals, identify), momentOf(clock)).finally(stopListening);
+    void locker.keeper.keep(this.#renewable(this.#renewals), momentOf(clock)).finally(stopListening);
   }
 
   abandon(): void {
@@ -96,7 +93,7 @@ export class RemoteWills {
     return !this.areAbandoned && this.handle.owner.user === this.parts.links.logins.current.user;
   }
 
-  #renewable(signal: CallSignal, identify?: Identify): Renewable<WillStanding> {
+  #renewable(signal: CallSignal): Renewable<WillStanding> {
     return {
       ttlMs: WILL_MS.silence,
       periodMs: WILL_MS.renewal,
@@ -106,7 +103,7 @@ export class RemoteWills {
         // A browser slows the timers of a hidden page down to one a minute, so its wills would fire again and again.
         return this.parts.locker.hasClaims ? undefined : whenShown(this.parts);
       },
-      request: (attempt) => this.#stay({ identify, ...attempt }),
+      request: (attempt) => this.#stay(attempt),
       onAnswer: (confirmation) => {
         if (!this.#note(confirmation) && !this.#mayBeNew) this.#end();
       },
