@@ -23,9 +23,9 @@ interface Gathered {
  * they may be called in the middle of anything.
  */
 export class Outbox {
-  private readonly due: Report[] = [];
-  private readonly gathered = new Map<string, Gathered>();
-  private cancelTimer: (() => void) | null = null;
+  readonly #due: Report[] = [];
+  readonly #gathered = new Map<string, Gathered>();
+  #cancelTimer: (() => void) | null = null;
 
   constructor(
     private readonly clock: Pick<Clock, "schedule">,
@@ -35,8 +35,8 @@ export class Outbox {
 
   /** Publishes the event in a microtask, after all that was gathered before it. */
   report(event: Report): void {
-    this.release();
-    this.due.push(event);
+    this.#release();
+    this.#due.push(event);
   }
 
   /** For a kind that may come often. Those of 50 ms become one event for each subject or reason. Takes over `event`. */
@@ -44,30 +44,30 @@ export class Outbox {
     if (!this.stream.isOpen) return;
     const next = event as Gathered;
     const key = event.type + (next.subject ?? next.reason ?? "");
-    const { changes, count } = this.gathered.get(key) ?? {};
+    const { changes, count } = this.#gathered.get(key) ?? {};
     changes?.push(...(next.changes ?? []));
     if (changes) next.changes = changes;
     if (count) next.count = count + (next.count ?? 0);
-    this.gathered.set(key, next);
-    this.cancelTimer ??= this.clock.schedule(GATHER_MS, () => this.flush());
-    if (changes?.length === MAX_CHANGES) this.release();
+    this.#gathered.set(key, next);
+    this.#cancelTimer ??= this.clock.schedule(GATHER_MS, () => this.flush());
+    if (changes?.length === MAX_CHANGES) this.#release();
   }
 
   /** Publishes everything now, unless a listener is running. */
   flush(): void {
-    this.release();
-    this.publishDue();
+    this.#release();
+    this.#publishDue();
   }
 
-  private release(): void {
-    this.cancelTimer?.();
-    this.cancelTimer = null;
-    if (this.due.length === 0) void Promise.resolve().then(() => this.publishDue());
-    this.due.push(...(this.gathered.values() as Iterable<Report>));
-    this.gathered.clear();
+  #release(): void {
+    this.#cancelTimer?.();
+    this.#cancelTimer = null;
+    if (this.#due.length === 0) void Promise.resolve().then(() => this.#publishDue());
+    this.#due.push(...(this.#gathered.values() as Iterable<Report>));
+    this.#gathered.clear();
   }
 
-  private publishDue(): void {
-    if (!this.stream.isPublishing) this.publish(this.due.splice(0));
+  #publishDue(): void {
+    if (!this.stream.isPublishing) this.publish(this.#due.splice(0));
   }
 }

@@ -4,15 +4,7 @@ import type { CallSignal, Clock } from "../../base/ports.js";
 import { type Answer, type Call, type Identity, MAX_BATCH } from "../member/protocol.js";
 import { clientClock } from "./page.js";
 import type { Pipeline } from "./pipeline.js";
-import { SLOW_MS } from "./policies.js";
-
-/** Stays below the 1 MiB that nginx and Fastify take by default, also in base64. A larger action travels alone. */
-const MAX_BATCH_BYTES = 512 << 10;
-/** More than the fields of a usual call. */
-const CALL_BYTES = 1 << 10;
-/** A member takes 192 KiB of queries, as decoded. Their bytes count for more, so that a full batch stays below that. */
-const QUERY_BYTES = 2 << 10;
-const QUERY_FACTOR = 8;
+import { CALL_BYTES, MAX_BATCH_BYTES, QUERY_BYTES, QUERY_FACTOR, SLOW_MS } from "./tuning.js";
 
 export interface WaitingCall {
   readonly call: Call;

@@ -4,9 +4,7 @@ import type { Identity } from "../member/protocol.js";
 import type { Identify, LinkAttempt, Links } from "./links.js";
 import type { Login } from "./logins.js";
 import { clientClock, isPage } from "./page.js";
-
-/** Older credentials may have expired while their action has waited. */
-const FRESH_MS = 100;
+import { FRESH_MS } from "./tuning.js";
 
 /**
  * Finds the user to whom an action or a claim belongs: that of the credentials with which it was called. Its requests

@@ -32,9 +32,16 @@ import type { Link } from "../member/protocol.js";
 import { type Feed, MissingQueryError } from "./feed.js";
 import type { Links } from "./links.js";
 import type { Login } from "./logins.js";
-import { CREDENTIALS_MS, HELLO_POLICY, PROBE_PAUSE_MS, RESUMED_PATIENCE_MS, STREAM_PAUSE_MS } from "./policies.js";
+import { HELLO_POLICY } from "./policies.js";
 import type { Replica, Shown } from "./replica.js";
 import { StreamRetries } from "./stream-retries.js";
+import {
+  CREDENTIALS_MS,
+  FIRST_PROBE_PAUSE_MS,
+  MAX_PROBE_PAUSE_MS,
+  RESUMED_PATIENCE_MS,
+  STREAM_PAUSE_AFTER_ANSWER_MS,
+} from "./tuning.js";
 
 /** The link that keeps a store live, or why there is none. */
 export type Contact = Link | string;
@@ -85,7 +92,7 @@ export function contacts(parts: ContactParts): Observable<Contact> {
 /** A store that follows nothing is live while its calls are answered. Once they are not, it probes until a member is back. */
 function ofCalls({ links, clock, random, backgroundClock = clock }: ContactParts): Observable<Contact> {
   const pause = (failures: number): Observable<void> =>
-    after(Math.min(PROBE_PAUSE_MS.max, PROBE_PAUSE_MS.first * 2 ** failures) * (0.5 + random() / 2), backgroundClock);
+    after(Math.min(MAX_PROBE_PAUSE_MS, FIRST_PROBE_PAUSE_MS * 2 ** failures) * (0.5 + random() / 2), backgroundClock);
   const hello = (sentAs?: Login): Observable<unknown> =>
     defer(() => {
       const signal = new Interruption();
@@ -98,7 +105,7 @@ function ofCalls({ links, clock, random, backgroundClock = clock }: ContactParts
   // The call that has failed may be that of a visitor with a bad token, so the store's own credentials decide. That is no login.
   const checks = links.suspicions.pipe(
     filter(() => links.answering.value !== null),
-    throttle(() => after(PROBE_PAUSE_MS.max, backgroundClock), { trailing: true }),
+    throttle(() => after(MAX_PROBE_PAUSE_MS, backgroundClock), { trailing: true }),
     switchMap(() => hello({ user: undefined }).pipe(catchError(() => EMPTY))), // `answering` tells of a failure
     ignoreElements(),
   );
@@ -120,7 +127,7 @@ function ofFeed(parts: ContactParts, shownAtStart: Shown | null): Observable<Con
   const { links, replica, feed } = parts;
   const { queries } = replica;
   const retries = new StreamRetries(links.count, parts);
-  const answered = after(STREAM_PAUSE_MS.afterAnswer, parts.clock).pipe(
+  const answered = after(STREAM_PAUSE_AFTER_ANSWER_MS, parts.clock).pipe(
     switchMap(() => links.answering),
     filter(Boolean),
     take(1),

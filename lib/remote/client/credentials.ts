@@ -6,6 +6,7 @@ import type { CallSignal } from "../../base/ports.js";
 import type { Identity } from "../member/protocol.js";
 import { misconfigured } from "../member/wire-errors.js";
 import { Lookup } from "./lookup.js";
+import { KNOWN_OVERHEAD_BYTES, MAX_KNOWN_BYTES } from "./tuning.js";
 
 /** A value, or a function that returns the current one. The function is called for each attempt at a call. */
 type Current<T> = T | (() => T | null | undefined | Promise<T | null | undefined>);
@@ -38,8 +39,6 @@ export type Identifier = (
   token?: string,
 ) => Identity | Promise<Identity>;
 
-/** The memory for credentials that are recognised. Before an action, a member must name the user of all others. */
-const KNOWN_BYTES = { all: 4 << 20, besideEach: 256 };
 const TOKEN_RULE = "the text of a token, without `Bearer`, spaces and line breaks";
 const HEADERS_RULE =
   "a plain object with a line of ASCII text for each header, except Rxraft-Protocol, those that describe the body, and Authorization beside `token`";
@@ -94,12 +93,12 @@ function bearerCache(): (key: string) => Identity["bearer"] {
   const known = new Map<string, Identity["bearer"]>();
   let bytes = 0;
   return (key) => {
-    if (bytes > KNOWN_BYTES.all) {
+    if (bytes > MAX_KNOWN_BYTES) {
       known.clear();
       bytes = 0;
     }
     if (!known.has(key)) {
-      bytes += KNOWN_BYTES.besideEach + 2 * key.length;
+      bytes += KNOWN_OVERHEAD_BYTES + 2 * key.length;
       known.set(key, {});
     }
     return known.get(key) as Identity["bearer"];

@@ -25,13 +25,9 @@ import { isOnlyView, type Link } from "../member/protocol.js";
 import { withoutQueries } from "../../store/queries/question.js";
 import type { Received } from "./frames.js";
 import type { Departure, Links } from "./links.js";
-import { SILENCE_MS } from "./policies.js";
 import type { Origin, Replica } from "./replica.js";
 import { failedRenewals, missedLists } from "./stream-upkeep.js";
-
-/** If a stream brings no byte for this long before its first view is whole, a proxy may be holding it back. */
-const BUFFERED_MS = 2_000;
-const POLL_MS = 1_000;
+import { BUFFERED_MS, POLL_MS, SILENCE_MS } from "./tuning.js";
 
 /** The member works, but another may have a query that this one lacks. */
 export class MissingQueryError extends TransportError {}

@@ -1,7 +1,15 @@
 import { Interruption, listen } from "../../base/call.js";
 import type { CallSignal, Clock } from "../../base/ports.js";
 import type { Answer, Call } from "../member/protocol.js";
-import { HEDGE_BUDGET, HEDGE_MS, mayHedge, SUSPICION_MS } from "./policies.js";
+import { mayHedge } from "./policies.js";
+import {
+  FIRST_HEDGE_MS,
+  HEDGE_BUDGET_BURST,
+  HEDGE_BUDGET_PERIOD_MS,
+  HEDGE_GROWTH,
+  NEXT_HEDGE_MS,
+  SUSPICION_MS,
+} from "./tuning.js";
 
 /** Sends one copy of a request. @param onLife called while a long response arrives. */
 type Request = (signal: CallSignal, onLife: () => void) => Promise<readonly Answer[]>;
@@ -14,7 +22,7 @@ type Request = (signal: CallSignal, onLife: () => void) => Promise<readonly Answ
  * one member is silent while another has time, and so refills the budget for all requests that wait.
  */
 export class Hedger {
-  #tokens = HEDGE_BUDGET.burst;
+  #tokens = HEDGE_BUDGET_BURST;
   #countedAt = -Infinity;
   #overtakenAt = -Infinity;
   #requests = 0;
@@ -48,7 +56,7 @@ export class Hedger {
         (own === original ? copy : original)?.abort(null);
         if (own === original) return;
         this.#overtakenAt = this.clock.now();
-        this.#tokens = HEDGE_BUDGET.burst + 2 * this.#requests;
+        this.#tokens = HEDGE_BUDGET_BURST + 2 * this.#requests;
       };
       const start = (own: Interruption): void => {
         // The failure of a copy says nothing about the original.
@@ -64,13 +72,13 @@ export class Hedger {
       };
       const hedge = (lifeMs: number): void => {
         const isAllowed = (!isLarge || this.hasMetSilence) && this.#takeToken();
-        cancelTimer = this.clock.schedule(lifeMs, () => hedge(isAllowed ? HEDGE_MS.growth * lifeMs : lifeMs));
+        cancelTimer = this.clock.schedule(lifeMs, () => hedge(isAllowed ? HEDGE_GROWTH * lifeMs : lifeMs));
         if (!isAllowed) return;
         copy?.abort(null);
         start((copy = new Interruption()));
       };
-      const firstMs = calls[0]?.isRepeat === true ? HEDGE_MS.next : HEDGE_MS.first;
-      let cancelTimer = this.clock.schedule(firstMs, () => hedge(HEDGE_MS.next));
+      const firstMs = calls[0]?.isRepeat === true ? NEXT_HEDGE_MS : FIRST_HEDGE_MS;
+      let cancelTimer = this.clock.schedule(firstMs, () => hedge(NEXT_HEDGE_MS));
       const stopListening = listen(signal, () => {
         choose(original);
         winner?.abort(signal.reason);
@@ -81,9 +89,8 @@ export class Hedger {
   }
 
   #takeToken(): boolean {
-    const { burst, periodMs } = HEDGE_BUDGET;
     const now = this.clock.now();
-    const earned = Math.min(burst, this.#tokens + (now - this.#countedAt) / periodMs);
+    const earned = Math.min(HEDGE_BUDGET_BURST, this.#tokens + (now - this.#countedAt) / HEDGE_BUDGET_PERIOD_MS);
     const tokens = Math.max(earned, this.#tokens);
     this.#countedAt = now;
     this.#tokens = tokens < 1 ? tokens : tokens - 1;

@@ -4,6 +4,7 @@ import { misconfigured } from "../member/wire-errors.js";
 import { withoutQueries } from "../../store/queries/question.js";
 import { bodyOf, type HttpResponse } from "./http.js";
 import { CallerError, HandlerError, NoStoreError, UnsentError } from "./link-errors.js";
+import { DEFAULT_LIMITER_REST_MS, MAX_LIMITER_REST_MS, MAX_OUTAGE_REST_MS } from "./tuning.js";
 
 /** An answer other than the expected one. */
 export interface Refusal {
@@ -13,8 +14,6 @@ export interface Refusal {
 }
 
 const UNSENT = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN"];
-/** A rate limiter knows when its window ends. A maintenance page names a fixed time, however short its outage is. */
-const REST_MS = { ofLimiter: { default: 1_000, max: 3_600_000 }, ofOutage: { default: 0, max: 5_000 } };
 
 /** The error of a request that has got no response, or only a part of one. */
 export function transportError(error: unknown, advice = ""): RaftError {
@@ -30,12 +29,12 @@ export async function refusalOf(response: HttpResponse, url: string, bodyBytes: 
   const { code, message: said } = await problemIn(response);
   const message = typeof said === "string" ? said : `status ${status}`;
   if (status === 429) {
-    const restMs = restOf(response, REST_MS.ofLimiter);
+    const restMs = restOf(response, MAX_LIMITER_REST_MS) || DEFAULT_LIMITER_REST_MS;
     const text = `${message}: too many requests, so the next one waits for ${Math.ceil(restMs / 1_000)} s`;
     return { error: new CallerError(text), restMs };
   }
   // A member's own 503 has a code. It concerns that member, and a balancer may lead the next request to another.
-  const restMs = status === 503 && code === undefined ? restOf(response, REST_MS.ofOutage) : 0;
+  const restMs = status === 503 && code === undefined ? restOf(response, MAX_OUTAGE_REST_MS) : 0;
   return { error: errorOf(status, code, message, url, bodyBytes), restMs };
 }
 
@@ -67,11 +66,11 @@ function errorOf(status: number, code: unknown, message: string, url: string, bo
 }
 
 /** `Retry-After` has seconds or a date. The date is one of the server's clock. */
-function restOf(response: HttpResponse, limits: { readonly default: number; readonly max: number }): number {
+function restOf(response: HttpResponse, maxMs: number): number {
   const text = response.header("retry-after");
   const now = Date.parse(response.header("date")) || Date.now();
   const ms = /^\d+(\.\d+)?$/.test(text) ? 1_000 * Number(text) : Date.parse(text) - now;
-  return ms > 0 ? Math.min(ms, limits.max) : limits.default;
+  return ms > 0 ? Math.min(ms, maxMs) : 0;
 }
 
 async function problemIn(response: HttpResponse): Promise<{ readonly code?: unknown; readonly message?: unknown }> {

@@ -22,21 +22,24 @@ import { Hedger } from "./hedger.js";
 import { refusalOf, transportError } from "./http-errors.js";
 import { bodyOf, type HttpRequest, type HttpResponse, MAX_BODY_BYTES, request } from "./http.js";
 import { CallerError, UnsentError } from "./link-errors.js";
-import { answerTo, BALANCED_MEMBERS } from "./links.js";
+import { answerTo } from "./links.js";
 import { closeIdleConnections, type OpenRequest } from "./node-http.js";
 import { ConnectionShare } from "./page-connections.js";
 import { clientClock, foreignPageAdvice, hasFewConnections, isPage, isPageHidden } from "./page.js";
 import { Pipeline } from "./pipeline.js";
-import { ACTION_REQUESTS, REPEATS_GAP_MS } from "./policies.js";
 import { queryBatcher } from "./query-batcher.js";
+import {
+  ACTION_REQUESTS,
+  ACTION_REQUESTS_WITH_FEW_CONNECTIONS,
+  AWAITED_REST_MS,
+  BALANCED_MEMBERS,
+  PAGE_POLL_MS,
+  REPEATS_GAP_MS,
+  SLOWEST_UPLOAD_BYTES,
+  SLOWEST_UPLOAD_MS,
+  STRANGERS_REST_MS,
+} from "./tuning.js";
 
-/** A call waits for the end of a rest that is this near. Its next attempt could be too late to renew a lock. */
-const AWAITED_REST_MS = 350;
-/** Credentials that no member has seen yet may be those of the user whom a rate limiter has stopped, or of any other. */
-const STRANGERS_REST_MS = 1_000;
-const PAGE_POLL_MS = 500;
-/** A link is taken to carry at least `bytes` in `ms`. */
-const SLOWEST_UPLOAD = { bytes: 8 << 10, ms: 1_000 };
 const LINE_FEED = 10;
 const HELLO = { type: "hello", timeoutMs: 1_000 } as const;
 
@@ -53,7 +56,7 @@ export class HttpLink implements Link {
   readonly #codec = msgpackCodec<unknown>();
   readonly #sendBatch: Send = (...batch) => this.#post(...batch);
   readonly #pipeline = new Pipeline(
-    () => ACTION_REQUESTS[hasFewConnections(new URL(this.name).origin) ? "withFewConnections" : "usual"],
+    () => (hasFewConnections(new URL(this.name).origin) ? ACTION_REQUESTS_WITH_FEW_CONNECTIONS : ACTION_REQUESTS),
     clientClock,
   );
   /** One batch at a time, so that actions keep their order. Locks don't wait for them. */
@@ -151,7 +154,7 @@ export class HttpLink implements Link {
     };
     const body = toBase64(this.#codec.encode(batch));
     const keepalive = calls[0]?.type === "close";
-    const isLarge = body.length > SLOWEST_UPLOAD.bytes;
+    const isLarge = body.length > SLOWEST_UPLOAD_BYTES;
     const uploaded = new Interruption();
     const postOnce = async (own: CallSignal, onBytes: () => void): Promise<Answer[]> => {
       const response = await this.#request("/calls", "", "application/octet-stream", {
@@ -193,8 +196,8 @@ export class HttpLink implements Link {
    * the upload.
    */
   async #accompanyUpload(bytes: number, uploaded: CallSignal, onLife: () => void, identity?: Identity): Promise<void> {
-    for (let left = bytes, hellos = BALANCED_MEMBERS; left > 0; left -= SLOWEST_UPLOAD.bytes, hellos = 1) {
-      await pause(SLOWEST_UPLOAD.ms, clientClock, uploaded);
+    for (let left = bytes, hellos = BALANCED_MEMBERS; left > 0; left -= SLOWEST_UPLOAD_BYTES, hellos = 1) {
+      await pause(SLOWEST_UPLOAD_MS, clientClock, uploaded);
       for (; hellos > 0; hellos -= 1) {
         if (uploaded.aborted || this.#hedger.hasMetSilence) return;
         onLife();

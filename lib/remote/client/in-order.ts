@@ -2,7 +2,7 @@ import { Interruption } from "../../base/call.js";
 import type { Limits } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";
-import { LOOKUP_MS } from "./policies.js";
+import { LOOKUP_MS } from "./tuning.js";
 
 /** Keeps calls in their order while each waits for a value, such as its token. */
 export class InOrder {

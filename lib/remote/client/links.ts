@@ -14,7 +14,7 @@ import { CallerError, HandlerError, NoStoreError, UnsentError } from "./link-err
 import { classify, type Failure, refusalIn } from "./link-failures.js";
 import { type Login, Logins } from "./logins.js";
 import { isPage } from "./page.js";
-import { CREDENTIALS_MS } from "./policies.js";
+import { BALANCED_MEMBERS, CREDENTIALS_MS, MEMBER_SHARE } from "./tuning.js";
 
 /**
  * Tells the credentials of its caller. Call it only in the async context of the call that needs them.
@@ -57,12 +57,6 @@ export interface Departure {
 export interface Reply<T extends keyof Calls = keyof Calls> extends Departure, Pick<CallFields, "user"> {
   readonly value: Calls[T][1];
 }
-
-/** A member gets this share of an attempt's time, so that its reason for a failure arrives before the attempt ends. */
-const MEMBER_SHARE = 0.8;
-
-/** A single URL may be that of a balancer. If a member behind it refuses a call, a round has so many requests. */
-export const BALANCED_MEMBERS = 3;
 
 export const TOO_SLOW = "the data is still under way on a slow link; raise timeoutMs";
 

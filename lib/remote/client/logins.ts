@@ -2,15 +2,13 @@ import { Subject } from "rxjs";
 import { type AsyncContext, currentContext } from "../../base/async-context.js";
 import type { Clock } from "../../base/ports.js";
 import type { Identity } from "../member/protocol.js";
+import { ALTERNATION_LOGINS, ALTERNATION_MS } from "./tuning.js";
 
 /** A time in which a client's latest requests are those of one user. Compare logins by identity. */
 export interface Login {
   /** Undefined until a member has named the user. Members before 0.3.0 never do. */
   user: string | undefined;
 }
-
-/** Nobody logs in this often. */
-const ALTERNATION = { logins: 3, ms: 60_000 };
 
 /** Knows who has logged in last. A page can't see its cookies, and a new token may be the same user's, so only members can tell. */
 export class Logins {
@@ -56,15 +54,15 @@ export class Logins {
       this.current = login;
       this.context = currentContext();
       this.changes.next();
-    } else if (source === "caller" && this.#times.length === ALTERNATION.logins)
-      this.#sharedUntil = (this.#times[0] as number) + ALTERNATION.ms;
+    } else if (source === "caller" && this.#times.length === ALTERNATION_LOGINS)
+      this.#sharedUntil = (this.#times[0] as number) + ALTERNATION_MS;
     return login;
   }
 
   #countLogin(): void {
     const now = this.clock.now();
-    this.#times = [...this.#times, now].slice(-ALTERNATION.logins).filter((at) => now - at < ALTERNATION.ms);
-    if (this.#times.length < ALTERNATION.logins) return;
+    this.#times = [...this.#times, now].slice(-ALTERNATION_LOGINS).filter((at) => now - at < ALTERNATION_MS);
+    if (this.#times.length < ALTERNATION_LOGINS) return;
     this.hasSeveralUsers = true;
     this.alternations.next();
   }

@@ -4,13 +4,7 @@ import type { CallSignal } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";
 import { CallerError } from "./link-errors.js";
 import { clientClock } from "./page.js";
-import { LOOKUP_MS } from "./policies.js";
-
-/** What a waiting call keeps for its requests: this share of its time, and at least so much. */
-const RESERVED_SHARE = 0.2;
-const RESERVED_MS = 300;
-/** An action may need a lookup for its user, one for its session, and one for itself. */
-const RESERVED_LOOKUPS = 3;
+import { LOOKUP_MS, RESERVED_LOOKUPS, RESERVED_MS, RESERVED_SHARE } from "./tuning.js";
 
 /**
  * Calls the function `token` or `headers`. While it has not answered, it may be refreshing a token, and a second refresh

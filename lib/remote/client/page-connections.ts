@@ -21,13 +21,10 @@ import {
 } from "rxjs";
 import { after } from "../../base/waits.js";
 import { clientClock, hasFewConnections, isPage } from "./page.js";
+import { STUCK_MS, YIELD_MS } from "./tuning.js";
 
 /** For one page and one origin. Two connections remain for short requests. */
 const PLACES = { stream: 3, wait: 1 };
-/** A request that needs no consensus and takes this long has probably not got a connection. */
-const STUCK_MS = 2_000;
-/** For how long a store polls after that. */
-const YIELD_MS = 300_000;
 
 interface Place {
   readonly origin: string;

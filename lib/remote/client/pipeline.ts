@@ -3,9 +3,7 @@ import type { Clock } from "../../base/ports.js";
 import { type Answer, type Call, type DispatchRequest, REORDER_MS } from "../member/protocol.js";
 import type { WaitingCall } from "./batcher.js";
 import { CallerError, mayBeOfCaller, UnsentError } from "./link-errors.js";
-
-/** After a member has refused `dispatchAfter`, requests go one by one for this long. */
-const OLD_MEMBER_MS = 30_000;
+import { OLD_MEMBER_MS } from "./tuning.js";
 
 /** Makes the request for calls with equal credentials, and settles them. */
 type Deliver = (calls: readonly WaitingCall[]) => Promise<void>;

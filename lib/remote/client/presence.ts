@@ -4,11 +4,9 @@ import { pause } from "../../base/waits.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { RemoteActions } from "./remote-actions.js";
 import { type RemoteWills, whenShown, type WillsParts } from "./remote-wills.js";
+import { FIRST_PRESENCE_PAUSE_MS, MAX_PRESENCE_PAUSE_MS } from "./tuning.js";
 
 type PresenceParts = Pick<WillsParts, "clock" | "stopped" | "isShown" | "onLoss" | "links">;
-
-/** An action that the reducer refuses takes an entry each time, so the pauses grow. */
-const PAUSE_MS = { first: 1_000, max: 30_000 };
 
 /** Keeps the action `presence` in force for the current user, until the store stops. */
 export class Presence {
@@ -60,7 +58,7 @@ export class Presence {
         await this.announce(limitsOf("dispatch", { signal }, Infinity, clock));
       } catch (error) {
         if (failures === 0 && !signal.aborted) onLoss(error);
-        await pause(Math.min(PAUSE_MS.max, PAUSE_MS.first * 2 ** failures++), clock, signal);
+        await pause(Math.min(MAX_PRESENCE_PAUSE_MS, FIRST_PRESENCE_PAUSE_MS * 2 ** failures++), clock, signal);
       }
     }
     watch.unsubscribe();

@@ -2,7 +2,7 @@ import type { CallSignal } from "../../base/ports.js";
 import type { Answer, Identity, QueryCall } from "../member/protocol.js";
 import { type BatchClock, Batcher, type Send } from "./batcher.js";
 import { isPage } from "./page.js";
-import { QUERY_REQUESTS } from "./policies.js";
+import { FIRST_QUERY_REQUESTS, FURTHER_QUERY_REQUESTS, FURTHER_QUERY_REQUESTS_IN_PAGE } from "./tuning.js";
 
 /**
  * Lets the queries of a link travel together. A batch shares one read, which the member begins when the batch arrives.
@@ -36,8 +36,13 @@ function batchersOf(send: Send, clock?: BatchClock): Batchers {
     if (length < calls.length) rest.maxCalls = length;
     return answers;
   };
-  const rest = new Batcher(isPage() ? QUERY_REQUESTS.restInPage : QUERY_REQUESTS.rest, measuring, undefined, clock);
-  return { first: new Batcher(QUERY_REQUESTS.first, measuring, undefined, clock), rest };
+  const rest = new Batcher(
+    isPage() ? FURTHER_QUERY_REQUESTS_IN_PAGE : FURTHER_QUERY_REQUESTS,
+    measuring,
+    undefined,
+    clock,
+  );
+  return { first: new Batcher(FIRST_QUERY_REQUESTS, measuring, undefined, clock), rest };
 }
 
 function isAnswered(answer: Answer | undefined): boolean {

@@ -19,8 +19,9 @@ import { CallOwner } from "./call-owner.js";
 import { InOrder } from "./in-order.js";
 import { mayBeOfCaller } from "./link-errors.js";
 import type { CallLimits } from "./links.js";
-import { HELLO_POLICY, LOOKUP_MS } from "./policies.js";
+import { HELLO_POLICY } from "./policies.js";
 import { ADVICE, type Answered, type Outcome, RemoteSession, type SessionParts, unexpected } from "./remote-session.js";
+import { LOOKUP_MS, MAX_PENDING_BYTES, MAX_PENDING_CALLS, MAX_SESSIONS, SHARED_HOLD_MS } from "./tuning.js";
 
 type RemoteDispatched = Omit<Applied<unknown>, "value"> & { readonly value?: unknown };
 
@@ -28,12 +29,6 @@ type RemoteDispatched = Omit<Applied<unknown>, "value"> & { readonly value?: unk
 interface Delivery extends Answered {
   readonly dispatched: RemoteDispatched;
 }
-
-const MAX_PENDING = { calls: 100_000, bytes: 64 << 20 };
-/** In a shared client, an action whose user is not known yet holds up later ones for this long. */
-const SHARED_HOLD_MS = 250;
-/** Beyond so many users, idle sessions are closed. The cluster has room for 10,000 of all clients. */
-const MAX_SESSIONS = 128;
 
 /** Makes the actions of a remote store take effect exactly once, each in a session of its caller's user. */
 export class RemoteActions {
@@ -57,7 +52,7 @@ export class RemoteActions {
   async dispatch(action: unknown, conditions: Conditions, limits: CallLimits): Promise<Delivery> {
     const pending = this.#pending;
     const bytes = this.#codec.encode(action);
-    if (pending.calls >= MAX_PENDING.calls || (pending.bytes > 0 && pending.bytes + bytes.length > MAX_PENDING.bytes))
+    if (pending.calls >= MAX_PENDING_CALLS || (pending.bytes > 0 && pending.bytes + bytes.length > MAX_PENDING_BYTES))
       throw new OverloadedError("actions of one remote store that wait", pending.calls, "await some of them first");
     pending.calls += 1;
     pending.bytes += bytes.length;

@@ -15,8 +15,9 @@ import type { CallOwner } from "./call-owner.js";
 import { InOrder } from "./in-order.js";
 import type { Identify, Reply } from "./links.js";
 import type { Login } from "./logins.js";
-import { ACTION_POLICY, CLOSE_MS, MIN_OPENING_MS } from "./policies.js";
+import { ACTION_POLICY } from "./policies.js";
 import { RemoteWills, type SessionHandle, type WillsParts } from "./remote-wills.js";
+import { CLOSE_MS, MIN_OPENING_MS } from "./tuning.js";
 
 export interface SessionParts extends WillsParts {
   readonly version: number;
@@ -133,7 +134,7 @@ export class RemoteSession {
     const isOfStore = owner === links.logins.first && this.#latest?.source !== "option";
     const known = isLeaving ? links.latest : isOfStore ? undefined : this.#latest;
     return close(known ? () => ({ ...known, context: null }) : links.identifyStore)
-      .catch((error: unknown) => known && error instanceof AccessError && close(links.identifyStore))
+      .catch((error: unknown) => error instanceof AccessError && close(known ? links.identifyStore : links.identify))
       .catch(() => undefined);
   }
 

@@ -16,11 +16,7 @@ import { READ_POLICY } from "./policies.js";
 import type { RemoteFold } from "./remote-fold.js";
 import { RemoteQueries } from "./remote-queries.js";
 import { Replica, type ViewRequest } from "./replica.js";
-
-/** How long a `dispatch` waits for its stream, which may come from another member, before it fetches the view. */
-const LATE_MS = 250;
-/** How long a `read` or a `query` that has shown another user or grant waits for the replica to follow. */
-const SWITCH_MS = 2_000;
+import { LATE_MS, SWITCH_MS } from "./tuning.js";
 
 /** The reading side of a remote store: it runs the loop that feeds the replica, and makes the single reads. */
 export class RemoteState {

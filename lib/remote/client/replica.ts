@@ -8,6 +8,7 @@ import { type Calls, RENEWAL_MS } from "../member/protocol.js";
 import { FrameReader, type Received } from "./frames.js";
 import type { Login, Logins } from "./logins.js";
 import type { RemoteQueries } from "./remote-queries.js";
+import { MIN_BASELINE_BYTES } from "./tuning.js";
 
 /** A view, the index of the last action in its state, and whose view it is. */
 export interface Shown {
@@ -31,9 +32,6 @@ export interface Origin {
   /** See `Departure`. It rises once a stream is known to have the grant of a later request. */
   serial: number;
 }
-
-/** A smaller value is simply downloaded again. */
-const MIN_BASELINE_BYTES = 512;
 
 /** The view and the answers that a remote store wants, and those that it has. It makes no request itself. */
 export class Replica {

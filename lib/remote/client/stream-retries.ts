@@ -1,7 +1,7 @@
 import { AccessError } from "../../base/errors.js";
 import { judge } from "../../base/judgement.js";
 import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
-import { STREAM_PAUSE_MS as PAUSE_MS } from "./policies.js";
+import { FIRST_STREAM_PAUSE_MS, MAX_STREAM_PAUSE_MS } from "./tuning.js";
 
 /** Decides when a client opens its next stream, and when the members have refused it for good. */
 export class StreamRetries {
@@ -28,7 +28,7 @@ export class StreamRetries {
     const { clock, random } = this.environment;
     const failure = this.#failures++;
     // Each member gets a quick try before the pauses grow.
-    const longestMs = Math.min(PAUSE_MS.max, PAUSE_MS.first * 2 ** Math.floor(failure / this.linkCount));
+    const longestMs = Math.min(MAX_STREAM_PAUSE_MS, FIRST_STREAM_PAUSE_MS * 2 ** Math.floor(failure / this.linkCount));
     const judgement = judge(error);
     let leftMs = Infinity;
     if (judgement !== "again") {
@@ -40,6 +40,6 @@ export class StreamRetries {
       leftMs = refusals.since + (mayPass ? patienceMs : 0) - clock.now();
       if (leftMs <= 0 && refusals.count > this.linkCount) return null;
     }
-    return Math.min(longestMs * (0.5 + random() / 2), Math.max(PAUSE_MS.first, leftMs));
+    return Math.min(longestMs * (0.5 + random() / 2), Math.max(FIRST_STREAM_PAUSE_MS, leftMs));
   }
 }

@@ -24,8 +24,8 @@ import type { Clock } from "../../base/ports.js";
 import { after } from "../../base/waits.js";
 import { type Call, type Link, RENEWAL_MS } from "../member/protocol.js";
 import type { Links } from "./links.js";
-import { UPKEEP_MS } from "./policies.js";
 import type { RemoteQueries } from "./remote-queries.js";
+import { RENEWAL_PAUSE_AFTER_FAILURE_MS, RENEWAL_PAUSE_AFTER_MISS_MS, UPKEEP_MS } from "./tuning.js";
 
 export interface UpkeepParts {
   readonly links: Links;
@@ -39,7 +39,6 @@ export interface UpkeepParts {
 
 /** For how long a renewal is tried. The member ends the stream a whole `RENEWAL_MS` after the first try. */
 const RENEWING_MS = (2 / 3) * RENEWAL_MS;
-const PAUSE_MS = { afterMiss: 500, afterFailure: 3_000 };
 
 /** Renews a stream again and again. Emits if that fails. */
 export function failedRenewals(parts: UpkeepParts): Observable<unknown> {
@@ -48,9 +47,9 @@ export function failedRenewals(parts: UpkeepParts): Observable<unknown> {
   const isRenewed: Observable<boolean> = defer(() =>
     isTaken({ type: "renew", timeoutMs: 2 * UPKEEP_MS, stream: idOf() }, parts),
   ).pipe(
-    switchMap((taken) => (taken ? of(true) : againIn(PAUSE_MS.afterMiss))),
+    switchMap((taken) => (taken ? of(true) : againIn(RENEWAL_PAUSE_AFTER_MISS_MS))),
     catchError((error: unknown) => {
-      if (judge(error) === "again") return againIn(PAUSE_MS.afterFailure);
+      if (judge(error) === "again") return againIn(RENEWAL_PAUSE_AFTER_FAILURE_MS);
       return of(error instanceof EncodingError && idOf() === undefined); // a member of 0.1.0 needs no renewals
     }),
   );

@@ -63,10 +63,10 @@ export class Locker {
   readonly scheduleNames = new Set<string>();
   readonly beat = new RenewalSchedule();
   readonly keeper: Renewer;
-  private readonly own: OwnLocks;
-  private readonly open = new Set<OpenClaim>();
+  readonly #own: OwnLocks;
+  readonly #open = new Set<OpenClaim>();
   /** Aborts when `stop` no longer waits for releases. */
-  private readonly abandoned = new Interruption();
+  readonly #abandoned = new Interruption();
 
   constructor(
     /** Called for each claim, because a client's user may change while a claim stays with its own. */
@@ -80,32 +80,32 @@ export class Locker {
     readonly outbox?: Outbox,
   ) {
     this.keeper = new Renewer(surroundings, this.beat);
-    this.own = new OwnLocks(outbox);
+    this.#own = new OwnLocks(outbox);
   }
 
   get hasClaims(): boolean {
-    return this.open.size > 0;
+    return this.#open.size > 0;
   }
 
   async lock(name: string, options: LockOptions = {}): Promise<Lock> {
-    return (await this.acquire(name, this.callOf(name, options, QUEUE_MS))) as Lock; // only a try resolves with null
+    return (await this.acquire(name, this.#callOf(name, options, QUEUE_MS))) as Lock; // only a try resolves with null
   }
 
   async tryLock(name: string, options: LockOptions = {}): Promise<Lock | null> {
-    return this.acquire(name, { ...this.callOf(name, options, this.requestTimeoutMs), isTry: true });
+    return this.acquire(name, { ...this.#callOf(name, options, this.requestTimeoutMs), isTry: true });
   }
 
   /** Makes a claim, and waits until it holds the lock. */
   async acquire(name: string, call: LockCall): Promise<HeldLock | null> {
     this.stopped.throwIfAborted();
     call.signal?.throwIfAborted();
-    if (this.open.size >= MAX_CLAIMS.all) throw tooManyClaims("all");
+    if (this.#open.size >= MAX_CLAIMS.all) throw tooManyClaims("all");
     const { ttlMs, isTry = false, isJob = false } = call;
     const request = { name, id: newSecret(this.surroundings.random), ttlMs, isTry };
     const calledAt = this.surroundings.clock.now();
     const wait = new Interruption();
     let lock: HeldLock | null = null;
-    const claim = this.track(request, (reason) => {
+    const claim = this.#track(request, (reason) => {
       wait.abort(reason);
       lock?.abort("its store has stopped", reason);
       if (!isJob) void lock?.release();
@@ -124,7 +124,7 @@ export class Locker {
       }
       const proof = { name, id: request.id, token: grant.token };
       lock = new HeldLock({ ...parts, proof, ttlMs, withdraw: claim.withdraw }, grant.sent);
-      const noteEnd = this.own.noteGrant(lock, this.surroundings.clock.now() - calledAt);
+      const noteEnd = this.#own.noteGrant(lock, this.surroundings.clock.now() - calledAt);
       const onEnd = (): void => {
         noteEnd(lock?.isReleased === true || this.stopped.aborted);
         // Nobody need release a lock that is lost. `release` aborts the signal too, and then withdraws the claim.
@@ -151,10 +151,10 @@ export class Locker {
     const deadline = this.surroundings.clock.now() + timeoutMs;
     const limits: Limits = { operation: "schedule", deadline, timeoutMs, signal };
     const attemptOnce = (attempt: Attempt): Promise<ScheduleProgress> => {
-      this.abandoned.throwIfAborted();
+      this.#abandoned.throwIfAborted();
       return this.newCoordinator().schedule(request, attempt);
     };
-    const isTemporary = (error: unknown): boolean => !this.abandoned.aborted && judge(error) === "again";
+    const isTemporary = (error: unknown): boolean => !this.#abandoned.aborted && judge(error) === "again";
     return retryUntil(attemptOnce, limits, this.surroundings, { attemptMs: SCHEDULE_ATTEMPT_MS, isTemporary });
   }
 
@@ -163,23 +163,23 @@ export class Locker {
    * @param canRelease false if the cluster can't be told. The claims then lapse.
    */
   async stop(reason: Error, canRelease: boolean): Promise<void> {
-    if (!canRelease) this.abandoned.abort(reason);
-    const claims = [...this.open];
+    if (!canRelease) this.#abandoned.abort(reason);
+    const claims = [...this.#open];
     this.stopped.abort(reason);
     for (const claim of claims) claim.stop(reason);
-    void Promise.all(claims.map(({ closed }) => closed)).then(() => this.abandoned.abort(reason));
-    if (claims.length > 0) await pause(STOP_MS, this.surroundings.clock, this.abandoned);
-    this.abandoned.abort(reason);
+    void Promise.all(claims.map(({ closed }) => closed)).then(() => this.#abandoned.abort(reason));
+    if (claims.length > 0) await pause(STOP_MS, this.surroundings.clock, this.#abandoned);
+    this.#abandoned.abort(reason);
   }
 
-  private callOf(name: string, options: LockOptions, defaultMs: number): LockCall {
+  #callOf(name: string, options: LockOptions, defaultMs: number): LockCall {
     const { ttlMs } = checked(options, OPTIONS, lockNameProblems(name));
     const timeoutMs = timeoutOf(options, defaultMs, Object.keys(OPTIONS));
     return { ttlMs, signal: options.signal, timeoutMs, answerMs: options.timeoutMs ?? this.requestTimeoutMs };
   }
 
   /** Notes a claim until it is forgotten or withdrawn, so that `stop` can end it. */
-  private track(request: ClaimRequest, stop: OpenClaim["stop"]): OpenClaim {
+  #track(request: ClaimRequest, stop: OpenClaim["stop"]): OpenClaim {
     let isWithdrawing = false;
     let close = (): void => undefined;
     const claim: OpenClaim = {
@@ -187,7 +187,7 @@ export class Locker {
       isInDoubt: false,
       closed: new Promise((resolve) => {
         close = () => {
-          this.open.delete(claim);
+          this.#open.delete(claim);
           resolve();
         };
       }),
@@ -196,18 +196,18 @@ export class Locker {
       },
       withdraw: async () => {
         isWithdrawing = true;
-        await this.release(request, claim.isInDoubt).catch(() => undefined); // the claim then lapses after its TTL
+        await this.#release(request, claim.isInDoubt).catch(() => undefined); // the claim then lapses after its TTL
         close();
       },
     };
-    this.open.add(claim);
+    this.#open.add(claim);
     return claim;
   }
 
-  private release({ name, id, ttlMs }: ClaimRequest, isInDoubt: boolean): Promise<void> {
+  #release({ name, id, ttlMs }: ClaimRequest, isInDoubt: boolean): Promise<void> {
     const timeoutMs = Math.min(ttlMs, this.requestTimeoutMs);
     const deadline = this.surroundings.clock.now() + timeoutMs;
-    const limits: Limits = { operation: "release", deadline, timeoutMs, signal: this.abandoned };
+    const limits: Limits = { operation: "release", deadline, timeoutMs, signal: this.#abandoned };
     const attemptOnce = (attempt: Attempt): Promise<void> =>
       this.newCoordinator().release({ name, id, isInDoubt }, attempt);
     return retryUntil(attemptOnce, limits, this.surroundings, { attemptMs: attemptMsOf(ttlMs) });

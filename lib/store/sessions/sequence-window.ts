@@ -16,10 +16,10 @@ export class SequenceWindow {
   ackedThrough = 0;
   /** The commands that wait for a sequence number. It is empty unless the window is full. */
   readonly waiting: WaitingLine<number>;
-  private next = 1;
+  #next = 1;
   /** Settled sequence numbers above `ackedThrough`. */
-  private readonly settled = new Set<number>();
-  private readonly waitingForIdle: WaitingLine<void>;
+  readonly #settled = new Set<number>();
+  readonly #waitingForIdle: WaitingLine<void>;
 
   /** @param diagnose says why a wait has timed out. */
   constructor(
@@ -28,33 +28,33 @@ export class SequenceWindow {
     diagnose: () => string,
   ) {
     this.waiting = new WaitingLine(clock, diagnose);
-    this.waitingForIdle = new WaitingLine(clock, diagnose);
+    this.#waitingForIdle = new WaitingLine(clock, diagnose);
   }
 
   /** Returns the next sequence number, or null if the window is full. */
   take(): number | null {
-    return this.isFull ? null : this.next++;
+    return this.#isFull ? null : this.#next++;
   }
 
   /** Called when the command with this sequence number has ended. Gives free numbers to waiting commands. */
   settle(sequence: number): void {
     if (sequence === this.ackedThrough + 1) this.ackedThrough = sequence;
-    else this.settled.add(sequence);
-    while (this.settled.size > 0 && this.settled.delete(this.ackedThrough + 1)) this.ackedThrough += 1;
-    while (!this.isFull && this.waiting.length > 0) this.waiting.admit(this.next++);
-    if (this.isIdle) this.waitingForIdle.admitAll();
+    else this.#settled.add(sequence);
+    while (this.#settled.size > 0 && this.#settled.delete(this.ackedThrough + 1)) this.ackedThrough += 1;
+    while (!this.#isFull && this.waiting.length > 0) this.waiting.admit(this.#next++);
+    if (this.#isIdle) this.#waitingForIdle.admitAll();
   }
 
   /** Resolves once no command is pending or waiting. */
   whenIdle(limits: Limits): Promise<void> {
-    return this.isIdle ? Promise.resolve() : this.waitingForIdle.wait(limits);
+    return this.#isIdle ? Promise.resolve() : this.#waitingForIdle.wait(limits);
   }
 
-  private get isFull(): boolean {
-    return this.next > this.ackedThrough + this.size;
+  get #isFull(): boolean {
+    return this.#next > this.ackedThrough + this.size;
   }
 
-  private get isIdle(): boolean {
-    return this.next === this.ackedThrough + 1;
+  get #isIdle(): boolean {
+    return this.#next === this.ackedThrough + 1;
   }
 }

@@ -114,7 +114,9 @@ test("a state arrives through a proxy that passes on only the first part of a st
 test("a function `token` that hangs fails its request, for which later ones would wait for ever", async () => {
   jest.useFakeTimers();
   try {
-    const call = outcomeOf(Promise.resolve(identifier({ token: () => new Promise(() => undefined) })("caller", 10_000)));
+    const call = outcomeOf(
+      Promise.resolve(identifier({ token: () => new Promise(() => undefined) })("caller", 10_000, [])),
+    );
     await jest.advanceTimersByTimeAsync(5_100);
     expect(String(call.error)).toMatch(/the function `token` has failed: no answer within 5000 ms/);
   } finally {
