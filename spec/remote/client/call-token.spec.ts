@@ -1,6 +1,7 @@
 /** The option `token` of `dispatch`, `query` and `read`. */
 import { firstValueFrom } from "rxjs";
-import { AccessError, ConfigError } from "../../../lib/index.js";
+import { pause } from "../../../lib/base/waits.js";
+import { AccessError, ConfigError, TimeoutError } from "../../../lib/index.js";
 import { recorded } from "../../support/recorded.js";
 import { loginOf } from "./disturbances/gateway.js";
 import { type Client, type Sight, World } from "./disturbances/world.js";
@@ -60,6 +61,72 @@ test("a token that has expired fails its calls, which never fall back on the cli
   await run(Promise.all(callsOf(store, "bob").map((call) => expect(call).rejects.toThrow(AccessError))));
   expect(new Set(jest.mocked(fetch).mock.calls.map(([, init]) => loginOf(init)))).toEqual(new Set(["bob"]));
   expect(store.connection.value).toBe("live");
+});
+
+test("a dispatch neither waits for the state nor looks up the client's login once that has expired", async () => {
+  const token = jest.fn(() => world.visitor.getStore()?.login ?? "ann");
+  const { store } = await world.connect({ token });
+  Object.assign(world.conditions, { statusFor: { ann: 401 }, severedAt: world.cluster.clock.now() });
+  await advance(20_000);
+  token.mockClear();
+  await run(
+    world.as("bob", () => store.dispatch({ tick: 1 }, { token: "bob" })),
+    1_000,
+  );
+  await advance(1_000);
+  expect([token.mock.calls, store.state.value.user, store.connection.value]).toEqual([[], "ann", "stale"]);
+});
+
+test("actions with one token keep their order while another user overtakes its slow check", async () => {
+  const { store } = await world.connect({ state: false });
+  for (const token of ["bob", "cy"]) await run(store.dispatch({ tick: 1 }, { token }));
+  let requests = 0;
+  world.intercept((_, send) => pause(++requests === 1 ? 1_000 : 0, world.cluster.clock).then(send));
+  const calls = [];
+  for (const [at, token] of ["di", "di", "bob", "di"].entries()) {
+    calls.push(store.dispatch({ note: `${at}` }, { token }));
+    await advance(150);
+  }
+  await run(Promise.all(calls));
+  expect(world.state.notes).toEqual(["bob: 2", "di: 0", "di: 1", "di: 3"]);
+});
+
+test("a token whose check takes 3 s leaves the client live, and others with their member", async () => {
+  const { store } = await world.connect({ state: false });
+  const { notes } = recorded(store.events, ({ type }) => type);
+  world.intercept((init, send) => pause(loginOf(init) === "eve" ? 3_000 : 0, world.cluster.clock).then(send));
+  const slow = store.dispatch({ note: "late" }, { token: "eve", timeoutMs: 30_000 });
+  for (let second = 0; second < 25; second += 1) {
+    await run(store.query("sight", null, { token: "bob" }));
+    await advance(1_000);
+  }
+  await run(slow);
+  expect([notes, world.state.notes]).toEqual([[], ["eve: late"]]);
+});
+
+test("its calls fail over from a silent member, and make the client stale while all are silent", async () => {
+  const { store } = await world.connect({ state: false });
+  const ask = () => store.query("sight", null, { token: "bob" });
+  for (const id of world.cluster.ids) {
+    world.conditions.frozen = id;
+    expect(await run(ask())).toMatchObject({ user: "bob" });
+  }
+  await advance(10_000);
+  const { notes } = recorded(store.connection);
+  Object.assign(world.conditions, { frozen: null, latencyMs: 60_000 });
+  await expect(run(ask())).rejects.toThrow(TimeoutError);
+  world.conditions.latencyMs = 1;
+  await advance(8_000);
+  expect(notes).toEqual(["live", "stale", "live"]);
+});
+
+test("a token that is too long for the server fails at once", async () => {
+  const { store } = await world.connect({ state: false });
+  world.conditions.statusFor = { eve: 431 };
+  await run(
+    Promise.all(callsOf(store, "eve").map((call) => expect(call).rejects.toThrow("headers are too large"))),
+    100,
+  );
 });
 
 test("a missing or malformed token is a ConfigError that doesn't show it", async () => {

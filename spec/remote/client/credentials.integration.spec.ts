@@ -1,6 +1,8 @@
 /** When and where a client calls `token`, `headers` and `fetch`, and whom their failures concern. */
+import { firstValueFrom } from "rxjs";
 import { pause } from "../../../lib/base/waits.js";
 import { AccessError, TimeoutError } from "../../../lib/index.js";
+import { clientClock } from "../../../lib/remote/client/page.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
 import { recorded } from "../../support/recorded.js";
 import { loginOf } from "./disturbances/gateway.js";
@@ -40,6 +42,98 @@ describe("a function `token` that has not answered yet", () => {
     expect(world.state.notes).toEqual(notes.map((note) => `ann: ${note}`));
   });
 
+  /** A login whose refresh takes `ms`. */
+  function expiring(ms: number) {
+    const token = async () => {
+      if (login.isExpired) {
+        login.refreshes += 1;
+        await sleep(ms);
+        login.isExpired = false;
+      }
+      return visitor();
+    };
+    const login = { isExpired: false, refreshes: 0, token };
+    return login;
+  }
+
+  test.each([
+    [1_500, [2_000, 2_000, 2_000], 1],
+    [400, [10_000, 600, 10_000, 10_000], 2],
+    [1_800, [2_000, 2_000], 2],
+  ])("completes actions after a refresh of %i ms within %j ms, with %i refreshes", async (ms, limits, refreshes) => {
+    const login = expiring(ms);
+    const { store } = await world.connect({ state: false, token: login.token });
+    await run(store.dispatch({ tick: 0 }));
+    login.isExpired = true;
+    await run(Promise.all(limits.map((timeoutMs, at) => store.dispatch({ note: `${at}` }, { timeoutMs }))));
+    expect([login.refreshes, world.state.notes]).toEqual([refreshes, limits.map((_, at) => `nobody: ${at}`)]);
+  });
+
+  test("costs a call with little time only one lookup if it is always slow", async () => {
+    const { store } = await world.connect({ state: false, token: () => sleep(300).then(visitor) });
+    await run(store.dispatch({ tick: 0 }));
+    await run(Promise.all([..."012"].map((note) => store.dispatch({ note }, { timeoutMs: 500 }))));
+    expect(world.state.notes).toHaveLength(3);
+  });
+
+  test("keeps its action's place for most of the time of the next", async () => {
+    const { store } = await world.connect({
+      state: false,
+      token: () => sleep(visitor() === "slow" ? 900 : 0).then(() => "ann"),
+    });
+    await run(store.dispatch({ tick: 0 }));
+    await run(
+      Promise.all(["slow", "fast"].map((note) => world.as(note, () => store.dispatch({ note }, { timeoutMs: 1_100 })))),
+    );
+    expect(world.state.notes).toEqual(["ann: slow", "ann: fast"]);
+  });
+
+  test.each(["switched accounts", "shared the client a minute ago"])(
+    "refreshes once after users have %s",
+    async (how) => {
+      const login = expiring(30);
+      const { store } = await world.connect({ state: false, token: login.token });
+      const reads = ["bob", "cy", "di"].map((user) => () => world.as(user, () => store.read()));
+      if (how === "switched accounts") for (const read of reads) await run(read());
+      else await run(Promise.all(reads.map((read) => read()))).then(() => advance(60_000));
+      login.isExpired = true;
+      await run(Promise.all([store.read(), store.read()]));
+      expect(login.refreshes).toBe(1);
+    },
+  );
+
+  test("refreshes once in `headers` too, although the calls have the tokens of several users", async () => {
+    const login = expiring(30);
+    const { store } = await world.connect({ state: false, headers: async () => ({ "X-Gate": await login.token() }) });
+    const readAll = () => run(Promise.all(["bob", "cy"].map((token) => store.read({ token }))));
+    await readAll();
+    login.isExpired = true;
+    await readAll();
+    expect(login.refreshes).toBe(1);
+  });
+
+  test.each(["aborted", "stopped"])("leaves no timer of calls that are %s", async (how) => {
+    const login = expiring(Infinity);
+    const { store } = await world.connect({ state: false, token: login.token });
+    const timers = new Set<unknown>();
+    jest.spyOn(clientClock, "schedule").mockImplementation((ms, callback) => {
+      const cancel = world.cluster.clock.schedule(ms, () => (timers.delete(cancel), callback()));
+      timers.add(cancel);
+      return () => (timers.delete(cancel), cancel());
+    });
+    login.isExpired = true;
+    const controller = new AbortController();
+    const { signal } = controller;
+    const calls = Promise.allSettled([store.read({ signal }), store.dispatch({ tick: 1 }, { signal })]);
+    await advance(100);
+    expect(timers.size).toBeGreaterThan(0);
+    if (how === "aborted") controller.abort();
+    else await run(store.stop());
+    await run(calls);
+    await advance(1);
+    expect([timers.size, login.refreshes]).toEqual([0, 1]);
+  });
+
   const token = () => sleep(visitor() === "stuck" ? Infinity : 5).then(visitor);
 
   test.each([1_000, 10_000])("fails no other call of %i ms if it hangs", async (timeoutMs) => {
@@ -76,7 +170,7 @@ describe("one visitor's failure", () => {
       [store.read(), store.dispatch({ tick: 1 })].map((call) => outcomeOf<unknown>(call)),
     );
     await advance(16_000);
-    const error: unknown = expect.any(kind === 401 || kind === 403 ? AccessError : TimeoutError);
+    const error: unknown = expect.any(kind === 401 || kind === 403 || kind === 431 ? AccessError : TimeoutError);
     expect([calls, notes]).toMatchObject([[{ error }, { error }], ["live"]]);
   });
 
@@ -104,26 +198,33 @@ describe("one visitor's failure", () => {
 });
 
 describe("the async context", () => {
-  test("of connect serves the stream, followed queries and presence, whoever has called or subscribed", async () => {
-    const token = jest.fn(visitor);
-    const { store } = await world.as("service", () => world.connect({ token, presence: "here" }));
-    const answers = store.follow("sight");
-    world.as("bob", () => answers.subscribe());
-    await run(world.as("cy", () => store.query("sight")));
-    await advance(16_000);
-    await run(world.as("di", () => store.stop()));
-    expect(token.mock.results.filter(({ value }) => value !== "service")).toMatchObject([{ value: "cy" }]);
-    expect([store.state.value, answers.value]).toMatchObject([{ user: "service" }, { user: "service" }]);
+  test("of each visitor in turn serves a followed query, even after the login of connect has expired", async () => {
+    const { store } = await world.as("first", () => world.connect({ state: false, token: visitor }));
+    world.conditions.statusFor = { first: 401 };
+    for (const user of ["bob", "cy"]) {
+      expect(await run(world.as(user, () => firstValueFrom(store.follow("sight"))))).toMatchObject({ user });
+      await advance(300);
+    }
   });
 
-  test("of a visitor renews that visitor's lock, but not the wills of the client's own user", async () => {
+  test("of the latest login serves the state and presence", async () => {
+    const { store } = await world.as("service", () => world.connect({ token: visitor, presence: "here" }));
+    const { notes } = recorded(store.state, ({ user }) => user);
+    for (const note of "012") {
+      await run(world.as("bob", () => store.dispatch({ note })));
+      await advance(500);
+    }
+    expect([notes, world.state.online, world.state.departures]).toEqual([["service", "bob"], ["bob"], 1]);
+  });
+
+  test("of a visitor renews that visitor's lock and wills", async () => {
     const contexts = new Set<string>();
     const { store } = await world.connect({ state: false, token: () => (contexts.add(visitor()), "ann") });
     await run(world.as("bob", () => store.dispatch("here")));
     await run(world.as("cy", () => store.lock("door")));
     contexts.clear();
     await advance(11_000);
-    expect([contexts, world.state.online]).toEqual([new Set(["cy", "nobody"]), ["ann"]]);
+    expect([contexts, world.state.online]).toEqual([new Set(["bob", "cy"]), ["ann"]]);
     contexts.clear();
     await run(world.as("di", () => store.stop()));
     expect(contexts).toContain("cy"); // releases the lock
