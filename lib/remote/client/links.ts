@@ -67,7 +67,7 @@ export class Links {
   /** Emits when a call has failed, perhaps only because of its caller's credentials. The store's own may still work. */
   readonly suspicions = new Subject<void>();
   /** Abort it after the last request. It ends the lookups of credentials. */
-  readonly closed = new Interruption();
+  readonly closed = new AbortController();
   readonly logins: Logins;
   /** The credentials with which the store checks its connection. They are found in the async context of `connect`. */
   readonly identifyStore: Identify;
@@ -90,7 +90,7 @@ export class Links {
   ) {
     this.logins = new Logins(settings.clock);
     this.#identifier = settings.identify ?? identifier({});
-    this.identifyStore = inCurrentContext(() => this.#identifier("store", CREDENTIALS_MS, [this.closed]));
+    this.identifyStore = inCurrentContext(() => this.#identifier("store", CREDENTIALS_MS, [this.closed.signal]));
     this.#position = settings.firstLink ?? Math.floor(settings.random() * links.length); // spreads the clients over the members
   }
 
@@ -110,7 +110,7 @@ export class Links {
   /** See `Identify`. The lookups of different users don't wait for each other, but a page has one user at a time. */
   readonly identify = (leftMs = CREDENTIALS_MS, signal?: CallSignal, token?: string): ReturnType<Identify> => {
     const ms = this.logins.isShared && !isPage() ? 0 : Math.max(1, leftMs);
-    return this.#identifier(token ? "option" : "caller", ms, [signal, this.closed], token);
+    return this.#identifier(token ? "option" : "caller", ms, [signal, this.closed.signal], token);
   };
 
   /**
