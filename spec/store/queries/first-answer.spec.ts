@@ -25,6 +25,15 @@ describe("a member's follow", () => {
     expect(notes).toEqual([7]);
   });
 
+  it("works behind nested proxies, as in a reactive object of Vue", async () => {
+    const reactive = <T>(value: T): T =>
+      Object.prototype.toString.call(value) === "[object Object]" && Object.isExtensible(value)
+        ? (new Proxy(value as object, { get: (...args): unknown => reactive(Reflect.get(...args)) }) as T)
+        : value;
+    await using cluster = await open();
+    await expect(firstValueFrom(reactive(cluster.member("a")).follow("count"))).resolves.toBe(7);
+  });
+
   it("ends if the member will keep refusing", async () => {
     await using cluster = await open();
     jest.spyOn(cluster.member("a"), "read").mockRejectedValue(new DivergedError("outvoted"));
