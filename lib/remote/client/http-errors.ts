@@ -41,8 +41,6 @@ export async function refusalOf(response: HttpResponse, url: string, bodyBytes: 
 function errorOf(status: number, code: unknown, message: string, url: string, bodyBytes: number): RaftError {
   if (status === 401 || status === 403)
     return new AccessError(status === 401 ? "unauthorized" : "forbidden", `${url}: ${message}`);
-  if (status === 431)
-    return new AccessError("unauthorized", `${url}: the headers are too large; shorten the token or cookies`);
   if (status === 413) {
     const text = `${url} or a proxy before it refuses a request of ${bodyBytes} bytes (${message}); split the action, or raise that limit`;
     return Object.assign(new CommandTooLargeError(bodyBytes, NaN), { message: text });

@@ -33,8 +33,8 @@ export class Lookup {
   async current(leftMs: number, signals: readonly (CallSignal | undefined)[]): Promise<unknown> {
     if (typeof this.value !== "function") return this.value;
     const ask = this.value as () => unknown;
-    const reservedMs = Math.max(RESERVED_MS, RESERVED_SHARE * leftMs) + RESERVED_LOOKUPS * this.#tookMs;
-    const until = clientClock.now() + leftMs - reservedMs;
+    const spareMs = Math.min(leftMs - RESERVED_MS, (1 - RESERVED_SHARE) * leftMs); // `leftMs` may be Infinity
+    const until = clientClock.now() + spareMs - RESERVED_LOOKUPS * this.#tookMs;
     try {
       let other: Interruption | undefined;
       while (!other?.reason && (other = this.#awaited) && clientClock.now() < until) {

@@ -120,15 +120,6 @@ test("its calls fail over from a silent member, and make the client stale while 
   expect(notes).toEqual(["live", "stale", "live"]);
 });
 
-test("a token that is too long for the server fails at once", async () => {
-  const { store } = await world.connect({ state: false });
-  world.conditions.statusFor = { eve: 431 };
-  await run(
-    Promise.all(callsOf(store, "eve").map((call) => expect(call).rejects.toThrow("headers are too large"))),
-    100,
-  );
-});
-
 test("a missing or malformed token is a ConfigError that doesn't show it", async () => {
   const { store } = await world.connect({ state: false });
   const calls = [undefined, null, "", "Bearer s3cret", () => "s3cret"].flatMap((bad) => callsOf(store, bad as never));

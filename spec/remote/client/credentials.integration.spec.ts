@@ -59,6 +59,7 @@ describe("a function `token` that has not answered yet", () => {
   test.each([
     [1_500, [2_000, 2_000, 2_000], 1],
     [400, [10_000, 600, 10_000, 10_000], 2],
+    [400, [Infinity, Infinity], 1],
     [1_800, [2_000, 2_000], 2],
   ])("completes actions after a refresh of %i ms within %j ms, with %i refreshes", async (ms, limits, refreshes) => {
     const login = expiring(ms);
@@ -170,7 +171,7 @@ describe("one visitor's failure", () => {
       [store.read(), store.dispatch({ tick: 1 })].map((call) => outcomeOf<unknown>(call)),
     );
     await advance(16_000);
-    const error: unknown = expect.any(kind === 401 || kind === 403 || kind === 431 ? AccessError : TimeoutError);
+    const error: unknown = expect.any(kind === 401 || kind === 403 ? AccessError : TimeoutError);
     expect([calls, notes]).toMatchObject([[{ error }, { error }], ["live"]]);
   });
 

@@ -129,7 +129,7 @@ test.each([
 test.each([
   [401, AccessError],
   [400, TimeoutError],
-  [431, AccessError],
+  [431, TimeoutError],
   [500, TimeoutError],
 ])(
   "a visitor who gets status %i moves nobody to another member, and the store turns live again",
