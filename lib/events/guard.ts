@@ -1,4 +1,4 @@
-import { Observable, type Observer, type OperatorFunction, type Subscriber, type Subscription, tap } from "rxjs";
+import { Observable, type Observer, type OperatorFunction, Subscriber, type Subscription, tap } from "rxjs";
 import { currentContext } from "../base/async-context.js";
 import { bindSubscriber, inSubscriberContext } from "../base/context-operators.js";
 import { isPromise } from "../base/ports.js";
@@ -58,10 +58,10 @@ class Guarded<T> extends Observable<T> {
     const observer = typeof first === "object" && first !== null ? first : { next: first, error, complete };
     const { failures, subscriptions } = this.guard;
     if (failures === undefined || isSubscriber(observer)) return super.subscribe(observer as Observer<T>);
-    const subscriber = super.subscribe(catching(observer as Partial<Observer<T>>, failures)) as Subscriber<T>;
+    const subscriber = super.subscribe(catching(observer as Partial<Observer<T>>, failures));
     // If an operator before a `share` delays the values, `keepingContexts` can't tell whose they are.
     const hasJoinedAnother = subscriptions > 0 && subscriptions === this.guard.subscriptions;
-    return hasJoinedAnother ? bindSubscriber(subscriber) : subscriber;
+    return hasJoinedAnother && subscriber instanceof Subscriber ? bindSubscriber(subscriber) : subscriber;
   }
 
   override pipe(...operators: OperatorFunction<never, unknown>[]): Observable<never> {
