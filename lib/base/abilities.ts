@@ -16,6 +16,11 @@ export function spaceOf({ space }: Pick<Storage, "space">): StorageSpace | undef
   return hasMethod(space, "logBytesAfter") ? space : undefined;
 }
 
+export function finalStateOf(storage: Storage): Storage["finalStateSlot"] {
+  const slot = storage.finalStateSlot;
+  return hasMethod(slot, "serves") && slot?.serves(storage) === true ? slot : undefined;
+}
+
 export function savesCommit(storage: Storage): storage is Storage & Required<Pick<Storage, "saveCommit">> {
   return hasMethod(storage, "saveCommit");
 }

@@ -7,6 +7,7 @@ import type { DurableWrite, HardState } from "../core/turn.js";
 import type { SocketAddresses } from "./address.js";
 import { lentPrepare } from "./deprecated.js";
 import { EncodingError } from "./errors.js";
+import type { FinalStateSlot } from "./final-state.js";
 
 /** The node's source of time. A simulation supplies its own clock. */
 export interface Clock {
@@ -304,6 +305,9 @@ export interface Storage {
 
   /** @internal */
   readonly space?: StorageSpace;
+
+  /** @internal */
+  readonly finalStateSlot?: FinalStateSlot;
 
   /**
    * Opens or creates the store and recovers its state.

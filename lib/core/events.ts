@@ -600,6 +600,8 @@ export interface Comparison {
   readonly unchecked: Readonly<Record<NodeId, string>>;
   /** True if this node has `compare: { strict: true }`; otherwise missing. */
   readonly isStrict?: boolean;
+  /** True while this node serves nothing, because its replay contradicts a state that the members had agreed on. */
+  readonly isSuspended?: boolean;
 }
 
 /** Where the members' states differ. It doesn't contain the differing values. */
@@ -635,7 +637,7 @@ export type RoleChangeReason =
  *
  * - `outdated`: the log needs a newer version of the state machine.
  * - `storageFull`: the disk is full.
- * - `outvoted`: the node has `compare: { strict: true }`, and a majority has another state.
+ * - `outvoted`: the node has `compare: { strict: true }`, and a majority has another state; or `comparison.isSuspended` is true.
  * - `damaged`: the node has met a damaged page of its SQLite database.
  * - `storageStalled`: a write has been waiting for `storageStallMs`, or behind a backlog for up to ten times as long.
  * - `applicationHung`: the application's thread has stopped answering.

@@ -22,12 +22,39 @@ export function describeDifference(event: EventBodies["StatesDiffer"], node: Nod
   if (isReplay)
     return (
       `the log of ${node} has led to another state at entry ${index} than before the restart: the reducer, the state machine or \`initial\` was edited, or is not deterministic. ` +
-      "Put the code back and restart, before a snapshot makes the new state last. To change a reducer, add a migration; while you develop, delete the data"
+      "Put the code back and restart, before a snapshot makes the new state last. That also decides all actions since the edit anew, so those that only the new code accepts are lost. " +
+      "To change a reducer, add a migration; while you develop, delete the data. With `compare: { strict: false }`, a member always serves its replayed state"
     );
   const since = equalIndex > 0 ? `; they were equal at entry ${equalIndex}` : "";
   if (event.sqliteConflict !== undefined)
     return `the members' states differ ${placeOf(event)} (entry ${index}${since}); ${event.sqliteConflict}`;
   return `the members' states differ ${placeOf(event)} (entry ${index}${since}). They run different code, or code that is not deterministic; \`rxraft compare\` shows the values`;
+}
+
+export function describeRefusedReplay(
+  node: NodeId,
+  index: LogIndex,
+  serving: readonly NodeId[],
+  version: number,
+): string {
+  const next = version + 1;
+  return (
+    `${node} does not serve, because its reducer decides past actions anew: its log has led to another state at entry ${index} than the members had agreed on. ` +
+    `Nothing is lost, and the cluster goes on with ${listed(serving)}. Stop the rollout, and start ${node} with the old code. ` +
+    `Then ship the edit as a migration: \`version: ${next}, versionOf: () => ${version}, migrations: { ${next}: { before: oldReducer, up: (state) => state } }\`. ` +
+    "If the reducer was not edited, it is not deterministic. To serve the replayed state anyway, give the node `compare: { strict: false }`"
+  );
+}
+
+export function describeSuspension(node: NodeId): string {
+  return `${node} serves nothing, because its log has led to another state than the members had agreed on; use another member. Start ${node} with the old reducer, or start the members that are down. To serve the replayed state anyway, give the node \`compare: { strict: false }\``;
+}
+
+export function describeKeptState(node: NodeId, index: LogIndex): string {
+  return (
+    `the reducer of ${node} was edited, or is not deterministic: its log now leads to another state at entry ${index}. ${node} goes on from the state that it had at its stop, so the edit changes only future actions. ` +
+    "To change the stored state, add a migration. To have later edits decide the past anew, give the node `compare: { strict: false }`"
+  );
 }
 
 export function describeNotCompared(reason: string): string {

@@ -52,6 +52,8 @@ export interface NodeInternals {
   readonly restart: () => Restart;
   /** While a store opens, nobody can see its transitions. A stop in that time keeps `appliedBefore` for the next start. */
   readonly setOpening?: (isOpening: boolean) => void;
+  /** See `Comparer.whenJudged`. */
+  readonly whenJudged?: () => Promise<void> | null;
 }
 
 /** The time that a majority of the voters' clocks has reached. */

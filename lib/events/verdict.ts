@@ -27,7 +27,9 @@ export function isOutvoted({ nodeId, comparison }: Omit<Judged, "unfitReason">):
 
 /** True if the member serves nothing and runs no job. `unfitReason` alone would not do: a full disk hides that reason. */
 export function isBarred(metrics: Judged): boolean {
-  return metrics.unfitReason === "outvoted" || (metrics.comparison?.isStrict === true && isOutvoted(metrics));
+  const { comparison, unfitReason } = metrics;
+  if (unfitReason === "outvoted" || comparison?.isSuspended === true) return true;
+  return comparison?.isStrict === true && isOutvoted(metrics);
 }
 
 export function describeDoubt(id: NodeId, doubt: Doubt): string {

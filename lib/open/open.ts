@@ -266,6 +266,7 @@ export function openReplicated<S, A, R = never, Q = NoQueries, V extends number 
  * meanwhile, until the node has applied the newest entries.
  * @param onCreated an alternative to `options.onCreated`, for symmetry with `openRaftNode`.
  * @throws {EncodingError} if there is no `stateCodec` and `initial` is not plain data.
+ * @throws {DivergedError} if the reducer was edited so that it decides past actions anew, and the other members serve.
  * @throws {ConfigError} if an option is wrong, or a migration is missing or fails. Also throws the errors of `start()`.
  */
 export function openReplicated<S, A, R = never, Q = NoQueries, V extends number = number>(
@@ -342,7 +343,7 @@ export async function assembleStore<S, A>(
   internals.setOpening(true);
   await started(node, announce, async () => {
     if (!hasAdapters) await awaitSoleFounding(node, given);
-    await withoutContext(() => catchUp(node).then(check));
+    await withoutContext(() => Promise.all([catchUp(node), internals.whenJudged()]).then(check));
   });
   internals.setOpening(false);
   transitions.beginWith(gap.opened());

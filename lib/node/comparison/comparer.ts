@@ -1,6 +1,7 @@
+import { ReplaySubject } from "rxjs";
 import { withoutContext } from "../../base/async-context.js";
 import { PendingCall } from "../../base/call.js";
-import { DivergedError, OverloadedError, StoppedError } from "../../base/errors.js";
+import { OverloadedError, StoppedError } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
 import { within } from "../../base/waits.js";
 import type { warn as warnProcess } from "../../base/warning.js";
@@ -8,9 +9,14 @@ import { digestOf } from "../../base/codec/digest.js";
 import { type Versions, voteResult } from "../../core/configuration.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import type { Comparison, Difference, EventBodies } from "../../core/events.js";
-import type { Note } from "../engine/comparison/note.js";
-import type { Delivery, Inspector, Report, Standing } from "../engine/comparison/port.js";
-import { describeDifference, describeLackOfTime, describeNotCompared } from "../../events/comparison-text.js";
+import type { Note, SharedDigest } from "../engine/comparison/note.js";
+import type { Delivery, Inspector, ReplayFinding, Report, Standing } from "../engine/comparison/port.js";
+import {
+  describeDifference,
+  describeKeptState,
+  describeLackOfTime,
+  describeNotCompared,
+} from "../../events/comparison-text.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
 import type { Compared } from "../../events/internals.js";
 import type { EventStream } from "../../events/stream.js";
@@ -20,6 +26,8 @@ import { ComparisonLeader } from "./comparison-leader.js";
 import { type Delay, isTrial, MessageCodec, type Numbered, type Verdict } from "./messages.js";
 import { NOT_COMPARED } from "./pass.js";
 import { StateSampler } from "./state-sampler.js";
+import { awaitFirstVerdict } from "./first-verdict.js";
+import { ReplayCheck } from "./replay-check.js";
 
 /** A follower whose state no verdict covers asks for a check if the leader says nothing for this long. It doubles. */
 const FIRST_ASK_MS = 2_000;
@@ -34,7 +42,7 @@ const MAX_WAITING_CALLS = 100;
  *                                            (every member)
  *
  * This class takes the verdicts: it reports them, and tells the engine where the node stands. It also asks for a check
- * when this member has missed one, and checks the replay at the start.
+ * when this member has missed one. `ReplayCheck` judges the replay of the start.
  */
 export class Comparer implements Inspector {
   /** The latest index at which a majority has had this member's state, and nobody has differed. */
@@ -51,10 +59,11 @@ export class Comparer implements Inspector {
   private askMs = FIRST_ASK_MS;
   private cancelAsk: (() => void) | null = null;
   private isOutvoted = false;
-  /** The index at which the replay has missed the stored digest; null if it has not, or if a snapshot covers it. */
-  private changedAt: LogIndex | null = null;
-  /** The replay has led to the stored digest at this index. Infinity once `ActionLacksTime` is reported. */
-  private harmlessThrough: LogIndex = 0;
+  private readonly replay: ReplayCheck;
+  /** Emits once a verdict has left this member running, and errors if one has made it fail. */
+  private readonly judged = new ReplaySubject<void>(1);
+  private hasLackedTime = false;
+  private isFinishing = false;
   private past: Delivery["past"] = { isNew: false, differedThrough: 0 };
   private differedThrough: LogIndex = 0;
   /** How many snapshots this member had installed when it asked for the leader's state; null unless it waits for that. */
@@ -69,7 +78,7 @@ export class Comparer implements Inspector {
   private lastTicket = 0;
 
   constructor(
-    parts: Pick<Context, "resolved" | "clock" | "comparable" | "order">,
+    parts: Pick<Context, "resolved" | "clock" | "comparable" | "order" | "fail">,
     private readonly stream: Pick<EventStream, "fold" | "folds" | "failures">,
     readonly warn: typeof warnProcess,
   ) {
@@ -78,9 +87,10 @@ export class Comparer implements Inspector {
     this.context = { ...parts, run, fold, codec: new MessageCodec(), onError: failures.ofListener(), migrator: null };
     this.sampler = new StateSampler(
       this.context,
-      () => ({ ...this.past, isOutvoted: this.isOutvoted, isReplayChanged: this.changedAt !== null }),
+      () => ({ ...this.past, isOutvoted: this.isOutvoted, isReplayChanged: this.replay.changedAt !== null }),
       (reason) => this.reportIncomparable(reason),
     );
+    this.replay = new ReplayCheck(this.context, this.sampler);
     folds.subscribe({
       next: () => this.noteTurn(),
       error: () => this.end("failed"),
@@ -133,6 +143,12 @@ export class Comparer implements Inspector {
     else this.earlyReports.push(event);
   }
 
+  /** For a warning that has no event of its own kind. */
+  raiseWarning(code: `RXRAFT_${string}`, message: string): void {
+    this.report({ type: "WarningRaised", code, message });
+    this.warn(code, message);
+  }
+
   /** Warns if the state of a backup may be wrong. */
   noteBackup(index: LogIndex): void {
     const { doubt } = this;
@@ -161,7 +177,7 @@ export class Comparer implements Inspector {
   deliver({ from, payload, index, past }: Delivery): void {
     this.past = past;
     const message = this.context.codec.decode(payload);
-    if (message === null) return;
+    if (message === null || this.isFinishing) return;
     if (message.type === "ask") return this.comparisonLeader?.noteAsk(from, message.runId, message.ticket);
     if (message.type === "askState") return this.comparisonLeader?.noteAskState(from);
     if (message.type === "answer" || message.type === "busy")
@@ -172,23 +188,27 @@ export class Comparer implements Inspector {
     if (term < this.latest.term || (term === this.latest.term && id <= this.latest.id)) return;
     this.latest = { term, id };
     if (message.type !== "verdict") return this.sampler.handle(from, message, index);
+    if (this.replay.isSuspended && this.failsBy(message.verdict)) return;
     this.take(message.verdict);
     this.takeAsNewcomer(from, message.verdict);
   }
 
-  async resume({ digest, isOutvoted }: Note): Promise<void> {
-    const { core, compare } = this.context.resolved;
-    this.isOutvoted = isOutvoted && compare !== null;
-    if (digest !== null) {
-      const replayed = await this.sampler.recompute(digest);
-      if (replayed === digest.digest) this.harmlessThrough = digest.index;
-      else if (replayed !== null) this.changedAt = digest.index;
-      return;
-    }
-    if (this.isReplayCovered) this.changedAt = null;
-    if (this.changedAt === null || compare?.strict !== true) return;
-    const problem = describeDifference(this.changedReplay(this.changedAt), core.id);
-    throw new DivergedError(`${problem}. With \`compare: { strict: true }\`, the node does not start before that`);
+  async resume({ digest, isOutvoted }: Note): Promise<ReplayFinding> {
+    this.isOutvoted = isOutvoted && this.context.resolved.compare !== null;
+    return digest === null ? this.replay.conclude() : this.replay.compare(digest);
+  }
+
+  /** A changed replay is not kept, so that the old code can still repair it. */
+  async finish(index: LogIndex): Promise<SharedDigest | null> {
+    if (!this.replay.guardsPast || this.replay.changedAt !== null) return null;
+    this.isFinishing = true; // a check would take the sample away
+    const digest = await this.sampler.digestAt(index);
+    return digest && { ...digest, isBinding: true };
+  }
+
+  /** Null unless this member is suspended. Rejects with a `DivergedError` if it fails for that. */
+  whenJudged(): Promise<void> | null {
+    return this.replay.isSuspended ? awaitFirstVerdict(this.judged, this.context) : null;
   }
 
   /** Runs after every turn, so it only compares a few numbers unless something has changed. */
@@ -204,9 +224,10 @@ export class Comparer implements Inspector {
       if (this.callers.size > 0) this.ask();
     }
     this.comparisonLeader?.noteTurn();
-    if (this.isReplayCovered) this.acceptReplay();
+    // A snapshot from the leader corrects the state of a suspended member, but not its reducer.
+    if (this.replay.isCovered && !this.replay.isSuspended) this.acceptReplay();
     if (counters.snapshotsReceived > (this.installsBefore ?? Infinity)) this.checkAnew();
-    if ((this.context.migrator?.timelessAt ?? 0) > this.harmlessThrough) this.reportLackOfTime();
+    if ((this.context.migrator?.timelessAt ?? 0) > this.replay.equalAt && !this.hasLackedTime) this.reportLackOfTime();
     if (this.needsSnapshot !== this.standing?.needsSnapshot || this.defersLearners !== this.standing.defersLearners)
       this.tellStanding();
     if (leaderId !== this.leaderId) this.followLeader(leaderId);
@@ -216,35 +237,31 @@ export class Comparer implements Inspector {
 
   private begin(): void {
     const { id } = this.context.resolved.core;
+    this.replay.releaseIfMajority([]); // a sole voter is its own majority
     this.adopt({ ...NOT_COMPARED, outvoted: this.isOutvoted ? [id] : [] });
     for (const event of this.earlyReports.splice(0)) this.report(event);
-    if (this.changedAt !== null) this.reportDifference(this.changedReplay(this.changedAt));
+    if (this.replay.changedAt !== null) this.reportDifference(this.replay.difference);
+    if (this.replay.isStateKept) this.raiseWarning("RXRAFT_STATE_KEPT", describeKeptState(id, this.replay.equalAt));
   }
 
   private end(state: "stopped" | "failed"): void {
     this.comparisonLeader?.end();
     this.cancelAsk?.();
+    this.judged.next();
     this.sampler.dropSample();
     for (const call of this.callers.values()) call.reject(new StoppedError(state));
   }
 
   private get wantsCheck(): boolean {
+    if (this.replay.isSuspended) return true;
     return this.isBehind || this.callers.size > 0 || (this.checkedAt < 0 && this.context.migrator?.hasWork === true);
-  }
-
-  /** True if a changed replay no longer counts, because a snapshot or an entry has taken its place. */
-  private get isReplayCovered(): boolean {
-    const { fold, migrator } = this.context;
-    return (
-      this.changedAt !== null && Math.max(fold.current.snapshot.index, migrator?.replacedAt ?? 0) >= this.changedAt
-    );
   }
 
   /** What this member knows of itself counts, even if the leader has not heard of it. */
   private get doubt(): Doubt | null {
     const { core, compare } = this.context.resolved;
     if (this.isOutvoted) return "outvoted";
-    if (this.changedAt !== null) return "changedReplay";
+    if (this.replay.changedAt !== null) return "changedReplay";
     const { comparison } = this.known;
     const changedReplays = comparison.changedReplays.filter((id) => id !== core.id);
     return compare === null ? null : doubtOf(core.id, { ...comparison, changedReplays });
@@ -252,7 +269,7 @@ export class Comparer implements Inspector {
 
   /** A snapshot would keep the state of a changed replay for good. */
   private get needsSnapshot(): boolean {
-    return this.changedAt === null && this.context.migrator?.needsSnapshot === true;
+    return this.replay.changedAt === null && this.context.migrator?.needsSnapshot === true;
   }
 
   private get defersLearners(): boolean {
@@ -268,7 +285,7 @@ export class Comparer implements Inspector {
   }
 
   private acceptReplay(): void {
-    this.changedAt = null;
+    this.replay.accept();
     this.tellStanding();
     this.checkAnew();
   }
@@ -298,14 +315,32 @@ export class Comparer implements Inspector {
     });
   }
 
-  private take({ comparison, heard, majority, tickets, values, delay, differedThrough = 0 }: Verdict): void {
-    const { order, resolved } = this.context;
+  /** Decides on this suspended member. Returns true if that makes it fail. */
+  private failsBy(verdict: Verdict): boolean {
+    if (verdict.heard.members.length === 0) return false; // the pass goes on
+    const error = this.replay.judge(verdict);
+    if (error === null) {
+      this.judged.next();
+      return false;
+    }
+    this.isFinishing = true;
+    // If the store is open already, nothing may be waiting for this error.
+    if (!this.judged.observed) this.warn("RXRAFT_STATES_DIFFER", error.message);
+    this.context.fail(error);
+    this.judged.error(error);
+    return true;
+  }
+
+  private take(verdict: Verdict): void {
+    const { comparison, heard, majority, tickets, values, delay, differedThrough = 0 } = verdict;
+    const { migrator, order, resolved } = this.context;
     const { id } = resolved.core;
     const { digest } = this.sampler;
     this.sampler.dropSample();
     this.known = { comparison, delay };
     this.differedThrough = Math.max(this.differedThrough, differedThrough, comparison.difference?.index ?? 0);
     if (heard.members.includes(id)) {
+      if (!this.wasChecked) migrator?.noteFirstVerdict?.(verdict);
       this.checkedAt = heard.index;
       this.askMs = FIRST_ASK_MS;
     }
@@ -313,11 +348,13 @@ export class Comparer implements Inspector {
       comparison.difference === null && heard.members.includes(member) && !Object.hasOwn(comparison.unchecked, member);
     if (isEqual(id) && voteResult(this.context.fold.current.membership.effective, isEqual) === "won")
       this.confirmedAt = heard.index;
-    if (majority.includes(id) && digest?.index === heard.index && this.changedAt === null)
-      order({ type: "remember", digest });
+    if (majority.includes(id) && digest?.index === heard.index && this.replay.changedAt === null)
+      order({ type: "remember", digest: { ...digest, isBinding: majority.length > 1 && this.replay.guardsPast } });
     // A leader that has not heard this member doesn't know what it remembers.
     if (heard.members.includes(id) || comparison.outvoted.includes(id))
       this.isOutvoted = comparison.outvoted.includes(id) && resolved.compare !== null;
+    // Members that have no majority for any state have no past to protect either, as with a reducer that reads the clock.
+    if (heard.members.includes(id) && majority.length === 0 && this.doubt === "disputed") order({ type: "unbind" });
     const adopted = this.adopt(comparison);
     const { difference, equalIndex } = comparison;
     if (difference === null) this.reportedPaths.clear();
@@ -358,14 +395,15 @@ export class Comparer implements Inspector {
     const withSelf = (ids: readonly NodeId[], isIn: boolean): readonly NodeId[] =>
       isIn && !ids.includes(resolved.core.id) ? [...ids, resolved.core.id].sort() : ids;
     const comparison: Comparison = {
-      verdict: this.changedAt === null ? found.verdict : "differ",
+      verdict: this.replay.changedAt === null ? found.verdict : "differ",
       time: clock.wallTime(),
       equalIndex: found.equalIndex,
       difference: found.difference,
       outvoted: withSelf(found.outvoted, this.isOutvoted),
-      changedReplays: withSelf(found.changedReplays, this.changedAt !== null),
+      changedReplays: withSelf(found.changedReplays, this.replay.changedAt !== null),
       unchecked: found.unchecked,
       ...(resolved.compare?.strict === true && { isStrict: true }),
+      ...(this.replay.isSuspended && { isSuspended: true }),
     };
     this.tellStanding();
     if (resolved.compare !== null) this.report({ type: "ComparisonChanged", comparison });
@@ -381,7 +419,8 @@ export class Comparer implements Inspector {
     const standing = {
       isOutvoted,
       majority,
-      isReplayChanged: this.changedAt !== null,
+      isReplayChanged: this.replay.changedAt !== null,
+      isSuspended: this.replay.isSuspended,
       isInDoubt: this.doubt !== null,
       doStatesDiffer: difference !== null,
       differedThrough,
@@ -396,10 +435,6 @@ export class Comparer implements Inspector {
   private tellRenewals(): void {
     this.renewals = this.context.migrator?.renewals;
     this.context.order({ type: "renewals", patterns: this.renewals ?? [] });
-  }
-
-  private changedReplay(index: LogIndex): EventBodies["StatesDiffer"] {
-    return { index, path: "state", groups: [[this.context.resolved.core.id]], equalIndex: 0, isReplay: true };
   }
 
   private reportDifference(found: EventBodies["StatesDiffer"]): void {
@@ -421,7 +456,7 @@ export class Comparer implements Inspector {
   private reportLackOfTime(): void {
     const { resolved, migrator } = this.context;
     const index = migrator?.timelessAt ?? 0;
-    this.harmlessThrough = Infinity;
+    this.hasLackedTime = true;
     this.report({ type: "ActionLacksTime", index });
     this.warn("RXRAFT_ACTION_LACKS_TIME", `${resolved.core.id}: ${describeLackOfTime(index)}`);
   }

@@ -6,7 +6,7 @@ import type { CommandPattern } from "../engine/calls/hold.js";
 import type { ComparisonOrder } from "../engine/comparison/port.js";
 import type { ResolvedOptions } from "../engine/options.js";
 import type { MetricsFold } from "../../events/metrics-fold.js";
-import type { Delay, MessageCodec } from "./messages.js";
+import type { Delay, MessageCodec, Verdict } from "./messages.js";
 
 /** What the parts of a node's comparison share. */
 export interface Context {
@@ -18,6 +18,8 @@ export interface Context {
   readonly codec: MessageCodec;
   readonly comparable: Comparable;
   readonly order: (order: ComparisonOrder) => void;
+  /** Makes the node fail. */
+  readonly fail: (error: Error) => void;
   /** Gets an exception that no part expects. */
   readonly onError: (error: unknown) => void;
   /** Null unless the node runs a store. */
@@ -28,6 +30,8 @@ export interface Context {
 export interface Migrator {
   /** See `CheckAnswer.migration`. */
   readonly newestMigration: number;
+  /** True in a store of `openReplicated`. */
+  readonly isOfReducer?: boolean;
   /** See `CheckAnswer.logsEffects`. */
   readonly logsEffects?: boolean;
   /** Only pages of the same version are compared. Default: the `version` of the program. */
@@ -51,6 +55,10 @@ export interface Migrator {
    * @throws if the migration does, or if the state is known to be wrong.
    */
   comparableAfter(migration: number | null): Comparable;
+  /** Called when the state of the previous stop has taken the place of the replay. */
+  forgetReplay?(): void;
+  /** Called with the first verdict of this run that has heard this member. */
+  noteFirstVerdict?(verdict: Verdict): void;
   /** Called on the leader after all pages are checked. Resolves with the reason why a migration waits, if one does. */
   act(lead: Lead): Promise<Delay | null>;
 }

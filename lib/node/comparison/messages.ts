@@ -37,6 +37,8 @@ export interface CheckAnswer {
   readonly runId: string;
   /** The newest migration of the member's program; 0 for none. */
   readonly migration: number;
+  /** The `version` of the member's program. Missing before 0.5.0. */
+  readonly version?: number;
   /** True if the member runs `openDatabase`. */
   readonly logsEffects?: boolean;
   readonly isOutvoted: boolean;
@@ -82,6 +84,8 @@ export interface Verdict {
   readonly differedThrough?: LogIndex;
   readonly confirmed?: readonly NodeId[];
   readonly strays?: readonly NodeId[];
+  /** See `CheckAnswer.version`. */
+  readonly versions?: Readonly<Record<NodeId, number>>;
 }
 
 export type Message =
@@ -152,6 +156,7 @@ const isVerdict = shape({
   differedThrough: orMissing(isCount),
   confirmed: orMissing(isIds),
   strays: orMissing(isIds),
+  versions: orMissing(byMember(isCount)),
 });
 
 const MESSAGES: Readonly<Record<Message["type"], Test>> = {
@@ -173,6 +178,7 @@ const ANSWERS: Readonly<Record<Request["type"], Test>> = {
     index: isCount,
     runId: isId,
     migration: isCount,
+    version: orMissing(isCount),
     isOutvoted: isFlag,
     isReplayChanged: isFlag,
     isNew: orMissing(isFlag),

@@ -104,6 +104,12 @@ export class Pass {
     return Math.max((this.difference ?? this.before.difference) === null ? 0 : this.index, ...known);
   }
 
+  get versions(): Record<NodeId, number> {
+    return Object.fromEntries(
+      [...this.answers].flatMap(([id, { version }]) => (version === undefined ? [] : [[id, version]])),
+    );
+  }
+
   /**
    * Halfway through the deployment of an edited reducer, the majority is wrong. So a changed replay has no vote, and new
    * members have none by themselves.

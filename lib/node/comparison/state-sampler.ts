@@ -64,13 +64,14 @@ export class StateSampler {
       this.context.order({ type: "send", to: [leader], payload: last.payload });
   }
 
-  /** Computes the digest of the state as it is during this call. Resolves with null if that says nothing about `shared`. */
-  async recompute({ index, rules }: SharedDigest): Promise<string | null> {
+  /** Computes the digest of the state as it is during this call. Resolves with null unless it is one page. */
+  async digestAt(index: LogIndex): Promise<SharedDigest | null> {
     const { comparable, resolved } = this.context;
     if (resolved.compare === null) return null;
+    this.digest = null;
     await this.takeSample(comparable, { from: undefined, ignore: resolved.compare.ignore }, index, { workMs: 0 });
     this.dropSample();
-    return this.digest?.rules === rules ? this.digest.digest : null;
+    return this.digest;
   }
 
   /** A sample may keep a whole old state in memory. */
@@ -79,7 +80,7 @@ export class StateSampler {
   }
 
   private async answer(request: Request, index: LogIndex | null, effort: Effort): Promise<unknown> {
-    const { run, migrator } = this.context;
+    const { run, migrator, resolved } = this.context;
     const { sample } = this;
     if (request.type === "show") return sample?.show() ?? null;
     if (request.type === "survey") return sample && this.work(sample, sample.survey(request), effort);
@@ -88,7 +89,8 @@ export class StateSampler {
     if (index === null || page === null) return null;
     this.firstIndex = Math.min(this.firstIndex, index);
     const migration = migrator?.newestMigration ?? 0;
-    const abilities = { migration, ...(migrator?.logsEffects === true && { logsEffects: true }) };
+    const version = resolved.core.versions?.machine ?? 0;
+    const abilities = { migration, version, ...(migrator?.logsEffects === true && { logsEffects: true }) };
     return { index, runId: run, ...abilities, ...this.standing(), page } satisfies CheckAnswer;
   }
 

@@ -25,7 +25,7 @@ import { Upgrades } from "./calls/upgrades.js";
 import { ClockPoll } from "./clock-poll.js";
 import { ComparisonLink } from "./comparison/link.js";
 import type { Note } from "./comparison/note.js";
-import type { Inspector } from "./comparison/port.js";
+import type { Inspector, ReplayFinding } from "./comparison/port.js";
 import { SnapshotSources } from "./comparison/sources.js";
 import type { NodeContext } from "./context.js";
 import { Checkpoints } from "./databases/checkpoints.js";
@@ -46,6 +46,7 @@ import { Repairs } from "./snapshots/repairs.js";
 import { SnapshotSender } from "./snapshots/sender.js";
 import { TurnLoop, type TurnObserver } from "./turn-loop.js";
 import { WriteWatch } from "./write-watch.js";
+import { saveFinalState } from "./comparison/final-state.js";
 
 /**
  * If receiving and installing a snapshot takes longer than this, the node starts to refuse proposals and reads, so that
@@ -75,6 +76,7 @@ interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "
   readonly inspector?: Inspector | null | undefined;
   /** What the previous run remembers of its checks. */
   readonly note: Note;
+  readonly finding: ReplayFinding;
   readonly publish: (turn: Turn) => void;
   readonly turnObserver?: TurnObserver | undefined;
   readonly resolved: ResolvedOptions;
@@ -217,6 +219,7 @@ export class Engine {
         versionConflict: () => this.disk?.versionConflict ?? null,
       },
       note,
+      options.finding,
     );
   }
 
@@ -348,6 +351,13 @@ export class Engine {
     const seen = Math.min(core.appliedIndex, maxApplied);
     const applied = isFinal && seen < core.commitIndex ? seen : undefined;
     storage.saveCommit(core.committed, isFinal, this.comparison.noteText, applied);
+  }
+
+  /** Called before the node stops, if its state is compared and is not in a database. Never rejects. */
+  saveFinalState(inspector: Inspector): Promise<void> {
+    return saveFinalState(this.options, this.snapshots, inspector, (digest) =>
+      this.comparison.carryOut({ type: "remember", digest }),
+    );
   }
 
   /** Runs turns until no input is queued. Called before the node stops. Returns false if the node has failed. */

@@ -1,4 +1,4 @@
-import { savesCommit } from "../../base/abilities.js";
+import { finalStateOf, savesCommit } from "../../base/abilities.js";
 import { isCheckpoint, watchForCheckpoint } from "../../base/checkpoint.js";
 import { closeChunks, MACHINE_PACE_BYTES, paced } from "../../base/chunks.js";
 import { type Database, databaseOf } from "../../base/database.js";
@@ -12,11 +12,12 @@ import { dueJump } from "../../core/index-jump.js";
 import type { Recall } from "../../events/internals.js";
 import { Applier, type PendingSlice, restoreMachine } from "./applier.js";
 import { NO_NOTE, type Note, parseNote } from "./comparison/note.js";
-import type { Inspector } from "./comparison/port.js";
+import type { Inspector, ReplayFinding } from "./comparison/port.js";
 import type { NodeContext } from "./context.js";
 import { checkpointOf, neededResultsAfter } from "./databases/checkpoints.js";
 import { type Base, judgeStart, needsDatabase, requireOwner, type Start } from "./databases/start.js";
 import { type Starter, watchSlice } from "./starter.js";
+import type { FinalStateSlot } from "../../base/final-state.js";
 
 /**
  * Brings the state machine back to where it was before a restart: restores the snapshot, then applies the log through
@@ -53,9 +54,10 @@ export class Replay {
 
   /** What the previous run remembers of its checks. */
   note: Note = NO_NOTE;
+  finding: ReplayFinding = "unchanged";
 
   /** Null until the comparison has got `note`. Rejects if it refuses the start. */
-  private resuming: Promise<void> | null = null;
+  private resuming: Promise<ReplayFinding> | null = null;
   private isInterrupted = false;
   private endApplying = (): void => undefined;
 
@@ -87,7 +89,8 @@ export class Replay {
     }
     if (this.damage !== null && this.outdated !== null) throw this.damage;
     if (this.resuming !== null) await this.resuming;
-    if (this.resuming !== null || this.note.isOutvoted) await this.resumeComparison({ ...this.note, digest: null });
+    if (this.resuming !== null || this.note.isOutvoted)
+      this.finding = await this.resumeComparison({ ...this.note, digest: null });
     if (isRebuilt && state.snapshot !== null) {
       if (this.outdated !== null) throw this.outdated;
       await database.sync(state.snapshot.last, 0); // makes the stored checkpoint true again
@@ -95,6 +98,24 @@ export class Replay {
     // Entry 1 is the first configuration, which leaves the state as it is.
     const goesOn = state.lastLog.index > Math.max(1, this.committed);
     return goesOn && savesCommit(storage) && state.commit?.isFinal !== true ? "uncertain" : "complete";
+  }
+
+  /**
+   * If the replay of a sole member has changed, goes on from the state of its last stop, and saves that as a snapshot.
+   * After a crash or an error, the next start begins again. Returns what the storage then holds.
+   */
+  async keepFinalState(state: RecoveredState): Promise<RecoveredState> {
+    const { storage } = this.node;
+    const slot = finalStateOf(storage);
+    // An outdated node acknowledges nothing, so the final state stays the latest.
+    if (slot === undefined || this.database !== null || this.outdated !== null) return state;
+    const final = this.finding === "contradictory" && (await this.restoreFinal(slot, state)) ? await slot.read() : null;
+    const snapshot = final && (await storage.saveSnapshot(final.meta, final.chunks, { replaceLog: false }));
+    await slot.clear();
+    if (snapshot === null) return state;
+    this.damage = null;
+    this.note = { ...this.note, differedThrough: snapshot.last.index }; // so new members get the snapshot
+    return { ...state, snapshot };
   }
 
   /**
@@ -179,6 +200,36 @@ export class Replay {
     }
   }
 
+  /** Resolves with false, and with the replayed state, if the slot doesn't give the state that has the stored digest. */
+  private async restoreFinal(slot: FinalStateSlot, state: RecoveredState): Promise<boolean> {
+    const { clock, stateMachine } = this.node;
+    try {
+      const final = await slot.read();
+      if (final === null) return false;
+      await stateMachine.reset();
+      await restoreMachine(stateMachine, paced(final.chunks, clock, MACHINE_PACE_BYTES));
+      this.applied = final.meta.last.index;
+      if (this.applied === this.note.digest?.index) this.finding = await this.resumeComparison(this.note);
+    } catch (error) {
+      // The disk may work at the next start. Damage or an edited codec stays, and the warning of the replay follows.
+      if (error instanceof StorageError) throw error;
+    }
+    const isRestored = this.finding === "unchanged";
+    if (!isRestored) {
+      const snapshot = this.damage === null ? state.snapshot : null;
+      this.applied = snapshot?.last.index ?? 0;
+      await stateMachine.reset();
+      if (snapshot !== null) await this.restore(state);
+    }
+    this.bytes = 0;
+    if (this.applied < this.committed) {
+      const applying = this.applyLog(null);
+      this.endApplying = () => undefined; // the start is too far to be interrupted
+      await applying;
+    }
+    return isRestored;
+  }
+
   /** Applies the log. After an exception, goes back to the snapshot, because a batch may be half applied. */
   private async tryLog(state: RecoveredState): Promise<void> {
     const { applied } = this;
@@ -230,8 +281,8 @@ export class Replay {
     });
   }
 
-  private resumeComparison(note: Note): Promise<void> {
-    const resuming = this.node.inspector?.resume(note) ?? Promise.resolve();
+  private resumeComparison(note: Note): Promise<ReplayFinding> {
+    const resuming = this.node.inspector?.resume(note) ?? Promise.resolve("unchanged");
     resuming.catch(() => undefined); // `run` awaits it, after the rest of the log
     return resuming;
   }

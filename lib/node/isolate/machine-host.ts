@@ -41,7 +41,10 @@ export class MachineHost {
   }
 
   handle(
-    message: Extract<ToApplication, { type: "apply" | "machine" | "database" | "files" | "deliver" | "resume" }>,
+    message: Extract<
+      ToApplication,
+      { type: "apply" | "machine" | "database" | "files" | "deliver" | "resume" | "finish" }
+    >,
   ): void {
     switch (message.type) {
       case "apply":
@@ -55,7 +58,12 @@ export class MachineHost {
       case "deliver":
         return this.options.inspector?.deliver(message.delivery);
       case "resume":
-        return this.answerWhenDone(message.request, async () => this.options.inspector?.resume(message.note));
+        return this.answerWhenDone(
+          message.request,
+          async () => this.options.inspector?.resume(message.note) ?? "unchanged",
+        );
+      case "finish":
+        return this.answerWhenDone(message.request, async () => this.options.inspector?.finish(message.index) ?? null);
       default:
         return message satisfies never;
     }
@@ -119,16 +127,16 @@ export class MachineHost {
       }
       return;
     }
-    const begin = async (): Promise<void> =>
-      operation === "reset"
-        ? machine.reset()
-        : machine.restore(paced(streams.receive(request), clock, paceBytesOf(machine)));
+    const begin = async (): Promise<void> => {
+      if (operation === "reset") await machine.reset();
+      else await machine.restore(paced(streams.receive(request), clock, paceBytesOf(machine)));
+    };
     this.answerWhenDone(request, begin);
   }
 
-  private answerWhenDone(request: number, work: () => Promise<void>): void {
+  private answerWhenDone(request: number, work: () => Promise<unknown>): void {
     work().then(
-      () => this.options.post({ type: "machineDone", request, error: null }),
+      (value) => this.options.post({ type: "machineDone", request, error: null, value }),
       (error: unknown) => this.failed(request, error),
     );
   }

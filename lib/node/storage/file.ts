@@ -24,6 +24,8 @@ import { isOutOfSpace } from "./file/shortages.js";
 import { forSnapshot, type PreparedSnapshot, prepareSnapshot, SnapshotReaders } from "./file/snapshots.js";
 import { Space } from "./file/space.js";
 import { userPath } from "./user-path.js";
+import type { FinalStateSlot } from "../../base/final-state.js";
+import { FinalStateFile } from "./file/final-state.js";
 
 export type { AroundWrite } from "./file/log-writer.js";
 
@@ -63,6 +65,7 @@ type State =
  * log-0000000002
  * snapshot         the latest snapshot                                 file/snapshots.ts
  * commit           the commit index                                    file/commit-file.ts
+ * final-state      the state of a sole member, while it is stopped     file/final-state.ts
  * rxraft.reserve   space for a snapshot on a full disk                 file/reserve.ts
  * addresses.json   only after `rxraft recover --addresses`             file/directory.ts
  * before-migration only after a migration: the old files               ../migration/directory.ts
@@ -118,6 +121,8 @@ export class FileStorage implements Storage {
   /** Resolves when all calls of `compact` have ended. */
   #compacting: Promise<unknown> = Promise.resolve();
   readonly #snapshotReaders = new SnapshotReaders();
+  /** @internal */
+  readonly finalStateSlot: FinalStateSlot;
 
   constructor(options: FileStorageOptions) {
     refuseUnknownOptions(options, ["path", "aroundWrite", "aroundCommit"]);
@@ -126,6 +131,17 @@ export class FileStorage implements Storage {
     this.#directory = resolve(userPath("path", options.path));
     this.#aroundWrite = options.aroundWrite ?? options.aroundCommit ?? ((write) => write());
     this.#space = new Space(this.#directory, this.#disk);
+    this.finalStateSlot = new FinalStateFile(
+      this.#directory,
+      this.#disk,
+      this.#snapshotReaders,
+      (step) =>
+        this.#inTurn(() => {
+          this.#store("saveSnapshot");
+          return step();
+        }),
+      (storage) => storage.saveSnapshot === FileStorage.prototype.saveSnapshot,
+    );
   }
 
   /** @internal */

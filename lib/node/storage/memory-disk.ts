@@ -269,6 +269,8 @@ class MemoryImage {
   identity: StorageIdentity | null = null;
   hardState: HardState = { term: 0, votedFor: null };
   snapshot: MemorySnapshot | null = null;
+  /** @internal */
+  finalState: MemorySnapshot | null = null;
   compacted: LogId = ORIGIN;
   commit: StoredCommit | null = null;
   /** The entries after `compacted`. Their payloads are those that were appended, not copies. */

@@ -7,6 +7,7 @@ import { type Entry, entryBytes, type LogId, type LogIndex } from "../../core/en
 import type { SnapshotMeta } from "../../core/messages.js";
 import type { DurableWrite } from "../../core/turn.js";
 import { MemoryDisk, type MemoryOperation, type MemorySnapshot } from "./memory-disk.js";
+import type { FinalStateSlot } from "../../base/final-state.js";
 
 export { MemoryDisk, type MemoryDiskOptions } from "./memory-disk.js";
 
@@ -24,6 +25,16 @@ const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
 export class MemoryStorage implements Storage {
   /** @internal */
   readonly isInMemory: boolean = true;
+  /** @internal */
+  readonly finalStateSlot: FinalStateSlot = {
+    serves: (storage) => storage.saveSnapshot === MemoryStorage.prototype.saveSnapshot,
+    save: async (meta, chunks) => this.#setFinalState(snapshotOf(meta, await collect(chunks))),
+    read: async () => {
+      const { finalState } = this.disk.image;
+      return finalState && { meta: finalState.meta, chunks: chunksOf(finalState, 0, false) };
+    },
+    clear: async () => this.#setFinalState(null),
+  };
   #state: "new" | "open" | "closed" = "new";
 
   constructor(readonly disk: MemoryDisk = new MemoryDisk()) {
@@ -77,10 +88,7 @@ export class MemoryStorage implements Storage {
     chunks: AsyncIterable<Uint8Array>,
     options: { readonly replaceLog: boolean },
   ): Promise<SnapshotMeta> {
-    const copies = await collect(chunks);
-    const bytes = copies.reduce((sum, { length }) => sum + length, 0);
-    const { last, configuration, configurationIndex } = meta;
-    const snapshot: MemorySnapshot = { meta: { last, configuration, configurationIndex, bytes }, chunks: copies };
+    const snapshot = snapshotOf(meta, await collect(chunks));
     await this.#submit({ type: "saveSnapshot", snapshot, replaceLog: options.replaceLog });
     return this.disk.image.snapshot?.meta ?? snapshot.meta;
   }
@@ -105,6 +113,10 @@ export class MemoryStorage implements Storage {
       .submit({ type: "append", write: { id: -1, hardState: null, truncateAfter: null, entries: [] } })
       .catch(() => undefined);
     if (this.disk.isHeldBy(this)) this.disk.detach();
+  }
+
+  #setFinalState(state: MemorySnapshot | null): void {
+    if (this.disk.isHeldBy(this)) this.disk.image.finalState = state;
   }
 
   #submit(operation: MemoryOperation): Promise<void> {
@@ -173,6 +185,12 @@ function entryAfter(operation: MemoryOperation, index: LogIndex, before: Entry |
     case "saveSnapshot":
       return operation.replaceLog ? null : before;
   }
+}
+
+function snapshotOf(meta: Omit<SnapshotMeta, "bytes">, chunks: readonly Uint8Array[]): MemorySnapshot {
+  const { last, configuration, configurationIndex } = meta;
+  const bytes = chunks.reduce((sum, { length }) => sum + length, 0);
+  return { meta: { last, configuration, configurationIndex, bytes }, chunks };
 }
 
 /** Copies the bytes into chunks of `SNAPSHOT_CHUNK_BYTES`. The last chunk may be shorter. */

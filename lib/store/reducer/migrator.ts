@@ -9,7 +9,7 @@ import type { Codec } from "../../base/ports.js";
 import { encodeCommand } from "../../base/codec/index.js";
 import type { Comparer } from "../../node/comparison/comparer.js";
 import type { Lead, Migrator, TrialFailure } from "../../node/comparison/context.js";
-import type { Delay } from "../../node/comparison/messages.js";
+import type { Delay, Verdict } from "../../node/comparison/messages.js";
 import type { Timer } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
 import { NO_QUERY } from "../../node/engine/calls/reads.js";
@@ -51,7 +51,10 @@ interface MigratorParts {
  * So the log never has one that throws or differs, and a corrected `up` has no past to contradict.
  */
 export class ReducerMigrator implements Migrator {
+  readonly isOfReducer = true;
   replacedAt = 0;
+  /** The version of the state after the replay. */
+  private startVersion = Infinity;
   private readonly parts: MigratorParts;
   private readonly initialStateWriter: InitialStateWriter;
   private readonly gate: Gate;
@@ -175,6 +178,28 @@ export class ReducerMigrator implements Migrator {
     return machine.comparableAfter(migration);
   }
 
+  forgetReplay(): void {
+    this.parts.machine.hosting.refusals.clear();
+  }
+
+  /** Warns if this member's actions stop older members. One that doesn't tell its version counts as not upgraded. */
+  noteFirstVerdict({ comparison, heard, versions = {} }: Verdict): void {
+    const { comparer, machine, node } = this.parts;
+    const { version = 0, versionOf } = machine.evolution.program;
+    if (versionOf !== undefined || version <= this.newestMigration) return;
+    const { nodeId, unreachable } = node.metrics.value;
+    // A member that such an action has stopped already answers no check.
+    const silent = this.version === version ? Object.keys(comparison.unchecked) : [];
+    const older = [...new Set([...heard.members, ...silent])].filter(
+      (id) => id !== nodeId && !Object.hasOwn(unreachable, id) && (versions[id] ?? this.startVersion) < version,
+    );
+    if (older.length === 0) return;
+    comparer.raiseWarning(
+      "RXRAFT_VERSION_OF_MISSING",
+      `${nodeId} has \`version: ${version}\` without \`versionOf\`, while an older version seems to run on ${older.join(", ")}. Its first action stops the older members until they are upgraded, and you can't roll back then. Add \`versionOf\`, and let it return the old version for the actions that have not changed`,
+    );
+  }
+
   async act(lead: Lead): Promise<Delay | null> {
     const { comparer, internals, machine } = this.parts;
     const { origin, pending, newest, migratesTimers } = machine.evolution;
@@ -206,6 +231,7 @@ export class ReducerMigrator implements Migrator {
     const { evolution } = this.parts.machine;
     if (evolution.version === this.version && evolution.origin === this.judged) return;
     this.version = evolution.version;
+    if (!this.parts.comparer.isRunning) this.startVersion = this.version;
     this.judged = evolution.origin;
     this.initialStateWriter.end();
     this.gate.review();

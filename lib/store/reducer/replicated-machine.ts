@@ -90,6 +90,7 @@ export interface Evolving<S = unknown, A = unknown> extends Pick<ReplicatedMachi
   readonly evolution: Evolution<S, A>;
   readonly timers: TimerTable;
   readonly hasContext: boolean;
+  readonly hosting: Pick<Hosting, "refusals">;
   /** See `Migrator.timelessAt`. */
   timelessAt(): LogIndex;
   /** The state in the shape that the log has given it. */

@@ -41,6 +41,12 @@ export class Refusals {
     return count;
   }
 
+  clear(): void {
+    this.messages.clear();
+    this.oldest = null;
+    this.bytes = 0;
+  }
+
   private add(index: LogIndex, message: string): void {
     if (this.messages.has(index)) return;
     this.messages.set(index, message);

@@ -50,6 +50,7 @@ describe("a backup", () => {
     const cluster = await RolloutCluster.started(times(1), {}, ["a"]);
     await cluster.dispatch(5);
     await cluster.settle();
+    cluster.crash("a");
     await cluster.start("a", times(100));
     await backUp(cluster, "a");
     await cluster.settle();

@@ -271,7 +271,9 @@ describe("with `strict`", () => {
   });
 });
 
-describe("a replay that gives another state", () => {
+describe("a replay that gives another state, with strict: false,", () => {
+  const compare = { strict: false };
+  const EDITED = withOptions(WRONG, { compare });
   const single = async () => {
     const cluster = await RolloutCluster.started(RIGHT, {}, ["a"]);
     await cluster.dispatch(UNLUCKY);
@@ -280,14 +282,14 @@ describe("a replay that gives another state", () => {
 
   it("warns on a single node at each start, even without a subscriber, until the code is put back", async () => {
     const cluster = await single();
-    await cluster.start("a", withOptions(WRONG, { reporter: undefined }));
+    await cluster.start("a", withOptions(EDITED, { compare, reporter: undefined }));
     expect(cluster.warnings).toEqual([expect.stringContaining("has led to another state")]);
     expect(cluster.warnings[0]).toContain("Put the code back and restart, before a snapshot");
     await cluster.dispatch(ANN);
     await cluster.settle();
     expect(cluster.comparisonOf("a")).toMatchObject({ verdict: "differ", changedReplays: ["a"] });
 
-    await cluster.start("a", WRONG);
+    await cluster.start("a", EDITED);
     await cluster.settle();
     expect(cluster.eventsOf("StatesDiffer")).toMatchObject([{ isReplay: true, groups: [["a"]], path: "state" }]);
     await cluster.start("a", RIGHT);
@@ -300,17 +302,17 @@ describe("a replay that gives another state", () => {
     const cluster = await single();
     await cluster.settle(1_500);
     cluster.crash("a");
-    await cluster.start("a", WRONG);
+    await cluster.start("a", EDITED);
     expect(cluster.warnings).toHaveLength(1);
   });
 
   it("is accepted once a snapshot covers it", async () => {
     const cluster = await single();
-    const store = await cluster.start("a", WRONG);
+    const store = await cluster.start("a", EDITED);
     await cluster.run(store.node.takeSnapshot());
     await cluster.settle();
     expect(cluster.comparisonOf("a")?.verdict).toBe("equal");
-    await cluster.start("a", WRONG);
+    await cluster.start("a", EDITED);
     expect(cluster.warnings).toHaveLength(1);
   });
 
@@ -325,7 +327,7 @@ describe("a replay that gives another state", () => {
     const cluster = await RolloutCluster.started(strict(RIGHT));
     await cluster.dispatch(UNLUCKY);
     await cluster.settle();
-    await cluster.rollOut(WRONG, ["a", "b"]);
+    await cluster.rollOut(EDITED, ["a", "b"]);
     await cluster.settle();
     expect(cluster.comparisonOf("c")).toMatchObject({ verdict: "differ", outvoted: [], changedReplays: ["a", "b"] });
     await cluster.run(cluster.store("c").dispatch(ANN));

@@ -110,7 +110,10 @@ describe.each([true, false])("a store on files, with `isolate: %p`", (isolate) =
 
     await expect(open(2, { compare: { strict: true } })).rejects.toThrow(DivergedError);
     const events: RaftEvent[] = [];
-    const edited = await open(2, { reporter: (event: RaftEvent) => void events.push(event) });
+    const edited = await open(2, {
+      compare: { strict: false },
+      reporter: (event: RaftEvent) => void events.push(event),
+    });
     await waitFor(edited, ({ comparison }) => comparison?.verdict === "differ");
     await edited.stop();
     expect(events.filter(({ type }) => type === "StatesDiffer")).toMatchObject([{ isReplay: true }]);

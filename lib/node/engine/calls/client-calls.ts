@@ -53,7 +53,7 @@ export class ClientCalls {
   private readonly deadlines: Deadlines;
   private outdated: OutdatedError | null = null;
   /** Null unless this node refuses its own callers, because a majority has another state. */
-  private diverged: DivergedError | null = null;
+  private diverged: DivergedError | NotLeaderError | null = null;
   private wasRestoring = false;
   private isInstalling = false;
   private knownHistory = 0;
@@ -278,7 +278,7 @@ export class ClientCalls {
   }
 
   /** Refuses this node's later proposals and reads with `error`; null ends that. Other nodes are still served. */
-  refuseDiverged(error: DivergedError | null): void {
+  refuseDiverged(error: DivergedError | NotLeaderError | null): void {
     this.diverged = error;
   }
 

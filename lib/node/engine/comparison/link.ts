@@ -1,5 +1,5 @@
 import { isEqual } from "../../../base/codec/patch.js";
-import { DivergedError } from "../../../base/errors.js";
+import { DivergedError, NotLeaderError } from "../../../base/errors.js";
 import type { ForwardReply, ForwardRequest } from "../../../base/ports.js";
 import { requestOn } from "../../../base/side-channels.js";
 import { isMember } from "../../../core/configuration.js";
@@ -11,8 +11,9 @@ import type { NodeContext } from "../context.js";
 import type { SnapshotKeeper } from "../snapshots/keeper.js";
 import type { TurnLoop } from "../turn-loop.js";
 import { type Note, noteText } from "./note.js";
-import type { ComparisonOrder, Inspector, Standing } from "./port.js";
+import type { ComparisonOrder, Inspector, ReplayFinding, Standing } from "./port.js";
 import { NO_STANDING, type SnapshotSources } from "./sources.js";
+import { describeSuspension } from "../../../events/comparison-text.js";
 
 /** A message begins with `TAG`, and the index of its check as a float64; 0 if it is no check. */
 const HEAD_BYTES = 9;
@@ -57,19 +58,21 @@ export class ComparisonLink {
     private readonly node: Pick<NodeContext, "clock" | "core" | "transport">,
     private readonly parts: LinkParts,
     private note: Note,
+    finding: ReplayFinding,
   ) {
     this.noteText = noteText(note);
     this.isEmpty = parts.inspector !== null && node.core.lastIndex === 0;
     // The first standing may come from another thread, and a learner must not get in before it.
     const { id, configuration, lastIndex } = node.core;
     const defersLearners = parts.inspector !== null && isRestoredAlone(id, configuration, lastIndex);
-    parts.sources.follow({ ...NO_STANDING, isOutvoted: note.isOutvoted, defersLearners });
+    const replay = { isReplayChanged: finding !== "unchanged", isSuspended: finding === "contradictory" };
+    parts.sources.follow({ ...NO_STANDING, ...replay, isOutvoted: note.isOutvoted, defersLearners });
     this.refuseCallsIfUnfit();
   }
 
   /** What is wrong with this node's state; null if nothing is known. */
   get trouble(): "outvoted" | "damaged" | null {
-    if (this.parts.isStrict && this.note.isOutvoted) return "outvoted";
+    if (this.parts.sources.isSuspended || (this.parts.isStrict && this.note.isOutvoted)) return "outvoted";
     return this.isDamaged ? "damaged" : null;
   }
 
@@ -88,6 +91,8 @@ export class ComparisonLink {
         return;
       case "remember":
         return this.remember({ ...this.note, digest: order.digest });
+      case "unbind":
+        return this.remember({ ...this.note, digest: this.note.digest && { ...this.note.digest, isBinding: false } });
       case "standing":
         return this.follow(order.standing);
       case "newState":
@@ -141,6 +146,11 @@ export class ComparisonLink {
     this.parts.calls.release(command);
   }
 
+  /** @throws {DivergedError} while this node is suspended, because a snapshot would make its state last. */
+  allowSnapshot(): void {
+    if (this.parts.sources.isSuspended) throw new DivergedError(describeSuspension(this.node.core.id));
+  }
+
   /** Called when the node ends. Its calls end with it. */
   close(): void {
     this.hold?.cancel();
@@ -190,7 +200,11 @@ export class ComparisonLink {
 
   private follow(standing: Standing): void {
     const differedThrough = Math.max(standing.differedThrough, this.note.differedThrough);
+    const wasSuspended = this.parts.sources.isSuspended;
     this.parts.sources.follow({ ...standing, differedThrough });
+    if (wasSuspended && !standing.isSuspended) this.noteChange();
+    // Once a changed replay is served, the old code would lose writes too. So no later start is refused for it.
+    if (standing.isReplayChanged && !standing.isSuspended) this.carryOut({ type: "unbind" });
     this.remember({ ...this.note, isOutvoted: standing.isOutvoted, differedThrough });
   }
 
@@ -199,11 +213,18 @@ export class ComparisonLink {
     if (text === this.noteText) return;
     this.noteText = text;
     this.note = note;
+    this.noteChange();
+  }
+
+  private noteChange(): void {
     this.refuseCallsIfUnfit();
     this.parts.onNote();
   }
 
   private refuseCallsIfUnfit(): void {
+    // A suspension may end soon, so its callers get an error after which they wait, or try another member.
+    if (this.parts.sources.isSuspended)
+      return this.parts.calls.refuseDiverged(new NotLeaderError(null, null, describeSuspension(this.node.core.id)));
     const advice =
       this.parts.versionConflict() ??
       "use another member, run `rxraft compare`, and put the code back or replace this node";

@@ -6,6 +6,11 @@ export interface SharedDigest {
   readonly digest: string;
   /** Stands for all that the digest depends on besides the state, such as the option `ignore`. */
   readonly rules: string;
+  /**
+   * True if a replay that misses it must not be served: several members have agreed on it, or it belongs to the final
+   * state of a sole member. Otherwise such a replay only warns.
+   */
+  readonly isBinding?: boolean;
 }
 
 /** What a node remembers of its checks across a restart. Storage keeps it as text, beside the commit index. */
@@ -20,14 +25,20 @@ export interface Note {
 
 export const NO_NOTE: Note = Object.freeze({ digest: null, isOutvoted: false, isNew: false, differedThrough: 0 });
 
-/** Version 2 has `isNew` and `differedThrough` in front. A note that needs neither keeps version 1, which 0.2.0 reads. */
-const TEXT = /^(?:1|2 ([01]) (\d{1,16})) ([01])(?: (\d{1,16}) ([\da-f]{16}) ([\da-f]{16}))?$/;
+/**
+ * Version 2 has `isNew` and `differedThrough` in front. A note that needs neither keeps version 1, which 0.2.0 reads.
+ *
+ * The index of a binding digest begins with a zero. So earlier releases still read the note, and write it back without
+ * that mark. It must not outlast their run, in which they may have served a changed replay.
+ */
+const TEXT = /^(?:1|2 ([01]) (\d{1,16})) ([01])(?: (0?\d{1,16}) ([\da-f]{16}) ([\da-f]{16}))?$/;
 
 /** Returns undefined if there is nothing to remember. */
 export function noteText({ digest, isOutvoted, isNew, differedThrough }: Note): string | undefined {
   const head = isNew || differedThrough > 0 ? [2, Number(isNew), differedThrough] : [1];
   if (digest === null && !isOutvoted && head.length === 1) return undefined;
-  const tail = digest === null ? [] : [digest.index, digest.digest, digest.rules];
+  const mark = digest?.isBinding === true ? "0" : "";
+  const tail = digest === null ? [] : [`${mark}${digest.index}`, digest.digest, digest.rules];
   return [...head, Number(isOutvoted), ...tail].join(" ");
 }
 
@@ -36,7 +47,7 @@ export function parseNote(text: string | undefined): Note | null {
   const [, isNew, differedThrough = "0", outvoted, index, digest = "", rules = ""] = TEXT.exec(text ?? "") ?? [];
   if (outvoted === undefined) return null;
   return {
-    digest: index === undefined ? null : { index: Number(index), digest, rules },
+    digest: index === undefined ? null : { index: Number(index), digest, rules, isBinding: /^0\d/.test(index) },
     isOutvoted: outvoted === "1",
     isNew: isNew === "1",
     differedThrough: Number(differedThrough),

@@ -7,12 +7,18 @@ import { isRecord } from "../../../core/membership.js";
 /** How a node compares its state. */
 export interface CompareOptions {
   /**
-   * A member that has diverged from the majority is unfit and refuses calls. A node does not start if its log leads to
-   * another state than before the restart. Default false: a difference is only reported.
+   * With true, a member that has diverged from the majority is unfit and refuses calls, and a node does not start if its
+   * log leads to another state than before the restart. With false, every difference is only reported. If it is not set,
+   * differences are reported, and an edited reducer is kept from changing the past.
    */
   readonly strict: boolean;
   /** Paths whose values may differ, such as `state.users.*.seenAt`. The list of the leader counts. */
   readonly ignore: readonly string[];
+}
+
+export interface ResolvedCompareOptions extends CompareOptions {
+  /** True if the program has set `strict` to false. */
+  readonly isLenient: boolean;
 }
 
 /** The list travels with each check. */
@@ -23,7 +29,7 @@ const MAX_PATH_LENGTH = 200;
 export function compareOptionsOf(
   { compare, stateMachine }: { readonly compare?: unknown; readonly stateMachine?: object },
   problems: ConfigProblem[],
-): CompareOptions | null {
+): ResolvedCompareOptions | null {
   const refuse = (option: string, value: unknown, allowed: string): null => {
     problems.push({ option, value, allowed });
     return null;
@@ -43,7 +49,7 @@ export function compareOptionsOf(
   for (const [at, path] of (ignore as unknown[]).entries())
     if (!isIgnorable(path))
       refuse(`compare.ignore[${at}]`, path, 'a path such as state.users.*.seenAt, state.todos.0 or state["a key"]');
-  return { strict, ignore: [...(ignore as string[])] };
+  return { strict, isLenient: given["strict"] === false, ignore: [...(ignore as string[])] };
 }
 
 export function isIgnorable(path: unknown): path is string {

@@ -14,8 +14,16 @@ export interface Inspector {
    * Called during the start, if an earlier run has left a note: with its digest while the state machine stands at that
    * index, and without a digest after the replay. A rejection refuses the start.
    */
-  resume(note: Note): Promise<void>;
+  resume(note: Note): Promise<ReplayFinding>;
+  /**
+   * Called when a sole member stops, while the state machine stands at `index`. Resolves with the digest of that state, or
+   * with null if the next start must not go on from it.
+   */
+  finish(index: LogIndex): Promise<SharedDigest | null>;
 }
+
+/** `contradictory`: the replay has changed, and must not be served. See `ReplayCheck`. */
+export type ReplayFinding = "unchanged" | "changed" | "contradictory";
 
 /** A message of a member's comparison, which may be this node's own. */
 export interface Delivery {
@@ -39,7 +47,8 @@ type ReportedKind =
   | "InitialIgnored"
   | "ChangeoverDelayed"
   | "ChangedOver"
-  | "TransactionDiverged";
+  | "TransactionDiverged"
+  | "WarningRaised";
 
 /** An event without the term, which the engine adds. */
 export type Report = { [K in ReportedKind]: { readonly type: K } & EventBodies[K] }[ReportedKind];
@@ -56,6 +65,8 @@ export type ComparisonOrder =
   /** Names the commands that pass a hold. A follower needs them too, because it must forward them alone. */
   | { readonly type: "renewals"; readonly patterns: readonly CommandPattern[] }
   | { readonly type: "remember"; readonly digest: SharedDigest | null }
+  /** The stored digest only warns from now on. */
+  | { readonly type: "unbind" }
   | { readonly type: "standing"; readonly standing: Standing }
   /** A check has confirmed the state of this new member, or has found that it needs the leader's. */
   | { readonly type: "newState"; readonly isConfirmed: boolean }
@@ -72,6 +83,8 @@ export interface Standing {
   /** The members that have outvoted this one. */
   readonly majority: readonly NodeId[];
   readonly isReplayChanged: boolean;
+  /** See `Comparison.isSuspended`. */
+  readonly isSuspended: boolean;
   /** True if this member's state may be wrong, for whichever reason. */
   readonly isInDoubt: boolean;
   readonly doStatesDiffer: boolean;

@@ -15,6 +15,7 @@ export const NO_STANDING: Standing = Object.freeze({
   isOutvoted: false,
   majority: [],
   isReplayChanged: false,
+  isSuspended: false,
   isInDoubt: false,
   doStatesDiffer: false,
   differedThrough: 0,
@@ -54,6 +55,8 @@ export class SnapshotSources {
     const { core } = this.node;
     this.standing = standing;
     const { mayTake } = this;
+    const hasDiverged = standing.isOutvoted || standing.isReplayChanged;
+    this.keeper.policy?.keepReplay(hasDiverged && this.options.compare?.isLenient === false);
     this.giveEmptyPeersSnapshots(mayTake && (standing.differedThrough > 0 || standing.needsSnapshot));
     if (mayTake && standing.needsSnapshot && core.snapshot === null) void this.takeSnapshot();
     if (standing.defersLearners) return;
@@ -63,6 +66,10 @@ export class SnapshotSources {
 
   get defersLearners(): boolean {
     return this.standing.defersLearners;
+  }
+
+  get isSuspended(): boolean {
+    return this.standing.isSuspended;
   }
 
   get isInDoubt(): boolean {

@@ -55,6 +55,8 @@ export interface PreparedSnapshot {
    * @param isBeingRead true if the latest snapshot is open.
    */
   publish(isBeingRead?: boolean): Promise<void>;
+  /** Gives the file a durable name of its own, and leaves the latest snapshot as it is. */
+  keepAs(name: string): Promise<void>;
   /** Removes the temporary file. */
   discard(): Promise<void>;
 }
@@ -106,6 +108,7 @@ export async function prepareSnapshot(
       return {
         meta: complete,
         publish: (isBeingRead = false) => publish(directory, temporary, isBeingRead, files),
+        keepAs: (name) => files.rename(temporary, join(directory, name)).then(() => syncDirectory(directory, files)),
         discard,
       };
     } finally {
@@ -122,10 +125,10 @@ export async function prepareSnapshot(
  * @throws {CorruptLogError} when the metadata is damaged or the file has the wrong length. The data is verified later,
  * when it is read.
  */
-export async function openSnapshot(directory: string, files = POOL): Promise<SnapshotReader | null> {
+export async function openSnapshot(directory: string, files = POOL, name = NAME): Promise<SnapshotReader | null> {
   let handle: OpenFile;
   try {
-    handle = await files.open(join(directory, NAME), "r");
+    handle = await files.open(join(directory, name), "r");
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
     throw error;
@@ -151,8 +154,8 @@ export class SnapshotReaders {
   }
 
   /** See `Storage.readSnapshot`. */
-  async open(directory: string, offset = 0, files = POOL): ReturnType<Storage["readSnapshot"]> {
-    const reader = await openSnapshot(directory, files).catch(throwReadError);
+  async open(directory: string, offset = 0, files = POOL, name = NAME): ReturnType<Storage["readSnapshot"]> {
+    const reader = await openSnapshot(directory, files, name).catch(throwReadError);
     if (reader === null) return null;
     if (this.#isClosed) {
       await reader.close();

@@ -89,6 +89,12 @@ describe("the default snapshot policy", () => {
     expect(model.peakBytes).toBeLessThan(44 * MIB);
   });
 
+  it("keeps the replay of a diverged member until its log has half of the room", () => {
+    const model = new Model({ stateBytes: 8 * MIB, entryBytes: MIB, diskBytes: 1_000 * MIB });
+    model.policy.keepReplay(true);
+    expect(model.snapshots(1)).toEqual([484]);
+  });
+
   it("keeps the log for subscribers, and as much as the bound allows if the slowest is beyond it", () => {
     const core = { snapshot: null, compactedIndex: 0, catchUpIndex: Infinity };
     const policy = new Policy({}, core, { logBytesAfter: (index) => (500 - index) * MIB, freeBytes: Infinity });
