@@ -13,6 +13,7 @@ import { canMountSmallDisk } from "../chaos/disk-faults.js";
 import { DISK_STEPS, DiskSteps, mountSmallDisks } from "./disk-steps.js";
 import { DRIVER_STEPS, DriverSteps, EARLIER_SQLITE, installDriver } from "./driver-steps.js";
 import { Patience } from "./patience.js";
+import { REDUCER_STEPS, ReducerSteps } from "./reducer-steps.js";
 import type { StateKind } from "./releases.js";
 import { Service } from "./service.js";
 import type { Order } from "./table-orders.js";
@@ -33,6 +34,11 @@ describeWith("HAProxy", "the life of a service", () => {
   });
 
   it("loses nothing and keeps every feature working, on a reducer with tables", () => live("a reducer with tables"));
+  it("loses nothing when its reducer is edited", async () => {
+    const parts = await begin("a reducer with tables", (service) => (service.release = 1));
+    await takeSteps(new ReducerSteps(...parts), REDUCER_STEPS, parts);
+  });
+
   describeWithSqlite("with a database", () => {
     it("loses nothing and keeps every feature working, on SQLite", () => live("SQLite"));
 

@@ -1,4 +1,4 @@
-/** Turns a copy of `examples/orders` into two releases of a service. The second has a migration that adds `note`. */
+/** Turns a copy of `examples/orders` into the releases of a service. The second has a migration that adds `note`. */
 import { appendFileSync, cpSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { transformSync } from "esbuild";
@@ -7,10 +7,12 @@ import { ATTACHMENTS } from "./attachments.js";
 export type StateKind = "SQLite" | "a reducer with tables";
 
 export const PAY_WITHIN_MS = 2_000;
+/** The reducer of release 2 in the program of release 1, without a migration. */
+export const CARELESS_RELEASE = 3;
 
 /** @returns the server's script in each release. */
 export function writeReleases(example: string, directory: string, kind: StateKind): string[] {
-  return [0, 1].map((version) => {
+  return (kind === "SQLite" ? [0, 1] : [0, 1, 2, CARELESS_RELEASE]).map((version) => {
     const folder = join(directory, `release-${version}`);
     cpSync(example, folder, { recursive: true });
     makeObservable(folder);
@@ -55,7 +57,8 @@ function useReducer(folder: string, version: number): void {
   writeFileSync(join(folder, "orders.js"), transformSync(source, { loader: "ts", target: "node20" }).code);
   const imports = 'import { openReplicated } from "rxraft"; import { tableOrders } from "./orders.js";';
   edit(folder, "database.js", /import \{ drizzle \}[^]*"\.\/schema\.js";/, imports);
-  const opening = `openReplicated({ $1, ...tableOrders(${version}, ${PAY_WITHIN_MS}) });`;
+  const isCareless = version === CARELESS_RELEASE;
+  const opening = `openReplicated({ $1, ...tableOrders(${isCareless ? 1 : version}, ${PAY_WITHIN_MS}, ${isCareless}) });`;
   edit(folder, "database.js", /openDatabase\(\{\s*(node: \{[^]*?\}),\s*migrations[^]*?\n\}\);/, opening);
   edit(folder, "server.js", /, sql: "write"/, "");
   edit(folder, "jobs.js", /^/, 'import { settledBy } from "./orders.js";');

@@ -39,6 +39,7 @@ export class Service {
   release = 0;
   readonly #scripts: readonly string[];
   readonly #directory: string;
+  readonly #mayReportDifference = new Set<Child>();
   #movedAside = 0;
 
   static async open(parts: ServiceParts): Promise<Service> {
@@ -95,16 +96,9 @@ export class Service {
 
   /** Resolves once the processes listen. */
   async start(...ids: string[]): Promise<void> {
-    const { copy, patience, webhookUrl } = this.parts;
-    const env = {
-      PEERS: [...this.peers].map(([id, { raft, http }]) => `${id}=${raft}/${http.split(":")[1]}`).join(),
-      PAY_WITHIN_MS: String(PAY_WITHIN_MS),
-      RXRAFT_TOKEN: EXAMPLE_TOKEN,
-      WEBHOOK_URL: webhookUrl,
-    };
-    const script = defined(this.#scripts[this.release]);
+    const { patience } = this.parts;
     const start = async (id: string): Promise<void> => {
-      const child = copy.start(script, { ...env, NODE_ID: id, DATA_DIR: this.dataOf(id) });
+      const child = this.#spawn(id, this.release);
       this.running.set(id, child);
       this.processes.push(child);
       void child.ended.then(({ stderr }) => {
@@ -113,6 +107,23 @@ export class Service {
       await lineOf(child, /the page is at/);
     };
     await Promise.all(ids.map(start));
+  }
+
+  /** Resolves when the process has ended by itself. The members that run meanwhile may report its state. */
+  startDiverging(id: string, release: number): Promise<ProcessEnd> {
+    for (const child of this.running.values()) this.#mayReportDifference.add(child);
+    return this.#spawn(id, release).ended;
+  }
+
+  #spawn(id: string, release: number): Child {
+    const { copy, webhookUrl } = this.parts;
+    const env = {
+      PEERS: [...this.peers].map(([id, { raft, http }]) => `${id}=${raft}/${http.split(":")[1]}`).join(),
+      PAY_WITHIN_MS: String(PAY_WITHIN_MS),
+      RXRAFT_TOKEN: EXAMPLE_TOKEN,
+      WEBHOOK_URL: webhookUrl,
+    };
+    return copy.start(defined(this.#scripts[release]), { ...env, NODE_ID: id, DATA_DIR: this.dataOf(id) });
   }
 
   async ready(...ids: string[]): Promise<void> {
@@ -140,7 +151,8 @@ export class Service {
       const child = defined(this.running.get(id));
       this.running.delete(id);
       child.process.kill(signal);
-      expect((await child.ended).stderr).not.toContain("RXRAFT_STATES_DIFFER");
+      const { stderr } = await child.ended;
+      if (!this.#mayReportDifference.has(child)) expect(stderr).not.toContain("RXRAFT_STATES_DIFFER");
     };
     await Promise.all(ids.map(end));
   }

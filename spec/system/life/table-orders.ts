@@ -9,6 +9,8 @@ export interface Order {
   readonly user: string;
   /** The migration adds it. */
   readonly note?: null;
+  /** Each release from 2 on has new terms of sale, which must not apply to earlier orders. */
+  readonly terms?: number;
 }
 
 export interface Shop {
@@ -39,13 +41,16 @@ export function settledBy({ action, refusal }: PipedTransition<Action>): Pick<Or
   return [{ id: action[1], status: action[0] === "pay" ? "paid" : "cancelled" }];
 }
 
-/** The options of `openReplicated` for a release. Each release after 0 has a migration. */
-export function tableOrders(version: number, payWithinMs: number) {
+/**
+ * The options of `openReplicated` for a release. Each release after 0 has a migration.
+ * @param isCareless true if the reducer has the rules of the next release already, without its migration.
+ */
+export function tableOrders(version: number, payWithinMs: number, isCareless = false) {
   const result = ({ changed }: Shop): Order | null => changed;
   const timers = (action: Action): Action => action;
   const migrationFrom = (from: number) => ({ before: reducerOf(from, payWithinMs), up: withNotes, timers, result });
   const migrations = Object.fromEntries(Array.from({ length: version }, (_, from) => [from + 1, migrationFrom(from)]));
-  const reducer = reducerOf(version, payWithinMs);
+  const reducer = reducerOf(isCareless ? version + 1 : version, payWithinMs);
   return { context: true as const, initial, reducer, result, queries, version, versionOf: () => 0, migrations };
 }
 
@@ -62,6 +67,7 @@ function reducerOf(version: number, payWithinMs: number) {
           status: "unpaid",
           placedAt: now,
           ...(version > 0 && NO_NOTE),
+          ...(version > 1 && { terms: version }),
         };
         at(`expire/${id}`, now + payWithinMs, ["expire", id]);
         return { ...shop, orders: shop.orders.with(id, order), changed: order };

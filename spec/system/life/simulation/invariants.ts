@@ -20,6 +20,8 @@ export class LifeInvariants {
   latestSlot = 0;
   /** The version of the state in the current history, as far as a migration has set it. */
   migratedTo = 0;
+  /** The member that has started with an edited reducer, until all members are found equal again. */
+  edited: string | null = null;
   readonly #attempts = new Set<string>();
   #leadership = { term: 0, since: 0 };
   #greatestToken = 0;
@@ -57,7 +59,13 @@ export class LifeInvariants {
   observeEvent(event: RaftEvent): void {
     if (event.type === "LeadershipEstablished") this.world.note(`${event.nodeId} leads`);
     if (event.type === "StateMigrated") this.migratedTo = Math.max(this.migratedTo, event.version);
-    if (event.type === "StatesDiffer") this.#must(false, "all members have the same state", JSON.stringify(event));
+    if (event.type !== "StatesDiffer") return;
+    const unexplained = event.groups.filter((group) => group.join() !== this.edited);
+    this.#must(
+      unexplained.length === (event.isReplay ? 0 : 1),
+      "all members have the same state",
+      JSON.stringify(event),
+    );
   }
 
   attempted(slot: Date, attempt: number): void {

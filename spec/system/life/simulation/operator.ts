@@ -1,7 +1,9 @@
 import { majorityOf } from "../../../../lib/core/configuration.js";
 import type { MembershipChange } from "../../../../lib/core/membership.js";
+import { parseNote } from "../../../../lib/node/engine/comparison/note.js";
 import { encodeBackup } from "../../../../lib/ops/recovery/backup.js";
 import { defined } from "../../../support/defined.js";
+import { catchWarnings } from "../../../support/warnings.js";
 import type { Order } from "../table-orders.js";
 import type { LifeInvariants } from "./invariants.js";
 import { recover, restore } from "./offline.js";
@@ -11,6 +13,7 @@ import type { World } from "./world.js";
 
 export const STEPS = [
   "release",
+  "editReducer",
   "replaceDisk",
   "resize",
   "move",
@@ -52,6 +55,33 @@ export class Operator {
       await this.#launch([server]);
     }
     await this.world.until("the state is migrated", () => this.invariants.migratedTo === this.#release);
+  }
+
+  /** The rollout of an edited reducer stops at its first member. That member goes back, and a migration follows. */
+  async editReducer(): Promise<void> {
+    const { world, users, invariants } = this;
+    const server = world.dice.pick(this.#members);
+    // The replay must contain an order, or the edit changes nothing in it.
+    server.takesFewSnapshots = true;
+    await this.#takeDown(server);
+    await this.#launch([server]);
+    server.takesFewSnapshots = false;
+    for (let snapshot = -1; snapshot !== server.store.metrics.value.snapshot.index;) {
+      snapshot = server.store.metrics.value.snapshot.index;
+      await world.finish("an order is placed", users.customers.place());
+      await this.#foundEqual();
+    }
+    {
+      using _warnings = catchWarnings(/RXRAFT_STATES_DIFFER/); // the invariants judge their events
+      invariants.edited = server.id;
+      await this.#takeDown(server);
+      await server.startCarelessly(this.#release);
+      await users.check();
+      await this.#launch([server]);
+      await this.#foundEqual();
+      invariants.edited = null;
+    }
+    await this.release();
   }
 
   async replaceDisk(): Promise<void> {
@@ -156,6 +186,15 @@ export class Operator {
       await this.world.until(`${server.id} is ready`, () => server.isReady);
       await this.world.finish(`${server.id} has caught up`, server.store.read(PATIENT));
     }
+  }
+
+  /** Resolves once each disk has the verdict that the members are equal, with all that was acknowledged before. */
+  async #foundEqual(): Promise<void> {
+    const index = Math.max(...this.#members.map(({ store }) => store.metrics.value.committed.index));
+    const isFound = ({ store, disk }: Server): boolean =>
+      (store.metrics.value.comparison?.equalIndex ?? 0) >= index &&
+      (parseNote(disk.image.commit?.note)?.digest?.index ?? 0) >= index;
+    await this.world.until("the members are found equal", () => this.#members.every(isFound));
   }
 
   async #takeDown(server: Server): Promise<void> {

@@ -1,6 +1,15 @@
+import { filter, firstValueFrom } from "rxjs";
+import { must } from "../../../../lib/testing/invariants.js";
 import { requireCoordinationService } from "../../../../lib/store/coordination/coordination-service.js";
 import { isJoint, isVoter } from "../../../../lib/core/configuration.js";
-import { MemoryDisk, MemoryStorage, onSchedule, pipeTransitions, RaftError } from "../../../../lib/index.js";
+import {
+  DivergedError,
+  MemoryDisk,
+  MemoryStorage,
+  onSchedule,
+  pipeTransitions,
+  RaftError,
+} from "../../../../lib/index.js";
 import { type OpenReplicatedOptions, openStore } from "../../../../lib/open/open.js";
 import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../../../../lib/remote/member/service.js";
 import type { Probe } from "../../../../lib/store/reducer/replicated-machine.js";
@@ -22,6 +31,8 @@ export class Server {
   disk: MemoryDisk;
   /** Null while the server is down. */
   member: Member | null = null;
+  /** Takes effect at the next start. */
+  takesFewSnapshots = false;
 
   constructor(
     readonly id: string,
@@ -55,20 +66,10 @@ export class Server {
   /** @param peers only for the founding. */
   async start(release: number, peers?: Readonly<Record<string, string>>): Promise<void> {
     const { id, world, invariants } = this;
-    const { dice, network, fail } = world;
+    const { dice, fail } = world;
     world.note(`${id} starts with release ${release}`);
     const process = new Process(world.clock, dice.between([0, 1e6]), 1);
-    const ignore = (): void => undefined;
-    const node = {
-      id,
-      ...(peers && { peers }),
-      storage: new MemoryStorage(this.disk),
-      transport: new ProcessTransport(network.transport(), process, Infinity, ignore, ignore),
-      clock: process,
-      seed: dice.whole(0, 2 ** 31),
-      snapshotPolicy: { entries: dice.pick([50, 300, 10_000]), keepEntries: dice.whole(0, 50) },
-      onUnhandledError: fail,
-    };
+    const node = { ...this.#nodeOptions(process), ...(peers && { peers }) };
     const options = { ...tableOrders(release, world.payWithinMs), node };
     const probe: Probe = ({ firing, command }, apply) => {
       const outcome = apply();
@@ -91,6 +92,26 @@ export class Server {
     this.#startJobs(store, process);
   }
 
+  /** Starts with an edited reducer, and resolves once that has failed. A lost message may let the store open first. */
+  async startCarelessly(release: number): Promise<void> {
+    const { id, world } = this;
+    world.note(`${id} starts with an edited reducer`);
+    const process = new Process(world.clock, 0, 1);
+    const options = { ...tableOrders(release, world.payWithinMs, true), node: this.#nodeOptions(process) };
+    const serve = async (): Promise<unknown> => {
+      const store = await openStore(options as never, undefined, undefined, () => world.dice.between([0, 1]));
+      const served = store.connection.pipe(filter((connection) => connection === "live"));
+      return firstValueFrom(served).catch((error: unknown) => (error as Error).cause);
+    };
+    const outcome = await world.finish(
+      `${id} has failed`,
+      serve().catch((error: unknown) => error),
+    );
+    must(outcome instanceof DivergedError, "an edited reducer never serves", () => `${id} is ${String(outcome)}`);
+    process.kill();
+    this.crash();
+  }
+
   async stop(): Promise<void> {
     this.world.note(`${this.id} is asked to stop`);
     await this.world.finish(`${this.id} has stopped`, this.store.stop());
@@ -104,6 +125,24 @@ export class Server {
     this.member = null;
     disk.crash({ survivingWrites: world.dice.whole(0, disk.unsyncedWrites) });
     world.network.detach(id);
+  }
+
+  #nodeOptions(process: Process) {
+    const { id } = this;
+    const { dice, network, fail } = this.world;
+    const ignore = (): void => undefined;
+    return {
+      id,
+      storage: new MemoryStorage(this.disk),
+      transport: new ProcessTransport(network.transport(), process, Infinity, ignore, ignore),
+      clock: process,
+      seed: dice.whole(0, 2 ** 31),
+      snapshotPolicy: {
+        entries: this.takesFewSnapshots ? 10_000 : dice.pick([50, 300, 10_000]),
+        keepEntries: dice.whole(0, 50),
+      },
+      onUnhandledError: fail,
+    };
   }
 
   #startJobs(store: ShopStore, clock: Process): void {
