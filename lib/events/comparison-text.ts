@@ -23,7 +23,7 @@ export function describeDifference(event: EventBodies["StatesDiffer"], node: Nod
     return (
       `the log of ${node} has led to another state at entry ${index} than before the restart: the reducer, the state machine or \`initial\` was edited, or is not deterministic. ` +
       "Put the code back and restart, before a snapshot makes the new state last. That also decides all actions since the edit anew, so those that only the new code accepts are lost. " +
-      "To change a reducer, add a migration; while you develop, delete the data. With `compare: { strict: false }`, a member always serves its replayed state"
+      "To accept the new state, call `takeSnapshot()`; automatic snapshots may be put off until then. To change a reducer, add a migration; while you develop, delete the data. With `compare: { strict: false }`, a member always serves its replayed state"
     );
   const since = equalIndex > 0 ? `; they were equal at entry ${equalIndex}` : "";
   if (event.sqliteConflict !== undefined)
@@ -42,7 +42,7 @@ export function describeRefusedReplay(
     `${node} does not serve, because its reducer decides past actions anew: its log has led to another state at entry ${index} than the members had agreed on. ` +
     `Nothing is lost, and the cluster goes on with ${listed(serving)}. Stop the rollout, and start ${node} with the old code. ` +
     `Then ship the edit as a migration: \`version: ${next}, versionOf: () => ${version}, migrations: { ${next}: { before: oldReducer, up: (state) => state } }\`. ` +
-    "If the reducer was not edited, it is not deterministic. To serve the replayed state anyway, give the node `compare: { strict: false }`"
+    "If you have edited only `comparable`, raise `version`. If nothing was edited, the reducer is not deterministic. To serve the replayed state anyway, give the node `compare: { strict: false }`"
   );
 }
 

@@ -9,13 +9,14 @@ import { digestOf } from "../../base/codec/digest.js";
 import { type Versions, voteResult } from "../../core/configuration.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import type { Comparison, Difference, EventBodies } from "../../core/events.js";
-import type { Note, SharedDigest } from "../engine/comparison/note.js";
-import type { Delivery, Inspector, ReplayFinding, Report, Standing } from "../engine/comparison/port.js";
+import type { SharedDigest } from "../engine/comparison/note.js";
+import type { Delivery, Inspector, ReplayFinding, Report, Resumption, Standing } from "../engine/comparison/port.js";
 import {
   describeDifference,
   describeKeptState,
   describeLackOfTime,
   describeNotCompared,
+  describeSuspension,
 } from "../../events/comparison-text.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
 import type { Compared } from "../../events/internals.js";
@@ -62,6 +63,8 @@ export class Comparer implements Inspector {
   private readonly replay: ReplayCheck;
   /** Emits once a verdict has left this member running, and errors if one has made it fail. */
   private readonly judged = new ReplaySubject<void>(1);
+  private keptAt: LogIndex | undefined;
+  private hasWarnedOfSuspension = false;
   private hasLackedTime = false;
   private isFinishing = false;
   private past: Delivery["past"] = { isNew: false, differedThrough: 0 };
@@ -188,22 +191,27 @@ export class Comparer implements Inspector {
     if (term < this.latest.term || (term === this.latest.term && id <= this.latest.id)) return;
     this.latest = { term, id };
     if (message.type !== "verdict") return this.sampler.handle(from, message, index);
-    if (this.replay.isSuspended && this.failsBy(message.verdict)) return;
+    if (this.replay.isSuspended && message.verdict.heard.members.length > 0) {
+      const error = this.replay.judge(message.verdict);
+      if (error !== null) return this.fail(error);
+      this.warnOfReplay();
+      this.judged.next();
+    }
     this.take(message.verdict);
     this.takeAsNewcomer(from, message.verdict);
   }
 
-  async resume({ digest, isOutvoted }: Note): Promise<ReplayFinding> {
+  async resume({ digest, isOutvoted, keptAt }: Resumption): Promise<ReplayFinding> {
     this.isOutvoted = isOutvoted && this.context.resolved.compare !== null;
+    if (keptAt !== undefined) this.replay.noteKept(keptAt);
+    this.keptAt = keptAt;
     return digest === null ? this.replay.conclude() : this.replay.compare(digest);
   }
 
-  /** A changed replay is not kept, so that the old code can still repair it. */
-  async finish(index: LogIndex): Promise<SharedDigest | null> {
-    if (!this.replay.guardsPast || this.replay.changedAt !== null) return null;
-    this.isFinishing = true; // a check would take the sample away
-    const digest = await this.sampler.digestAt(index);
-    return digest && { ...digest, isBinding: true };
+  async finalDigest(index: LogIndex): Promise<SharedDigest | null> {
+    if (!this.replay.guardsPast) return null;
+    this.isFinishing = this.isRunning; // a check would take the sample away
+    return this.sampler.digestAt(index);
   }
 
   /** Null unless this member is suspended. Rejects with a `DivergedError` if it fails for that. */
@@ -241,7 +249,7 @@ export class Comparer implements Inspector {
     this.adopt({ ...NOT_COMPARED, outvoted: this.isOutvoted ? [id] : [] });
     for (const event of this.earlyReports.splice(0)) this.report(event);
     if (this.replay.changedAt !== null) this.reportDifference(this.replay.difference);
-    if (this.replay.isStateKept) this.raiseWarning("RXRAFT_STATE_KEPT", describeKeptState(id, this.replay.equalAt));
+    if (this.keptAt !== undefined) this.raiseWarning("RXRAFT_STATE_KEPT", describeKeptState(id, this.keptAt));
   }
 
   private end(state: "stopped" | "failed"): void {
@@ -315,20 +323,24 @@ export class Comparer implements Inspector {
     });
   }
 
-  /** Decides on this suspended member. Returns true if that makes it fail. */
-  private failsBy(verdict: Verdict): boolean {
-    if (verdict.heard.members.length === 0) return false; // the pass goes on
-    const error = this.replay.judge(verdict);
-    if (error === null) {
-      this.judged.next();
-      return false;
-    }
+  private fail(error: Error): void {
     this.isFinishing = true;
     // If the store is open already, nothing may be waiting for this error.
     if (!this.judged.observed) this.warn("RXRAFT_STATES_DIFFER", error.message);
     this.context.fail(error);
     this.judged.error(error);
-    return true;
+  }
+
+  /** A suspended member warns only after a verdict, because the advice depends on it. */
+  private warnOfReplay(): void {
+    const { id } = this.context.resolved.core;
+    const { isSuspended, difference } = this.replay;
+    if (isSuspended && this.hasWarnedOfSuspension) return;
+    this.hasWarnedOfSuspension = true;
+    this.warn(
+      "RXRAFT_STATES_DIFFER",
+      isSuspended ? describeSuspension(id) : `${id}: ${describeDifference(difference, id)}`,
+    );
   }
 
   private take(verdict: Verdict): void {
@@ -443,7 +455,8 @@ export class Comparer implements Inspector {
     const { sqliteConflict } = this.context.fold.current;
     const difference = typeof sqliteConflict === "string" ? { ...found, sqliteConflict } : found;
     this.report({ type: "StatesDiffer", ...difference });
-    this.warn("RXRAFT_STATES_DIFFER", `${core.id}: ${describeDifference(difference, core.id)}`);
+    if (!this.replay.isSuspended)
+      this.warn("RXRAFT_STATES_DIFFER", `${core.id}: ${describeDifference(difference, core.id)}`);
   }
 
   private reportIncomparable(reason: string): void {

@@ -23,8 +23,6 @@ export class ReplayCheck {
   changedAt: LogIndex | null = null;
   /** The state was the same as before the restart at this index. */
   equalAt: LogIndex = 0;
-  /** True if the state of the previous stop has taken the place of a changed replay. */
-  isStateKept = false;
   isSuspended = false;
 
   constructor(
@@ -55,12 +53,8 @@ export class ReplayCheck {
   async compare({ index, digest, rules, isBinding }: SharedDigest): Promise<ReplayFinding> {
     const own = await this.sampler.digestAt(index);
     if (own?.rules !== rules) return this.finding;
-    if (own.digest === digest) {
-      this.equalAt = index;
-      this.isStateKept = this.changedAt !== null;
-      if (this.isStateKept) this.context.migrator?.forgetReplay?.();
-      this.accept();
-    } else {
+    if (own.digest === digest) this.equalAt = index;
+    else {
       this.changedAt = index;
       this.isSuspended = isBinding === true && this.guardsPast;
     }
@@ -76,13 +70,20 @@ export class ReplayCheck {
     throw new DivergedError(`${problem}. With \`compare: { strict: true }\`, the node does not start before that`);
   }
 
+  /** Call it when the final state at `index` has taken the place of the replay. */
+  noteKept(index: LogIndex): void {
+    this.equalAt = index;
+    this.context.migrator?.forgetReplay?.();
+    this.accept();
+  }
+
   accept(): void {
     this.changedAt = null;
     this.isSuspended = false;
   }
 
   /**
-   * Decides on a suspended member. Returns the error with which it must fail, if it must. Only members that have answered
+   * Ends the suspension, or returns the error with which the member must fail, or does neither. Only members that have answered
    * count: one that has failed with the same edit must not let the next one through.
    */
   judge({ comparison: { changedReplays, outvoted }, heard, versions = {} }: Verdict): DivergedError | null {

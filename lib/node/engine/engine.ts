@@ -355,9 +355,7 @@ export class Engine {
 
   /** Called before the node stops, if its state is compared and is not in a database. Never rejects. */
   saveFinalState(inspector: Inspector): Promise<void> {
-    return saveFinalState(this.options, this.snapshots, inspector, (digest) =>
-      this.comparison.carryOut({ type: "remember", digest }),
-    );
+    return saveFinalState(this.options, this.snapshots, inspector, (digest) => this.comparison.rememberFinal(digest));
   }
 
   /** Runs turns until no input is queued. Called before the node stops. Returns false if the node has failed. */
@@ -528,7 +526,7 @@ export class Engine {
       this.progressed.next();
     } else if (this.queuedMessages >= this.options.resolved.limits.maxQueuedMessages) {
       this.droppedMessages += 1;
-    } else {
+    } else if (message.type !== "installSnapshot" || !this.comparison.putsOffSnapshots) {
       this.queuedMessages += 1;
       if (message.type === "installSnapshotReply" && !this.options.core.isForeign(message))
         this.sender.handleReply(from, message);

@@ -18,6 +18,7 @@ import { checkpointOf, neededResultsAfter } from "./databases/checkpoints.js";
 import { type Base, judgeStart, needsDatabase, requireOwner, type Start } from "./databases/start.js";
 import { type Starter, watchSlice } from "./starter.js";
 import type { FinalStateSlot } from "../../base/final-state.js";
+import { finalIndexIn, restoreFinalState } from "./comparison/final-state.js";
 
 /**
  * Brings the state machine back to where it was before a restart: restores the snapshot, then applies the log through
@@ -104,17 +105,23 @@ export class Replay {
    * If the replay of a sole member has changed, goes on from the state of its last stop, and saves that as a snapshot.
    * After a crash or an error, the next start begins again. Returns what the storage then holds.
    */
-  async keepFinalState(state: RecoveredState): Promise<RecoveredState> {
+  async keepFinalState(state: RecoveredState, inspector: Inspector): Promise<RecoveredState> {
     const { storage } = this.node;
     const slot = finalStateOf(storage);
-    // An outdated node acknowledges nothing, so the final state stays the latest.
-    if (slot === undefined || this.database !== null || this.outdated !== null) return state;
-    const final = this.finding === "contradictory" && (await this.restoreFinal(slot, state)) ? await slot.read() : null;
-    const snapshot = final && (await storage.saveSnapshot(final.meta, final.chunks, { replaceLog: false }));
-    await slot.clear();
-    if (snapshot === null) return state;
-    this.damage = null;
-    this.note = { ...this.note, differedThrough: snapshot.last.index }; // so new members get the snapshot
+    if (slot === undefined || this.note.digest === null || this.database !== null || this.outdated !== null)
+      return state;
+    const index = await finalIndexIn(slot);
+    let { snapshot } = state;
+    if (index === null || (index === snapshot?.last.index && index <= this.note.differedThrough)) return state;
+    // Otherwise an earlier start has saved that snapshot, and has failed before it could say so.
+    if (index !== snapshot?.last.index) {
+      const final = (await this.restoreIfBetter(slot, index, state, inspector)) ? await slot.read() : null;
+      if (final === null) return state;
+      snapshot = await storage.saveSnapshot(final.meta, final.chunks, { replaceLog: false });
+      this.damage = null;
+    }
+    this.note = { ...this.note, digest: null, differedThrough: index }; // so new members get the snapshot
+    this.finding = await inspector.resume({ ...this.note, keptAt: index });
     return { ...state, snapshot };
   }
 
@@ -200,34 +207,38 @@ export class Replay {
     }
   }
 
-  /** Resolves with false, and with the replayed state, if the slot doesn't give the state that has the stored digest. */
-  private async restoreFinal(slot: FinalStateSlot, state: RecoveredState): Promise<boolean> {
-    const { clock, stateMachine } = this.node;
-    try {
-      const final = await slot.read();
-      if (final === null) return false;
-      await stateMachine.reset();
-      await restoreMachine(stateMachine, paced(final.chunks, clock, MACHINE_PACE_BYTES));
-      this.applied = final.meta.last.index;
-      if (this.applied === this.note.digest?.index) this.finding = await this.resumeComparison(this.note);
-    } catch (error) {
-      // The disk may work at the next start. Damage or an edited codec stays, and the warning of the replay follows.
-      if (error instanceof StorageError) throw error;
-    }
-    const isRestored = this.finding === "unchanged";
-    if (!isRestored) {
-      const snapshot = this.damage === null ? state.snapshot : null;
-      this.applied = snapshot?.last.index ?? 0;
-      await stateMachine.reset();
-      if (snapshot !== null) await this.restore(state);
-    }
+  /**
+   * Resolves with true if the final state has taken the place of the replayed one. As a rule, it has the stored digest.
+   * But a run that has served a changed replay leaves the older digest, so that the old code can still repair the past.
+   * The final state of that run counts if yet another edit has followed.
+   */
+  private async restoreIfBetter(
+    slot: FinalStateSlot,
+    index: LogIndex,
+    state: RecoveredState,
+    inspector: Inspector,
+  ): Promise<boolean> {
+    const stored = this.finding === "contradictory" && this.note.digest?.index === index ? this.note.digest : null;
+    const isLatest = this.finding === "changed" && index === this.applied && index === state.lastLog.index;
+    const replayed = isLatest ? await inspector.finalDigest(index) : null;
+    if (stored === null && replayed === null) return false;
+    const restored = await restoreFinalState(this.node, slot, inspector);
+    if (replayed !== null && restored?.digest === replayed.digest) return false;
+    const isBetter = restored !== null && (stored === null || restored.digest === stored.digest);
+    const snapshot = this.damage === null ? state.snapshot : null;
+    if (!isBetter) await this.node.stateMachine.reset();
+    if (!isBetter && snapshot !== null) await this.restore(state);
+    await this.applyAgainAfter(isBetter ? index : (snapshot?.last.index ?? 0));
+    return isBetter;
+  }
+
+  private async applyAgainAfter(index: LogIndex): Promise<void> {
+    this.applied = index;
     this.bytes = 0;
-    if (this.applied < this.committed) {
-      const applying = this.applyLog(null);
-      this.endApplying = () => undefined; // the start is too far to be interrupted
-      await applying;
-    }
-    return isRestored;
+    if (index >= this.committed) return;
+    const applying = this.applyLog(null);
+    this.endApplying = () => undefined; // the start is too far to be interrupted
+    await applying;
   }
 
   /** Applies the log. After an exception, goes back to the snapshot, because a batch may be half applied. */

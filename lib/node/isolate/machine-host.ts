@@ -43,7 +43,7 @@ export class MachineHost {
   handle(
     message: Extract<
       ToApplication,
-      { type: "apply" | "machine" | "database" | "files" | "deliver" | "resume" | "finish" }
+      { type: "apply" | "machine" | "database" | "files" | "deliver" | "resume" | "finalDigest" }
     >,
   ): void {
     switch (message.type) {
@@ -62,8 +62,11 @@ export class MachineHost {
           message.request,
           async () => this.options.inspector?.resume(message.note) ?? "unchanged",
         );
-      case "finish":
-        return this.answerWhenDone(message.request, async () => this.options.inspector?.finish(message.index) ?? null);
+      case "finalDigest":
+        return this.answerWhenDone(
+          message.request,
+          async () => this.options.inspector?.finalDigest(message.index) ?? null,
+        );
       default:
         return message satisfies never;
     }

@@ -16,8 +16,8 @@ import type { NodeId } from "../../core/entry.js";
 import { SeenRequests } from "../engine/calls/forwarded-requests.js";
 import { hasCommands } from "../engine/calls/joined-commands.js";
 import type { CommandRun } from "../engine/command-runs.js";
-import type { Note, SharedDigest } from "../engine/comparison/note.js";
-import type { Delivery, Inspector, ReplayFinding } from "../engine/comparison/port.js";
+import type { SharedDigest } from "../engine/comparison/note.js";
+import type { Delivery, Inspector, ReplayFinding, Resumption } from "../engine/comparison/port.js";
 import { APPLY_RUNS, type RemoteMachine } from "../engine/context.js";
 import type { ByteStreams } from "./byte-streams.js";
 import type { ErrorCodec } from "./error-codec.js";
@@ -84,15 +84,15 @@ export class MachineProxy implements RemoteMachine, Inspector {
     this.options.post({ type: "deliver", delivery });
   }
 
-  resume(note: Note): Promise<ReplayFinding> {
+  resume(note: Resumption): Promise<ReplayFinding> {
     const request = this.#nextRequest++;
     this.options.post({ type: "resume", request, note });
     return this.#whenDone(request);
   }
 
-  finish(index: number): Promise<SharedDigest | null> {
+  finalDigest(index: number): Promise<SharedDigest | null> {
     const request = this.#nextRequest++;
-    this.options.post({ type: "finish", request, index });
+    this.options.post({ type: "finalDigest", request, index });
     return this.#whenDone(request);
   }
 

@@ -191,7 +191,10 @@ export class ReducerMigrator implements Migrator {
     // A member that such an action has stopped already answers no check.
     const silent = this.version === version ? Object.keys(comparison.unchecked) : [];
     const older = [...new Set([...heard.members, ...silent])].filter(
-      (id) => id !== nodeId && !Object.hasOwn(unreachable, id) && (versions[id] ?? this.startVersion) < version,
+      (id) =>
+        id !== nodeId &&
+        !Object.hasOwn(unreachable, id) &&
+        (versions[id] ?? Math.max(this.startVersion, comparer.agreed.machine)) < version,
     );
     if (older.length === 0) return;
     comparer.raiseWarning(

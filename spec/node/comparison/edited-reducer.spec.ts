@@ -38,6 +38,21 @@ describe("an edited reducer in a cluster", () => {
     },
   );
 
+  it("fails again and again although the leader has compacted its log", async () => {
+    const cluster = await booked(undefined, limit(1, { snapshotPolicy: { entries: 20, keepEntries: 0 } }));
+    await cluster.stop("a");
+    await cluster.settle();
+    for (let n = 0; n < 50; n += 1) await cluster.dispatch([`u${n}`, `e${n}`]);
+    expect(imageOf(cluster, "b").compacted.index).toBeGreaterThan(imageOf(cluster, "a").lastLog.index);
+    for (let start = 0; start < 3; start += 1)
+      await expect(cluster.start("a", limit(2))).rejects.toThrow(DivergedError);
+
+    // It takes the snapshot after all if the majority needs that.
+    await cluster.stop("c");
+    await cluster.start("a", limit(2));
+    await cluster.run(cluster.store("b").dispatch(["cat", "d3"], { timeoutMs: 30_000 }));
+  });
+
   it("rolls out with the migration that its error shows", async () => {
     const cluster = await booked();
     const start = cluster.start("a", { ...limit(2), version: 1 });
@@ -84,7 +99,7 @@ describe("an edited reducer in a cluster", () => {
     const cluster = await booked();
     await cluster.stop("a");
     const image = imageOf(cluster, "a");
-    image.commit = { ...defined(image.commit), note: defined(image.commit?.note).replace(/^1 0 0/, "1 0 ") };
+    image.commit = { ...defined(image.commit), note: defined(image.commit?.note).replace(/^1 0 00/, "1 0 ") };
     expect(await cluster.run((await cluster.start("a", limit(2))).read())).toEqual(REWRITTEN);
     expect(cluster.warnings[0]).toContain("has led to another state");
   });
@@ -153,6 +168,40 @@ describe("an edited reducer of a sole member", () => {
     expect(await cluster.run((await cluster.start("a", limit(2))).read())).toEqual(REWRITTEN);
     expect(cluster.warnings).toEqual([expect.stringContaining("those that only the new code accepts are lost")]);
     expect((await cluster.start("a", limit(1))).state.value).toEqual(BOOKED);
+  });
+
+  it.each([1, 2])("keeps the state, and says so, after a start with the limit %i has failed", async (desks) => {
+    const cluster = await booked(["a"]);
+    const transport = cluster.network.transport();
+    jest.spyOn(transport, "start").mockRejectedValue(new RangeError("the port is in use"));
+    await expect(cluster.start("a", limit(desks, { transport }))).rejects.toThrow(RangeError);
+    expect((await cluster.start("a", limit(2))).state.value).toEqual(BOOKED);
+    await cluster.settle();
+    expect(codesOf(cluster)).toEqual(["RXRAFT_STATE_KEPT"]);
+    expect(parseNote(imageOf(cluster, "a").commit?.note)?.differedThrough).toBeGreaterThan(0);
+  });
+
+  it("keeps what it has served after a changed replay if another edit follows", async () => {
+    const cluster = await booked(["a"]);
+    cluster.crash("a");
+    await cluster.start("a", limit(2));
+    for (const user of ["ann", "cat"]) await Promise.allSettled([cluster.dispatch([user, "d3"])]);
+    await cluster.rollOut(limit(2));
+    expect(imageOf(cluster, "a").snapshot).toBeNull();
+    expect((await cluster.start("a", limit(3))).state.value).toEqual({ ...REWRITTEN, d3: "cat" });
+  });
+
+  it.each([
+    ["puts off snapshots after a crash", "1 0 0", false],
+    ["follows its snapshot policy if an earlier release has stored the digest", "1 0 ", true],
+  ])("%s", async (_, beginning, hasSnapshot) => {
+    const cluster = await booked(["a"]);
+    cluster.crash("a");
+    const image = imageOf(cluster, "a");
+    image.commit = { ...defined(image.commit), note: defined(image.commit?.note).replace(/^1 0 0/, beginning) };
+    await cluster.start("a", limit(2, { snapshotPolicy: { entries: 20 } }));
+    for (let n = 0; n < 30; n += 1) await cluster.dispatch([`u${n}`, `e${n}`]);
+    expect(image.snapshot !== null).toBe(hasSnapshot);
   });
 
   it("gives up on a final state that takes too long, within a second", async () => {

@@ -90,7 +90,8 @@ describe("the file of the final state", () => {
   it("exists only while the member is stopped", async () => {
     await book();
     expect(readdirSync(dataDir)).toContain("final-state");
-    await using _store = await open(1);
+    await using store = await open(1);
+    await store.dispatch(["cat", "d3"]);
     expect(readdirSync(dataDir)).not.toContain("final-state");
   });
 

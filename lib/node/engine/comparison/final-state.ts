@@ -1,7 +1,11 @@
 import { finalStateOf, spaceOf } from "../../../base/abilities.js";
-import { StorageError } from "../../../base/errors.js";
+import { closeChunks, MACHINE_PACE_BYTES, paced } from "../../../base/chunks.js";
+import { CorruptLogError, StorageError } from "../../../base/errors.js";
+import type { FinalStateSlot } from "../../../base/final-state.js";
 import { Waits } from "../../../base/waits.js";
 import { membersOf } from "../../../core/configuration.js";
+import type { LogIndex } from "../../../core/entry.js";
+import { restoreMachine } from "../applier.js";
 import type { NodeContext } from "../context.js";
 import type { SnapshotKeeper } from "../snapshots/keeper.js";
 import type { SharedDigest } from "./note.js";
@@ -14,7 +18,7 @@ const SHARE_OF_FREE_SPACE = 1 / 4;
 
 /**
  * Saves the state of a sole member that stops, so that its next start can keep it if the reducer was edited meanwhile
- * (`Replay.keepFinalState`). Never rejects: the log has all data, and a start that misses this state says so.
+ * (`Replay.keepFinalState`). Never rejects: the log has all data, and without this state a changed replay warns.
  */
 export async function saveFinalState(
   { clock, core, stateMachine, storage }: Pick<NodeContext, "clock" | "core" | "stateMachine" | "storage">,
@@ -45,7 +49,7 @@ export async function saveFinalState(
 
   /** Resolves with false if an entry was applied between the digest and the snapshot. */
   const attempt = async (): Promise<boolean> => {
-    const digest = await waits.unlessEnded(keeper.whenStill(({ last }) => inspector.finish(last.index)));
+    const digest = await waits.unlessEnded(keeper.whenStill(({ last }) => inspector.finalDigest(last.index)));
     if (digest === null) return true;
     remember(digest);
     return keeper.whenStill(async (meta) => {
@@ -61,5 +65,39 @@ export async function saveFinalState(
     giveUp();
   } finally {
     cancelTimer();
+  }
+}
+
+/** The last entry of the final state; null if there is none, or if it is damaged. The log has all data without it. */
+export async function finalIndexIn(slot: FinalStateSlot): Promise<LogIndex | null> {
+  try {
+    const final = await slot.read();
+    if (final !== null) await closeChunks(final.chunks);
+    return final?.meta.last.index ?? null;
+  } catch (error) {
+    if (error instanceof CorruptLogError) return null;
+    throw error;
+  }
+}
+
+/**
+ * Gives the state machine the final state, and resolves with its digest. Resolves with null if it is damaged, or if the
+ * program can't decode it any more. The warning of a changed replay follows then.
+ * @throws {StorageError} because the disk may work at the next start.
+ */
+export async function restoreFinalState(
+  { clock, stateMachine }: Pick<NodeContext, "clock" | "stateMachine">,
+  slot: FinalStateSlot,
+  inspector: Inspector,
+): Promise<SharedDigest | null> {
+  const final = await slot.read();
+  if (final === null) return null;
+  try {
+    await stateMachine.reset();
+    const outdated = await restoreMachine(stateMachine, paced(final.chunks, clock, MACHINE_PACE_BYTES));
+    return outdated === null ? await inspector.finalDigest(final.meta.last.index) : null;
+  } catch (error) {
+    if (error instanceof StorageError) throw error;
+    return null;
   }
 }

@@ -10,7 +10,7 @@ import type { ClientCalls } from "../calls/client-calls.js";
 import type { NodeContext } from "../context.js";
 import type { SnapshotKeeper } from "../snapshots/keeper.js";
 import type { TurnLoop } from "../turn-loop.js";
-import { type Note, noteText } from "./note.js";
+import { type Note, noteText, type SharedDigest } from "./note.js";
 import type { ComparisonOrder, Inspector, ReplayFinding, Standing } from "./port.js";
 import { NO_STANDING, type SnapshotSources } from "./sources.js";
 import { describeSuspension } from "../../../events/comparison-text.js";
@@ -20,6 +20,8 @@ const HEAD_BYTES = 9;
 /** A first byte of 0 would mean joined commands (`calls/joined-commands.ts`). */
 const TAG = 1;
 const MAX_MESSAGE_BYTES = 64 << 10;
+/** Time for a verdict. A leader that needs this member for its majority gives none before the member has caught up. */
+const SNAPSHOT_DELAY_MS = 10_000;
 
 interface LinkParts {
   /** Null if the state machine can't be compared. */
@@ -46,6 +48,7 @@ interface LinkParts {
 export class ComparisonLink {
   /** `note` as storage keeps it. */
   noteText: string | undefined;
+  private readonly startedAt: number;
   private isDamaged = false;
   /** True until a node that has started without data gets its first entries. */
   private isEmpty: boolean;
@@ -61,6 +64,8 @@ export class ComparisonLink {
     finding: ReplayFinding,
   ) {
     this.noteText = noteText(note);
+    this.startedAt = node.clock.now();
+    parts.sources.isDigestOfEarlierRelease = note.digest?.isBinding === undefined;
     this.isEmpty = parts.inspector !== null && node.core.lastIndex === 0;
     // The first standing may come from another thread, and a learner must not get in before it.
     const { id, configuration, lastIndex } = node.core;
@@ -74,6 +79,19 @@ export class ComparisonLink {
   get trouble(): "outvoted" | "damaged" | null {
     if (this.parts.sources.isSuspended || (this.parts.isStrict && this.note.isOutvoted)) return "outvoted";
     return this.isDamaged ? "damaged" : null;
+  }
+
+  /**
+   * True while a suspended member ignores the leader's snapshot. That would replace the entries which show the edit, so
+   * the next start with the same code would serve.
+   */
+  get putsOffSnapshots(): boolean {
+    return this.parts.sources.isSuspended && this.node.clock.now() - this.startedAt < SNAPSHOT_DELAY_MS;
+  }
+
+  /** After a changed replay, the older digest stays, so that a start with the old code is known as a repair. */
+  rememberFinal(digest: SharedDigest): void {
+    if (!this.parts.sources.isReplayChanged) this.remember({ ...this.note, digest: { ...digest, isBinding: true } });
   }
 
   carryOut(order: ComparisonOrder): void {
@@ -92,7 +110,7 @@ export class ComparisonLink {
       case "remember":
         return this.remember({ ...this.note, digest: order.digest });
       case "unbind":
-        return this.remember({ ...this.note, digest: this.note.digest && { ...this.note.digest, isBinding: false } });
+        return this.unbind();
       case "standing":
         return this.follow(order.standing);
       case "newState":
@@ -204,8 +222,13 @@ export class ComparisonLink {
     this.parts.sources.follow({ ...standing, differedThrough });
     if (wasSuspended && !standing.isSuspended) this.noteChange();
     // Once a changed replay is served, the old code would lose writes too. So no later start is refused for it.
-    if (standing.isReplayChanged && !standing.isSuspended) this.carryOut({ type: "unbind" });
+    if (standing.isReplayChanged && !standing.isSuspended) this.unbind();
     this.remember({ ...this.note, isOutvoted: standing.isOutvoted, differedThrough });
+  }
+
+  private unbind(): void {
+    const { digest } = this.note;
+    if (digest?.isBinding === true) this.remember({ ...this.note, digest: { ...digest, isBinding: false } });
   }
 
   private remember(note: Note): void {

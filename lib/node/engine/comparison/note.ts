@@ -8,7 +8,7 @@ export interface SharedDigest {
   readonly rules: string;
   /**
    * True if a replay that misses it must not be served: several members have agreed on it, or it belongs to the final
-   * state of a sole member. Otherwise such a replay only warns.
+   * state of a sole member. Otherwise such a replay only warns. Missing if an earlier release has stored it.
    */
   readonly isBinding?: boolean;
 }
@@ -28,26 +28,29 @@ export const NO_NOTE: Note = Object.freeze({ digest: null, isOutvoted: false, is
 /**
  * Version 2 has `isNew` and `differedThrough` in front. A note that needs neither keeps version 1, which 0.2.0 reads.
  *
- * The index of a binding digest begins with a zero. So earlier releases still read the note, and write it back without
- * that mark. It must not outlast their run, in which they may have served a changed replay.
+ * Leading zeros of the index stand for `isBinding`: one for false, two for true. So earlier releases still read the note,
+ * and write it back without that mark. It must not outlast their run, in which they may have served a changed replay.
  */
-const TEXT = /^(?:1|2 ([01]) (\d{1,16})) ([01])(?: (0?\d{1,16}) ([\da-f]{16}) ([\da-f]{16}))?$/;
+const TEXT = /^(?:1|2 ([01]) (\d{1,16})) ([01])(?: (0{0,2})(\d{1,16}) ([\da-f]{16}) ([\da-f]{16}))?$/;
 
 /** Returns undefined if there is nothing to remember. */
 export function noteText({ digest, isOutvoted, isNew, differedThrough }: Note): string | undefined {
   const head = isNew || differedThrough > 0 ? [2, Number(isNew), differedThrough] : [1];
   if (digest === null && !isOutvoted && head.length === 1) return undefined;
-  const mark = digest?.isBinding === true ? "0" : "";
+  const mark = digest?.isBinding === undefined ? "" : digest.isBinding ? "00" : "0";
   const tail = digest === null ? [] : [`${mark}${digest.index}`, digest.digest, digest.rules];
   return [...head, Number(isOutvoted), ...tail].join(" ");
 }
 
 /** Returns null for a missing note, and for one of a newer rxraft. The next check writes another. */
 export function parseNote(text: string | undefined): Note | null {
-  const [, isNew, differedThrough = "0", outvoted, index, digest = "", rules = ""] = TEXT.exec(text ?? "") ?? [];
+  const [, isNew, differedThrough = "0", outvoted, mark, index, digest = "", rules = ""] = TEXT.exec(text ?? "") ?? [];
   if (outvoted === undefined) return null;
   return {
-    digest: index === undefined ? null : { index: Number(index), digest, rules, isBinding: /^0\d/.test(index) },
+    digest:
+      index === undefined
+        ? null
+        : { index: Number(index), digest, rules, ...(mark !== "" && { isBinding: mark === "00" }) },
     isOutvoted: outvoted === "1",
     isNew: isNew === "1",
     differedThrough: Number(differedThrough),

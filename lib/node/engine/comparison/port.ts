@@ -14,12 +14,17 @@ export interface Inspector {
    * Called during the start, if an earlier run has left a note: with its digest while the state machine stands at that
    * index, and without a digest after the replay. A rejection refuses the start.
    */
-  resume(note: Note): Promise<ReplayFinding>;
+  resume(note: Resumption): Promise<ReplayFinding>;
   /**
-   * Called when a sole member stops, while the state machine stands at `index`. Resolves with the digest of that state, or
-   * with null if the next start must not go on from it.
+   * Called when a sole member stops or starts, while the state machine stands at `index`. Resolves with the digest of that
+   * state, or with null if this node keeps no final state.
    */
-  finish(index: LogIndex): Promise<SharedDigest | null>;
+  finalDigest(index: LogIndex): Promise<SharedDigest | null>;
+}
+
+export interface Resumption extends Note {
+  /** Set in a third call, if the final state at this index has taken the place of the replay. */
+  readonly keptAt?: LogIndex;
 }
 
 /** `contradictory`: the replay has changed, and must not be served. See `ReplayCheck`. */

@@ -10,6 +10,8 @@ import type { Standing } from "./port.js";
 /** An outvoted leader tries to hand over for this many election timeouts. */
 const HAND_OVER_TIMEOUTS = 10;
 const APPLIED_POLL_MS = 5;
+/** If no member has another state, there may be no right code, as with a reducer that reads the date. */
+const UNDISPUTED_REPLAY_BYTES = 256 << 20;
 
 export const NO_STANDING: Standing = Object.freeze({
   isOutvoted: false,
@@ -36,6 +38,8 @@ export const NO_STANDING: Standing = Object.freeze({
  *   peer for its majority. So the leader sends its state after all, unless it is `strict`.
  */
 export class SnapshotSources {
+  /** A replay that misses such a digest only warns. */
+  isDigestOfEarlierRelease = false;
   private standing: Standing = NO_STANDING;
   private givesEmptyPeersSnapshots = false;
   /** For each peer whose snapshot is being prepared: a token of the latest request. */
@@ -55,8 +59,7 @@ export class SnapshotSources {
     const { core } = this.node;
     this.standing = standing;
     const { mayTake } = this;
-    const hasDiverged = standing.isOutvoted || standing.isReplayChanged;
-    this.keeper.policy?.keepReplay(hasDiverged && this.options.compare?.isLenient === false);
+    this.keeper.policy?.keepReplay(this.keptReplayBytes);
     this.giveEmptyPeersSnapshots(mayTake && (standing.differedThrough > 0 || standing.needsSnapshot));
     if (mayTake && standing.needsSnapshot && core.snapshot === null) void this.takeSnapshot();
     if (standing.defersLearners) return;
@@ -70,6 +73,10 @@ export class SnapshotSources {
 
   get isSuspended(): boolean {
     return this.standing.isSuspended;
+  }
+
+  get isReplayChanged(): boolean {
+    return this.standing.isReplayChanged;
   }
 
   get isInDoubt(): boolean {
@@ -102,6 +109,14 @@ export class SnapshotSources {
   cancelAll(): void {
     if (this.requests.size > 0) this.requests.clear();
     if (this.deferred.size > 0) this.deferred.clear();
+  }
+
+  /** How much log this member keeps for a restart with the right code, if its disk has room. */
+  private get keptReplayBytes(): number {
+    const { isOutvoted, isSuspended, isReplayChanged, doStatesDiffer } = this.standing;
+    if (this.options.compare?.isLenient !== false) return 0;
+    if (isOutvoted || isSuspended || (isReplayChanged && doStatesDiffer)) return Infinity;
+    return isReplayChanged && !this.isDigestOfEarlierRelease ? UNDISPUTED_REPLAY_BYTES : 0;
   }
 
   /** A program that never takes a snapshot may need its whole log, and may lack a real `snapshot()`. */

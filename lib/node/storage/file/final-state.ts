@@ -2,14 +2,13 @@ import { join } from "node:path";
 import type { FinalStateSlot } from "../../../base/final-state.js";
 import type { ExportedSnapshot } from "../../../base/ports.js";
 import type { SnapshotMeta } from "../../../core/messages.js";
-import { syncDirectory } from "./directory.js";
 import type { Disk } from "./disk.js";
 import { prepareSnapshot, type SnapshotReaders } from "./snapshots.js";
 
 /** Releases that don't know this file leave it alone. */
 const NAME = "final-state";
 
-/** The file has the format of a snapshot. It is used only while the log is idle, so it takes the log's thread. */
+/** The file has the format of a snapshot. It is read and written only while the log is idle, so it takes the log's thread. */
 export class FinalStateFile implements FinalStateSlot {
   /** @param whileOpen runs a step that must end before the storage releases its directory. */
   constructor(
@@ -31,12 +30,8 @@ export class FinalStateFile implements FinalStateSlot {
     return this.readers.open(this.directory, 0, this.disk.thread("log"), NAME);
   }
 
+  /** Needs no sync: if a crash brings the file back, the next start sees from its index that it is old. */
   clear(): Promise<void> {
-    return this.whileOpen(async () => {
-      const files = this.disk.thread("log");
-      if (!(await files.readdir(this.directory)).includes(NAME)) return;
-      await files.rm(join(this.directory, NAME), { force: true });
-      await syncDirectory(this.directory, files);
-    });
+    return this.whileOpen(() => this.disk.thread("log").rm(join(this.directory, NAME), { force: true }));
   }
 }

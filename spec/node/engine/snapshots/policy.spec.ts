@@ -91,8 +91,8 @@ describe("the default snapshot policy", () => {
 
   it("keeps the replay of a diverged member until its log has half of the room", () => {
     const model = new Model({ stateBytes: 8 * MIB, entryBytes: MIB, diskBytes: 1_000 * MIB });
-    model.policy.keepReplay(true);
-    expect(model.snapshots(1)).toEqual([484]);
+    model.policy.keepReplay(Infinity);
+    expect(model.snapshots(1)).toEqual([(1_000 - 8 - 16) / 2]);
   });
 
   it("keeps the log for subscribers, and as much as the bound allows if the slowest is beyond it", () => {
