@@ -10,6 +10,8 @@ export interface MemberFacts {
   readonly sqlite?: string;
   /** The version of SQLite that ran an acknowledged transaction which this member has rolled back. */
   readonly lacksWritesOf?: string;
+  /** True if it has a migration that waits for the SQLite of other members. */
+  readonly isMigrationWaiting?: boolean;
   /** How large the rows of its database may become. */
   readonly capacityBytes?: number;
   /** How much its disk can give to the journals of one transaction. */
@@ -23,6 +25,7 @@ export type FactsByMember = ReadonlyMap<NodeId, MemberFacts>;
 const CHECKS: Record<keyof MemberFacts, (value: unknown) => boolean> = {
   sqlite: isVersion,
   lacksWritesOf: isVersion,
+  isMigrationWaiting: (value) => typeof value === "boolean",
   capacityBytes: isCount,
   workBytes: isCount,
   refusedBytes: isCount,

@@ -85,6 +85,11 @@ export interface ReplicatedStoreParts<S, A> {
    * @internal
    */
   readonly isStateReady?: () => boolean;
+  /**
+   * True if a followed query that has thrown this error should wait for a migration.
+   * @internal
+   */
+  readonly needsMigration?: (error: unknown) => boolean;
 }
 
 /** What a member needs to serve its store to clients. */
@@ -192,6 +197,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     ownCommandOf = commandOf,
     answersVersion = () => this.served.version,
     isStateReady = () => (reduced.query?.(undefined as never), true),
+    needsMigration,
   }: ReplicatedStoreParts<S, A>) {
     const read: ReplicatedNode<S, A>["read"] = (query, options) => node.read(query, options);
     this.readState = doesNodeWait ? read : waitingRead(node, read, { clock, requestTimeoutMs, maxPendingReads });
@@ -245,6 +251,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       isMutable: this.served.isMutable,
       read: (options) => this.read(options),
       isReadable: this.served.isReadable,
+      needsMigration,
       isJoining: internalsOf(node.metrics)?.isJoining,
       clock,
       ended,

@@ -31,6 +31,7 @@ interface MemberQueriesParts {
   readonly isReadable: (maxStalenessMs?: number) => boolean;
   /** See `NodeInternals.isJoining`. */
   readonly isJoining: (() => boolean) | undefined;
+  readonly needsMigration?: ((error: unknown) => boolean) | undefined;
   readonly clock: Clock;
   readonly ended: Observable<never>;
   readonly failures: ListenerFailures | undefined;
@@ -157,6 +158,7 @@ export class MemberQueries {
     try {
       return { answer: this.index === null ? run() : this.index.track(query, run) };
     } catch (error) {
+      if (this.parts.needsMigration?.(error) === true) return undefined;
       return judge(error) === "again" ? undefined : { error }; // the state can be read again after its next change
     }
   }

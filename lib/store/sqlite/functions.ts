@@ -1,7 +1,7 @@
 /** Replaces the functions of SQLite that differ between members. They then hold in defaults, triggers and views too. */
 import type { Statement } from "better-sqlite3";
+import { DATE_FUNCTIONS, isTimeArgument } from "./date-calls.js";
 import type { Database } from "./driver.js";
-import { DATE_FUNCTIONS } from "./schema.js";
 
 const SEED = "use the transaction's `seed`";
 const RETURNING = "use RETURNING";
@@ -123,6 +123,11 @@ export function replaceImpureFunctions(
     });
 }
 
+/** True if the function throws in the writing statements of `openDatabase`. */
+export function isRefusedInWrites(name: string): boolean {
+  return Object.hasOwn(REFUSED, name) && !name.startsWith("random");
+}
+
 function replaceRandom(db: Database, repeatable: Repeatable): void {
   db.function("random", () => repeatable.randomInteger());
   db.function("randomblob", (wanted: unknown) => {
@@ -138,10 +143,6 @@ function withPresent(name: string, args: readonly unknown[], present: (name: str
     if (typeof value !== "string" || !isTimeArgument(name, at) || !CLOCK.test(value)) return [value];
     return /^now/i.test(value) || name === "timediff" ? [present(name)] : [present(name), "subsec"];
   });
-}
-
-function isTimeArgument(name: string, at: number): boolean {
-  return name === "timediff" || at === (name === "strftime" ? 1 : 0);
 }
 
 function checkDateArguments(name: string, args: readonly unknown[], allowsZone: boolean): void {

@@ -1,5 +1,6 @@
 /** What rxraft reads from the schema of a database. */
 import { SCHEMA_RULES_FORMAT } from "../../base/formats.js";
+import { DATE_FUNCTIONS, timeWordsIn } from "./date-calls.js";
 import type { Database } from "./driver.js";
 import { wordsOf } from "./syntax.js";
 
@@ -9,8 +10,6 @@ export interface Definition {
   readonly table: string;
   readonly sql: string;
 }
-
-export const DATE_FUNCTIONS = ["date", "time", "datetime", "julianday", "unixepoch", "strftime", "timediff"];
 
 export function definitionsOf(db: Database): Definition[] {
   const query = `SELECT type, name, tbl_name AS "table", sql FROM sqlite_schema WHERE sql IS NOT NULL`;
@@ -60,7 +59,8 @@ export function refusedTimesIn(
   });
 }
 
-function adviceOn(broken: Definition, definitions: readonly Definition[]): string {
+/** Says how to mend a definition that `refusedTimeIn` has named. */
+export function adviceOn(broken: Definition, definitions: readonly Definition[]): string {
   if (refusedTimeIn([broken], []) !== null) return "use CURRENT_TIMESTAMP, and stay in UTC";
   const cause = definitions.find(
     ({ sql }) => refusedTimeIn([broken], storedDateFunctions(sql, SCHEMA_RULES_FORMAT)) !== null,
@@ -76,14 +76,9 @@ function adviceOn(broken: Definition, definitions: readonly Definition[]): strin
  */
 export function refusedTimeIn(definitions: readonly Definition[], withoutNow: readonly string[]): string | null {
   for (const { type, name, sql } of definitions) {
-    const text = [...wordsOf(sql)].join(" ").toLowerCase();
-    const calls = text.matchAll(/\b(\w+) \( (?=([^()]*))/g);
-    for (const [, called = "", args = ""] of calls) {
-      const refused = withoutNow.includes(called) ? /'(now|subsec|subsecond|localtime|utc)'/ : /'(localtime|utc)'/;
-      const [word] = (DATE_FUNCTIONS.includes(called) ? refused.exec(args) : null) ?? [];
-      if (word !== undefined)
-        return `the ${type} ${name} has ${word} in ${called}(), so each statement that needs it fails`;
-    }
+    const refused = timeWordsIn(sql).find(({ called, isZone }) => isZone || withoutNow.includes(called));
+    if (refused !== undefined)
+      return `the ${type} ${name} has '${refused.word}' in ${refused.called}(), so each statement that needs it fails`;
   }
   return null;
 }

@@ -68,6 +68,7 @@ interface SqliteParts {
     readonly isWaiting: boolean;
     readonly changes: Observable<void>;
     check(): void;
+    needsMigration?(error: unknown): boolean;
     whenMigrated(limits: Limits): Promise<void>;
     migrate(version: number, limits: Limits): Promise<void>;
   };
@@ -186,6 +187,7 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
       return [query(machine.sql)];
     } catch (error) {
       if (member.isWaiting && codeOf(error) === "SQLITE_ERROR") return [];
+      if (member.needsMigration?.(error) === true) return [];
       throw error;
     }
   }

@@ -8,6 +8,7 @@ import { warn } from "../../../base/warning.js";
 import { isRestoredIndex } from "../../../core/restored.js";
 import { NO_QUERY } from "../../../node/engine/calls/reads.js";
 import type { NodeInternals } from "../../../events/internals.js";
+import { warnerOf } from "../../../events/warnings.js";
 import { timersNotMigrated } from "../../reducer/timer-edits.js";
 import { isRoomier } from "../disk/admission.js";
 import { type MemberParts, refusalOf } from "../member.js";
@@ -19,6 +20,8 @@ import type { Trial, Tried } from "./trial.js";
 const STEP_MS = 10_000;
 const PAUSE_MS = { first: 50, max: 5_000 };
 const ROOM_POLL_MS = 1_000;
+/** Within `all`, a running member has connected to a new one, and has told its version of SQLite. */
+const VERSIONS_MS = { all: 2_500, poll: 50 };
 
 interface MigratorParts extends Pick<MemberParts, "host" | "machine" | "program"> {
   readonly internals: Required<NodeInternals>;
@@ -27,15 +30,22 @@ interface MigratorParts extends Pick<MemberParts, "host" | "machine" | "program"
   /** @throws if this member must log nothing. */
   readonly requireTrusted: () => void;
   readonly changesOverAtOnce: () => boolean;
-  readonly onFailure: () => void;
+  /** Is called when `failure` or `servesOldSchema` has changed. */
+  readonly onChange: () => void;
 }
 
-/** Logs this member's migrations, without waiting for other members. A migration that fails in its trial is not logged. */
+/**
+ * Logs this member's migrations. One that fails in its trial is not logged. One that an older SQLite may not understand
+ * waits for the members that have it, because it would stop them.
+ */
 export class SqliteMigrator {
   /** Why the latest attempt has made no progress. */
   obstacle: string | null = null;
   private failed: { readonly version: number; readonly message: string } | null = null;
   private isRunning = false;
+  /** The latest migration that has had to wait for the SQLite of other members. */
+  private delayed: number | null = null;
+  private versionsWaitedMs = 0;
   /** The entry that the database had applied when this member first saw it with a schema. */
   private firstIndex: number | null = null;
   private readonly ended = new AbortController();
@@ -49,6 +59,14 @@ export class SqliteMigrator {
     return this.failed?.version === this.parts.machine.version + 1 ? this.failed.message : null;
   }
 
+  /**
+   * True from when a migration has to wait until all are applied. It stays true if one then fails: the rollout has gone
+   * on meanwhile, so all members would refuse their calls at once.
+   */
+  get servesOldSchema(): boolean {
+    return this.delayed !== null && this.parts.machine.pending !== null;
+  }
+
   tryAgain(): void {
     this.failed = null;
     this.wake();
@@ -56,12 +74,21 @@ export class SqliteMigrator {
 
   wake(): void {
     if (this.parts.machine.version > 0) this.firstIndex ??= this.parts.machine.current.value.index;
+    if (this.delayed !== null && this.parts.machine.isOpen) this.parts.machine.sqliteVersions.delay = this.delay;
     if (!this.isRunning && this.hasWork) void this.run();
+  }
+
+  /** Says for which members the next migration waits; null if it doesn't. */
+  get delay(): string | null {
+    const { machine } = this.parts;
+    if (machine.pending?.migration !== this.delayed || !machine.isOpen) return null;
+    const obstacle = machine.sqliteVersions.obstacleTo(machine.pending.text);
+    return obstacle && `migration ${this.delayed} waits, because ${obstacle}`;
   }
 
   private get hasWork(): boolean {
     const { machine } = this.parts;
-    if (this.ended.signal.aborted || this.failure !== null) return false;
+    if (this.ended.signal.aborted || this.failure !== null || this.delay !== null) return false;
     return machine.logsEffects ? machine.pending !== null : this.parts.changesOverAtOnce();
   }
 
@@ -75,13 +102,15 @@ export class SqliteMigrator {
     const { machine, internals } = this.parts;
     this.isRunning = true;
     for (let pauseMs = PAUSE_MS.first; this.hasWork;) {
+      const { version } = machine;
       try {
         await this.step();
         this.obstacle = null;
       } catch (error) {
         this.obstacle = messageOf(error);
         const isFinal = judge(error) === "giveUp" && !(error instanceof StorageError);
-        if (isFinal && machine.pending !== null) this.fail(machine.pending.migration, error);
+        // If another member has logged the migration meanwhile, the error says nothing about the next one.
+        if (isFinal && machine.pending?.migration === version + 1) this.refuse(version + 1, error);
         else await pause(pauseMs, internals.clock, this.ended.signal);
         pauseMs = judge(error) === "again" ? PAUSE_MS.first : Math.min(2 * pauseMs, PAUSE_MS.max);
       }
@@ -94,14 +123,26 @@ export class SqliteMigrator {
     await host.node.read(NO_QUERY, { timeoutMs: STEP_MS }); // the cluster may have had the migration long ago
     if (!this.hasWork) return;
     if (!machine.logsEffects) return logChangeover(host, internals);
+    while (this.awaitsVersions) {
+      await pause(VERSIONS_MS.poll, internals.clock, this.ended.signal);
+      this.versionsWaitedMs += VERSIONS_MS.poll;
+    }
     const limits = limitsOf("upgrade", {}, STEP_MS, internals.clock);
     if (!host.stamps.isReady) await host.stamps.whenReady(limits);
     requireTrusted();
-    let tried = { version: 0, timers: 0 };
+    let tried: { version: number; timers: number; hazard?: string | null; mustWait?: boolean } = {
+      version: 0,
+      timers: 0,
+    };
     const run = (trial: Trial): Tried | null => {
       tried = { version: machine.version + 1, timers: machine.timers.size };
+      if (machine.pending === null || this.awaitsVersions) return null;
+      const { text } = machine.pending;
       try {
-        return machine.pending && trial.migrate(machine.pending.text, this.followsRestore);
+        // Even one that must wait is tried, so that a mistake in it stops the rollout at this member.
+        const { entry, hazard } = trial.migrate(text, this.followsRestore);
+        tried = { ...tried, hazard, mustWait: machine.sqliteVersions.obstacleTo(text) !== null };
+        return tried.mustWait === true ? null : { entry };
       } catch (cause) {
         throw cause instanceof StorageFullError ? new ActionRefusedError(cause.message, { cause }) : cause;
       }
@@ -116,8 +157,30 @@ export class SqliteMigrator {
       run,
     });
     const { ok, message } = fieldsOf(fieldsOf(applied?.value)["value"]);
-    if (ok === false) throw new ActionRefusedError(String(message));
-    if (ok === true) this.warnOfTimers(tried.version, tried.timers);
+    const { version, timers, hazard, mustWait } = tried;
+    if (mustWait === true) this.postpone(version);
+    if (ok === false)
+      this.fail(
+        version,
+        `migration ${version} is logged, and other members may have applied it, but this one has rolled it back: ${String(message)}`,
+      );
+    if (ok !== true) return;
+    this.warnOfTimers(version, timers);
+    if (hazard) warnerOf(host.node.metrics)("RXRAFT_SQL_HAZARD", `after migration ${version}, ${hazard}`);
+  }
+
+  private get awaitsVersions(): boolean {
+    const { machine } = this.parts;
+    if (this.versionsWaitedMs >= VERSIONS_MS.all || machine.pending === null) return false;
+    return machine.sqliteVersions.lacksVersionsFor(machine.pending.text);
+  }
+
+  private postpone(version: number): void {
+    const { node } = this.parts.host;
+    this.delayed = version;
+    const { delay } = this;
+    if (delay !== null) warnerOf(node.metrics)("RXRAFT_SQLITE_VERSIONS_DIFFER", `${node.id}: ${delay}`);
+    this.parts.onChange();
   }
 
   private warnOfTimers(version: number, count: number): void {
@@ -129,13 +192,16 @@ export class SqliteMigrator {
     warn("RXRAFT_TIMERS_NOT_MIGRATED", event.message);
   }
 
-  private fail(version: number, error: unknown): void {
-    const message = refusalOf(version, error instanceof ActionRefusedError ? error.reason : messageOf(error));
+  private refuse(version: number, error: unknown): void {
+    this.fail(version, refusalOf(version, error instanceof ActionRefusedError ? error.reason : messageOf(error)));
+    if (error instanceof ActionRefusedError && error.cause instanceof StorageFullError) void this.retryWithMoreRoom();
+  }
+
+  private fail(version: number, message: string): void {
     this.failed = { version, message };
     this.parts.host.node.comparer.report({ type: "MigrationFailed", version, reason: "threw", message });
     warn("RXRAFT_MIGRATION_FAILED", message);
-    this.parts.onFailure();
-    if (error instanceof ActionRefusedError && error.cause instanceof StorageFullError) void this.retryWithMoreRoom();
+    this.parts.onChange();
   }
 
   /** Each attempt blocks the thread and may fill the disk, so time alone is no reason for another. */

@@ -3,9 +3,10 @@ import { CommandTooLargeError } from "../../../base/errors.js";
 import { codeOf } from "../driver.js";
 import { ImpureCallError } from "../functions.js";
 import { wordsOf } from "../syntax.js";
+import { hasCutText } from "./cut-text.js";
 import type { Circumstances, Write } from "./entries.js";
 import { NO_WRITES } from "./reading.js";
-import { type Execute, type Executed, executeRead, narrowed, type Shape } from "./statements.js";
+import { type Execute, type Executed, executeRead, narrowed, rewriting, type Shape } from "./statements.js";
 import { NO_ROWID, type Prepared, type Writer } from "./writer.js";
 
 /** SQLite's errors that follow from the statement and the rows. Every member gets them alike. */
@@ -80,6 +81,15 @@ export class Recording {
   private run(text: string, values: readonly unknown[], shape?: Shape): Executed {
     const { writer } = this;
     const prepared = writer.prepare(text);
+    const timed = writer.withClockForNow(prepared, text, values);
+    if (timed === text && !hasCutText(text) && !values.some(hasCutText))
+      return this.runPrepared(prepared, text, values, shape);
+    const run: Execute = (other, ...rest) => this.runPrepared(writer.prepare(other), other, ...rest);
+    return rewriting(run, prepared.statement)(timed, values, shape);
+  }
+
+  private runPrepared(prepared: Prepared, text: string, values: readonly unknown[], shape?: Shape): Executed {
+    const { writer } = this;
     if (prepared.kind === "read")
       return writer.read({ now: this.entry.now, counters: this.counters }, () =>
         executeRead(prepared.statement, values, shape),

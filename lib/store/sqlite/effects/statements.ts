@@ -4,6 +4,7 @@ import type { Database } from "../driver.js";
 import type { Sql } from "../program.js";
 import { checkTemplate } from "../sql.js";
 import { checkBeginning, wordsOf } from "../syntax.js";
+import { hasCutText, matchingOldRows, wellFormed } from "./cut-text.js";
 
 /**
  * @param values as the driver takes them: one for each `?`, and at most one object for the named parameters.
@@ -64,7 +65,28 @@ export function readerOf(db: Database): Execute {
     if (!statement.readonly && !isExplanation) throw new Error("a query can't write; use a transaction");
     return statement;
   });
-  return (text, values, shape) => executeRead(statements.get(text), values, shape);
+  const read: Execute = (text, values, shape) => executeRead(statements.get(text), values, shape);
+  return (text, values, shape) => {
+    if (!hasCutText(text) && !values.some(hasCutText)) return read(text, values, shape);
+    statements.get(text); // refuses what must not even be prepared
+    return rewriting(read, db.prepare(wellFormed(text)))(text, values, shape); // a cached one may have old columns
+  };
+}
+
+/**
+ * Returns an `Execute` for a statement that stands for `original`, and whose text or values may be cut. SQLite names a
+ * column after its expression, so the result gets the names of the original.
+ */
+export function rewriting(run: Execute, original: Statement): Execute {
+  return (given, values, shape) => {
+    const [text, whole] = [wellFormed(matchingOldRows(given, values)), values.map(wellFormed)];
+    if (!original.reader) return run(text, whole, shape);
+    const columns = original.columns().map(({ name }) => name);
+    const executed = run(text, whole, { ...shape, isRaw: true });
+    const named = (row: unknown): object =>
+      Object.fromEntries(columns.map((name, at) => [name, (row as unknown[])[at]]));
+    return { ...executed, columns, rows: shape?.isRaw === true ? executed.rows : executed.rows.map(named) };
+  };
 }
 
 /** To the driver, the `EXPLAIN` of a write is a write, whose rows would count as changes. */

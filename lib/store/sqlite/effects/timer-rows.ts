@@ -81,11 +81,11 @@ export class TimerRows {
     this.mirror.restore(this.sql<Row>`SELECT * FROM raft_timers ORDER BY rowid`.map((row) => this.timerOf(row)));
   }
 
-  /** Until its next start, this member no longer tries to fire the timer. */
+  /** Until its next start or migration, this member no longer tries to fire the timer. */
   leaveToOthers(timer: Timer): void {
     this.mirror.load({ ...timer, time: Infinity });
     this.onWaiting(
-      `${JSON.stringify(actionOf(timer)[0])}, which has failed on this member, whose program is older than the schema`,
+      `${JSON.stringify(actionOf(timer)[0])}, which has failed on this member while a member's program was newer or older than the schema`,
     );
   }
 

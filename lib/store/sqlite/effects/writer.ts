@@ -2,6 +2,7 @@ import { createHash, randomBytes } from "node:crypto";
 import type { Statement } from "better-sqlite3";
 import { SCHEMA_RULES_FORMAT } from "../../../base/formats.js";
 import { rollBack, withoutForeignKeys } from "../batch.js";
+import { hasClockWord, withClockForNow } from "../date-calls.js";
 import type { Database } from "../driver.js";
 import { type Reading, replaceImpureFunctions } from "../functions.js";
 import type { Sql } from "../program.js";
@@ -23,6 +24,8 @@ export interface Prepared {
   check?: () => void;
   /** What `Writer.mayKeepRowid` has returned, once a trial has asked. */
   mayKeepRowid?: boolean;
+  /** What `Writer.withClockForNow` returns for ordinary values, once a trial has asked. */
+  withClock?: string;
 }
 
 /** Stands for "no row was inserted". It is far from all ids in use, and from the smallest one. */
@@ -105,6 +108,14 @@ export class Writer {
 
   prepare(text: string): Prepared {
     return this.ofSchema.statements.get(text);
+  }
+
+  /** Returns a writing statement whose own 'now' works, although the schema depends on its date function. */
+  withClockForNow(prepared: Prepared, text: string, values: readonly unknown[]): string {
+    const functions = this.ofSchema.withoutNow.before;
+    if (functions.size === 0 || prepared.kind !== "write") return text;
+    if (values.some(hasClockWord)) return withClockForNow(text, values, functions);
+    return (prepared.withClock ??= withClockForNow(text, [], functions));
   }
 
   /** @param position of the statement among those of its entry. */

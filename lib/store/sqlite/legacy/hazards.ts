@@ -1,5 +1,6 @@
 /** What `openSqlite` gets wrong, and must keep getting wrong, because its logged entries apply as they always did. */
-import { DATE_FUNCTIONS, type Definition, refusedTimeIn } from "../schema.js";
+import { DATE_FUNCTIONS } from "../date-calls.js";
+import { type Definition, refusedTimeIn } from "../schema.js";
 import type { Sql } from "../program.js";
 import { checkTemplate } from "../sql.js";
 import { wordsOf } from "../syntax.js";
@@ -23,6 +24,8 @@ export function reportingHazards(sql: Sql, report: (hazard: string) => void): Sq
     const rows = sql<Record<string, unknown>>(template, ...values);
     if (checkTemplate(template) !== null)
       report("a statement has lost the piece of its text that has an invalid escape or a zero");
+    if (values.some((value) => typeof value === "string" && /\p{Surrogate}/u.test(value)))
+      report("a text with half a surrogate pair gets other bytes with each version of better-sqlite3");
     for (const row of rows)
       for (const column in row)
         if (mayBeRounded(row[column])) report("integers above 2^53 are rounded when they are read");

@@ -56,10 +56,23 @@ export class LegacyMember extends Member {
   /** In a new cluster, the agreed version is the one that all founders have. */
   get isWaiting(): boolean {
     const { machine, host } = this.parts;
-    if (machine.pending === null) return false;
+    if (machine.pending === null || this.olderSqlite !== null) return false;
     const isFounded =
       machine.version >= host.node.comparer.agreed.machine || machine.migrations.value.at(-1)?.refusal !== null;
     return machine.version === 0 || this.isNew || !isFounded;
+  }
+
+  override start(): void {
+    const { machine } = this.parts;
+    const versions = machine.sqliteVersions;
+    const noteDelay = (): void => {
+      const obstacle = this.olderSqlite;
+      const delay = obstacle && `migration ${machine.version + 1} waits, because ${obstacle}`;
+      if (delay === versions.delay) return;
+      versions.delay = delay;
+      this.review();
+    };
+    this.lifetime.add(versions.compared.subscribe(noteDelay));
   }
 
   act(lead: Lead): Promise<Delay | null> {
@@ -115,7 +128,10 @@ export class LegacyMember extends Member {
   private async logMigrations(lead: Lead): Promise<string | null> {
     const { machine } = this.parts;
     let reason: string | null = null;
-    while (machine.pending !== null && (reason = obstacleTo(machine.pending.migration, lead)) === null) {
+    while (
+      machine.pending !== null &&
+      (reason = obstacleTo(machine.pending.migration, lead) ?? this.olderSqlite) === null
+    ) {
       const { pending } = machine;
       await this.internals.whenFormat(EVOLUTION_FORMAT, limitsOf("upgrade", {}, CALL_MS, this.internals.clock));
       await this.propose(pending, { timeoutMs: CALL_MS }, { format: EVOLUTION_FORMAT });
@@ -131,6 +147,14 @@ export class LegacyMember extends Member {
     await this.waitWhile(() => machine.version < version && machine.pending !== null, limits);
     if (machine.version >= version) return;
     throw new ActionRefusedError(machine.conflict?.message ?? refusalOf(machine.version + 1, machine.refusal ?? ""));
+  }
+
+  /** Says whose SQLite may refuse the next migration, although that of others applies it. */
+  private get olderSqlite(): string | null {
+    const { machine } = this.parts;
+    return machine.pending !== null && machine.isOpen
+      ? machine.sqliteVersions.obstacleToUntried(machine.pending.text)
+      : null;
   }
 
   private isTransaction(command: unknown): boolean {

@@ -40,7 +40,7 @@ describeWithSqlite("a statement that only reads", () => {
       await expect(firstValueFrom(followed)).rejects.toThrow("has no time in a followed query");
   });
 
-  it.each(["sqlite_version()", "datetime('now', 'localtime')", "date('now')", "last_insert_rowid()"])(
+  it.each(["sqlite_version()", "datetime('now', 'localtime')", "date(lower('NOW'))", "last_insert_rowid()"])(
     "may use %s, which a write may not",
     async (call) => {
       using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);

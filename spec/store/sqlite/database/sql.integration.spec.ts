@@ -48,22 +48,10 @@ describeWithSqlite("the SQL of openDatabase", () => {
     ]);
   });
 
-  it("stores big integers, -0, half a surrogate pair and a buffer that changes later as openSqlite does", async () => {
+  it("stores big integers, -0 and a buffer that changes later as openSqlite does", async () => {
     const store = ({ sql }: Context) => {
       const bytes = Buffer.from("ab");
-      for (const value of [
-        2n ** 60n + 1n,
-        1n,
-        1,
-        -0,
-        Infinity,
-        NaN,
-        undefined,
-        "x\ud800",
-        "a\0b",
-        bytes,
-        Buffer.alloc(0),
-      ])
+      for (const value of [2n ** 60n + 1n, 1n, 1, -0, Infinity, NaN, undefined, "a\0b", bytes, Buffer.alloc(0)])
         sql`INSERT INTO notes (text) VALUES (${value})`;
       bytes.fill(0);
     };

@@ -1,0 +1,68 @@
+/**
+ * Text with half a surrogate pair, as `slice` leaves of an emoji. UTF-8 can't hold it, and each driver chooses other
+ * bytes, so it is replaced with U+FFFD before a statement runs or is logged.
+ */
+import { type Edit, edited, isNamedValues, type Lexeme, lexemesOf } from "../lexemes.js";
+
+/** Node.js 20 has these methods, but the types of ES2023 don't. */
+type Text = string & { isWellFormed(): boolean; toWellFormed(): string };
+
+const COMPARISONS: Readonly<Record<string, string>> = { "=": "IN", "==": "IN", "<>": "NOT IN", "!=": "NOT IN" };
+/** After these, a comma no longer separates the assignments of a `SET`. */
+const AFTER_ASSIGNMENTS = ["FROM", "WHERE", "RETURNING", "ORDER", "ON"];
+
+export function hasCutText(value: unknown): boolean {
+  if (typeof value === "string") return !(value as Text).isWellFormed();
+  return isNamedValues(value) && Object.values(value).some(hasCutText);
+}
+
+export function wellFormed<T>(value: T): T {
+  if (typeof value === "string") return (value as unknown as Text).toWellFormed() as T;
+  if (!isNamedValues(value)) return value;
+  return Object.fromEntries(Object.entries(value).map(([name, each]) => [name, wellFormed(each)])) as T;
+}
+
+/**
+ * Up to rxraft 0.4.0, better-sqlite3 12 stored such text as invalid UTF-8. The same text must still find those rows, so
+ * `name = ?` becomes `name IN (?, <the old bytes>)`. That uses the same indexes, and means the same to every driver.
+ */
+export function matchingOldRows(text: string, values: readonly unknown[]): string {
+  const lexemes = lexemesOf(text, values);
+  const edits: Edit[] = [];
+  const wordAt = (at: number): string => lexemes[at]?.word ?? "";
+  /** For the statement, and for each open parenthesis: what its commas separate. */
+  const lists: ("assignments" | "candidates" | "other")[] = ["other"];
+  for (const [at, lexeme] of lexemes.entries()) {
+    const { word, value, end } = lexeme;
+    const previous = wordAt(at - 1);
+    if (word === "(") lists.push(previous === "IN" ? "candidates" : "other");
+    else if (word === ")") lists.pop();
+    else if (word === "SET") lists.splice(-1, 1, "assignments");
+    else if (word === "SELECT" || (AFTER_ASSIGNMENTS.includes(word) && previous !== "DISTINCT"))
+      lists.splice(-1, 1, "other");
+    if (typeof value !== "string" || !hasCutText(value) || !endsOperand(lexemes[at + 1])) continue;
+
+    const both = `${text.slice(lexeme.at, end)}, CAST(x'${oldBytesOf(value)}' AS TEXT)`;
+    const comparison = COMPARISONS[previous];
+    const isAssigned =
+      lists.at(-1) === "assignments" && /^(SET|,|\()$/.test(wordAt(at - (wordAt(at - 2) === ")" ? 4 : 3)));
+    if (comparison !== undefined && !isAssigned)
+      edits.push({ at: (lexemes[at - 1] as Lexeme).at, end, text: ` ${comparison} (${both})` });
+    else if (lists.at(-1) === "candidates" && /^[(,][,)]$/.test(previous + wordAt(at + 1)))
+      edits.push({ at: lexeme.at, end, text: both });
+  }
+  return edited(text, edits);
+}
+
+/** False before an operator that may bind more tightly than `=`. */
+function endsOperand(next: Lexeme | undefined): boolean {
+  return next === undefined || (next.kind === "word" ? next.word !== "COLLATE" : /^[,);]$/.test(next.word));
+}
+
+/** In hexadecimal. The half is encoded as if it were a character. */
+function oldBytesOf(text: string): string {
+  const ofHalf = (code: number): Buffer => Buffer.of(0xed, 0x80 | ((code >> 6) & 0x3f), 0x80 | (code & 0x3f));
+  return text.replace(/(\p{Surrogate})|\P{Surrogate}{1,4096}/gu, (part, half: string | undefined) =>
+    (half === undefined ? Buffer.from(part) : ofHalf(half.charCodeAt(0))).toString("hex"),
+  );
+}

@@ -1,0 +1,82 @@
+/** The tokens of a statement, with their values. `tokensOf` is coarser, and must stay so, because logged entries depend on it. */
+import { fieldsOf } from "../../base/fields.js";
+
+export interface Lexeme {
+  readonly kind: (typeof KINDS)[number];
+  /** In capitals. */
+  readonly word: string;
+  readonly at: number;
+  readonly end: number;
+  /** Of a string, or of a parameter. */
+  value?: unknown;
+}
+
+/** Replaces a part of a statement. */
+export interface Edit extends Pick<Lexeme, "at" | "end"> {
+  readonly text: string;
+}
+
+const KINDS = ["string", "constant", "quoted", "parameter", "word", "sign"] as const;
+
+const LEXEME = new RegExp(
+  [
+    /[ \t\n\f\r\ufeff]+|--[^\n]*|\/\*.*?(?:\*\/|$)/,
+    /(?<string>(?:'[^']*')+)/,
+    /(?<constant>x'[^']*'|(?:0x[\da-f_]+|(?:\d[\d_]*(?:\.[\d_]*)?|\.\d+)(?:e[+-]?\d+)?)(?!\w))/,
+    /(?<quoted>(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\])/,
+    /(?<parameter>\?\d*|[:@$][\w$\u0080-\uffff]+)/,
+    /(?<word>[a-z_\u0080-\uffff][\w$\u0080-\uffff]*)/,
+    /(?<sign>\w+|->>?|[<>=!]=|<>|<<|>>|\|\||.)/,
+  ]
+    .map(({ source }) => source)
+    .join("|"),
+  "gisy",
+);
+
+/** A lexeme takes about 100 bytes, so a longer statement could fill the heap. */
+const MAX_LEXEMES = 200_000;
+
+/** Returns none for a statement that has too many. @param values as the driver takes them. */
+export function lexemesOf(text: string, values: readonly unknown[] = []): Lexeme[] {
+  const lexemes: Lexeme[] = [];
+  for (const { 0: source, index: at, groups = {} } of text.matchAll(LEXEME)) {
+    const kind = KINDS.find((each) => groups[each] !== undefined);
+    if (kind === undefined) continue;
+    const value = kind === "string" ? source.slice(1, -1).replaceAll("''", "'") : undefined;
+    if (lexemes.push({ kind, word: source.toUpperCase(), at, end: at + source.length, value }) > MAX_LEXEMES) return [];
+  }
+  if (values.length > 0) bind(text, lexemes, values);
+  return lexemes;
+}
+
+/** @param edits in the order of the text. */
+export function edited(text: string, edits: readonly Edit[]): string {
+  const pieces = edits.map((edit, at) => text.slice(edits[at - 1]?.end ?? 0, edit.at) + edit.text);
+  return pieces.join("") + text.slice(edits.at(-1)?.end ?? 0);
+}
+
+/** True for the object that has the values of the named parameters. */
+export function isNamedValues(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value !== null && !ArrayBuffer.isView(value);
+}
+
+/** SQLite numbers the parameters. The driver gives the values without a name to the numbers that have none. */
+function bind(text: string, lexemes: readonly Lexeme[], values: readonly unknown[]): void {
+  const [named, unnamed] = [fieldsOf(values.find(isNamedValues)), values.filter((value) => !isNamedValues(value))];
+  const numbersByName = new Map<string, number>();
+  const numbers = new Map<Lexeme, number>();
+  const bound = new Map<number, unknown>();
+  let highest = 0;
+  for (const lexeme of lexemes.filter(({ kind }) => kind === "parameter")) {
+    const name = text.slice(lexeme.at, lexeme.end);
+    const number = /^\?\d/.test(name) ? Number(name.slice(1)) : (numbersByName.get(name) ?? highest + 1);
+    highest = Math.max(highest, number);
+    numbers.set(lexeme, number);
+    if (name === "?" || bound.has(number)) continue;
+    numbersByName.set(name, number);
+    bound.set(number, named[name.slice(1)]);
+  }
+  for (let [number, used] = [1, 0]; used < unnamed.length; number += 1)
+    if (!bound.has(number)) bound.set(number, unnamed[used++]);
+  for (const [lexeme, number] of numbers) lexeme.value = bound.get(number);
+}

@@ -1,0 +1,120 @@
+import { d1Of, TransactionRefusedError } from "../../../../lib/open/sqlite/index.js";
+import { openTestDatabases } from "../../../../lib/testing/index.js";
+import { clusters } from "../members.js";
+import { describeWithSqlite } from "../support.js";
+import { execute } from "./support.js";
+
+const TABLES = `
+  CREATE TABLE teams (id INTEGER PRIMARY KEY);
+  CREATE TABLE audit (what);
+  CREATE TABLE users (n, at DEFAULT CURRENT_TIMESTAMP, key DEFAULT (randomblob(8)), team REFERENCES teams);
+  INSERT INTO users (n) VALUES (0);`;
+const CHECK = "CREATE TABLE events (at CHECK (datetime(at) IS NOT NULL));";
+const VIEW = "CREATE VIEW clock AS SELECT datetime('now') AS at, 1 AS one;";
+const UPDATE = "UPDATE users SET n = n + 1";
+const trigger = (value: string) =>
+  `CREATE TRIGGER t AFTER UPDATE OF n ON users BEGIN UPDATE users SET at = ${value}; END;`;
+const AUDITED = trigger("(SELECT what FROM audit)");
+
+const open = (...migrations: string[]) => openTestDatabases({ ids: ["a"], migrations, transactions: { execute } });
+
+/** The only row of this database is from a migration, but has been updated. */
+async function inUse(first: string, ...later: string[]) {
+  const test = await open(TABLES + first);
+  await test.member("a").run("execute", UPDATE);
+  await test.restart("a", { migrations: [TABLES + first, ...later] });
+  return test;
+}
+
+describeWithSqlite("a migration that would stop writes", () => {
+  const { warnings } = clusters();
+
+  it.each([
+    ["the trigger t has 'now'", trigger("datetime('now')"), CHECK],
+    ["the trigger t has 'now'", trigger(`"datetime"(coalesce(new.team, 'NOW'))`), CHECK],
+    ["the view clock has 'now'", VIEW + trigger("(SELECT at FROM clock)"), CHECK],
+    ["the trigger t has 'localtime'", "", trigger("datetime(abs(new.n), 'localtime')")],
+  ])("is refused, and says: %s", async (reason, first, second) => {
+    await using test = await inUse(first, second);
+    const migrated = test.member("a").migrate(2);
+    await expect(migrated).rejects.toThrow(TransactionRefusedError);
+    await expect(migrated).rejects.toThrow(reason);
+    await (await test.restart("a", { migrations: [TABLES + first] })).run("execute", UPDATE);
+  });
+
+  it.each([
+    ["another function", trigger("date('now')"), [CHECK]],
+    ["a text that is only compared", trigger("datetime(nullif(new.at, 'now'), 'subsec')"), [CHECK]],
+    [
+      "a rebuild",
+      AUDITED,
+      ["DROP TABLE audit; DROP TABLE teams; CREATE TABLE Audit (what); CREATE TABLE Teams (id PRIMARY KEY)"],
+    ],
+    ["a table that the next migration brings", AUDITED, ["DROP TABLE audit", "CREATE TABLE audit (what)"]],
+    ["a generated column", AUDITED, ["ALTER TABLE users ADD twice AS (2 * n)"]],
+    ["a fault that was there before", "CREATE TRIGGER d AFTER DELETE ON users BEGIN SELECT typo; END", [CHECK]],
+    ["a writable view", VIEW, ["CREATE TRIGGER v INSTEAD OF INSERT ON clock BEGIN SELECT 1; END"]],
+    [
+      "a full-text index",
+      "",
+      [
+        "CREATE VIRTUAL TABLE f USING fts5(n); CREATE TRIGGER t AFTER UPDATE ON users BEGIN DELETE FROM f; INSERT INTO f VALUES (random()); END",
+      ],
+    ],
+  ])("is not seen in %s", async (_, first, later) => {
+    await using test = await inUse(first, ...later);
+    await test.member("a").run("execute", UPDATE);
+    expect(warnings).toEqual([]);
+  });
+
+  it.each([
+    ["no such table: main.audit", AUDITED, "DROP TABLE audit"],
+    ["no such column: new.typo", "", trigger("new.typo")],
+    ["changes() differs", "", trigger("changes()")],
+    ["can't use raft_migrations", "", trigger("(SELECT count(*) FROM raft_migrations)")],
+    ["the missing table teams", "", "DROP TABLE teams"],
+  ])("is warned of if the application may not need them: %s", async (reason, first, second) => {
+    await using test = await inUse(first, second);
+    await test.member("a").run("execute", "SELECT 1");
+    expect(warnings).toEqual([expect.stringMatching(/^RXRAFT_SQL_HAZARD: after migration 2, \w+ fails on users/)]);
+    expect(warnings[0]).toContain(reason);
+  });
+
+  it("is only warned of if no trigger uses the time of a view", async () => {
+    await using test = await inUse(VIEW + trigger("(SELECT one FROM clock)"), CHECK);
+    await test.member("a").run("execute", UPDATE);
+    expect(warnings).toEqual([expect.stringContaining("RXRAFT_SQL_HAZARD: after migration 2, the view clock")]);
+  });
+
+  it("is only warned of in a new cluster, whose rows depend on time and chance", async () => {
+    const first = TABLES + trigger("datetime('now')");
+    await using test = await open(first);
+    await test.advance(5_000);
+    const db = await test.restart("a", { migrations: [first, CHECK] });
+    await db.run("execute", "DELETE FROM users");
+    expect(warnings).toEqual([expect.stringMatching(/^RXRAFT_SQL_HAZARD: the trigger t has 'now'/)]);
+  });
+});
+
+describeWithSqlite("after a check has begun to use a date function", () => {
+  it.each([
+    ["datetime('now')", [], "datetime()"],
+    ["datetime(?, '+1 day')", ["now"], "datetime(datetime(), '+1 day')"],
+    ["datetime(coalesce(?, 'now'))", [null], "datetime()"],
+    ["datetime(CASE WHEN 'now' = ? THEN 'now' END)", ["now"], "datetime()"],
+    ["datetime('subsec')", [], "strftime('%F %H:%M:%f')"],
+  ])("a statement can still write %s", async (value, values, expected) => {
+    await using test = await openTestDatabases({ migrations: [CHECK], transactions: {} });
+    const statement = d1Of(test.member("a")).prepare(
+      `INSERT INTO events VALUES (${value}) RETURNING ${expected} AS at`,
+    );
+    const { results } = await statement.bind(...values).all();
+    for (const db of test.members) expect(await db.read((sql) => sql`SELECT at FROM events`)).toEqual(results);
+  });
+
+  it("the check still can't read the clock", async () => {
+    await using test = await open(CHECK);
+    const written = d1Of(test.member("a")).prepare("INSERT INTO events VALUES (datetime(?1)), (?1)").bind("now").run();
+    await expect(written).rejects.toThrow(TransactionRefusedError);
+  });
+});
