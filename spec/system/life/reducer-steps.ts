@@ -17,7 +17,7 @@ export class ReducerSteps {
   async editCarelessly(): Promise<void> {
     const { service, users, patience } = this;
     await users.customers.place();
-    await service.caughtUp("a");
+    await users.ordersOf("a");
     const { applied } = await service.metricsOf("a");
     await patience.until(async () =>
       expect((await service.metricsOf("a")).comparison?.equalIndex).toBeGreaterThanOrEqual(applied.index),

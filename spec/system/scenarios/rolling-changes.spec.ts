@@ -96,7 +96,10 @@ describe("session limits that differ between nodes", () => {
 });
 
 describe("two versions of a reducer", () => {
+  let warnings: Disposable;
+  afterEach(() => warnings[Symbol.dispose]());
   beforeEach(async () => {
+    warnings = catchWarnings(/RXRAFT_VERSION_OF_MISSING/);
     for (const id of IDS) await start(id, { version: 1 });
     await during(store("a").dispatch("o"));
   });

@@ -155,6 +155,7 @@ describe("the version of a reducer", () => {
   });
 
   it("starts at the version that all founders have", async () => {
+    using _warnings = catchWarnings(/RXRAFT_VERSION_OF_MISSING/);
     await found({ a: { version: 3 }, b: { version: 2 }, c: { version: 4 } });
     expect(store("b").metrics.value.membership).toMatchObject({ committedIndex: 1 });
     expect(agreed("b")).toEqual({ machine: 2, format: FORMAT });
