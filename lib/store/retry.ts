@@ -18,6 +18,7 @@ import { internalsOf } from "../events/internals.js";
 import type { ServerMetrics } from "../events/metrics.js";
 import type { ObservedNode } from "../events/operators.js";
 import type { RaftNode } from "../node/raft-node.js";
+import { type AttemptOptions, CALLER_LIMIT_MS, TrialTimeoutError } from "./caller-limit.js";
 
 export type RetriedNode = Pick<ObservedNode, "metrics"> & Pick<RaftNode<never, unknown>, "serverMetrics">;
 
@@ -90,6 +91,7 @@ export class Retrier {
           this.noteSuccess();
           return { result, isUncertain: uncertain !== null };
         } catch (error) {
+          if (error instanceof TrialTimeoutError && uncertain === null) throw error;
           this.lastError = lastError = error;
           if (error instanceof ProposalIndeterminateError) uncertain = error;
           else if (limits.signal?.aborted !== true && !this.isTemporary(error, uncertain !== null))
@@ -138,9 +140,9 @@ export class Retrier {
   }
 
   private async attempt<T>(
-    call: (options: CallOptions) => Promise<T>,
+    call: (options: AttemptOptions) => Promise<T>,
     timeoutMs: number,
-    { deadline, signal }: Limits,
+    { deadline, signal, timeoutMs: wholeMs }: Limits,
   ): Promise<T> {
     const interruption = new Interruption();
     const interrupt = (): void => interruption.abort(new NotLeaderError(null, null));
@@ -151,6 +153,7 @@ export class Retrier {
     try {
       return await call({
         timeoutMs: Math.min(timeoutMs, leftMs),
+        [CALLER_LIMIT_MS]: wholeMs,
         ...(mayLast === true && { commitTimeoutMs: leftMs }),
         signal: interruption,
       });

@@ -1,5 +1,6 @@
 import { ActionRefusedError, ConfigError, EncodingError, KeyReusedError, ResultLostError } from "../../base/errors.js";
 import { isCount } from "../../base/fields.js";
+import { TrialTimeoutError } from "../../store/caller-limit.js";
 import { isName } from "../../store/coordination/fields.js";
 import { withoutOuterTransaction } from "../../store/sqlite/plain/parse.js";
 import type { PlainSql, StatementResult } from "../../store/sqlite/plain-sql.js";
@@ -136,6 +137,13 @@ function valueOf(value: unknown): SqlValue {
 function asProblem(error: unknown): never {
   if (error instanceof ActionRefusedError || error instanceof EncodingError)
     throw new HttpProblem(409, "sql_failed", `${cut(error.message, SQL_LIMITS.messageLength)}; nothing was changed`);
+  // The usual answer to a timeout asks for a retry, which would block the next member.
+  if (error instanceof TrialTimeoutError)
+    throw new HttpProblem(
+      409,
+      "sql_failed",
+      `the statements ran for ${error.trialMs} ms, longer than their time limit, so they were rolled back; nothing was changed. Split them, or allow more than twice that time with --timeout-s (timeoutMs in a request)`,
+    );
   if (error instanceof KeyReusedError)
     throw new HttpProblem(
       409,

@@ -98,8 +98,7 @@ export class RemoteSession {
         const opened = await this.#session(caller, limits);
         if ("handle" in opened) return await this.#deliverIn(opened, action, caller, limits, onDoubt);
         // Other credentials may have more rights. And a call gives up at its own deadline, not at that of the opening.
-        const { error } = opened;
-        if (opened.bearer === caller.identity?.bearer && judge(error) !== "again") throw error;
+        if (opened.bearer === caller.identity?.bearer && judge(opened.error) !== "again") throw opened.error;
       }
     } finally {
       this.#calls -= 1;
@@ -149,9 +148,19 @@ export class RemoteSession {
     const { handle, wills, window } = own;
     const { session, secret, owner } = handle;
     const sequence = window.take() ?? (await window.waiting.wait(limits));
-    const flags = { isRenewing: true, isRepeat: false };
-    // The spreads come last, because a field after a leading spread gives each object a hidden class of its own.
-    const request = { session, secret, user: owner.user, sequence, ackedThrough: 0, version, ...flags, ...call };
+    // The spread comes last, because a field after a leading spread gives each object a hidden class of its own.
+    const request = {
+      session,
+      secret,
+      user: owner.user,
+      sequence,
+      ackedThrough: 0,
+      version,
+      isRenewing: true,
+      isRepeat: false,
+      limitMs: limits.timeoutMs,
+      ...call,
+    };
     const identify: Identify = () => {
       const identity = caller.identifyAttempt();
       if (!isPromise(identity) && !this.#order.isBusy) return identity;
@@ -243,7 +252,7 @@ export class RemoteSession {
     const attemptOnce = (attempt: Attempt): Promise<Reply<"open">> => {
       usedAt = momentOf(clock);
       return links
-        .call("open", request, { ...attempt, identify, deadline: limits.deadline }, onDoubt)
+        .call("open", request, { deadline: limits.deadline, identify, ...attempt }, onDoubt)
         .catch((error: unknown) => {
           this.#openingProblem = diagnosisOf(error);
           throw error;
@@ -261,8 +270,8 @@ export class RemoteSession {
   #retryUntil<T>(attemptOnce: (attempt: Attempt) => Promise<T>, limits: Limits, policy: RetryPolicy): Promise<T> {
     const counted = (attempt: Attempt): Promise<T> => {
       const result = attemptOnce(attempt);
-      const count = (error?: unknown): unknown => isLoginChanged(error) || (this.delays += 1);
-      result.then(() => count(), count);
+      const count = (outcome: unknown): unknown => isLoginChanged(outcome) || (this.delays += 1);
+      result.then(count, count);
       return result;
     };
     const { clock, random } = this.parts;

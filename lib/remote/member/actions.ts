@@ -65,7 +65,7 @@ export class Actions {
       throw new AccessError("forbidden", "this client may not dispatch this action");
     try {
       const earlier = call.isRepeat === true ? await this.recallInOrder(call, limits) : null;
-      const result = earlier ?? (await this.propose(this.commandOf(call, action, rights.user), limits));
+      const result = earlier ?? (await this.propose(this.commandOf(call, action, rights.user), limits, call.limitMs));
       // The action had no effect, and will find room once its client has the answers to the earlier ones.
       if (result.type === "refused" && result.reason === "beyondWindow")
         throw new OverloadedError("the table of results", Infinity);
@@ -153,13 +153,17 @@ export class Actions {
     return { type: "command", session, sequence, ackedThrough, command: this.served.commandOf(action, user), terms };
   }
 
-  private async propose(command: Partial<SessionCommand<unknown>>, limits: Limits): Promise<LoggedResult<Reduced>> {
+  private async propose(
+    command: Partial<SessionCommand<unknown>>,
+    limits: Limits,
+    callerLimitMs?: number,
+  ): Promise<LoggedResult<Reduced>> {
     const agreed = this.coordinationService.node.metrics.value.versions?.agreed.format ?? 0;
     const isNewest = command.type === "command" && agreed >= PROTOTYPE_FORMAT;
     const format = isNewest ? PROTOTYPE_FORMAT : COORDINATION_FORMAT;
     // A spread before new fields would give each command a hidden class of its own.
     const stamped = Object.assign({}, command, { wallTime: this.coordinationService.clock.wallTime(), format });
-    return (await this.coordinationService.propose<LoggedResult<Reduced>>(stamped, limits)).value;
+    return (await this.coordinationService.propose<LoggedResult<Reduced>>(stamped, limits, callerLimitMs)).value;
   }
 }
 

@@ -70,6 +70,8 @@ export interface DispatchRequest extends OfSession, CallFields, Conditions {
   readonly version: number;
   /** True if the client calls `stay` while its session has wills. */
   readonly isRenewing?: boolean;
+  /** The time limit of the whole call, with all its attempts. Clients up to 0.4.0 send none. */
+  readonly limitMs?: number;
   /** Numbers the actions whose requests are under way side by side. An action that is sent again gets a new number. */
   readonly ticket?: number;
 }

@@ -10,6 +10,7 @@ import {
 } from "../../base/errors.js";
 import { COORDINATION_FORMAT, COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
+import { CALLER_LIMIT_MS } from "../caller-limit.js";
 import { type Clock, systemClock } from "../../base/ports.js";
 import { within } from "../../base/waits.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -205,11 +206,12 @@ export class CoordinationService {
   }
 
   /** Proposes a command of `COORDINATION_FORMAT`, once the cluster has agreed on that format. */
-  async propose<R>(command: object, limits: Limits): Promise<Applied<R>> {
+  async propose<R>(command: object, limits: Limits, callerLimitMs?: number): Promise<Applied<R>> {
     const agreeing = this.whenReady(limits);
     if (agreeing !== null) await agreeing;
     const { deadline, signal } = limits;
-    const options = { timeoutMs: Math.max(1, Math.round(deadline - this.clock.now())), traceparent: null };
+    const timeoutMs = Math.max(1, Math.round(deadline - this.clock.now()));
+    const options = { timeoutMs, traceparent: null, [CALLER_LIMIT_MS]: callerLimitMs };
     return this.node.propose(command as never, signal ? { signal, ...options } : options) as Promise<Applied<R>>;
   }
 

@@ -8,6 +8,7 @@ import {
 import { fieldsOf } from "../../../base/fields.js";
 import type { Clock } from "../../../base/ports.js";
 import { invariant, InvariantError } from "../../../core/invariant.js";
+import { TrialTimeoutError } from "../../caller-limit.js";
 import { type Basis, isStale } from "../../sessions/basis.js";
 import type { Host } from "../../sessions/hosting.js";
 import type { SqliteMachine } from "../machine.js";
@@ -65,6 +66,8 @@ type Outcome = { readonly applied: Applied<unknown>; readonly attempt: Attempt }
 /** The work items of one trial, and their entries. */
 export class Round {
   readonly attempts: Attempt[] = [];
+  /** Above 0 if the last entry is from an earlier trial, which took so long. This trial lacks its writes, and must end. */
+  reusedMs = 0;
 
   constructor(
     private readonly parts: RoundParts,
@@ -93,14 +96,15 @@ export class Round {
       } catch (thrown) {
         if (thrown instanceof InvariantError) throw thrown;
         const error = machine.noted(thrown);
-        if (!isSpeculative) return pending.reject(error);
+        if (!isSpeculative || (error instanceof TrialTimeoutError && earlier === undefined))
+          return pending.reject(error);
         // No verdict would confirm this error, and rows that never commit may have caused it.
         pending.needsAppliedState = true;
         if (earlier === undefined) queue.putBack([pending]); // otherwise the earlier attempt still owns the item
         return;
       }
       if (envelope.type === "command") answered.add(nameOf(envelope));
-    } while (trial.takesMore && attempts.length < FULL_ROUND.items && clock.now() < endAt);
+    } while (this.reusedMs === 0 && trial.takesMore && attempts.length < FULL_ROUND.items && clock.now() < endAt);
   }
 
   /** Settles the items, except those whose entries are stale. Resolves with these. The round must not be empty. */
@@ -120,7 +124,11 @@ export class Round {
 
   /** Adds the item's entry to the round, and returns the head after it. */
   private tryItem(pending: Pending, earlier: Attempt | undefined, trial: Trial, after: string): string {
-    const tried = this.parts.slowWork.run(pending.item, () => pending.item.run(trial));
+    const { slowWork } = this.parts;
+    const { item } = pending;
+    const kept = slowWork.keptTrial(item, after);
+    const tried = kept === null ? slowWork.run(item, after, () => item.run(trial)) : item.run(trial, kept.tried);
+    this.reusedMs = kept?.ms ?? 0;
     if (tried === null) {
       pending.resolve(null);
       return after;
@@ -184,6 +192,7 @@ export class Round {
     const { pending } = attempt;
     attempt.state = "decided";
     if ("applied" in outcome) {
+      this.parts.slowWork.forget(attempt.entry);
       if (isStale(outcome.applied.value)) return pending;
       this.noteException(outcome.attempt, outcome.applied);
       pending.resolve(outcome.applied);

@@ -16,12 +16,14 @@ export interface WorkItem {
   readonly limits: Limits;
   /** After this time, an entry that has not reached the log counts as lost. Default: the whole time limit. */
   readonly attemptMs?: number;
+  /** See `AttemptOptions`. Migrations, timers and wills have no caller. */
+  readonly callerLimitMs?: number | undefined;
   readonly traceparent: string | null;
   readonly bytes: number;
   /** True for a migration, which must begin its trial. */
   readonly isAlone?: boolean;
-  /** Returns null if nothing is left to do. */
-  run(trial: Trial): Tried | null;
+  /** Returns null if nothing is left to do. @param kept what an earlier attempt at this call has given on the same state. */
+  run(trial: Trial, kept?: Tried): Tried | null;
 }
 
 export interface Pending {

@@ -2,7 +2,7 @@ import { placeholder, withLabel, type WorkLabel } from "../../../../lib/base/bus
 import { ProposalIndeterminateError } from "../../../../lib/index.js";
 import type { WorkItem } from "../../../../lib/store/sqlite/effects/work-queue.js";
 import { SlowWork } from "../../../../lib/store/sqlite/effects/slow-work.js";
-import { Trial } from "../../../../lib/store/sqlite/effects/trial.js";
+import { Trial, type Tried } from "../../../../lib/store/sqlite/effects/trial.js";
 import { WriterLine } from "../../../../lib/store/sqlite/effects/writer-line.js";
 import { openTestDatabases } from "../../../../lib/testing/index.js";
 import { describeWithSqlite } from "../support.js";
@@ -47,6 +47,8 @@ describe("slow work", () => {
   let now: number;
   let line: WriterLine;
   let work: SlowWork;
+  const TRIED = { entry: {} } as Tried;
+  const run = (item: WorkItem, ms = 0) => work.run(item, "head", () => ((now += ms), TRIED));
 
   beforeEach(() => {
     const clock = { now: () => now };
@@ -81,21 +83,21 @@ describe("slow work", () => {
   });
 
   it("gets a reservation until its transaction has been fast many times", () => {
-    work.run(call(1), () => (now += 4_000));
+    run(call(1), 4_000);
     expect([work.needsReservation(call(2)), work.reservationFor(call(2)).reservedMs]).toEqual([true, 10_000]);
-    for (let i = 0; i < 79; i += 1) work.run(call(2), () => (now += 1));
+    for (let i = 0; i < 79; i += 1) run(call(2), 1);
     expect(work.needsReservation(call(3))).toBe(true);
-    work.run(call(2), () => (now += 1));
+    run(call(2), 1);
     expect(work.needsReservation(call(3))).toBe(false);
   });
 
   it("is not begun again by another member while its notices come, and holds up no other call", () => {
-    work.run(call(1), () => (now += 4_000));
+    run(call(1), 4_000);
     work.note(noticeOf([7, 2]), true);
     expect([work.needsReservation(call(2)), line.waitsUntil()]).toEqual([false, null]);
-    expect(() => work.run(call(2), () => "tried")).toThrow(ProposalIndeterminateError);
-    expect(work.run(call(3), () => "tried")).toBe("tried");
+    expect(() => run(call(2))).toThrow(ProposalIndeterminateError);
+    expect(run(call(3))).toBe(TRIED);
     now += 2_000;
-    expect(work.run(call(2), () => "tried")).toBe("tried");
+    expect(run(call(2))).toBe(TRIED);
   });
 });

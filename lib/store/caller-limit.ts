@@ -1,0 +1,23 @@
+/** An attempt gets only a part of its call's time. A member of `openDatabase` must also know the whole; see `SlowWork`. */
+import type { CallOptions } from "../base/call.js";
+import { TimeoutError } from "../base/errors.js";
+
+/** A symbol, because a node of an older copy of rxraft refuses an option whose name it doesn't know. */
+export const CALLER_LIMIT_MS = Symbol("callerLimitMs");
+
+export interface AttemptOptions extends CallOptions {
+  /** The time limit that the caller has chosen. Clients up to 0.4.0 don't tell it. */
+  readonly [CALLER_LIMIT_MS]?: number | undefined;
+}
+
+/** The trial of a transaction alone has taken longer than its caller's whole limit. Users see a `TimeoutError`. */
+export class TrialTimeoutError extends TimeoutError {
+  constructor(
+    readonly trialMs: number,
+    limitMs: number,
+  ) {
+    super("dispatch", limitMs, {
+      diagnosis: `the transaction alone ran for ${trialMs} ms, so it was rolled back before it could block every member; split it, or allow more than twice that time with the timeoutMs of dispatch, or with requestTimeoutMs`,
+    });
+  }
+}
