@@ -204,7 +204,7 @@ export class RemoteSession {
 
   #session(caller: CallOwner, limits: Limits): Session | Promise<Session | FailedOpening> {
     const current = this.#current;
-    const isFresh = current !== null && msSince(current.handle.usedAt, this.parts.clock) < current.timeoutMs / 2;
+    const isFresh = current && msSince(current.handle.usedAt, this.parts.clock) < current.timeoutMs / 2;
     if (isFresh && !this.#isOpening) return current;
     const admitted = this.#waiting.wait(limits);
     if (!this.#isOpening && this.#waiting.length > 0) void this.#openForWaiting(caller, limits);
@@ -235,18 +235,13 @@ export class RemoteSession {
     const { links, clock, random, requestTimeoutMs, stopped } = this.parts;
     const secret = newSecret(random);
     const limits = limitsOf("openSession", { signal: stopped }, requestTimeoutMs, clock);
-    const { owner } = this;
     const current = this.#current;
-    if (
-      current !== null &&
-      (await current.wills.confirm(limits, identify, () => (this.delays += 1))) &&
-      this.#current !== null
-    ) {
+    if (current && (await current.wills.confirm(limits, identify, () => (this.delays += 1))) && this.#current) {
       this.delays += 1;
       return this.#current;
     }
     this.#current = null;
-    const request = { secret, user: owner.user, isRepeat: false };
+    const request = { secret, user: this.owner.user, isRepeat: false };
     const onDoubt = (error: unknown): void => void (request.isRepeat ||= isSlow(error));
     let usedAt = momentOf(clock);
     const attemptOnce = (attempt: Attempt): Promise<Reply<"open">> => {
@@ -262,7 +257,7 @@ export class RemoteSession {
     this.#latest = identity;
     if (opened.type !== "opened") throw errorOfMetaRefusal(opened, {}) ?? unexpected(opened);
     const window = new SequenceWindow(opened.maxResultsPerSession, clock, () => links.diagnose());
-    const handle = { session: opened.session, secret, owner, usedAt };
+    const handle = { session: opened.session, secret, owner: this.owner, usedAt };
     return { handle, wills: new RemoteWills(handle, this.parts), timeoutMs: opened.sessionTimeoutMs, window, calls: 0 };
   }
 
