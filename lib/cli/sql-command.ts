@@ -12,7 +12,7 @@ import { readBytes } from "./text-file.js";
 const MAX_CELL_LENGTH = 500;
 const MAX_COLUMN_WIDTH = 60;
 /** A quoted text or name, a comment, or a carriage return outside these. */
-const QUOTED_OR_RETURN = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\r\n]*|\/\*.*?\*\/|(\r\n?)/gs;
+const QUOTED_OR_RETURN = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]?|--[^\r\n]*|\/\*.*?(?:\*\/|$)|(\r\n?)/gs;
 
 export const sqlCommand: ClientCommand = {
   name: "sql",
@@ -31,8 +31,7 @@ A statement blocks its member while it runs, and Ctrl-C doesn't end it.
   run: async (context) => {
     const { flags, terminal, notes } = context;
     const limit = Math.min(flags.limit ?? SQL_LIMITS.defaultRows, SQL_LIMITS.rows);
-    // SQLite ends a comment only at a line feed, so one before a lone carriage return could swallow a WHERE.
-    const sql = (await inputOf(context)).replace(QUOTED_OR_RETURN, (token, end) => (end === undefined ? token : "\n"));
+    const sql = withLineFeeds(await inputOf(context));
     const answer = await send(context, { sql, limit, write: flags.write === true, key: flags.key ?? randomUUID() });
     print(context, answer, () => linesOf(answer, terminal.style));
     for (const note of new Set(answer.results.flatMap((result) => notesOn(result, limit, flags.json === true))))
@@ -56,6 +55,20 @@ async function inputOf(context: ClientContext): Promise<string> {
   } catch {
     throw new CliError(`${isFile ? file : "the input"} is not text in UTF-8 or UTF-16; save it as UTF-8`, EXIT.usage);
   }
+}
+
+/** SQLite ends a comment only at a line feed, so one before a lone carriage return could swallow a WHERE. */
+function withLineFeeds(sql: string): string {
+  const lines: string[] = [];
+  let start = 0;
+  // `replace` would hold all matches at once.
+  for (const { 1: end, index } of sql.matchAll(QUOTED_OR_RETURN)) {
+    if (end === undefined) continue;
+    lines.push(sql.slice(start, index));
+    start = index + end.length;
+  }
+  lines.push(sql.slice(start));
+  return lines.join("\n");
 }
 
 /** Even a read is not repeated on another member once it may have begun, because it may never end. */

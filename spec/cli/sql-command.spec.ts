@@ -10,6 +10,8 @@ import { ConfigError } from "../../lib/index.js";
 import { d1Of } from "../../lib/open/sqlite/index.js";
 import { opsHandler, type OpsOptions } from "../../lib/ops/http/index.js";
 import type { SqlAnswer } from "../../lib/ops/http/sql-route.js";
+import { Trial } from "../../lib/store/sqlite/effects/trial.js";
+import { TrialTimeoutError } from "../../lib/store/caller-limit.js";
 import { openTestDatabases } from "../../lib/testing/index.js";
 import { NOTES, texts } from "../store/sqlite/database/support.js";
 import { describeWithSqlite, scratchDirectories } from "../store/sqlite/support.js";
@@ -52,6 +54,7 @@ describeWithSqlite("rxraft sql", () => {
     await serve({ sql: "write" });
   });
   afterEach(() => {
+    jest.restoreAllMocks();
     command.close();
     for (const server of servers.splice(0)) server.close().closeAllConnections();
   });
@@ -62,6 +65,43 @@ describeWithSqlite("rxraft sql", () => {
       code: EXIT.ok,
       out: "id  text\n1   milk\n2   tea\n(2 rows)\n\ntext\n(0 rows)\n",
     });
+  });
+
+  it("says how to allow more time after a slow write was rolled back, and asks no other member", async () => {
+    endpoints.push(await listen(handlerOf({ sql: "write" }, "b")));
+    const trials = jest.spyOn(Trial.prototype, "batch").mockImplementation(() => {
+      throw new TrialTimeoutError(4_200, 4_000);
+    });
+    expect(await sql("DELETE FROM notes", { write: true })).toMatchObject(
+      failed(/ran for 4200 ms.*nothing was changed.*--timeout-s/),
+    );
+    expect(trials).toHaveBeenCalledTimes(1);
+  });
+
+  it.each([
+    "SELECT text, id, id FROM notes ORDER BY text DESC -- the end",
+    "SELECT max(id), text FROM notes /* the end",
+    "SELECT id FROM notes UNION ALL SELECT '01' UNION ALL SELECT 1.5 ORDER BY 1 DESC",
+    "SELECT CAST(id AS TEXT) FROM notes UNION ALL SELECT 7",
+    "SELECT CAST(id AS REAL) FROM notes UNION SELECT '7'",
+    "VALUES (1, 'a'), ('2', NULL)",
+    "WITH notes(c0) AS (SELECT 5) SELECT *, row_number() OVER () FROM notes",
+    "UPDATE notes SET id = id RETURNING *, substr(text, 1, 2) AS short, /* all */ *, id n -- the end",
+    "UPDATE notes SET id = id RETURNING (SELECT id FROM notes ORDER BY 1 LIMIT 1), text ORDER BY id DESC LIMIT 1",
+  ])("gives the same rows as a binding, although it measures them: %s", async (text) => {
+    const [columns, ...rows] = await d1Of(cluster.member("a")).prepare(text).raw({ columnNames: true });
+    expect((await json(text, { write: true })).results).toMatchObject([{ columns, rows, hasMore: false }]);
+  });
+
+  it("does not round a large integer below a REAL in a union", async () => {
+    const { results } = await json("SELECT real FROM (SELECT CAST(1 AS REAL) real) UNION ALL SELECT 9007199254740993");
+    expect(results[0]?.rows).toEqual([[1], [{ number: "9007199254740993" }]]);
+  });
+
+  it("returns the random values that every member has written", async () => {
+    const update = "UPDATE notes SET text = hex(randomblob(8)) RETURNING text, hex(random())";
+    const { results } = await json(update, { write: true });
+    expect(results[0]?.rows.map(([text]) => text)).toEqual(await rows());
   });
 
   it("prints every kind of value without loss", async () => {

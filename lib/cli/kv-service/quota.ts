@@ -1,8 +1,8 @@
 import { totalmem } from "node:os";
-import { getHeapStatistics } from "node:v8";
 import { HttpProblem } from "../../ops/http/exchange.js";
 import { overloaded } from "../../ops/http/limits.js";
 import type { Reading } from "../../ops/telemetry/instruments.js";
+import { maxHeapBytes } from "../../store/heap-limit.js";
 import { footprintOf, type KvMachine } from "./kv-machine.js";
 
 /**
@@ -115,16 +115,6 @@ const OWN_HEAP_BYTES = 64 * MIB;
  */
 export function defaultQuotaBytes(heapBytes = maxHeapBytes(), memoryBytes = maxMemoryBytes()): number {
   return Math.max(MIB, Math.floor(Math.min((heapBytes - OWN_HEAP_BYTES) / 4, memoryBytes / 8)));
-}
-
-/**
- * The room for objects that live long. V8's own figure includes the young generation, which is most of a heap that
- * `--max-old-space-size` has made small.
- */
-function maxHeapBytes(): number {
-  const flags = [process.env["NODE_OPTIONS"] ?? "", ...process.execArgv].join(" ");
-  const oldMib = Number([...flags.matchAll(/--max[-_]old[-_]space[-_]size=(\d+)/g)].at(-1)?.[1]);
-  return Math.min(getHeapStatistics().heap_size_limit, oldMib > 0 ? oldMib * MIB : Infinity);
 }
 
 /** The memory of the container or the machine. Without a limit, `constrainedMemory` is 0, undefined or 2^64. */

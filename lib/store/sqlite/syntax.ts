@@ -44,6 +44,7 @@ export function splitScript(script: string): string[] {
     // The body of a trigger has statements of its own.
     if (word === ";" && (!isTrigger || words.slice(-2).join("") === ";END")) endAt(at);
     else if (words.push(word) <= 3) isTrigger ||= TRIGGER.test(words.join(" "));
+    else if (words.length > 5) words.shift(); // from here on, only the last two matter
   }
   endAt(script.length);
   return statements;
@@ -78,12 +79,26 @@ export function normalized(text: string): string {
   return kept.join(" ");
 }
 
-/** The tokens of a text, in capitals. */
+export function hasWord(text: string, isWanted: (word: string) => boolean): boolean {
+  for (const word of wordsOf(text)) if (isWanted(word)) return true;
+  return false;
+}
+
+/** The tokens of a text, in capitals. Plain SQL may have millions, so don't collect them. */
 export function* wordsOf(text: string): Generator<string> {
   for (const { word } of tokensOf(text)) yield word;
 }
 
 export function* tokensOf(text: string): Generator<{ readonly word: string; readonly at: number }> {
-  for (const { 0: token, index: at, groups } of text.matchAll(TOKENS))
-    if (groups?.["space"] === undefined) yield { word: token.toUpperCase(), at };
+  const pattern = new RegExp(TOKENS);
+  let lastBracket: number | undefined;
+  for (let at = 0; at < text.length;) {
+    // The pattern would search the rest of the text for each bracket that is never closed.
+    const isUnclosed = text[at] === "[" && at > (lastBracket ??= text.lastIndexOf("]"));
+    pattern.lastIndex = at;
+    const match = isUnclosed ? null : pattern.exec(text);
+    const token = match?.[0] ?? "[";
+    if (match?.groups?.["space"] === undefined) yield { word: token.toUpperCase(), at };
+    at += token.length;
+  }
 }

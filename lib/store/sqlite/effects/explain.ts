@@ -28,6 +28,8 @@ type Step = { readonly opcode: string; readonly p4: string | null } & Readonly<
 /** The flag of `p5` which says that `p2` is a register, and no page. */
 const P2_IS_REGISTER = 0x10;
 
+const ON_TABLES: ReadonlySet<string> = new Set(["OpenRead", "ReopenIdx", "OpenWrite", "Clear", "VOpen", "VUpdate"]);
+
 /** Knows one schema on one connection. */
 export class Explainer {
   /** By the root page of the table, and of each of its indexes. */
@@ -54,7 +56,7 @@ export class Explainer {
   }
 
   useOf(text: string, values: readonly unknown[] = []): TableUse {
-    const steps = this.db.prepare<unknown[], Step>(`EXPLAIN ${text}`).all(...values);
+    const steps = this.stepsOnTables(text, values);
     const stepsOf = (...opcodes: string[]): Step[] => steps.filter(({ opcode }) => opcodes.includes(opcode));
     const tablesOf = (some: readonly Step[], page: "p1" | "p2"): Table[] =>
       some.flatMap((step) => (isOfNewTable(step) ? [] : (this.byPage.get(step[page]) ?? [])));
@@ -73,6 +75,17 @@ export class Explainer {
   /** Finds the table of this name also behind a view, a trigger or single quotes. */
   readsVirtual({ virtual }: TableUse, name: string): boolean {
     return virtual.length > 0 && this.useOf(`SELECT 1 FROM ${name}`).virtual.some((each) => virtual.includes(each));
+  }
+
+  /** Keeps each once, because the program of a long statement has millions of steps. */
+  private stepsOnTables(text: string, values: readonly unknown[]): Step[] {
+    const steps = new Map<string, Step>();
+    for (const step of this.db.prepare<unknown[], Step>(`EXPLAIN ${text}`).iterate(...values)) {
+      const { opcode, p1, p2, p3, p4, p5 } = step;
+      // Except in `Clear`, `p1` only numbers a cursor.
+      if (ON_TABLES.has(opcode)) steps.set([opcode, opcode === "Clear" ? p1 : p2, p3, p4, p5].join(), step);
+    }
+    return [...steps.values()];
   }
 }
 

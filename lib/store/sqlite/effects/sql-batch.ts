@@ -4,7 +4,14 @@ import { fieldsOf } from "../../../base/fields.js";
 import { estimateBytes } from "../../pending-bytes.js";
 import { codeOf, reasonOf } from "../driver.js";
 import type { SqlBatch, StatementResult } from "../plain-sql.js";
+import { HeapBudget } from "./heap-budget.js";
 import { OF_THE_DATA, type Recording } from "./recording.js";
+import { RowGuard } from "./row-guard.js";
+
+/** In the results of a batch with a bound in bytes. Even an empty blob takes about 200 bytes of the heap. */
+const MAX_BLOBS = 100_000;
+/** SQLite's error may quote a value of any size, and the log gets the error of a write. */
+const MAX_ERROR_LENGTH = 64 << 10;
 
 export function isSqlBatch(command: unknown): command is SqlBatch {
   return fieldsOf(command)["kind"] === "batch";
@@ -21,21 +28,36 @@ export function runStatements(
   target: Pick<Recording, "execute" | "lastRowid">,
 ): StatementResult[] {
   let bytesLeft = bounds?.bytes ?? Infinity;
-  const fits = (part: unknown): boolean => (bytesLeft -= estimateBytes(part)) >= 0;
+  let blobsLeft = MAX_BLOBS;
+  let seen = 0;
+  const fits = (row: unknown): boolean => {
+    for (const value of row as unknown[]) if (ArrayBuffer.isView(value)) blobsLeft -= 1;
+    return (bytesLeft -= estimateBytes(row)) >= 0 && blobsLeft >= 0;
+  };
+  const guard = bytesLeft < Infinity ? new RowGuard(() => (seen += 1)) : undefined;
+  const hasRoomFor = guard === undefined ? new HeapBudget().addRow : fits;
+  const keeps = (row: unknown): boolean => (seen += 1) <= (bounds?.rows ?? Infinity) && hasRoomFor(row);
+  const shape = { isRaw: true, needsColumns: true, isFirstEnough, keeps, guard };
   return statements.map(([text, values], at) => {
     const hadRoom = bytesLeft >= 0;
-    let seen = 0;
-    const keeps = bounds && ((row: unknown): boolean => (seen += 1) <= bounds.rows && fits(row));
-    const shape = { isRaw: true, needsColumns: true, isFirstEnough, keeps };
+    seen = 0;
     try {
       const { changes, columns, rows } = target.execute(text, values, shape);
       if (columns === undefined) return [changes, target.lastRowid];
       if (bounds !== undefined) bytesLeft -= estimateBytes(columns);
       return [changes, target.lastRowid, hadRoom ? columns : [], rows as unknown[][], seen > rows.length];
-    } catch (error) {
+    } catch (thrown) {
+      const error = shortened(thrown);
       throw isScript === true ? inScript(error, at, statements.length) : error;
     }
   });
+}
+
+function shortened(error: unknown): unknown {
+  const code = codeOf(error);
+  if (!OF_THE_DATA.test(code) || reasonOf(error).length <= MAX_ERROR_LENGTH) return error;
+  // A mere slice would keep the whole message in memory.
+  return Object.assign(new Error(`${structuredClone(reasonOf(error).slice(0, MAX_ERROR_LENGTH))}…`), { code });
 }
 
 /** Returns the error to throw for that of one of `count` statements. */

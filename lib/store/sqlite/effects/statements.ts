@@ -21,6 +21,8 @@ export interface Shape {
   readonly needsColumns?: boolean;
   /** Decides whether the result gets a row. A statement that only reads ends at the first that it doesn't get. */
   readonly keeps?: ((row: unknown) => boolean) | undefined;
+  /** Runs the statement if it has rows. See `RowGuard`. */
+  readonly guard?: { readonly execute: typeof execute } | undefined;
 }
 
 export interface Executed {
@@ -108,6 +110,7 @@ export function execute(statement: Statement, values: readonly unknown[], shape:
     const { changes, lastInsertRowid } = statement.run(...values);
     return { rows: [], changes, lastInsertRowid: narrowed(lastInsertRowid as bigint) };
   }
+  if (shape.guard !== undefined) return shape.guard.execute(statement, values, shape);
   statement.raw(shape.isRaw === true);
   const { rows, count } = fetchRows(statement, values, shape);
   for (const row of rows as Record<string, unknown>[])
@@ -126,14 +129,17 @@ function fetchRows(
 ): { readonly rows: unknown[]; readonly count: number } {
   const stopsEarly = isFirstEnough === true && statement.readonly;
   if (stopsEarly || keeps === undefined) {
-    const rows = stopsEarly ? [statement.get(...values)].filter((row) => row !== undefined) : statement.all(...values);
+    const rows = stopsEarly
+      ? [statement.get(...values)].filter((row) => row !== undefined && keeps?.(row) !== false)
+      : statement.all(...values);
     return { rows, count: rows.length };
   }
   const rows: unknown[] = [];
   let count = 0;
   for (const row of statement.iterate(...values)) {
     count += 1;
-    if (keeps(row)) rows.push(row);
+    // The driver's array has spare room, which would triple the memory of a short row.
+    if (keeps(row)) rows.push(Array.isArray(row) ? row.slice() : row);
     else if (statement.readonly) break;
   }
   return { rows, count };

@@ -25,12 +25,9 @@ export class WriteGuard {
   admit(text: string, values: readonly unknown[], maySeeSchema = false): () => void {
     const { explainer } = this;
     const use = explainer.useOf(text, values);
-    const readsVirtual = use.virtual.length > 0;
-    const words = readsVirtual ? [...wordsOf(text)].filter((word) => !word.startsWith("'")).map(unquoted) : [];
-    const virtual = readsVirtual ? [...words, ...this.tablesAboutFileIn(use)] : [];
     const local =
       [...use.written, ...use.read, ...use.cleared].find((table) => explainer.isInternal(table))?.name ??
-      virtual.find((name) => name === "DBSTAT" || (name.startsWith("PRAGMA_") && !maySeeSchema));
+      (use.virtual.length > 0 ? this.localVirtualIn(text, use, maySeeSchema) : undefined);
     if (local !== undefined)
       throw new TypeError(
         `a writing statement can't use ${local.toLowerCase()}; read it first, and pass on the values`,
@@ -57,6 +54,12 @@ export class WriteGuard {
         if (statement.get() !== undefined)
           throw new RangeError(`the id ${LARGEST_ROWID} in ${name} leaves no id for later rows; use a smaller one`);
     };
+  }
+
+  private localVirtualIn(text: string, use: TableUse, maySeeSchema: boolean): string | undefined {
+    const isLocal = (name: string): boolean => name === "DBSTAT" || (name.startsWith("PRAGMA_") && !maySeeSchema);
+    for (const word of wordsOf(text)) if (!word.startsWith("'") && isLocal(unquoted(word))) return unquoted(word);
+    return this.tablesAboutFileIn(use).find(isLocal);
   }
 
   private tablesAboutFileIn(use: TableUse): string[] {

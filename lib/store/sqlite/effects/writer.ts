@@ -8,7 +8,7 @@ import { type Reading, replaceImpureFunctions } from "../functions.js";
 import type { Sql } from "../program.js";
 import { definitionsOf, dropSamples, functionsWithoutNow, storedDateFunctions, unquoted } from "../schema.js";
 import { ownSql } from "../sql.js";
-import { checkBeginning, wordsOf } from "../syntax.js";
+import { checkBeginning, hasWord, wordsOf } from "../syntax.js";
 import type { Circumstances } from "./entries.js";
 import { RandomIntegers } from "./reading.js";
 import { createsInternalTable, statementsToRun } from "./script.js";
@@ -84,9 +84,9 @@ export class Writer {
 
   /** False if this insert surely sets `lastRowid` whenever it changes a row. */
   mayKeepRowid(text: string): boolean {
-    const words = new Set([...wordsOf(text)].map(unquoted));
     const withoutRowids = this.sql<{ name: string }>`SELECT name FROM pragma_table_list WHERE wr OR type = 'view'`;
-    return words.has("UPDATE") || withoutRowids.some(({ name }) => words.has(name.toUpperCase()));
+    const signs = new Set(["UPDATE", ...withoutRowids.map(({ name }) => name.toUpperCase())]);
+    return hasWord(text, (word) => signs.has(unquoted(word)));
   }
 
   /** Sets `lastRowid` to `NO_ROWID`, which the driver can do only by an insert. Call it only in a trial. */
@@ -194,7 +194,7 @@ export function prepared(db: Database, text: string): Prepared {
   if (!isSavepoint && !isExplanation) checkBeginning(text, "transaction");
   const statement = db.prepare(text).safeIntegers();
   const mayInsert =
-    first === "INSERT" || first === "REPLACE" || (first === "WITH" && [...wordsOf(text)].includes("INTO"));
+    first === "INSERT" || first === "REPLACE" || (first === "WITH" && hasWord(text, (word) => word === "INTO"));
   return {
     statement,
     mayInsert,

@@ -1,6 +1,6 @@
 /** Checks a statement of plain SQL by its text. SQLite can't be asked yet, because this member's schema may be behind. */
 import { unquoted } from "../schema.js";
-import { beginningOf, splitScript, tokensOf } from "../syntax.js";
+import { beginningOf, splitScript, tokensOf, wordsOf } from "../syntax.js";
 
 export interface Parsed {
   /** What SQLite gets. */
@@ -10,6 +10,20 @@ export interface Parsed {
   /** The driver takes `?2` for a parameter with the name "2". These are such names, by their numbers. */
   readonly numbered: ReadonlyMap<number, string>;
 }
+
+interface Findings {
+  /** The first word that matches `PASTED`. */
+  pasted?: string;
+  hasInnerSemicolon?: boolean;
+  hasNamedParameter?: boolean;
+  hasHiddenWrite?: boolean;
+  readonly numbered: Map<number, string>;
+}
+
+/** SQLite refuses a parameter with a higher number. */
+const MAX_PARAMETER = 32_766;
+/** A name has a further token for each quote in it. */
+const MAX_PRAGMA_TOKENS = 1_000;
 
 const READS = ["SELECT", "VALUES", "EXPLAIN"];
 const WRITES = ["INSERT", "REPLACE", "UPDATE", "DELETE"];
@@ -28,21 +42,19 @@ const VALUES = /^(USER_VERSION|APPLICATION_ID|FOREIGN_KEYS|JOURNAL_MODE|PAGE_COU
 export function parse(text: string): Parsed {
   if (/\0|\p{Surrogate}/u.test(text))
     throw new Error("the statement has a zero or half a surrogate pair, which SQLite would not get as it is");
-  const words = [...tokensOf(text)].map(({ word }) => word);
-  const pasted = words.find((word) => PASTED.test(word));
+  const { pasted, hasInnerSemicolon, hasNamedParameter, hasHiddenWrite, numbered } = scan(text);
   if (pasted !== undefined)
     throw new Error(`the statement has a typographic quote or space, in ${pasted.slice(0, 40)}; type a plain one`);
-  const verb = verbOf(words);
+  const verb = verbOf(text);
   if (verb !== "PRAGMA" && !READS.includes(verb) && !WRITES.includes(verb)) throw new Error(refusalOf(verb));
-  if (words.slice(0, -1).includes(";") && splitScript(text).length > 1)
+  if (hasInnerSemicolon && splitScript(text).length > 1)
     throw new Error("the text has several statements; prepare each for a batch(), or use exec()");
-  if (words.some((word) => /^[:@$]/.test(word))) throw new Error("a parameter can't have a name; write ? or ?1");
-  if (words.some(isHiddenWrite))
-    throw new Error("`optimize` would change only this member's file; add a migration instead");
+  if (hasNamedParameter) throw new Error("a parameter can't have a name; write ? or ?1");
+  if (hasHiddenWrite) throw new Error("`optimize` would change only this member's file; add a migration instead");
   return {
     text: verb === "PRAGMA" ? selectFor(text) : text,
     writes: WRITES.includes(verb),
-    numbered: numberedIn(words),
+    numbered,
   };
 }
 
@@ -62,14 +74,32 @@ export function withoutOuterTransaction(statements: readonly string[]): readonly
   return begins && commits ? statements.slice(1, -1) : statements;
 }
 
+function scan(text: string): Findings {
+  const found: Findings = { numbered: new Map() };
+  let [beforeLast, last] = ["", ""];
+  for (const word of wordsOf(text)) {
+    if (PASTED.test(word)) found.pasted ??= word;
+    found.hasInnerSemicolon ||= last === ";";
+    found.hasNamedParameter ||= /^[:@$]/.test(word);
+    found.hasHiddenWrite ||= isHiddenWrite(beforeLast, last, word);
+    const number = last === "?" && /^\d+$/.test(word) ? Number(word) : Infinity;
+    // Of ?1 and ?01, the first gives the name.
+    if (number <= MAX_PARAMETER && !found.numbered.has(number)) found.numbered.set(number, word);
+    [beforeLast, last] = [last, word];
+  }
+  found.hasHiddenWrite ||= isHiddenWrite(beforeLast, last, "");
+  return found;
+}
+
 /** The first word, or the one after the tables of a `WITH`. */
-function verbOf(words: readonly string[]): string {
-  if (words[0] !== "WITH") return words[0] ?? "";
-  let depth = 0;
-  for (const [at, word] of words.entries()) {
-    if (depth === 0 && words[at - 1] === ")" && word !== "," && word !== "AS")
-      return WRITES.includes(word) ? word : "SELECT";
+function verbOf(text: string): string {
+  const [first = ""] = wordsOf(text);
+  if (first !== "WITH") return first;
+  let [depth, last] = [0, ""];
+  for (const word of wordsOf(text)) {
+    if (depth === 0 && last === ")" && word !== "," && word !== "AS") return WRITES.includes(word) ? word : "SELECT";
     depth += word === "(" ? 1 : word === ")" ? -1 : 0;
+    last = word;
   }
   return "SELECT"; // SQLite names the error in the syntax
 }
@@ -86,15 +116,18 @@ function refusalOf(verb: string): string {
 }
 
 /** SQLite takes a `SELECT` for a read even if it runs `PRAGMA optimize`, or merges an index of FTS3. */
-function isHiddenWrite(word: string, at: number, words: readonly string[]): boolean {
+function isHiddenWrite(before: string, word: string, after: string): boolean {
   if (!word.includes("OPTIMIZE")) return false;
   const name = unquoted(word);
-  return name === "PRAGMA_OPTIMIZE" || (name === "OPTIMIZE" && words[at + 1] === "(" && words[at - 1] !== "INTO");
+  return name === "PRAGMA_OPTIMIZE" || (name === "OPTIMIZE" && after === "(" && before !== "INTO");
 }
 
 /** Merely preparing a pragma may change a setting, so SQLite gets the table of the same name instead. */
 function selectFor(pragma: string): string {
-  const tokens = [...tokensOf(pragma)].filter(({ word }) => word !== ";");
+  const tokens: { readonly word: string; readonly at: number }[] = [];
+  for (const token of tokensOf(pragma))
+    if (token.word !== ";" && tokens.push(token) > MAX_PRAGMA_TOKENS)
+      throw new Error("the pragma is too long; give it at most one name");
   const isOfMain = unquoted(tokens[1]?.word ?? "") === "MAIN" && tokens[2]?.word === ".";
   const [name, opening, ...rest] = tokens.slice(isOfMain ? 3 : 1);
   const { word = "" } = name ?? {};
@@ -110,9 +143,4 @@ function selectFor(pragma: string): string {
   throw new Error(
     "rxraft manages the settings of SQLite, so only a pragma that describes the database is allowed, such as PRAGMA table_info(name)",
   );
-}
-
-function numberedIn(words: readonly string[]): Map<number, string> {
-  const names = words.filter((word, at) => words[at - 1] === "?" && /^\d+$/.test(word));
-  return new Map(names.reverse().map((name) => [Number(name), name])); // of ?1 and ?01, the first gives the name
 }

@@ -4,6 +4,7 @@ import type { Clock } from "../../../base/ports.js";
 import type { DispatchOptions } from "../../interface.js";
 import type { UserOptions } from "../../user-option.js";
 import { reasonOf } from "../driver.js";
+import { HeapBudget } from "../effects/heap-budget.js";
 import type { DatabaseMember } from "../effects/member.js";
 import { inScript, isOfStatement, runStatements } from "../effects/sql-batch.js";
 import { StatementCache } from "../effects/statements.js";
@@ -28,10 +29,13 @@ export class PlainSqlRunner implements PlainSql {
 
   plan(given: SqlBatch["statements"], options: Omit<SqlBatch, "kind" | "statements"> = {}): Plan {
     let writes = false;
+    const budget = new HeapBudget();
     const statements = given.map(([text, values], at) => {
       try {
-        const parsed = this.parsed.get(text);
+        // In the caches of statements, a slice of a script would keep the whole script in memory.
+        const parsed = this.parsed.get(options.isScript === true ? structuredClone(text) : text);
         writes ||= parsed.writes;
+        if (parsed.writes) budget.addValues(values);
         return [parsed.text, valuesFor(parsed, values)] as const;
       } catch (error) {
         throw new TransactionRefusedError(
