@@ -16,6 +16,7 @@ import { Patience } from "./patience.js";
 import { REDUCER_STEPS, ReducerSteps } from "./reducer-steps.js";
 import type { StateKind } from "./releases.js";
 import { Service } from "./service.js";
+import { correctSlowly } from "./slow-correction.js";
 import type { Order } from "./table-orders.js";
 import { Users } from "./users.js";
 
@@ -120,6 +121,7 @@ async function check(service: Service, users: Users, patience: Patience): Promis
 
 const STEPS = [
   "releaseWithMigration",
+  "slowCorrection",
   "replaceDisk",
   "growToFive",
   "shrinkToThree",
@@ -149,6 +151,10 @@ class Life {
       await service.stop(id);
       await this.#launch(id);
     }
+  }
+
+  async slowCorrection(): Promise<void> {
+    if (this.service.kind === "SQLite") await correctSlowly(this.service, this.users, this.patience);
   }
 
   async replaceDisk(): Promise<void> {

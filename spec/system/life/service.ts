@@ -192,6 +192,11 @@ export class Service {
     });
   }
 
+  /** Runs a command once, whatever comes of it. */
+  attempt(...args: string[]): Promise<ProcessEnd> {
+    return this.#throughBalancer(args);
+  }
+
   members(): Promise<MembersReport> {
     return this.online("member", "list");
   }
