@@ -98,8 +98,10 @@ describeWithSqlite("rxraft sql", () => {
     expect(results[0]?.rows).toEqual([[1], [{ number: "9007199254740993" }]]);
   });
 
-  it("returns the random values that every member has written", async () => {
-    const update = "UPDATE notes SET text = hex(randomblob(8)) RETURNING text, hex(random())";
+  it.each([
+    "UPDATE notes SET text = hex(randomblob(8)) RETURNING text, hex(random())",
+    "WITH r AS NOT MATERIALIZED (SELECT random()) UPDATE notes SET text = hex(random()) RETURNING text, (SELECT * FROM r)",
+  ])("returns the random values that every member has written: %s", async (update) => {
     const { results } = await json(update, { write: true });
     expect(results[0]?.rows.map(([text]) => text)).toEqual(await rows());
   });

@@ -73,20 +73,23 @@ export class RowGuard {
     return `SELECT * FROM (${rows}) WHERE ${this.checkOf(names)}`;
   }
 
-  /** The log gets the original. So the check must draw no random bytes, or the trial would write other rows. */
+  /**
+   * The log gets the original, so the check must not change what the trial writes. It may draw no random bytes, nor use a
+   * table of a `WITH`, whose plan depends on the number of its uses.
+   */
   private checkedWrite(original: Statement): string {
     const { source, database } = original;
     const { start, terms } = returningOf(source);
-    const hasRandomView =
-      database.prepare("SELECT 1 FROM sqlite_schema WHERE type = 'view' AND sql LIKE '%random%'").get() !== undefined;
-    const mayDraw = (term: string): boolean =>
-      /\brandom(blob)?\b/i.test(term) || (hasRandomView && hasWord(term, (word) => word === "FROM" || word === "IN"));
+    const randomView = database.prepare("SELECT 1 FROM sqlite_schema WHERE type = 'view' AND sql LIKE '%random%'");
+    const mayReadTables = wordsOf(source).next().value !== "WITH" && randomView.get() === undefined;
+    const mayRepeat = (term: string): boolean =>
+      !/\brandom(blob)?\b/i.test(term) && (mayReadTables || !hasWord(term, (word) => word === "FROM" || word === "IN"));
     const columns = original.columns();
     const columnsOfStar = 1 + (columns.length - terms.length) / terms.filter((term) => term === "*").length;
     const measured = terms.flatMap((term) => {
       const own = columns.splice(0, term === "*" ? columnsOfStar : 1);
       if (term === "*") return own.map(({ name }) => quoted(name));
-      return mayDraw(term) ? [] : [`(SELECT ${term}\n/**/)`]; // a term may end with a name for its column
+      return mayRepeat(term) ? [`(SELECT ${term}\n/**/)`] : []; // a term may end with a name for its column
     });
     return `${source.slice(0, start)} ${this.checkOf(measured)}, ${source.slice(start)}`;
   }
