@@ -1,6 +1,7 @@
 import { type Observable, shareReplay, type Subscription } from "rxjs";
 import { holdJumps } from "../base/calendar.js";
 import { type CallOptions, Interruption, listen } from "../base/call.js";
+import { type AttemptOptions, CALLER_LIMIT_MS, TrialTimeoutError } from "../base/caller-limit.js";
 import {
   NotLeaderError,
   ProposalIndeterminateError,
@@ -18,7 +19,6 @@ import { internalsOf } from "../events/internals.js";
 import type { ServerMetrics } from "../events/metrics.js";
 import type { ObservedNode } from "../events/operators.js";
 import type { RaftNode } from "../node/raft-node.js";
-import { type AttemptOptions, CALLER_LIMIT_MS, TrialTimeoutError } from "./caller-limit.js";
 
 export type RetriedNode = Pick<ObservedNode, "metrics"> & Pick<RaftNode<never, unknown>, "serverMetrics">;
 

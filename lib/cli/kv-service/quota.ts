@@ -2,7 +2,7 @@ import { totalmem } from "node:os";
 import { HttpProblem } from "../../ops/http/exchange.js";
 import { overloaded } from "../../ops/http/limits.js";
 import type { Reading } from "../../ops/telemetry/instruments.js";
-import { maxHeapBytes } from "../../store/heap-limit.js";
+import { maxHeapBytes } from "../../store/sqlite/heap-limit.js";
 import { footprintOf, type KvMachine } from "./kv-machine.js";
 
 /**

@@ -1,6 +1,6 @@
+import { TrialTimeoutError } from "../../base/caller-limit.js";
 import { ActionRefusedError, ConfigError, EncodingError, KeyReusedError, ResultLostError } from "../../base/errors.js";
 import { isCount } from "../../base/fields.js";
-import { TrialTimeoutError } from "../../store/caller-limit.js";
 import { isName } from "../../store/coordination/fields.js";
 import { withoutOuterTransaction } from "../../store/sqlite/plain/parse.js";
 import type { PlainSql, StatementResult } from "../../store/sqlite/plain-sql.js";

@@ -1,5 +1,6 @@
 import { type Observable, Subscription } from "rxjs";
 import { type Applied, type CallOptions, listen } from "../../base/call.js";
+import { CALLER_LIMIT_MS } from "../../base/caller-limit.js";
 import {
   ConfigError,
   EncodingError,
@@ -10,7 +11,6 @@ import {
 } from "../../base/errors.js";
 import { COORDINATION_FORMAT, COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
-import { CALLER_LIMIT_MS } from "../caller-limit.js";
 import { type Clock, systemClock } from "../../base/ports.js";
 import { within } from "../../base/waits.js";
 import type { LogIndex } from "../../core/entry.js";

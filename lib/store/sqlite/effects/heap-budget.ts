@@ -1,4 +1,4 @@
-import { maxHeapBytes } from "../../heap-limit.js";
+import { maxHeapBytes } from "../heap-limit.js";
 
 /** What an idle member takes. A batch below this size is never refused, and so needn't ask for the heap's limit. */
 const OWN_BYTES = 16 << 20;

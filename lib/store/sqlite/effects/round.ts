@@ -1,4 +1,5 @@
 import type { Applied } from "../../../base/call.js";
+import { TrialTimeoutError } from "../../../base/caller-limit.js";
 import {
   CommandTooLargeError,
   EncodingError,
@@ -8,7 +9,6 @@ import {
 import { fieldsOf } from "../../../base/fields.js";
 import type { Clock } from "../../../base/ports.js";
 import { invariant, InvariantError } from "../../../core/invariant.js";
-import { TrialTimeoutError } from "../../caller-limit.js";
 import { type Basis, isStale } from "../../sessions/basis.js";
 import type { Host } from "../../sessions/hosting.js";
 import type { SqliteMachine } from "../machine.js";

@@ -1,9 +1,9 @@
 import { type BusyNotices, decodeLabel, type WorkLabel } from "../../../base/busy-notice.js";
+import { TrialTimeoutError } from "../../../base/caller-limit.js";
 import { ProposalIndeterminateError } from "../../../base/errors.js";
 import { fieldsOf, isCount } from "../../../base/fields.js";
 import type { Clock } from "../../../base/ports.js";
 import type { NodeId } from "../../../core/entry.js";
-import { TrialTimeoutError } from "../../caller-limit.js";
 import { PROBE } from "./entries.js";
 import type { Tried } from "./trial.js";
 import type { WorkItem } from "./work-queue.js";

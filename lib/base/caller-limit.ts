@@ -1,6 +1,6 @@
 /** An attempt gets only a part of its call's time. A member of `openDatabase` must also know the whole; see `SlowWork`. */
-import type { CallOptions } from "../base/call.js";
-import { TimeoutError } from "../base/errors.js";
+import type { CallOptions } from "./call.js";
+import { TimeoutError } from "./errors.js";
 
 /** A symbol, because a node of an older copy of rxraft refuses an option whose name it doesn't know. */
 export const CALLER_LIMIT_MS = Symbol("callerLimitMs");
