@@ -8,8 +8,6 @@ import { HeapBudget } from "./heap-budget.js";
 import { OF_THE_DATA, type Recording } from "./recording.js";
 import { RowGuard } from "./row-guard.js";
 
-/** In the results of a batch with a bound in bytes. Even an empty blob takes about 200 bytes of the heap. */
-const MAX_BLOBS = 100_000;
 /** SQLite's error may quote a value of any size, and the log gets the error of a write. */
 const MAX_ERROR_LENGTH = 64 << 10;
 
@@ -28,12 +26,8 @@ export function runStatements(
   target: Pick<Recording, "execute" | "lastRowid">,
 ): StatementResult[] {
   let bytesLeft = bounds?.bytes ?? Infinity;
-  let blobsLeft = MAX_BLOBS;
   let seen = 0;
-  const fits = (row: unknown): boolean => {
-    for (const value of row as unknown[]) if (ArrayBuffer.isView(value)) blobsLeft -= 1;
-    return (bytesLeft -= estimateBytes(row)) >= 0 && blobsLeft >= 0;
-  };
+  const fits = (row: unknown): boolean => (bytesLeft -= estimateBytes(row)) >= 0;
   const guard = bytesLeft < Infinity ? new RowGuard(() => (seen += 1)) : undefined;
   const hasRoomFor = guard === undefined ? new HeapBudget().addRow : fits;
   const keeps = (row: unknown): boolean => (seen += 1) <= (bounds?.rows ?? Infinity) && hasRoomFor(row);
