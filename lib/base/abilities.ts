@@ -6,7 +6,7 @@
 import type { Observable } from "rxjs";
 import type { NodeId } from "../core/entry.js";
 import type { SocketAddresses } from "./address.js";
-import type { RecoveredState, Storage, StorageSpace, Transport, Versioning } from "./ports.js";
+import type { LossWatch, RecoveredState, Storage, StorageSpace, Transport, Versioning } from "./ports.js";
 
 export function fullOf({ full }: Pick<Storage, "full">): Observable<string | null> | undefined {
   return hasMethod(full, "subscribe") ? full : undefined;
@@ -19,6 +19,10 @@ export function spaceOf({ space }: Pick<Storage, "space">): StorageSpace | undef
 export function finalStateOf(storage: Storage): Storage["finalStateSlot"] {
   const slot = storage.finalStateSlot;
   return hasMethod(slot, "serves") && slot?.serves(storage) === true ? slot : undefined;
+}
+
+export function lossWatchOf({ lossWatch }: Pick<Storage, "lossWatch">): LossWatch | undefined {
+  return hasMethod(lossWatch, "watchForLoss") ? lossWatch : undefined;
 }
 
 export function savesCommit(storage: Storage): storage is Storage & Required<Pick<Storage, "saveCommit">> {

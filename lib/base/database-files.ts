@@ -48,6 +48,8 @@ export interface DiskSurvey {
   readonly shortage: string | null;
   /** See the event `SqliteVersionsChanged`. */
   readonly versionConflict: string | null;
+  /** Says which file of the database was deleted or replaced, if one was. */
+  readonly loss?: string;
 }
 
 /** The size of a database's file before and after it was shrunk. */

@@ -278,6 +278,17 @@ export interface StorageSpace {
 }
 
 /**
+ * Notices that the files of an open store were deleted or replaced.
+ * @internal
+ */
+export interface LossWatch {
+  /** Watches until the store closes. Calls `onLoss` at most once, and the store then writes nothing more. */
+  watchForLoss(onLoss: (problem: string) => void): void;
+  /** For a call that has missed a file. If the files are lost, `onLoss` is called before this resolves. Never rejects. */
+  checkAfterError(): Promise<void>;
+}
+
+/**
  * A store for the durable state of one node: its log, its hard state and its snapshots.
  *
  * - A write resolves once it is durable. The node does not wait for one write before it issues the next. Writes become
@@ -308,6 +319,9 @@ export interface Storage {
 
   /** @internal */
   readonly finalStateSlot?: FinalStateSlot;
+
+  /** @internal */
+  readonly lossWatch?: LossWatch;
 
   /**
    * Opens or creates the store and recovers its state.

@@ -50,21 +50,22 @@ export async function backupSource(cluster: ClusterClient, mayBeStale: boolean):
 async function leastInDoubt(
   cluster: ClusterClient,
   node: string,
-  { comparison, leaderId }: RaftMetrics,
+  { comparison, leaderId, hasLostFiles = false }: RaftMetrics,
 ): Promise<BackupSource> {
   const own = doubtOf(node, comparison);
-  if (own === null) return { node, warning: null };
+  if (own === null && !hasLostFiles) return { node, warning: null };
   // A member that is cut off has an old verdict, and one that has just restarted knows more than the leader.
   const others = [...(await survey(cluster)).answers.values()]
     .map(({ metrics }) => metrics)
     .filter((each) => each.runningState === "running" && isMember(each.membership.effective, each.nodeId))
     .filter((each) => !each.isOutdated && (leaderId === null || each.leaderId !== null))
-    .sort((a, b) => b.applied.index - a.applied.index)
+    .sort((a, b) => b.applied.index - a.applied.index || Number(a.leaderId === null) - Number(b.leaderId === null))
     .map(({ nodeId, comparison: its }) => ({
       node: nodeId,
       doubt: doubtOf(nodeId, comparison) ?? doubtOf(nodeId, its),
     }));
-  let best: (typeof others)[number] = { node, doubt: own };
+  // Members that lose their files stop at different entries. The furthest has all that any of them has acknowledged.
+  let best: (typeof others)[number] = (hasLostFiles ? others[0] : undefined) ?? { node, doubt: own };
   for (const other of others) if (RANKS.indexOf(other.doubt) < RANKS.indexOf(best.doubt)) best = other;
   return { node: best.node, warning: best.doubt && describeDoubtedBackup(best.node, best.doubt) };
 }

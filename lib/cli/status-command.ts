@@ -43,6 +43,7 @@ interface NodeStatus {
   readonly error: string | null;
   /** Why the node is unfit; null if it is fit, is not reachable, or is too old to say. */
   readonly unfitReason: UnfitReason | null;
+  readonly hasLostFiles?: boolean;
   /** The address of the Raft port, if the node says that it is open without a secret or certificates. */
   readonly exposedAddress: string | null;
   /** Says why the cluster still follows the rules of `openSqlite`, if the node runs `openDatabase`. */
@@ -163,6 +164,7 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
     reachable: true,
     error: null,
     unfitReason: metrics.unfitReason ?? null,
+    ...(metrics.hasLostFiles === true && { hasLostFiles: true }),
     exposedAddress: metrics.exposedAddress ?? null,
     changeoverDelay: metrics.changeoverDelay ?? null,
     ...(databaseBytes !== undefined && { disk: { databaseBytes, freeBytes, isFull: metrics.isStorageFull } }),
@@ -230,7 +232,7 @@ function cellsOf(node: NodeStatus): Cell[] {
       return [node.role === "leader" ? "good" : node.reachable || node.http === null ? "plain" : "bad", node.role];
     if (column === "reachable" && node.http === null) return ["dim", `not asked: ${node.error ?? ""}`];
     if (column === "reachable" && node.unfitReason !== null)
-      return ["bad", `yes, but ${describeUnfit(node.unfitReason)}`];
+      return ["bad", `yes, but ${describeUnfit(node.unfitReason, node)}`];
     if (column === "reachable") return node.reachable ? "yes" : ["bad", `no: ${node.error ?? ""}`];
     return String(node[column] ?? "-");
   });

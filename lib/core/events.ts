@@ -70,19 +70,30 @@ export interface EventBodies extends ApplicationEventBodies {
    */
   PeersIgnored: { readonly message: string };
   /**
-   * This node was restored or recovered, no member has joined it, and a majority of its peers answer from another
-   * history. So the old cluster still runs, and both may acknowledge writes. The node is not ready meanwhile.
-   * `foreignPeers` names those peers, and is empty once the conflict has ended.
+   * This node was restored or recovered, and a majority of its peers answer from another history. So the old cluster
+   * still runs. The node is not ready meanwhile. `foreignPeers` names those peers, and is empty once the conflict has
+   * ended.
    */
-  HistoryConflictChanged: { readonly foreignPeers: readonly NodeId[] };
+  HistoryConflictChanged: {
+    readonly foreignPeers: readonly NodeId[];
+    /** True while those peers are a majority of all members, this node included. */
+    readonly isRefusingWrites?: boolean;
+  };
   /** The node has taken another role. */
   RoleChanged: { readonly from: Role; readonly to: Role; readonly reason: RoleChangeReason };
   /**
    * The node can't serve well. It declines leadership, hands over if it leads and a fit voter can take over, refuses
    * the calls that it can't answer, and is not ready. It still votes and stores entries. The event is repeated if the
-   * reason changes. A sole voter is never unfit.
+   * reason changes. A sole voter is unfit only if it has lost its files.
    */
-  NodeUnfit: { readonly reason: UnfitReason };
+  NodeUnfit: {
+    readonly reason: UnfitReason;
+    /**
+     * True if its files were deleted or replaced. The reason is then `damaged`. Until it stops, the node neither votes
+     * nor stores entries, but a backup can be taken from it.
+     */
+    readonly hasLostFiles?: boolean;
+  };
   /** The node is fit again after `NodeUnfit`. */
   NodeFit: object;
   /** The node failed. It acknowledges nothing from now on. */
@@ -638,7 +649,7 @@ export type RoleChangeReason =
  * - `outdated`: the log needs a newer version of the state machine.
  * - `storageFull`: the disk is full.
  * - `outvoted`: the node has `compare: { strict: true }`, and a majority has another state; or `comparison.isSuspended` is true.
- * - `damaged`: the node has met a damaged page of its SQLite database.
+ * - `damaged`: the node has met a damaged page of its SQLite database, or has lost its files.
  * - `storageStalled`: a write has been waiting for `storageStallMs`, or behind a backlog for up to ten times as long.
  * - `applicationHung`: the application's thread has stopped answering.
  * - `applicationBehind`: so much waits for the application's thread that the node takes no more entries.

@@ -6,7 +6,7 @@
  * - campaigns only after the fit voters have had their turn (`resetElectionTimer` in `roles.ts`),
  * - hands over if it leads and a fit voter can take over (`transferToBetterLeader` in `transfer.ts`).
  *
- * A sole voter is never unfit, because no other server could do its work.
+ * A sole voter is never unfit, because no other server could do its work. `noteLostFiles` is the exception.
  */
 import { ApplyLag } from "./apply-lag.js";
 import { isOnlyVoter } from "./configuration.js";
@@ -36,6 +36,13 @@ export class Fitness {
 export function handleHealth(raft: RaftState, { trouble }: HealthInput): void {
   raft.fitness.trouble = trouble;
   judgeFitness(raft);
+}
+
+/** For a server that has halted. This is final, and also holds for a sole voter. */
+export function noteLostFiles(raft: RaftState): void {
+  raft.hasLostFiles = true;
+  raft.fitness.reason = "damaged";
+  raft.emit({ type: "NodeUnfit", term: raft.term, reason: "damaged", hasLostFiles: true });
 }
 
 /** Decides whether this server is fit, and reports a change. */

@@ -17,7 +17,7 @@ import {
 } from "./election.js";
 import type { Entry, Incarnation, LogId, NodeId, Term } from "./entry.js";
 import type { UnfitReason } from "./events.js";
-import { handleHealth, judgeFitness } from "./fitness.js";
+import { handleHealth, judgeFitness, noteLostFiles } from "./fitness.js";
 import { handleAppend, handleHeartbeat, replyToLeader } from "./follower.js";
 import { continueFounding, type Founding, handleFound } from "./founding.js";
 import { handleStorageSpace } from "./full-storage.js";
@@ -100,6 +100,7 @@ export class RaftCore {
     for (const input of inputs) step(raft, input);
     if (raft.leadership !== null && hasMessages) checkQuorum(raft, raft.leadership);
     if (!raft.halted) finishTurn(raft);
+    else if (raft.hasLostFiles) finishTurnWithoutFiles(raft);
     const output = raft.outbox;
     raft.outbox = emptyOutbox();
     return output;
@@ -285,6 +286,15 @@ export class RaftCore {
     return heedsGuests(this.#raft);
   }
 
+  /**
+   * The members that still run the old cluster, while they are a majority (see `history-conflict.ts`); otherwise null.
+   * @internal
+   */
+  get foreignMajority(): readonly NodeId[] | null {
+    const { unjoined } = this.#raft;
+    return unjoined?.isRefusingWrites === true ? unjoined.reported : null;
+  }
+
   get isStorageFull(): boolean {
     return this.#raft.isStorageFull;
   }
@@ -344,8 +354,11 @@ export class RaftCore {
   }
 }
 
+/** A server that has lost its files still follows its state machine, so that a backup can be taken. */
+const NEWS_OF_STATE: ReadonlySet<Input["type"]> = new Set(["applied", "snapshotAbandoned", "snapshotInstalled"]);
+
 function step(raft: RaftState, input: Input): void {
-  if (raft.halted) return refuse(raft, input);
+  if (raft.halted && !(raft.hasLostFiles && NEWS_OF_STATE.has(input.type))) return refuse(raft, input);
   switch (input.type) {
     case "message":
       return receive(raft, input.from, input.message);
@@ -418,7 +431,7 @@ function step(raft: RaftState, input: Input): void {
       raft.isStopping = true;
       return;
     case "halt":
-      return halt(raft, input.reason);
+      return halt(raft, input);
     default:
       return input satisfies never;
   }
@@ -481,12 +494,18 @@ function handlePersisted(raft: RaftState, { writeId, ioMs }: PersistedInput): vo
 }
 
 /** Stops the core, because the node is stopping or has failed. Ends leadership and sends no more messages. */
-function halt(raft: RaftState, reason: HaltInput["reason"]): void {
+function halt(raft: RaftState, { reason, hasLostFiles = false }: HaltInput): void {
   becomeFollower(raft, raft.term, reason);
   setLeader(raft, null);
   endTransfer(raft, "aborted", "the node stops");
   raft.halted = true;
   raft.outbox.messages = [];
+  if (hasLostFiles) noteLostFiles(raft);
+}
+
+function finishTurnWithoutFiles(raft: RaftState): void {
+  raft.outbox.messages = [];
+  applyCommitted(raft);
 }
 
 /**

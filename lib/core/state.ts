@@ -147,6 +147,8 @@ export class RaftState {
   isStopping = false;
   /** True once the node has stopped or failed. Then the core only refuses calls. */
   halted = false;
+  /** See `HaltInput`. */
+  hasLostFiles = false;
 
   /** @param incarnation identifies this server's data */
   constructor(

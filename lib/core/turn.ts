@@ -321,6 +321,11 @@ export interface StoppingInput {
 export interface HaltInput {
   readonly type: "halt";
   readonly reason: "stopped" | "fatalError";
+  /**
+   * The node lives on without its files. It is unfit, and still applies what it knows to be committed.
+   * @internal
+   */
+  readonly hasLostFiles?: boolean;
 }
 
 /** The result of one turn: everything that the node must do now. */

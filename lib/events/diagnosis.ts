@@ -3,6 +3,7 @@ import {
   OverloadedError,
   ProposalIndeterminateError,
   ProposalRejectedError,
+  StorageError,
   TimeoutError,
 } from "../base/errors.js";
 import { type Configuration, isMember } from "../core/configuration.js";
@@ -18,6 +19,18 @@ interface ClusterView extends Pick<RaftMetrics, "nodeId" | "leaderId" | "unreach
 }
 
 export const REMOVED = "the cluster has removed this node; call a member instead";
+
+export function describeLostFiles(id: NodeId): string {
+  return (
+    `${id} has lost its files, so it acknowledges nothing more. If the other members have a leader, restart ${id} with an empty directory. ` +
+    "Otherwise don't stop it yet, because it may have the last copy of the data: first run `rxraft backup <file> --consistency stale`, or saveBackup() with that consistency"
+  );
+}
+
+/** With the operation `propose`, a client tries another member. */
+export function lostFilesError(id: NodeId, operation = "propose"): StorageError {
+  return new StorageError(operation, describeLostFiles(id));
+}
 
 /** Says why calls make no progress on a node, and what to do. The text becomes part of an error message. */
 export function diagnose(view: ClusterView): string {
@@ -54,6 +67,7 @@ export function diagnose(view: ClusterView): string {
 export function diagnoseMetrics(metrics: RaftMetrics, lastError?: unknown): string {
   const { nodeId, leaderId, unreachable, membership } = metrics;
   if (metrics.isRemoved === true) return REMOVED;
+  if (metrics.hasLostFiles === true) return describeLostFiles(nodeId);
   const configuration = membership.effective;
   const current = diagnose({ nodeId, leaderId, unreachable, configuration, founding: null });
   if (leaderId === null && isMember(configuration, nodeId)) return current;

@@ -56,6 +56,7 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodi
   },
   NodeUnfit(draft, event) {
     draft.unfitReason = event.reason;
+    draft.hasLostFiles = event.hasLostFiles === true;
   },
   NodeFit(draft) {
     draft.unfitReason = null;

@@ -51,6 +51,8 @@ export interface RaftMetrics {
    * version of rxraft has produced.
    */
   readonly unfitReason?: UnfitReason | null;
+  /** True once the files of the running node were deleted or replaced (`NodeUnfit`). An older node omits it. */
+  readonly hasLostFiles?: boolean;
   /**
    * Whether the members have equal states. Null if this node compares nothing. Missing only in metrics that an older
    * version of rxraft has produced.
@@ -239,6 +241,7 @@ export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
     isStorageFull: false,
     storage: null,
     unfitReason: null,
+    hasLostFiles: false,
     comparison: null,
     leadership: null,
     lastLog: ORIGIN,

@@ -47,7 +47,8 @@ export function describeExposure(node: string, address: string): string {
 }
 
 /** For example "unfit, because its disk is full". Also accepts a reason from a newer version of rxraft. */
-export function describeUnfit(reason: string): string {
+export function describeUnfit(reason: string, { hasLostFiles }: { readonly hasLostFiles?: boolean } = {}): string {
+  if (hasLostFiles === true) return "unfit, because its files were deleted or replaced";
   return Object.hasOwn(UNFIT, reason) ? `unfit, because ${UNFIT[reason as UnfitReason]}` : `unfit: ${reason}`;
 }
 
@@ -84,7 +85,7 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
   ],
   RoleChanged: ["info", (e, node) => `${node} is now ${ROLES[e.to]}${because(e.reason)}`],
   // A replay is a normal part of a restart.
-  NodeUnfit: [(e) => warnIf(e.reason !== "replaying"), (e, node) => `${node} is ${describeUnfit(e.reason)}`],
+  NodeUnfit: [(e) => warnIf(e.reason !== "replaying"), (e, node) => `${node} is ${describeUnfit(e.reason, e)}`],
   NodeFit: ["info", (_, node) => `${node} is fit again`],
   FatalErrorRaised: ["error", (e, node) => `${node} failed in "${e.operation}" and must be restarted: ${e.error}`],
   NodeStopped: [
@@ -505,7 +506,7 @@ function fieldsOf(event: RaftEvent): string {
 /** Completes a sentence that begins with a node. */
 export function describeHistoryConflict(foreignPeers: readonly string[]): string {
   return (
-    `leads a new history that no member has joined, while the old cluster still runs on ${foreignPeers.join(", ")}; both may acknowledge writes. ` +
+    `leads a new history, while the old cluster still runs on ${foreignPeers.join(", ")}; it refuses writes as long as they are a majority of the members. ` +
     "To keep the old cluster, start this node with an empty directory. To keep the new history, do that with the other nodes"
   );
 }

@@ -1,4 +1,4 @@
-import { mkdtempSync, rmSync } from "node:fs";
+import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { FileStorage } from "../../lib/node/storage/file.js";
@@ -7,6 +7,17 @@ import type { StorageFixture } from "../../lib/testing/storage-suite.js";
 /** Makes a new directory inside the system's temporary directory. */
 export function temporaryDirectory(): string {
   return mkdtempSync(join(tmpdir(), "rxraft-spec-"));
+}
+
+/** Removes a file or a directory, although a running node may create and delete files there meanwhile. */
+export function removeInUse(path: string): void {
+  do {
+    try {
+      rmSync(path, { recursive: true });
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== "ENOTEMPTY") throw error;
+    }
+  } while (existsSync(path));
 }
 
 /** Wraps the writes of log records to real files. A test can make a later write fail. */

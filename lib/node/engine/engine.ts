@@ -13,6 +13,7 @@ import type { RaftEventBody } from "../../core/events.js";
 import type { RaftCore } from "../../core/raft.js";
 import type { DurableWrite, HealthInput, Input, LogRead, TurnOutput } from "../../core/turn.js";
 import { NO_VERSIONS } from "../../core/versions.js";
+import { lostFilesError } from "../../events/diagnosis.js";
 import type { LogReader } from "../../events/log-readers.js";
 import type { Turn } from "../../events/stream.js";
 import { addressedTransport } from "./addressed-transport.js";
@@ -35,6 +36,7 @@ import { FileCopies } from "./databases/file-copies.js";
 import type { Base } from "./databases/start.js";
 import { FactExchange } from "./fact-exchange.js";
 import { HintExchange } from "./hint-exchange.js";
+import { LostFiles } from "./lost-files.js";
 import type { ResolvedOptions } from "./options.js";
 import { PeerAddresses } from "./peer-addresses.js";
 import { watchCertificates, watchExposure } from "./port-warnings.js";
@@ -101,6 +103,7 @@ export class Engine {
   readonly exports: SnapshotExports;
   readonly comparison: ComparisonLink;
   readonly clocks: ClockPoll;
+  readonly files: LostFiles;
   /** Null unless the state is in a database. */
   readonly copies: Copies | null;
   /**
@@ -168,6 +171,7 @@ export class Engine {
     const node = { core, clock, storage, transport, stateMachine, commandCodec, limits, loop, fail };
     this.calls = new ClientCalls(node, resolved, this.writes);
     this.admin = this.calls.admin;
+    this.files = new LostFiles(node, () => this.withdraw());
     this.clocks = new ClockPoll(node);
     this.hints = new HintExchange(node, loop);
     this.foundCalls = new FoundCalls(node, () => this.calls.diagnose());
@@ -184,7 +188,7 @@ export class Engine {
     this.snapshots = new SnapshotKeeper(node, this.applier, resolved.snapshotPolicy, checkpoints);
     this.copies = checkpoints && new Copies(node, this.snapshots, checkpoints, 2 * electionTimeoutMaxMs);
     this.facts = new FactExchange(node, () => this.disk?.survey());
-    this.disk = hasFiles(database) ? new DiskWatch(node, database.files, this.facts, this.snapshots) : null;
+    this.disk = hasFiles(database) ? new DiskWatch(node, database.files, this.facts, this.snapshots, this.files) : null;
     const copies =
       checkpoints !== null && hasFiles(database)
         ? new FileCopies(node, this.snapshots, checkpoints, database, 2 * electionTimeoutMaxMs)
@@ -283,6 +287,7 @@ export class Engine {
     if (outdated !== null) this.stopApplying(outdated);
     this.reportHealth();
     this.loop.run();
+    this.files.watch();
     this.copies?.dropSpare();
     this.disk?.survey();
     if (damage !== null)
@@ -355,6 +360,7 @@ export class Engine {
 
   /** Called before the node stops, if its state is compared and is not in a database. Never rejects. */
   saveFinalState(inspector: Inspector): Promise<void> {
+    if (this.files.isLost) return Promise.resolve(); // the directory may be another node's by now
     return saveFinalState(this.options, this.snapshots, inspector, (digest) => this.comparison.rememberFinal(digest));
   }
 
@@ -372,6 +378,7 @@ export class Engine {
     this.applier.close();
     this.subscriptions.unsubscribe();
     this.peers.close();
+    this.files.close();
     this.sources.cancelAll();
     this.comparison.close();
     this.clocks.close();
@@ -551,6 +558,12 @@ export class Engine {
     this.reportHealth();
   }
 
+  /** See `LostFiles`. */
+  private withdraw(): void {
+    this.calls.refuseWithoutFiles();
+    this.snapshots.lostFiles = lostFilesError(this.core.id, "takeSnapshot");
+  }
+
   /** Tells the core of the gravest trouble that it can't see itself. The core decides what follows (`fitness.ts`). */
   private reportHealth(): void {
     const stall = this.writes.isStalled ? "storageStalled" : null;
@@ -581,6 +594,10 @@ export class Engine {
    * Handles a fatal error. No further turn runs. `onFault` is called in a microtask, after the current turn has ended.
    */
   fail(operation: string, error: unknown): void {
+    if (!this.hasEnded) this.files.unlessExplained(operation, error, () => this.failNow(operation, error));
+  }
+
+  private failNow(operation: string, error: unknown): void {
     if (this.hasEnded) return;
     this.hasEnded = true;
     this.loop.close();

@@ -15,6 +15,7 @@ const LINGER_MS = 50;
  */
 export async function leave(engine: Engine, clock: Clock, timeoutMs: number): Promise<void> {
   const { calls, core } = engine;
+  if (engine.files.isLost) return;
   const deadline = clock.now() + timeoutMs;
   const isReleased = (): boolean => !core.isNeededForChange;
   const isDrained = (): boolean => calls.isDrained() && isReleased();

@@ -5,6 +5,7 @@ import { watchForCheckpoint } from "../../base/checkpoint.js";
 import { ConfigError, messageOf, RaftError, StorageError, StorageFullError } from "../../base/errors.js";
 import {
   type IdentifiedState,
+  type LossWatch,
   migrationOf,
   type Storage,
   type StorageIdentity,
@@ -12,13 +13,15 @@ import {
 } from "../../base/ports.js";
 import { storedCommit } from "../../base/stored-commit.js";
 import { entriesOf } from "../../core/entries.js";
-import type { Entry, LogId, LogIndex, Term } from "../../core/entry.js";
+import type { Entry, Incarnation, LogId, LogIndex, Term } from "../../core/entry.js";
 import type { SnapshotMeta } from "../../core/messages.js";
 import type { DurableWrite } from "../../core/turn.js";
 import { CommitFile } from "./file/commit-file.js";
 import { allowCheckpoints, DirectoryLock, doAll, makeDirectory, OldFormatError } from "./file/directory.js";
 import { Disk } from "./file/disk.js";
+import { FileWatch } from "./file/file-watch.js";
 import type { AroundWrite } from "./file/log-writer.js";
+import { type NeededFile, neededIdentity, neededSnapshot } from "./file/needed-files.js";
 import { type OpenedStore, recover } from "./file/recovery.js";
 import { isOutOfSpace } from "./file/shortages.js";
 import { forSnapshot, type PreparedSnapshot, prepareSnapshot, SnapshotReaders } from "./file/snapshots.js";
@@ -98,6 +101,9 @@ type State =
  * storage keeps working. But the last steps are critical: renaming the finished file, and syncing the directory. If
  * either fails, the storage writes nothing more, unless the rename merely found the disk full.
  *
+ * **When its files are deleted or replaced** under a running node, the storage writes nothing more, and `close` still
+ * resolves (file/file-watch.ts).
+ *
  * **When stored data is damaged,** `open` or the call that reads the data rejects with a `CorruptLogError`. But `open`
  * drops damaged entries that an intact snapshot covers, and an unreadable snapshot if the log is whole (file/repair.ts).
  * If a crash interrupts a write, the incomplete record does not count as damage: `open`
@@ -114,6 +120,9 @@ export class FileStorage implements Storage {
   readonly #disk = new Disk();
   readonly full: Observable<string | null> = this.#disk.shortages.full;
   readonly #space: Space;
+  readonly #watch: FileWatch;
+  /** Null if there is no snapshot, and while it is being replaced. */
+  #neededSnapshot: NeededFile | null = null;
   #state: State = { type: "new" };
   #closing: Promise<void> | null = null;
   /** Resolves when the latest step of `#inTurn` has finished. */
@@ -129,7 +138,9 @@ export class FileStorage implements Storage {
     if (typeof options.path !== "string" || options.path === "")
       throw new ConfigError([{ option: "path", value: options.path, allowed: "the path of a directory" }]);
     this.#directory = resolve(userPath("path", options.path));
-    this.#aroundWrite = options.aroundWrite ?? options.aroundCommit ?? ((write) => write());
+    this.#watch = new FileWatch(this.#directory, this.#disk.thread("log"));
+    const around = options.aroundWrite ?? options.aroundCommit ?? null;
+    this.#aroundWrite = (write) => this.#watch.guard(around === null ? write : () => around(write));
     this.#space = new Space(this.#directory, this.#disk);
     this.finalStateSlot = new FinalStateFile(
       this.#directory,
@@ -147,6 +158,11 @@ export class FileStorage implements Storage {
   /** @internal */
   get space(): StorageSpace {
     return this.#space;
+  }
+
+  /** @internal */
+  get lossWatch(): LossWatch {
+    return this.#watch;
   }
 
   async open(identity: StorageIdentity): Promise<IdentifiedState> {
@@ -262,6 +278,7 @@ export class FileStorage implements Storage {
       const commits = new CommitFile(this.#directory, state.incarnation, store.writer, this.#disk);
       const commit = await this.#space
         .open(store)
+        .then(() => this.#openWatch(store, state.incarnation))
         .then(() => commits.open(state))
         .catch(async (error: unknown) => {
           await this.#space.close();
@@ -279,6 +296,15 @@ export class FileStorage implements Storage {
         throw new StorageFullError(`${this.#directory} can't be opened (${error.message})`, { cause: error });
       throw toRaftError("open", error);
     }
+  }
+
+  #openWatch({ segments, snapshot, writer }: OpenedStore, incarnation: Incarnation): Promise<void> {
+    const identity = neededIdentity(incarnation);
+    this.#neededSnapshot = snapshot && neededSnapshot(snapshot);
+    return this.#watch.open({
+      needed: () => [identity, this.#neededSnapshot, ...segments.needed.values()].filter((file) => file !== null),
+      fail: (error) => writer.fail(error),
+    });
   }
 
   async #recover(identity: StorageIdentity): ReturnType<typeof recover> {
@@ -300,6 +326,7 @@ export class FileStorage implements Storage {
     if (state.type !== "open") return;
     const { store, lock, commits } = state;
     await doAll([
+      () => this.#watch.close(),
       () => this.#publishing,
       () => this.#compacting,
       () => this.#space.close(),
@@ -309,7 +336,7 @@ export class FileStorage implements Storage {
       () => store.segments.close(),
       () => lock.release(),
     ]);
-    commits.requireFinal(store.snapshot?.last.index ?? 0);
+    if (this.#watch.loss === null) commits.requireFinal(store.snapshot?.last.index ?? 0);
   }
 
   /** Passes on a snapshot. If it is a checkpoint, holds it open until the directory has the version for that. */
@@ -346,15 +373,18 @@ export class FileStorage implements Storage {
       await prepared.discard();
       return store.snapshot;
     }
+    this.#neededSnapshot = null;
     try {
       await prepared.publish(this.#snapshotReaders.isReading);
+      store.snapshot = prepared.meta;
     } catch (error) {
       if (error instanceof StorageFullError) throw error;
       // The rename may or may not be durable, so a restart could find either the old or the new snapshot. Stop all
       // writes, so that the log stays usable with either snapshot.
       throw store.writer.fail(toRaftError("saveSnapshot", error));
+    } finally {
+      this.#neededSnapshot = store.snapshot && neededSnapshot(store.snapshot);
     }
-    store.snapshot = prepared.meta;
     this.#space.setState(prepared.meta.bytes);
     if (replaceLog) {
       // The reset empties the log. A crash before the reset is safe: if the log lacks the snapshot's last entry, the

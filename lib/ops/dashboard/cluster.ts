@@ -373,7 +373,7 @@ function weaknessOf(
   if (nodes.get(id)?.isLost === true) return `The page has no connection to ${named(id)}.`;
   if (own?.isOutdated === true) return `${named(id)} needs a newer version.`;
   const unfitReason = own?.unfitReason ?? null;
-  if (unfitReason !== null) return `${named(id)} is ${describeUnfit(unfitReason)}.`;
+  if (unfitReason !== null) return `${named(id)} is ${describeUnfit(unfitReason, own ?? {})}.`;
   if (own?.role === "leader" && own.term < term) return `${named(id)} has missed the latest election.`;
   return leader !== null && own?.role === "preCandidate" ? `${named(id)} does not hear the leader.` : null;
 }

@@ -88,7 +88,7 @@ function* notesOf(id: NodeId, node: NodeView, cluster: ClusterView, own: RaftMet
   if (unreachable.length > 0) yield `Can't reach ${list(unreachable.map(named))}.`;
   if (own.electionsPaused) yield "Its elections are paused.";
   const { unfitReason = null } = own;
-  if (unfitReason !== null) yield `Is ${describeUnfit(unfitReason)}.`;
+  if (unfitReason !== null) yield `Is ${describeUnfit(unfitReason, own)}.`;
   // A sole voter is never unfit, and an older version does not say.
   if (own.isStorageFull && unfitReason !== "storageFull") yield "Its disk is full.";
   if (own.isOutdated && unfitReason !== "outdated") yield "Needs a newer version.";

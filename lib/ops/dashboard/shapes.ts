@@ -120,6 +120,7 @@ const metrics = like(initialMetrics(), {
   fatalError: orNull(text),
   isRemoved: optional(like(false)),
   unfitReason: optional(orNull(text)),
+  hasLostFiles: optional(like(false)),
   comparison: optional(orNull(comparison)),
   versions: optional(like(initialMetrics().versions, { heldBackBy: names })),
   votedFor: orNull(isName),

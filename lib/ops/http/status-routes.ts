@@ -102,7 +102,7 @@ export class Readiness {
     if (this.#isShuttingDown) return "the node is shutting down";
     if (runningState !== "running") return `the node is not running (state: ${runningState})`;
     if (isRemoved) return "the cluster has removed this node; stop it, or add it as a member again";
-    if (unfitReason !== null) return `the node is ${describeUnfit(unfitReason)}`;
+    if (unfitReason !== null) return `the node is ${describeUnfit(unfitReason, metrics)}`;
     if (foreignPeers !== null) return `the node ${describeHistoryConflict(foreignPeers)}`;
     if (leaderId === null)
       return isMember(membership.effective, this.node.id)

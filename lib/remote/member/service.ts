@@ -402,9 +402,10 @@ export class StoreService {
   /** A member that is cut off doesn't know how old its state is. Its clients should try another one. */
   private problem(): string | null {
     const { metrics } = this.coordinationService.node;
-    const { leaderId, isOutdated, unfitReason } = metrics.value;
+    const { leaderId, isOutdated, unfitReason, hasLostFiles } = metrics.value;
     if (isOutdated) return "the member needs a newer version of the application";
     if (isBarred(metrics.value)) return "the member's state differs from the majority's";
+    if (hasLostFiles === true) return "the member has lost its files";
     if (unfitReason === "damaged") return "the member's database is damaged";
     if (leaderId !== null) {
       this.leaderless.to = -Infinity;

@@ -1,8 +1,10 @@
 /** The file of a SQLite database: how it is opened, reopened and replaced. */
-import { closeSync, fsyncSync, openSync, renameSync, statSync } from "node:fs";
+import { closeSync, fsyncSync, openSync, renameSync } from "node:fs";
 import { mkdir } from "node:fs/promises";
 import { dirname, join } from "node:path";
+import { StorageError } from "../../base/errors.js";
 import { codeOf, type Database, type Driver } from "./driver.js";
+import { FilePlace, statsOf } from "./file-place.js";
 import { offerTemporaryDirectory } from "./temporary-files.js";
 import { trimWal } from "./wal.js";
 
@@ -16,6 +18,7 @@ export interface Size {
 export class DatabaseFile {
   readonly path: string;
   readonly directory: string;
+  private place: FilePlace;
   private measure: (() => Size) | null = null;
 
   /**
@@ -30,6 +33,7 @@ export class DatabaseFile {
   ) {
     this.path = db.name;
     this.directory = dirname(db.name);
+    this.place = new FilePlace(this.path, descriptor);
   }
 
   static async open(driver: Driver, directory: string): Promise<DatabaseFile> {
@@ -55,7 +59,23 @@ export class DatabaseFile {
 
   /** The size of the write-ahead log. */
   get walBytes(): number {
-    return statSync(`${this.path}-wal`, { throwIfNoEntry: false })?.size ?? 0;
+    return statsOf(`${this.path}-wal`)?.size ?? 0;
+  }
+
+  /** False if `path` no longer leads to this database. Only `db` and `descriptor` then reach it. */
+  get isInPlace(): boolean {
+    return this.place.find().type === "inPlace";
+  }
+
+  /** Says which file was deleted or replaced; null if none was. */
+  get loss(): string | null {
+    const place = this.place.find();
+    return place.type === "lost" ? place.problem : null;
+  }
+
+  requireInPlace(operation: string): void {
+    if (!this.isInPlace)
+      throw new StorageError(operation, `${this.path} was moved, deleted or replaced while it was open`);
   }
 
   /** Runs a transaction that changes something. Then it and all earlier ones survive a loss of power. */
@@ -81,6 +101,7 @@ export class DatabaseFile {
 
   /** Replaces `db` with a new connection, which has no functions, settings, journals or temporary tables of the old one. */
   reconnect(): void {
+    this.requireInPlace("open"); // SQLite would create an empty database
     const pageBytes = this.db.pragma("page_size", { simple: true }) as number;
     this.db.close();
     // SQLite deletes the write-ahead log only after a checkpoint, which may need the room that a rollback has left there.
@@ -111,6 +132,7 @@ export class DatabaseFile {
   private connectAgain(): void {
     this.measure = null;
     this.db = connect(this.driver, this.path);
+    this.place = new FilePlace(this.path, this.descriptor);
   }
 
   private closeDescriptor(): void {

@@ -357,6 +357,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   private reopen(): void {
     if (this.rules === "example") return void this.opened.file.checkpoint();
     this.transaction?.commitIfRoom();
+    if (!this.opened.file.isInPlace) return; // closing the connection could drop the last copy of the rows
     this.reconnect();
     this.reattach();
   }

@@ -100,8 +100,8 @@ export function clusters(opener = openSqlite): { (...ids: string[]): Promise<Mem
   let spy: jest.SpyInstance;
   beforeEach(() => {
     warnings.length = 0;
-    spy = jest.spyOn(process, "emitWarning").mockImplementation((message, options) => {
-      warnings.push(`${(options as { code?: string } | undefined)?.code}: ${String(message)}`);
+    spy = jest.spyOn(process, "emitWarning").mockImplementation((message, options, code?: string) => {
+      warnings.push(`${(options as { code?: string } | undefined)?.code ?? code}: ${String(message)}`);
     });
   });
   afterEach(async () => {

@@ -12,6 +12,7 @@ import { needing } from "../../support/skipping.js";
 import { canMountSmallDisk } from "../chaos/disk-faults.js";
 import { DISK_STEPS, DiskSteps, mountSmallDisks } from "./disk-steps.js";
 import { DRIVER_STEPS, DriverSteps, EARLIER_SQLITE, installDriver } from "./driver-steps.js";
+import { MISTAKE_STEPS, MistakeSteps } from "./mistake-steps.js";
 import { Patience } from "./patience.js";
 import { REDUCER_STEPS, ReducerSteps } from "./reducer-steps.js";
 import type { StateKind } from "./releases.js";
@@ -35,12 +36,14 @@ describeWith("HAProxy", "the life of a service", () => {
   });
 
   it("loses nothing and keeps every feature working, on a reducer with tables", () => live("a reducer with tables"));
+  it("loses nothing to mistakes with directories, on a reducer", () => makeMistakes("a reducer with tables"));
   it("loses nothing when its reducer is edited", async () => {
     const parts = await begin("a reducer with tables", (service) => (service.release = 1));
     await takeSteps(new ReducerSteps(...parts), REDUCER_STEPS, parts);
   });
 
   describeWithSqlite("with a database", () => {
+    it("loses nothing to mistakes with directories, on SQLite", () => makeMistakes("SQLite"));
     it("loses nothing and keeps every feature working, on SQLite", () => live("SQLite"));
 
     needing(
@@ -74,6 +77,11 @@ describeWith("HAProxy", "the life of a service", () => {
     const [service, users, patience] = await begin(kind);
     expect((await users.check())[0]).not.toHaveProperty("note");
     await takeSteps(new Life(service, users, patience), STEPS, [service, users, patience]);
+  }
+
+  async function makeMistakes(kind: StateKind): Promise<void> {
+    const parts = await begin(kind, (service) => (service.release = 1));
+    await takeSteps(new MistakeSteps(...parts), MISTAKE_STEPS, parts);
   }
 
   /** @param prepare runs before the founders start. */

@@ -11,10 +11,13 @@ import {
   StorageFullError,
 } from "../../../base/errors.js";
 import type { CallSignal, ConnectionChange, ForwardReply, ForwardRequest } from "../../../base/ports.js";
+import { isOnlyVoter } from "../../../core/configuration.js";
 import type { Entries } from "../../../core/entries.js";
 import type { LogIndex, NodeId, Term } from "../../../core/entry.js";
 import { Queue } from "../../../core/queue.js";
 import type { ProposalOutcome, TurnOutput } from "../../../core/turn.js";
+import { describeLostFiles, lostFilesError } from "../../../events/diagnosis.js";
+import { describeHistoryConflict } from "../../../events/text.js";
 import type { CommandRun } from "../command-runs.js";
 import type { NodeContext } from "../context.js";
 import type { ResolvedOptions } from "../options.js";
@@ -54,6 +57,8 @@ export class ClientCalls {
   private outdated: OutdatedError | null = null;
   /** Null unless this node refuses its own callers, because a majority has another state. */
   private diverged: DivergedError | NotLeaderError | null = null;
+  /** Null unless the node has lost its files. After a sole leader, nobody can commit anything. */
+  private loss: { readonly error: StorageError; readonly wasSoleLeader: boolean } | null = null;
   private wasRestoring = false;
   private isInstalling = false;
   private knownHistory = 0;
@@ -119,12 +124,18 @@ export class ClientCalls {
 
   /** Queues a proposal, or rejects it if this node could not answer it. */
   propose(proposal: Proposal): void {
-    const { outdated } = this;
+    const { outdated, loss } = this;
+    if (loss !== null) return proposal.reject(loss.error);
     if (outdated !== null)
       return proposal.reject(
         proposal.isRemote ? new ProposalRejectedError("the leader has an older version") : outdated,
       );
     if (this.isInstalling) return proposal.reject(this.installingError());
+    const { foreignMajority } = this.node.core;
+    if (foreignMajority !== null)
+      return proposal.reject(
+        new ProposalRejectedError(`${this.node.core.id} ${describeHistoryConflict(foreignMajority)}`),
+      );
     const refusal = proposal.isRemote ? null : (this.diverged ?? this.diskRefusal() ?? this.backlogRefusal(proposal));
     if (refusal !== null) return proposal.reject(refusal);
     if (proposal.signal !== undefined) this.abortOn(proposal.signal, proposal);
@@ -161,6 +172,12 @@ export class ClientCalls {
     if (read.consistency === "stale") {
       const isFresh = this.stalenessMs <= maxStalenessMs && this.node.core.restoring === null;
       if (!isFresh) read.consistency = "linearizable";
+    }
+    if (this.loss !== null && read.consistency !== "stale") {
+      const { id, appliedIndex, commitIndex } = this.node.core;
+      const isFinalState = this.loss.wasSoleLeader && appliedIndex === commitIndex;
+      if (!isFinalState) return read.reject(new NotLeaderError(null, null, describeLostFiles(id)));
+      read.consistency = "stale";
     }
     const refusal = read.isRemote || read.consistency === "stale" ? null : this.backlogRefusal(read);
     if (read.consistency === "stale") this.reads.serveStale(read);
@@ -255,7 +272,7 @@ export class ClientCalls {
 
   /** Says why calls make no progress. */
   diagnose(): string {
-    return this.forwarder.diagnose();
+    return this.loss === null ? this.forwarder.diagnose() : describeLostFiles(this.node.core.id);
   }
 
   /** The error for a call that needs the leader. */
@@ -280,6 +297,20 @@ export class ClientCalls {
   /** Refuses this node's later proposals and reads with `error`; null ends that. Other nodes are still served. */
   refuseDiverged(error: DivergedError | NotLeaderError | null): void {
     this.diverged = error;
+  }
+
+  /** Rejects all pending and later calls, except the reads that need no other node. */
+  refuseWithoutFiles(): void {
+    const { id, configuration, isEstablished } = this.node.core;
+    this.loss = { error: lostFilesError(id), wasSoleLeader: isEstablished && isOnlyVoter(configuration, id) };
+    this.intake.close();
+    const others: ClientCall<unknown>[] = [];
+    for (const call of [...this.values()].filter(({ isDone }) => !isDone)) {
+      if (call instanceof PendingRead && !call.isRemote) this.read(call);
+      else if (call instanceof Proposal && !call.isRemote && call.stage === "queued") call.reject(this.loss.error);
+      else others.push(call);
+    }
+    this.interrupt(others, "fatalError", this.loss.error);
   }
 
   /** Rejects all pending calls, because the node is stopping or has failed. */

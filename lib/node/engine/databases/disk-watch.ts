@@ -3,6 +3,7 @@ import type { StorageUsage } from "../../../base/ports.js";
 import type { RaftEventBody } from "../../../core/events.js";
 import type { NodeContext } from "../context.js";
 import type { FactExchange } from "../fact-exchange.js";
+import type { LostFiles } from "../lost-files.js";
 import type { SnapshotKeeper } from "../snapshots/keeper.js";
 
 const SURVEY_MS = 500;
@@ -27,6 +28,7 @@ export class DiskWatch {
     private readonly files: DatabaseFiles,
     private readonly facts: FactExchange,
     private readonly keeper: Pick<SnapshotKeeper, "notePressure">,
+    private readonly lostFiles: Pick<LostFiles, "note">,
   ) {}
 
   get versionConflict(): string | null {
@@ -65,6 +67,7 @@ export class DiskWatch {
 
   private take(survey: DiskSurvey): void {
     if (this.phase === "closed") return;
+    if (survey.loss !== undefined) return this.lostFiles.note(survey.loss);
     const { clock, core, loop } = this.node;
     const { term } = core;
     const { shortage, versionConflict: conflict } = survey;

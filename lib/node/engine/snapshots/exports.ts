@@ -1,3 +1,4 @@
+import { lossWatchOf } from "../../../base/abilities.js";
 import { closeChunks, pacedSnapshot } from "../../../base/chunks.js";
 import { CorruptLogError, StoppedError, StorageError, StorageFullError } from "../../../base/errors.js";
 import type { Clock, ExportedSnapshot } from "../../../base/ports.js";
@@ -41,8 +42,8 @@ export async function openExport(ask: (step: ExportStep) => Promise<unknown>): P
 
 /**
  * Serves `exportSnapshot`. An export is read from a new snapshot on the disk, so that a slow reader holds no memory. If
- * that snapshot doesn't fit, the export comes straight from the state machine. So does a state that is in doubt: after
- * a snapshot, a restart with the right code would no longer repair it.
+ * that snapshot doesn't fit, or the files are lost, the export comes straight from the state machine. So does a state
+ * that is in doubt: after a snapshot, a restart with the right code would no longer repair it.
  */
 export class SnapshotExports {
   private readonly opened = new Map<number, AsyncIterator<Uint8Array>>();
@@ -62,7 +63,13 @@ export class SnapshotExports {
   }
 
   private async open(): Promise<OpenedExport> {
-    const { meta, chunks } = (await this.fromDisk()) ?? (await this.fromMemory());
+    const stored = await this.fromDisk().catch(async (error: unknown) => {
+      if (!(error instanceof StorageError)) throw error;
+      await lossWatchOf(this.node.storage)?.checkAfterError();
+      if (this.keeper.lostFiles === null) throw error;
+      return this.fromDisk();
+    });
+    const { meta, chunks } = stored ?? (await this.fromMemory());
     this.lastId += 1;
     this.opened.set(this.lastId, chunks[Symbol.asyncIterator]());
     return { id: this.lastId, meta };
@@ -90,6 +97,7 @@ export class SnapshotExports {
   private async fromDisk(): Promise<ExportedSnapshot | null> {
     const { core, storage } = this.node;
     if (this.copies instanceof FileCopies) return await this.copies.export(); // it needs no room
+    if (this.keeper.lostFiles !== null) return null;
     if (core.isStorageFull || (this.copies === null && this.isInDoubt())) return null;
     const needed = this.keeper.applied.index;
     try {
@@ -172,6 +180,6 @@ async function* exactly(bytes: number, chunks: AsyncIterable<Uint8Array>): Async
   if (left === 0) return;
   throw new StorageError(
     "exportSnapshot",
-    "the data disk is full or the member may have diverged, and two snapshots of the same state differ in length, so the state can't be streamed; free space on the data disk, or use another node",
+    "the data disk is full, its files are lost, or the member may have diverged, and two snapshots of the same state differ in length, so the state can't be streamed; free space on the data disk, or use another node",
   );
 }

@@ -34,6 +34,8 @@ export class SnapshotKeeper {
    * restore a snapshot from the leader: the node still counts the entries of that snapshot as applied.
    */
   outdated: OutdatedError | null = null;
+  /** Set once the node has lost its files. No snapshot is stored from then on, but `whenStill` still works. */
+  lostFiles: StorageError | null = null;
   /** True from the discovery of damage in the stored snapshot until a new snapshot is saved. */
   isSnapshotDamaged = false;
   /** True while a database is close to its reserve. */
@@ -69,6 +71,7 @@ export class SnapshotKeeper {
    * machine or the storage fails, if nothing is applied yet, or if the node ends.
    */
   take(trigger: Trigger, kind: Kind = "checkpoint"): Promise<SnapshotMeta> {
+    if (this.lostFiles !== null) return Promise.reject(this.lostFiles);
     this.taking ??= this.saveOrMakeRoom(trigger, kind).finally(() => (this.taking = null));
     return this.taking;
   }
@@ -146,9 +149,9 @@ export class SnapshotKeeper {
   /** Compacts the log through an index that a durable snapshot covers. Resolves when the space is free. */
   async compact(through: LogIndex): Promise<void> {
     const { core, loop } = this.node;
-    while (core.persistedIndex < through) await this.waits.pause(RETRY_MS);
+    while (core.persistedIndex < through) await this.waitForLog();
     loop.enqueue({ type: "compact", through });
-    while (core.compactedIndex < through) await this.waits.pause(RETRY_MS);
+    while (core.compactedIndex < through) await this.waitForLog();
     await this.waits.unlessEnded(this.compacting);
   }
 
@@ -197,6 +200,10 @@ export class SnapshotKeeper {
   /** True while a restart would need the whole log, because it takes the place of a damaged snapshot. */
   private get isLogLastCopy(): boolean {
     return this.isSnapshotDamaged && this.node.core.compactedIndex === 0;
+  }
+
+  private waitForLog(): Promise<void> {
+    return this.lostFiles === null ? this.waits.pause(RETRY_MS) : Promise.reject(this.lostFiles);
   }
 
   private takeIfDue(): void {
@@ -300,7 +307,7 @@ export class SnapshotKeeper {
    */
   private async *untilDurable(chunks: AsyncIterable<Uint8Array>, last: LogId): AsyncGenerator<Uint8Array> {
     yield* chunks;
-    while (this.node.core.persistedIndex < last.index && !this.mayOvertakeLog(last)) await this.waits.pause(RETRY_MS);
+    while (this.node.core.persistedIndex < last.index && !this.mayOvertakeLog(last)) await this.waitForLog();
     while ((this.checkpoints?.openings ?? 0) > 0) await this.waits.pause(RETRY_MS);
   }
 

@@ -14,10 +14,14 @@ export interface Files {
   mkdir(path: string, options: { mode: number }): Promise<void>;
   mkdtemp(prefix: string): Promise<string>;
   realpath(path: string): Promise<string>;
+  readlink(path: string): Promise<string>;
+  stat(path: string): Promise<FileStats>;
   symlink(target: string, path: string): Promise<void>;
   rename(from: string, to: string): Promise<void>;
   rm(path: string, options: { force?: boolean; recursive?: boolean }): Promise<void>;
 }
+
+export type FileStats = Readonly<Record<"size" | "dev" | "ino" | "nlink" | "ctimeMs", number>>;
 
 /** The part of `FileHandle` that the storage uses. */
 export interface OpenFile {
@@ -25,7 +29,7 @@ export interface OpenFile {
   read(bytes: Uint8Array, offset: number, length: number, position: number): Promise<{ bytesRead: number }>;
   write(bytes: Uint8Array, offset: number, length: number, position: number): Promise<{ bytesWritten: number }>;
   writeFile(content: Uint8Array | string): Promise<void>;
-  stat(): Promise<{ size: number }>;
+  stat(): Promise<FileStats>;
   sync(): Promise<void>;
   datasync(): Promise<void>;
   close(): Promise<void>;
@@ -50,7 +54,7 @@ const RESTART_MS = 60_000;
 export class Disk {
   readonly shortages = new Shortages();
   readonly #threads = {
-    /** Opens the storage and writes the log. */
+    /** Opens the storage, writes the log, and checks that the files are still there. */
     log: new DiskThread(this.shortages),
     /**
      * Creates the next segment (log file) in advance. This work has its own thread so that it never queues behind
@@ -82,6 +86,8 @@ class DiskThread implements Files {
   readonly mkdir = this.#method<undefined>("mkdir");
   readonly mkdtemp = this.#method<string>("mkdtemp");
   readonly realpath = this.#method<string>("realpath");
+  readonly readlink = this.#method<string>("readlink");
+  readonly stat = this.#method<FileStats>("stat");
   readonly symlink = this.#method<undefined>("symlink");
   readonly rename = this.#method<undefined>("rename");
   readonly rm = this.#method<undefined>("rm");

@@ -65,13 +65,18 @@ export function isUnfinishedSegment(name: string): boolean {
  */
 export class Segment implements SegmentHeader {
   #writing: Promise<void> = Promise.resolve();
+  /** The position of the latest complete write, and its first bytes, which are a checksum. */
+  #lastPosition: number | null = null;
+  #lastWord = 0;
+  /** The same at the previous `isLastWriteIn`. A busy log writes into an older copy before anybody can look. */
+  #checked: readonly [position: number, word: number] | null = null;
 
   private constructor(
     private readonly file: string,
     readonly number: number,
     readonly length: number,
     readonly salt: number,
-    private readonly handle: OpenFile,
+    readonly handle: OpenFile,
   ) {}
 
   /**
@@ -127,6 +132,19 @@ export class Segment implements SegmentHeader {
     return this.#writing;
   }
 
+  /** False if `file` is an older copy of this segment, or another file. */
+  async isLastWriteIn(file: OpenFile): Promise<boolean> {
+    const [position, word] = [this.#lastPosition, this.#lastWord];
+    if (position === null) return true;
+    const latest = [position, word] as const;
+    for (const [at, expected] of this.#checked !== null && this.#checked[0] < position
+      ? [this.#checked, latest]
+      : [latest])
+      if (firstWordOf(await readPart(file, at, at + 4)) !== expected) return false;
+    this.#checked = latest;
+    return true;
+  }
+
   /**
    * Waits for the current write and closes the file. If the file were closed during the write, the operating system
    * could reuse the descriptor, and the write could damage another file.
@@ -143,7 +161,13 @@ export class Segment implements SegmentHeader {
       done += bytesWritten;
     }
     if (DSYNC === 0) await this.handle.datasync();
+    this.#lastPosition = position;
+    this.#lastWord = firstWordOf(bytes);
   }
+}
+
+function firstWordOf(bytes: Uint8Array): number {
+  return ((bytes[0] ?? 0) << 24) | ((bytes[1] ?? 0) << 16) | ((bytes[2] ?? 0) << 8) | (bytes[3] ?? 0);
 }
 
 /**

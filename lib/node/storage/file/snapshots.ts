@@ -37,7 +37,7 @@ const CHUNKS_PER_SYNC = 16;
 /** On a busy node, each call waits for a round of the event loop, in which the log grows. */
 const CHUNKS_PER_CALL = 4;
 
-const NAME = "snapshot";
+export const SNAPSHOT_FILE = "snapshot";
 /** The names of a snapshot that is being written, and of one that is being replaced. Each ends with a UUID. */
 const SIDE_FILE = /^snapshot\.(tmp|old)-[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/;
 const MAGIC = 0x5258534e;
@@ -71,13 +71,14 @@ export async function removeTemporaries(directory: string, files: Files): Promis
     const kind = SIDE_FILE.exec(name)?.[1];
     // An earlier process may have died before the name of the new snapshot was durable.
     if (kind === "old") await syncDirectory(directory, files);
-    if (kind === "old" && !names.includes(NAME)) await files.rename(join(directory, name), join(directory, NAME));
+    if (kind === "old" && !names.includes(SNAPSHOT_FILE))
+      await files.rename(join(directory, name), join(directory, SNAPSHOT_FILE));
     else if (kind !== undefined) await files.rm(join(directory, name), { force: true });
   }
 }
 
 export async function removeSnapshot(directory: string, files: Files): Promise<void> {
-  await files.rm(join(directory, NAME), { force: true });
+  await files.rm(join(directory, SNAPSHOT_FILE), { force: true });
   await syncDirectory(directory, files);
 }
 
@@ -91,7 +92,7 @@ export async function prepareSnapshot(
   chunks: AsyncIterable<Uint8Array>,
   files: Files,
 ): Promise<PreparedSnapshot> {
-  const temporary = join(directory, `${NAME}.tmp-${randomUUID()}`);
+  const temporary = join(directory, `${SNAPSHOT_FILE}.tmp-${randomUUID()}`);
   const discard = (): Promise<void> => forSnapshot(files.rm(temporary, { force: true }));
   try {
     const handle = await forSnapshot(files.open(temporary, "wx", FILE_MODE));
@@ -125,7 +126,11 @@ export async function prepareSnapshot(
  * @throws {CorruptLogError} when the metadata is damaged or the file has the wrong length. The data is verified later,
  * when it is read.
  */
-export async function openSnapshot(directory: string, files = POOL, name = NAME): Promise<SnapshotReader | null> {
+export async function openSnapshot(
+  directory: string,
+  files = POOL,
+  name = SNAPSHOT_FILE,
+): Promise<SnapshotReader | null> {
   let handle: OpenFile;
   try {
     handle = await files.open(join(directory, name), "r");
@@ -154,7 +159,7 @@ export class SnapshotReaders {
   }
 
   /** See `Storage.readSnapshot`. */
-  async open(directory: string, offset = 0, files = POOL, name = NAME): ReturnType<Storage["readSnapshot"]> {
+  async open(directory: string, offset = 0, files = POOL, name = SNAPSHOT_FILE): ReturnType<Storage["readSnapshot"]> {
     const reader = await openSnapshot(directory, files, name).catch(throwReadError);
     if (reader === null) return null;
     if (this.#isClosed) {
@@ -235,7 +240,7 @@ export class SnapshotReader {
  * remove an open file. So an open snapshot is moved aside first, on every system.
  */
 async function publish(directory: string, temporary: string, isBeingRead: boolean, files: Files): Promise<void> {
-  const latest = join(directory, NAME);
+  const latest = join(directory, SNAPSHOT_FILE);
   const aside = `${latest}.old-${randomUUID()}`;
   let isAside = false;
   try {

@@ -68,6 +68,7 @@ export class DatabaseDisk implements OwnDisk {
     const versionConflict = versions.compareWith(cluster);
     const { pressure } = this.upkeep;
     const logPressure = pressure.measure({ ...balance, ...room }, cluster.peers);
+    const { loss } = this.context.file;
     this.isRunning = true;
     return {
       facts: { ...versions.facts, ...room, ...pressure.facts },
@@ -76,6 +77,7 @@ export class DatabaseDisk implements OwnDisk {
       logPressure,
       shortage,
       versionConflict,
+      ...(loss !== null && { loss }),
     };
   }
 
@@ -83,6 +85,9 @@ export class DatabaseDisk implements OwnDisk {
     const { commit, file, rules } = this.context;
     try {
       commit();
+      const { isInPlace } = file;
+      // Without its path, the write-ahead log can't be read. So a checkpoint must come first.
+      if (!isInPlace) this.copies.giveUp("frozen");
       if (purpose === "transfer") return await this.copies.begin(id, "plain", { ms: MAX_STALL_MS.usual });
       const hasRoom = this.hasRoomForBackup;
       const stallLimit: StallLimit = {
@@ -90,7 +95,7 @@ export class DatabaseDisk implements OwnDisk {
         isExtended: () => this.waitingShrinks === 0 && this.hasRoomForBackup,
       };
       // The example's transactions may read `last_insert_rowid()`, which `VACUUM` changes.
-      return await (hasRoom && rules() !== "example"
+      return await (hasRoom && isInPlace && rules() !== "example"
         ? this.promising(file.size.usedBytes, () => this.copies.begin(id, "compacted", stallLimit))
         : this.copies.begin(id, "zeroed", stallLimit));
     } catch (error) {
@@ -149,6 +154,7 @@ export class DatabaseDisk implements OwnDisk {
     if (this.context.rules() === "example")
       throw new StorageError("shrink", "the cluster has logged no migration yet; add one, or change to openDatabase");
     const { file, commit, noted, reopen } = this.context;
+    file.requireInPlace("shrink");
     const ended = new AbortController();
     const listeners = [signal, this.closing.signal].map((each) => listen(each, () => ended.abort(each.reason)));
     try {

@@ -22,6 +22,8 @@ export class FrozenFile {
   /** False if the disk had no room for the first checkpoint, so that the file alone is no database. */
   private readonly isWhole: boolean;
   private readonly pageBytes: number;
+  /** True if the path was gone at the first checkpoint, and no image has been taken since. */
+  private isDetached: boolean;
   private readonly thawed = new AbortController();
   private wal: WalReader | null = null;
   private checking: Promise<string | null> | null = null;
@@ -30,6 +32,8 @@ export class FrozenFile {
   constructor(private readonly file: DatabaseFile) {
     this.pageBytes = file.db.pragma("page_size", { simple: true }) as number;
     this.isWhole = file.checkpoint();
+    this.isDetached = !file.isInPlace;
+    if (!this.isWhole) file.requireInPlace("snapshot");
     file.db.pragma("wal_autocheckpoint = 0");
   }
 
@@ -40,7 +44,9 @@ export class FrozenFile {
 
   image(): Image {
     const { file, pageBytes } = this;
-    const wal = this.isCurrent ? null : (this.wal ??= new WalReader(`${file.path}-wal`, pageBytes));
+    const wal = this.isDetached || this.isCurrent ? null : (this.wal ??= new WalReader(`${file.path}-wal`, pageBytes));
+    if (!this.isDetached) file.requireInPlace("snapshot"); // a deleted write-ahead log looks empty
+    this.isDetached = false;
     const newer = wal?.committedPages();
     const read = (position: number, length: number): Buffer => {
       this.thawed.signal.throwIfAborted();
@@ -59,7 +65,7 @@ export class FrozenFile {
   findDamage(): Promise<string | null> {
     const { db, driver } = this.file;
     const check = async (): Promise<string | null> =>
-      this.isWhole ? findDamage(db, driver, this.thawed.signal) : findDamageHere(db);
+      this.isWhole && this.file.isInPlace ? findDamage(db, driver, this.thawed.signal) : findDamageHere(db);
     if (this.checking === null) (this.checking = check()).catch(() => undefined); // a caller may await it later
     return this.checking;
   }

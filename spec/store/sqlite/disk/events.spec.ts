@@ -15,6 +15,7 @@ test("a disk is reported full once, until both the log and the database have roo
     { survey } as never,
     { share: jest.fn() } as never,
     { notePressure: jest.fn() },
+    { note: jest.fn() },
   );
   const next = () => clock.advance(1_000).then(() => events.splice(0));
   watch.noteLogUsage({ logBytes: 1, snapshotBytes: 0, stateBytes: 0 });
