@@ -22,7 +22,7 @@ export function describeDifference(event: EventBodies["StatesDiffer"], node: Nod
   if (isReplay)
     return (
       `the log of ${node} has led to another state at entry ${index} than before the restart: the reducer, the state machine or \`initial\` was edited, or is not deterministic. ` +
-      "Put the code back and restart, before a snapshot makes the new state last. That also decides all actions since the edit anew, so those that only the new code accepts are lost. " +
+      "Put the code back and restart, before a snapshot makes the new state last. That also decides all actions since the edit anew, so those that only the new code accepts are lost, and those that only it refuses take effect. " +
       "To accept the new state, call `takeSnapshot()`; automatic snapshots may be put off until then. To change a reducer, add a migration; while you develop, delete the data. With `compare: { strict: false }`, a member always serves its replayed state"
     );
   const since = equalIndex > 0 ? `; they were equal at entry ${equalIndex}` : "";
@@ -40,14 +40,14 @@ export function describeRefusedReplay(
   const next = version + 1;
   return (
     `${node} does not serve, because its reducer decides past actions anew: its log has led to another state at entry ${index} than the members had agreed on. ` +
-    `Nothing is lost, and the cluster goes on with ${listed(serving)}. Stop the rollout, and start ${node} with the old code. ` +
+    `This start has changed no data, and the cluster goes on with ${listed(serving)}. Stop the rollout, and put the old code back on every member that has the edit, also on those that have started with it. ` +
     `Then ship the edit as a migration: \`version: ${next}, versionOf: () => ${version}, migrations: { ${next}: { before: oldReducer, up: (state) => state } }\`. ` +
-    "If you have edited only `comparable`, raise `version`. If nothing was edited, the reducer is not deterministic. To serve the replayed state anyway, give the node `compare: { strict: false }`"
+    "If you have edited only `comparable`, raise `version`. If nothing was edited, the reducer is not deterministic. To serve the replayed state anyway, as when you roll back an edit that has served, give the node `compare: { strict: false }`"
   );
 }
 
 export function describeSuspension(node: NodeId): string {
-  return `${node} serves nothing, because its log has led to another state than the members had agreed on; use another member. Start ${node} with the old reducer, or start the members that are down. To serve the replayed state anyway, give the node \`compare: { strict: false }\``;
+  return `${node} serves nothing: it is suspended, because its log has led to another state than the members had agreed on; use another member. If the reducer was edited, start ${node} and the members that are down with the old code. Otherwise just start those members. To serve the replayed state anyway, give the node \`compare: { strict: false }\``;
 }
 
 export function describeKeptState(node: NodeId, index: LogIndex): string {

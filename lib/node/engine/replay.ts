@@ -18,7 +18,7 @@ import { checkpointOf, neededResultsAfter } from "./databases/checkpoints.js";
 import { type Base, judgeStart, needsDatabase, requireOwner, type Start } from "./databases/start.js";
 import { type Starter, watchSlice } from "./starter.js";
 import type { FinalStateSlot } from "../../base/final-state.js";
-import { finalIndexIn, restoreFinalState } from "./comparison/final-state.js";
+import { finalMetaIn, restoreFinalState } from "./comparison/final-state.js";
 
 /**
  * Brings the state machine back to where it was before a restart: restores the snapshot, then applies the log through
@@ -110,16 +110,18 @@ export class Replay {
     const slot = finalStateOf(storage);
     if (slot === undefined || this.note.digest === null || this.database !== null || this.outdated !== null)
       return state;
-    const index = await finalIndexIn(slot);
+    const meta = await finalMetaIn(slot);
+    if (meta === null) return state;
+    const { index } = meta.last;
     let { snapshot } = state;
-    if (index === null || (index === snapshot?.last.index && index <= this.note.differedThrough)) return state;
-    // Otherwise an earlier start has saved that snapshot, and has failed before it could say so.
-    if (index !== snapshot?.last.index) {
+    // An empty final state means that an earlier start has saved the snapshot, and has failed before it could say so.
+    if (meta.bytes > 0) {
       const final = (await this.restoreIfBetter(slot, index, state, inspector)) ? await slot.read() : null;
       if (final === null) return state;
       snapshot = await storage.saveSnapshot(final.meta, final.chunks, { replaceLog: false });
+      await slot.save(meta, noChunks());
       this.damage = null;
-    }
+    } else if (this.note.digest.index > index) return state;
     this.note = { ...this.note, digest: null, differedThrough: index }; // so new members get the snapshot
     this.finding = await inspector.resume({ ...this.note, keptAt: index });
     return { ...state, snapshot };
@@ -308,6 +310,10 @@ export class Replay {
     this.applied = entries.last?.index ?? this.applied;
     this.bytes += entries.bytes;
   }
+}
+
+async function* noChunks(): AsyncGenerator<Uint8Array> {
+  yield* [];
 }
 
 /** The storage saves a commit index only once that entry is durable. So a log without it has lost acknowledged data. */

@@ -60,6 +60,15 @@ describe("a backup", () => {
     expect((await cluster.start("a", times(1))).state.value).toBe(5);
   });
 
+  it("of a majority with the wrong code leaves the repair possible", async () => {
+    const cluster = await RolloutCluster.started(times(100), { c: times(1) });
+    await cluster.dispatch(5);
+    await cluster.settle();
+    await backUp(cluster, "a");
+    await cluster.rollOut(times(1, { compare: { strict: false } }), ["a", "b"]);
+    expect(cluster.states).toEqual([5, 5, 5]);
+  });
+
   it("warns on an outvoted member, and not on one of the majority", async () => {
     const cluster = await RolloutCluster.started(times(1), { c: times(100) });
     await cluster.dispatch(5);

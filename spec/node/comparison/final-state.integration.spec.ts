@@ -72,6 +72,15 @@ describe.each([
     expect(store.metrics.value.snapshot.index).toBe(0);
   });
 
+  it("says nothing if it has stopped right after a snapshot", async () => {
+    const store = await open(1);
+    await store.read();
+    await store.node.takeSnapshot();
+    await store.node.stop();
+    await using next = await open(1);
+    expect([await next.read(), codes()]).toEqual([BOOKED, []]);
+  });
+
   it("serves the replayed state with strict: false", async () => {
     await using store = await open(2, { compare: { strict: false } });
     expect([store.state.value, codes()]).toEqual([REWRITTEN, ["RXRAFT_STATES_DIFFER"]]);

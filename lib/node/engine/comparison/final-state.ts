@@ -4,7 +4,7 @@ import { CorruptLogError, StorageError } from "../../../base/errors.js";
 import type { FinalStateSlot } from "../../../base/final-state.js";
 import { Waits } from "../../../base/waits.js";
 import { membersOf } from "../../../core/configuration.js";
-import type { LogIndex } from "../../../core/entry.js";
+import type { SnapshotMeta } from "../../../core/messages.js";
 import { restoreMachine } from "../applier.js";
 import type { NodeContext } from "../context.js";
 import type { SnapshotKeeper } from "../snapshots/keeper.js";
@@ -68,12 +68,12 @@ export async function saveFinalState(
   }
 }
 
-/** The last entry of the final state; null if there is none, or if it is damaged. The log has all data without it. */
-export async function finalIndexIn(slot: FinalStateSlot): Promise<LogIndex | null> {
+/** Describes the final state; null if there is none, or if it is damaged. The log has all data without it. */
+export async function finalMetaIn(slot: FinalStateSlot): Promise<SnapshotMeta | null> {
   try {
     const final = await slot.read();
     if (final !== null) await closeChunks(final.chunks);
-    return final?.meta.last.index ?? null;
+    return final?.meta ?? null;
   } catch (error) {
     if (error instanceof CorruptLogError) return null;
     throw error;

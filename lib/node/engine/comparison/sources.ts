@@ -79,8 +79,9 @@ export class SnapshotSources {
     return this.standing.isReplayChanged;
   }
 
+  /** While states differ, the majority may be wrong too, as after an edit that it has not noticed. */
   get isInDoubt(): boolean {
-    return this.standing.isInDoubt;
+    return this.standing.isInDoubt || this.standing.doStatesDiffer;
   }
 
   replaceState(peer: NodeId): void {
