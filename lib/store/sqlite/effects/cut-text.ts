@@ -2,7 +2,10 @@
  * Text with half a surrogate pair, as `slice` leaves of an emoji. UTF-8 can't hold it, and each driver chooses other
  * bytes, so it is replaced with U+FFFD before a statement runs or is logged.
  */
+import type { Database } from "../driver.js";
 import { type Edit, edited, isNamedValues, type Lexeme, lexemesOf } from "../lexemes.js";
+import { unquoted } from "../schema.js";
+import type { HasKey } from "./old-keys.js";
 
 /** Node.js 20 has these methods, but the types of ES2023 don't. */
 type Text = string & { isWellFormed(): boolean; toWellFormed(): string };
@@ -25,8 +28,10 @@ export function wellFormed<T>(value: T): T {
 /**
  * Up to rxraft 0.4.0, better-sqlite3 12 stored such text as invalid UTF-8. The same text must still find those rows, so
  * `name = ?` becomes `name IN (?, <the old bytes>)`. That uses the same indexes, and means the same to every driver.
+ * Elsewhere, a text that is an old key keeps its old bytes, so that an upsert or a foreign key meets its row.
  */
-export function matchingOldRows(text: string, values: readonly unknown[]): string {
+export function matchingOldRows(db: Database, text: string, values: readonly unknown[], hasOldKey?: HasKey): string {
+  if (!hasCutText(text) && !values.some(hasCutText)) return text;
   const lexemes = lexemesOf(text, values);
   const edits: Edit[] = [];
   const wordAt = (at: number): string => lexemes[at]?.word ?? "";
@@ -40,18 +45,26 @@ export function matchingOldRows(text: string, values: readonly unknown[]): strin
     else if (word === "SET") lists.splice(-1, 1, "assignments");
     else if (word === "SELECT" || (AFTER_ASSIGNMENTS.includes(word) && previous !== "DISTINCT"))
       lists.splice(-1, 1, "other");
-    if (typeof value !== "string" || !hasCutText(value) || !endsOperand(lexemes[at + 1])) continue;
+    if (typeof value !== "string" || !hasCutText(value)) continue;
 
-    const both = `${text.slice(lexeme.at, end)}, CAST(x'${oldBytesOf(value)}' AS TEXT)`;
-    const comparison = COMPARISONS[previous];
+    const hex = oldBytesOf(value);
+    const both = `CAST(x'${hex}' AS TEXT), ${text.slice(lexeme.at, end)}`;
+    const comparison = endsOperand(lexemes[at + 1]) ? COMPARISONS[previous] : undefined;
     const isAssigned =
       lists.at(-1) === "assignments" && /^(SET|,|\()$/.test(wordAt(at - (wordAt(at - 2) === ")" ? 4 : 3)));
-    if (comparison !== undefined && !isAssigned)
+    if (comparison !== undefined && !isAssigned && !isFullTextTable(db, wordAt(at - 2)))
       edits.push({ at: (lexemes[at - 1] as Lexeme).at, end, text: ` ${comparison} (${both})` });
     else if (lists.at(-1) === "candidates" && /^[(,][,)]$/.test(previous + wordAt(at + 1)))
       edits.push({ at: lexeme.at, end, text: both });
+    else if (hasOldKey?.(hex) === true) edits.push({ at: lexeme.at, end, text: ` coalesce(${both})` }); // a parameter keeps its number
   }
   return edited(text, edits);
+}
+
+/** For such a table, `=` means `MATCH`, and `IN` would give each row twice. */
+function isFullTextTable(db: Database, word: string): boolean {
+  const query = "SELECT 1 FROM sqlite_schema WHERE type = 'table' AND rootpage = 0 AND upper(name) = ?";
+  return db.prepare(query).get(unquoted(word)) !== undefined;
 }
 
 /** False before an operator that may bind more tightly than `=`. */

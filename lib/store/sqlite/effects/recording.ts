@@ -85,7 +85,9 @@ export class Recording {
     if (timed === text && !hasCutText(text) && !values.some(hasCutText))
       return this.runPrepared(prepared, text, values, shape);
     const run: Execute = (other, ...rest) => this.runPrepared(writer.prepare(other), other, ...rest);
-    return rewriting(run, prepared.statement)(timed, values, shape);
+    const hasOldKey = (hex: string): boolean =>
+      prepared.kind === "write" && (prepared.hasOldKey ??= writer.oldKeysFor(text, values))(hex);
+    return rewriting(run, prepared.statement, hasOldKey)(timed, values, shape);
   }
 
   private runPrepared(prepared: Prepared, text: string, values: readonly unknown[], shape?: Shape): Executed {

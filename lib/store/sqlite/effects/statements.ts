@@ -5,6 +5,7 @@ import type { Sql } from "../program.js";
 import { checkTemplate } from "../sql.js";
 import { checkBeginning, wordsOf } from "../syntax.js";
 import { hasCutText, matchingOldRows, wellFormed } from "./cut-text.js";
+import type { HasKey } from "./old-keys.js";
 
 /**
  * @param values as the driver takes them: one for each `?`, and at most one object for the named parameters.
@@ -79,9 +80,10 @@ export function readerOf(db: Database): Execute {
  * Returns an `Execute` for a statement that stands for `original`, and whose text or values may be cut. SQLite names a
  * column after its expression, so the result gets the names of the original.
  */
-export function rewriting(run: Execute, original: Statement): Execute {
+export function rewriting(run: Execute, original: Statement, hasOldKey?: HasKey): Execute {
   return (given, values, shape) => {
-    const [text, whole] = [wellFormed(matchingOldRows(given, values)), values.map(wellFormed)];
+    const text = wellFormed(matchingOldRows(original.database, given, values, hasOldKey));
+    const whole = values.map(wellFormed);
     if (!original.reader) return run(text, whole, shape);
     const columns = original.columns().map(({ name }) => name);
     const executed = run(text, whole, { ...shape, isRaw: true });

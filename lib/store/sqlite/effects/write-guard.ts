@@ -12,7 +12,7 @@ const ABOUT_FILE = /^(DBSTAT$|PRAGMA_(?!TABLE_|INDEX_|FOREIGN_KEY|USER_VERSION|A
 
 /** Knows one schema. */
 export class WriteGuard {
-  private readonly explainer: Explainer;
+  readonly explainer: Explainer;
 
   constructor(private readonly db: Database) {
     this.explainer = new Explainer(db);

@@ -10,6 +10,7 @@ import { definitionsOf, dropSamples, functionsWithoutNow, storedDateFunctions, u
 import { ownSql } from "../sql.js";
 import { checkBeginning, hasWord, wordsOf } from "../syntax.js";
 import type { Circumstances } from "./entries.js";
+import { type HasKey, OldKeys } from "./old-keys.js";
 import { RandomIntegers } from "./reading.js";
 import { createsInternalTable, statementsToRun } from "./script.js";
 import { execute, type Executed, explains, type Shape, StatementCache } from "./statements.js";
@@ -26,6 +27,8 @@ export interface Prepared {
   mayKeepRowid?: boolean;
   /** What `Writer.withClockForNow` returns for ordinary values, once a trial has asked. */
   withClock?: string;
+  /** What `Writer.oldKeysFor` has returned, once a trial has asked. */
+  hasOldKey?: HasKey;
 }
 
 /** Stands for "no row was inserted". It is far from all ids in use, and from the smallest one. */
@@ -35,6 +38,7 @@ export const NO_ROWID = -0x7a3c_91e5_d04b_62f7n;
 interface OfSchema {
   readonly statements: StatementCache<Prepared>;
   readonly guard: WriteGuard;
+  readonly oldKeys: OldKeys;
   /** By the rules before `SCHEMA_RULES_FORMAT`, and by those since. The first set includes the second. */
   readonly withoutNow: Readonly<Record<"before" | "since", Set<string>>>;
 }
@@ -118,6 +122,10 @@ export class Writer {
     return (prepared.withClock ??= withClockForNow(text, [], functions));
   }
 
+  oldKeysFor(text: string, values: readonly unknown[]): HasKey {
+    return this.ofSchema.oldKeys.finderFor(this.guard.explainer.useOf(text, values));
+  }
+
   /** @param position of the statement among those of its entry. */
   run(
     statement: Statement,
@@ -170,6 +178,7 @@ export class Writer {
     return {
       statements: new StatementCache((text) => prepared(this.db, text)),
       guard: new WriteGuard(this.db),
+      oldKeys: new OldKeys(this.db),
       withoutNow,
     };
   }

@@ -91,6 +91,43 @@ describeWithSqlite("text that is cut inside an emoji", () => {
     },
   );
 
+  describe.each(["(text)", "(text COLLATE NOCASE)", "(owner, text)", "(text) WHERE owner = 1"])(
+    "as an old key %s",
+    (key) => {
+      const schema = `
+      ALTER TABLE notes ADD owner DEFAULT 1; CREATE UNIQUE INDEX by_text ON notes ${key};
+      INSERT INTO notes (text) VALUES (CAST(x'${OLD}' AS TEXT))`;
+
+      it.each([
+        "INSERT INTO notes (text) VALUES (?) ON CONFLICT DO UPDATE SET text = excluded.text",
+        "INSERT OR IGNORE INTO notes (text) SELECT ?",
+        "REPLACE INTO notes (text) VALUES (?)",
+      ])("gets no second row from %s, and leaves new keys well-formed", async (text) => {
+        await using test = await open(schema);
+        for (const value of [CUT, `b${CUT}`, CUT, `b${CUT}`]) await test.member("a").run("withOrm", text, value);
+        expect(await test.member("a").read(stored)).toEqual([OLD, `62${NEW}`]);
+      });
+    },
+  );
+
+  it("refers to an old row by a foreign key, in an entry that is well-formed", async () => {
+    await using test = await open(`
+      CREATE TABLE tags (name TEXT PRIMARY KEY) WITHOUT ROWID; ALTER TABLE notes ADD tag REFERENCES tags;
+      INSERT INTO tags VALUES (CAST(x'${OLD}' AS TEXT))`);
+    const db = test.member("a");
+    const { index } = await db.dispatch(["withOrm", "INSERT INTO notes (tag, text) VALUES (?, ?)", CUT, "x"]);
+    await db.run("withOrm", "UPDATE notes SET tag = ?", CUT);
+    expect(await db.read((sql) => sql`SELECT text FROM notes JOIN tags ON tag = name`)).toEqual([{ text: "x" }]);
+    const { command } = await firstValueFrom(db.node.committed({ from: index }));
+    expect(command).toHaveProperty("command.writes", [[0, ["a\ufffd", "x"], 1]]);
+  });
+
+  it("finds each row of a full-text table once", async () => {
+    await using test = await open("CREATE VIRTUAL TABLE pages USING fts5(body); INSERT INTO pages VALUES ('a b')");
+    const rows = await test.member("a").read((sql) => sql`SELECT body FROM pages WHERE pages = ${CUT}`);
+    expect(rows).toEqual([{ body: "a b" }]);
+  });
+
   it("leaves the names of the columns as they are", async () => {
     await using test = await open(ROWS);
     const rows = await test.member("a").read((sql) => sql`SELECT sum(text = ${CUT}) FROM notes`);
