@@ -30,11 +30,13 @@ export interface SchemaFault {
 const VERBS = ["INSERT", "UPDATE", "DELETE"] as const;
 type Verb = (typeof VERBS)[number];
 
-export function schemaFaultsIn(db: Database, format = 0): SchemaFault[] {
+/** @param names in small letters. Compiling a write is slow, so it is done only for definitions that contain one of them. */
+export function schemaFaultsIn(db: Database, names: readonly string[], format = 0): SchemaFault[] {
   const definitions = definitionsOf(db);
+  const suspects = definitions.filter(({ sql }) => names.some((name) => sql.toLowerCase().includes(name)));
   return [
     ...refusedTimes(definitions, format),
-    ...failingWrites(db, definitions),
+    ...failingWrites(db, suspects),
     ...missingParents(db),
     ...refusedTimesOfViews(db, definitions, format),
   ];

@@ -1,7 +1,7 @@
 /** Refuses a migration, or warns of it, if a table that works would reject writes afterwards. Only trials ask. */
 import { codeOf } from "../driver.js";
 import { definitionsOf } from "../schema.js";
-import type { Circumstances } from "./entries.js";
+import type { TriedMigration } from "./entries.js";
 import { failureOf } from "./recording.js";
 import { type SchemaFault, schemaFaultsIn } from "./schema-faults.js";
 import { hasOnlySeeds } from "./seeds.js";
@@ -10,16 +10,23 @@ import type { Writer } from "./writer.js";
 /** Make it before the migration runs. */
 export class StoppedWrites {
   private readonly oldNames: ReadonlySet<string>;
+  /** The tables that the migration may change, and all views, which may read them. */
+  private readonly affected: readonly string[];
   private readonly oldFaults: ReadonlySet<string>;
 
   /** @param migrations all those of the program. */
   constructor(
     private readonly writer: Writer,
-    private readonly entry: Circumstances,
+    private readonly entry: TriedMigration,
     private readonly migrations: readonly string[],
   ) {
-    this.oldNames = new Set(definitionsOf(writer.db).map(({ name }) => name.toLowerCase()));
-    this.oldFaults = new Set(schemaFaultsIn(writer.db, entry.format).map(({ key }) => key));
+    const definitions = definitionsOf(writer.db);
+    const text = entry.text.toLowerCase();
+    this.affected = definitions
+      .filter(({ type, name }) => type === "view" || text.includes(name.toLowerCase()))
+      .map(({ table }) => table.toLowerCase());
+    this.oldNames = new Set(definitions.map(({ name }) => name.toLowerCase()));
+    this.oldFaults = new Set(schemaFaultsIn(writer.db, this.affected, entry.format).map(({ key }) => key));
   }
 
   /**
@@ -42,7 +49,7 @@ export class StoppedWrites {
   }
 
   private newFaults(): SchemaFault[] {
-    return schemaFaultsIn(this.writer.db, this.entry.format).filter(
+    return schemaFaultsIn(this.writer.db, this.affected, this.entry.format).filter(
       ({ key, table }) => this.oldNames.has(table.toLowerCase()) && !this.oldFaults.has(key),
     );
   }

@@ -1,4 +1,5 @@
 import { d1Of, TransactionRefusedError } from "../../../../lib/open/sqlite/index.js";
+import { WriteGuard } from "../../../../lib/store/sqlite/effects/write-guard.js";
 import { openTestDatabases } from "../../../../lib/testing/index.js";
 import { clusters } from "../members.js";
 import { describeWithSqlite } from "../support.js";
@@ -28,6 +29,7 @@ async function inUse(first: string, ...later: string[]) {
 
 describeWithSqlite("a migration that would stop writes", () => {
   const { warnings } = clusters();
+  afterEach(() => jest.restoreAllMocks());
 
   it.each([
     ["the trigger t has 'now'", trigger("datetime('now')"), CHECK],
@@ -69,6 +71,16 @@ describeWithSqlite("a migration that would stop writes", () => {
 
   it.each([
     ["no such table: main.audit", AUDITED, "DROP TABLE audit"],
+    [
+      "no such table: main.audit",
+      `CREATE VIEW recent AS SELECT what FROM audit; ${trigger("(SELECT what FROM recent)")}`,
+      "DROP TABLE Audit",
+    ],
+    [
+      "ON CONFLICT clause",
+      `CREATE UNIQUE INDEX once ON audit (what); ${trigger("1; INSERT INTO audit VALUES (1) ON CONFLICT (what) DO NOTHING")}`,
+      "DROP INDEX once",
+    ],
     ["no such column: new.typo", "", trigger("new.typo")],
     ["changes() differs", "", trigger("changes()")],
     ["can't use raft_migrations", "", trigger("(SELECT count(*) FROM raft_migrations)")],
@@ -78,6 +90,14 @@ describeWithSqlite("a migration that would stop writes", () => {
     await test.member("a").run("execute", "SELECT 1");
     expect(warnings).toEqual([expect.stringMatching(/^RXRAFT_SQL_HAZARD: after migration 2, \w+ fails on users/)]);
     expect(warnings[0]).toContain(reason);
+  });
+
+  it("is not looked for in unrelated tables, which would slow down a long list of migrations", async () => {
+    const admit = jest.spyOn(WriteGuard.prototype, "admit");
+    await using test = await open(`${TABLES} CREATE TABLE logs (a DEFAULT (1))`, "ALTER TABLE logs ADD b");
+    await test.member("a").migrate(2);
+    const compiled = admit.mock.calls.map(([text]) => text);
+    expect(new Set(compiled)).toEqual(new Set(['INSERT INTO "logs" DEFAULT VALUES']));
   });
 
   it("is only warned of if no trigger uses the time of a view", async () => {
