@@ -13,6 +13,8 @@ type Text = string & { isWellFormed(): boolean; toWellFormed(): string };
 const COMPARISONS: Readonly<Record<string, string>> = { "=": "IN", "==": "IN", "<>": "NOT IN", "!=": "NOT IN" };
 /** After these, a comma no longer separates the assignments of a `SET`. */
 const AFTER_ASSIGNMENTS = ["FROM", "WHERE", "RETURNING", "ORDER", "ON"];
+/** In hexadecimal, a longer text could fill the heap. */
+const MAX_MATCHED_LENGTH = 1_000_000;
 
 export function hasCutText(value: unknown): boolean {
   if (typeof value === "string") return !(value as Text).isWellFormed();
@@ -45,7 +47,7 @@ export function matchingOldRows(db: Database, text: string, values: readonly unk
     else if (word === "SET") lists.splice(-1, 1, "assignments");
     else if (word === "SELECT" || (AFTER_ASSIGNMENTS.includes(word) && previous !== "DISTINCT"))
       lists.splice(-1, 1, "other");
-    if (typeof value !== "string" || !hasCutText(value)) continue;
+    if (typeof value !== "string" || value.length > MAX_MATCHED_LENGTH || !hasCutText(value)) continue;
 
     const hex = oldBytesOf(value);
     const both = `CAST(x'${hex}' AS TEXT), ${text.slice(lexeme.at, end)}`;

@@ -1,4 +1,5 @@
 import { maxHeapBytes } from "../heap-limit.js";
+import { hasCutText } from "./cut-text.js";
 
 /** What an idle member takes. A batch below this size is never refused, and so needn't ask for the heap's limit. */
 const OWN_BYTES = 16 << 20;
@@ -15,8 +16,10 @@ export class HeapBudget {
   addValues(values: readonly unknown[]): void {
     for (const value of values) {
       if (typeof value !== "string") continue;
-      this.add(2 * value.length + Math.max(0, value.length - this.longest), "values", "write fewer at a time");
-      this.longest = Math.max(this.longest, value.length);
+      const bytes = bytesOf(value);
+      const copies = hasCutText(value) ? 3 : 2; // `wellFormed` makes a further one
+      this.add(copies * bytes + Math.max(0, bytes - this.longest), "values", "write fewer at a time");
+      this.longest = Math.max(this.longest, bytes);
     }
   }
 
@@ -25,7 +28,7 @@ export class HeapBudget {
     let bytes = WEIGHTS.row;
     for (const value of row as unknown[]) {
       bytes += WEIGHTS.value;
-      if (typeof value === "string") bytes += value.length;
+      if (typeof value === "string") bytes += bytesOf(value);
       else if (ArrayBuffer.isView(value)) bytes += WEIGHTS.blob + WEIGHTS.byteOfBlob * value.byteLength;
     }
     this.add(bytes, "rows", "select fewer at a time, or a substr()");
@@ -38,6 +41,11 @@ export class HeapBudget {
     const heap = `this member's heap of ${Math.round(this.limit / 2 ** 20)} MiB`;
     throw new RangeError(`the ${what} don't fit into ${heap}; ${advice}, or raise --max-old-space-size`);
   }
+}
+
+/** One character beyond Latin-1 makes V8 store all of them in two bytes. */
+function bytesOf(text: string): number {
+  return /[\u0100-\uffff]/.test(text) ? 2 * text.length : text.length;
 }
 
 /** The heap of Bun grows beyond the figure that it reports. */

@@ -86,6 +86,13 @@ describeWithSqlite("plain SQL in a heap of 160 MB", () => {
     ["a blob", (size) => ({ sql: `SELECT zeroblob(${size})` }), 1e7, 3e7],
     ["short rows", (size) => ({ sql: `${numbers(size)} SELECT i FROM n` }), 6e5, 2e6],
     ["long rows", (size) => ({ sql: `${numbers(size)} SELECT i, hex(zeroblob(500)) FROM n` }), 1e5, 1e6],
+    ["rows beyond Latin-1", (size) => ({ sql: `${numbers(size)} SELECT '€' || hex(zeroblob(500)) FROM n` }), 5e4, 1e6],
+    [
+      "a bound string that is cut",
+      (size) => ({ sql: "INSERT INTO t VALUES (?)", length: String(size), cut: "" }),
+      1.5e7,
+      4e7,
+    ],
     ["returned rows", (size) => ({ sql: `${numbers(size)} INSERT INTO t SELECT i FROM n RETURNING a` }), 3e5, 2e6],
   ])("a binding refuses %s only if the heap is too small", async (_name, queryOf, fitting, tooLarge) => {
     expect(await d1(queryOf(tooLarge))).toMatch(/TransactionRefusedError: .*don't fit into this member's heap/);

@@ -13,7 +13,8 @@ async function main(dataDir = "", port = ""): Promise<void> {
   const server = createServer((request, response) => {
     const { pathname, searchParams } = new URL(request.url ?? "", "http://localhost");
     if (pathname !== "/d1") return ops(request, response);
-    const values = searchParams.getAll("length").map((length) => "x".repeat(Number(length)));
+    const end = searchParams.has("cut") ? "\ud83d" : "";
+    const values = searchParams.getAll("length").map((length) => "x".repeat(Number(length)) + end);
     d1Of(db)
       .prepare(searchParams.get("sql") ?? "")
       .bind(...values)
