@@ -87,7 +87,9 @@ export const backupCommand: ClientCommand = {
     notes.line(
       consistency === "stale"
         ? `A restore of this backup loses every write that ${node} has not applied, even acknowledged writes.`
-        : "The backup has every write that was acknowledged before this command. A restore loses later writes.",
+        : warning !== null
+          ? "A restore loses later writes."
+          : "The backup has every write that was acknowledged before this command. A restore loses later writes.",
     );
     if (warning !== null) notes.line(`Warning: ${warning}.`);
     return EXIT.ok;

@@ -46,9 +46,16 @@ export function describeExposure(node: string, address: string): string {
   return `the Raft port of ${node} at ${address} is open: ${EXPOSURE_ADVICE}`;
 }
 
+interface UnfitDetails {
+  readonly hasLostFiles?: boolean;
+  readonly comparison?: { readonly isSuspended?: boolean } | null;
+}
+
 /** For example "unfit, because its disk is full". Also accepts a reason from a newer version of rxraft. */
-export function describeUnfit(reason: string, { hasLostFiles }: { readonly hasLostFiles?: boolean } = {}): string {
-  if (hasLostFiles === true) return "unfit, because its files were deleted or replaced";
+export function describeUnfit(reason: string, { hasLostFiles, comparison }: UnfitDetails = {}): string {
+  if (hasLostFiles === true)
+    return "unfit, because its files were deleted or replaced; take a backup before you restart it";
+  if (comparison?.isSuspended === true) return "suspended, because its replay has led to another state than was agreed";
   return Object.hasOwn(UNFIT, reason) ? `unfit, because ${UNFIT[reason as UnfitReason]}` : `unfit: ${reason}`;
 }
 

@@ -316,6 +316,10 @@ export class Engine {
     return this.options.core.appliedIndex;
   }
 
+  get isSoleMember(): boolean {
+    return membersOf(this.core.configuration).length === 1;
+  }
+
   get requiredHistory(): number {
     return this.options.core.requiredHistory;
   }
@@ -358,7 +362,7 @@ export class Engine {
     storage.saveCommit(core.committed, isFinal, this.comparison.noteText, applied);
   }
 
-  /** Called before the node stops, if its state is compared and is not in a database. Never rejects. */
+  /** Called before a sole member stops, if its state is compared and is not in a database. Never rejects. */
   saveFinalState(inspector: Inspector): Promise<void> {
     if (this.files.isLost) return Promise.resolve(); // the directory may be another node's by now
     return saveFinalState(this.options, this.snapshots, inspector, (digest) => this.comparison.rememberFinal(digest));

@@ -357,6 +357,7 @@ function failureOf(
   if (absence !== null) return `${named(id)} is ${absence}.`;
   if (leader !== null && ofNode(metrics.get(leader)?.unreachable, id) !== undefined)
     return `The leader can't reach ${named(id)}.`;
+  if (own?.hasLostFiles === true) return `${named(id)} is ${describeUnfit("damaged", own)}.`;
   if (own?.isStorageFull === true) return `The disk of ${named(id)} is full.`;
   // A voter that has lost its data stays in the list of voters, but acts as a learner.
   if (status === "waiting" || (status === "learner" && own?.membership.effective.voters.includes(id) === true))

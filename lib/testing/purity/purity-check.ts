@@ -121,7 +121,7 @@ export class PurityCheck {
     this.report(
       path,
       `the states of ${who} differ at ${path} after the action ${shortened(preview(command))} (entry ${index})${gap}. ` +
-        "Applying an action must give the same state on every member and after every restart; put times and random values into the action, or list the path in `compare.ignore`",
+        "Applying an action must give the same state on every member and after every restart; put times and random values into the action, or list the path in `compare.ignore`. If you have edited the reducer, add a migration",
     );
   }
 }

@@ -3,7 +3,6 @@ import { closeChunks, MACHINE_PACE_BYTES, paced } from "../../../base/chunks.js"
 import { CorruptLogError, StorageError } from "../../../base/errors.js";
 import type { FinalStateSlot } from "../../../base/final-state.js";
 import { Waits } from "../../../base/waits.js";
-import { membersOf } from "../../../core/configuration.js";
 import type { SnapshotMeta } from "../../../core/messages.js";
 import { restoreMachine } from "../applier.js";
 import type { NodeContext } from "../context.js";
@@ -29,7 +28,7 @@ export async function saveFinalState(
   const slot = finalStateOf(storage);
   const { index } = keeper.applied;
   const hasReplay = index > (core.snapshot?.last.index ?? 0) && index >= core.committedMembership.index;
-  if (slot === undefined || !hasReplay || membersOf(core.configuration).length !== 1) return;
+  if (slot === undefined || !hasReplay) return;
   const waits = new Waits(clock);
   const giveUp = (): void => waits.end(new StorageError("stop", "the final state takes too much time or space"));
   const deadline = clock.now() + LIMIT_MS;
