@@ -56,6 +56,12 @@ describe("the account of a cluster", () => {
     });
   });
 
+  it("does not count nodes that have lost their files towards the majority", () => {
+    const cluster = new ScriptedCluster();
+    for (const id of "bc") cluster.emit(id, "NodeUnfit", { reason: "damaged", hasLostFiles: true });
+    expect(accountOf(cluster.events, "").headline).toBe("No majority: writes have stopped");
+  });
+
   it("does not take the page's own lost connections for a failure of the leader", () => {
     const healthy = new ScriptedCluster().events;
     expect(accountOf(healthy, "a")).toMatchObject({

@@ -1,4 +1,4 @@
-import { filter, firstValueFrom } from "rxjs";
+import { filter, firstValueFrom, ignoreElements, merge } from "rxjs";
 import { must } from "../../../../lib/testing/invariants.js";
 import { requireCoordinationService } from "../../../../lib/store/coordination/coordination-service.js";
 import { isJoint, isVoter } from "../../../../lib/core/configuration.js";
@@ -101,7 +101,9 @@ export class Server {
     const serve = async (): Promise<unknown> => {
       const store = await openStore(options as never, undefined, undefined, () => world.dice.between([0, 1]));
       const served = store.connection.pipe(filter((connection) => connection === "live"));
-      return firstValueFrom(served).catch((error: unknown) => (error as Error).cause);
+      return firstValueFrom(merge(served, store.state.pipe(ignoreElements()))).catch(
+        (error: unknown) => (error as Error).cause,
+      );
     };
     const outcome = await world.finish(
       `${id} has failed`,
