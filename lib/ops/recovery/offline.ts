@@ -372,7 +372,7 @@ async function withStorage<T>(
     const state = await storage.open(identity);
     // `open` has taken back the mark of a clean stop. No node runs here, so the mark is still true.
     if (state.commit?.isFinal === true && holdsEntry(state, state.commit.last))
-      storage.saveCommit(state.commit.last, true, undefined, state.commit.applied);
+      storage.saveCommit(state.commit.last, true, state.commit.note, state.commit.applied);
     return await use(storage, state);
   } finally {
     await storage.close();

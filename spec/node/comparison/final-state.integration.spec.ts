@@ -1,11 +1,13 @@
-import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { copyFileSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { firstValueFrom, take, toArray } from "rxjs";
 import { DivergedError, MemoryDisk, MemoryNetwork, MemoryStorage, openReplicated, type RaftEvent } from "rxraft";
 import { FileStorage } from "../../../lib/node/storage/file.js";
+import { recoverAddresses, recoverLostMajority } from "../../../lib/ops/recovery/index.js";
 // Compiles the code of the worker thread now, and not during the first test.
 import "../isolate/fixture.js";
 import { BOOKED, booking, BOOKINGS, REWRITTEN } from "../../support/desks.js";
+import { defined } from "../../support/defined.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { catchWarnings } from "../../support/warnings.js";
 
@@ -111,6 +113,31 @@ describe("the file of the final state", () => {
     writeFileSync(file, Uint8Array.from(bytes).with(at, ~(bytes.at(at) ?? 0)));
     await using store = await open(2);
     expect([await store.read(), codes()]).toEqual([REWRITTEN, ["RXRAFT_STATES_DIFFER"]]);
+  });
+
+  it("reports no edit if a snapshot of the same state was finished during the stop", async () => {
+    await book();
+    copyFileSync(join(dataDir, "final-state"), join(dataDir, "snapshot"));
+    await using store = await open(1);
+    expect([await store.read(), codes()]).toEqual([BOOKED, []]);
+  });
+
+  it.each([
+    ["a change of the addresses", () => recoverAddresses(dataDir, { a: "127.0.0.1:2" })],
+    ["a recovery that was not confirmed", () => recoverLostMajority(dataDir, { confirm: () => false })],
+  ])("still counts after %s", async (_, recover) => {
+    await book();
+    await recover();
+    await using store = await open(2);
+    expect([await store.read(), codes()]).toEqual([BOOKED, ["RXRAFT_STATE_KEPT"]]);
+  });
+
+  it("stays with the old data that a recovery keeps", async () => {
+    await book();
+    await recoverLostMajority(dataDir);
+    const old = defined(readdirSync(dataDir).find((name) => name.startsWith("before-recovery")));
+    await using store = await open(2, { dataDir: join(dataDir, old) });
+    expect(await store.read()).toEqual(BOOKED);
   });
 
   it("is not written past a subclass that may encrypt its snapshots", async () => {

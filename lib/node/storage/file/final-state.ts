@@ -6,7 +6,7 @@ import type { Disk } from "./disk.js";
 import { prepareSnapshot, type SnapshotReaders } from "./snapshots.js";
 
 /** Releases that don't know this file leave it alone. */
-const NAME = "final-state";
+export const FINAL_STATE_FILE = "final-state";
 
 /** The file has the format of a snapshot. It is read and written only while the log is idle, so it takes the log's thread. */
 export class FinalStateFile implements FinalStateSlot {
@@ -22,16 +22,16 @@ export class FinalStateFile implements FinalStateSlot {
   save(meta: Omit<SnapshotMeta, "bytes">, chunks: AsyncIterable<Uint8Array>): Promise<void> {
     return this.whileOpen(async () => {
       const prepared = await prepareSnapshot(this.directory, meta, chunks, this.disk.thread("log"));
-      await prepared.keepAs(NAME);
+      await prepared.keepAs(FINAL_STATE_FILE);
     });
   }
 
   read(): Promise<ExportedSnapshot | null> {
-    return this.readers.open(this.directory, 0, this.disk.thread("log"), NAME);
+    return this.readers.open(this.directory, 0, this.disk.thread("log"), FINAL_STATE_FILE);
   }
 
   /** Needs no sync: if a crash brings the file back, the next start sees from its index that it is old. */
   clear(): Promise<void> {
-    return this.whileOpen(() => this.disk.thread("log").rm(join(this.directory, NAME), { force: true }));
+    return this.whileOpen(() => this.disk.thread("log").rm(join(this.directory, FINAL_STATE_FILE), { force: true }));
   }
 }

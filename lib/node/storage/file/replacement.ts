@@ -3,7 +3,9 @@ import type { Term } from "../../../core/entry.js";
 import { COMMIT_FILE } from "./commit-file.js";
 import { IDENTITY_FILE, makeDirectory, MOVE_FILE, replaceFile, syncDirectory } from "./directory.js";
 import { type Files, POOL } from "./disk.js";
+import { FINAL_STATE_FILE } from "./final-state.js";
 import { segmentNumber } from "./segment.js";
+import { SNAPSHOT_FILE } from "./snapshots.js";
 
 /**
  * Replaces the data in a directory, and keeps the old data as a backup. The directory may be a mount point, so it can't
@@ -82,7 +84,7 @@ export async function finishReplacement(directory: string, files: Files): Promis
 
 async function moveData(from: string, to: string, files: Files): Promise<void> {
   for (const name of await files.readdir(from))
-    if (name === "snapshot" || name === MOVE_FILE || name === COMMIT_FILE || segmentNumber(name) !== null)
+    if ([SNAPSHOT_FILE, MOVE_FILE, COMMIT_FILE, FINAL_STATE_FILE].includes(name) || segmentNumber(name) !== null)
       await files.rename(join(from, name), join(to, name));
   await syncDirectory(to, files);
   await syncDirectory(from, files);
