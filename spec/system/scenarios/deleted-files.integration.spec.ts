@@ -87,13 +87,18 @@ async function sole(open: Open, isolate = false, pathOf = (directory: string) =>
     await restoreBackup(file, { id: "a", peers: options.peers, dataDir });
     return (await start(dataDir)).words();
   };
-  return { list, start, rescue, directory: options.dataDir };
+  return { list, start, rescue, directory: options.dataDir, peers: options.peers };
 }
 
 function replaceByCopy(path: string): void {
   fs.cpSync(path, `${path}.copy`, { recursive: true, filter: (each) => !each.includes("lock-") });
   if (fs.statSync(path).isDirectory()) fs.renameSync(path, `${path}.old`);
   fs.renameSync(`${path}.copy`, path);
+}
+
+/** A new SQLite member takes a snapshot by itself, and a member fails if it loses its path in the middle of one. */
+async function finishSnapshot({ node }: List): Promise<void> {
+  await node.takeSnapshot();
 }
 
 async function expectLoss(list: List, problem: string): Promise<void> {
@@ -150,6 +155,7 @@ function describeKind(open: Open): void {
 
     it("goes on in a renamed directory, and has all writes there", async () => {
       const { list, directory, start } = await sole(open, isolate);
+      await finishSnapshot(list);
       fs.renameSync(directory, `${directory}.new`);
       await expectNoLoss(list);
       expect(await (await start(`${directory}.new`)).words()).toEqual(["first", "second"]);
@@ -169,6 +175,7 @@ function describeKind(open: Open): void {
       return `${real}.link`;
     });
     await expectNoLoss(list);
+    await finishSnapshot(list);
     fs.unlinkSync(`${directory}.link`);
     await expectNoLoss(list);
     remove(directory);
@@ -245,6 +252,30 @@ describe("a plain node", () => {
     await expectLoss(list, "was replaced");
   });
 
+  it("leaves a restored directory alone that has taken the place of its own, with other log files", async () => {
+    const { list, directory, start, peers } = await sole(plain);
+    for (let count = 0; count < 3; count += 1) await list.add(LONG);
+    await dropLog(list);
+    await eventually(() => !fs.existsSync(join(directory, LOG)));
+    await saveBackup(list.node, `${directory}.backup`);
+    await restoreBackup(`${directory}.backup`, { id: "a", peers, dataDir: `${directory}.new` });
+    fs.renameSync(directory, `${directory}.old`);
+    fs.renameSync(`${directory}.new`, directory);
+    await expectLoss(list, "was replaced");
+    await expect(list.node.takeSnapshot()).rejects.toThrow(StorageError);
+    expect(await (await start()).words()).toHaveLength(4);
+  });
+
+  it("goes on while a deployment has an empty directory in the place of the link to its own", async () => {
+    const { list, directory } = await sole(plain);
+    fs.renameSync(directory, `${directory}.shared`);
+    fs.mkdirSync(directory);
+    await expectNoLoss(list);
+    fs.renameSync(directory, `${directory}.empty`);
+    fs.symlinkSync(`${directory}.shared`, directory);
+    await expectNoLoss(list);
+  });
+
   it("goes on without the files that it can spare, with equal copies of closed files, and with hard links", async () => {
     const { list, directory, start } = await sole(plain);
     await list.node.takeSnapshot();
@@ -297,6 +328,7 @@ describeWithSqlite("a SQLite member", () => {
 
   it("gives a whole backup although an earlier one was being read at the deletion", async () => {
     const { list, directory, rescue } = await sole(sqlite);
+    await finishSnapshot(list);
     fs.renameSync(directory, `${directory}.new`); // so the export reads the file itself, as on a tight disk
     await list.node.exportSnapshot();
     await list.add("second");

@@ -156,7 +156,7 @@ export class CommitFile {
   }
 }
 
-function pauseInRealTime(ms: number, signal: AbortSignal): Promise<unknown> {
+export function pauseInRealTime(ms: number, signal: AbortSignal): Promise<unknown> {
   return delay(ms, undefined, { signal, ref: false }).catch(() => undefined); // it rejects only if `signal` aborts
 }
 

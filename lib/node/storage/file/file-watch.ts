@@ -1,8 +1,11 @@
+import { setMaxListeners } from "node:events";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { StorageError } from "../../../base/errors.js";
 import type { LossWatch } from "../../../base/ports.js";
-import { descriptorLink, type Sighting, whereaboutsOf } from "../whereabouts.js";
+import { descriptorLink, isReplaced, type Sighting, whereaboutsOf } from "../whereabouts.js";
+import { pauseInRealTime } from "./commit-file.js";
+import { IDENTITY_FILE } from "./directory.js";
 import type { Files, FileStats, OpenFile } from "./disk.js";
 import type { NeededFile } from "./needed-files.js";
 import { hasCode } from "./shortages.js";
@@ -23,6 +26,11 @@ interface Watched {
   fail(error: Error): void;
 }
 
+/** An open file and the directory, as they were when the storage was opened. */
+interface Baseline extends Sighting {
+  readonly directory: FileStats;
+}
+
 interface Finding {
   readonly file: NeededFile;
   readonly fate: "deleted" | "replaced";
@@ -32,21 +40,25 @@ interface Finding {
 export class FileWatch implements LossWatch {
   /** Null until a file is lost. That is final. */
   loss: StorageError | null = null;
-  #watched: (Watched & { readonly baseline: Sighting }) | null = null;
+  #watched: (Watched & { readonly baseline: Baseline }) | null = null;
   #onLoss: ((problem: string) => void) | null = null;
   #checkedAt = Infinity;
   #nextFile = 0;
+  readonly #closing = new AbortController();
   /** The inode and the change time with which each closed file last had its own content. */
   readonly #verified = new WeakMap<NeededFile, string>();
 
   constructor(
     private readonly directory: string,
     private readonly files: Files,
-  ) {}
+  ) {
+    setMaxListeners(0, this.#closing.signal); // each call that has failed adds one
+  }
 
   async open(watched: Watched): Promise<void> {
     const { name, handle } = watched.needed().find(isOpen) as Required<NeededFile>;
-    this.#watched = { baseline: await this.#sight(name, handle), ...watched };
+    const [sighting, directory] = await Promise.all([this.#sight(name, handle), this.files.stat(this.directory)]);
+    this.#watched = { baseline: { directory, ...sighting }, ...watched };
   }
 
   watchForLoss(onLoss: (problem: string) => void): void {
@@ -57,7 +69,7 @@ export class FileWatch implements LossWatch {
 
   async checkAfterError(): Promise<void> {
     await delay(CHECK_MS); // `rm -r` may have got only as far as a temporary file
-    await Promise.race([this.#check("all"), delay(MAX_CHECK_MS, undefined, { ref: false })]);
+    await Promise.race([this.#check("all"), pauseInRealTime(MAX_CHECK_MS, this.#closing.signal)]);
   }
 
   /** Runs a write to the log, unless an overdue check finds its file lost. */
@@ -70,12 +82,13 @@ export class FileWatch implements LossWatch {
   async close(): Promise<void> {
     if (this.#onLoss !== null) await this.#check("open");
     this.#watched = null;
+    this.#closing.abort();
   }
 
   async #checkRegularly(): Promise<void> {
     while (this.#watched !== null) {
       await this.#check("all");
-      await delay(CHECK_MS, undefined, { ref: false });
+      await pauseInRealTime(CHECK_MS, this.#closing.signal);
     }
   }
 
@@ -101,12 +114,13 @@ export class FileWatch implements LossWatch {
   }
 
   /** @param first the position in `needed` from which closed files are looked into. */
-  async #search(needed: readonly NeededFile[], first: number, baseline: Sighting): Promise<Finding | null> {
+  async #search(needed: readonly NeededFile[], first: number, baseline: Baseline): Promise<Finding | null> {
     let { directory } = this;
     for (const file of needed.filter(isOpen)) {
       const sighting = await this.#sight(file.name, file.handle);
       const whereabouts = whereaboutsOf(file.name, sighting, baseline);
       if (whereabouts.type === "moved") {
+        if (await this.#hasOtherDataAtPath(baseline)) return { file, fate: "replaced" };
         if (whereabouts.directory === null) return null;
         directory = whereabouts.directory;
       } else if (whereabouts.type !== "inPlace") return { file, fate: whereabouts.type };
@@ -117,6 +131,12 @@ export class FileWatch implements LossWatch {
     const suspects = needed.filter(({ name }, at) => !names.has(name) || (at >= first && at < first + FILES_PER_CHECK));
     const findings = await Promise.all(suspects.map((file) => this.#inspect(file, directory)));
     return findings.find((finding) => finding !== null) ?? null;
+  }
+
+  /** New files would damage that data. An empty directory doesn't count: a deployment may soon make it a link. */
+  async #hasOtherDataAtPath(baseline: Baseline): Promise<boolean> {
+    if ((await this.#statsOf(join(this.directory, IDENTITY_FILE))) === null) return false;
+    return isReplaced(baseline.directory, await this.files.stat(this.directory), baseline);
   }
 
   async #inspect(file: NeededFile, directory: string): Promise<Finding | null> {
