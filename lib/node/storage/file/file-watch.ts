@@ -10,7 +10,9 @@ import type { Files, FileStats, OpenFile } from "./disk.js";
 import type { NeededFile } from "./needed-files.js";
 import { hasCode } from "./shortages.js";
 
-const CHECK_MS = 250;
+const CHECK_MS = 500;
+/** `rm -r` may have got only as far as a temporary file when a call fails. */
+const AFTER_ERROR_MS = 250;
 /** After this long without a check, as when the thread was blocked, the next write waits for one. */
 const OVERDUE_MS = 750;
 /** A disk that hangs must not keep the node from failing. */
@@ -68,7 +70,7 @@ export class FileWatch implements LossWatch {
   }
 
   async checkAfterError(): Promise<void> {
-    await delay(CHECK_MS); // `rm -r` may have got only as far as a temporary file
+    await delay(AFTER_ERROR_MS);
     await Promise.race([this.#check("all"), pauseInRealTime(MAX_CHECK_MS, this.#closing.signal)]);
   }
 
@@ -127,8 +129,9 @@ export class FileWatch implements LossWatch {
       if (!(await file.hasOwnContent(directory, sighting.open.size, this.files))) return { file, fate: "replaced" };
     }
     if (needed.every(isOpen)) return null;
-    const names = new Set(await this.files.readdir(directory));
-    const suspects = needed.filter(({ name }, at) => !names.has(name) || (at >= first && at < first + FILES_PER_CHECK));
+    const names = needed.length > FILES_PER_CHECK ? new Set(await this.files.readdir(directory)) : null;
+    const isDue = (at: number): boolean => names === null || (at >= first && at < first + FILES_PER_CHECK);
+    const suspects = needed.filter((file, at) => names?.has(file.name) === false || (isDue(at) && !isOpen(file)));
     const findings = await Promise.all(suspects.map((file) => this.#inspect(file, directory)));
     return findings.find((finding) => finding !== null) ?? null;
   }
