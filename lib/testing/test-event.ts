@@ -35,10 +35,11 @@ export function testBody<K extends EventType>(
 ): BodyOf<K> {
   checkEventType(type);
   const body: Record<string, unknown> = { term: 1, ...deepFrozen(EXAMPLES[type]), ...defaults };
-  const problems: ConfigProblem[] = unknownOptions(fields, Object.keys(body), "fields");
+  const allowed: Record<string, unknown> = { ...body, ...OPTIONAL_FIELDS[type] };
+  const problems: ConfigProblem[] = unknownOptions(fields, Object.keys(allowed), "fields");
   for (const [name, value] of Object.entries<unknown>(problems.length === 0 ? fields : {})) {
     if (value === undefined) continue;
-    const example = body[name];
+    const example = allowed[name];
     if (value !== null && example !== null && typeof value !== typeof example)
       problems.push({ option: `fields.${name}`, value, allowed: `a value like ${JSON.stringify(example)}` });
     body[name] = value;
@@ -46,6 +47,19 @@ export function testBody<K extends EventType>(
   if (problems.length > 0) throw new ConfigError(problems);
   return { type, ...body } as BodyOf<K>;
 }
+
+/** Examples of the fields that an event has only if they are given. */
+const OPTIONAL_FIELDS: { readonly [K in EventType]?: Partial<BodyOf<K>> } = {
+  NodeStarted: { versions: { machine: 0, format: 0 } },
+  HistoryConflictChanged: { isRefusingWrites: true },
+  NodeUnfit: { hasLostFiles: true },
+  StatesDiffer: { sqliteConflict: "the versions differ" },
+  StorageFull: { isOnlyGrowthRefused: true },
+  StorageMeasured: { databaseBytes: 0, freeBytes: 0, isLogFull: false },
+  ApplyingStopped: { isFormat: true },
+  MessageRejected: { remoteAddress: "127.0.0.1" },
+  TimersFired: { failedNames: [] },
+};
 
 /** Three voters: a, b and c. */
 export const THREE_VOTERS: Configuration = configurationOf({ a: "a:1", b: "b:1", c: "c:1" });
