@@ -7,6 +7,7 @@ import type { SqlBatch, StatementResult } from "../plain-sql.js";
 import { HeapBudget } from "./heap-budget.js";
 import { OF_THE_DATA, type Recording } from "./recording.js";
 import { RowGuard } from "./row-guard.js";
+import { copyText } from "../../../base/copy-text.js";
 
 /** SQLite's error may quote a value of any size, and the log gets the error of a write. */
 const MAX_ERROR_LENGTH = 64 << 10;
@@ -51,7 +52,7 @@ function shortened(error: unknown): unknown {
   const code = codeOf(error);
   if (!OF_THE_DATA.test(code) || reasonOf(error).length <= MAX_ERROR_LENGTH) return error;
   // A mere slice would keep the whole message in memory.
-  return Object.assign(new Error(`${structuredClone(reasonOf(error).slice(0, MAX_ERROR_LENGTH))}…`), { code });
+  return Object.assign(new Error(`${copyText(reasonOf(error).slice(0, MAX_ERROR_LENGTH))}…`), { code });
 }
 
 /** Returns the error to throw for that of one of `count` statements. */

@@ -13,6 +13,7 @@ import type { SqliteMachine } from "../machine.js";
 import type { PlainSql, Plan, SqlBatch, StatementResult, StoreCalls } from "../plain-sql.js";
 import { asTransactionRefused, TransactionRefusedError } from "../refusal.js";
 import { parse, valuesFor } from "./parse.js";
+import { copyText } from "../../../base/copy-text.js";
 
 interface Parts {
   readonly store: StoreCalls;
@@ -33,7 +34,7 @@ export class PlainSqlRunner implements PlainSql {
     const statements = given.map(([text, values], at) => {
       try {
         // In the caches of statements, a slice of a script would keep the whole script in memory.
-        const parsed = this.parsed.get(options.isScript === true ? structuredClone(text) : text);
+        const parsed = this.parsed.get(options.isScript === true ? copyText(text) : text);
         writes ||= parsed.writes;
         if (parsed.writes) budget.addValues(values);
         return [parsed.text, valuesFor(parsed, values)] as const;
