@@ -1,3 +1,4 @@
+import { rmSync } from "node:fs";
 import { connect } from "node:net";
 import { firstValueFrom } from "rxjs";
 import {
@@ -16,6 +17,7 @@ import { started } from "../store/time/support.js";
 import { Authority } from "./certificates.js";
 import { defined } from "./defined.js";
 import { stopAndCollect } from "./event-scenarios.js";
+import { temporaryDirectory } from "./file-fixture.js";
 import { ListMachine } from "./list-machine.js";
 import { MemoryCluster, outcomeOf } from "./memory-cluster.js";
 
@@ -43,6 +45,19 @@ export const FIELD_SCENARIOS = {
     });
     await node.start();
     await node.stop();
+    return events;
+  },
+
+  "a directory is deleted": async () => {
+    const events: RaftEvent[] = [];
+    const dataDir = temporaryDirectory();
+    await using node = await openRaftNode({
+      ...{ id: "a", peers: { a: "127.0.0.1:1" }, listen: "127.0.0.1:0", dataDir, isolate: false },
+      stateMachine: new ListMachine(),
+      reporter: (event) => void events.push(event),
+    });
+    rmSync(dataDir, { recursive: true, maxRetries: 5 });
+    await waitFor(node, ({ hasLostFiles }) => hasLostFiles === true);
     return events;
   },
 
