@@ -71,8 +71,8 @@ export class Operator {
       await world.finish("an order is placed", users.customers.place());
       await this.#foundEqual();
     }
-    {
-      using _warnings = catchWarnings(/RXRAFT_STATES_DIFFER/); // the invariants judge their events
+    const warnings = catchWarnings(/RXRAFT_STATES_DIFFER/); // the invariants judge their events
+    try {
       invariants.edited = server.id;
       await this.#takeDown(server);
       await server.startCarelessly(this.#release);
@@ -80,6 +80,8 @@ export class Operator {
       await this.#launch([server]);
       await this.#foundEqual();
       invariants.edited = null;
+    } finally {
+      warnings[Symbol.dispose]();
     }
     await this.release();
   }
