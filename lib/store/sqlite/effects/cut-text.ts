@@ -54,13 +54,41 @@ export function matchingOldRows(db: Database, text: string, values: readonly unk
     const comparison = endsOperand(lexemes[at + 1]) ? COMPARISONS[previous] : undefined;
     const isAssigned =
       lists.at(-1) === "assignments" && /^(SET|,|\()$/.test(wordAt(at - (wordAt(at - 2) === ")" ? 4 : 3)));
-    if (comparison !== undefined && !isAssigned && !isFullTextTable(db, wordAt(at - 2)))
+    const rarer = rarerComparison(db, text, lexemes, at, both);
+    if (rarer !== null) edits.push(rarer);
+    else if (comparison !== undefined && !isAssigned && !isFullTextTable(db, wordAt(at - 2)))
       edits.push({ at: (lexemes[at - 1] as Lexeme).at, end, text: ` ${comparison} (${both})` });
     else if (lists.at(-1) === "candidates" && /^[(,][,)]$/.test(previous + wordAt(at + 1)))
       edits.push({ at: lexeme.at, end, text: both });
     else if (hasOldKey?.(hex) === true) edits.push({ at: lexeme.at, end, text: ` coalesce(${both})` }); // a parameter keeps its number
   }
   return edited(text, edits);
+}
+
+/** Rewrites `name IS ?`, `name IS NOT ?` and `? = name`, where the value is at `at`. Returns null for anything else. */
+function rarerComparison(
+  db: Database,
+  text: string,
+  lexemes: readonly Lexeme[],
+  at: number,
+  both: string,
+): Edit | null {
+  const wordAt = (place: number): string => lexemes[place]?.word ?? "";
+  const value = lexemes[at] as Lexeme;
+  const isNegated = wordAt(at - 1) === "NOT";
+  const operator = lexemes[at - (isNegated ? 2 : 1)];
+  // Unlike `IN`, `IS` never gives NULL.
+  if (operator?.word === "IS" && endsOperand(lexemes[at + 1]))
+    return { at: operator.at, end: value.end, text: ` IN (${both}) IS ${isNegated ? "NOT " : ""}1 ` };
+  const comparison = COMPARISONS[wordAt(at + 1)];
+  const last = wordAt(at + 3) === "." ? at + 4 : at + 2;
+  const [first, column] = [lexemes[at + 2], lexemes[last]];
+  if (comparison === undefined || first === undefined || column === undefined) return null;
+  const isColumn =
+    /^["`[A-Z_]/.test(column.word) && !/^(CASE|NOT|X'.*)$/.test(column.word) && endsOperand(lexemes[last + 1]);
+  const beginsTerm = /^(WHERE|ON|HAVING|WHEN|AND|OR|\()$/.test(wordAt(at - 1));
+  if (!isColumn || !beginsTerm || isFullTextTable(db, column.word)) return null;
+  return { at: value.at, end: column.end, text: ` ${text.slice(first.at, column.end)} ${comparison} (${both})` };
 }
 
 /** For such a table, `=` means `MATCH`, and `IN` would give each row twice. */
