@@ -42,7 +42,7 @@ export function describeRefusedReplay(
     `${node} does not serve, because its reducer decides past actions anew: its log has led to another state at entry ${index} than the members had agreed on. ` +
     `This start has changed no data, and the cluster goes on with ${listed(serving)}. Stop the rollout, and put the old code back on every member that has the edit, also on those that have started with it. ` +
     `Then ship the edit as a migration: \`version: ${next}, versionOf: () => ${version}, migrations: { ${next}: { before: oldReducer, up: (state) => state } }\`. ` +
-    "If you have edited only `comparable`, raise `version`. If nothing was edited, the reducer is not deterministic. To serve the replayed state anyway, as when you roll back an edit that has served, give the node `compare: { strict: false }`"
+    "If nothing was edited, the reducer is not deterministic. To serve the replayed state anyway, as when you roll back an edit that has served, give the node `compare: { strict: false }`"
   );
 }
 

@@ -360,8 +360,9 @@ export class Comparer implements Inspector {
       comparison.difference === null && heard.members.includes(member) && !Object.hasOwn(comparison.unchecked, member);
     if (isEqual(id) && voteResult(this.context.fold.current.membership.effective, isEqual) === "won")
       this.confirmedAt = heard.index;
+    const isBinding = majority.length > 1 && this.replay.guardsPast && migrator?.hasOwnComparable !== true;
     if (majority.includes(id) && digest?.index === heard.index && this.replay.changedAt === null)
-      order({ type: "remember", digest: { ...digest, isBinding: majority.length > 1 && this.replay.guardsPast } });
+      order({ type: "remember", digest: { ...digest, isBinding } });
     // A leader that has not heard this member doesn't know what it remembers.
     if (heard.members.includes(id) || comparison.outvoted.includes(id))
       this.isOutvoted = comparison.outvoted.includes(id) && resolved.compare !== null;

@@ -39,6 +39,7 @@ export interface Program<S, A> {
   readonly initial: S;
   readonly version?: number | undefined;
   readonly versionOf?: unknown;
+  readonly comparable?: unknown;
   readonly migrations?: Migrations | undefined;
   readonly stateCodec?: Codec<S> | undefined;
 }

@@ -90,6 +90,12 @@ describe("an edited reducer in a cluster", () => {
     expect(await cluster.run(cluster.store("a").read())).toEqual({ ...BOOKED, d3: "cat" });
   });
 
+  it("is not suspected of a member whose `comparable` was edited", async () => {
+    const cluster = await booked(undefined, { ...limit(1), comparable: (desks: unknown) => ({ data: desks }) });
+    await cluster.rollOut({ ...limit(1), comparable: (desks: unknown) => ({ data: [desks] }) });
+    expect(cluster.states).toEqual(Array(3).fill(BOOKED));
+  });
+
   it("serves the replayed state with strict: false", async () => {
     const cluster = await booked();
     expect(await cluster.run((await cluster.start("a", limit(2, LENIENT))).read())).toEqual(REWRITTEN);
