@@ -199,6 +199,7 @@ export type {
   TermStart,
   Versioning,
 } from "./base/ports.js";
+export type { Problem } from "./core/problem.js";
 export type { Denial, PipeStatus, TableSizes } from "./core/application-events.js";
 export type { Comparison } from "./core/events.js";
 export type { Move } from "./core/move.js";

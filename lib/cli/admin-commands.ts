@@ -8,7 +8,7 @@ import { type Cell, type ClientCommand, type ClientContext, print, table } from 
 import { unknownAddress } from "./cluster-client.js";
 import { tailEvents } from "./event-tail.js";
 import { joinObstacle } from "./join-obstacle.js";
-import { PROBE_TIMEOUT_MS } from "./status-command.js";
+import { PROBE_TIMEOUT_MS } from "./survey.js";
 import { CliError, EXIT, messageOf, unlessInterrupted } from "./terminal.js";
 
 export const initCommand: ClientCommand = {

@@ -4,7 +4,7 @@ import { describeDoubtedBackup, type Doubt, doubtOf } from "../events/verdict.js
 import type { ClientContext } from "./client-command.js";
 import { ClusterClient } from "./cluster-client.js";
 import { askEndpoints, byHistory, conflictOf, describeSplit, hasMajority } from "./split-brain.js";
-import { PROBE_TIMEOUT_MS, survey } from "./status-command.js";
+import { PROBE_TIMEOUT_MS, survey } from "./survey.js";
 import { CliError } from "./terminal.js";
 
 /** The best source first. */

@@ -106,6 +106,7 @@ export interface ClientFlags {
   readonly all?: boolean;
   readonly since?: "start" | "now";
   readonly count?: number;
+  readonly check?: boolean;
   readonly watch?: boolean;
   readonly interval?: number;
   readonly to?: string;
@@ -221,6 +222,7 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
     description: "end after this many events or transitions",
     parse: integer(1, 1_000_000_000),
   },
+  check: { flags: "--check", description: "exit with 1 if there is any problem, or no node answers" },
   watch: { flags: "--watch", description: "refresh until Ctrl-C" },
   interval: {
     flags: "--interval <ms>",

@@ -11,7 +11,8 @@ import {
   table,
 } from "./client-command.js";
 import { type ClusterClient, jsonOf, refusalOf, REPLY_MARGIN_MS } from "./cluster-client.js";
-import { NO_ANSWER_ADVICE, type Survey, survey } from "./status-command.js";
+import { NO_ANSWER_ADVICE } from "./status-command.js";
+import { type Survey, survey } from "./survey.js";
 import { CliError, EXIT, messageOf, type Style } from "./terminal.js";
 
 const VERDICT_EXIT = { equal: EXIT.ok, differ: EXIT.differ, unchecked: EXIT.unchecked } as const;

@@ -26,7 +26,7 @@ import { type ClientCommand, type ClientContext, printJson } from "./client-comm
 import { AccessError, accessError, type ClusterClient, setAddressCommand } from "./cluster-client.js";
 import { EventPrinter, isEssential } from "./event-line.js";
 import { eventsOf } from "./event-tail.js";
-import { metricsAt, PROBE_TIMEOUT_MS, type Survey, survey } from "./status-command.js";
+import { metricsAt, PROBE_TIMEOUT_MS, type Survey, survey } from "./survey.js";
 import { CliError, EXIT, interruptedExit } from "./terminal.js";
 
 export const eventsCommand: ClientCommand = {

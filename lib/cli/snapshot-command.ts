@@ -2,7 +2,8 @@ import type { Shrunk } from "../base/database-files.js";
 import type { LogId } from "../core/entry.js";
 import { describeBytes } from "../events/words.js";
 import { type ClientCommand, type ClientContext, print } from "./client-command.js";
-import { statusOf, survey } from "./status-command.js";
+import { statusOf } from "./status-command.js";
+import { survey } from "./survey.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
 
 export const snapshotCommand: ClientCommand = {

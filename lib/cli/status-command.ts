@@ -1,13 +1,13 @@
 import { printable } from "../base/printable.js";
 import type { PipeStatus } from "../core/application-events.js";
-import type { Configuration } from "../core/configuration.js";
+import type { Problem } from "../core/problem.js";
 import { ofNode } from "../core/entry.js";
 import type { Comparison, UnfitReason } from "../core/events.js";
 import { pipesAmong } from "../ops/dashboard/pipes.js";
 import { verdictAmong, verdictLine } from "../ops/dashboard/verdict.js";
 import type { RaftMetrics } from "../events/metrics.js";
-import { describeUnfit, EXPOSURE_ADVICE } from "../events/text.js";
-import { describeBytes } from "../events/words.js";
+import { describeUnfit } from "../events/text.js";
+import { describeBytes, timeText } from "../events/words.js";
 import { httpOf } from "../ops/http/member-report.js";
 import { historyIn } from "../remote/watch/identity.js";
 import {
@@ -18,11 +18,14 @@ import {
   print,
   table,
 } from "./client-command.js";
-import { AccessError, type ClusterClient, jsonOf, refusalError, setAddressCommand } from "./cluster-client.js";
+import { setAddressCommand } from "./cluster-client.js";
 import { pipeNote } from "./pipe-note.js";
-import { type NodeAnswer, warnOfSplit } from "./split-brain.js";
-import { CliError, EXIT, interruptedExit, messageOf, type Terminal, unlessInterrupted } from "./terminal.js";
+import { warnOfSplit } from "./split-brain.js";
+import { CliError, EXIT, interruptedExit, type Terminal, unlessInterrupted } from "./terminal.js";
 import { adviceOnVersions } from "./upgrade-command.js";
+import { type Survey, survey } from "./survey.js";
+import { problemsOf } from "../events/problems/fold.js";
+import { joinProblems } from "../events/problems/join.js";
 
 /** A row of `rxraft status`. If the node is unreachable, the fields from `term` to `snapshot` are null. */
 interface NodeStatus {
@@ -44,6 +47,8 @@ interface NodeStatus {
   /** Why the node is unfit; null if it is fit, is not reachable, or is too old to say. */
   readonly unfitReason: UnfitReason | null;
   readonly hasLostFiles?: boolean;
+  /** What the node lists. For a member that was asked in vain, `memberUnreachable`. */
+  readonly problems: readonly Problem[];
   /** The address of the Raft port, if the node says that it is open without a secret or certificates. */
   readonly exposedAddress: string | null;
   /** Says why the cluster still follows the rules of `openSqlite`, if the node runs `openDatabase`. */
@@ -61,22 +66,25 @@ interface NodeStatus {
 export const statusCommand: ClientCommand = {
   name: "status",
   arguments: "",
-  summary: "Show role, term, leader and progress of every node. The exit code is 3 while there is no leader.",
-  options: ["watch", "interval"],
+  summary:
+    "Show role, term, leader and progress of every node, and the problems. The exit code is 3 while there is no leader.",
+  options: ["check", "watch", "interval"],
   checksHistories: true,
   examples: [
     ["rxraft status", "the three nodes of `rxraft cluster`"],
     ["rxraft status --endpoint 10.0.0.1:8101", "asks one node and finds the others"],
     ["rxraft status --watch --interval 250", "refreshes four times a second, until Ctrl-C"],
+    ["rxraft status --check", "for a script or a monitor: exits with 1 on any problem"],
     ["rxraft status --json", "for programs"],
   ],
   run: async (context) => {
-    const { watch, interval } = context.flags;
+    const { check, watch, interval } = context.flags;
+    if (check === true && watch === true) throw new CliError("--check can't be used with --watch", EXIT.usage);
     if (watch === true) return watchStatus(context, interval ?? DEFAULT_INTERVAL_MS);
     if (interval !== undefined) throw new CliError("--interval needs --watch", EXIT.usage);
     const found = await survey(context.cluster);
     const nodes = statusOf(found);
-    const exitCode = show(context, nodes);
+    const exitCode = show(context, found);
     warnOfSplit(found.allAnswers, context.notes);
     for (const advice of [adviceOn(nodes), adviceOnVersions([...found.answers.values()].map(({ metrics }) => metrics))])
       if (advice !== null && context.flags.json !== true) context.notes.line(advice);
@@ -107,7 +115,7 @@ async function watchStatus(context: ClientContext, intervalMs: number): Promise<
     if (found === null) break;
     // The escape codes clear the screen.
     if (context.terminal.isInteractive && context.flags.json !== true) context.write("\u001b[H\u001b[2J");
-    show(context, statusOf(found));
+    show(context, found);
     warnOfSplit(found.allAnswers, context.notes);
     await context.pause(intervalMs, interrupt);
   }
@@ -163,6 +171,7 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
     http: endpoint,
     reachable: true,
     error: null,
+    problems: problemsOf(metrics),
     unfitReason: metrics.unfitReason ?? null,
     ...(metrics.hasLostFiles === true && { hasLostFiles: true }),
     exposedAddress: metrics.exposedAddress ?? null,
@@ -177,7 +186,8 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
 function unreachable(id: string, role: string, address: string | null, http: string | null, error: string): NodeStatus {
   const unknown = { term: null, leader: null, commit: null, applied: null, lag: null, snapshot: null };
   const findings = { unfitReason: null, exposedAddress: null, changeoverDelay: null, comparison: null };
-  return { id, role, ...unknown, address, http, reachable: false, error, ...findings };
+  const problems = joinProblems([], http === null ? [] : [address === null ? http : id]);
+  return { id, role, ...unknown, address, http, reachable: false, error, problems, ...findings };
 }
 
 const COLUMNS = [
@@ -194,22 +204,41 @@ const COLUMNS = [
   "reachable",
 ] as const;
 
-/** Prints the rows. Returns the exit code. */
-function show(context: ClientContext, nodes: readonly NodeStatus[]): number {
+/** Prints the rows and the problems. Returns the exit code. */
+function show(context: ClientContext, found: Survey): number {
+  const { flags, notes } = context;
+  const nodes = statusOf(found);
+  const silent = nodes.filter(({ reachable, address, http }) => !reachable && address !== null && http !== null);
+  const problems = joinProblems(
+    found.allAnswers.map(({ metrics }) => metrics),
+    silent.map(({ id }) => id),
+  );
   print(context, nodes, () => table(COLUMNS, nodes.map(cellsOf), context.terminal.style));
+  if (flags.json !== true)
+    for (const line of [...factsOf(nodes, notes), ...problems.flatMap((each) => linesOf(each, notes))])
+      notes.line(line);
+  const hasLeader = nodes.some(({ id, role }) => role === "leader" && nodes.some(({ leader }) => leader === id));
+  if (flags.check === true && (problems.length > 0 || !hasLeader)) return EXIT.failed;
+  return hasLeader ? EXIT.ok : EXIT.unavailable;
+}
+
+/** The details that a problem may not hold. */
+function factsOf(nodes: readonly NodeStatus[], notes: Terminal): string[] {
   const comparison = verdictAmong(nodes.map((node) => node.comparison));
-  if (comparison !== null && context.flags.json !== true) context.notes.line(comparisonNote(comparison, context.notes));
-  const exposed = nodes.filter(({ exposedAddress }) => exposedAddress !== null).map(({ id }) => id);
-  if (exposed.length > 0 && context.flags.json !== true)
-    context.notes.line(`Warning: the Raft port is open on ${exposed.join(", ")}: ${EXPOSURE_ADVICE}.`);
-  for (const warning of new Set(nodes.flatMap((node) => [node.changeoverDelay, node.sqliteConflict ?? null])))
-    if (warning !== null && context.flags.json !== true) context.notes.line(`Warning: ${printable(warning)}.`);
-  if (context.flags.json !== true) for (const line of nodes.flatMap(diskNotes)) context.notes.line(line);
-  if (context.flags.json !== true)
-    for (const pipe of pipesAmong(nodes)) context.notes.line(pipeNote(pipe, context.notes.style));
-  return nodes.some(({ id, role }) => role === "leader" && nodes.some(({ leader }) => leader === id))
-    ? EXIT.ok
-    : EXIT.unavailable;
+  const ofSqlite = new Set(nodes.flatMap((node) => [node.changeoverDelay ?? [], node.sqliteConflict ?? []].flat()));
+  return [
+    ...(comparison === null ? [] : [comparisonNote(comparison, notes)]),
+    ...[...ofSqlite].map((text) => `Warning: ${printable(text)}.`),
+    ...nodes.flatMap(diskNotes),
+    ...pipesAmong(nodes).map((pipe) => pipeNote(pipe, notes.style)),
+  ];
+}
+
+function linesOf({ code, severity, sinceTime, message, nextStep }: Problem, { style }: Terminal): string[] {
+  const since = sinceTime > 0 ? `, since ${timeText(sinceTime).replace(/\.\d+Z$/, "Z")}` : "";
+  const text = printable(`${message} (${code}${since})`);
+  const headline = severity === "critical" ? style("bad", `Critical: ${text}`) : style("notice", `Warning: ${text}`);
+  return [headline, `  ${printable(nextStep)}`];
 }
 
 function diskNotes({ id, disk }: NodeStatus): string[] {
@@ -236,83 +265,4 @@ function cellsOf(node: NodeStatus): Cell[] {
     if (column === "reachable") return node.reachable ? "yes" : ["bad", `no: ${node.error ?? ""}`];
     return String(node[column] ?? "-");
   });
-}
-
-/** How long `survey` waits for each node. */
-export const PROBE_TIMEOUT_MS = 5000;
-
-/** The state of a cluster, according to the nodes that answered. */
-export interface Survey {
-  /** The nodes that answered, by node id. `endpoint` is the HTTP address at which the node answered. */
-  readonly answers: ReadonlyMap<string, NodeAnswer>;
-  /** Also has the nodes that share their id with a node of another history. */
-  readonly allAnswers: readonly NodeAnswer[];
-  /** The endpoints that did not answer, each with the reason. */
-  readonly errors: ReadonlyMap<string, string>;
-  /** The latest configuration among the answers; null when no node answered. */
-  readonly configuration: Configuration | null;
-}
-
-/**
- * Fetches the metrics from every known endpoint. The metrics list the cluster's members; if they reveal new HTTP
- * addresses, fetches the metrics from those addresses, too.
- * @throws {AccessError} when a node denies access, and no other node answers.
- */
-export async function survey(cluster: ClusterClient): Promise<Survey> {
-  const answers = new Map<string, NodeAnswer>();
-  const byHistoryAndId = new Map<string, NodeAnswer>();
-  const errors = new Map<string, string>();
-  const denials: AccessError[] = [];
-  const ask = async (endpoint: string): Promise<void> => {
-    try {
-      await cluster.learned.check(endpoint, PROBE_TIMEOUT_MS);
-      const metrics = await metricsAt(endpoint, cluster);
-      byHistoryAndId.set(`${historyIn(metrics)} ${metrics.nodeId}`, { endpoint, metrics });
-      // Prefer the node's own address. Another endpoint may be a load balancer, which picks a node for each connection.
-      const isOwn = endpoint === httpOf(ofNode(metrics.membership.effective.nodes, metrics.nodeId));
-      if (isOwn || !answers.has(metrics.nodeId)) answers.set(metrics.nodeId, { endpoint, metrics });
-      const members = Object.values(metrics.membership.effective.nodes).flatMap((info) => httpOf(info) ?? []);
-      await Promise.all(cluster.learn(members).map(ask));
-    } catch (error) {
-      if (error instanceof AccessError) denials.push(error);
-      errors.set(endpoint, (error as { code?: string }).code ?? messageOf(error).replace(/\n.*/s, ""));
-    }
-  };
-  await Promise.all(cluster.endpoints.map(ask));
-  if (answers.size === 0 && denials[0] !== undefined) throw denials[0];
-  let latest: RaftMetrics["membership"] | null = null;
-  for (const { membership } of [...answers.values()].map(({ metrics }) => metrics))
-    if (membership.effectiveIndex >= (latest?.effectiveIndex ?? 0)) latest = membership;
-  const found = { answers, errors, configuration: latest?.effective ?? null };
-  const hidden = await behindBalancers(found, cluster);
-  const allAnswers = [...byHistoryAndId.values(), ...hidden.values()];
-  return { ...found, allAnswers, answers: new Map([...answers, ...hidden]) };
-}
-
-/** Seeks the members that have not answered behind the given endpoints, because each may be a load balancer. */
-async function behindBalancers(
-  { answers, errors, configuration }: Omit<Survey, "allAnswers">,
-  cluster: ClusterClient,
-): Promise<Survey["answers"]> {
-  const members = Object.entries(configuration?.nodes ?? {});
-  const isOfOneMember = (endpoint: string): boolean =>
-    members.filter(([, info]) => httpOf(info) === endpoint).length === 1;
-  const endpoints = cluster.options.endpoints.filter((endpoint) => !errors.has(endpoint) && !isOfOneMember(endpoint));
-  const missing = members.filter(([id]) => !answers.has(id));
-  const searches = missing.flatMap(([id]) =>
-    endpoints.map(async (endpoint) => ({ endpoint, metrics: await metricsAt(endpoint, cluster, id) })),
-  );
-  // A member that is not found keeps the error of its own address.
-  const found = (await Promise.allSettled(searches)).flatMap((each) => (each.status === "fulfilled" ? each.value : []));
-  return new Map(
-    found.filter(({ metrics }) => !answers.has(metrics.nodeId)).map((each) => [each.metrics.nodeId, each]),
-  );
-}
-
-export async function metricsAt(endpoint: string, { named }: ClusterClient, node?: string): Promise<RaftMetrics> {
-  const reply = await named.send(endpoint, "GET", "/metrics.json", { node, timeoutMs: PROBE_TIMEOUT_MS });
-  const metrics = jsonOf(reply) as Partial<RaftMetrics> | null;
-  if (metrics?.membership === undefined || metrics.nodeId === undefined) throw refusalError(reply);
-  named.balancers.note(endpoint, metrics.nodeId);
-  return metrics as RaftMetrics;
 }

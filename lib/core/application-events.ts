@@ -1,4 +1,5 @@
 import type { LogId, LogIndex, NodeId } from "./entry.js";
+import type { Problem } from "./problem.js";
 
 /**
  * The kinds of event about locks, jobs and clients. The core emits none of them. None has the id of a claim or of a
@@ -137,6 +138,11 @@ export interface ApplicationEventBodies {
    * the subject, and says what to do. A warning of the start follows `NodeStarted`.
    */
   WarningRaised: { readonly code: string; readonly message: string };
+  /**
+   * These are now the member's problems with this `code`; none if they have ended. It comes only for problems that no
+   * other event shows, such as one that needs some time to pass. To see all problems, watch `metrics.problems`.
+   */
+  ProblemsReported: { readonly code: string; readonly problems: readonly Problem[] };
 }
 
 /** One change of a lock, which has a holder and a queue. It has all that is needed to undo it. */

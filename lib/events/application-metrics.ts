@@ -41,7 +41,7 @@ export const NO_APPLICATION_METRICS: ApplicationMetrics = Object.freeze({
   requestsDenied: Object.freeze({ unauthorized: 0, forbidden: 0, host_not_allowed: 0, cross_origin: 0 }),
 });
 
-export const APPLICATION_RULES: Rules<ApplicationMetrics, keyof ApplicationEventBodies> = {
+export const APPLICATION_RULES: Rules<ApplicationMetrics, Exclude<keyof ApplicationEventBodies, "ProblemsReported">> = {
   ...OWN_RULES,
   LocksChanged: ({ locksGranted }, { changes }) => ({
     locksGranted: changes.reduce((sum, { change }) => (change === "granted" ? sum + 1 : sum), locksGranted),

@@ -88,6 +88,16 @@ export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: 
         : `the ${e.source} of ${node} has had ${some(e.count, "error")} in ${quoted(e.subject)} (${e.error}); its onError has the details`,
   ],
   WarningRaised: ["warn", (e) => e.message],
+  ProblemsReported: [
+    ({ problems: [first] }) => (first?.severity === "critical" ? "error" : warnIf(first !== undefined)),
+    ({ code, problems }, node) =>
+      problems.length === 0
+        ? `the problem ${code} has ended on ${node}`
+        : `${node} reports ${code}: ${problems
+            .map(({ message }) => message)
+            .join(" ")
+            .replace(/\.$/, "")}`,
+  ],
 };
 
 const OVERDUE_ADVICE = "check the process that runs the schedule, or if it is retired, run rxraft reset-schedule";

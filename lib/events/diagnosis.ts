@@ -10,10 +10,14 @@ import { type Configuration, isMember } from "../core/configuration.js";
 import type { NodeId } from "../core/entry.js";
 import type { Founding } from "../core/founding.js";
 import type { RaftMetrics } from "./metrics.js";
+import type { Problem } from "../core/problem.js";
+import { problemsOf } from "./problems/fold.js";
+import { describeProblem, problemOf, ruleOf } from "./problems/rules.js";
 
 /** A node's knowledge of its cluster. */
 interface ClusterView extends Pick<RaftMetrics, "nodeId" | "leaderId" | "unreachable" | "isRemoved"> {
   readonly configuration: Configuration;
+  readonly problems: readonly Problem[];
   /** The progress of founding (bootstrapping) a new cluster; null if the node is not founding one. */
   readonly founding: Readonly<Founding> | null;
 }
@@ -21,10 +25,7 @@ interface ClusterView extends Pick<RaftMetrics, "nodeId" | "leaderId" | "unreach
 export const REMOVED = "the cluster has removed this node; call a member instead";
 
 export function describeLostFiles(id: NodeId): string {
-  return (
-    `${id} has lost its files, so it acknowledges nothing more. If the other members have a leader, restart ${id} with an empty directory. ` +
-    "Otherwise don't stop it yet, because it may have the last copy of the data: first run `rxraft backup <file> --consistency stale`, or saveBackup() with that consistency"
-  );
+  return describeProblem(problemOf("filesLost", id));
 }
 
 /** With the operation `propose`, a client tries another member. */
@@ -36,6 +37,8 @@ export function lostFilesError(id: NodeId, operation = "propose"): StorageError 
 export function diagnose(view: ClusterView): string {
   const { nodeId, leaderId, configuration, founding } = view;
   if (view.isRemoved === true) return REMOVED;
+  const blocker = blockerIn(view);
+  if (blocker !== undefined) return describeProblem(blocker);
   const { voters, votersOutgoing } = founding?.configuration ?? configuration;
   const others = [...new Set([...voters, ...votersOutgoing])].filter((id) => id !== nodeId);
   const outage = describeOutage(others, view.unreachable);
@@ -69,15 +72,21 @@ export function diagnoseMetrics(metrics: RaftMetrics, lastError?: unknown): stri
   if (metrics.isRemoved === true) return REMOVED;
   if (metrics.hasLostFiles === true) return describeLostFiles(nodeId);
   const configuration = membership.effective;
-  const current = diagnose({ nodeId, leaderId, unreachable, configuration, founding: null });
+  const view = { nodeId, leaderId, unreachable, configuration, founding: null, problems: problemsOf(metrics) };
+  const current = diagnose(view);
   if (leaderId === null && isMember(configuration, nodeId)) return current;
   if (lastError instanceof TimeoutError || lastError instanceof ProposalIndeterminateError)
-    return lastError.diagnosis ?? current;
+    return blockerIn(view) === undefined ? (lastError.diagnosis ?? current) : current;
   const isRefusal =
     lastError instanceof NotLeaderError ||
     lastError instanceof OverloadedError ||
     lastError instanceof ProposalRejectedError;
   return isRefusal ? lastError.message : current;
+}
+
+/** The problem that holds up the node's calls. A missing leader explains more than a warning does. */
+function blockerIn({ problems, leaderId }: ClusterView): Problem | undefined {
+  return problems.find((each) => ruleOf(each)?.blocksCalls && (leaderId !== null || each.severity === "critical"));
 }
 
 /** For example "b and c are unreachable (ECONNREFUSED); start …". Returns null if all `peers` are reachable. */

@@ -10,6 +10,7 @@ import { guarded } from "./guard.js";
 import type { LeaseWatch } from "./leadership.js";
 import type { Outbox } from "./outbox.js";
 import type { EventStream } from "./stream.js";
+import type { ProblemReporter } from "./problems/reporter.js";
 
 /** What the parts of the application need to put their events into the node's stream. */
 export type ApplicationStream = Pick<EventStream, "fold" | "published" | "closing" | "tell" | "outbox">;
@@ -25,6 +26,8 @@ export interface NodeInternals {
   readonly failures: ListenerFailures;
   /** Missing in a node of an older copy of rxraft. */
   readonly stream?: ApplicationStream;
+  /** Missing in a node of an older copy of rxraft. */
+  readonly problems?: Pick<ProblemReporter, "raise" | "clear">;
   /** True if the state machine has `notices`, as one from `withSessions` has. */
   readonly hasSessions: boolean;
   /** Waits until the cluster has the version and the migration that a command needs. Returns null if it has already. */

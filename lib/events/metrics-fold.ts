@@ -12,6 +12,7 @@ import {
   type RaftLatencies,
   type RaftMetrics,
 } from "./metrics.js";
+import { problemsOf, unlessSame } from "./problems/fold.js";
 
 /**
  * Computes a node's metrics from its events. `apply` adds one event to a mutable draft. `snapshot` creates the frozen
@@ -38,7 +39,7 @@ export class MetricsFold {
    * `seq`.
    * @param atMs the event's monotonic time.
    */
-  apply(event: RaftEventBody, atMs: number, seq: number): void {
+  apply(event: RaftEventBody, atMs: number, seq: number, wallTime: number): void {
     const { draft } = this;
     draft.seq = seq;
     this.isDirty = true;
@@ -47,7 +48,7 @@ export class MetricsFold {
     // A node's term never decreases (§5.1). But an event can carry an old term: the shell may create an event just
     // before a turn that advances the term. That event is then published after the turn's `TermAdvanced`.
     if (event.term > draft.term) draft.term = event.term;
-    rule(draft, event, atMs);
+    rule(draft, event, atMs, wallTime);
   }
 
   /**
@@ -91,6 +92,7 @@ function draftOf(metrics: RaftMetrics): MetricsDraft {
     runId: metrics.runId,
     runningState: metrics.runningState,
     fatalError: metrics.fatalError,
+    problems: metrics.problems ?? problemsOf(metrics),
     role: metrics.role,
     term: metrics.term,
     votedFor: metrics.votedFor,
@@ -154,6 +156,7 @@ function seal(draft: MetricsDraft, previous: RaftMetrics): RaftMetrics {
     runId: draft.runId,
     runningState: draft.runningState,
     fatalError: draft.fatalError,
+    problems: draft.problems === previous.problems ? draft.problems : unlessSame(draft.problems, previous.problems),
     role: draft.role,
     term: draft.term,
     votedFor: draft.votedFor,
@@ -308,7 +311,7 @@ function isDeepFrozen(value: unknown): boolean {
 export function reduceMetrics(metrics: RaftMetrics, event: RaftEvent): RaftMetrics {
   const isSameRun = metrics.runId === event.runId && metrics.nodeId === event.nodeId;
   const fold = new MetricsFold(isSameRun ? metrics : initialMetrics(event.nodeId, event.runId));
-  fold.apply(event, event.at, event.seq);
+  fold.apply(event, event.at, event.seq, event.wallTime);
   return fold.snapshot();
 }
 

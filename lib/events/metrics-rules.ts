@@ -1,4 +1,3 @@
-import type { ApplicationEventBodies } from "../core/application-events.js";
 import { type Configuration, membersOf } from "../core/configuration.js";
 import type { LogIndex, NodeId, Term } from "../core/entry.js";
 import type { EventBodies, EventType, RaftEventBody } from "../core/events.js";
@@ -6,6 +5,7 @@ import { NO_VERSIONS, versionsOf } from "../core/versions.js";
 import { AFTER_THE_END, APPLICATION_RULES, withNumbers } from "./application-metrics.js";
 import { addLatency, deepFrozen, type MetricsDraft } from "./metrics-fold.js";
 import type { Leadership, MembershipMetrics } from "./metrics.js";
+import { problemFoldFor, withProblems } from "./problems/fold.js";
 
 /** An event of kind `K`, without the fields that are added when it is published (`seq`, ids and times). */
 export type BodyOf<K extends EventType> = { [T in K]: { readonly type: T; readonly term: Term } & EventBodies[T] }[K];
@@ -14,7 +14,7 @@ export type BodyOf<K extends EventType> = { [T in K]: { readonly type: T; readon
  * Updates the metrics with an event of one kind. `at` is the monotonic time of the event, in ms. The rules for frequent
  * events (marked ⊞ in `core/events.ts`) allocate no memory.
  */
-type FoldRule<K extends EventType> = (draft: MetricsDraft, event: BodyOf<K>, at: number) => void;
+type FoldRule<K extends EventType> = (draft: MetricsDraft, event: BodyOf<K>, at: number, wallTime: number) => void;
 
 /** The rule for events that change no metrics other than `seq` and `term`. `MetricsFold` updates these two itself. */
 function changesNothing(): void {
@@ -22,7 +22,7 @@ function changesNothing(): void {
 }
 
 /** The rule for each kind of event that `APPLICATION_RULES` lacks. The compiler reports a missing rule. */
-const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodies>]: FoldRule<K> } = {
+const FOLD_RULES: { readonly [K in Exclude<EventType, keyof typeof APPLICATION_RULES>]: FoldRule<K> } = {
   // — The node, its storage and the members of the cluster —
 
   /** Sets all metrics that are restored from storage. At startup, the whole log is on disk. */
@@ -68,6 +68,9 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodi
   NodeStopped(draft, event) {
     if (draft.runningState !== "failed") draft.runningState = event.reason === "fatalError" ? "failed" : "stopped";
     draft.application = withNumbers(draft.application, AFTER_THE_END);
+  },
+  ProblemsReported(draft, { code, problems }) {
+    draft.problems = withProblems(draft.problems, code, problems);
   },
   ClockDiffers: changesNothing,
   EventLoopStalled(draft, event) {
@@ -350,14 +353,26 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodi
  * All rules as a `Map`, so that an unknown event type never finds a rule. In a plain object, a type such as
  * "constructor" would find an inherited property.
  */
-const RULE_OF: ReadonlyMap<string, FoldRule<EventType>> = new Map([
-  ...(Object.entries(FOLD_RULES) as [string, FoldRule<EventType>][]),
-  ...Object.entries(APPLICATION_RULES).map(([type, numbersOf]): [string, FoldRule<EventType>] => [
-    type,
-    (draft, event) =>
-      (draft.application = withNumbers(draft.application, numbersOf(draft.application, event as never))),
-  ]),
-]);
+const RULE_OF: ReadonlyMap<string, FoldRule<EventType>> = new Map(
+  [
+    ...(Object.entries(FOLD_RULES) as [string, FoldRule<EventType>][]),
+    ...Object.entries(APPLICATION_RULES).map(([type, numbersOf]): [string, FoldRule<EventType>] => [
+      type,
+      (draft, event) =>
+        (draft.application = withNumbers(draft.application, numbersOf(draft.application, event as never))),
+    ]),
+  ].map(([type, rule]) => [type, withProblemFold(rule, type as EventType)]),
+);
+
+/** After the rule, lets the table of problems judge the event. The kinds that change no problem pay nothing. */
+function withProblemFold(rule: FoldRule<EventType>, type: EventType): FoldRule<EventType> {
+  const foldProblems = problemFoldFor(type);
+  if (foldProblems === null) return rule;
+  return (draft, event, at, wallTime) => {
+    rule(draft, event, at, wallTime);
+    draft.problems = foldProblems(draft, event, wallTime);
+  };
+}
 
 /**
  * Returns the rule for a kind of event. Returns undefined for an unknown kind, which a newer version may have added.

@@ -4,6 +4,7 @@ import { type LogId, type LogIndex, type NodeId, ORIGIN, type Term } from "../co
 import type { Comparison, EventBodies, ReplicationState, Role, UnfitReason } from "../core/events.js";
 import { NO_VERSIONS } from "../core/versions.js";
 import { type ApplicationMetrics, NO_APPLICATION_METRICS } from "./application-metrics.js";
+import { NO_PROBLEMS, type Problem } from "../core/problem.js";
 
 /**
  * The state of one node as a plain frozen object. Every field is computed from the node's events, so a recording of the
@@ -18,6 +19,11 @@ export interface RaftMetrics {
   readonly runningState: "initial" | "running" | "stopped" | "failed";
   /** The error that made the node fail; null if the node has not failed. */
   readonly fatalError: string | null;
+  /**
+   * What is wrong now, the most urgent first. It stays the same array until a problem begins, changes or ends. Missing only
+   * in metrics that an older version of rxraft has produced.
+   */
+  readonly problems?: readonly Problem[];
   readonly role: Role;
   readonly term: Term;
   /** The vote on disk: the node that this node voted for in `persistedTerm`. */
@@ -230,6 +236,7 @@ export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
     runId,
     runningState: "initial",
     fatalError: null,
+    problems: NO_PROBLEMS,
     role: "follower",
     term: 0,
     votedFor: null,

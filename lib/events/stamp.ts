@@ -1,5 +1,4 @@
 import { Observable, type OperatorFunction } from "rxjs";
-import type { Clock } from "../base/ports.js";
 import type { NodeId } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
 import type { Fold, Turn } from "./stream.js";
@@ -15,7 +14,7 @@ export interface EventSource {
  * @param fold includes the turn already.
  */
 export function stamp(
-  source: EventSource & { readonly clock: Pick<Clock, "wallTime">; readonly stamped?: typeof stampedCopy },
+  source: EventSource & { readonly stamped?: typeof stampedCopy },
   fold: Fold,
   audience: { readonly observed: boolean },
 ): OperatorFunction<Turn, RaftEvent> {
@@ -25,7 +24,7 @@ export function stamp(
       turns.subscribe({
         next: (turn) => {
           if (!audience.observed) return;
-          const { events, at, wallTime = source.clock.wallTime() } = turn;
+          const { events, at, wallTime } = turn;
           let seq = fold.current.seq - events.length;
           for (const event of events) subscriber.next(stamped(event, source, ++seq, at, wallTime));
         },

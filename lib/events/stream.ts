@@ -17,14 +17,14 @@ export interface Turn {
   readonly events: readonly RaftEventBody[];
   /** The time of the turn, in monotonic ms. */
   readonly at: number;
-  /** The time of the turn, in ms since 1970. Default: now. */
-  readonly wallTime?: number;
+  /** The time of the turn, in ms since 1970. */
+  readonly wallTime: number;
 }
 
 /** Computes metrics from events. A node has a `MetricsFold`, and a remote store a small one. */
 export interface Fold<M = unknown> {
   readonly current: Pick<RaftMetrics, "seq" | "term" | "runningState">;
-  apply(event: RaftEventBody, atMs: number, seq: number): void;
+  apply(event: RaftEventBody, atMs: number, seq: number, wallTime: number): void;
   snapshot(): M;
 }
 
@@ -180,7 +180,7 @@ export class EventStream<F extends Fold = MetricsFold> {
   }
 }
 
-function foldTurn<F extends Fold>(fold: F, { events, at }: Turn): F {
-  for (const event of events) fold.apply(event, at, fold.current.seq + 1);
+function foldTurn<F extends Fold>(fold: F, { events, at, wallTime }: Turn): F {
+  for (const event of events) fold.apply(event, at, fold.current.seq + 1, wallTime);
   return fold;
 }

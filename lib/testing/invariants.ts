@@ -173,7 +173,7 @@ export class Invariants {
     leadershipsArePaired(id, run, event);
     run.told.take(id, event);
     run.pairs.take(id, event);
-    run.fold.apply(event, event.at, event.seq);
+    run.fold.apply(event, event.at, event.seq, event.wallTime);
     if (event.type === "NodeStopped") run.hasEnded = true;
     if (run.delivery !== "at once") lateFoldEqualsState(id, run, event);
     must(

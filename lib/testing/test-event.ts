@@ -264,4 +264,5 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
   JobEnded: { name: "report", slot: null, attempt: 1, token: 9, outcome: "finished", error: null, ms: 20 },
   ErrorReported: { source: "job", subject: "report", reason: null, error: "no disk", count: 1 },
   WarningRaised: { code: "RXRAFT_SLOW_QUERY", message: "the query all has blocked its member for 80 ms" },
+  ProblemsReported: { code: "noLeader", problems: [] },
 };

@@ -83,7 +83,7 @@ export class CoreNode {
     this.snapshotChunks.push(...output.snapshotChunks);
     this.events.push(...output.events);
     for (const event of output.events) {
-      this.#fold.apply(event, now, (this.#seq += 1));
+      this.#fold.apply(event, now, (this.#seq += 1), now);
       this.pairs.follow(event);
     }
     expectFoldEqualsStatus(this.#fold.snapshot(), this.status);

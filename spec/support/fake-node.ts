@@ -12,7 +12,7 @@ export class FakeNode extends EventStream {
   }
 
   turn(...events: readonly RaftEventBody[]): void {
-    this.publish({ events, at: 10 * (this.fold.current.seq + 1) });
+    this.publish({ events, at: 10 * (this.fold.current.seq + 1), wallTime: 0 });
   }
 
   stop(): void {

@@ -397,7 +397,11 @@ export class Engine {
     this.foundCalls.end(reason === "stopped" ? "stopped" : "failed");
     this.receiver.close();
     this.snapshots.close();
-    this.publish({ events: [...halted, ...this.loop.takeReports(), ...lastEvents], at: now });
+    this.publish({
+      events: [...halted, ...this.loop.takeReports(), ...lastEvents],
+      at: now,
+      wallTime: this.options.clock.wallTime(),
+    });
     if (reason === "fatalError") this.progressed.error(cause);
     else this.progressed.complete();
   }

@@ -195,7 +195,7 @@ export class TurnLoop {
 
   private turn(now: number): void {
     this.noticeSuspension(now);
-    const { core, publish, observer, carryOut } = this.options;
+    const { core, clock, publish, observer, carryOut } = this.options;
     const inputs = this.queue.map((queued) => (typeof queued === "function" ? queued() : queued));
     this.queue = [];
     this.isTurnDue = false;
@@ -208,7 +208,7 @@ export class TurnLoop {
       throw error;
     }
     const published = this.reports.length === 0 ? output.events : [...output.events, ...this.takeReports()];
-    publish({ events: published, at: now });
+    publish({ events: published, at: now, wallTime: clock.wallTime() });
     observer?.({ now, inputs, output, events: published, wakeAt: core.wakeAt, status: () => core.status() });
   }
 

@@ -9,7 +9,7 @@ import type { EventStream, Turn } from "../../events/stream.js";
  */
 export class AppliedEvents {
   /** An event of this thread takes the times of the latest turn, so that times never go back. */
-  private latest: Turn = { events: [], at: 0 };
+  private latest: Turn = { events: [], at: 0, wallTime: 0 };
 
   constructor(private readonly stream: Pick<EventStream, "fold" | "publish">) {}
 

@@ -74,7 +74,7 @@ function isMergeable(event: RaftEventBody): event is Mergeable {
 /** Keeps one event of each kind, or of each kind and peer. Term and role are the same in all: a change is not merged. */
 class MergedTurns {
   readonly #events = new Map<string, { readonly event: Mergeable; readonly turn: Turn }>();
-  #last: Turn = { events: [], at: 0 };
+  #last: Turn = { events: [], at: 0, wallTime: 0 };
 
   add(turn: Turn): void {
     for (const event of turn.events.filter(isMergeable)) {

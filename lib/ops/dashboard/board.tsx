@@ -6,7 +6,7 @@ import { AddMember, Dialog, ManageNode, type Perform } from "./actions.js";
 import { ApplicationSection } from "./application-section.js";
 import { Sentence, STATUS_LABELS, ToneSign } from "./badges.js";
 import { Charts } from "./charts.js";
-import { type ClusterView, comparisonOf, type Frame, framesOf, healthOf, NO_CLUSTER } from "./cluster.js";
+import { type ClusterView, comparisonOf, type Frame, framesOf, NO_CLUSTER } from "./cluster.js";
 import { compare, countThrough, endOf, type Moment } from "./facts.js";
 import { Findings, type Incident, incidentsOf, reignsOf } from "./incidents.js";
 import { Lanes } from "./lanes.js";
@@ -17,6 +17,7 @@ import { type Filter, search, Timeline } from "./timeline.js";
 import { TransitionsSection } from "./transitions-section.js";
 import { verdictLine, withNamedMembers } from "./verdict.js";
 import { clock, count, duration, exactClock, list, named } from "./words.js";
+import { healthOf } from "./health.js";
 
 export interface StageProps {
   readonly timeMs: number;

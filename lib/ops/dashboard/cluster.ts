@@ -1,12 +1,12 @@
-/** Joins the reports of the nodes into one view of the cluster: who leads, who is down, and whether all is well. */
-import { describeUnfit } from "../../events/text.js";
+/** Joins the reports of the nodes into one view of the cluster: who leads, and who is down. */
+import { hasEnded } from "../../events/problems/fold.js";
 import type { Comparison } from "../../core/events.js";
 import { type Configuration, configurationOf, type NodeId, type RaftMetrics } from "../../index.js";
 import { countThrough, type Fact, isLink, type Link, type Moment } from "./facts.js";
 import type { History } from "./history.js";
 import { MAX_NODES } from "./shapes.js";
 import { verdictAmong } from "./verdict.js";
-import { count, list, named, plainError } from "./words.js";
+import { plainError } from "./words.js";
 
 /**
  * - `waiting`: the node has no data, and waits to found or join a cluster.
@@ -238,85 +238,7 @@ function absenceOf(
   return `unreachable (${plainError(error)})`;
 }
 
-function hasEnded({ runningState }: RaftMetrics): boolean {
-  return runningState === "stopped" || runningState === "failed";
-}
-
 export type Tone = "good" | "info" | "warn" | "error";
-
-export interface Health {
-  readonly tone: Tone;
-  readonly headline: string;
-  readonly detail: string;
-}
-
-export function healthOf(cluster: ClusterView, metrics: ReadonlyMap<NodeId, RaftMetrics>): Health {
-  const { nodes, leader, term, configuration } = cluster;
-  const having = (wanted: Status): NodeId[] => [...nodes.keys()].filter((id) => nodes.get(id)?.status === wanted);
-  if (nodes.size === 0)
-    return { tone: "info", headline: "No events yet", detail: "Wait for a node to answer, or open a recording." };
-  if (!hasWitness(cluster))
-    return {
-      tone: "error",
-      headline: having("removed").length > 0 ? "Only removed nodes answer" : "No node answers",
-      detail: "Either all members are down, or the page is cut off from them. The cards show their last known state.",
-    };
-  if (term === 0 && having("waiting").length > 0 && [...metrics.values()].every(({ lastLog }) => lastLog.index <= 1))
-    return {
-      tone: "info",
-      headline: "No cluster yet",
-      detail: "New nodes wait until all their peers answer, or until a leader adds them.",
-    };
-
-  const members = configuration.voters.length > 0 ? Object.keys(configuration.nodes) : [...nodes.keys()];
-  const troubles = members.flatMap((id) => failureOf(id, cluster, metrics) ?? weaknessOf(id, cluster, metrics) ?? []);
-  const report = (tone: Tone, headline: string, last: string): Health => ({
-    tone,
-    headline,
-    detail: [...troubles, last].join(" "),
-  });
-  if (leader !== null && metrics.get(leader)?.isStorageFull === true)
-    return metrics.get(leader)?.storage?.isLogFull === false
-      ? report("error", `Node ${named(leader)} leads, but its database can't grow`, "Delete rows, or free some space.")
-      : report("error", `Node ${named(leader)} leads, but refuses writes`, "Free some space.");
-  const isNew = [...metrics.values()].every(({ committed, lastLog }) => committed.index === 0 && lastLog.index <= 2);
-  const isComplete = [...nodes.values()].every(({ absence }) => absence === null);
-  if (leader !== null && isNew && isComplete && having("waiting").length > 0)
-    return {
-      tone: "info",
-      headline: `Starting: node ${named(leader)} leads`,
-      detail: "The cluster is new. It takes writes once a majority has the leader's first entries.",
-    };
-  const spare = spareVoters(configuration, (id) => failureOf(id, cluster, metrics) === null);
-  if (spare < 0)
-    return spareVoters(configuration, (id) => mayRunUnseen(nodes.get(id))) >= 0
-      ? report("error", "No majority in reach", "The missing nodes are either down or cut off by the network.")
-      : report(
-          "error",
-          "No majority: writes have stopped",
-          `The cluster needs ${count(-spare, "more voter")} to go on.`,
-        );
-  if (leader === null) {
-    if (having("unknown").length === nodes.size)
-      return report("info", "The leader is unknown", "These events don't say who leads.");
-    const candidates = having("candidate").map(named);
-    return report(
-      "error",
-      "No leader: writes must wait",
-      candidates.length > 0
-        ? `An election is under way, with ${list(candidates)} asking for votes.`
-        : "A voter starts an election when its timer runs out. A voter with paused elections waits longer.",
-    );
-  }
-  let margin = `The cluster goes on working if ${count(spare, "voter fails", "voters fail")}.`;
-  if (spare === 0) margin = `${troubles.length > 0 ? "One more" : "A single"} failure can stop all writes.`;
-  if (spare === Infinity) margin = "These events don't name the members.";
-  if (comparisonOf(cluster, metrics)?.verdict === "differ")
-    return report("error", `The states differ: node ${named(leader)} leads`, "Clients may get wrong answers.");
-  if (troubles.length > 0) return report("warn", `Working, but weakened: node ${named(leader)} leads`, margin);
-  if (spare === Infinity) return report("info", `Node ${named(leader)} leads`, margin);
-  return report("good", `Healthy: node ${named(leader)} leads`, `No node is missing. ${margin}`);
-}
 
 /** The verdict on the members' states, with its time on the page's clock; null if they compare nothing. */
 export function comparisonOf(
@@ -336,47 +258,6 @@ export function comparisonOf(
 export function spareVoters({ voters, votersOutgoing }: Configuration, isWorking: (id: NodeId) => boolean): number {
   const groups = [voters, votersOutgoing].filter((group) => group.length > 0);
   return Math.min(...groups.map((group) => group.filter(isWorking).length - Math.floor(group.length / 2) - 1));
-}
-
-/**
- * True if the page has no events from the node, but the node may still be running. A refused or broken connection to
- * the node suggests that its process has ended, whereas silence may be a network fault.
- */
-function mayRunUnseen(node: NodeView | undefined): boolean {
-  return node?.isWitness === false && !/^stopped|connection (refused|broken)|closed/.test(node.absence ?? "");
-}
-
-/** Returns the reason why a member has failed and can't count towards a majority; null if the member works. */
-function failureOf(
-  id: NodeId,
-  { nodes, leader }: ClusterView,
-  metrics: ReadonlyMap<NodeId, RaftMetrics>,
-): string | null {
-  const { absence = null, status } = nodes.get(id) ?? {};
-  const own = metrics.get(id);
-  if (absence !== null) return `${named(id)} is ${absence}.`;
-  if (leader !== null && ofNode(metrics.get(leader)?.unreachable, id) !== undefined)
-    return `The leader can't reach ${named(id)}.`;
-  if (own?.hasLostFiles === true) return `${named(id)} is ${describeUnfit("damaged", own)}.`;
-  if (own?.isStorageFull === true) return `The disk of ${named(id)} is full.`;
-  // A voter that has lost its data stays in the list of voters, but acts as a learner.
-  if (status === "waiting" || (status === "learner" && own?.membership.effective.voters.includes(id) === true))
-    return `${named(id)} started without data, and can't vote yet.`;
-  return null;
-}
-
-function weaknessOf(
-  id: NodeId,
-  { nodes, leader, term }: ClusterView,
-  metrics: ReadonlyMap<NodeId, RaftMetrics>,
-): string | null {
-  const own = metrics.get(id);
-  if (nodes.get(id)?.isLost === true) return `The page has no connection to ${named(id)}.`;
-  if (own?.isOutdated === true) return `${named(id)} needs a newer version.`;
-  const unfitReason = own?.unfitReason ?? null;
-  if (unfitReason !== null) return `${named(id)} is ${describeUnfit(unfitReason, own ?? {})}.`;
-  if (own?.role === "leader" && own.term < term) return `${named(id)} has missed the latest election.`;
-  return leader !== null && own?.role === "preCandidate" ? `${named(id)} does not hear the leader.` : null;
 }
 
 /** Looks up a node in a table. Ignores inherited properties, because an id may be a word like "constructor". */

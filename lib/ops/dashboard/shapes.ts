@@ -113,11 +113,15 @@ const pipe = fields({
   ageMs: number,
   missed: number,
 });
+const problems = listOf(
+  fields({ code: text, severity: text, subject: text, sinceTime: isTime, message: text, nextStep: text }),
+);
 const ROLES: readonly unknown[] = ["follower", "preCandidate", "candidate", "leader", "learner"];
 
 const metrics = like(initialMetrics(), {
   role: (value) => ROLES.includes(value),
   fatalError: orNull(text),
+  problems: optional(problems),
   isRemoved: optional(like(false)),
   unfitReason: optional(orNull(text)),
   hasLostFiles: optional(like(false)),

@@ -1,10 +1,11 @@
 import { RaftError, TimeoutError } from "../../base/errors.js";
 import { coordinationServiceOf } from "../../store/coordination/coordination-service.js";
 import { applicationOf, rowsOf } from "../../store/coordination/overview.js";
-import { isJoint, isMember } from "../../core/configuration.js";
+import { isJoint } from "../../core/configuration.js";
 import { NO_QUERY } from "../../node/engine/calls/reads.js";
 import type { RaftMetrics } from "../../events/metrics.js";
-import { describeHistoryConflict, describeUnfit } from "../../events/text.js";
+import { problemsOf } from "../../events/problems/fold.js";
+import { ruleOf } from "../../events/problems/rules.js";
 import { badParameter, choiceParam, HttpProblem, paramsOf } from "./exchange.js";
 import type { ServedNode, Routes } from "./handler.js";
 
@@ -58,7 +59,11 @@ export const STATUS_ROUTES: Routes = {
       const reason = await readiness.obstacle();
       const { role, term, leaderId } = node.metrics.value;
       const status = reason === null ? "ready" : "not ready";
-      exchange.json({ status, reason, role, term, leaderId }, reason === null ? 200 : 503);
+      const problems = [...new Set(problemsOf(node.metrics.value).map(({ code }) => code))];
+      exchange.json(
+        { status, reason, role, term, leaderId, ...(problems.length > 0 && { problems }) },
+        reason === null ? 200 : 503,
+      );
     },
   },
 };
@@ -98,16 +103,11 @@ export class Readiness {
   /** Resolves with the reason why the node is not ready; with null if it is ready. */
   async obstacle(): Promise<string | null> {
     const metrics = this.node.metrics.value;
-    const { runningState, leaderId, membership, unfitReason = null, foreignPeers = null, isRemoved = false } = metrics;
+    const { runningState } = metrics;
     if (this.#isShuttingDown) return "the node is shutting down";
     if (runningState !== "running") return `the node is not running (state: ${runningState})`;
-    if (isRemoved) return "the cluster has removed this node; stop it, or add it as a member again";
-    if (unfitReason !== null) return `the node is ${describeUnfit(unfitReason, metrics)}`;
-    if (foreignPeers !== null) return `the node ${describeHistoryConflict(foreignPeers)}`;
-    if (leaderId === null)
-      return isMember(membership.effective, this.node.id)
-        ? "no leader is known; an election needs a majority of the voters"
-        : "no leader is known, because this node is in no cluster; start all peers of a new cluster, or add this node as a member";
+    const [reason] = problemsOf(metrics).flatMap((problem) => ruleOf(problem)?.unready?.(metrics) ?? []);
+    if (reason !== undefined) return reason;
     this.#reading ??= this.#read().finally(() => (this.#reading = null));
     return this.#reading;
   }

@@ -10,6 +10,8 @@ import type { ObservableValue, PeerMetrics, RaftCounters, RaftMetrics } from "..
 import type { ObservedNode } from "../../events/operators.js";
 import { NO_OWN_METRICS, type OwnMetrics } from "../../events/own-metrics.js";
 import type { RaftNode } from "../../node/raft-node.js";
+import { problemsOf } from "../../events/problems/fold.js";
+import { CODES, RULES } from "../../events/problems/rules.js";
 
 /** The parts of a node that the metrics need. You can pass any `RaftNode`. */
 export type MeasuredNode = Pick<RaftNode<unknown, unknown, unknown, unknown>, "id" | "events" | "metrics">;
@@ -42,6 +44,8 @@ export interface Reading extends Named {
    * series per peer.
    */
   readonly label?: string;
+  /** Further labels, whose values follow from that of `label`. */
+  readonly derivedLabels?: Readonly<Record<string, (labelValue: string) => string>>;
   readonly read: (metrics: RaftMetrics) => readonly Sample[];
   /** True if a remote store has it too. `read` then uses only what its metrics have. */
   readonly isOwn?: boolean;
@@ -64,6 +68,10 @@ const ROLES: readonly Role[] = ["leader", "follower", "preCandidate", "candidate
 /** The gauges and counters of `/metrics`, `rxraft/prometheus` and `rxraft/opentelemetry`. */
 export const READINGS: readonly Reading[] = [
   gauge("running", "", "1 while the node runs.", (m) => m.runningState === "running"),
+  {
+    ...gaugeBy("code", "problems", "{problem}", "The node's current problems with this code.", byCode),
+    derivedLabels: { severity: (code) => RULES[code as keyof typeof RULES].severity },
+  },
   gauge("outdated", "", "1 if the node needs a newer version of the state machine.", (m) => m.isOutdated),
   gaugeBy("kind", "own_version", "", "The highest version that the node reads.", (m) => byKind(m.versions?.own)),
   gaugeBy("kind", "agreed_version", "", "The version that the cluster has agreed on.", (m) =>
@@ -314,11 +322,18 @@ export function prometheusName({ name, unit, type }: Instrument): string {
 
 /** Returns the Prometheus labels and the current value for each series of a gauge or counter. */
 export function prometheusSeries(reading: Reading, node: ReadNode): [Record<string, string>, number][] {
-  const { label } = reading;
-  return samplesOf(reading, node.metrics.value).map(([value, labelValue = ""]) => [
-    label === undefined ? { node_id: node.id } : { node_id: node.id, [label]: labelValue },
+  return samplesOf(reading, node.metrics.value).map(([value, labelValue]) => [
+    { node_id: node.id, ...labelsOf(reading, labelValue) },
     value,
   ]);
+}
+
+/** The labels that tell the series of one node apart. */
+export function labelsOf({ label, derivedLabels = {} }: Reading, labelValue = "", prefix = ""): Record<string, string> {
+  if (label === undefined) return {};
+  const labels = { [prefix + label]: labelValue };
+  for (const [name, valueOf] of Object.entries(derivedLabels)) labels[prefix + name] = valueOf(labelValue);
+  return labels;
 }
 
 function gauge(name: string, unit: string, help: string, read: (metrics: RaftMetrics) => number | boolean): Reading {
@@ -371,6 +386,11 @@ function ofPipes(name: string, unit: string, help: string, of: (pipe: PipeStatus
 
 function gaugeBy(label: string, name: string, unit: string, help: string, read: Reading["read"]): Reading {
   return { type: "gauge", name, unit, help, label, read };
+}
+
+function byCode(metrics: RaftMetrics): Sample[] {
+  const problems = problemsOf(metrics);
+  return CODES.map((code) => [problems.filter((problem) => problem.code === code).length, code]);
 }
 
 function byKind({ machine, format }: Versions = NO_VERSIONS): Sample[] {

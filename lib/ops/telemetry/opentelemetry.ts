@@ -28,6 +28,7 @@ import type { RaftMetrics } from "../../events/metrics.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import {
   BUCKET_SECONDS,
+  labelsOf,
   type Measured,
   type MeasuredNode,
   measuredNode,
@@ -98,7 +99,6 @@ export function recordMetrics(source: Measured, options: RecordMetricsOptions = 
  * example, a peer that was removed while it was down would still show as unreachable.
  */
 function observerOf(reading: Reading, attributes: Attributes): (now: RaftMetrics) => [number, Attributes][] {
-  const { label } = reading;
   let known: (string | undefined)[] = [];
   return (now) => {
     const samples = samplesOf(reading, now);
@@ -107,7 +107,7 @@ function observerOf(reading: Reading, attributes: Attributes): (now: RaftMetrics
     known = current;
     return [...samples, ...vanished].map(([value, key]) => [
       value,
-      label === undefined ? attributes : { ...attributes, [`rxraft.${label}`]: key },
+      { ...attributes, ...labelsOf(reading, key, "rxraft.") },
     ]);
   };
 }

@@ -134,7 +134,7 @@ class SharedMetrics {
     const metric: Gauge | Counter = new (reading.type === "gauge" ? Gauge : Counter)({
       name: prometheusName(reading),
       help: reading.help,
-      labelNames: [...new Set(this.labelNames.concat(reading.label ?? []))],
+      labelNames: [...new Set(this.labelNames.concat(reading.label ?? [], Object.keys(reading.derivedLabels ?? {})))],
       registers: [],
       collect: () => {
         metric.reset(); // drops the series of removed nodes and peers

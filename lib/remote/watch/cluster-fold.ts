@@ -64,7 +64,7 @@ export class ClusterFold {
     if (item.type === "EventsMissed") return [];
     const fold = this.#folds.get(nodeId);
     if (item.type !== "CurrentState") {
-      fold?.apply(item, item.at, item.seq);
+      fold?.apply(item, item.at, item.seq, item.wallTime);
       return [item];
     }
     this.#folds.set(nodeId, new MetricsFold(item.metrics));

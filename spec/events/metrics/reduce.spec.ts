@@ -108,7 +108,7 @@ describe("reduceMetrics", () => {
     const inPlace = new MetricsFold(initialMetrics("a", "run-1"));
     let pure = initialMetrics("a", "run-1");
     for (const each of events) {
-      inPlace.apply(each, each.at, each.seq);
+      inPlace.apply(each, each.at, each.seq, each.wallTime);
       pure = reduceMetrics(pure, each);
       expect(inPlace.snapshot()).toEqual(pure);
     }

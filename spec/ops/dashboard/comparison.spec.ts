@@ -1,4 +1,4 @@
-import { comparisonOf, framesOf, healthOf } from "../../../lib/ops/dashboard/cluster.js";
+import { comparisonOf, framesOf } from "../../../lib/ops/dashboard/cluster.js";
 import { endOf, stateItem } from "../../../lib/ops/dashboard/facts.js";
 import { History } from "../../../lib/ops/dashboard/history.js";
 import { incidentsOf } from "../../../lib/ops/dashboard/incidents.js";
@@ -9,6 +9,7 @@ import { NOTES, SHOUTED_NOTES } from "../http/served-cluster.js";
 import { defined } from "../../support/defined.js";
 import { event } from "../../support/events.js";
 import { RolloutCluster } from "../../support/rollout-cluster.js";
+import { healthOf } from "../../../lib/ops/dashboard/health.js";
 
 afterEach(() => jest.restoreAllMocks());
 

@@ -1,4 +1,4 @@
-import { type Frame, framesOf, healthOf } from "../../../lib/ops/dashboard/cluster.js";
+import { type Frame, framesOf } from "../../../lib/ops/dashboard/cluster.js";
 import { History } from "../../../lib/ops/dashboard/history.js";
 import { Findings, incidentsOf } from "../../../lib/ops/dashboard/incidents.js";
 import { partsOf } from "../../../lib/ops/dashboard/words.js";
@@ -6,6 +6,7 @@ import { configurationOf, type RaftEvent } from "../../../lib/index.js";
 import { openTestStores } from "../../../lib/testing/index.js";
 import { defined } from "../../support/defined.js";
 import { FAILOVER, ScriptedCluster, START_MS } from "./scripted-cluster.js";
+import { healthOf } from "../../../lib/ops/dashboard/health.js";
 
 /** The page's account of these events, without the first election. The page has no connection to the nodes in `lost`. */
 function accountOf(

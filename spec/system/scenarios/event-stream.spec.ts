@@ -33,7 +33,7 @@ describe("the event stream of a cluster with crashes and partitions", () => {
           report: (event) => {
             const fold = folds.get(event.runId) ?? new MetricsFold(initialMetrics(event.nodeId, event.runId));
             folds.set(event.runId, fold);
-            fold.apply(event, event.at, event.seq);
+            fold.apply(event, event.at, event.seq, event.wallTime);
             if (event.type === "VoteGranted") throw new Error("the reporter fails for this event");
           },
         },

@@ -31,6 +31,8 @@ import { decodeLeftOut, joinCommands, joinedBytes, MAX_JOINED } from "./joined-c
 import { Proposal } from "./proposal.js";
 import { encodeReadOrigin } from "./read-origin.js";
 import type { PendingRead } from "./reads.js";
+import { problemsOf } from "../../../events/problems/fold.js";
+import { initialMetrics } from "../../../events/metrics.js";
 
 type Forwardable = Proposal | PendingRead | ForwardedAdminCall;
 
@@ -338,7 +340,10 @@ export class Forwarder {
   diagnose(): string {
     const { id: nodeId, leaderId, configuration, founding, isRemoved } = this.node.core;
     const unreachable = Object.fromEntries(this.unreachable);
-    return diagnose({ nodeId, leaderId, configuration, founding, isRemoved, unreachable });
+    // The metrics may be in another thread.
+    const { unfitReason, isStorageFull } = this.node.core;
+    const problems = problemsOf({ ...initialMetrics(nodeId), unfitReason, isStorageFull });
+    return diagnose({ nodeId, leaderId, configuration, founding, isRemoved, unreachable, problems });
   }
 
   /** Returns an error that names the leader, or says why there is none. */

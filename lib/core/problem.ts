@@ -1,0 +1,17 @@
+/** Something that is wrong now. It never holds an age, a timer's name, a path of the state or an error's text. */
+export interface Problem {
+  /** Such as `diskFull`. A code keeps its meaning, and a minor version may add codes. */
+  readonly code: string;
+  /** `critical`: calls fail or data is at risk, so act now. `warning`: act if it lasts. */
+  readonly severity: "critical" | "warning";
+  /** The id of a member, the name of a pipe, job or schedule, or `cluster`. The code says which. */
+  readonly subject: string;
+  /** When the member has first noticed it, in ms since 1970; 0 if a member of an earlier release has not said. */
+  readonly sinceTime: number;
+  /** One sentence that says what is wrong. Its wording may change in any version. */
+  readonly message: string;
+  /** What to do about it. */
+  readonly nextStep: string;
+}
+
+export const NO_PROBLEMS: readonly Problem[] = /* @__PURE__ */ Object.freeze([]);

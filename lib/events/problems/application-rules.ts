@@ -1,0 +1,3 @@
+import type { Rule } from "./rule.js";
+
+export const APPLICATION_PROBLEMS = {} satisfies Record<string, Rule>;

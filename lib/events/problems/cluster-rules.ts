@@ -1,0 +1,167 @@
+import { isMember } from "../../core/configuration.js";
+import { describeHistoryConflict, describeUnfit } from "../text.js";
+import { type Facts, type Rule, WEAKENED, whileUnfit } from "./rule.js";
+
+const NO_LEADER = "no leader is known; an election needs a majority of the voters";
+/** The reasons for unfitness that have a problem of their own. */
+const EXPLAINED = ["outdated", "storageFull", "outvoted", "damaged", "storageStalled", "electionsPaused"];
+
+export const CLUSTER_PROBLEMS = {
+  nodeFailed: {
+    severity: "critical",
+    subject: "node",
+    title: "A member has failed",
+    message: "<node> was stopped by an error.",
+    nextStep: "Read the last error in its log, or `fatalError` in its metrics. Remove the cause, and restart it.",
+    about:
+      "It is the only problem of a node that has failed. [Troubleshooting](../operations/troubleshooting.md#a-member-doesnt-start-or-stops) lists the errors.",
+    costsVote: true,
+  },
+  removed: {
+    severity: "warning",
+    subject: "node",
+    title: "A removed node still runs",
+    message: "The cluster has removed <node>.",
+    nextStep: "Stop it, or add it as a member again.",
+    about: "It lasts until the node stops, or is [added again](../operations/membership.md#add-a-member).",
+    find: (m) => m.isRemoved === true,
+    unready: () => "the cluster has removed this node; stop it, or add it as a member again",
+  },
+  unfit: {
+    severity: "warning",
+    subject: "node",
+    title: WEAKENED,
+    message: "<node> is <unfit>.",
+    nextStep: "If that lasts, lower the load, and find what blocks the event loop or slows the state machine.",
+    about:
+      "The member is still replaying its log, its state machine is more than 5 s behind, or your code blocks the event loop. It ends when the member has caught up. Restart a member whose application hangs.",
+    find: ({ unfitReason: reason }) =>
+      reason && !EXPLAINED.includes(reason) ? [{ unfit: describeUnfit(reason) }] : false,
+    unready: whileUnfit,
+    blocksCalls: true,
+  },
+  pausedLeader: {
+    severity: "warning",
+    subject: "node",
+    title: WEAKENED,
+    message: "<node> leads although its elections are paused, because no other voter could win.",
+    nextStep: "Bring the other voters back, or run `rxraft resume <node>`.",
+    about: "It lasts until another voter takes over, or the member's elections are resumed.",
+    find: (m) => m.unfitReason === "electionsPaused",
+    unready: whileUnfit,
+  },
+  twoClusters: {
+    severity: "critical",
+    subject: "node",
+    title: "There are two clusters",
+    message: "<node> was restored or recovered, but the old cluster still runs on <peers>.",
+    nextStep:
+      "Back up both. To keep the old cluster, start <node> with an empty directory. To keep the new history, do that with the other nodes.",
+    about:
+      "The member refuses writes while those peers are a majority of all members. It ends once enough of them have joined it, or 5 s after they have stopped. See [There are two clusters](../operations/troubleshooting.md#there-are-two-clusters).",
+    find: (m) => (m.foreignPeers ? [{ peers: m.foreignPeers.join(", ") }] : false),
+    unready: (m) => `the node ${describeHistoryConflict(m.foreignPeers ?? [])}`,
+  },
+  memberUnreachable: {
+    severity: "warning",
+    subject: "member",
+    title: WEAKENED,
+    message: "<node> can't reach <member>.",
+    nextStep: "Start <member>, or check its address and the network, before another member fails.",
+    about:
+      "It lasts until the connection is back, or the member is removed. `metrics.unreachable` has [the reason](../operations/troubleshooting.md#members-cant-connect). `rxraft status` and the dashboard also list it for a member that doesn't answer them.",
+    find: (m) => {
+      const members = Object.keys(m.unreachable);
+      return members.length > 0 && m.isRemoved !== true && members.map((member) => ({ member }));
+    },
+  },
+  noLeader: {
+    severity: "critical",
+    subject: "node",
+    title: "A member has no leader",
+    message: "<node> finds no leader, so its writes fail.",
+    nextStep: "Start the voters that are down, with their data, and check that <node> reaches a majority of them.",
+    about:
+      "It takes the place of `leaderUnknown`, and lasts until the member knows a leader. See [There is no leader](../operations/troubleshooting.md#there-is-no-leader).",
+    afterMs: 10_000,
+    find: (m) => (lacksLeader(m) && isInCluster(m) ? undefined : false),
+    unready: () => NO_LEADER,
+  },
+  leaderUnknown: {
+    severity: "warning",
+    subject: "node",
+    title: WEAKENED,
+    message: "<node> knows no leader yet, so its writes wait.",
+    nextStep: "Wait for the election, which needs a majority of the voters.",
+    about: "It is normal for a moment after a start, and during an election.",
+    find: (m) => lacksLeader(m) && isInCluster(m) && !m.problems?.some(({ code }) => code === "noLeader"),
+    unready: () => NO_LEADER,
+  },
+  noCluster: {
+    severity: "warning",
+    subject: "node",
+    title: "A node is in no cluster",
+    message: "<node> is in no cluster yet.",
+    nextStep: "Start all peers of a new cluster, or add <node> to a running one with `rxraft member add`.",
+    about:
+      "It is normal for a moment at a first start. If it lasts, see [A new cluster doesn't start](../operations/troubleshooting.md#a-new-cluster-doesnt-start).",
+    find: (m) => lacksLeader(m) && !isInCluster(m),
+    unready: () =>
+      "no leader is known, because this node is in no cluster; start all peers of a new cluster, or add this node as a member",
+    costsVote: true,
+  },
+  awaitsVote: {
+    severity: "warning",
+    subject: "node",
+    title: WEAKENED,
+    message: "<node> started without data, and can't vote yet.",
+    nextStep: "Keep the other voters running until the leader has promoted it.",
+    about:
+      "It is normal while a new member, or one with a new disk, catches up. If it lasts, the leader's event `LearnerHeldBack` says why.",
+    // A voter that has lost its data is still listed, but has the role of a learner.
+    find: ({ role, nodeId, isRemoved, membership: { effective } }) =>
+      role === "learner" &&
+      isRemoved !== true &&
+      (effective.voters.includes(nodeId) || effective.nodes[nodeId]?.autoPromote === true),
+    costsVote: true,
+  },
+  clockWrong: {
+    severity: "warning",
+    subject: "node",
+    title: "A clock is wrong",
+    message: "The clock of <node> differs from the majority's by a second or more.",
+    nextStep: "Correct the clock, and make sure that the machine uses NTP.",
+    about:
+      "Only a cluster that uses the time compares its clocks. See [A clock is wrong](../operations/troubleshooting.md#a-clock-is-wrong).",
+    on: { ClockDiffers: ({ aheadMs }) => aheadMs !== 0 },
+  },
+  portExposed: {
+    severity: "warning",
+    subject: "node",
+    title: "A Raft port is open",
+    message: "The Raft port is open on <node>: anybody who reaches it can read and change all data.",
+    nextStep: 'Give all nodes a secret (the option secret, or --secret-file), and remove any "none" from it.',
+    about:
+      "The port listens beyond loopback without [a secret](../operations/security.md#turn-the-secret-on-or-change-it) or certificates.",
+    find: (m) => typeof m.exposedAddress === "string",
+  },
+  certificateExpiring: {
+    severity: "warning",
+    subject: "node",
+    title: "A certificate expires",
+    message: "A certificate of the Raft port of <node> expires soon, or has expired.",
+    nextStep: "Renew the certificate of the node, or that of its authority.",
+    about:
+      "It begins when less than 30 days and less than a quarter of the lifetime are left, and ends with [the renewal](../operations/security.md#renew-a-certificate).",
+    on: { CertificateExpiryChanged: ({ warning }) => warning !== null },
+  },
+} satisfies Record<string, Rule>;
+
+/** A node that is removed, or has lost its files, seeks no leader. */
+function lacksLeader({ runningState, leaderId, isRemoved, hasLostFiles }: Facts): boolean {
+  return runningState === "running" && leaderId === null && isRemoved !== true && hasLostFiles !== true;
+}
+
+function isInCluster({ membership, nodeId }: Facts): boolean {
+  return isMember(membership.effective, nodeId);
+}

@@ -1,0 +1,40 @@
+import { type NodeId, ofNode } from "../../core/entry.js";
+import type { Problem } from "../../core/problem.js";
+import type { RaftMetrics } from "../metrics.js";
+import { isListed, problemsOf } from "./fold.js";
+import { byUrgency, problemOf } from "./rules.js";
+
+/**
+ * The problems of a whole cluster, for `rxraft status` and the dashboard. A problem that several members have is listed
+ * once, with its earliest time.
+ * @param answers the metrics of the nodes that have answered, of any release.
+ * @param silent the members that were asked, and have not answered.
+ */
+export function joinProblems(answers: readonly RaftMetrics[], silent: readonly NodeId[]): Problem[] {
+  const [leader] = answers.filter(({ role }) => role === "leader").sort((a, b) => b.term - a.term);
+  const reported = answers.flatMap((metrics) => credibleProblems(metrics, leader));
+  const stopped = answers.filter(({ runningState }) => runningState === "stopped").map(({ nodeId }) => nodeId);
+  const all = [
+    ...stopped.map((id) => missing(id, `${id} is stopped.`)),
+    ...reported.sort((a, b) => (a.sinceTime || Number.MAX_VALUE) - (b.sinceTime || Number.MAX_VALUE)),
+    ...silent.map((id) => missing(id, `${id} doesn't answer at its HTTP address, so its problems are unknown.`)),
+  ];
+  const joined = new Map<string, Problem>();
+  for (const problem of all) {
+    const key = `${problem.code} ${problem.subject}`;
+    if (!joined.has(key)) joined.set(key, problem);
+  }
+  return [...joined.values()].sort(byUrgency);
+}
+
+/** A node that is removed or cut off takes all others for unreachable, and its knowledge of the cluster is out of date. */
+function credibleProblems(metrics: RaftMetrics, leader: RaftMetrics | undefined): readonly Problem[] {
+  const problems = problemsOf(metrics);
+  const isCutOff = leader !== undefined && ofNode(leader.unreachable, metrics.nodeId) !== undefined;
+  if (isListed(problems, "removed")) return problems.filter(({ code }) => code === "removed");
+  return isCutOff ? problems.filter(({ code }) => code !== "memberUnreachable") : problems;
+}
+
+function missing(member: NodeId, message: string): Problem {
+  return { ...problemOf("memberUnreachable", member, { member }), message };
+}

@@ -1,0 +1,122 @@
+import { withoutContext } from "../../base/async-context.js";
+import { calendarOf } from "../../base/calendar.js";
+import type { Clock } from "../../base/ports.js";
+import type { Warn } from "../../base/warning.js";
+import type { Problem } from "../../core/problem.js";
+import type { EventStream } from "../stream.js";
+import { hasEnded, isListed } from "./fold.js";
+import type { Finding } from "./rule.js";
+import { describeProblem, MAX_SUBJECTS, type ProblemCode, problemOf, RULES } from "./rules.js";
+
+/** Bounds the subjects of one code that wait for their `afterMs`, or for a place in the list. */
+const MAX_TRACKED = 1_000;
+
+interface Tracked {
+  problem: Problem;
+  /** False until the rule's `afterMs` has passed. */
+  isDue: boolean;
+  cancelTimer?: () => void;
+}
+
+/**
+ * Publishes `ProblemsReported` for the problems that the fold can't find by itself, because it has no clock and knows only
+ * the events. Its methods may be called at any time: no listener runs, and a repeated call publishes nothing.
+ */
+export class ProblemReporter {
+  /** By code and subject. */
+  private readonly tracked = new Map<ProblemCode, Map<string, Tracked>>();
+  private readonly unpublished = new Set<ProblemCode>();
+  private readonly unpublishedWarnings: { code: string; message: string }[] = [];
+  private folded: readonly Problem[] | null = null;
+
+  constructor(
+    private readonly stream: Pick<EventStream, "fold" | "folds" | "outbox" | "isOpen">,
+    private readonly clock: Clock,
+    private readonly warn: Warn,
+  ) {
+    const close = (): void => this.tracked.forEach((ofCode) => ofCode.forEach(({ cancelTimer }) => cancelTimer?.()));
+    stream.folds.subscribe({ next: ({ current }) => this.follow(current.problems), error: close, complete: close });
+  }
+
+  /** Says that the problem exists now. The rule's `afterMs` counts from the first call, and its `lastsMs` from the last. */
+  raise(code: ProblemCode, finding: Finding = {}): void {
+    const metrics = this.stream.fold.current;
+    if (hasEnded(metrics)) return;
+    const ofCode = this.tracked.get(code) ?? new Map<string, Tracked>();
+    this.tracked.set(code, ofCode);
+    const problem = problemOf(code, metrics.nodeId, finding, this.clock.wallTime());
+    const known = ofCode.get(problem.subject);
+    if (known !== undefined) return this.renew(code, known, problem);
+    if (ofCode.size >= MAX_TRACKED) return;
+    const tracked: Tracked = { problem, isDue: false };
+    ofCode.set(problem.subject, tracked);
+    const { afterMs } = RULES[code];
+    if (afterMs === undefined) this.list(code, tracked);
+    else this.setTimer(tracked, afterMs, () => this.list(code, tracked));
+  }
+
+  /** Without a subject, ends all problems of the code. */
+  clear(code: ProblemCode, subject?: string): void {
+    const ofCode = this.tracked.get(code);
+    if (ofCode === undefined) return;
+    for (const each of subject === undefined ? [...ofCode.keys()] : [subject]) {
+      const tracked = ofCode.get(each);
+      ofCode.delete(each);
+      tracked?.cancelTimer?.();
+      if (tracked?.isDue === true) this.unpublished.add(code);
+    }
+    this.publish();
+  }
+
+  private follow(problems: readonly Problem[]): void {
+    if (this.unpublished.size > 0) this.publish(); // what was raised before the start
+    if (problems === this.folded) return;
+    this.folded = problems;
+    if (isListed(problems, "leaderUnknown") || isListed(problems, "noLeader")) this.raise("noLeader");
+    else this.clear("noLeader");
+  }
+
+  private renew(code: ProblemCode, tracked: Tracked, problem: Problem): void {
+    const isChanged = describeProblem(problem) !== describeProblem(tracked.problem);
+    tracked.problem = { ...problem, sinceTime: tracked.problem.sinceTime };
+    if (!tracked.isDue) return;
+    this.scheduleEnd(code, tracked);
+    if (isChanged) this.unpublished.add(code);
+    this.publish();
+  }
+
+  private list(code: ProblemCode, tracked: Tracked): void {
+    tracked.isDue = true;
+    this.scheduleEnd(code, tracked);
+    this.unpublished.add(code);
+    const { warning } = RULES[code];
+    if (warning !== undefined) {
+      const message = describeProblem(tracked.problem);
+      this.warn(warning, message);
+      this.unpublishedWarnings.push({ code: warning, message });
+    }
+    this.publish();
+  }
+
+  private scheduleEnd(code: ProblemCode, tracked: Tracked): void {
+    const { lastsMs } = RULES[code];
+    if (lastsMs !== undefined) this.setTimer(tracked, lastsMs, () => this.clear(code, tracked.problem.subject));
+  }
+
+  private setTimer(tracked: Tracked, delayMs: number, callback: () => void): void {
+    tracked.cancelTimer?.();
+    tracked.cancelTimer = withoutContext(() => calendarOf(this.clock).schedule(delayMs, callback));
+  }
+
+  private publish(): void {
+    const { outbox, isOpen } = this.stream;
+    if (!isOpen || this.unpublished.size === 0) return;
+    for (const code of this.unpublished) {
+      const due = [...(this.tracked.get(code)?.values() ?? [])].filter(({ isDue }) => isDue);
+      const problems = due.slice(0, MAX_SUBJECTS).map(({ problem }) => problem);
+      outbox.report({ type: "ProblemsReported", code, problems });
+    }
+    this.unpublished.clear();
+    for (const warning of this.unpublishedWarnings.splice(0)) outbox.report({ type: "WarningRaised", ...warning });
+  }
+}

@@ -1,0 +1,114 @@
+/** Sums up the cluster's problems in the page's headline. */
+import type { Problem } from "../../core/problem.js";
+import { hasEnded } from "../../events/problems/fold.js";
+import { joinProblems } from "../../events/problems/join.js";
+import { ruleOf } from "../../events/problems/rules.js";
+import type { NodeId, RaftMetrics } from "../../index.js";
+import { type ClusterView, hasWitness, type NodeView, ofNode, spareVoters, type Status, type Tone } from "./cluster.js";
+import { count, list, named } from "./words.js";
+
+export interface Health {
+  readonly tone: Tone;
+  readonly headline: string;
+  readonly detail: string;
+  readonly problems: readonly Problem[];
+}
+
+type Metrics = ReadonlyMap<NodeId, RaftMetrics>;
+type Summary = readonly [tone: Tone, headline: string, detail: string];
+
+export function healthOf(cluster: ClusterView, metrics: Metrics): Health {
+  const answers: RaftMetrics[] = [];
+  const silent: NodeId[] = [];
+  for (const [id, { isWitness, isLost, absence }] of cluster.nodes) {
+    const own = metrics.get(id);
+    if (own !== undefined && (isWitness || hasEnded(own))) answers.push(own);
+    else if (isLost || absence !== null) silent.push(id);
+  }
+  const problems = joinProblems(answers, silent);
+  const [tone, headline, detail] = withoutCluster(cluster, metrics) ?? ofCluster(cluster, metrics, problems);
+  return { tone, headline, detail, problems };
+}
+
+/** Null once the page sees a cluster that has begun its work. */
+function withoutCluster(cluster: ClusterView, metrics: Metrics): Summary | null {
+  const { nodes, leader, term } = cluster;
+  if (nodes.size === 0) return ["info", "No events yet", "Wait for a node to answer, or open a recording."];
+  if (!hasWitness(cluster))
+    return [
+      "error",
+      having(cluster, "removed").length > 0 ? "Only removed nodes answer" : "No node answers",
+      "Either all members are down, or the page is cut off from them. The cards show their last known state.",
+    ];
+  if (having(cluster, "waiting").length === 0) return null;
+  if (term === 0 && [...metrics.values()].every(({ lastLog }) => lastLog.index <= 1))
+    return ["info", "No cluster yet", "New nodes wait until all their peers answer, or until a leader adds them."];
+  const isNew = [...metrics.values()].every(({ committed, lastLog }) => committed.index === 0 && lastLog.index <= 2);
+  if (leader === null || !isNew || [...nodes.values()].some(({ absence }) => absence !== null)) return null;
+  const detail = "The cluster is new. It takes writes once a majority has the leader's first entries.";
+  return ["info", `Starting: node ${named(leader)} leads`, detail];
+}
+
+function ofCluster(cluster: ClusterView, metrics: Metrics, problems: readonly Problem[]): Summary {
+  const { nodes, leader, configuration } = cluster;
+  const isThere = (id: NodeId): boolean =>
+    (nodes.get(id)?.absence ?? null) === null && ofNode(metrics.get(leader ?? "")?.unreachable, id) === undefined;
+  const lostVote = (id: NodeId): Problem | undefined =>
+    problems.find((problem) => problem.subject === id && ruleOf(problem)?.costsVote);
+  const spare = spareVoters(configuration, (id) => isThere(id) && lostVote(id) === undefined);
+  const [worst] = problems;
+  if (spare < 0) {
+    const cause = configuration.voters
+      .filter(isThere)
+      .map(lostVote)
+      .find((each) => each?.severity === "critical");
+    if (cause) return ["error", `${titleOf(cause)}: writes have stopped`, "Too few voters can store them."];
+    if (spareVoters(configuration, (id) => mayRunUnseen(nodes.get(id))) >= 0)
+      return ["error", "No majority in reach", "The missing nodes are either down or cut off by the network."];
+    return ["error", "No majority: writes have stopped", `The cluster needs ${count(-spare, "more voter")} to go on.`];
+  }
+  if (leader === null) return withoutLeader(cluster);
+  let margin = `The cluster goes on working if ${count(spare, "voter fails", "voters fail")}.`;
+  if (spare === 0)
+    margin = `${spareVoters(configuration, () => true) > 0 ? "One more" : "A single"} failure can stop all writes.`;
+  if (spare === Infinity) margin = "These events don't name the members.";
+  if (worst !== undefined) {
+    const detail = spare === spareVoters(configuration, () => true) ? "" : margin;
+    return [toneOf(worst), `${titleOf(worst)}: node ${named(leader)} leads`, detail];
+  }
+  if (spare === Infinity) return ["info", `Node ${named(leader)} leads`, margin];
+  return ["good", `Healthy: node ${named(leader)} leads`, `No node is missing. ${margin}`];
+}
+
+function withoutLeader(cluster: ClusterView): Summary {
+  if (having(cluster, "unknown").length === cluster.nodes.size)
+    return ["info", "The leader is unknown", "These events don't say who leads."];
+  const candidates = having(cluster, "candidate").map(named);
+  return [
+    "error",
+    "No leader: writes must wait",
+    candidates.length > 0
+      ? `An election is under way, with ${list(candidates)} asking for votes.`
+      : "A voter starts an election when its timer runs out. A voter with paused elections waits longer.",
+  ];
+}
+
+export function toneOf({ severity }: Problem): Tone {
+  return severity === "critical" ? "error" : "warn";
+}
+
+function titleOf(problem: Problem): string {
+  return ruleOf(problem)?.title ?? "Something is wrong";
+}
+
+function having({ nodes }: ClusterView, wanted: Status): NodeId[] {
+  return [...nodes.keys()].filter((id) => nodes.get(id)?.status === wanted);
+}
+
+/**
+ * True if the page has no events from the node, but the node may still be running. A refused or broken connection to
+ * the node suggests that its process has ended, whereas silence may be a network fault.
+ */
+function mayRunUnseen(node: NodeView | undefined): boolean {
+  return node?.isWitness === false && !/^stopped|connection (refused|broken)|closed/.test(node.absence ?? "");
+}
