@@ -29,8 +29,8 @@ export function jumpedMs(clock: Clock): number {
 }
 
 /** The wall time that keeps step with `clock.now()`. A jump must not look like a suspension of the machine. */
-export function steadyWallTime(clock: Clock): number {
-  return clock.wallTime() - (calendarOf(clock) === clock ? 0 : jumpedMs(clock));
+export function steadyWallTime(clock: Clock, wallTime = clock.wallTime()): number {
+  return wallTime - (calendarOf(clock) === clock ? 0 : jumpedMs(clock));
 }
 
 /** For a call that counts its time limit on `clock`. Returns the function to call at its end. */

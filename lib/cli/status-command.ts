@@ -20,7 +20,7 @@ import {
 } from "./client-command.js";
 import { setAddressCommand } from "./cluster-client.js";
 import { pipeNote } from "./pipe-note.js";
-import { warnOfSplit } from "./split-brain.js";
+import { byHistory, warnOfSplit } from "./split-brain.js";
 import { CliError, EXIT, interruptedExit, type Terminal, unlessInterrupted } from "./terminal.js";
 import { adviceOnVersions } from "./upgrade-command.js";
 import { type Survey, survey } from "./survey.js";
@@ -85,7 +85,6 @@ export const statusCommand: ClientCommand = {
     const found = await survey(context.cluster);
     const nodes = statusOf(found);
     const exitCode = show(context, found);
-    warnOfSplit(found.allAnswers, context.notes);
     for (const advice of [adviceOn(nodes), adviceOnVersions([...found.answers.values()].map(({ metrics }) => metrics))])
       if (advice !== null && context.flags.json !== true) context.notes.line(advice);
     return exitCode;
@@ -116,7 +115,6 @@ async function watchStatus(context: ClientContext, intervalMs: number): Promise<
     // The escape codes clear the screen.
     if (context.terminal.isInteractive && context.flags.json !== true) context.write("\u001b[H\u001b[2J");
     show(context, found);
-    warnOfSplit(found.allAnswers, context.notes);
     await context.pause(intervalMs, interrupt);
   }
   return interruptedExit(interrupt);
@@ -217,6 +215,8 @@ function show(context: ClientContext, found: Survey): number {
   if (flags.json !== true)
     for (const line of [...factsOf(nodes, notes), ...problems.flatMap((each) => linesOf(each, notes))])
       notes.line(line);
+  // The problem doesn't say which endpoint leads to which cluster, and JSON on its own would hide the split.
+  if (flags.json === true || byHistory(found.allAnswers).length > 1) warnOfSplit(found.allAnswers, notes);
   const hasLeader = nodes.some(({ id, role }) => role === "leader" && nodes.some(({ leader }) => leader === id));
   if (flags.check === true && (problems.length > 0 || !hasLeader)) return EXIT.failed;
   return hasLeader ? EXIT.ok : EXIT.unavailable;

@@ -91,12 +91,10 @@ export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: 
   ProblemsReported: [
     ({ problems: [first] }) => (first?.severity === "critical" ? "error" : warnIf(first !== undefined)),
     ({ code, problems }, node) =>
-      problems.length === 0
-        ? `the problem ${code} has ended on ${node}`
-        : `${node} reports ${code}: ${problems
-            .map(({ message }) => message)
-            .join(" ")
-            .replace(/\.$/, "")}`,
+      problems
+        .map(({ message }) => message)
+        .join(" ")
+        .replace(/\.$/, "") || `the problem ${code} has ended on ${node}`,
   ],
 };
 

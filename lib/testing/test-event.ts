@@ -6,6 +6,7 @@ import type { EventOf, EventType } from "../core/events.js";
 import { deepFrozen } from "../events/metrics-fold.js";
 import type { BodyOf } from "../events/metrics-rules.js";
 import { checkEventType } from "../events/operators.js";
+import { problemOf } from "../events/problems/rules.js";
 
 export const TEST_RUN_ID = "run-1";
 /** The wall time of a test event whose `at` is 0. */
@@ -264,5 +265,5 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
   JobEnded: { name: "report", slot: null, attempt: 1, token: 9, outcome: "finished", error: null, ms: 20 },
   ErrorReported: { source: "job", subject: "report", reason: null, error: "no disk", count: 1 },
   WarningRaised: { code: "RXRAFT_SLOW_QUERY", message: "the query all has blocked its member for 80 ms" },
-  ProblemsReported: { code: "noLeader", problems: [] },
+  ProblemsReported: { code: "noLeader", problems: [problemOf("noLeader", "a")] },
 };

@@ -109,7 +109,7 @@ describe("the commands for a running cluster", () => {
   it("status warns of an open Raft port", async () => {
     expect((await run("status")).notes.join()).not.toContain("Raft port is open");
     a.node.set({ exposedAddress: "0.0.0.0:7101" });
-    expect((await run("status")).notes.join()).toContain("Warning: the Raft port is open on a: anybody");
+    expect((await run("status")).notes.join()).toContain("Warning: The Raft port is open on a: anybody");
   });
 
   it("status warns once of an unfinished changeover", async () => {

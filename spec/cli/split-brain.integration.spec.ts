@@ -18,7 +18,7 @@ beforeEach(() => {
 afterEach(() => fixture.close());
 
 const warningsIn = ({ notes }: { readonly notes: readonly string[] }) =>
-  notes.filter((note) => note.startsWith("Warning"));
+  notes.filter((note) => /^(Warning|Critical)/.test(note));
 
 describe("a member that is restored beside the running cluster", () => {
   let cluster: KvCluster;
@@ -75,7 +75,11 @@ describe("two whole clusters with the same ids", () => {
 
   it("`status` warns, and `backup` refuses", async () => {
     const split: unknown = expect.stringContaining("2 different histories");
-    expect(warningsIn(await fixture.run("status", [], at("b", "tunnel")))).toEqual([split]);
+    expect(warningsIn(await fixture.run("status", [], at("b", "tunnel")))).toEqual([
+      expect.stringContaining("(twoClusters)"),
+      split,
+    ]);
+    expect((await fixture.run("status", [], at("b", "tunnel"), { check: true })).code).toBe(1);
     expect(await fixture.run("backup", ["-"], at("b", "tunnel"))).toMatchObject({ code: 1, error: split });
     expect(fixture.delivered).toEqual([]);
   });

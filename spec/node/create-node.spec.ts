@@ -28,7 +28,7 @@ describe("a node's life", () => {
     await cluster.stop();
   });
 
-  test("without a reporter and a subscriber the metrics are current, and no event is built", async () => {
+  test("without a reporter and a subscriber the metrics are current, and a turn reads the wall clock once", async () => {
     const cluster = new MemoryCluster({ ids: ["a"] });
     const turnObserver = jest.fn();
     const wallTime = jest.spyOn(cluster.clock, "wallTime");
@@ -60,7 +60,7 @@ describe("a node's life", () => {
       counters: { proposalsCommitted: 1 },
       pendingProposals: 0,
     });
-    // Each turn reads the wall clock once, to notice a suspension. Building its events would read the clock again.
+    // Each turn reads the wall clock once, for its time and to notice a suspension.
     expect(wallTime).toHaveBeenCalledTimes(turnObserver.mock.calls.length);
     const late: RaftEvent[] = [];
     const { seq } = node.metrics.value;

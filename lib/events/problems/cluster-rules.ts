@@ -71,7 +71,7 @@ export const CLUSTER_PROBLEMS = {
     about:
       "It lasts until the connection is back, or the member is removed. `metrics.unreachable` has [the reason](../operations/troubleshooting.md#members-cant-connect). `rxraft status` and the dashboard also list it for a member that doesn't answer them.",
     find: (m) => {
-      const members = Object.keys(m.unreachable);
+      const members = Object.keys(m.unreachable).filter((id) => !m.foreignPeers?.includes(id));
       return members.length > 0 && m.isRemoved !== true && members.map((member) => ({ member }));
     },
   },
@@ -82,7 +82,7 @@ export const CLUSTER_PROBLEMS = {
     message: "<node> finds no leader, so its writes fail.",
     nextStep: "Start the voters that are down, with their data, and check that <node> reaches a majority of them.",
     about:
-      "It takes the place of `leaderUnknown`, and lasts until the member knows a leader. See [There is no leader](../operations/troubleshooting.md#there-is-no-leader).",
+      "It takes the place of `leaderUnknown`, and lasts until the member knows a leader. The member waits at least three election timeouts before it lists it. See [There is no leader](../operations/troubleshooting.md#there-is-no-leader).",
     afterMs: 10_000,
     find: (m) => (lacksLeader(m) && isInCluster(m) ? undefined : false),
     unready: () => NO_LEADER,

@@ -1,7 +1,7 @@
 import { type NodeId, ofNode } from "../../core/entry.js";
 import type { Problem } from "../../core/problem.js";
 import type { RaftMetrics } from "../metrics.js";
-import { isListed, problemsOf } from "./fold.js";
+import { hasEnded, isListed, problemsOf } from "./fold.js";
 import { byUrgency, problemOf } from "./rules.js";
 
 /**
@@ -15,9 +15,12 @@ export function joinProblems(answers: readonly RaftMetrics[], silent: readonly N
   const reported = answers.flatMap((metrics) => credibleProblems(metrics, leader));
   const stopped = answers.filter(({ runningState }) => runningState === "stopped").map(({ nodeId }) => nodeId);
   const all = [
+    ...(isListed(reported, "twoClusters") ? [] : unnoticedSplit(answers.filter((each) => !hasEnded(each)))),
     ...stopped.map((id) => missing(id, `${id} is stopped.`)),
     ...reported.sort((a, b) => (a.sinceTime || Number.MAX_VALUE) - (b.sinceTime || Number.MAX_VALUE)),
-    ...silent.map((id) => missing(id, `${id} doesn't answer at its HTTP address, so its problems are unknown.`)),
+    ...silent
+      .filter((id) => !answers.some(({ foreignPeers }) => foreignPeers?.includes(id)))
+      .map((id) => missing(id, `${id} doesn't answer at its HTTP address, so its problems are unknown.`)),
   ];
   const joined = new Map<string, Problem>();
   for (const problem of all) {
@@ -33,6 +36,14 @@ function credibleProblems(metrics: RaftMetrics, leader: RaftMetrics | undefined)
   const isCutOff = leader !== undefined && ofNode(leader.unreachable, metrics.nodeId) !== undefined;
   if (isListed(problems, "removed")) return problems.filter(({ code }) => code === "removed");
   return isCutOff ? problems.filter(({ code }) => code !== "memberUnreachable") : problems;
+}
+
+/** Two whole clusters may know nothing of each other. A node without data belongs to neither. */
+function unnoticedSplit(answers: readonly RaftMetrics[]): Problem[] {
+  const histories = new Set(answers.flatMap(({ membership }) => membership.effective.identity?.history || []));
+  const message = "The nodes that have answered belong to different clusters.";
+  const nextStep = "Check their HTTP addresses. If those are right, back up both clusters, and keep only one.";
+  return histories.size > 1 ? [{ ...problemOf("twoClusters", "cluster"), message, nextStep }] : [];
 }
 
 function missing(member: NodeId, message: string): Problem {

@@ -4,12 +4,15 @@ import type { Clock } from "../../base/ports.js";
 import type { Warn } from "../../base/warning.js";
 import type { Problem } from "../../core/problem.js";
 import type { EventStream } from "../stream.js";
-import { hasEnded, isListed } from "./fold.js";
+import { hasEnded } from "./fold.js";
 import type { Finding } from "./rule.js";
 import { describeProblem, MAX_SUBJECTS, type ProblemCode, problemOf, RULES } from "./rules.js";
 
 /** Bounds the subjects of one code that wait for their `afterMs`, or for a place in the list. */
 const MAX_TRACKED = 1_000;
+/** A cluster with long election timeouts gets more time than `afterMs`, so that a failover raises nothing. */
+const ELECTIONS_OF_GRACE = 3;
+const LAST_STEP_MS = 2_000;
 
 interface Tracked {
   problem: Problem;
@@ -28,23 +31,25 @@ export class ProblemReporter {
   private readonly unpublished = new Set<ProblemCode>();
   private readonly unpublishedWarnings: { code: string; message: string }[] = [];
   private folded: readonly Problem[] | null = null;
+  private leaderlessSince: number | undefined;
 
   constructor(
     private readonly stream: Pick<EventStream, "fold" | "folds" | "outbox" | "isOpen">,
     private readonly clock: Clock,
     private readonly warn: Warn,
+    private readonly electionTimeoutMaxMs: number,
   ) {
     const close = (): void => this.tracked.forEach((ofCode) => ofCode.forEach(({ cancelTimer }) => cancelTimer?.()));
     stream.folds.subscribe({ next: ({ current }) => this.follow(current.problems), error: close, complete: close });
   }
 
   /** Says that the problem exists now. The rule's `afterMs` counts from the first call, and its `lastsMs` from the last. */
-  raise(code: ProblemCode, finding: Finding = {}): void {
+  raise(code: ProblemCode, finding: Finding = {}, sinceTime = this.clock.wallTime()): void {
     const metrics = this.stream.fold.current;
     if (hasEnded(metrics)) return;
     const ofCode = this.tracked.get(code) ?? new Map<string, Tracked>();
     this.tracked.set(code, ofCode);
-    const problem = problemOf(code, metrics.nodeId, finding, this.clock.wallTime());
+    const problem = problemOf(code, metrics.nodeId, finding, sinceTime);
     const known = ofCode.get(problem.subject);
     if (known !== undefined) return this.renew(code, known, problem);
     if (ofCode.size >= MAX_TRACKED) return;
@@ -52,7 +57,7 @@ export class ProblemReporter {
     ofCode.set(problem.subject, tracked);
     const { afterMs } = RULES[code];
     if (afterMs === undefined) this.list(code, tracked);
-    else this.setTimer(tracked, afterMs, () => this.list(code, tracked));
+    else this.listLater(code, tracked, Math.max(afterMs, ELECTIONS_OF_GRACE * this.electionTimeoutMaxMs));
   }
 
   /** Without a subject, ends all problems of the code. */
@@ -72,8 +77,10 @@ export class ProblemReporter {
     if (this.unpublished.size > 0) this.publish(); // what was raised before the start
     if (problems === this.folded) return;
     this.folded = problems;
-    if (isListed(problems, "leaderUnknown") || isListed(problems, "noLeader")) this.raise("noLeader");
-    else this.clear("noLeader");
+    const leaderless = problems.find(({ code }) => code === "leaderUnknown" || code === "noLeader");
+    if (leaderless?.sinceTime !== this.leaderlessSince) this.clear("noLeader");
+    this.leaderlessSince = leaderless?.sinceTime;
+    if (leaderless !== undefined) this.raise("noLeader", {}, leaderless.sinceTime);
   }
 
   private renew(code: ProblemCode, tracked: Tracked, problem: Problem): void {
@@ -83,6 +90,12 @@ export class ProblemReporter {
     this.scheduleEnd(code, tracked);
     if (isChanged) this.unpublished.add(code);
     this.publish();
+  }
+
+  /** After this thread was blocked, timers run before the news that would end the problem. Hence the second timer. */
+  private listLater(code: ProblemCode, tracked: Tracked, delayMs: number): void {
+    const lastStep = (): void => this.setTimer(tracked, LAST_STEP_MS, () => this.list(code, tracked));
+    this.setTimer(tracked, Math.max(0, delayMs - LAST_STEP_MS), lastStep);
   }
 
   private list(code: ProblemCode, tracked: Tracked): void {

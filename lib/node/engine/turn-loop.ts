@@ -181,9 +181,9 @@ export class TurnLoop {
    * sign of a suspension is that the wall clock has jumped ahead of the monotonic clock. Setting the wall clock forward
    * looks the same, and also counts as a suspension.
    */
-  noticeSuspension(now: number): void {
+  noticeSuspension(now: number, wallTime = this.options.clock.wallTime()): void {
     const { core, clock, stallThresholdMs } = this.options;
-    const offsetMs = steadyWallTime(clock) - now;
+    const offsetMs = steadyWallTime(clock, wallTime) - now;
     const ms = offsetMs - this.wallOffsetMs;
     if (ms < 0) this.wallOffsetMs = offsetMs;
     if (ms < MIN_SUSPENSION_MS) return;
@@ -194,8 +194,9 @@ export class TurnLoop {
   }
 
   private turn(now: number): void {
-    this.noticeSuspension(now);
     const { core, clock, publish, observer, carryOut } = this.options;
+    const wallTime = clock.wallTime();
+    this.noticeSuspension(now, wallTime);
     const inputs = this.queue.map((queued) => (typeof queued === "function" ? queued() : queued));
     this.queue = [];
     this.isTurnDue = false;
@@ -208,7 +209,7 @@ export class TurnLoop {
       throw error;
     }
     const published = this.reports.length === 0 ? output.events : [...output.events, ...this.takeReports()];
-    publish({ events: published, at: now, wallTime: clock.wallTime() });
+    publish({ events: published, at: now, wallTime });
     observer?.({ now, inputs, output, events: published, wakeAt: core.wakeAt, status: () => core.status() });
   }
 

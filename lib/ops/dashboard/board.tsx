@@ -1,6 +1,5 @@
 import type { ComponentType, RefObject, VNode } from "preact";
 import { useImperativeHandle, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
-import { EXPOSURE_ADVICE } from "../../events/text.js";
 import type { NodeId, RaftMetrics } from "../../index.js";
 import { AddMember, Dialog, ManageNode, type Perform } from "./actions.js";
 import { ApplicationSection } from "./application-section.js";
@@ -8,16 +7,17 @@ import { Sentence, STATUS_LABELS, ToneSign } from "./badges.js";
 import { Charts } from "./charts.js";
 import { type ClusterView, comparisonOf, type Frame, framesOf, NO_CLUSTER } from "./cluster.js";
 import { compare, countThrough, endOf, type Moment } from "./facts.js";
+import { healthOf } from "./health.js";
 import { Findings, type Incident, incidentsOf, reignsOf } from "./incidents.js";
 import { Lanes } from "./lanes.js";
 import { CELL_KINDS, NodeCard } from "./node-card.js";
+import { ProblemList } from "./problem-list.js";
 import { type Recording, saveRecording } from "./recording.js";
 import type { Inspect } from "./source.js";
 import { type Filter, search, Timeline } from "./timeline.js";
 import { TransitionsSection } from "./transitions-section.js";
 import { verdictLine, withNamedMembers } from "./verdict.js";
 import { clock, count, duration, exactClock, list, named } from "./words.js";
-import { healthOf } from "./health.js";
 
 export interface StageProps {
   readonly timeMs: number;
@@ -130,10 +130,6 @@ export function Board({ shown, isFile, Stage, perform, inspect, saver }: BoardPr
   // summary goes below the slider.
   return (
     <>
-      <OpenPorts
-        cluster={frames.at(-1) ?? NO_CLUSTER}
-        metrics={cursor === null ? metrics : history.metricsAt(endOf(endMs))}
-      />
       {Stage ? <Stage timeMs={timeMs} isLive={isLive} metrics={metrics} /> : summary}
       <section class="panel travel" aria-label="History">
         <header class="row">
@@ -190,6 +186,7 @@ export function Board({ shown, isFile, Stage, perform, inspect, saver }: BoardPr
         </footer>
       </section>
       {Stage && summary}
+      <ProblemList problems={health.problems} ids={[...cluster.nodes.keys()]} timeMs={timeMs} />
       <Members cluster={cluster} metrics={metrics} perform={perform} isLive={isLive} />
       {inspect && (
         <TransitionsSection inspect={inspect} through={appliedIndexOf(metrics)} pastMs={past?.cursor.timeMs} />
@@ -205,20 +202,6 @@ export function Board({ shown, isFile, Stage, perform, inspect, saver }: BoardPr
 
 function appliedIndexOf(metrics: StageProps["metrics"]): number {
   return Math.max(0, ...[...metrics.values()].map(({ applied }) => applied.index));
-}
-
-/** Shows the latest state even while the visitor views the past, or the slider below would move during a drag. */
-function OpenPorts({ cluster, metrics }: { cluster: ClusterView; metrics: StageProps["metrics"] }): VNode | null {
-  const exposed = [...cluster.nodes].filter(
-    ([id, { isWitness }]) => isWitness && (metrics.get(id)?.exposedAddress ?? null) !== null,
-  );
-  if (exposed.length === 0) return null;
-  return (
-    <p class="problem" role="status" aria-label="Open ports">
-      <ToneSign tone="warn" />{" "}
-      <Sentence text={`The Raft port is open on ${list(exposed.map(([id]) => named(id)))}: ${EXPOSURE_ADVICE}.`} />
-    </p>
-  );
 }
 
 interface DigestProps {

@@ -5,7 +5,7 @@ import { joinProblems } from "../../events/problems/join.js";
 import { ruleOf } from "../../events/problems/rules.js";
 import type { NodeId, RaftMetrics } from "../../index.js";
 import { type ClusterView, hasWitness, type NodeView, ofNode, spareVoters, type Status, type Tone } from "./cluster.js";
-import { count, list, named } from "./words.js";
+import { count, list, named, withNames } from "./words.js";
 
 export interface Health {
   readonly tone: Tone;
@@ -57,6 +57,9 @@ function ofCluster(cluster: ClusterView, metrics: Metrics, problems: readonly Pr
     problems.find((problem) => problem.subject === id && ruleOf(problem)?.costsVote);
   const spare = spareVoters(configuration, (id) => isThere(id) && lostVote(id) === undefined);
   const [worst] = problems;
+  // Leaders and majorities mean nothing across two clusters.
+  const split = problems.find(({ code }) => code === "twoClusters");
+  if (split !== undefined) return ["error", titleOf(split), withNames(split.message, [...nodes.keys()])];
   if (spare < 0) {
     const cause = configuration.voters
       .filter(isThere)
@@ -73,7 +76,9 @@ function ofCluster(cluster: ClusterView, metrics: Metrics, problems: readonly Pr
     margin = `${spareVoters(configuration, () => true) > 0 ? "One more" : "A single"} failure can stop all writes.`;
   if (spare === Infinity) margin = "These events don't name the members.";
   if (worst !== undefined) {
-    const detail = spare === spareVoters(configuration, () => true) ? "" : margin;
+    const more = problems.length > 1 ? ` See all ${problems.length} problems below.` : "";
+    const isWeakened = spare < spareVoters(configuration, () => true);
+    const detail = withNames(worst.message, [...nodes.keys()]) + (isWeakened ? ` ${margin}` : "") + more;
     return [toneOf(worst), `${titleOf(worst)}: node ${named(leader)} leads`, detail];
   }
   if (spare === Infinity) return ["info", `Node ${named(leader)} leads`, margin];

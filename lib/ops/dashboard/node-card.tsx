@@ -1,10 +1,9 @@
 import type { ComponentChildren, VNode } from "preact";
-import type { Comparison } from "../../core/events.js";
-import { describeUnfit } from "../../events/text.js";
+import { problemsOf } from "../../events/problems/fold.js";
 import type { NodeId, RaftMetrics } from "../../index.js";
 import { Sentence, STATUS_LABELS } from "./badges.js";
 import { type ClusterView, type NodeView, ofNode } from "./cluster.js";
-import { count, duration, GLOSSARY, list, named } from "./words.js";
+import { count, duration, GLOSSARY, list, named, withNames } from "./words.js";
 
 interface NodeCardProps {
   readonly id: NodeId;
@@ -87,21 +86,11 @@ function* notesOf(id: NodeId, node: NodeView, cluster: ClusterView, own: RaftMet
   const unreachable = Object.keys(own.unreachable);
   if (unreachable.length > 0) yield `Can't reach ${list(unreachable.map(named))}.`;
   if (own.electionsPaused) yield "Its elections are paused.";
-  const { unfitReason = null } = own;
-  if (unfitReason !== null) yield `Is ${describeUnfit(unfitReason, own)}.`;
-  // A sole voter is never unfit, and an older version does not say.
-  if (own.isStorageFull && unfitReason !== "storageFull") yield "Its disk is full.";
-  if (own.isOutdated && unfitReason !== "outdated") yield "Needs a newer version.";
-  if (own.comparison && unfitReason !== "outvoted") yield* notesOnState(id, own.comparison);
+  for (const { code, subject, message } of problemsOf(own))
+    if (subject === id && !SAID_BY_ROLE.includes(code)) yield withNames(message, [id]);
 }
 
-function* notesOnState(id: NodeId, { difference, outvoted, changedReplays }: Comparison): Iterable<string> {
-  const { groups = [] } = difference ?? {};
-  const others = groups.filter((group) => !group.includes(id));
-  if (outvoted.includes(id)) yield "Has diverged: a majority has another state.";
-  else if (others.length < groups.length) yield `Has another state than ${list(others.flat().map(named))}.`;
-  if (changedReplays.includes(id)) yield "Its log has led to another state than before its restart.";
-}
+const SAID_BY_ROLE = ["removed", "noCluster", "noLeader", "leaderUnknown"];
 
 function Figure({ name, value }: { name: keyof typeof GLOSSARY; value: string | number | null }): VNode {
   const text = typeof value === "number" ? count(value) : (value ?? "–");

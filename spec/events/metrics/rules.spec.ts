@@ -123,6 +123,21 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
   JobEnded: { "application.jobsFinished": 1 },
 };
 
+/** The problem that the example of a kind raises. */
+const RAISED: Partial<Record<EventType, string>> = {
+  HistoryConflictChanged: "twoClusters",
+  FatalErrorRaised: "nodeFailed",
+  ClockDiffers: "clockWrong",
+  TermAdvanced: "leaderUnknown",
+  LeaderLost: "leaderUnknown",
+  RemovedFromCluster: "removed",
+  PeerUnreachable: "memberUnreachable",
+  StorageFull: "diskFull",
+  NodeUnfit: "diskStalled",
+  ApplyingStopped: "outdated",
+  ExposureChanged: "portExposed",
+};
+
 describe("the effect of each kind of event on the metrics", () => {
   test.each(EVENT_TYPES)("%s changes the expected metrics and no others", (type) => {
     const before = after(...LEADING);
@@ -130,7 +145,11 @@ describe("the effect of each kind of event on the metrics", () => {
     const effects = EFFECTS[type] ?? {};
     const expected = Object.entries(effects).reduce<unknown>(
       (value, [path, to]) => replaced(value, path.split("."), to),
-      { ...before, seq: changed.seq },
+      {
+        ...before,
+        seq: changed.seq,
+        problems: type in RAISED ? [expect.objectContaining({ code: RAISED[type] })] : [],
+      },
     );
     expect(changed).toEqual(expected);
   });

@@ -60,7 +60,7 @@ describe("the account of a cluster", () => {
   it("does not count nodes that have lost their files towards the majority", () => {
     const cluster = new ScriptedCluster();
     for (const id of "bc") cluster.emit(id, "NodeUnfit", { reason: "damaged", hasLostFiles: true });
-    expect(accountOf(cluster.events, "").headline).toBe("No majority: writes have stopped");
+    expect(accountOf(cluster.events, "").headline).toBe("A member has lost its files: writes have stopped");
   });
 
   it("does not take the page's own lost connections for a failure of the leader", () => {
@@ -143,12 +143,12 @@ describe("the account of a cluster", () => {
   });
 
   it.each([
-    ["has a full disk", "StorageFull", {}],
-    ["was emptied", "NodeStarted", { role: "learner" }],
-  ] as const)("does not count on a voter that %s", (_, type, fields) => {
+    ["has a full disk", "StorageFull", {}, "A disk is full"],
+    ["was emptied", "NodeStarted", { role: "learner" }, "No majority"],
+  ] as const)("does not count on a voter that %s", (_, type, fields, cause) => {
     const cluster = new ScriptedCluster().failOver();
     cluster.emit("c", type, fields);
-    expect(accountOf(cluster.events).headline).toBe("No majority: writes have stopped");
+    expect(accountOf(cluster.events).headline).toBe(`${cause}: writes have stopped`);
   });
 
   it("does not claim that writes have stopped if it sees only the minority of a partition", () => {

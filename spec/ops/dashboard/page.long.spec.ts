@@ -104,12 +104,13 @@ describeInBrowser("the page", (openTab) => {
 
   it("names the nodes whose Raft port is open", async () => {
     const page = await visit();
-    expect(await page.getByLabel("Open ports").count()).toBe(0);
+    expect(await page.locator(".problem-list").count()).toBe(0);
     const cluster = new ScriptedCluster();
     for (const id of ["a", "b", "c"]) cluster.emit(id, "ExposureChanged", { exposedAddress: "0.0.0.0:7101" });
     cluster.emit("b", "ExposureChanged", { exposedAddress: null });
     await open(page, cluster.lines);
-    await sees(page, ".problem", "The Raft port is open on a and c:");
+    await sees(page, ".headline", "A Raft port is open");
+    expect((await page.innerText(".problem-list")).match(/(?<=The Raft port is open on )\w/g)).toEqual(["a", "c"]);
   });
 
   it("names broken input, and shows hostile text as text", async () => {

@@ -6,6 +6,8 @@ import { EVENT_REFERENCE, eventReference, WRITE_COMMAND } from "./event-referenc
 import { readDocuments, ROOT, rowsUnder } from "./markdown.js";
 import { codeIn } from "./reference-page.js";
 import { sourcesIn } from "./sources.js";
+import { PROBLEM_REFERENCE, problemReference } from "./problem-reference.js";
+import { CODES } from "../../../lib/events/problems/rules.js";
 
 const documents = readDocuments();
 const allText = documents.map(({ text }) => text).join("\n");
@@ -87,4 +89,10 @@ it("the map of the source lists every registered symbol", () => {
   const used = new Set([...source.matchAll(/Symbol\.for\("rxraft\.(\w+)"\)/g)].map(([, name]) => name));
   const listed = rowsOf("| symbol | hangs on | leads to | file |").flatMap(([names]) => codeIn(names));
   expect(listed.toSorted()).toEqual([...used].toSorted());
+});
+
+it(`the reference of problems is up to date, and has every code; if not, run \`${WRITE_COMMAND}\``, () => {
+  const page = readFileSync(join(ROOT, PROBLEM_REFERENCE), "utf8");
+  expect(page).toBe(problemReference());
+  expect(page.match(/(?<=^### )\w+/gm)?.toSorted()).toEqual(CODES.toSorted());
 });

@@ -1,5 +1,7 @@
 import { writeFileSync } from "node:fs";
 import { EVENT_REFERENCE, eventReference } from "./event-reference.js";
+import { PROBLEM_REFERENCE, problemReference } from "./problem-reference.js";
 
 writeFileSync(EVENT_REFERENCE, eventReference(process.cwd()));
-console.log(`Wrote ${EVENT_REFERENCE}.`);
+writeFileSync(PROBLEM_REFERENCE, problemReference());
+console.log(`Wrote ${EVENT_REFERENCE} and ${PROBLEM_REFERENCE}.`);

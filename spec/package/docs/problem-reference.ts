@@ -1,0 +1,53 @@
+import { APPLICATION_PROBLEMS } from "../../../lib/events/problems/application-rules.js";
+import { CLUSTER_PROBLEMS } from "../../../lib/events/problems/cluster-rules.js";
+import { DISK_PROBLEMS } from "../../../lib/events/problems/disk-rules.js";
+import { PIPE_PROBLEMS } from "../../../lib/events/problems/pipe-rules.js";
+import type { Rule } from "../../../lib/events/problems/rule.js";
+import { STATE_PROBLEMS } from "../../../lib/events/problems/state-rules.js";
+import { duration } from "../../../lib/ops/dashboard/words.js";
+
+export const PROBLEM_REFERENCE = "docs/reference/problems.md";
+
+const GROUPS: Record<string, Record<string, Rule>> = {
+  "Members and leaders": CLUSTER_PROBLEMS,
+  Disks: DISK_PROBLEMS,
+  "States and versions": STATE_PROBLEMS,
+  Pipes: PIPE_PROBLEMS,
+  "Timers, jobs and limits": APPLICATION_PROBLEMS,
+};
+
+/** The text of the page that lists every code, from the table of problems. */
+export function problemReference(): string {
+  const paragraphs = [
+    "<!-- `npm run docs:events` writes this page from lib/events/problems. Make your changes there. -->",
+    "# Problems",
+    "These are the codes of `metrics.value.problems`, `rxraft status`, the dashboard and the gauge `rxraft_problems`. [Monitoring](../operations/monitoring.md#alert-on-problems) shows how to alert on them.",
+    ...Object.entries(GROUPS).flatMap(([heading, rules]) => [
+      `## ${heading}`,
+      ...Object.entries(rules).flatMap(sectionOf),
+    ]),
+  ];
+  return `${paragraphs.join("\n\n")}\n`;
+}
+
+function sectionOf([code, rule]: [string, Rule]): string[] {
+  const { severity, subject, message, nextStep, about, afterMs, lastsMs, warning } = rule;
+  const facts = [
+    `Next step: ${withPlaceholders(nextStep)}`,
+    `Subject: ${subject === "cluster" ? "`cluster`" : `the ${subject}`}.`,
+    afterMs !== undefined && `It is listed once it has lasted for ${duration(afterMs)}.`,
+    lastsMs !== undefined && `It ends ${duration(lastsMs)} after it has last occurred.`,
+    warning !== undefined && `Process warning: \`${warning}\`.`,
+  ];
+  return [
+    `### ${code}`,
+    `**${severity === "critical" ? "Critical" : "Warning"}:** ${withPlaceholders(message)}`,
+    about,
+    facts.flatMap((fact) => (fact === false ? [] : `- ${fact}`)).join("\n"),
+  ];
+}
+
+/** Outside of code, Markdown would take `<node>` for HTML. */
+function withPlaceholders(text: string): string {
+  return text.replace(/`[^`]*`|<\w+>/g, (part) => (part.startsWith("`") ? part : `\`${part}\``));
+}
