@@ -11,7 +11,7 @@ export const STATUS_LABELS: Readonly<Record<Status, string>> = {
   removed: "− Removed",
   outOfTouch: "⊘ Out of touch",
   down: "✕ Down",
-  unknown: "? No data",
+  unknown: "? Not visible",
 };
 
 const TONES: Readonly<Record<Tone | "debug", readonly [sign: string, name: string]>> = {

@@ -7,7 +7,7 @@ import { Sentence, STATUS_LABELS, ToneSign } from "./badges.js";
 import { Charts } from "./charts.js";
 import { type ClusterView, comparisonOf, type Frame, framesOf, NO_CLUSTER } from "./cluster.js";
 import { compare, countThrough, endOf, type Moment } from "./facts.js";
-import { healthOf } from "./health.js";
+import { healthOf, LOADING } from "./health.js";
 import { Findings, type Incident, incidentsOf, reignsOf } from "./incidents.js";
 import { Lanes } from "./lanes.js";
 import { CELL_KINDS, NodeCard } from "./node-card.js";
@@ -29,6 +29,7 @@ export interface StageProps {
 interface BoardProps {
   readonly shown: Recording;
   readonly isFile: boolean;
+  readonly isLoading: boolean;
   readonly Stage: ComponentType<StageProps> | undefined;
   /** Undefined if the visitor may not change the cluster. */
   readonly perform: Perform | undefined;
@@ -50,7 +51,7 @@ const ZOOMS = [
 ] as const;
 
 /** Shows the cluster as it was at the point in time that the visitor has chosen. */
-export function Board({ shown, isFile, Stage, perform, inspect, saver }: BoardProps): VNode {
+export function Board({ shown, isFile, isLoading, Stage, perform, inspect, saver }: BoardProps): VNode {
   const { history, endMs } = shown;
   // While the visitor views the past, the end of the visible span (`toMs`) is frozen. If the span kept advancing, the
   // slider's track would move under the pointer.
@@ -79,8 +80,9 @@ export function Board({ shown, isFile, Stage, perform, inspect, saver }: BoardPr
   const isLive = cursor === null && !isFile;
   const metrics = history.metricsAt(moment);
   const cluster = frames[countThrough(frames, moment) - 1] ?? NO_CLUSTER;
-  const health = healthOf(cluster, metrics);
-  const comparison = comparisonOf(cluster, metrics, history);
+  const isBehind = isLive && isLoading;
+  const health = isBehind ? LOADING : healthOf(cluster, metrics);
+  const comparison = isBehind ? null : comparisonOf(cluster, metrics, history);
   useImperativeHandle(saver, () => () => saveRecording(history, span, cursor));
 
   const seek = (to: Moment | undefined, lengthMs = zoomMs): void => {
@@ -100,7 +102,7 @@ export function Board({ shown, isFile, Stage, perform, inspect, saver }: BoardPr
     <section class="panel summary" data-tone={health.tone} aria-label="Summary">
       <div class="health">
         <p class={cursor === null ? "when" : "when past"}>
-          {when} · {cursor === null ? clock(timeMs) : exactClock(timeMs)}
+          {isBehind ? "Loading" : when} · {cursor === null ? clock(timeMs) : exactClock(timeMs)}
         </p>
         <h2 class="headline" aria-live="polite">
           <ToneSign tone={health.tone} />

@@ -14,6 +14,13 @@ export interface Health {
   readonly problems: readonly Problem[];
 }
 
+export const LOADING: Health = {
+  tone: "info",
+  headline: "Catching up with the members' events",
+  detail: "Until that is done, the page may show the past.",
+  problems: [],
+};
+
 type Metrics = ReadonlyMap<NodeId, RaftMetrics>;
 type Summary = readonly [tone: Tone, headline: string, detail: string];
 
@@ -82,6 +89,13 @@ function ofCluster(cluster: ClusterView, metrics: Metrics, problems: readonly Pr
     return [toneOf(worst), `${titleOf(worst)}: node ${named(leader)} leads`, detail];
   }
   if (spare === Infinity) return ["info", `Node ${named(leader)} leads`, margin];
+  const unseen = [...nodes].flatMap(([id, { isWitness }]) => (isWitness ? [] : named(id)));
+  if (unseen.length > 0)
+    return [
+      "info",
+      `Node ${named(leader)} leads`,
+      `The page can't see ${list(unseen)}, so it may miss problems there.`,
+    ];
   return ["good", `Healthy: node ${named(leader)} leads`, `No node is missing. ${margin}`];
 }
 

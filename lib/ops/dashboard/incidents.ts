@@ -351,6 +351,7 @@ function warnings(frames: readonly Frame[], told: Told, findings: Findings): Inc
     const { node, item, severity } = frame.fact;
     if (told.has(frame) || (item.type === "EventLoopStalled" && item.stalledMs < MIN_STALL_MS)) continue;
     const isWrong = severity === "warn" || severity === "error";
+    if (item.type === "ProblemsReported" && item.code === "migrationFailed") continue; // its cause has an event
     if (isWrong ? TOLD_ELSEWHERE.has(item.type) : !WORTH_TELLING.has(item.type)) continue;
     const ends = item.type === "PeerUnreachable" ? [node, item.peer].sort() : [node];
     if (item.type === "PeerUnreachable" || item.type === "Disconnected") {

@@ -58,11 +58,14 @@ export class LiveSource implements Source {
    * connection, that is normal for events up to the node's latest event, so the page ignores such items.
    */
   readonly #expectsGapsThrough = new Map<NodeId, number>();
+  /** The latest event that each node had when its stream opened. */
+  readonly #loadsThrough = new Map<NodeId, number>();
   #problems = new Map<string, string>();
   /** The node that has served the page. */
   #home: NodeId | null = null;
   /** The nodes whose latest events say that `#home` is not a member. */
   readonly #removalWitnesses = new Set<NodeId>();
+  #homeUsesFetch = false;
   #access: "none" | "read" | "admin" | null = null;
   #token: string | null;
   /** The last member that the visitor has added. */
@@ -79,6 +82,16 @@ export class LiveSource implements Source {
 
   now(): number {
     return Date.now();
+  }
+
+  get isLoading(): boolean {
+    const { links, positions } = this.#view;
+    return [...links.values()].some(({ node, state, isConnected }) => {
+      if (!isConnected || !isAnswer(state)) return false;
+      const seq = Number(positions.get(node)?.split(":").at(-1) ?? 0);
+      // The latest answer has a lower number if the node has restarted just before its stream opened.
+      return seq < Math.min(this.#loadsThrough.get(node) ?? 0, state.seq);
+    });
   }
 
   async perform(action: Action): Promise<string> {
@@ -163,6 +176,7 @@ export class LiveSource implements Source {
         .pipe(
           tap((answer) => {
             this.#home ??= answer.node; // the first answer comes from the page's own URL
+            if (answer.node === this.#home) this.#homeUsesFetch = answer.usesFetch === true;
             this.#measureClock(answer, sentAtMs);
           }),
         );
@@ -175,9 +189,11 @@ export class LiveSource implements Source {
     switch (report.type) {
       case "connected":
         this.#expectsGapsThrough.set(node, this.#expectsGapsThrough.has(node) ? 0 : report.answer.seq);
+        this.#loadsThrough.set(node, report.answer.seq);
         this.#needsTables.next(node);
         return this.#announce(node);
       case "disconnected": {
+        if (this.#isOffLimits(node)) return; // that says nothing about its health
         if (report.error !== null && this.#view.positions.has(node)) this.#hasLostNode = true;
         const reason = report.error?.message ?? "the page can no longer use its address";
         const last = this.#statuses.get(node);
@@ -211,6 +227,12 @@ export class LiveSource implements Source {
       const obstacle = isAtOwnUrl ? null : this.#obstacleTo(node, url, members);
       if (obstacle !== null) problems.set(...obstacle);
     }
+    const hidden = Object.keys(members).filter((node) => this.#isOffLimits(node));
+    if (hidden.length > 0)
+      problems.set(
+        "fetch",
+        `This page may not look at ${hidden.join(", ")}: handlers that are mounted with the Fetch API answer no page from another port of localhost. To see all members, mount opsHandler with node:http, or set the option metadata.http of each peer to an address other than localhost or 127.0.0.1. In a running cluster, that takes: rxraft member set-address <id> <Raft address> --http <URL>`,
+      );
     const advice = this.#adviceAfterRemoval();
     if (advice !== null) problems.set("removed", advice);
     this.#setProblems(problems);
@@ -220,6 +242,17 @@ export class LiveSource implements Source {
       this.inspect = answers.some(({ transitionsAfter }) => transitionsAfter !== undefined) ? this.#inspect : undefined;
     if (answers.length > 0) this.#setAccess(answers.some(({ access }) => access === "admin") ? "admin" : "read");
     else if (needsToken(failure) || [...links.values()].some(({ state }) => needsToken(state))) this.#setAccess("none");
+  }
+
+  /**
+   * True if the node has never answered, and would refuse this page if it is mounted like the node that served the page.
+   * A browser hides the difference between such a refusal and a node that is down.
+   */
+  #isOffLimits(node: NodeId): boolean {
+    const { origin } = new URL(this.options.url);
+    const link = this.#view.links.get(node);
+    if (!this.#homeUsesFetch || !isOwnMachine(origin) || this.#view.positions.has(node)) return false;
+    return link?.state instanceof Error && !(link.state instanceof Refusal) && new URL(link.url).origin !== origin;
   }
 
   /**

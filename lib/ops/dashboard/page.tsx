@@ -164,6 +164,7 @@ function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source:
           <Board
             shown={shown}
             isFile={file !== null}
+            isLoading={file === null && source.isLoading === true}
             Stage={file ? undefined : Stage}
             perform={file === null && live.role === "admin" ? perform : undefined}
             inspect={file === null ? source.inspect : undefined}

@@ -13,6 +13,8 @@ export interface Source {
    * a follower could seem to have committed more than its leader. Default 0.
    */
   readonly delayMs?: number;
+  /** True while the past events of a node are still arriving, so that its latest event is not its present state. */
+  readonly isLoading?: boolean;
   /** Resolves with a status message for the visitor. If the action is refused, rejects with an error that says why. */
   perform(action: Action): Promise<string>;
   /** Undefined unless the visitor may see the application's data. */

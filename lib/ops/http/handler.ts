@@ -219,6 +219,7 @@ const ROUTES: Routes = {
         members: access.memberUrls(exchange),
         transitionsAfter: role === "admin" ? inspector?.keptAfter : undefined,
         transitionsDatedAfter: role === "admin" ? inspector?.datedAfter : undefined,
+        usesFetch: exchange.request.fetchRequest === undefined ? undefined : true,
       });
     },
   },

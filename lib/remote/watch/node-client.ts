@@ -23,6 +23,8 @@ export interface Discovery extends Identity {
   readonly transitionsAfter?: number;
   /** The node knows the time of each action after this index. Missing in 0.3.0. */
   readonly transitionsDatedAfter?: number;
+  /** Present if the handler is mounted with the Fetch API. It then answers no page at another port of localhost. */
+  readonly usesFetch?: true;
 }
 
 /** The items that have arrived together; may be empty. A later stream can resume after `id`. */

@@ -46,6 +46,13 @@ describe("the page", () => {
     });
   });
 
+  it("neither vouches for members that it can't see, nor calls them down", async () => {
+    const cluster = await RolloutCluster.started(NOTES);
+    await cluster.lead("a");
+    await cluster.settle();
+    expect(accountOf(cluster.events.filter(({ nodeId }) => nodeId === "a")).headline).toBe("info: Node a leads");
+  });
+
   it("tells of a difference once, although all members report it, and then of its end", async () => {
     const cluster = await RolloutCluster.started(NOTES, { c: SHOUTED_NOTES });
     await cluster.dispatch(["ann", "hi"]);

@@ -103,6 +103,33 @@ test("asks a node that is loading its tables again, but not one of an older rele
   expect(await updatesWithin(20_000)).toMatchObject([{ node: "a", tables: { type: "rows" } }]);
 });
 
+test("is loading until each node's past events have arrived, and not again for later ones", async () => {
+  hosts["b"] = { seq: 3 };
+  const source = await open();
+  hosts["b"] = { seq: 9 };
+  for (const seq of [2, 3]) {
+    expect(source.isLoading).toBe(true);
+    streams.get("b")?.write(`id: run:${seq}\ndata: {"nodeId":"b"}\n\n`);
+    await updatesWithin(1500);
+  }
+  expect(source.isLoading).toBe(false);
+});
+
+test.each([
+  [
+    "names the option under the Fetch API",
+    { usesFetch: true },
+    { text: expect.stringMatching(/look at b: .*metadata\.http/) },
+  ],
+  ["has lost the member under node:http", {}, { type: "disconnected", node: "b" }],
+] as const)("a page on localhost that gets no answer from another port %s", async (_, mounting, update) => {
+  const [a, b] = ["http://localhost:1", "http://localhost:2"] as const;
+  members = { a, b };
+  hosts = { "localhost:1": { node: "a", ...mounting }, "localhost:2": "dead" };
+  await open({ url: a, allowedOrigins: [a, b] });
+  expect(updates.filter(({ type }) => type === "problem" || type === "disconnected")).toMatchObject([update]);
+});
+
 test("an idle cluster causes no updates", async () => {
   await open();
   expect(updates).toContainEqual({ type: "items", node: "b", items: [{ nodeId: "b" }] });
