@@ -5,6 +5,7 @@ import { ofNode } from "../core/entry.js";
 import type { Comparison, UnfitReason } from "../core/events.js";
 import { pipesAmong } from "../ops/dashboard/pipes.js";
 import { verdictAmong, verdictLine } from "../ops/dashboard/verdict.js";
+import { capitalized } from "../ops/dashboard/words.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { describeUnfit } from "../events/text.js";
 import { describeBytes, timeText } from "../events/words.js";
@@ -213,7 +214,11 @@ function show(context: ClientContext, found: Survey): number {
   );
   print(context, nodes, () => table(COLUMNS, nodes.map(cellsOf), context.terminal.style));
   if (flags.json !== true)
-    for (const line of [...factsOf(nodes, notes), ...problems.flatMap((each) => linesOf(each, notes))])
+    for (const line of [
+      ...transferNotes(found),
+      ...factsOf(nodes, notes),
+      ...problems.flatMap((each) => linesOf(each, notes)),
+    ])
       notes.line(line);
   // The problem doesn't say which endpoint leads to which cluster, and JSON on its own would hide the split.
   if (flags.json === true || byHistory(found.allAnswers).length > 1) warnOfSplit(found.allAnswers, notes);
@@ -227,8 +232,8 @@ function factsOf(nodes: readonly NodeStatus[], notes: Terminal): string[] {
   const comparison = verdictAmong(nodes.map((node) => node.comparison));
   const ofSqlite = new Set(nodes.flatMap((node) => [node.changeoverDelay ?? [], node.sqliteConflict ?? []].flat()));
   return [
-    ...(comparison === null ? [] : [comparisonNote(comparison, notes)]),
-    ...[...ofSqlite].map((text) => `Warning: ${printable(text)}.`),
+    ...(comparison === null ? [] : [verdictLine(comparison, Date.now())]),
+    ...[...ofSqlite].map((text) => `${capitalized(printable(text))}.`),
     ...nodes.flatMap(diskNotes),
     ...pipesAmong(nodes).map((pipe) => pipeNote(pipe, notes.style)),
   ];
@@ -248,10 +253,16 @@ function diskNotes({ id, disk }: NodeStatus): string[] {
   return [`Disk of ${printable(id)}: database ${describeBytes(disk.databaseBytes)}${free}.${advice}`];
 }
 
-function comparisonNote(comparison: Comparison, { style }: Terminal): string {
-  const line = verdictLine(comparison, Date.now());
-  if (comparison.verdict !== "differ") return line;
-  return style("bad", line) + (comparison.difference === null ? "" : " `rxraft compare` shows the values.");
+/** Only the leader knows of a transfer. It keeps a member that has gone down in that state for a while. */
+function transferNotes({ answers }: Survey): string[] {
+  return [...answers].flatMap(([id, { metrics }]) =>
+    Object.entries(metrics.replication)
+      .filter(([peer, { state }]) => state === "snapshot" && ofNode(metrics.unreachable, peer) === undefined)
+      .map(([peer]) => {
+        const what = metrics.storage?.databaseBytes === undefined ? "a snapshot" : "its database";
+        return printable(`Transfer: ${id} is sending ${what} to ${peer}.`);
+      }),
+  );
 }
 
 function cellsOf(node: NodeStatus): Cell[] {

@@ -129,7 +129,7 @@ describe("rxraft status", () => {
     await served.stores.dispatch(["ann", "hi"]);
     await served.stores.settle();
     expect(await noteAfter(2_000)).toBe(
-      "The states differ at state.ann: a, b against c; outvoted: c. Checked 2 s ago. `rxraft compare` shows the values.",
+      "The states differ at state.ann: a, b against c; outvoted: c. Checked 2 s ago.",
     );
     const { out, notes } = await run("status", ["a"], { json: true });
     expect([JSON.parse(out), notes]).toMatchObject([
