@@ -32,6 +32,11 @@ export function isBarred(metrics: Judged): boolean {
   return comparison?.isStrict === true && isOutvoted(metrics);
 }
 
+/** Why `isBarred` is true. */
+export function describeBar({ nodeId, comparison }: Judged): string {
+  return describeDoubt(nodeId, comparison?.isSuspended === true ? "changedReplay" : "outvoted");
+}
+
 export function describeDoubt(id: NodeId, doubt: Doubt): string {
   if (doubt === "outvoted") return `a majority has another state than ${id}`;
   if (doubt === "changedReplay") return `the log of ${id} has led to another state than before its restart`;

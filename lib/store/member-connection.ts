@@ -2,7 +2,7 @@ import { defer, distinctUntilChanged, map, merge, type Observable, of, share, ta
 import { diagnoseMetrics } from "../events/diagnosis.js";
 import { internalsOf } from "../events/internals.js";
 import type { LiveValue, RaftMetrics } from "../events/metrics.js";
-import { describeDoubt, isBarred } from "../events/verdict.js";
+import { describeBar, isBarred } from "../events/verdict.js";
 import type { Connection } from "./interface.js";
 
 /** The `connection` of a member's store. */
@@ -43,7 +43,7 @@ export function reportConnection(metrics: Observable<unknown>): void {
     const member = connection === "live" ? nodeId : null;
     const problem = (): string => {
       if (isOutdated) return "the node needs a newer version";
-      return isBarred(fold.current) ? describeDoubt(nodeId, "outvoted") : diagnoseMetrics(fold.snapshot());
+      return isBarred(fold.current) ? describeBar(fold.current) : diagnoseMetrics(fold.snapshot());
     };
     const reason = member !== null ? null : isClosing ? "the node has ended" : problem();
     stream.tell([{ type: "ConnectionChanged", connection, member, reason }]);

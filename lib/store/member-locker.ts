@@ -2,7 +2,7 @@ import { DivergedError } from "../base/errors.js";
 import type { HeldLock } from "./coordination/lock.js";
 import { type LockCall, Locker } from "./coordination/locker.js";
 import type { EventStream } from "../events/stream.js";
-import { describeDoubt, isBarred } from "../events/verdict.js";
+import { describeBar, isBarred } from "../events/verdict.js";
 
 /** A barred member can't renew its locks. It gives them up at once, so that no job goes on with a wrong state. */
 export class MemberLocker extends Locker {
@@ -28,7 +28,7 @@ export class MemberLocker extends Locker {
   private review(): void {
     const metrics = this.held.size === 0 ? undefined : this.stream?.fold.current;
     if (metrics === undefined || !isBarred(metrics)) return;
-    const reason = describeDoubt(metrics.nodeId, "outvoted");
+    const reason = describeBar(metrics);
     for (const lock of this.held) lock.abort(reason, new DivergedError(reason));
   }
 }

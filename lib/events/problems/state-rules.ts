@@ -1,5 +1,6 @@
+import type { NodeId } from "../../core/entry.js";
 import { isBarred } from "../verdict.js";
-import { type Rule, whileUnfit } from "./rule.js";
+import { type Facts, type Rule, type Verdict, whileUnfit } from "./rule.js";
 
 export const STATE_PROBLEMS = {
   outdated: {
@@ -7,8 +8,9 @@ export const STATE_PROBLEMS = {
     subject: "node",
     title: "A member needs a newer version",
     message: "<node> has stopped applying, because it needs a newer version.",
-    nextStep: "Restart it with the release of your program, or of rxraft, that the other members run.",
-    about: "The event `ApplyingStopped` names the version. It lasts until the member stops.",
+    nextStep: "Restart it with the newest release of your program, and of rxraft, that any member has run.",
+    about:
+      "The event `ApplyingStopped` names [the version](../operations/upgrading.md#the-versions-of-a-cluster). It lasts until the member stops.",
     find: (m) => m.isOutdated || m.unfitReason === "outdated",
     unready: whileUnfit,
     blocksCalls: true,
@@ -18,8 +20,10 @@ export const STATE_PROBLEMS = {
     subject: "node",
     title: "A member is suspended",
     message: "<node> serves nothing, because its state is not the one that the members have agreed on.",
-    nextStep: "Start it with the code that the other members run.",
-    about: "See [The members' states differ](../operations/troubleshooting.md#the-members-states-differ).",
+    nextStep:
+      "If the code was edited, restart <node> with the old code. Start the members that are down. If that doesn't help, run `rxraft compare`.",
+    about:
+      "Its [replay has changed](../guides/migrations.md#an-edit-without-a-migration) while the cluster needs its vote, or it is [outvoted](../operations/troubleshooting.md#the-members-states-differ) and has `compare: { strict: true }`. It still votes. The problem ends when the member has the agreed state again, or when the replays of a majority have changed.",
     find: isBarred,
     unready: whileUnfit,
     blocksCalls: true,
@@ -28,9 +32,82 @@ export const STATE_PROBLEMS = {
     severity: "critical",
     subject: "cluster",
     title: "The states differ",
-    message: "The members' states differ, so clients may get wrong answers.",
-    nextStep: "Run `rxraft compare`, which shows where.",
-    about: "See [The members' states differ](../operations/troubleshooting.md#the-members-states-differ).",
-    find: (m) => m.comparison?.verdict === "differ",
+    message: "The members' states differ, and a majority has outvoted <members>.",
+    nextStep:
+      "Run `rxraft compare` while all members are up, to see who is right. Restart a member that runs wrong code with the right code. If it still differs, back it up and replace its disk.",
+    about:
+      "Clients may get wrong answers, and the majority may be the side that is wrong. It lasts until a comparison finds those members equal. See [The members' states differ](../operations/troubleshooting.md#the-members-states-differ).",
+    find: findDifference,
+  },
+  replayChanged: {
+    severity: "critical",
+    subject: "cluster",
+    title: "A replay has changed",
+    message:
+      "After a restart, the log has led to another state on <members>: the code was edited, or is not deterministic.",
+    nextStep:
+      "Stop the rollout, restart <members> with the old code, and ship the edit as a migration. That loses any action that only the new code has accepted. If all members serve the new state and you want it, call takeSnapshot() on each instead.",
+    about:
+      "The other members also list it for a member whose start was refused. It lasts until those members are back with the old state, have taken a snapshot, or are removed. See [The state has changed after a restart](../operations/troubleshooting.md#the-state-has-changed-after-a-restart).",
+    find: ({ comparison }) =>
+      comparison && comparison.changedReplays.length > 0 ? [{ members: comparison.changedReplays.join(", ") }] : false,
+  },
+  migrationFailed: {
+    severity: "critical",
+    subject: "node",
+    title: "A migration has failed",
+    message: "Migration <version> of <node> has failed, or is not the one that the cluster has applied.",
+    nextStep:
+      "Find the reason in the warning RXRAFT_MIGRATION_FAILED or RXRAFT_MIGRATION_EDITED of <node> or of the leader. Restart <node> with the corrected migration, or roll back.",
+    about:
+      "It lasts until the migration succeeds, or the member restarts without it. The guides say what works meanwhile, [with a reducer](../guides/migrations.md#what-happens-in-the-rollout) and [with SQL](../guides/sqlite.md#if-a-migration-fails).",
+  },
+  migrationWaits: {
+    severity: "warning",
+    subject: "change",
+    title: "A rollout is unfinished",
+    message: "The <change> waits for <condition>.",
+    nextStep: "Finish the rollout with that step, or roll it back. Remove a member that is gone for good.",
+    about:
+      "The subject says what waits. An `upgrade` waits for members with an older [version](../operations/upgrading.md#the-versions-of-a-cluster) of your program or of rxraft, and so do its migrations; only the leader lists that. A `migration` waits for [a newer SQLite](../operations/upgrading.md#migrations-while-the-versions-differ), or its trial keeps timing out. The `changeover` is that from `openSqlite` to `openDatabase`.",
+    afterMs: 600_000,
+  },
+  sqliteVersionsDiffer: {
+    severity: "warning",
+    subject: "cluster",
+    title: "The versions of SQLite differ",
+    message: "The members run, or have run, different versions of SQLite, so their rows may differ.",
+    nextStep:
+      "Stop the writes until all members have the same better-sqlite3, and then run `rxraft compare`. Back up a member before you replace it.",
+    about:
+      "`rxraft status` and `metrics.sqliteConflict` name the versions. It lasts until they are equal, and no member lacks a write because of them. See [Upgrade better-sqlite3](../operations/upgrading.md#upgrade-better-sqlite3).",
+    // The field begins with a migration's delay if no versions are known to differ.
+    find: ({ sqliteConflict }) => typeof sqliteConflict === "string" && !sqliteConflict.startsWith("migration "),
+  },
+  statesUnchecked: {
+    severity: "warning",
+    subject: "node",
+    title: "A state is not compared",
+    message: "The comparison of the state of <node> keeps failing, so a difference would go unnoticed.",
+    nextStep:
+      "Run `rxraft compare`, which says why. If <node> gives no answer, or the leader keeps changing, lower the load. If it can't show its state, give it `comparable`, or `compare: false`.",
+    about:
+      "Three [comparisons](../about/design.md#comparing-states) in a row have left this running member out, or were cut short by a change of leader. It ends with the next one that includes the member.",
+    afterMs: 600_000,
+    find: (m) => (m.isOutdated || m.isRemoved === true ? false : undefined),
   },
 } satisfies Record<string, Rule>;
+
+/** Only a member itself knows whether it serves its changed replay. So the others leave it out. */
+function findDifference({ comparison, nodeId }: Facts): Verdict {
+  if (!comparison?.difference) return false;
+  const { difference, changedReplays, outvoted, isSuspended } = comparison;
+  const counts = (id: NodeId): boolean => (id === nodeId ? isSuspended !== true : !changedReplays.includes(id));
+  const sides = difference.groups.filter((group) => group.some(counts));
+  return sides.length > 1 && [{ members: outvoted.join(", ") || "nobody" }];
+}
+
+/** The members for which an upgrade waits. One that is down reports no version, although it may well have the newest. */
+export function membersToUpgrade({ versions, unreachable }: Facts): readonly NodeId[] {
+  return versions?.heldBackBy.filter((id) => !Object.hasOwn(unreachable, id)) ?? [];
+}

@@ -25,6 +25,7 @@ import { describeDoubtedBackup, type Doubt, doubtOf } from "../../events/verdict
 import type { Context, Migrator } from "./context.js";
 import { ComparisonLeader } from "./comparison-leader.js";
 import { type Delay, isTrial, MessageCodec, type Numbered, type Verdict } from "./messages.js";
+import { MissedPasses } from "./missed-passes.js";
 import { NOT_COMPARED } from "./pass.js";
 import { StateSampler } from "./state-sampler.js";
 import { awaitFirstVerdict } from "./first-verdict.js";
@@ -61,6 +62,7 @@ export class Comparer implements Inspector {
   private cancelAsk: (() => void) | null = null;
   private isOutvoted = false;
   private readonly replay: ReplayCheck;
+  private readonly missedPasses: MissedPasses;
   /** Emits once a verdict has left this member running, and errors if one has made it fail. */
   private readonly judged = new ReplaySubject<void>(1);
   private keptAt: LogIndex | undefined;
@@ -81,7 +83,7 @@ export class Comparer implements Inspector {
   private lastTicket = 0;
 
   constructor(
-    parts: Pick<Context, "resolved" | "clock" | "comparable" | "order" | "fail">,
+    parts: Pick<Context, "resolved" | "clock" | "comparable" | "order" | "fail" | "problems">,
     private readonly stream: Pick<EventStream, "fold" | "folds" | "failures">,
     readonly warn: typeof warnProcess,
   ) {
@@ -94,6 +96,7 @@ export class Comparer implements Inspector {
       (reason) => this.reportIncomparable(reason),
     );
     this.replay = new ReplayCheck(this.context, this.sampler);
+    this.missedPasses = new MissedPasses(this.context);
     folds.subscribe({
       next: () => this.noteTurn(),
       error: () => this.end("failed"),
@@ -190,6 +193,7 @@ export class Comparer implements Inspector {
       this.sampler.repeatAnswer(from, message);
     if (term < this.latest.term || (term === this.latest.term && id <= this.latest.id)) return;
     this.latest = { term, id };
+    if (message.type === "check" && message.trial === null) this.missedPasses.noteCheck();
     if (message.type !== "verdict") return this.sampler.handle(from, message, index);
     if (this.replay.isSuspended && message.verdict.heard.members.length > 0) {
       const error = this.replay.judge(message.verdict);
@@ -261,7 +265,7 @@ export class Comparer implements Inspector {
   }
 
   private get wantsCheck(): boolean {
-    if (this.replay.isSuspended) return true;
+    if (this.replay.isSuspended || this.missedPasses.hasMissedLatest) return true;
     return this.isBehind || this.callers.size > 0 || (this.checkedAt < 0 && this.context.migrator?.hasWork === true);
   }
 
@@ -286,6 +290,7 @@ export class Comparer implements Inspector {
 
   private followLeader(leaderId: NodeId | null): void {
     this.leaderId = leaderId;
+    this.missedPasses.noteLeaderChange();
     this.askMs = FIRST_ASK_MS;
     this.sampler.dropSample();
     // A new leader checks by itself. But one that has led for long doesn't know that this member has started.
@@ -350,6 +355,8 @@ export class Comparer implements Inspector {
     const { digest } = this.sampler;
     this.sampler.dropSample();
     this.known = { comparison, delay };
+    this.missedPasses.noteVerdict(verdict, this.wasIncomparable);
+    migrator?.noteDelay?.(delay);
     this.differedThrough = Math.max(this.differedThrough, differedThrough, comparison.difference?.index ?? 0);
     if (heard.members.includes(id)) {
       if (!this.wasChecked) migrator?.noteFirstVerdict?.(verdict);

@@ -19,6 +19,9 @@ const MAX_DOUBLINGS = 5;
 /** A pass asks a member only if it has answered for all pages so far. After this time, a silent one gets a new chance. */
 const RESTART_MS = 5_000;
 
+/** How often a page is repeated for a member that has missed it. One that misses the first may never answer at all. */
+const RETRIES = { ofFirstPage: 1, ofLaterPage: 3 };
+
 /** A member gets no entries while it gets the leader's state. So an attempt that fails is repeated only after this time. */
 const REPLACE_REST_MS = 30_000;
 
@@ -117,7 +120,7 @@ export class ComparisonLeader {
     let values: Verdict["values"] = {};
     this.checkedAt = applied.index;
     for (let from: unknown; ; await this.rest(PAGE_REST_MS)) {
-      const check = await inquiry.check(pass.heard, from);
+      const check = await this.checkPage(pass.heard, from);
       pass.add(check);
       if (check.groups.length > 1 && pass.difference === null) {
         pass.difference = { index: check.index, path: await inquiry.pathOf(check), groups: check.groups };
@@ -139,8 +142,25 @@ export class ComparisonLeader {
     return pass;
   }
 
+  /** One missed page leaves a member unchecked. Without retries, a busy machine would never get through a long pass. */
+  private async checkPage(members: readonly NodeId[], from: unknown): Promise<Check> {
+    const { fold, migrator } = this.context;
+    const maxRetries = from === undefined ? RETRIES.ofFirstPage : RETRIES.ofLaterPage;
+    for (let retries = 0; ; retries += 1) {
+      const check = await this.inquiry.check(members, from, null, retries);
+      const isOnlyPage = from === undefined && check.next === undefined;
+      const isMissed = members.some((id) => !check.answers.has(id) && !Object.hasOwn(fold.current.unreachable, id));
+      // A migration must not wait for the retries.
+      if (!isMissed || isOnlyPage || retries === maxRetries || migrator?.hasWork === true) return check;
+      await this.rest(PAGE_REST_MS);
+    }
+  }
+
   private conclude(pass: Pass, values: Verdict["values"]): void {
-    const { fold, order } = this.context;
+    const { fold, order, resolved } = this.context;
+    // A follower that has missed the pass asks for another. Nobody would ask for the leader.
+    const { id: self } = resolved.core;
+    this.isAsked ||= pass.members.includes(self) && !pass.heard.includes(self) && !fold.current.isOutdated;
     this.checkedAt = Math.max(this.checkedAt, pass.index);
     for (const [id, { runId }] of pass.answers) this.runs.set(id, runId);
     for (const id of this.runs.keys()) if (!pass.members.includes(id)) this.runs.delete(id);

@@ -6,6 +6,7 @@ import type { CommandPattern } from "../engine/calls/hold.js";
 import type { ComparisonOrder } from "../engine/comparison/port.js";
 import type { ResolvedOptions } from "../engine/options.js";
 import type { MetricsFold } from "../../events/metrics-fold.js";
+import type { ProblemReporter } from "../../events/problems/reporter.js";
 import type { Delay, MessageCodec, Verdict } from "./messages.js";
 
 /** What the parts of a node's comparison share. */
@@ -18,6 +19,7 @@ export interface Context {
   readonly codec: MessageCodec;
   readonly comparable: Comparable;
   readonly order: (order: ComparisonOrder) => void;
+  readonly problems: Pick<ProblemReporter, "raise" | "clear">;
   /** Makes the node fail. */
   readonly fail: (error: Error) => void;
   /** Gets an exception that no part expects. */
@@ -61,6 +63,8 @@ export interface Migrator {
   forgetReplay?(): void;
   /** Called with the first verdict of this run that has heard this member. */
   noteFirstVerdict?(verdict: Verdict): void;
+  /** Called with each verdict, on every member. */
+  noteDelay?(delay: Delay | null): void;
   /** Called on the leader after all pages are checked. Resolves with the reason why a migration waits, if one does. */
   act(lead: Lead): Promise<Delay | null>;
 }

@@ -58,10 +58,14 @@ export class Inquiry {
     private readonly waits: Waits,
   ) {}
 
-  /** @param trial see `Request`. The first check of a trial begins the hold. */
-  async check(members: readonly NodeId[], from: unknown, trial: number | null = null): Promise<Check> {
+  /**
+   * @param trial see `Request`. The first check of a trial begins the hold.
+   * @param retries how often this page was asked for in vain. Each time doubles the silence that is allowed.
+   */
+  async check(members: readonly NodeId[], from: unknown, trial: number | null = null, retries = 0): Promise<Check> {
     const { resolved } = this.context;
-    const answers = await this.ask(members, { type: "check", from, ignore: resolved.compare?.ignore ?? [], trial });
+    const ignore = resolved.compare?.ignore ?? [];
+    const answers = await this.ask(members, { type: "check", from, ignore, trial }, retries);
     const pages = [...answers].flatMap(([id, { page }]) => (page.kind === "digest" ? [{ id, ...page }] : []));
     const reference = pages.find(({ id }) => id === resolved.core.id) ?? pages[0];
     const groups = new Map<string, NodeId[]>();
@@ -127,13 +131,14 @@ export class Inquiry {
   private async ask<R extends Request>(
     members: readonly NodeId[],
     request: R,
+    retries = 0,
   ): Promise<Map<NodeId, Answers[R["type"]]>> {
     const { clock, fold, resolved } = this.context;
     const to = members.filter((id) => !Object.hasOwn(fold.current.unreachable, id));
     const { requestTimeoutMs } = resolved.limits;
     const holdMs = isTrial(request) && this.holdsUntil === null ? requestTimeoutMs : 0;
     if (holdMs > 0) this.holdsUntil = clock.now() + holdMs;
-    const answers = await this.collect(to, request, holdMs);
+    const answers = await this.collect(to, request, holdMs, retries);
     this.workMs += this.slowestMs;
     this.slowestMs = 0;
     return new Map(
@@ -144,9 +149,14 @@ export class Inquiry {
     );
   }
 
-  private collect(to: readonly NodeId[], request: Request, holdMs: number): Promise<ReadonlyMap<NodeId, unknown>> {
+  private collect(
+    to: readonly NodeId[],
+    request: Request,
+    holdMs: number,
+    retries: number,
+  ): Promise<ReadonlyMap<NodeId, unknown>> {
     const { clock, codec, order, resolved } = this.context;
-    const silenceMs = Math.max(SILENCE_MS, 2 * resolved.core.electionTimeoutMaxMs);
+    const silenceMs = Math.max(SILENCE_MS, 2 * resolved.core.electionTimeoutMaxMs) * 2 ** retries;
     const deadline = this.holdsUntil ?? clock.now() + MAX_BUSY_MS;
     const answers = new Map<NodeId, unknown>();
     let cancelTimer = (): void => undefined;

@@ -129,6 +129,6 @@ export class Pass {
 }
 
 function excuseOf(answer: CheckAnswer | undefined): string {
-  if (answer === undefined) return "no answer: down, behind, or of an older rxraft";
+  if (answer === undefined) return "no answer";
   return answer.page.kind === "digest" ? "another version than the leader" : answer.page.reason;
 }

@@ -404,7 +404,7 @@ export class StoreService {
     const { metrics } = this.coordinationService.node;
     const { leaderId, isOutdated, unfitReason, hasLostFiles } = metrics.value;
     if (isOutdated) return "the member needs a newer version of the application";
-    if (isBarred(metrics.value)) return "the member's state differs from the majority's";
+    if (isBarred(metrics.value)) return "the member's state differs from the one that the members have agreed on";
     if (hasLostFiles === true) return "the member has lost its files";
     if (unfitReason === "damaged") return "the member's database is damaged";
     if (leaderId !== null) {

@@ -63,6 +63,8 @@ export class ReducerMigrator implements Migrator {
   private version: number | null = null;
   private judged: Origin | null = null;
   private hasWarned = false;
+  /** The migration that was pending when `up` threw for this member's own `state`. */
+  private threwAt: number | null = null;
   /** The latest migration of whose timers this member has warned. */
   private warnedOfTimers = 0;
   /** The entry that had changed the state last when this leader's trial began. */
@@ -207,6 +209,16 @@ export class ReducerMigrator implements Migrator {
     );
   }
 
+  noteDelay(delay: Delay | null): void {
+    const { problems } = this.parts.internals;
+    const { pending } = this.parts.machine.evolution;
+    // Only a failed trial waits for a restart.
+    const hasFailed = pending !== null && (pending === this.threwAt || (delay !== null && delay.runs !== null));
+    if (hasFailed) problems.raise("migrationFailed", { version: String(pending) });
+    else problems.clear("migrationFailed");
+    if (delay === null || hasFailed) problems.clear("migrationWaits", "migration");
+  }
+
   async act(lead: Lead): Promise<Delay | null> {
     const { comparer, internals, machine } = this.parts;
     const { origin, pending, newest, migratesTimers } = machine.evolution;
@@ -240,6 +252,7 @@ export class ReducerMigrator implements Migrator {
     this.version = evolution.version;
     if (!this.parts.comparer.isRunning) this.startVersion = this.version;
     this.judged = evolution.origin;
+    this.noteDelay(null);
     this.initialStateWriter.end();
     this.gate.review();
     if (evolution.pending === null && evolution.hasOtherInitial) this.warnOfInitial();
@@ -317,6 +330,11 @@ export class ReducerMigrator implements Migrator {
         : "Correct it and restart the members, or go back";
     const message = `migration ${version} has changed nothing: ${detail}. ${next}`;
     this.reportFailure(version, reason, message);
+    if (reason === "timedOut")
+      internals.problems.raise("migrationWaits", {
+        change: "migration",
+        condition: "a faster `up`, or a higher requestTimeoutMs",
+      });
     return { reason: message, runs: reason === "timedOut" ? null : lead.runs };
   }
 
@@ -324,6 +342,8 @@ export class ReducerMigrator implements Migrator {
     const { machine, node } = this.parts;
     const message = `${node.metrics.value.nodeId} shows an old \`state\`, because ${messageOf(error)}. Correct it and restart the members, or go back`;
     this.reportFailure(machine.evolution.pending ?? this.newestMigration, "threw", message);
+    this.threwAt = machine.evolution.pending;
+    this.noteDelay(this.parts.comparer.delay);
   }
 
   private reportFailure(version: number, reason: TrialFailure["reason"], message: string): void {

@@ -49,3 +49,36 @@ test("a check that is sent again on a slow network doesn't move on with the rene
   await cluster.clock.advance(20_000);
   expect([cluster.states, cluster.eventsOf("MigrationFailed")]).toEqual([[20, 20, 20], []]);
 });
+
+describe("a comparison", () => {
+  /** Drops those answers of c whose number `isLost` accepts. */
+  async function losing(pages: number, isLost: (answer: number) => boolean) {
+    const comparable = (sum: number, from: unknown = 1) => ({
+      data: sum,
+      ...(from !== pages && { next: Number(from) + 1 }),
+    });
+    const cluster = await RolloutCluster.started({ reducer, initial: 1, comparable });
+    await cluster.lead("a");
+    await cluster.settle();
+    const codec = new MessageCodec();
+    let answers = 0;
+    cluster.network.intercept((from, _to, request) => {
+      if (from !== "c" || request.type !== "forwardRequest" || channelOf(request) !== "comparison") return "deliver";
+      const isAnswer = codec.decode(request.payload.subarray(HEAD_BYTES))?.type === "answer";
+      return isAnswer && isLost((answers += 1)) ? "drop" : "deliver";
+    });
+    return cluster;
+  }
+
+  it("gets through many pages although a member misses some in every pass", async () => {
+    const cluster = await losing(10, (answer) => answer % 4 === 0);
+    expect((await cluster.compareNow("a")).comparison.verdict).toBe("equal");
+  });
+
+  it("is repeated in an idle cluster for a member that has missed it", async () => {
+    const cluster = await losing(1, (answer) => answer === 1);
+    expect((await cluster.compareNow("a")).comparison.unchecked).toHaveProperty("c");
+    await cluster.settle();
+    expect(cluster.comparisonOf("a")?.verdict).toBe("equal");
+  });
+});

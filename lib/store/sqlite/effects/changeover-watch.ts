@@ -1,6 +1,6 @@
-import { distinctUntilChanged, filter, map, startWith, type Subscription, takeWhile } from "rxjs";
+import { distinctUntilChanged, endWith, filter, map, startWith, type Subscription, takeWhile } from "rxjs";
 import { warn } from "../../../base/warning.js";
-import type { LogIndex } from "../../../core/entry.js";
+import type { LogIndex, NodeId } from "../../../core/entry.js";
 import { isRestoredAlone, isRestoredIndex } from "../../../core/restored.js";
 import type { NodeInternals } from "../../../events/internals.js";
 import type { MemberParts } from "../member.js";
@@ -8,6 +8,8 @@ import { obstacleInData } from "./changeover.js";
 
 /** Knows and reports where one member of `openDatabase` stands in the changeover from `openSqlite`. */
 export class ChangeoverWatch {
+  /** The members that did not run `openDatabase` when this member last checked them as the leader. */
+  awaited: readonly NodeId[] = [];
   /** True between the events `ChangeoverDelayed` and `ChangedOver`. */
   private isDelayReported = false;
 
@@ -66,6 +68,12 @@ export class ChangeoverWatch {
       map(() => this.followsRestore),
       distinctUntilChanged(),
     );
+    const conditions = updates.pipe(
+      map(() => this.condition),
+      endWith(null),
+      distinctUntilChanged(),
+    );
+    this.lifetime.add(conditions.subscribe((condition) => this.reportProblem(condition)));
     this.lifetime.add(changes.subscribe(onChange));
     this.lifetime.add(
       reasons.subscribe({
@@ -74,6 +82,20 @@ export class ChangeoverWatch {
         complete: () => this.isDelayReported && machine.logsEffects && this.reportEnd(machine.current.value.index),
       }),
     );
+  }
+
+  /** What the changeover waits for. A follower leaves that to a leader that runs `openDatabase`, which knows more. */
+  private get condition(): string | null {
+    const { comparer, id } = this.parts.host.node;
+    const { leaderId } = this.internals.stream.fold.current;
+    if (this.delay === null || leaderId === null || (leaderId !== id && comparer.delay !== null)) return null;
+    const awaited = leaderId === id ? this.awaited : [leaderId];
+    return awaited.length > 0 ? `${awaited.join(", ")} to run openDatabase` : "the step that `rxraft status` names";
+  }
+
+  private reportProblem(condition: string | null): void {
+    if (condition === null) this.internals.problems.clear("migrationWaits", "changeover");
+    else this.internals.problems.raise("migrationWaits", { change: "changeover", condition });
   }
 
   private get isRestoredAlone(): boolean {

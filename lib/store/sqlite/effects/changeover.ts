@@ -1,6 +1,7 @@
 /** When and how a cluster changes from the rules of `openSqlite` to those of `openDatabase`. */
 import { BASIS_FORMAT } from "../../../base/formats.js";
 import { limitsOf } from "../../../base/limits.js";
+import type { NodeId } from "../../../core/entry.js";
 import type { Lead } from "../../../node/comparison/context.js";
 import type { NodeInternals } from "../../../events/internals.js";
 import { NO_HEAD } from "../../sessions/basis.js";
@@ -15,12 +16,15 @@ const CALL_MS = 3_000;
 
 /** Says why the leader must not log the changeover yet; null if it may. */
 export function obstacleToChangeover(lead: Lead, machine: SqliteMachine): string | null {
-  const awaited = [...new Set([...lead.silent, ...lead.migrations.keys()])].filter(
-    (id) => !lead.loggingEffects.includes(id),
-  );
+  const awaited = awaitedMembers(lead);
   if (awaited.length > 0)
-    return `it waits for ${awaited.sort().join(", ")}; start each of them with openDatabase, or remove a member that is gone for good`;
+    return `it waits for ${awaited.join(", ")}; start each of them with openDatabase, or remove a member that is gone for good`;
   return obstacleInData(lead.comparison, machine);
+}
+
+/** The members that are not known to run `openDatabase`. */
+export function awaitedMembers({ silent, migrations, loggingEffects }: Lead): NodeId[] {
+  return [...new Set([...silent, ...migrations.keys()])].filter((id) => !loggingEffects.includes(id)).sort();
 }
 
 /** Says what prevents the changeover even if no member is missing; null if nothing does. */

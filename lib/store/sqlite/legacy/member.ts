@@ -73,6 +73,7 @@ export class LegacyMember extends Member {
       this.review();
     };
     this.lifetime.add(versions.compared.subscribe(noteDelay));
+    this.watchMigrations();
   }
 
   act(lead: Lead): Promise<Delay | null> {

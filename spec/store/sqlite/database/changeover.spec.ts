@@ -2,6 +2,8 @@ import Database from "better-sqlite3";
 import { filter, firstValueFrom, ReplaySubject } from "rxjs";
 import { DivergedError, ofType, type RaftEvent, StorageError } from "../../../../lib/index.js";
 import { TransactionRefusedError } from "../../../../lib/open/sqlite/index.js";
+import { internalsOf } from "../../../../lib/events/internals.js";
+import { ProblemReporter } from "../../../../lib/events/problems/reporter.js";
 import { Gate } from "../../../../lib/store/reducer/gate.js";
 import { clusters, type Context, lead, PATIENT, until } from "../members.js";
 import { describeWithSqlite } from "../support.js";
@@ -28,9 +30,17 @@ describeWithSqlite("a cluster of openSqlite", () => {
     const [, b] = await members.openAll(PROGRAM);
     const first = await b.dispatch(["add", "0"], { key: "k" });
     const { reporter, delayed, changed } = reported();
+    const raise = jest.spyOn(ProblemReporter.prototype, "raise");
+    const clear = jest.spyOn(ProblemReporter.prototype, "clear");
     const a = await members.database("a", PROGRAM, { reporter });
     await lead(a);
     await delayed("it waits for b, c;");
+    // On this real clock, the problem would be listed only after minutes.
+    expect(raise).toHaveBeenCalledWith("migrationWaits", {
+      change: "changeover",
+      condition: "b, c to run openDatabase",
+    });
+    clear.mockClear();
     const written = ["0"];
     let isWriting = true;
     const write = async () => {
@@ -43,6 +53,9 @@ describeWithSqlite("a cluster of openSqlite", () => {
     expect((await changed()).index).toBeGreaterThan(first.index);
     isWriting = false;
     await writing;
+    const ofA = clear.mock.calls.filter((_, call) => clear.mock.contexts[call] === internalsOf(a.metrics)?.problems);
+    expect(ofA).toContainEqual(["migrationWaits", "changeover"]);
+    for (const spy of [raise, clear]) spy.mockRestore();
 
     await members.wipe("c");
     const c = await members.database("c", { migrations: [NOTES], transactions: {} });

@@ -101,6 +101,17 @@ describeWithSqlite("members with different versions of SQLite", () => {
       return members;
     }
 
+    it("list a long wait as a problem, until the members that it names are upgraded", async () => {
+      await using members = await rollout();
+      await members.advance(600_000);
+      const message = expect.stringContaining("waits for b, c to run the newest better-sqlite3") as unknown;
+      const problem = { code: "migrationWaits", subject: "migration", message };
+      expect(members.member("a").metrics.value.problems).toContainEqual(expect.objectContaining(problem));
+      for (const id of ["b", "c"]) await members.restart(id, { migrations });
+      await members.advance(5_000);
+      expect(members.members.flatMap(({ metrics }) => metrics.value.problems)).toEqual([]);
+    });
+
     it("wait for the last upgrade, stay ready, and name whom they wait for", async () => {
       await using members = await rollout();
       const a = members.member("a");
