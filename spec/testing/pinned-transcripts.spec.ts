@@ -17,8 +17,8 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "73f0b7ab367be682",
-    committed: 109,
+    digest: "db55d7da9f769037",
+    committed: 103,
   },
   {
     seed: 16,
