@@ -42,6 +42,7 @@ export type { Job } from "./store/jobs/job-runner.js";
 export type { JobOptions } from "./store/jobs/job-settings.js";
 export type { JobContext } from "./store/jobs/while-leader.js";
 export type { ActiveLeadership } from "./events/leadership.js";
+export type { PipeContext } from "./store/pipes/delivery.js";
 export type { Pipe, PipeOptions } from "./store/pipes/pipe-transitions.js";
 export type { PipedTransition } from "./store/pipes/piped-transition.js";
 export type { HoldingContext, HoldingOptions } from "./store/jobs/while-holding.js";

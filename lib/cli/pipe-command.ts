@@ -1,6 +1,7 @@
 import { count, list } from "../ops/dashboard/words.js";
 import type { PipeReset } from "../ops/http/pipe-reset.js";
-import { type ClientCommand, print } from "./client-command.js";
+import type { PipeSkip } from "../ops/http/pipe-skip.js";
+import { type ClientCommand, type ClientContext, print } from "./client-command.js";
 import { jsonCall, jsonOf, refusalOf } from "./cluster-client.js";
 import { CliError, EXIT } from "./terminal.js";
 
@@ -11,16 +12,32 @@ export const resetPipeCommand: ClientCommand = {
   options: [],
   examples: [["rxraft reset-pipe webhook", "if a process still runs the pipe, it starts anew"]],
   run: async (context) => {
-    const reply = await context.cluster.anyNode("POST", "/reset-pipe", jsonCall({ name: context.args[0] }));
-    if (reply.status === 404 && refusalOf(reply).code === "no_such_resource")
-      throw new CliError(
-        "the node has no route /reset-pipe: its rxraft is too old for pipes, or the path in --endpoint is wrong",
-      );
-    const reset = jsonOf(reply) as PipeReset;
+    const reset = (await post(context, "/reset-pipe", { name: context.args[0] })) as PipeReset;
     print(context, reset, () => linesOf(reset));
     return EXIT.ok;
   },
 };
+
+export const skipTransitionCommand: ClientCommand = {
+  name: "skip-transition",
+  arguments: "<pipe> <id>",
+  summary: "Let a pipe go on without the one transition at which it is stuck.",
+  options: [],
+  examples: [["rxraft skip-transition webhook 17:1", "`rxraft status` shows the id"]],
+  run: async (context) => {
+    const [name, id] = context.args;
+    const skip = (await post(context, "/skip-transition", { name, id })) as PipeSkip;
+    print(context, skip, () => `The pipe ${JSON.stringify(skip.name)} goes on without the transition ${skip.id}.`);
+    return EXIT.ok;
+  },
+};
+
+async function post({ cluster }: ClientContext, path: string, body: object): Promise<unknown> {
+  const reply = await cluster.anyNode("POST", path, jsonCall(body));
+  if (reply.status === 404 && refusalOf(reply).code === "no_such_resource")
+    throw new CliError(`the node has no route ${path}: its rxraft is too old, or the path in --endpoint is wrong`);
+  return jsonOf(reply);
+}
 
 function linesOf({ name, dropped, runningOn }: PipeReset): string[] {
   const outcome = `the pipe ${JSON.stringify(name)}, and dropped ${count(dropped, "undelivered transition")}.`;

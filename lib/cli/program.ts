@@ -37,7 +37,7 @@ import { queryCommand, stateCommand, transitionsCommand } from "./inspect-comman
 import { delCommand, getCommand, listCommand, putCommand } from "./kv-commands.js";
 import { lockCommand, locksCommand } from "./lock-commands.js";
 import { backupCommand, type RecoverFlags, type RestoreFlags } from "./recovery-commands.js";
-import { resetPipeCommand } from "./pipe-command.js";
+import { resetPipeCommand, skipTransitionCommand } from "./pipe-command.js";
 import { resetScheduleCommand } from "./schedule-command.js";
 import type { ServeFlags } from "./serve.js";
 import { snapshotCommand } from "./snapshot-command.js";
@@ -495,6 +495,7 @@ export const CLIENT_COMMANDS: readonly ClientCommand[] = [
   locksCommand,
   resetScheduleCommand,
   resetPipeCommand,
+  skipTransitionCommand,
   initCommand,
   memberListCommand,
   memberAddCommand,

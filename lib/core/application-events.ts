@@ -224,6 +224,10 @@ export interface PipeStatus {
   readonly ageMs: number;
   /** The transitions that were dropped since its start. */
   readonly missed: number;
+  /** The `id` of the next value that it has to deliver. Missing if there is none. */
+  readonly nextId?: string;
+  /** The consumer's latest error on this member. Missing once the pipe has moved on. */
+  readonly error?: string;
 }
 
 /** A stream of a remote store. */

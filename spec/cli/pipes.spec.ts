@@ -43,7 +43,7 @@ const status = (flags?: ClientFlags) =>
     stores.ids.map((id) => served.url(id)),
     flags,
   );
-const pipeLines = async () => (await status()).notes.filter((line) => /pipe/i.test(line));
+const pipeLines = async () => (await status()).notes.filter((line) => /^\S.*pipe|^pipe/i.test(line));
 
 describe("rxraft status", () => {
   it("says nothing of pipes if there is none", async () => {
@@ -52,20 +52,27 @@ describe("rxraft status", () => {
     expect((await status({ json: true })).out).not.toContain("pipes");
   });
 
-  it("has one line for a pipe, which is a warning from half of the bound", async () => {
+  it("has one line for a pipe, with its consumer's error, and a problem from half of the bound", async () => {
     await startPipe();
     await write(0);
-    expect(await pipeLines()).toEqual(['Pipe "hook": up to date.']);
+    expect(await pipeLines()).toEqual(['Pipe "hook": up to date. Its consumer has failed: the receiver is down']);
     await write(4);
     expect(await pipeLines()).toEqual([
       expect.stringMatching(
-        /^Pipe "hook": 4 transitions behind \(42 % of 4.0 KiB\); the oldest has waited [\d.]+ s\.$/,
+        /^Pipe "hook": 4 transitions behind \(42 % of 4.0 KiB\); the oldest has waited [\d.]+ s\. The next is \d+:1\. Its consumer has failed: the receiver is down$/,
       ),
     ]);
     await write(1);
-    expect(await pipeLines()).toEqual([expect.stringContaining('Warning: the pipe "hook" is 5 transitions behind')]);
+    expect(await pipeLines()).toEqual([
+      expect.stringContaining("5 transitions behind"),
+      expect.stringMatching(/^Warning: .*pipeBehind/),
+    ]);
     await write(7);
-    expect(await pipeLines()).toEqual([expect.stringMatching(/^Warning: .* It has lost 3 transitions/)]);
+    expect(await pipeLines()).toEqual([
+      expect.stringMatching(/It has lost 3 transitions/),
+      expect.stringMatching(/^Critical: .*pipeOverflow/),
+      expect.stringMatching(/^Warning: .*pipeBehind/),
+    ]);
     const { out, notes, code } = await status({ json: true });
     expect([code, notes]).toEqual([0, []]);
     expect(JSON.parse(out)).toMatchObject(
@@ -75,7 +82,7 @@ describe("rxraft status", () => {
 
   it("says what a pipe waits for, and keeps that and its name text", () => {
     expect(pipeNote(waitingPipe("x\n\u202e", "\u001b[31m"), plainStyle)).toBe(
-      'Warning: the pipe "x\\n\\u202e" has not started: \\u001b[31m.',
+      'Pipe "x\\n\\u202e" has not started: \\u001b[31m.',
     );
   });
 });
@@ -161,5 +168,6 @@ describe("rxraft reset-pipe", () => {
     expect(await reset("x".repeat(201))).toMatchObject({ code: 2, error: expect.stringContaining("1 to 200") });
     await served.serve("writer", opsHandler(stores.store("a"), { authorize: () => "write" }));
     expect((await reset("hook", "writer")).error).toContain("access denied (403)");
+    expect((await fixture.run("skip-transition", ["hook", "1:1"], [served.url("writer")])).error).toContain("(403)");
   });
 });

@@ -1,3 +1,80 @@
-import type { Rule } from "./rule.js";
+import { shellWord } from "../../base/printable.js";
+import type { PipeStatus } from "../../core/application-events.js";
+import type { Facts, Finding, Rule } from "./rule.js";
 
-export const PIPE_PROBLEMS = {} satisfies Record<string, Rule>;
+/** These are no `afterMs` or `lastsMs`, because a member counts only the time in which it is up to date. */
+export const PIPE_MS = { failing: 60_000, hanging: 300_000, abandoned: 60_000, afterLoss: 60_000 } as const;
+
+export const PIPE_PROBLEMS = {
+  pipeStuck: {
+    severity: "warning",
+    subject: "pipe",
+    title: "A pipe is stuck",
+    message: 'The pipe "<pipe>" is stuck at the transition <id>, because its consumer fails or hangs.',
+    nextStep:
+      "Repair the receiver; `rxraft status` shows the consumer's error. If only this transition is at fault, run `rxraft skip-transition <name> <id>`.",
+    about:
+      "A pipe with a backlog has delivered nothing for a minute while its consumer fails, or for five minutes without an error. `sinceTime` is the time of the oldest action that waits. It ends when the pipe moves on. See [When a consumer fails](../guides/following-changes.md#when-a-consumer-fails).",
+    warning: "RXRAFT_PIPE_STUCK",
+  },
+  pipeAbandoned: {
+    severity: "warning",
+    subject: "pipe",
+    title: "No member runs a pipe",
+    message: 'No member runs the pipe "<pipe>", so its backlog is not delivered.',
+    nextStep: "Run the pipe under this name again. If it is retired, drop its backlog with `rxraft reset-pipe <name>`.",
+    about:
+      "A pipe has had a backlog and no holder for a minute, usually because it was [renamed or retired](../guides/following-changes.md#add-change-or-retire-a-pipe). It ends when a member runs the pipe, or with a reset.",
+  },
+  pipeOverflow: {
+    severity: "critical",
+    subject: "pipe",
+    title: "A pipe loses transitions",
+    message: 'The pipe "<pipe>" has lost transitions, because its backlog has exceeded its bound.',
+    nextStep: "Repair the receiver or raise maxBacklogBytes. Then bring the receiver up to date from a query.",
+    about:
+      "The cluster has dropped transitions that the pipe had not delivered, and the consumer gets [one value for the gap](../guides/following-changes.md#gaps). It ends once the pipe is no longer behind and has lost nothing for a minute, or with a reset.",
+    warning: "RXRAFT_PIPE_OVERFLOW",
+  },
+  pipeBehind: {
+    severity: "warning",
+    subject: "pipe",
+    title: "A pipe falls behind",
+    message: 'The backlog of the pipe "<pipe>" has reached half of the bound beyond which it loses transitions.',
+    nextStep:
+      "Repair the receiver, or raise maxBatch or maxBacklogBytes. If the pipe is retired, run `rxraft reset-pipe <name>`.",
+    about:
+      "It begins, with the warning `RXRAFT_PIPE_BACKLOG`, when [the backlog](../guides/following-changes.md#the-backlog) takes half of `maxBacklogBytes`. It ends below a quarter.",
+    find: (metrics) =>
+      pipesWhere(metrics, (pipe) =>
+        isBehind(
+          pipe,
+          metrics.problems?.some(({ code, subject }) => code === "pipeBehind" && subject === pipe.name),
+        ),
+      ),
+  },
+  pipeWaits: {
+    severity: "warning",
+    subject: "pipe",
+    title: "A pipe has not started",
+    message: 'The pipe "<pipe>" has not started, and will get no transition from before its start.',
+    nextStep: "Run `rxraft status`, which says what the pipe waits for. During an upgrade, finish the rollout.",
+    about:
+      "The start of [a new pipe](../guides/following-changes.md#add-change-or-retire-a-pipe) has failed, or takes more than a few seconds. Only the members that run the pipe list it. It ends when the pipe starts or is stopped.",
+    find: (metrics) => pipesWhere(metrics, ({ waitsFor }) => waitsFor !== null),
+  },
+} satisfies Record<string, Rule>;
+
+export function isBehind({ backlogBytes, maxBacklogBytes }: PipeStatus, wasBehind = false): boolean {
+  return backlogBytes > 0 && backlogBytes >= maxBacklogBytes / (wasBehind ? 4 : 2);
+}
+
+/** The value `name` is for commands, so it is quoted for a shell if necessary. */
+export function findingOf({ name, nextId = "" }: PipeStatus): Finding {
+  const word = shellWord(name);
+  return { pipe: name, name: name.startsWith("-") ? `-- ${word}` : word, id: nextId };
+}
+
+function pipesWhere({ application }: Facts, isAffected: (pipe: PipeStatus) => boolean): Finding[] | false {
+  return application?.pipes?.some(isAffected) === true && application.pipes.filter(isAffected).map(findingOf);
+}

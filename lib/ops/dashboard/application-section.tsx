@@ -9,7 +9,7 @@ import {
 } from "../../store/coordination/overview.js";
 import { type Application, applicationAt, type PipeOverview, type Scene } from "./application.js";
 import { Sentence, ToneSign } from "./badges.js";
-import { conditionOf, describeFullness, fullnessOf } from "./pipes.js";
+import { describeFullness, fullnessOf } from "./pipes.js";
 import { clock, count, duration, GLOSSARY, list, named } from "./words.js";
 
 const MAX_MATCH = 256;
@@ -124,7 +124,7 @@ function Pipes({ application, match }: { application: Application; match: string
     .filter(({ name, holder }) =>
       [name, holder?.owner].some((text) => text?.toLowerCase().includes(match.toLowerCase())),
     )
-    .sort((a, b) => Number(conditionOf(a) === "healthy") - Number(conditionOf(b) === "healthy"));
+    .sort((a, b) => Number(a.severity === undefined) - Number(b.severity === undefined));
   const shown = pipes.slice(0, MAX_PIPES_SHOWN);
   return (
     <div class={application.sources && application.isStale ? "pipes stale" : "pipes"}>
@@ -138,17 +138,17 @@ function Pipes({ application, match }: { application: Application; match: string
 }
 
 function PipeRow({ pipe }: { pipe: PipeOverview }): VNode {
-  const { name, holder, waitsFor } = pipe;
-  const condition = conditionOf(pipe);
+  const { name, holder, waitsFor, severity, nextId, error } = pipe;
   return (
-    <li data-condition={condition}>
+    <li data-severity={severity}>
       <p class="line">
-        {condition !== "healthy" && <ToneSign tone={condition === "overflowed" ? "error" : "warn"} />}
+        {severity && <ToneSign tone={severity === "critical" ? "error" : "warn"} />}
         <Name text={name} />
         {holder && <Claim role="holds" {...holder} />}
         {holder === null && <span class="muted aside">no holder</span>}
       </p>
       {waitsFor === null ? <Backlog pipe={pipe} /> : <p class="waits-for">Not started: {printable(waitsFor)}</p>}
+      {error !== undefined && <p class="waits-for">{printable(`Failed at ${nextId ?? "?"}: ${error}`)}</p>}
     </li>
   );
 }

@@ -2,9 +2,11 @@ import type { ClaimRow } from "../../store/coordination/mirror.js";
 import type { Sources } from "../../store/coordination/overview.js";
 import { lockOfPipe } from "../../store/coordination/pipes/commands.js";
 import type { PipeStatus, TableSizes } from "../../core/application-events.js";
-import type { NodeId, RaftMetrics } from "../../index.js";
+import { ruleOf } from "../../events/problems/rules.js";
+import type { NodeId, Problem, RaftMetrics } from "../../index.js";
 import type { ClusterView } from "./cluster.js";
 import type { Moment } from "./facts.js";
+import { healthOf } from "./health.js";
 import type { History } from "./history.js";
 import { pipesAmong } from "./pipes.js";
 
@@ -19,6 +21,8 @@ export interface Scene {
 export interface PipeOverview extends PipeStatus {
   /** Null if nobody holds the pipe's lock; undefined if the page doesn't know the locks. */
   readonly holder: ClaimRow | null | undefined;
+  /** That of its most urgent problem. */
+  readonly severity: Problem["severity"] | undefined;
 }
 
 /** The locks, schedules, pipes and clients of the whole cluster at one moment. */
@@ -61,12 +65,14 @@ export function applicationAt({ history, moment, cluster, metrics }: Scene): App
     if (failure === null) unknown.push(node);
     else failures.set(failure, [...(failures.get(failure) ?? []), node]);
   }
+  const problems = healthOf(cluster, metrics).problems.filter((each) => ruleOf(each)?.subject === "pipe");
   return {
     sources: newest && { tables: newest.mirror, mirrors, members },
     version: JSON.stringify([members, known.map(({ node, version, isHeard }) => [node, version, isHeard])]),
     sizes: newest && metrics.get(newest.node)?.application,
     pipes: pipes.map((pipe) => ({
       ...pipe,
+      severity: problems.find(({ subject }) => subject === pipe.name)?.severity,
       holder: newest && (newest.mirror.locks.get(lockOfPipe(pipe.name))?.[0] ?? null),
     })),
     isStale: heard.length === 0,

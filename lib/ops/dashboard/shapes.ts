@@ -112,6 +112,8 @@ const pipe = fields({
   maxBacklogBytes: number,
   ageMs: number,
   missed: number,
+  nextId: optional(text),
+  error: optional(text),
 });
 const problems = listOf(
   fields({ code: text, severity: text, subject: text, sinceTime: isTime, message: text, nextStep: text }),

@@ -28,6 +28,7 @@ import {
 } from "./json-body.js";
 import { configurationReport, FORWARD_HEADER, httpOf, leaderReport, membersReport } from "./member-report.js";
 import { resetPipe } from "./pipe-reset.js";
+import { isTransitionId, type PipeSkip, skipTransition } from "./pipe-skip.js";
 import { resetSchedule } from "./schedule-reset.js";
 import { shrinkDatabase } from "./shrink.js";
 
@@ -117,6 +118,16 @@ export const ADMIN_ROUTES: Routes = {
     POST: command(async (body, exchange, service) => {
       const { name } = checked(body, { name: pipeName }, "name is missing") as { name: string };
       exchange.json(await resetPipe(name, service, exchange.gone));
+    }),
+  },
+  "/skip-transition": {
+    help: 'POST: {"name":"webhook","id":"17:1"} lets that pipe go on without the transition at which it is stuck',
+    POST: command(async (body, exchange, service) => {
+      const { name, id } = checked(body, { name: pipeName, id: transitionId }) as Partial<PipeSkip>;
+      if (name === undefined || id === undefined)
+        throw new HttpProblem(400, "bad_request", `${name === undefined ? "name" : "id"} is missing`);
+      await skipTransition({ name, id }, service, exchange.gone);
+      exchange.json({ name, id });
     }),
   },
   "/step-down": {
@@ -336,6 +347,7 @@ const scheduleName = allow("the name of a schedule", isScheduleName);
 const pipeName = allow(`the name of a pipe, of 1 to ${MAX_PIPE_NAME} characters`, (value) =>
   isName(value, MAX_PIPE_NAME),
 );
+const transitionId = allow("the id of a transition, such as 17:1", isTransitionId);
 const finite = allow("a number", (value) => typeof value === "number");
 const logIndex = allow("the index of a configuration", (value) => Number.isSafeInteger(value) && Number(value) >= 0);
 const address = allow("host:port", (value) => typeof value === "string" && addressFault(value) === null);

@@ -5,7 +5,7 @@ import { lockOfPipe } from "../../store/coordination/pipes/commands.js";
 import type { PipeService } from "../../store/coordination/pipes/pipe-service.js";
 import { catchUp } from "./catch-up.js";
 import { HttpProblem } from "./exchange.js";
-import type { OpsService } from "./handler.js";
+import type { OpsService, ServedNode } from "./handler.js";
 
 /** The answer of `POST /reset-pipe`. */
 export interface PipeReset {
@@ -18,8 +18,7 @@ export interface PipeReset {
 
 /** Removes a pipe with its backlog. @throws {HttpProblem} 404 or 503, and then it has logged nothing. */
 export async function resetPipe(name: string, { node, limits }: OpsService, signal: CallSignal): Promise<PipeReset> {
-  const pipes = coordinationServiceOf(node.metrics)?.pipes;
-  if (!pipes) throw noPipe(name, "only the stores of openReplicated and openDatabase have pipes");
+  const pipes = pipesOf(node, name);
   const { clock } = pipes.coordination;
   const deadline = clock.now() + limits.callTimeoutMs;
   // A member that lags may not know the pipe yet, or still know one that is gone.
@@ -40,6 +39,13 @@ function runnersOf(name: string, { coordination, names }: PipeService, ownId: st
   return [...new Set(names.has(name) ? [ownId, ...owners] : owners)].sort();
 }
 
-function noPipe(name: string, hint: string): HttpProblem {
+/** @throws {HttpProblem} 404 if the node can have no pipe. */
+export function pipesOf(node: ServedNode, name: string): PipeService {
+  const pipes = coordinationServiceOf(node.metrics)?.pipes;
+  if (!pipes) throw noPipe(name, "only the stores of openReplicated and openDatabase have pipes");
+  return pipes;
+}
+
+export function noPipe(name: string, hint: string): HttpProblem {
   return new HttpProblem(404, "no_pipe", `the cluster has no pipe ${JSON.stringify(name)}; ${hint}`);
 }

@@ -1,6 +1,8 @@
 import { firstValueFrom, takeUntil } from "rxjs";
+import { Interruption } from "../../base/call.js";
 import { DivergedError, LockLostError, StorageFullError } from "../../base/errors.js";
-import { unlessAborted } from "../../base/waits.js";
+import { systemClock } from "../../base/ports.js";
+import { pause, unlessAborted } from "../../base/waits.js";
 import { aborted } from "../../events/operators.js";
 import { isOutvoted } from "../../events/verdict.js";
 import type { HeldLock, Lock } from "../coordination/lock.js";
@@ -10,19 +12,27 @@ import type { Cursor } from "../coordination/pipes/journal.js";
 import { ENTRY_MS, type PipeService } from "../coordination/pipes/pipe-service.js";
 import { isBefore, type Row } from "../coordination/pipes/rows.js";
 import { retryUntil } from "../coordination/retrying.js";
+import { errorTextOf, isAbort } from "../jobs/run-report.js";
 import type { HoldingContext } from "../jobs/while-holding.js";
+import { BatchSizer } from "./batch-sizer.js";
 import { whenConsumed } from "./consumption.js";
 import { CursorSaver } from "./cursor-saver.js";
 import { type Break, type Decoding, type PipedTransition, pipedTransitionOf } from "./piped-transition.js";
 import { pageAfter, progressAfter } from "./reader.js";
 import type { PipeSettings } from "./start.js";
 
+/** The second argument of a pipe's consumer. */
+export interface PipeContext extends HoldingContext {
+  /** 1 at first, and one more whenever this process repeats the batch or its first part. Each process counts for itself. */
+  readonly attempt: number;
+}
+
 interface DeliveryParts extends PipeSettings, Decoding {
   readonly pipes: PipeService;
   readonly locker: Pick<Locker, "requestTimeoutMs" | "surroundings">;
   readonly started: Promise<unknown>;
   readonly maxBatch: number;
-  readonly consume: (batch: readonly PipedTransition[], context: HoldingContext) => unknown;
+  readonly consume: (batch: readonly PipedTransition[], context: PipeContext) => unknown;
 }
 
 type OwnLock = Lock & Pick<HeldLock, "proof">;
@@ -31,6 +41,8 @@ type OwnLock = Lock & Pick<HeldLock, "proof">;
 interface Tenure {
   readonly lock: OwnLock;
   readonly saver: CursorSaver;
+  /** Aborts when an operator gives up the running call, which may ignore its signal and never end. */
+  readonly abandoned: Interruption;
   /** Ahead of the logged cursor. Null until the pipe has been opened under this lock. */
   progress: Progress | null;
   /** The runs that have failed in a row. */
@@ -41,6 +53,8 @@ interface Tenure {
 const FAILURES_OF_A_HOLDER = 3;
 /** A consumer that never waits gives way to the event loop after this time. */
 const SLICE_MS = 10;
+/** A stop gives a running batch this long before it aborts the signal. */
+const DRAIN_MS = 1_000;
 
 /** The job of a pipe. A run delivers until a batch fails, and the next run begins with that batch. */
 export class Delivery {
@@ -48,33 +62,56 @@ export class Delivery {
   failures = 0;
   private tenure: Tenure | null = null;
   private yieldsAt = 0;
+  private readonly sizer: BatchSizer;
+  /** The signal of the consumer, while that is at work. */
+  private consuming: AbortSignal | null = null;
+  /** Null until a stop waits for the consumer. Aborts at the end of that wait. */
+  private drained: Interruption | null = null;
 
-  constructor(private readonly parts: DeliveryParts) {}
+  constructor(private readonly parts: DeliveryParts) {
+    this.sizer = new BatchSizer(parts.maxBatch);
+  }
 
   async run(context: HoldingContext): Promise<void> {
-    const { pipes, name, maxBatch, started } = this.parts;
-    const { journal } = pipes;
-    const { signal } = context;
     const previous = this.tenure?.progress ?? null;
     const tenure = this.tenureOf(context.lock as OwnLock);
-    await unlessAborted(started, signal);
+    await unlessAborted(this.parts.started, context.signal);
+    const work = this.deliverAll(tenure, context, previous);
     try {
-      while (tenure.lock.held && !signal.aborted) {
-        const saved = journal.cursorOf(name);
-        if (tenure.progress === null || tenure.progress.startIndex !== saved?.startIndex) {
-          await this.open(tenure, signal, previous);
-          continue;
-        }
-        // With a very slow clock, this process may not know that yet. It would take the delivered rows for a gap.
-        if (isBefore(tenure.progress, saved)) throw new LockLostError(tenure.lock.name, "another holder has gone on");
-        this.requireTrusted();
-        const page = pageAfter(tenure.progress, journal, maxBatch);
-        if (page.length > 0) await this.deliver(page, tenure, context);
-        else await this.whenChanged(signal);
-      }
+      await unlessAborted(work, tenure.abandoned);
+    } catch (error) {
+      if (!tenure.abandoned.aborted) throw error;
+      work.catch((late: unknown) => isAbort(late, context.signal) || this.parts.report(late));
     } finally {
       await tenure.saver.flush();
     }
+  }
+
+  /** Lets a running batch finish, and begins no other. Null if there is none to wait for. */
+  drain(): Promise<void> | null {
+    const { consuming } = this;
+    if (consuming === null || consuming.aborted) return null;
+    const drained = (this.drained = new Interruption());
+    const clocks = [this.parts.pipes.coordination.clock, systemClock]; // the clock of a test may stand still
+    return Promise.race(clocks.map((clock) => pause(DRAIN_MS, clock, drained, consuming))).then(() => this.endDrain());
+  }
+
+  /**
+   * An operator has skipped a value, or is about to and needs the batch split. If that outdates the current batch, the
+   * lock passes on, which aborts the signal and also ends a pause between two attempts.
+   */
+  async intervene(isSkip: boolean): Promise<void> {
+    const { tenure, sizer } = this;
+    const { journal } = this.parts.pipes;
+    const saved = journal.cursorOf(this.parts.name);
+    if (saved === undefined) return;
+    sizer.split(saved, isSkip ? 0 : journal.end.count - saved.count);
+    await tenure?.saver.flush();
+    if (!tenure?.progress) return;
+    const mustSplit = !isSkip && (sizer.unfinished?.size ?? 0) > 1;
+    if (!mustSplit && !isBefore(tenure.progress, saved)) return;
+    void tenure.lock.release();
+    tenure.abandoned.abort(new Error("an operator has given up the batch"));
   }
 
   /** Call it after each failed run. Returns the number of failures in a row. */
@@ -84,12 +121,35 @@ export class Delivery {
     return (this.failures += 1);
   }
 
+  private async deliverAll(tenure: Tenure, context: HoldingContext, previous: Progress | null): Promise<void> {
+    const { pipes, name, maxBatch } = this.parts;
+    const { journal } = pipes;
+    const { signal } = context;
+    while (tenure.lock.held && !signal.aborted) {
+      const saved = journal.cursorOf(name);
+      if (tenure.progress === null || tenure.progress.startIndex !== saved?.startIndex) {
+        await this.open(tenure, signal, previous);
+        continue;
+      }
+      // With a very slow clock, this process may not know that yet. It would take the delivered rows for a gap.
+      if (isBefore(tenure.progress, saved)) throw new LockLostError(tenure.lock.name, "another holder has gone on");
+      this.requireTrusted();
+      const page = pageAfter(tenure.progress, journal, maxBatch);
+      if (page.length > 0 && this.drained === null) await this.deliver(page, tenure, context);
+      else await this.whenChanged(signal);
+    }
+  }
+
+  private endDrain(): void {
+    this.drained?.abort(new Error("the stop waits no longer"));
+  }
+
   private tenureOf(lock: OwnLock): Tenure {
     if (this.tenure?.lock === lock) return this.tenure;
     const { pipes, name, report } = this.parts;
     const save = (progress: Progress): Promise<void> => pipes.save({ name, lock: lock.proof(), ...progress });
     const saver = new CursorSaver(save, pipes.coordination.clock, lock, report);
-    return (this.tenure = { lock, saver, progress: null, failures: 0 });
+    return (this.tenure = { lock, saver, abandoned: new Interruption(), progress: null, failures: 0 });
   }
 
   /**
@@ -127,22 +187,41 @@ export class Delivery {
     const { consume, maxBatch, name } = parts;
     const { journal } = parts.pipes;
     const { clock } = parts.pipes.coordination;
+    const { signal } = context;
     let at = 0;
     do {
-      const items = page.slice(at, (at += maxBatch));
-      const batch = items.map((item) => pipedTransitionOf(item, parts));
-      await whenConsumed(consume(batch, context), context.signal);
+      const { after, size, attempt } = this.sizer.begin(tenure.progress as Progress, page.length - at);
+      const items = page.slice(at, (at += size));
+      this.consuming = signal;
+      try {
+        const batch = items.map((item) => pipedTransitionOf(item, parts));
+        await whenConsumed(consume(batch, { attempt, ...context }), signal);
+      } catch (error) {
+        if (!signal.aborted && this.drained === null)
+          parts.pipes.noteFailure(name, { after, error: errorTextOf(error) });
+        throw error;
+      } finally {
+        this.endCall(signal);
+      }
       // A consumer may have returned early because of the signal.
-      if (context.signal.aborted) return;
-      tenure.progress = items.reduce(progressAfter, tenure.progress as Progress);
+      if (signal.aborted) return;
+      this.sizer.succeed();
+      tenure.progress = items.reduce(progressAfter, after);
       tenure.saver.note(tenure.progress);
       tenure.failures = this.failures = 0;
-    } while (at + maxBatch <= page.length && clock.now() < this.yieldsAt);
+    } while (at + maxBatch <= page.length && this.drained === null && clock.now() < this.yieldsAt);
     // Otherwise a small journal would drop what is delivered but not saved, and the members would count that as missed.
     if (journal.end.bytes - (journal.cursorOf(name)?.bytes ?? 0) > journal.maxBytes / 4) tenure.saver.hurry();
     if (clock.now() < this.yieldsAt) return;
     await new Promise<void>((resolve) => clock.yield(resolve));
     this.yieldsAt = clock.now() + SLICE_MS;
+  }
+
+  /** An abandoned call may end during a later one. */
+  private endCall(signal: AbortSignal): void {
+    if (this.consuming !== signal) return;
+    this.consuming = null;
+    this.endDrain();
   }
 
   private async whenChanged(signal: AbortSignal): Promise<void> {

@@ -1,4 +1,4 @@
-import type { Observable } from "rxjs";
+import { filter, type Observable } from "rxjs";
 import { Interruption, listen } from "../../base/call.js";
 import { checked, whole } from "../../base/check.js";
 import { ConfigError, type ConfigProblem, StoppedError } from "../../base/errors.js";
@@ -8,10 +8,10 @@ import { isName } from "../coordination/fields.js";
 import { BACKLOG_BYTES, lockOfPipe, MAX_PIPE_NAME } from "../coordination/pipes/commands.js";
 import type { PipeService } from "../coordination/pipes/pipe-service.js";
 import { type Job, JobRunner } from "../jobs/job-runner.js";
-import { HOLDING_OPTIONS, type HoldingContext, type HoldingOptions, underLock } from "../jobs/while-holding.js";
+import { HOLDING_OPTIONS, type HoldingOptions, underLock } from "../jobs/while-holding.js";
 import type { ReplicatedStore } from "../store.js";
 import type { Transition } from "../transitions.js";
-import { Delivery } from "./delivery.js";
+import { Delivery, type PipeContext } from "./delivery.js";
 import type { PipedTransition } from "./piped-transition.js";
 import { keepStarted } from "./start.js";
 
@@ -32,6 +32,8 @@ export interface Pipe extends Job {
    * the pipe or its store stops first.
    */
   readonly started: Promise<LogIndex>;
+  /** Like `Job.stop`, but a running batch gets up to 1 s before its signal aborts. If it succeeds by then, it is saved. */
+  stop(): Promise<void>;
 }
 
 const OPTIONS = {
@@ -46,6 +48,7 @@ const OPTIONS = {
  *
  * A batch is done when the promise or Observable of `consume` completes. After an error, the batch comes again, with
  * the pauses of `whileHolding`. A success resets the pause, and the third error in a row passes the lock on.
+ * Repeated errors halve the batch, and successes restore its size.
  *
  * The first call raises the cluster to format 5 of rxraft, as soon as every member has that.
  *
@@ -59,7 +62,7 @@ const OPTIONS = {
 export function pipeTransitions<A, Results = unknown>(
   store: { readonly transitions: Observable<Transition<unknown, A>>; readonly "~results"?: Results },
   name: string,
-  consume: (batch: readonly PipedTransition<A, Results>[], context: HoldingContext) => unknown,
+  consume: (batch: readonly PipedTransition<A, Results>[], context: PipeContext) => unknown,
   options: PipeOptions = {},
 ): Pipe {
   const pipes = pipeServiceOf(store);
@@ -68,13 +71,18 @@ export function pipeTransitions<A, Results = unknown>(
   const job = underLock(locker, lockOfPipe(name), { ...given, clock: options.clock });
   const settings = { ...job.settings, name, maxBytes: given.maxBacklogBytes };
 
+  const interventions = pipes.journal.interventions
+    .pipe(filter((each) => each.name === name))
+    .subscribe(({ isSkip }) => void delivery.intervene(isSkip).catch(settings.report));
   const stopped = new Interruption();
   const end = (): void => {
     if (stopped.aborted) return;
     stopped.abort(new StoppedError("stopped", `the pipe ${JSON.stringify(name)} has stopped before its start`));
     stopListening();
+    interventions.unsubscribe();
     pipes.names.delete(name);
     pipes.noteUnstarted(name, null);
+    pipes.noteFailure(name, null);
   };
   const stopListening = listen(locker.stopped, end);
   pipes.names.add(name);
@@ -99,10 +107,11 @@ export function pipeTransitions<A, Results = unknown>(
     { ...settings, streak: delivery },
     job.reporting,
   );
+  let stopping: Promise<void> | undefined;
   return {
     started,
     stop() {
-      const stopping = runner.stop();
+      stopping ??= delivery.drain()?.then(() => runner.stop()) ?? runner.stop();
       end();
       return stopping;
     },

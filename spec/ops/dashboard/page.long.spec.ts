@@ -33,9 +33,9 @@ describeInBrowser("the page", (openTab) => {
     ];
     cluster.emit("a", "PipesMeasured", { pipes });
     await open(page, cluster.lines);
-    await sees(page, "[data-condition=overflowed]", "9 transitions behind · oldest 9 s · 3 lost");
-    await sees(page, "[data-condition=behind]", "50 % of 4.0 KiB");
-    await sees(page, "[data-condition=waiting]", "Not started: c is too old");
+    await sees(page, "[data-severity=warning]", "9 transitions behind · oldest 9 s · 3 lost");
+    await sees(page, "[data-severity=warning]", "50 % of 4.0 KiB");
+    await sees(page, "[data-severity=warning]", "Not started: c is too old");
     expect(await page.locator(".pipes .name").allTextContents()).toEqual(["full", "half", "new", "<img src=x>\\u202e"]);
   });
 

@@ -56,8 +56,8 @@ describeKinds("the backlog of a pipe", (kind) => {
     }
     expect(warned).toEqual([0, 1, 1, 2, 2, 2]);
     expect([warnings[0], warnings[3]]).toEqual([
-      expect.stringMatching(/BACKLOG: the pipe "hook"/),
-      expect.stringMatching(/OVERFLOW: the pipe "hook"/),
+      expect.stringMatching(/BACKLOG: The backlog of the pipe "hook"/),
+      expect.stringMatching(/OVERFLOW: The pipe "hook"/),
     ]);
     expect(pipesOf(cluster.member("b"))).toMatchObject([
       { backlog: 15, missed: 15 },

@@ -14,6 +14,7 @@ import { DISK_STEPS, DiskSteps, mountSmallDisks } from "./disk-steps.js";
 import { DRIVER_STEPS, DriverSteps, EARLIER_SQLITE, installDriver } from "./driver-steps.js";
 import { MISTAKE_STEPS, MistakeSteps } from "./mistake-steps.js";
 import { Patience } from "./patience.js";
+import { skipStuckValue } from "./pipe-steps.js";
 import { REDUCER_STEPS, ReducerSteps } from "./reducer-steps.js";
 import type { StateKind } from "./releases.js";
 import { Service } from "./service.js";
@@ -45,6 +46,10 @@ describeWith("HAProxy", "the life of a service", () => {
   describeWithSqlite("with a database", () => {
     it("loses nothing to mistakes with directories, on SQLite", () => makeMistakes("SQLite"));
     it("loses nothing and keeps every feature working, on SQLite", () => live("SQLite"));
+    it("loses only the skipped value when its webhook is stuck", async () => {
+      const parts = await begin("SQLite", (service) => (service.release = 1));
+      await takeSteps({ skipStuckValue: () => skipStuckValue(...parts) }, ["skipStuckValue"], parts);
+    });
 
     needing(
       "the right to mount a tmpfs",

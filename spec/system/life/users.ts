@@ -39,7 +39,7 @@ export class Users {
   private constructor(
     private readonly service: Service,
     private readonly patience: Patience,
-    private readonly webhook: Webhook,
+    readonly webhook: Webhook,
     private readonly page: Page,
     private readonly lock: Lock,
   ) {
@@ -134,7 +134,7 @@ export class Users {
   async #checkWebhook(settled: readonly Order[], receipts: readonly Order[]): Promise<void> {
     const { patience, webhook } = this;
     const payments = receipts.filter(({ status }) => status === "paid").map(keyOf);
-    const keys = [...settled.map(keyOf), ...payments];
+    const keys = [...settled.map(keyOf), ...payments].filter((key) => !webhook.rejects(key));
     await patience.until(() => expect(keys.filter((key) => !webhook.arrivals.has(key))).toEqual([]));
     expect(webhook.arrivalsOf(payments)).toEqual(payments);
   }

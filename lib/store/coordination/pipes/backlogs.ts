@@ -2,58 +2,63 @@
 import { exhaustMap, filter, map, type Observable, repeat, type Subscription, takeWhile, tap } from "rxjs";
 import { RaftError } from "../../../base/errors.js";
 import { after } from "../../../base/waits.js";
-import type { Warn } from "../../../base/warning.js";
 import type { PipeStatus } from "../../../core/application-events.js";
-import { warnerOf } from "../../../events/warnings.js";
-import { describeBytes, some } from "../../../events/words.js";
-import type { Cursor, Journal } from "./journal.js";
+import type { Cursor } from "./journal.js";
+import { PipeProblems } from "./pipe-problems.js";
 import type { PipeService } from "./pipe-service.js";
+import { isBefore } from "./rows.js";
 
 const MEASURE_MS = 1_000;
 const NO_BACKLOG = { backlog: 0, backlogBytes: 0, maxBacklogBytes: 0, ageMs: 0, missed: 0 } as const;
 
-/** Measures a second after a change, and then every second until no pipe has a backlog. */
+/** Measures a second after a change, and then every second until no pipe has a backlog or a recent loss. */
 export function watchBacklogs(service: PipeService, changes: Observable<void>): Subscription {
   const { coordination, internals, journal, unstarted } = service;
-  const warnings = new BacklogWarnings(warnerOf(coordination.node.metrics));
+  const problems = new PipeProblems(service);
   let reported: readonly PipeStatus[] = [];
   const measurements = after(MEASURE_MS, coordination.clock).pipe(
     repeat(),
     map(() => measure(service)),
     filter((pipes) => pipes !== null),
-    takeWhile((pipes) => pipes.some(({ backlog }) => backlog > 0), true),
+    tap((pipes) => problems.review(pipes)),
+    takeWhile((pipes) => problems.hasRecentLoss || pipes.some(({ backlog }) => backlog > 0), true),
   );
   return changes
     .pipe(
       filter(() => journal.hasPipes || unstarted.size > 0 || reported.length > 0),
-      tap(() => internals.stream.fold.current.runningState === "running" && warnings.meet(journal)),
+      tap(() => internals.stream.fold.current.runningState === "running" && problems.meet()),
       exhaustMap(() => measurements),
       filter((pipes) => JSON.stringify(pipes) !== JSON.stringify(reported)),
     )
     .subscribe((pipes) => {
       reported = pipes;
       internals.stream.outbox.report({ type: "PipesMeasured", pipes });
-      warnings.review(pipes, journal);
     });
 }
 
 /** Null while the journal can't be read. */
-function measure({ coordination, internals, isInStep, journal, unstarted }: PipeService): PipeStatus[] | null {
+function measure(service: PipeService): PipeStatus[] | null {
+  const { internals, isInStep, journal, unstarted } = service;
   if (internals.stream.fold.current.runningState !== "running" || !isInStep()) return null;
   const waiting = [...unstarted]
     .filter(([name, { waitsFor }]) => waitsFor !== null && journal.cursorOf(name) === undefined)
     .map(([name, { waitsFor }]) => ({ name, startIndex: null, waitsFor, ...NO_BACKLOG }));
   try {
-    return [...journal.cursors.map((cursor) => statusOf(cursor, journal, coordination.clock.wallTime())), ...waiting];
+    return [...journal.cursors.map((cursor) => statusOf(cursor, service)), ...waiting];
   } catch (error) {
     if (error instanceof RaftError) return null; // if the trouble lasts, the database or the pipe's job reports it
     throw error;
   }
 }
 
-export function statusOf(cursor: Cursor, journal: Journal, wallTime: number): PipeStatus {
+export function statusOf(cursor: Cursor, { journal, coordination, failures }: PipeService): PipeStatus {
+  const wallTime = coordination.clock.wallTime();
   const { start, end } = journal;
-  const oldest = journal.rowsAfter(cursor).find(({ time }) => time > 0);
+  const rows = journal.rowsAfter(cursor);
+  const oldest = rows.find(({ time }) => time > 0);
+  // The values for the start and for an overflow have no rows.
+  const next = [{ index: cursor.startIndex, nth: 1 }, start].find((each) => isBefore(cursor, each)) ?? rows[0];
+  const failure = failures.get(cursor.name);
   return {
     name: cursor.name,
     startIndex: cursor.startIndex,
@@ -63,50 +68,7 @@ export function statusOf(cursor: Cursor, journal: Journal, wallTime: number): Pi
     maxBacklogBytes: journal.maxBytes,
     ageMs: Math.max(0, Math.round(wallTime - (oldest?.time ?? wallTime))),
     missed: cursor.missed + Math.max(0, start.count - cursor.count),
+    ...(next && { nextId: `${next.index}:${next.nth}` }),
+    ...(failure && !isBefore(failure.after, cursor) && { error: failure.error }),
   };
-}
-
-/** What has been said of a pipe since its backlog was last below a quarter of the bound. */
-interface Said {
-  readonly level: "nothing" | "half" | "overflow";
-  readonly missed: number;
-}
-
-/** Warns once at half of the bound, and once when transitions are dropped. */
-class BacklogWarnings {
-  /** By `startIndex`. */
-  private said = new Map<number | null, Said>();
-
-  constructor(private readonly warn: Warn) {}
-
-  /** The gaps that a consumer has got before this member has first seen its pipe are no news. */
-  meet({ cursors }: Journal): void {
-    for (const { startIndex, missed } of cursors)
-      if (!this.said.has(startIndex)) this.said.set(startIndex, { level: "nothing", missed });
-  }
-
-  review(pipes: readonly PipeStatus[], journal: Journal): void {
-    this.meet(journal);
-    const before = this.said;
-    this.said = new Map();
-    for (const pipe of pipes) {
-      const said = before.get(pipe.startIndex);
-      if (said !== undefined) this.said.set(pipe.startIndex, { level: this.warnOf(pipe, said), missed: pipe.missed });
-    }
-  }
-
-  private warnOf({ name, backlog, backlogBytes, maxBacklogBytes, missed }: PipeStatus, said: Said): Said["level"] {
-    const [pipe, bound] = [`the pipe ${JSON.stringify(name)}`, describeBytes(maxBacklogBytes)];
-    const advice = "Check its receiver, raise maxBacklogBytes, or if the pipe is retired, run rxraft reset-pipe";
-    if (missed > said.missed) {
-      const problem = `${pipe} has lost ${some(missed, "transition")} so far, because its backlog has exceeded ${bound}`;
-      if (said.level !== "overflow") this.warn("RXRAFT_PIPE_OVERFLOW", `${problem}. ${advice}`);
-      return "overflow";
-    }
-    if (backlogBytes < maxBacklogBytes / 4) return "nothing";
-    if (backlogBytes < maxBacklogBytes / 2 || said.level !== "nothing") return said.level;
-    const problem = `${pipe} is ${some(backlog, "transition")} behind, which take ${describeBytes(backlogBytes)}; beyond ${bound}, it loses the oldest`;
-    this.warn("RXRAFT_PIPE_BACKLOG", `${problem}. ${advice}`);
-    return "half";
-  }
 }

@@ -52,6 +52,8 @@ const ZERO: Offset = { index: 0, nth: 0, count: 0, bytes: 0 };
 export class Journal {
   /** Emits after each batch that may have changed the journal, and after a restore. */
   readonly changes = new Subject<void>();
+  /** Emits an operator's `save`, which has no lock, in the middle of its batch. It skips a value, or moves nothing. */
+  readonly interventions = new Subject<{ readonly name: string; readonly isSkip: boolean }>();
   // The arrays are replaced and never changed, so that a view needs no copy.
   cursors: readonly Cursor[] = [];
   start = ZERO;
@@ -100,6 +102,8 @@ export class Journal {
     this.cursors = next === undefined ? others : [...others, next].sort((a, b) => a.startIndex - b.startIndex);
     this.dropUnneeded();
     this.adaptBound();
+    if (step.step === "save" && step.lock === undefined)
+      this.interventions.next({ name: step.name, isSkip: next !== old });
   }
 
   /** Call it once the store shows the state after the batch. */

@@ -9,6 +9,7 @@ import type { Attempt } from "../coordinator.js";
 import { statusOf, watchBacklogs } from "./backlogs.js";
 import { MAX_PIPES, type PipeCommand, type PipeStep } from "./commands.js";
 import type { Cursor, Journal } from "./journal.js";
+import type { Position } from "./rows.js";
 
 /** What pipes need of the machine of a store. */
 export interface Journaling {
@@ -30,6 +31,12 @@ export interface Unstarted {
   readonly hasFailed: boolean;
 }
 
+/** The latest batch of a pipe that has failed in this process. */
+interface Failure {
+  readonly after: Position;
+  readonly error: string;
+}
+
 /** The time limit of one attempt. */
 export const ENTRY_MS = 3_000;
 
@@ -40,7 +47,9 @@ export class PipeService {
   readonly names = new Set<string>();
   readonly unstarted = new Map<string, Unstarted>();
   readonly unstartedChanges = new Subject<void>();
+  readonly failures = new Map<string, Failure>();
   readonly internals: Required<NodeInternals>;
+  private readonly failureChanges = new Subject<void>();
 
   /** @param isInStep false while the machine applies or restores. */
   constructor(
@@ -50,7 +59,9 @@ export class PipeService {
   ) {
     this.journal = machine.journal;
     this.internals = internalsOf(coordination.node.metrics) as Required<NodeInternals>;
-    coordination.lifetime.add(watchBacklogs(this, merge(this.journal.changes, this.unstartedChanges)));
+    coordination.lifetime.add(
+      watchBacklogs(this, merge(this.journal.changes, this.unstartedChanges, this.failureChanges)),
+    );
   }
 
   /** True while a pipe is one entry away from its start. This member's actions then wait, so that it misses none. */
@@ -71,6 +82,13 @@ export class PipeService {
     this.unstartedChanges.next();
   }
 
+  /** @param failure null once this process no longer runs the pipe. */
+  noteFailure(name: string, failure: Failure | null): void {
+    if (failure === null) this.failures.delete(name);
+    else this.failures.set(name, failure);
+    this.failureChanges.next();
+  }
+
   /** Resolves with the pipe's cursor; undefined if it was reset at once. Throws like `propose`. */
   async open(step: Omit<PipeStep & { step: "open" }, "step">, attempt: Attempt): Promise<Cursor | undefined> {
     const { journal } = this;
@@ -81,15 +99,18 @@ export class PipeService {
     return journal.cursorOf(step.name);
   }
 
-  save(step: Omit<PipeStep & { step: "save" }, "step">): Promise<void> {
-    return this.propose({ step: "save", ...step }, { timeoutMs: ENTRY_MS, signal: undefined });
+  save(
+    step: Omit<PipeStep & { step: "save" }, "step">,
+    attempt: Attempt = { timeoutMs: ENTRY_MS, signal: undefined },
+  ): Promise<void> {
+    return this.propose({ step: "save", ...step }, attempt);
   }
 
   /** Removes a pipe with its backlog. Resolves with its last status, or with null if this member knows no such pipe. */
   async reset(name: string, attempt: Attempt): Promise<PipeStatus | null> {
     const cursor = this.journal.cursorOf(name);
     if (cursor === undefined) return null;
-    const status = statusOf(cursor, this.journal, this.coordination.clock.wallTime());
+    const status = statusOf(cursor, this);
     await this.propose({ step: "reset", name }, attempt);
     return status;
   }

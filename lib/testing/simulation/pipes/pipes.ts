@@ -35,8 +35,8 @@ interface PlannedPipe {
   readonly invariants: PipeInvariants;
 }
 
-/** A full journal, and a start that a fault delays, are process warnings. */
-export const PIPE_WARNINGS = /RXRAFT_PIPE_(WAITS|BACKLOG|OVERFLOW)/;
+/** A full journal, and a start or a delivery that a fault delays, are process warnings. */
+export const PIPE_WARNINGS = /RXRAFT_PIPE_(WAITS|BACKLOG|OVERFLOW|STUCK)/;
 const SMALL_BOUNDS = [BACKLOG_BYTES.min, BACKLOG_BYTES.min, 4 * BACKLOG_BYTES.min];
 /** No run has this many bytes of transitions. */
 const LARGE_BOUNDS = [4 << 20, BACKLOG_BYTES.default];
