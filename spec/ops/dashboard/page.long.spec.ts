@@ -1,4 +1,5 @@
 import type { Page } from "playwright-core";
+import { problemOf } from "../../../lib/events/problems/rules.js";
 import { bundlePage, describeInBrowser } from "../../support/browser.js";
 import { pipeStatus, waitingPipe } from "../../support/pipe-status.js";
 import { FAILOVER, ScriptedCluster } from "./scripted-cluster.js";
@@ -28,13 +29,16 @@ describeInBrowser("the page", (openTab) => {
     const pipes = [
       pipeStatus("<img src=x>\u202e"),
       pipeStatus("full", { backlog: 9, backlogBytes: 4096, ageMs: 9000, missed: 3 }),
-      pipeStatus("half", { backlog: 5, backlogBytes: 2048, ageMs: 5000 }),
+      pipeStatus("half", { backlog: 5, backlogBytes: 2048, ageMs: 5000, nextId: "7:1", error: "<b>550" }),
       waitingPipe("new"),
     ];
     cluster.emit("a", "PipesMeasured", { pipes });
+    const problems = [problemOf("pipeOverflow", "a", { pipe: "full" }, 1)];
+    cluster.emit("a", "ProblemsReported", { code: "pipeOverflow", problems });
     await open(page, cluster.lines);
-    await sees(page, "[data-severity=warning]", "9 transitions behind · oldest 9 s · 3 lost");
+    await sees(page, "[data-severity=critical]", "9 transitions behind · oldest 9 s · 3 lost");
     await sees(page, "[data-severity=warning]", "50 % of 4.0 KiB");
+    await sees(page, "[data-severity=warning]", "Failed at 7:1: <b>550");
     await sees(page, "[data-severity=warning]", "Not started: c is too old");
     expect(await page.locator(".pipes .name").allTextContents()).toEqual(["full", "half", "new", "<img src=x>\\u202e"]);
   });

@@ -50,7 +50,7 @@ export class PipeProblems {
 
   review(pipes: readonly PipeStatus[]): void {
     const { journal, internals } = this.service;
-    const isRemoved = internals.stream.fold.current.isRemoved === true;
+    const { isRemoved } = internals.stream.fold.current;
     for (const [name, { startIndex }] of this.watched)
       if (isRemoved || journal.cursorOf(name)?.startIndex !== startIndex) this.forget(name);
     if (isRemoved) return;
