@@ -1,3 +1,4 @@
+import { type Ancestry, isAncestry } from "./ancestry.js";
 import { type Incarnation, isValidId, type LogIndex, type NodeId } from "./entry.js";
 
 /** A server's address, and its optional settings in the configuration. */
@@ -59,6 +60,11 @@ export interface ClusterIdentity {
   readonly moves?: number;
   /** Set by a recovery or a restore. */
   readonly lockWait?: LockWait;
+  /**
+   * Set by a recovery or a restore. Releases up to 0.4.0 ignore it.
+   * @internal
+   */
+  readonly ancestry?: Ancestry;
 }
 
 /**
@@ -163,6 +169,7 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
         ? {}
         : { history: identity.history, incarnations: sortedEntries(identity.incarnations), moves: identity.moves }),
       lockWait: lockWait && [lockWait.afterIndex, lockWait.ms, lockWait.isChosen],
+      ancestry: identity?.ancestry,
       versions: versions && { machine: versions.machine, format: versions.format },
     }),
   );
@@ -213,7 +220,8 @@ function decodeVersions(value: unknown): Versions {
   return { machine: value.machine, format: value.format };
 }
 
-function decodeIdentity({ history, incarnations: rows, moves, lockWait }: Record<string, unknown>): ClusterIdentity {
+function decodeIdentity(fields: Record<string, unknown>): ClusterIdentity {
+  const { history, incarnations: rows, moves, lockWait, ancestry } = fields;
   if (!isIncarnation(history) || !Array.isArray(rows)) throw new Error("configuration entry has an invalid identity");
   const incarnations: Record<NodeId, Incarnation> = {};
   for (const row of rows as unknown[]) {
@@ -221,7 +229,13 @@ function decodeIdentity({ history, incarnations: rows, moves, lockWait }: Record
       throw new Error("configuration entry has an invalid incarnation");
     incarnations[row[0]] = row[1];
   }
-  const identity = { history, incarnations, ...(lockWait !== undefined && { lockWait: decodeLockWait(lockWait) }) };
+  if (ancestry !== undefined && !isAncestry(ancestry)) throw new Error("configuration entry has an invalid ancestry");
+  const identity = {
+    history,
+    incarnations,
+    ...(ancestry && { ancestry }),
+    ...(lockWait !== undefined && { lockWait: decodeLockWait(lockWait) }),
+  };
   if (moves === undefined) return identity;
   if (!Number.isSafeInteger(moves)) throw new Error("configuration entry has an invalid number of moves");
   return { ...identity, moves: moves as number };

@@ -57,11 +57,11 @@ interface Standing {
 }
 
 /** @throws {HttpProblem} unless the pipe has still to deliver the value. */
-function standingOf(skip: PipeSkip, { journal }: PipeService): Standing {
+function standingOf(skip: PipeSkip, { journal, identity }: PipeService): Standing {
   const cursor = journal.cursorOf(skip.name);
   if (cursor === undefined) throw noPipe(skip.name, "rxraft status lists the pipes that have started");
   const target = positionOf(skip);
-  const page = pageAfter(cursor, journal, 1);
+  const page = pageAfter(cursor, journal, 1, identity);
   const [next] = page;
   if (!isBefore(cursor, target)) throw refusal(409, "already_passed", `is already past ${skip.id}`, skip, next);
   const candidates = [...page, ...journal.rowsAfter({ index: target.index, nth: target.nth - 1 })];

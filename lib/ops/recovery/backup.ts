@@ -8,7 +8,9 @@ import { nodeOf, type NodeOrStore } from "../../base/check.js";
 import { messageOf, OutdatedError, StorageError, TimeoutError } from "../../base/errors.js";
 import { type CallSignal, type ExportedSnapshot, systemClock } from "../../base/ports.js";
 import { decodeText } from "../../base/text.js";
+import { type Ancestry, ancestryAfter, isAncestry } from "../../core/ancestry.js";
 import { isValidId, type LogId } from "../../core/entry.js";
+import { hashOf } from "../../core/identity.js";
 import { versionsOf } from "../../core/versions.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { syncDirectory } from "../../node/storage/file/directory.js";
@@ -18,7 +20,7 @@ import { clusterIdOf, reportBackup } from "./backup-report.js";
 /*
  * A backup is one file:
  *
- *   header    one line of JSON: format, version, the fields of BackupInfo, agreedFormat unless it is 0, and clusterId
+ *   header    one line of JSON: format, version, the fields of BackupInfo, agreedFormat unless it is 0, clusterId, ancestry
  *   state     the snapshot of the state machine
  *   checksum  SHA-256 of header and state
  */
@@ -44,6 +46,8 @@ interface Header {
   readonly agreedFormat: number;
   /** Null in an imported database, and in a backup of a release up to 0.3.0. */
   readonly clusterId: string | null;
+  /** Ends with the history of the backup itself. If the file names none, as up to 0.4.0, its time stands in. */
+  readonly ancestry: Ancestry;
 }
 
 /**
@@ -101,7 +105,9 @@ export async function* encodeBackup(
   const info: BackupInfo = { last: meta.last, takenAt: new Date().toISOString(), bytes: meta.bytes };
   const agreedFormat = versionsOf(meta.configuration).format;
   const fields = { format: FORMAT, version: VERSION, ...info, ...(agreedFormat > 0 && { agreedFormat }), clusterId };
-  let header = Buffer.from(`${JSON.stringify(fields)}\n`);
+  const { identity } = meta.configuration;
+  const ancestry = identity && ancestryAfter(identity, meta.last.index);
+  let header = Buffer.from(`${JSON.stringify({ ...fields, ancestry })}\n`);
   const hash = createHash("sha256").update(header);
   // Yield the header together with the first chunk, not before the loop. If the consumer stops at a `yield` inside the
   // loop, `for await` closes `chunks`. If it stopped at a `yield` before the loop, `chunks` would stay open.
@@ -257,9 +263,9 @@ export async function openBackup(
   });
   const header = start.subarray(0, start.indexOf("\n") + 1);
   refuseIfRewritten(file, start, header);
-  const { info, agreedFormat, clusterId } = parseHeader(file, header.toString());
+  const { info, ...others } = parseHeader(file, header.toString());
   for await (const _ of readState(file, header, info.bytes)) signal?.throwIfAborted();
-  return { info, agreedFormat, clusterId, state: () => readState(file, header, info.bytes) };
+  return { info, ...others, state: () => readState(file, header, info.bytes) };
 }
 
 async function readStart(file: string): Promise<Buffer> {
@@ -285,6 +291,7 @@ function parseHeader(file: string, line: string): Header {
     readonly version?: unknown;
     readonly agreedFormat?: unknown;
     readonly clusterId?: unknown;
+    readonly ancestry?: unknown;
   };
   try {
     header = JSON.parse(line) as typeof header;
@@ -307,7 +314,9 @@ function parseHeader(file: string, line: string): Header {
     typeof takenAt !== "string"
   )
     throw damaged(file);
-  return { info: { last: { index: last.index, term: last.term }, takenAt, bytes }, agreedFormat, clusterId };
+  const { ancestry = [[hashOf(takenAt), last.index]] } = header;
+  if (!isAncestry(ancestry)) throw damaged(file);
+  return { info: { last: { index: last.index, term: last.term }, takenAt, bytes }, agreedFormat, clusterId, ancestry };
 }
 
 async function* readState(file: string, header: Buffer, bytes: number): AsyncGenerator<Uint8Array> {

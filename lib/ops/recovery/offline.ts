@@ -8,6 +8,7 @@ import type { ExportedSnapshot, IdentifiedState, RecoveredState, Storage, Storag
 import { printable } from "../../base/printable.js";
 import { findSnapshotDamage } from "../../base/snapshot-damage.js";
 import { holdsEntry } from "../../base/stored-commit.js";
+import { type Ancestry, ancestryAfter } from "../../core/ancestry.js";
 import {
   type Configuration,
   decodeConfiguration,
@@ -154,7 +155,9 @@ export async function recoverLostMajority(dataDir: string, options: NewHistoryOp
     ];
     if (!(await confirm(statement.join("\n")))) return false;
     const start = historyStart({ index: state.lastLog.index + 1, term: state.hardState.term }, Date.now());
-    const configuration = newHistory(old, id, state.incarnation, { ...locks.wait, afterIndex: state.lastLog.index });
+    const afterIndex = state.lastLog.index;
+    const ancestry = old.identity === undefined ? [] : ancestryAfter(old.identity, afterIndex);
+    const configuration = newHistory(old, id, state.incarnation, { ...locks.wait, afterIndex }, ancestry);
     const marker = jumpMarker(state.lastLog.index + 1, configuration, start);
     await prepareReplacement(dataDir, start.term, (folder) =>
       withStorage(folder, identity, async (copy) => {
@@ -264,7 +267,7 @@ export async function restoreBackup(file: string, options: RestoreOptions): Prom
     throw new ConfigError([{ option: "clusterId", value: clusterId, allowed: "1–64 of A–Z a–z 0–9 . _ -" }]);
   const owner = await readIdentity(join(dataDir, IDENTITY_FILE));
   if (owner !== null) await withStorage(dataDir, owner, async (_, state) => requireEmpty(dataDir, state));
-  const { info, agreedFormat, clusterId: savedId, state: chunks } = await openBackup(file);
+  const { info, agreedFormat, clusterId: savedId, ancestry, state: chunks } = await openBackup(file);
   const tables = await tablesInSnapshot(chunks());
   // Agreeing on the format anew would need every member. An older backup shows it only by its data.
   const versions = { machine: 0, format: Math.min(FORMAT, Math.max(agreedFormat, tables.format)) };
@@ -283,7 +286,13 @@ export async function restoreBackup(file: string, options: RestoreOptions): Prom
   await withStorage(dataDir, { clusterId, nodeId: id }, async (storage, state) => {
     requireEmpty(dataDir, state); // the node may have run while `confirm` waited
     const members = { ...NO_CONFIGURATION, voters: [id, ...others], nodes, versions };
-    const configuration = newHistory(members, id, state.incarnation, { ...locks.wait, afterIndex: last.index });
+    const configuration = newHistory(
+      members,
+      id,
+      state.incarnation,
+      { ...locks.wait, afterIndex: last.index },
+      ancestry,
+    );
     const start = historyStart({ index: last.index, term: Math.max(last.term, state.hardState.term) }, Date.now());
     await setTerm(storage, state, start.term);
     await storage.saveSnapshot({ last: start, configuration, configurationIndex: start.index }, chunks(), {
@@ -312,7 +321,13 @@ function requireEmpty(dataDir: string, { lastLog }: RecoveredState): void {
  * Builds the first configuration of the recovered cluster, with a new identity. `id` is the only voter. The other
  * former voters are learners until they catch up. The agreed versions stay, because the data may need them.
  */
-function newHistory(old: Configuration, id: NodeId, incarnation: Incarnation, lockWait: LockWait): Configuration {
+function newHistory(
+  old: Configuration,
+  id: NodeId,
+  incarnation: Incarnation,
+  lockWait: LockWait,
+  ancestry: Ancestry,
+): Configuration {
   const learners = membersOf(old).filter((member) => member !== id);
   const nodes = { ...old.nodes };
   for (const [member, info] of Object.entries(nodes))
@@ -320,6 +335,7 @@ function newHistory(old: Configuration, id: NodeId, incarnation: Incarnation, lo
   const identity = {
     history: randomIncarnation(),
     incarnations: { [id]: incarnation },
+    ancestry,
     ...(lockWait.ms > 0 && { lockWait }),
   };
   return withVersions({ voters: [id], votersOutgoing: [], learners, nodes, identity }, versionsOf(old));

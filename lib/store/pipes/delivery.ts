@@ -134,7 +134,7 @@ export class Delivery {
       // With a very slow clock, this process may not know that yet. It would take the delivered rows for a gap.
       if (isBefore(tenure.progress, saved)) throw new LockLostError(tenure.lock.name, "another holder has gone on");
       this.requireTrusted();
-      const page = pageAfter(tenure.progress, journal, maxBatch);
+      const page = pageAfter(tenure.progress, journal, maxBatch, pipes.identity);
       if (page.length > 0 && this.drained === null) await this.deliver(page, tenure, context);
       else await this.whenChanged(signal);
     }

@@ -56,13 +56,16 @@ const OPTIONS = {
  * @throws {ConfigError} if an argument is wrong.
  * @example
  * pipeTransitions(store, 'audit', async (batch, { signal }) => {
- *   for (const { id, action } of batch) await post(url, action, { key: id, signal });
+ *   for (const { key, action } of batch) await post(url, action, { key, signal });
  * });
  */
 export function pipeTransitions<A, Results = unknown>(
   store: { readonly transitions: Observable<Transition<unknown, A>>; readonly "~results"?: Results },
   name: string,
-  consume: (batch: readonly PipedTransition<A, Results>[], context: PipeContext) => unknown,
+  consume: (
+    batch: readonly (PipedTransition<A, Results> & { readonly key: string })[],
+    context: PipeContext,
+  ) => unknown,
   options: PipeOptions = {},
 ): Pipe {
   const pipes = pipeServiceOf(store);

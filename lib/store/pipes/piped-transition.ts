@@ -1,5 +1,8 @@
+import { digestOf } from "../../base/codec/digest.js";
 import { msgpackCodec } from "../../base/codec/index.js";
 import type { Codec } from "../../base/ports.js";
+import { historyAt } from "../../core/ancestry.js";
+import type { ClusterIdentity } from "../../core/configuration.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { Position, Row } from "../coordination/pipes/rows.js";
 import { attribute, type Draft, idOf } from "../transitions.js";
@@ -9,8 +12,13 @@ import { attribute, type Draft, idOf } from "../transitions.js";
  * type of an action. With `openDatabase`, `Results` has the type of each transaction's result, by its name.
  */
 export type PipedTransition<A = unknown, Results = unknown> = {
-  /** The same in every attempt and on every member. No other transition ever has it, not even after a restore. */
+  /** The same in every attempt and on every member. Other clusters have the same ids, so send `key` to a receiver. */
   readonly id: string;
+  /**
+   * An idempotency key, which no value of another pipe or cluster has. It is the same in every attempt and on every
+   * member, also after a restore. A pipe always sets it.
+   */
+  readonly key?: string;
   readonly index: LogIndex;
   /** These three are as in a `Transition`. */
   readonly timer?: string;
@@ -65,26 +73,42 @@ export interface Decoding {
   readonly isDatabase: boolean;
 }
 
+interface Source extends Decoding {
+  /** The name of the pipe. */
+  readonly name: string;
+  readonly pipes: { readonly identity: ClusterIdentity };
+}
+
 const plainCodec = msgpackCodec<unknown>();
 
 /** Each call makes a new copy, so a consumer may change what it gets. @throws what the application's codec throws. */
-export function pipedTransitionOf(item: Row | Break, decoding: Decoding): PipedTransition {
+export function pipedTransitionOf(item: Row | Break, source: Source): PipedTransition {
   const { index, origin } = item;
   const id = idOf(index, item.nth);
-  if (origin === "overflow") return { id, index, origin: "snapshot", reason: origin, missed: item.missed };
-  if (origin === "start" || origin === "restored") return { id, index, origin: "snapshot", reason: origin };
-  if (origin === "migration") return { id, index, origin };
-  const transition: Draft<never, unknown> & { transaction?: unknown } = { id, index, origin };
+  const key = `${digestForKey(item, source)}-${index}-${item.nth}`;
+  if (origin === "overflow") return { id, key, index, origin: "snapshot", reason: origin, missed: item.missed };
+  if (origin === "start" || origin === "restored") return { id, key, index, origin: "snapshot", reason: origin };
+  if (origin === "migration") return { id, key, index, origin };
+  const transition: Draft<never, unknown> & { key: string; transaction?: unknown } = { id, key, index, origin };
   const bytes = item.action as Uint8Array;
-  const isPlainSql = decoding.isDatabase && bytes.length === 0;
+  const isPlainSql = source.isDatabase && bytes.length === 0;
   if (!isPlainSql)
     transition.action =
-      item.hasCustomCodec === true ? decoding.actionCodec.decode(bytes.slice()) : plainCodec.decode(bytes);
+      item.hasCustomCodec === true ? source.actionCodec.decode(bytes.slice()) : plainCodec.decode(bytes);
   const value = item.value && plainCodec.decode(item.value);
   attribute(transition, item.user, item.hasNow === true ? item.time : 0);
-  if (decoding.isDatabase && !isPlainSql) transition.transaction = (transition.action as readonly unknown[])[0];
+  if (source.isDatabase && !isPlainSql) transition.transaction = (transition.action as readonly unknown[])[0];
   if (item.timer !== undefined) transition.timer = item.timer;
   if (item.refusal !== undefined) transition.refusal = item.refusal;
   if (value !== undefined) transition.value = value;
   return transition as PipedTransition;
+}
+
+/**
+ * Receivers store the keys, so this must never change. The origin tells an overflow from its last transition. The time
+ * tells clusters apart whose history is not random: copies of a directory, and storages without an incarnation.
+ */
+function digestForKey(item: Row | Break, { name, pipes }: Source): string {
+  const detail = item.origin === "overflow" ? item.missed : item.origin === "start" ? 0 : item.time;
+  return digestOf([historyAt(pipes.identity, item.index), name, item.origin === "overflow", detail]).text;
 }

@@ -1,3 +1,5 @@
+import type { ClusterIdentity } from "../../core/configuration.js";
+import { isRestoredIndex } from "../../core/restored.js";
 import type { Progress } from "../coordination/pipes/commands.js";
 import { countOf, type Journal } from "../coordination/pipes/journal.js";
 import { isBefore, type Position, type Row, sizeOf } from "../coordination/pipes/rows.js";
@@ -7,13 +9,18 @@ import type { Break } from "./piped-transition.js";
 const PAGE_BYTES = 4 << 20;
 
 /** What a pipe must deliver next: at least `wanted` values, if the journal has so many and they fit on a page. */
-export function pageAfter(progress: Progress, journal: Journal, wanted: number): (Row | Break)[] {
+export function pageAfter(
+  progress: Progress,
+  journal: Journal,
+  wanted: number,
+  identity: ClusterIdentity,
+): (Row | Break)[] {
   const { start } = journal;
   const page: (Row | Break)[] = [];
   const first: Break = { index: progress.startIndex, nth: 1, origin: "start" };
   if (isBefore(progress, first)) page.push(first);
   if (isBefore(progress, start))
-    page.push({
+    page.push(...droppedRestore(progress, start, identity), {
       index: start.index,
       nth: start.nth,
       origin: "overflow",
@@ -27,6 +34,27 @@ export function pageAfter(progress: Progress, journal: Journal, wanted: number):
     after = rows.at(-1) as Row;
   }
   return page;
+}
+
+/**
+ * A row `restored` in place of those that an overflow has dropped. It comes just before the overflow, at a position of
+ * the new history that no transition has. So a saved cursor says whether it is still owed.
+ */
+function droppedRestore(
+  progress: Position,
+  lastDropped: Position,
+  { ancestry = [], lockWait }: ClusterIdentity,
+): Row[] {
+  const endsWithRestore = lastDropped.nth === 0;
+  const row: Row = { index: lastDropped.index - Number(endsWithRestore), nth: 0, origin: "restored", time: 0 };
+  const isInGap = (lastIndex: number): boolean => progress.index <= lastIndex && lastIndex < lastDropped.index;
+  const isDropped =
+    endsWithRestore ||
+    ancestry.some(([, lastIndex]) => isInGap(lastIndex)) ||
+    // A restore by 0.4.0 has left only these traces.
+    (lockWait !== undefined && isInGap(lockWait.afterIndex)) ||
+    isRestoredIndex(progress.index) !== isRestoredIndex(lastDropped.index);
+  return isDropped && isBefore(progress, row) ? [row] : [];
 }
 
 export function progressAfter({ startIndex, count, missed }: Progress, item: Row | Break): Progress {

@@ -35,6 +35,8 @@ export class PipeInvariants {
   readonly #ends = new Set([0]);
   /** Where the next batch of each holder must begin, by its fencing token. */
   readonly #next = new Map<number, number>();
+  /** The key of each delivered value but an overflow, by id. */
+  readonly #keys = new Map<string, string | undefined>();
   /** The first place that no finished batch has covered. */
   #reached = 0;
 
@@ -83,6 +85,7 @@ export class PipeInvariants {
       const last = this.#placeOf(value);
       const first = last + 1 - (value.missed ?? 1);
       if (value.reason === "overflow") this.#isPossibleGap(value, first, token);
+      else this.#keepsKey(value);
       this.#follows(value, first, end);
       if (end === undefined) this.#next.set(token, first);
       end = last + 1;
@@ -97,7 +100,7 @@ export class PipeInvariants {
   }
 
   /** For a gap, the place of its last transition. */
-  #placeOf(value: PipedTransition): number {
+  #placeOf({ key: _, ...value }: PipedTransition): number {
     const { id, reason, missed } = value;
     const place = this.#owed.findLastIndex((each) => each.id === id);
     const owed = this.#owed[place];
@@ -109,6 +112,12 @@ export class PipeInvariants {
         `${this.terms.name} delivers ${textOf(value)}; since its start, the log has ${textOf(owed ?? "no such id")}`,
     );
     return place;
+  }
+
+  #keepsKey({ id, key }: PipedTransition): void {
+    const earlier = this.#keys.get(id) ?? key;
+    must(key === earlier, "a repeat has the same key", () => `${id} has the keys ${textOf([earlier, key])}`);
+    this.#keys.set(id, key);
   }
 
   #isPossibleGap(gap: PipedTransition & { readonly missed: number }, first: number, token: number): void {

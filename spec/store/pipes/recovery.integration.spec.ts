@@ -1,7 +1,7 @@
 import { limitsOf } from "../../../lib/base/limits.js";
 import { internalsOf } from "../../../lib/events/internals.js";
 import { openReplicated, systemClock } from "../../../lib/index.js";
-import { restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
+import { recoverLostMajority, restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
 import { long } from "../../support/long.js";
 import { catchWarnings } from "../../support/warnings.js";
 import { clusters, dropLog, type Members, PATIENT, until } from "../sqlite/members.js";
@@ -59,6 +59,70 @@ describeKinds("on files, a pipe", (kind) => {
       "(restored)",
       "new 2",
     ]);
+  });
+
+  const keysOf = ({ values, all }: Receiver, text: string) =>
+    values.filter((_, at) => all[at] === text).map(({ key }) => key);
+
+  async function startAndStop(member: Member, options = {}) {
+    await add(member, "before the pipe");
+    const pipe = new Receiver().pipe(member, options);
+    await pipe.started.then(() => pipe.stop());
+  }
+
+  it("keeps the keys of a backlog through restores and a recovery, and gives each new history its own", async () => {
+    const [members, receiver] = [await cluster("a"), new Receiver()];
+    const { id, peers, dataDir } = members.nodeOf("a");
+    const deliver = async (member: Member) => {
+      receiver.pipe(member);
+      await Promise.all([arrival(receiver, "new"), add(member, "new")]);
+      await members.wipe("a");
+    };
+    const restore = async (name: string) => {
+      await restoreBackup(`${dataDir}.${name}`, { id, peers, dataDir, lockWaitMs: 0 });
+      return open(members, "a");
+    };
+    const original = await open(members, "a");
+    await startAndStop(original);
+    await add(original, "old");
+    await saveBackup(original, `${dataDir}.first`);
+    await deliver(original);
+    await deliver(await restore("first"));
+    await saveBackup(await restore("first"), `${dataDir}.second`);
+    await members.wipe("a");
+    await restore("second");
+    await members.stop("a");
+    await recoverLostMajority(dataDir, { lockWaitMs: 0 });
+    await deliver(await open(members, "a"));
+
+    const [key] = keysOf(receiver, "old");
+    expect(keysOf(receiver, "old")).toEqual([key, key, key]);
+    expect(new Set(keysOf(receiver, "new")).size).toBe(3);
+  });
+
+  it("announces each restore that an overflow has dropped", async () => {
+    using _ = catchWarnings(/RXRAFT_PIPE_(BACKLOG|OVERFLOW)/);
+    const [members, options] = [await cluster("a"), { maxBacklogBytes: 4096 }];
+    const { id, peers, dataDir } = members.nodeOf("a");
+    let member = await open(members, "a");
+    await startAndStop(member, options);
+    for (const isRestored of [true, false, true]) {
+      if (isRestored) {
+        await saveBackup(member, `${dataDir}.backup`);
+        await members.wipe("a");
+        await restoreBackup(`${dataDir}.backup`, { id, peers, dataDir, lockWaitMs: 0 });
+        member = await open(members, "a");
+      }
+      await add(member, ...numbers(3, 5_000), "last");
+      const receiver = new Receiver();
+      const pipe = receiver.pipe(member, options);
+      await arrival(receiver, "last");
+      await until(member, ({ application }) => application?.pipes?.[0]?.backlog === 0);
+      await pipe.stop();
+      const gaps = isRestored ? ["(restored)", "(overflow)"] : ["(overflow)"];
+      expect(receiver.distinct.filter((text) => text !== "(start)")).toEqual([...gaps, "last"]);
+      expect(receiver.values.at(-2)?.missed).toBe(3);
+    }
   });
 
   long(it)("waits for a late founder of its cluster without a warning", async () => {

@@ -3,6 +3,8 @@ import { ConfigError, LockLostError, OverloadedError } from "../../../base/error
 import { fieldsOf } from "../../../base/fields.js";
 import { PIPE_FORMAT } from "../../../base/formats.js";
 import type { PipeStatus } from "../../../core/application-events.js";
+import type { ClusterIdentity } from "../../../core/configuration.js";
+import { invariant } from "../../../core/invariant.js";
 import { internalsOf, type NodeInternals } from "../../../events/internals.js";
 import type { CoordinationService } from "../coordination-service.js";
 import type { Attempt } from "../coordinator.js";
@@ -69,6 +71,13 @@ export class PipeService {
     if (this.unstarted.size === 0 || this.coordination.agreedFormat < PIPE_FORMAT || this.obstacle !== null)
       return false;
     return [...this.unstarted.values()].some(({ hasFailed }) => !hasFailed);
+  }
+
+  /** Only for a member that has applied an entry. */
+  get identity(): ClusterIdentity {
+    const { identity } = this.internals.stream.fold.current.membership.effective;
+    invariant(identity !== undefined, () => "a pipe runs on a node that is in no cluster");
+    return identity;
   }
 
   get obstacle(): string | null {
