@@ -15,7 +15,7 @@ export const delivering = pipeTransitions(db, "webhook", async (batch) => {
   }
 });
 
-/** A crash may repeat a call, so the receiver gets a key to recognise it. */
+/** A crash may repeat a call. The order has a UUID, which makes an idempotency key; without one, send the `key` of the pipe. */
 async function callWebhook(order: Order): Promise<void> {
   const url = process.env.WEBHOOK_URL;
   if (url === undefined) return console.log(`order ${order.id} is ${order.status}`);

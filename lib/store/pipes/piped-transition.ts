@@ -105,7 +105,7 @@ export function pipedTransitionOf(item: Row | Break, source: Source): PipedTrans
 }
 
 /**
- * Receivers store the keys, so this must never change. The origin tells an overflow from its last transition. The time
+ * Receivers store the keys, so this must never change. An overflow must differ from its last transition. The time
  * tells clusters apart whose history is not random: copies of a directory, and storages without an incarnation.
  */
 function digestForKey(item: Row | Break, { name, pipes }: Source): string {

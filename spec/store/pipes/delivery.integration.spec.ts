@@ -26,7 +26,7 @@ describeKinds("a pipe", (kind) => {
     await client.stop();
     await cluster.advance(7_000);
 
-    const [start, ...values] = receiver.values;
+    const [start, ...values] = receiver.values.map(({ key: _, ...others }) => others);
     expect(start).toStrictEqual({ id: `${startIndex}:1`, index: startIndex, origin: "snapshot", reason: "start" });
     expect(values[0]).toMatchObject({ id: `${index}:1`, user: "ann", action: ["add", "tea"] });
     expect(values.map(({ origin }) => origin).join(" ")).toBe("dispatch dispatch dispatch dispatch will timer timer");

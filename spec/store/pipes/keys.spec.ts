@@ -26,7 +26,7 @@ it("a key stays the same in later releases, and an overflow has another than its
   const source = { name: "hook", pipes: { identity }, actionCodec: msgpackCodec(), isDatabase: false };
   const last = pipedTransitionOf({ index: 9, nth: 1, origin: "migration", time: 3 }, source);
   const gap = pipedTransitionOf({ index: 9, nth: 1, origin: "overflow", missed: 3 }, source);
-  expect([last.key, gap.key]).toEqual(["PIN"]);
+  expect([last.key, gap.key]).toEqual(["8119ae16dd7984f4-9-1", "a2eca270e1892360-9-1"]);
 });
 
 it.each([

@@ -1,7 +1,10 @@
+import { filter, firstValueFrom } from "rxjs";
 import { limitsOf } from "../../../lib/base/limits.js";
 import { internalsOf } from "../../../lib/events/internals.js";
 import { openReplicated, systemClock } from "../../../lib/index.js";
 import { recoverLostMajority, restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
+import { coordinationServiceOf } from "../../../lib/store/coordination/coordination-service.js";
+import { defined } from "../../support/defined.js";
 import { long } from "../../support/long.js";
 import { catchWarnings } from "../../support/warnings.js";
 import { clusters, dropLog, type Members, PATIENT, until } from "../sqlite/members.js";
@@ -117,7 +120,8 @@ describeKinds("on files, a pipe", (kind) => {
       const receiver = new Receiver();
       const pipe = receiver.pipe(member, options);
       await arrival(receiver, "last");
-      await until(member, ({ application }) => application?.pipes?.[0]?.backlog === 0);
+      const { journal } = defined(coordinationServiceOf(member.metrics)?.pipes);
+      await firstValueFrom(journal.changes.pipe(filter(() => journal.cursorOf("hook")?.count === journal.end.count)));
       await pipe.stop();
       const gaps = isRestored ? ["(restored)", "(overflow)"] : ["(overflow)"];
       expect(receiver.distinct.filter((text) => text !== "(start)")).toEqual([...gaps, "last"]);

@@ -62,8 +62,8 @@ describeWithSqlite("plain SQL in a cluster", () => {
         ),
       ),
     ).toStrictEqual([
-      { ...WHEN, user: "ann" },
-      { ...WHEN, user: "ann", refusal: "a statement of the batch has failed" },
+      { ...WHEN, key: expect.any(String), user: "ann" },
+      { ...WHEN, key: expect.any(String), user: "ann", refusal: "a statement of the batch has failed" },
     ]);
     expect(cluster.warnings).toEqual([]);
   });
