@@ -21,6 +21,10 @@ export function finalStateOf(storage: Storage): Storage["finalStateSlot"] {
   return hasMethod(slot, "serves") && slot?.serves(storage) === true ? slot : undefined;
 }
 
+export function peersSlotOf({ peersSlot }: Pick<Storage, "peersSlot">): Storage["peersSlot"] {
+  return hasMethod(peersSlot, "savePeers") ? peersSlot : undefined;
+}
+
 export function lossWatchOf({ lossWatch }: Pick<Storage, "lossWatch">): LossWatch | undefined {
   return hasMethod(lossWatch, "watchForLoss") ? lossWatch : undefined;
 }

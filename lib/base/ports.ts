@@ -320,6 +320,15 @@ export interface Storage {
   /** @internal */
   readonly finalStateSlot?: FinalStateSlot;
 
+  /**
+   * Keeps the baseline of the option `peers` (`node/engine/peer-edits.ts`).
+   * @internal
+   */
+  readonly peersSlot?: {
+    readPeers(): Promise<ReadonlyMap<NodeId, string> | null>;
+    savePeers(addresses: ReadonlyMap<NodeId, string>): Promise<void>;
+  };
+
   /** @internal */
   readonly lossWatch?: LossWatch;
 

@@ -125,6 +125,17 @@ export const CLUSTER_PROBLEMS = {
       (effective.voters.includes(nodeId) || effective.nodes[nodeId]?.autoPromote === true),
     costsVote: true,
   },
+  peersDiffer: {
+    severity: "warning",
+    subject: "member",
+    title: "An edit of peers has no effect",
+    message: "The option `peers` of <node> <difference>. Editing `peers` doesn't change the members.",
+    nextStep: "Run `<command>`, or do the same with changeMembership(). Otherwise undo the edit, and restart <node>.",
+    about:
+      "Somebody has added, dropped or moved a member in `peers`, but not [in the cluster](../operations/membership.md). It is listed once the node has caught up with a leader, and lasts until the edit is applied or undone. A list that is merely out of date is no problem.",
+    afterMs: 5_000,
+    warning: "RXRAFT_PEERS_DIFFER",
+  },
   clockWrong: {
     severity: "warning",
     subject: "node",

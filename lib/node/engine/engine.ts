@@ -39,6 +39,8 @@ import { HintExchange } from "./hint-exchange.js";
 import { LostFiles } from "./lost-files.js";
 import type { ResolvedOptions } from "./options.js";
 import { PeerAddresses } from "./peer-addresses.js";
+import type { Addresses } from "./peer-edits.js";
+import { PeersWatch } from "./peers-watch.js";
 import { watchCertificates, watchExposure } from "./port-warnings.js";
 import type { Replay } from "./replay.js";
 import { SnapshotExports } from "./snapshots/exports.js";
@@ -71,6 +73,8 @@ interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "
    * without data then waits to be added to an existing cluster.
    */
   readonly founders: Configuration | null;
+  /** The baseline of `peers` that an earlier run has stored. */
+  readonly savedPeers: Addresses | null;
   /** True if a sole founder must not listen first, because that would never end. */
   readonly isClockStill?: boolean | undefined;
   /** What kind of snapshot the storage holds. Matters only if the state is in a database. */
@@ -128,6 +132,8 @@ export class Engine {
   private readonly sources: SnapshotSources;
   private readonly receiver: SnapshotReceiver;
   private readonly peers: PeerAddresses;
+  /** Null without the option `peers`. */
+  private peersWatch: PeersWatch | null = null;
   private readonly subscriptions = new Subscription();
   private knownConfiguration = NO_CONFIGURATION;
   private knownApplied: LogIndex = 0;
@@ -231,8 +237,9 @@ export class Engine {
    * Subscribes to the streams of transport, storage and state machine. Then runs the first turn, which publishes
    * `NodeStarted`.
    */
-  begin({ applied, bytes, outdated, damage, unfinished }: Replay, { discarded, repaired }: RecoveredState): void {
-    const { core, founders, storage, transport, stateMachine } = this.options;
+  begin({ applied, bytes, outdated, damage, unfinished }: Replay, stored: RecoveredState): void {
+    const { discarded, repaired } = stored;
+    const { core, clock, founders, savedPeers, storage, transport, stateMachine } = this.options;
     const report = (event: RaftEventBody): void => this.loop.report(event);
     this.subscriptions.add(transport.messages.subscribe((inbound) => this.receive(inbound)));
     this.subscriptions.add(
@@ -280,6 +287,8 @@ export class Engine {
         ...(mayBeCalled && this.options.isClockStill !== true && { mayBeCalled }),
       });
       if (core.configuration === NO_CONFIGURATION) this.peers.follow(founders);
+      const node = { core, clock, storage, loop: this.loop };
+      this.peersWatch = new PeersWatch(node, this.calls, founders, savedPeers, stored);
     }
     if (discarded !== undefined)
       report({ type: "CorruptionDetected", term: core.term, where: discarded, action: "discarded" });
@@ -382,6 +391,7 @@ export class Engine {
     this.applier.close();
     this.subscriptions.unsubscribe();
     this.peers.close();
+    this.peersWatch?.close();
     this.files.close();
     this.sources.cancelAll();
     this.comparison.close();
@@ -429,6 +439,7 @@ export class Engine {
     if (core.commitIndex > this.savedCommit) this.saveCommit(false);
     this.comparison.settle();
     this.clocks.settle();
+    this.peersWatch?.settle();
     this.admin.settle(output);
     this.foundCalls.settle(output);
     for (const read of output.logReads) this.readLog(read);
@@ -545,6 +556,7 @@ export class Engine {
       this.queuedMessages += 1;
       if (message.type === "installSnapshotReply" && !this.options.core.isForeign(message))
         this.sender.handleReply(from, message);
+      if (message.type === "introduction" && message.founders !== 0) this.peersWatch?.noteFounder(from);
       this.loop.enqueue({ type: "message", from, message });
     }
   }

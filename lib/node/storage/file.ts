@@ -29,6 +29,7 @@ import { Space } from "./file/space.js";
 import { userPath } from "./user-path.js";
 import type { FinalStateSlot } from "../../base/final-state.js";
 import { FinalStateFile } from "./file/final-state.js";
+import { readPeers, writePeers } from "./file/peers-file.js";
 
 export type { AroundWrite } from "./file/log-writer.js";
 
@@ -69,6 +70,7 @@ type State =
  * snapshot         the latest snapshot                                 file/snapshots.ts
  * commit           the commit index                                    file/commit-file.ts
  * final-state      the state of a sole member, while it is stopped     file/final-state.ts
+ * rxraft.peers     the option `peers`, to notice an edit of it         file/peers-file.ts
  * rxraft.reserve   space for a snapshot on a full disk                 file/reserve.ts
  * addresses.json   only after `rxraft recover --addresses`             file/directory.ts
  * before-migration only after a migration: the old files               ../migration/directory.ts
@@ -132,6 +134,18 @@ export class FileStorage implements Storage {
   readonly #snapshotReaders = new SnapshotReaders();
   /** @internal */
   readonly finalStateSlot: FinalStateSlot;
+  /** @internal */
+  readonly peersSlot: NonNullable<Storage["peersSlot"]> = {
+    readPeers: () =>
+      readPeers(this.#directory, this.#disk.thread("log")).catch((error: unknown) => {
+        throw toRaftError("open", error);
+      }),
+    savePeers: (addresses) =>
+      this.#inTurn(() => {
+        this.#store("savePeers");
+        return writePeers(this.#directory, addresses, this.#disk.thread("log"));
+      }),
+  };
 
   constructor(options: FileStorageOptions) {
     refuseUnknownOptions(options, ["path", "aroundWrite", "aroundCommit"]);

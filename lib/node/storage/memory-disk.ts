@@ -271,6 +271,8 @@ class MemoryImage {
   snapshot: MemorySnapshot | null = null;
   /** @internal */
   finalState: MemorySnapshot | null = null;
+  /** @internal */
+  peers: ReadonlyMap<string, string> | null = null;
   compacted: LogId = ORIGIN;
   commit: StoredCommit | null = null;
   /** The entries after `compacted`. Their payloads are those that were appended, not copies. */

@@ -35,6 +35,13 @@ export class MemoryStorage implements Storage {
     },
     clear: async () => this.#setFinalState(null),
   };
+  /** @internal */
+  readonly peersSlot: NonNullable<Storage["peersSlot"]> = {
+    readPeers: async () => this.disk.image.peers,
+    savePeers: async (addresses) => {
+      if (this.disk.isHeldBy(this)) this.disk.image.peers = addresses;
+    },
+  };
   #state: "new" | "open" | "closed" = "new";
 
   constructor(readonly disk: MemoryDisk = new MemoryDisk()) {

@@ -4,6 +4,7 @@ import type { NodeId, PeerMessage } from "../../../lib/index.js";
 import { MemoryTransport } from "../../../lib/node/transport/memory.js";
 import { defined } from "../../support/defined.js";
 import { MemoryCluster, type Outcome, outcomeOf } from "../../support/memory-cluster.js";
+import { catchWarnings } from "../../support/warnings.js";
 
 let cluster: MemoryCluster;
 afterEach(() => cluster.stop());
@@ -220,11 +221,13 @@ describe("S81 all founders of a cluster that has grown lose their disks", () => 
 
 describe("S82 edited `peers`", () => {
   test("are reported with the way to add members, and this way works", async () => {
+    using warnings = catchWarnings(/RXRAFT_PEERS_DIFFER/);
     await found(["a"]);
     const peers = { a: "a:1", b: "b:1", c: "c:1" };
     await cluster.restart("a", { peers });
     for (const id of ["b", "c"]) await cluster.join(id, { peers });
     await cluster.advance(5_000);
+    expect(warnings).toHaveLength(2);
     expect(cluster.eventsOf("a", "PeersIgnored")).toMatchObject([saying("Not in the cluster: b, c; to add a member")]);
     expect(cluster.eventsOf("b", "FoundingDelayed", "RemovedFromCluster")).toMatchObject([saying("rxraft member add")]);
     await expect(cluster.node("b").propose("lost")).rejects.toMatchObject({ name: "NotLeaderError" });

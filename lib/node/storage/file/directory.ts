@@ -317,7 +317,9 @@ function checksumOf({ clusterId, nodeId, incarnation }: StoredIdentity, formatVe
   return crc32(`${formatVersion}\n${clusterId}\n${nodeId}\n${incarnation}`);
 }
 
-function parse(text: string): Partial<Record<"formatVersion" | "checksum" | "move" | keyof StoredIdentity, unknown>> {
+export function parse(
+  text: string,
+): Partial<Record<"formatVersion" | "checksum" | "move" | "peers" | keyof StoredIdentity, unknown>> {
   try {
     const value: unknown = JSON.parse(text);
     return typeof value === "object" && value !== null ? value : {};
@@ -350,7 +352,7 @@ export function writeMove(directory: string, move: Move, files = POOL): Promise<
 }
 
 /** Returns null if the file is missing. */
-async function readText(file: string, files: Files): Promise<string | null> {
+export async function readText(file: string, files: Files): Promise<string | null> {
   try {
     return await files.readFile(file, "utf8");
   } catch (error) {
