@@ -5,9 +5,9 @@ import type { Warn } from "../../base/warning.js";
 import type { Problem } from "../../core/problem.js";
 import type { EventStream } from "../stream.js";
 import { hasEnded } from "./fold.js";
-import type { Facts, Finding } from "./rule.js";
+import { watchLasting } from "./lasting.js";
+import type { Finding } from "./rule.js";
 import { describeProblem, MAX_SUBJECTS, type ProblemCode, problemOf, RULES } from "./rules.js";
-import { membersToUpgrade } from "./state-rules.js";
 
 /** Bounds the subjects of one code that wait for their `afterMs`, or for a place in the list. */
 const MAX_TRACKED = 1_000;
@@ -31,9 +31,6 @@ export class ProblemReporter {
   private readonly tracked = new Map<ProblemCode, Map<string, Tracked>>();
   private readonly unpublished = new Set<ProblemCode>();
   private readonly unpublishedWarnings: { code: string; message: string }[] = [];
-  private folded: readonly Problem[] | null = null;
-  private leaderlessSince: number | undefined;
-  private versions: Facts["versions"];
 
   constructor(
     private readonly stream: Pick<EventStream, "fold" | "folds" | "outbox" | "isOpen">,
@@ -42,7 +39,12 @@ export class ProblemReporter {
     private readonly electionTimeoutMaxMs: number,
   ) {
     const close = (): void => this.tracked.forEach((ofCode) => ofCode.forEach(({ cancelTimer }) => cancelTimer?.()));
-    stream.folds.subscribe({ next: ({ current }) => this.follow(current), error: close, complete: close });
+    const noteLasting = watchLasting(this, stream);
+    const next = (): void => {
+      if (this.unpublished.size > 0) this.publish(); // what was raised before the start
+      noteLasting();
+    };
+    stream.folds.subscribe({ next, error: close, complete: close });
   }
 
   /** Says that the problem exists now. The rule's `afterMs` counts from the first call, and its `lastsMs` from the last. */
@@ -73,21 +75,6 @@ export class ProblemReporter {
       if (tracked?.isDue === true) this.unpublished.add(code);
     }
     this.publish();
-  }
-
-  private follow(metrics: EventStream["fold"]["current"]): void {
-    const { problems, versions } = metrics;
-    if (this.unpublished.size > 0) this.publish(); // what was raised before the start
-    if (problems === this.folded && versions === this.versions) return;
-    this.versions = versions;
-    this.folded = problems;
-    const leaderless = problems.find(({ code }) => code === "leaderUnknown" || code === "noLeader");
-    if (leaderless?.sinceTime !== this.leaderlessSince) this.clear("noLeader");
-    this.leaderlessSince = leaderless?.sinceTime;
-    if (leaderless !== undefined) this.raise("noLeader", {}, leaderless.sinceTime);
-    const older = membersToUpgrade(metrics).join(", ");
-    if (older === "") this.clear("migrationWaits", "upgrade");
-    else this.raise("migrationWaits", { change: "upgrade", condition: `${older} to run the new release` });
   }
 
   private renew(code: ProblemCode, tracked: Tracked, problem: Problem): void {

@@ -106,8 +106,3 @@ function findDifference({ comparison, nodeId }: Facts): Verdict {
   const sides = difference.groups.filter((group) => group.some(counts));
   return sides.length > 1 && [{ members: outvoted.join(", ") || "nobody" }];
 }
-
-/** The members for which an upgrade waits. One that is down reports no version, although it may well have the newest. */
-export function membersToUpgrade({ versions, unreachable }: Facts): readonly NodeId[] {
-  return versions?.heldBackBy.filter((id) => !Object.hasOwn(unreachable, id)) ?? [];
-}

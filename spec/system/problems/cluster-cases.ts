@@ -19,6 +19,7 @@ import type { Cases } from "./case.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { ListMachine } from "../../support/list-machine.js";
 import { MemoryCluster } from "../../support/memory-cluster.js";
+import { peersDiffer } from "./peers-case.js";
 
 const DAY_MS = 86_400_000;
 
@@ -52,7 +53,9 @@ function whenHealthy(node: Pick<RaftNode<never, unknown>, "events" | "metrics">)
   );
 }
 
-export const CLUSTER_CASES = {
+export const CLUSTER_CASES: Cases<typeof CLUSTER_PROBLEMS> = {
+  peersDiffer,
+
   async nodeFailed({ sees, seesHealth }) {
     const cluster = await ledByA();
     const storage = new MemoryStorage(cluster.disks.get("c"));
@@ -220,4 +223,4 @@ export const CLUSTER_CASES = {
     await cluster.settle();
     await seesHealth(cluster.running);
   },
-} as Cases<typeof CLUSTER_PROBLEMS>;
+};
