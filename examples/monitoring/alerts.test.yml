@@ -133,11 +133,11 @@ tests:
               description: Check the job that runs `rxraft backup` or saveBackup(), and take a backup now.
       - { eval_time: 41h, alertname: RxraftBackupOld }
 
-  - name: a disk alerts while a second database still fits
+  - name: a disk alerts once its margin stays negative, and no longer when it has room
     interval: 1m
     input_series:
-      - { series: 'rxraft_database_size_bytes{job="shop",node_id="a"}', values: 1e9x20 }
-      - { series: 'rxraft_disk_free_bytes{job="shop",node_id="a"}', values: 1.5e9x9 1.2e9x10 }
+      - { series: 'rxraft_disk_margin_bytes{job="shop",node_id="a"}', values: 2e8x9 -7e7x7 2e8x2 }
+      - { series: 'rxraft_disk_margin_bytes{job="shop",node_id="b"}', values: 0x13 -7e7x2 2e8x3 }
     alert_rule_test:
       - { eval_time: 9m, alertname: RxraftDiskLow }
       - eval_time: 16m
@@ -146,7 +146,8 @@ tests:
           - exp_labels: { severity: warning, job: shop, node_id: a }
             exp_annotations:
               summary: The disk of a is getting too small for its database
-              description: Enlarge the volume, or delete rows and run rxraft snapshot --shrink.
+              description: Enlarge the volume. Unless it is full, you can also delete rows and run rxraft snapshot --shrink.
+      - { eval_time: 19m, alertname: RxraftDiskLow }
 
   - name: a pipe alerts once for all members, from half of its bound until it is retired
     interval: 1m

@@ -95,14 +95,14 @@ groups:
         annotations:
           summary: "Anybody who reaches the Raft port of {{ $labels.node_id }} can read and change all data"
           description: Give all nodes a secret, and remove any "none" from it.
-      # Fires while a member that has fallen behind can still receive the database beside its own.
+      # Fires before writes are refused, and while a member can still receive the database beside its own.
       - alert: RxraftDiskLow
-        expr: rxraft_disk_free_bytes < 1.25 * rxraft_database_size_bytes + 32 * 1024 * 1024
+        expr: rxraft_disk_margin_bytes < 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.node_id }} is getting too small for its database"
-          description: Enlarge the volume, or delete rows and run rxraft snapshot --shrink.
+          description: Enlarge the volume. Unless it is full, you can also delete rows and run rxraft snapshot --shrink.
       - alert: RxraftDiskFull
         expr: rxraft_storage_full == 1
         labels: { severity: critical }

@@ -43,6 +43,10 @@ export interface DiskSurvey {
   readonly databaseBytes: number;
   /** Infinity if the file system doesn't tell. */
   readonly freeBytes: number;
+  /** For these three, see the event `StorageMeasured`. The margin may be Infinity too. */
+  readonly marginBytes: number;
+  readonly isGrowthRefused: boolean;
+  readonly isApplyBlocked: boolean;
   readonly logPressure: LogPressure;
   /** Why the database can't grow; null if it can. */
   readonly shortage: string | null;

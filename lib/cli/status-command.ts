@@ -249,8 +249,7 @@ function linesOf({ code, severity, sinceTime, message, nextStep }: Problem, { st
 function diskNotes({ id, disk }: NodeStatus): string[] {
   if (disk === undefined) return [];
   const free = disk.freeBytes === null ? "" : `, ${describeBytes(disk.freeBytes)} free`;
-  const advice = disk.isFull ? " It lacks room; its event StorageFull says for what." : "";
-  return [`Disk of ${printable(id)}: database ${describeBytes(disk.databaseBytes)}${free}.${advice}`];
+  return [`Disk of ${printable(id)}: database ${describeBytes(disk.databaseBytes)}${free}.`];
 }
 
 /** Only the leader knows of a transfer. It keeps a member that has gone down in that state for a while. */

@@ -330,7 +330,11 @@ export interface EventBodies extends ApplicationEventBodies {
   /** This node has begun a snapshot of its state, up to the entry `last`. */
   SnapshotStarted: { readonly trigger: "policy" | "manual" | "repair"; readonly last: LogId };
   /** This node could not save a snapshot, either its own or the leader's. The previous snapshot remains the latest. */
-  SnapshotFailed: { readonly error: string };
+  SnapshotFailed: {
+    readonly error: string;
+    /** True if it was the node's own snapshot of new entries, so the log must keep them. */
+    readonly blocksCompaction?: boolean;
+  };
   /** A snapshot up to the entry `last` is on disk. */
   SnapshotSaved: { readonly last: LogId; readonly bytes: number; readonly ms: number };
   /**
@@ -525,6 +529,12 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly freeBytes?: number;
     /** Only with SQLite: true while even the log has no space, so that the node refuses all commands. */
     readonly isLogFull?: boolean;
+    /** Only with SQLite: how much the disk may lose before it is low. If it is negative, that much more space ends `diskLow`. */
+    readonly marginBytes?: number;
+    /** Only with `openDatabase`: true while no majority of the voters has room for more rows. */
+    readonly isGrowthRefused?: boolean;
+    /** Only with `openDatabase`: true while a committed entry waits for room, so that the node refuses its calls. */
+    readonly isApplyBlocked?: boolean;
   };
   /**
    * The node has migrated its data directory from the version `fromFormat`, with `entries` entries of the log. The old
@@ -647,7 +657,7 @@ export type RoleChangeReason =
  * reasons.
  *
  * - `outdated`: the log needs a newer version of the state machine.
- * - `storageFull`: the disk is full.
+ * - `storageFull`: the disk has no space for the log, or for applying it to the SQLite database.
  * - `outvoted`: the node has `compare: { strict: true }`, and a majority has another state; or `comparison.isSuspended` is true.
  * - `damaged`: the node has met a damaged page of its SQLite database, or has lost its files.
  * - `storageStalled`: a write has been waiting for `storageStallMs`, or behind a backlog for up to ten times as long.

@@ -114,7 +114,14 @@ export interface HealthInput {
   readonly type: "health";
   /** Null once the node has no such trouble. */
   readonly trouble:
-    "outdated" | "outvoted" | "damaged" | "storageStalled" | "applicationHung" | "applicationBehind" | null;
+    | "outdated"
+    | "storageFull"
+    | "outvoted"
+    | "damaged"
+    | "storageStalled"
+    | "applicationHung"
+    | "applicationBehind"
+    | null;
 }
 
 /** The state machine has applied every entry through `through`. */

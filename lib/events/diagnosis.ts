@@ -4,6 +4,7 @@ import {
   ProposalIndeterminateError,
   ProposalRejectedError,
   StorageError,
+  StorageFullError,
   TimeoutError,
 } from "../base/errors.js";
 import { type Configuration, isMember } from "../core/configuration.js";
@@ -31,6 +32,10 @@ export function describeLostFiles(id: NodeId): string {
 /** With the operation `propose`, a client tries another member. */
 export function lostFilesError(id: NodeId, operation = "propose"): StorageError {
   return new StorageError(operation, describeLostFiles(id));
+}
+
+export function applyBlockedError(id: NodeId): StorageFullError {
+  return new StorageFullError(`the disk of ${id} is full, so it has stopped applying; deleting rows doesn't help it`);
 }
 
 /** Says why calls make no progress on a node, and what to do. The text becomes part of an error message. */

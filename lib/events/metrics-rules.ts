@@ -86,13 +86,17 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof typeof APPLICATION_R
   StorageFreed(draft) {
     draft.isStorageFull = false;
   },
-  StorageMeasured(draft, { logBytes, snapshotBytes, stateBytes, databaseBytes, freeBytes, isLogFull = false }) {
+  StorageMeasured(draft, event) {
+    const { logBytes, snapshotBytes, stateBytes, databaseBytes, freeBytes, marginBytes, isLogFull = false } = event;
     draft.storage = Object.freeze({
       logBytes,
       snapshotBytes,
       stateBytes,
       ...(databaseBytes !== undefined && { databaseBytes, isLogFull }),
       ...(freeBytes !== undefined && { freeBytes }),
+      ...(marginBytes !== undefined && { marginBytes }),
+      ...(event.isGrowthRefused === true && { isGrowthRefused: true }),
+      ...(event.isApplyBlocked === true && { isApplyBlocked: true }),
     });
   },
   StorageStalled(draft) {

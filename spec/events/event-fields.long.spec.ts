@@ -33,6 +33,9 @@ const OF_SQLITE = [
   "StorageMeasured.databaseBytes",
   "StorageMeasured.freeBytes",
   "StorageMeasured.isLogFull",
+  "StorageMeasured.marginBytes",
+  "StorageMeasured.isGrowthRefused",
+  "StorageMeasured.isApplyBlocked",
 ];
 
 /** If this fails for a new field, add a run that fills it: to `EVENT_SCENARIOS`, or to `FIELD_SCENARIOS`. */

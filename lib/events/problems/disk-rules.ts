@@ -1,4 +1,8 @@
-import { type Rule, whileUnfit } from "./rule.js";
+import { isOnlyVoter } from "../../core/configuration.js";
+import { type Facts, type Rule, whileUnfit } from "./rule.js";
+
+/** A stall may last behind these reasons for unfitness. The engine reports it then, and also that of a sole voter. */
+const GRAVER_THAN_STALL = ["outdated", "storageFull", "outvoted", "damaged"];
 
 export const DISK_PROBLEMS = {
   filesLost: {
@@ -22,11 +26,23 @@ export const DISK_PROBLEMS = {
     message: "The database of <node> is damaged.",
     nextStep: "If the other members have a leader, restart <node> with an empty directory. Otherwise restore a backup.",
     about:
-      "The member has met a damaged page of its SQLite database. [Replace its disk](../operations/membership.md#replace-a-lost-or-damaged-disk).",
+      "The member has met a damaged page of its SQLite database. It lasts until the member stops, or receives the leader's database. [Replace its disk](../operations/membership.md#replace-a-lost-or-damaged-disk).",
+    // The member reports it. These two are for members of earlier releases.
     find: (m) => (m.unfitReason === "damaged" && m.hasLostFiles !== true) || undefined,
-    on: { WarningRaised: ({ code }) => code === "RXRAFT_DATABASE_DAMAGED" || undefined, NodeFit: () => false },
+    on: { NodeFit: (_, m) => (isOnlyVoter(m.membership.effective, m.nodeId) ? undefined : false) },
     unready: whileUnfit,
     blocksCalls: true,
+  },
+  databaseFull: {
+    severity: "critical",
+    subject: "cluster",
+    title: "The database can't grow",
+    message: "No majority of the voters has room for more rows, so transactions that need space are refused.",
+    nextStep:
+      "Enlarge the volumes that are low, and start any voter that is down. Or delete rows, a few MiB at a time, if deletes still work.",
+    about:
+      "It begins when a majority has lacked room for about 2 s, and ends as soon as there is room. A voter that is down counts like the one with the least. See [A full database](../operations/disks.md#a-full-database).",
+    find: (m) => m.storage?.isGrowthRefused === true,
   },
   diskFull: {
     severity: "critical",
@@ -34,11 +50,13 @@ export const DISK_PROBLEMS = {
     title: "A disk is full",
     message: "The disk of <node> is full.",
     nextStep: "Enlarge the volume, or delete other programs' files from it. Never delete files in the data directory.",
-    about: "The member goes on by itself once it has room. See [A full disk](../operations/disks.md#a-full-disk).",
-    find: (m) => m.unfitReason === "storageFull" || (m.isStorageFull && m.storage?.isLogFull !== false),
+    about:
+      "The member has no space for its log, or for applying it to its SQLite database. Deleting rows doesn't help, because that is a write too. It goes on by itself once it has room. See [A full disk](../operations/disks.md#a-full-disk).",
+    find: (m) => m.unfitReason === "storageFull" || isLogFull(m) || m.storage?.isApplyBlocked === true,
     unready: whileUnfit,
     blocksCalls: true,
     costsVote: true,
+    keepsVote: (m) => !isLogFull(m),
   },
   diskStalled: {
     severity: "warning",
@@ -47,9 +65,39 @@ export const DISK_PROBLEMS = {
     message: "The disk of <node> is stalled.",
     nextStep: "Check the disk. Give the member a faster one, or a disk of its own.",
     about:
-      "A write has waited for longer than [`storageStallMs`](options.md#timeouts). See [A disk that hangs](../operations/disks.md#a-disk-that-hangs-or-fails).",
-    find: (m) => m.unfitReason === "storageStalled",
+      "A write has waited for longer than [`storageStallMs`](options.md#timeouts). It ends with that write. See [A disk that hangs](../operations/disks.md#a-disk-that-hangs-or-fails).",
+    find: (m) => m.unfitReason === "storageStalled" || (isLogFull(m) ? false : undefined),
+    on: { NodeFit: () => false, NodeUnfit: ({ reason }) => (GRAVER_THAN_STALL.includes(reason) ? undefined : false) },
     unready: whileUnfit,
     blocksCalls: true,
   },
+  diskLow: {
+    severity: "warning",
+    subject: "node",
+    title: "A disk is running out of space",
+    message: "The disk of <node> has too little space for its database.",
+    nextStep:
+      "Enlarge the volume, or delete other programs' files from it. Unless it is full, you can also delete rows and run `rxraft snapshot --shrink`.",
+    about:
+      "Only with SQLite. It lasts while [the disk's margin](../operations/disks.md#with-sqlite) is negative, and begins with the warning `RXRAFT_DISK_LOW`. A member of rxraft 0.4.0 has it only once it has no room for more rows.",
+    find: (m) => (m.storage?.marginBytes === undefined ? m.isStorageFull && !isLogFull(m) : m.storage.marginBytes < 0),
+  },
+  snapshotFailed: {
+    severity: "warning",
+    subject: "node",
+    title: "A snapshot has failed",
+    message: "<node> could not save its latest snapshot, so its log keeps growing.",
+    nextStep: "Remove the cause that its event `SnapshotFailed` names, and run `rxraft snapshot`.",
+    about: "It lasts until the member has saved or installed a snapshot. A transfer that breaks off doesn't count.",
+    on: {
+      SnapshotFailed: ({ blocksCompaction }) => blocksCompaction === true || undefined,
+      SnapshotSaved: () => false,
+      SnapshotInstalled: () => false,
+    },
+  },
 } satisfies Record<string, Rule>;
+
+/** With SQLite, `isStorageFull` is also true while only the database lacks room. */
+function isLogFull({ isStorageFull, storage }: Facts): boolean {
+  return isStorageFull && storage?.isLogFull !== false;
+}

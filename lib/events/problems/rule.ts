@@ -37,6 +37,8 @@ export interface Rule {
   readonly blocksCalls?: true;
   /** Its subject doesn't count towards a majority. */
   readonly costsVote?: true;
+  /** The exception to `costsVote`, from the metrics of the subject. */
+  readonly keepsVote?: (metrics: Facts) => boolean;
 }
 
 /** The metrics without the parts that the fold builds only for a reader. */

@@ -6,7 +6,7 @@ import { databaseOf, hasFiles } from "../../base/database.js";
 import { CorruptLogError, OutdatedError, StorageError } from "../../base/errors.js";
 import type { Inbound, RecoveredState, Transport } from "../../base/ports.js";
 import { channelOf } from "../../base/side-channels.js";
-import { type Configuration, membersOf, NO_CONFIGURATION } from "../../core/configuration.js";
+import { type Configuration, isOnlyVoter, membersOf, NO_CONFIGURATION } from "../../core/configuration.js";
 import { entriesOf } from "../../core/entries.js";
 import type { Entry, LogIndex } from "../../core/entry.js";
 import type { RaftEventBody } from "../../core/events.js";
@@ -15,6 +15,7 @@ import type { DurableWrite, HealthInput, Input, LogRead, TurnOutput } from "../.
 import { NO_VERSIONS } from "../../core/versions.js";
 import { lostFilesError } from "../../events/diagnosis.js";
 import type { LogReader } from "../../events/log-readers.js";
+import { problemOf } from "../../events/problems/rules.js";
 import type { Turn } from "../../events/stream.js";
 import { addressedTransport } from "./addressed-transport.js";
 import { Applier, readEntries } from "./applier.js";
@@ -152,6 +153,7 @@ export class Engine {
   private application: ApplicationState = "well";
   /** The trouble that the core was last told of. */
   private trouble: HealthInput["trouble"] = null;
+  private hasHiddenStall = false;
 
   constructor(private readonly options: EngineOptions) {
     const { core, clock, resolved } = options;
@@ -194,7 +196,13 @@ export class Engine {
     this.snapshots = new SnapshotKeeper(node, this.applier, resolved.snapshotPolicy, checkpoints);
     this.copies = checkpoints && new Copies(node, this.snapshots, checkpoints, 2 * electionTimeoutMaxMs);
     this.facts = new FactExchange(node, () => this.disk?.survey());
-    this.disk = hasFiles(database) ? new DiskWatch(node, database.files, this.facts, this.snapshots, this.files) : null;
+    const onApplyBlocked = (isBlocked: boolean): void => {
+      this.calls.setApplyBlocked(isBlocked);
+      this.reportHealth();
+    };
+    this.disk = hasFiles(database)
+      ? new DiskWatch(node, database.files, this.facts, this.snapshots, this.files, onApplyBlocked)
+      : null;
     const copies =
       checkpoints !== null && hasFiles(database)
         ? new FileCopies(node, this.snapshots, checkpoints, database, 2 * electionTimeoutMaxMs)
@@ -587,11 +595,23 @@ export class Engine {
   /** Tells the core of the gravest trouble that it can't see itself. The core decides what follows (`fitness.ts`). */
   private reportHealth(): void {
     const stall = this.writes.isStalled ? "storageStalled" : null;
-    const wrongState = this.isOutdated ? "outdated" : this.comparison.trouble;
-    const trouble = wrongState ?? stall ?? APPLICATION_TROUBLES[this.application];
+    const shortage = this.disk?.isApplyBlocked === true ? "storageFull" : null;
+    const graver = this.isOutdated ? "outdated" : (shortage ?? this.comparison.trouble);
+    const trouble = graver ?? stall ?? APPLICATION_TROUBLES[this.application];
+    if (stall !== null || this.hasHiddenStall) this.reportHiddenStall(graver !== null);
     if (trouble === this.trouble || this.hasEnded) return;
     this.trouble = trouble;
     this.enqueue({ type: "health", trouble });
+  }
+
+  /** `unfitReason` doesn't show the stall of a sole voter, or one behind a graver trouble. Waiting for space is no stall. */
+  private reportHiddenStall(hasGraverTrouble: boolean): void {
+    const { id, term, configuration, isStorageFull } = this.core;
+    const isHidden = this.writes.isStalled && !isStorageFull && (hasGraverTrouble || isOnlyVoter(configuration, id));
+    if (isHidden === this.hasHiddenStall || this.hasEnded) return;
+    this.hasHiddenStall = isHidden;
+    const problems = isHidden ? [problemOf("diskStalled", id, {}, this.options.clock.wallTime())] : [];
+    this.loop.report({ type: "ProblemsReported", term, code: "diskStalled", problems });
   }
 
   private reportStalls(now: number): void {

@@ -61,7 +61,7 @@ function ofCluster(cluster: ClusterView, metrics: Metrics, problems: readonly Pr
   const isThere = (id: NodeId): boolean =>
     (nodes.get(id)?.absence ?? null) === null && ofNode(metrics.get(leader ?? "")?.unreachable, id) === undefined;
   const lostVote = (id: NodeId): Problem | undefined =>
-    problems.find((problem) => problem.subject === id && ruleOf(problem)?.costsVote);
+    problems.find((problem) => problem.subject === id && costsVote(problem, metrics.get(id)));
   const spare = spareVoters(configuration, (id) => isThere(id) && lostVote(id) === undefined);
   const [worst] = problems;
   // Leaders and majorities mean nothing across two clusters.
@@ -97,6 +97,11 @@ function ofCluster(cluster: ClusterView, metrics: Metrics, problems: readonly Pr
       `The page can't see ${list(unseen)}, so it may miss problems there.`,
     ];
   return ["good", `Healthy: node ${named(leader)} leads`, `No node is missing. ${margin}`];
+}
+
+function costsVote(problem: Problem, own: RaftMetrics | undefined): boolean {
+  const rule = ruleOf(problem);
+  return rule?.costsVote === true && !(own !== undefined && rule.keepsVote?.(own));
 }
 
 function withoutLeader(cluster: ClusterView): Summary {

@@ -129,6 +129,11 @@ export const READINGS: readonly Reading[] = [
   size("state.size", "The encoded state, as of the latest snapshot.", "stateBytes"),
   size("database.size", "The SQLite database.", "databaseBytes"),
   size("disk.free", "The free space beside the SQLite database.", "freeBytes"),
+  size(
+    "disk.margin",
+    "The space that the disk of the SQLite database can spare; negative while it is low.",
+    "marginBytes",
+  ),
   gauge(
     "backup.last_timestamp",
     "s",
@@ -341,7 +346,7 @@ function gauge(name: string, unit: string, help: string, read: (metrics: RaftMet
 }
 
 /** A gauge without a value, unless the node has a data directory. */
-function size(name: string, help: string, field: Exclude<keyof StorageUsage, "isLogFull">): Reading {
+function size(name: string, help: string, field: Extract<keyof StorageUsage, `${string}Bytes`>): Reading {
   return {
     type: "gauge",
     name,

@@ -402,11 +402,12 @@ export class StoreService {
   /** A member that is cut off doesn't know how old its state is. Its clients should try another one. */
   private problem(): string | null {
     const { metrics } = this.coordinationService.node;
-    const { leaderId, isOutdated, unfitReason, hasLostFiles } = metrics.value;
+    const { leaderId, isOutdated, unfitReason, hasLostFiles, storage } = metrics.value;
     if (isOutdated) return "the member needs a newer version of the application";
     if (isBarred(metrics.value)) return "the member's state differs from the one that the members have agreed on";
     if (hasLostFiles === true) return "the member has lost its files";
     if (unfitReason === "damaged") return "the member's database is damaged";
+    if (unfitReason === "storageFull" && storage?.isApplyBlocked === true) return "the member's disk is full";
     if (leaderId !== null) {
       this.leaderless.to = -Infinity;
       return null;

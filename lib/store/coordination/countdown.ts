@@ -129,5 +129,6 @@ export class Countdown<T extends Expirable> {
 }
 
 function takesRenewals({ runningState, leaderId, isStorageFull, storage }: RaftMetrics): boolean {
-  return runningState === "running" && leaderId !== null && !(storage?.isLogFull ?? isStorageFull);
+  const lacksSpace = storage?.isApplyBlocked === true || (storage?.isLogFull ?? isStorageFull);
+  return runningState === "running" && leaderId !== null && !lacksSpace;
 }

@@ -1,7 +1,7 @@
 import { filter, firstValueFrom, merge, type Observable } from "rxjs";
 import { READ_OPTIONS, type ReadOptions, readTimeoutOf, timeoutOf } from "../../base/call.js";
 import { refuseUnknownOptions } from "../../base/check.js";
-import { StoppedError, TimeoutError } from "../../base/errors.js";
+import { StoppedError, StorageFullError, TimeoutError } from "../../base/errors.js";
 import { judge } from "../../base/judgement.js";
 import type { Clock } from "../../base/ports.js";
 import { defaultCommandCodec, frozenDecoder, viewCodec } from "../../base/codec/index.js";
@@ -120,7 +120,7 @@ export class MemberQueries {
         (error: unknown) => ({ error }),
       );
       if (failure?.error instanceof TimeoutError) continue;
-      if (failure !== null && judge(failure.error) === "again" && !(failure.error instanceof StoppedError)) {
+      if (failure !== null && isPassing(failure.error)) {
         const abandoned = this.followed.changed.pipe(filter(() => this.followed.size === 0));
         if (this.followed.size > 0) await firstValueFrom(merge(after(RETRY_MS, this.parts.clock), abandoned));
         continue;
@@ -166,4 +166,9 @@ export class MemberQueries {
 
 function withoutUser({ user: _user, ...options }: ReadOptions & UserOptions): ReadOptions {
   return options;
+}
+
+/** True if a later read on this member may succeed. A full disk refuses reads only until it has room. */
+function isPassing(error: unknown): boolean {
+  return error instanceof StorageFullError || (judge(error) === "again" && !(error instanceof StoppedError));
 }

@@ -87,6 +87,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   readonly diverged = new Subject<Divergence>();
   /** Emits if a commit that nobody waits for finds an invariant broken. */
   readonly broken = new Subject<InvariantError>();
+  /** Emits whenever a committed entry has found no room. */
+  readonly applyBlocked = new Subject<void>();
   /** May repeat itself. */
   readonly warnings = new Subject<Warning>();
   /** Warnings about the disk and the driver. Each is news, even if its text is not. */
@@ -338,6 +340,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       commit: () => this.commit(),
       reopen: () => this.reopen(),
       onReplaced: (rows) => (rows === "same" ? this.reattach() : this.takeNewRows()),
+      onApplyBlocked: () => this.applyBlocked.next(),
       damaged: (problem) => this.damaged(problem),
       noted: (error) => this.noted(error),
     });

@@ -251,7 +251,9 @@ describe("the files for operators", () => {
   /** `/metrics` of `rxraft serve`, which has every metric if its node reports a database and a pipe. */
   async function served(): Promise<string> {
     const node = new FakeKvNode();
-    node.set({ storage: { logBytes: 1, snapshotBytes: 1, stateBytes: 1, databaseBytes: 1, freeBytes: 1 } });
+    node.set({
+      storage: { logBytes: 1, snapshotBytes: 1, stateBytes: 1, databaseBytes: 1, freeBytes: 1, marginBytes: 1 },
+    });
     node.set({ application: { ...NO_APPLICATION_METRICS, pipes: [pipeStatus("hook")] } });
     const { ops } = new HttpService(node, { quota: new Quota(node.machine) });
     ops.close();

@@ -5,7 +5,7 @@ import { StorageError, StorageFullError } from "../../../lib/index.js";
 import { saveBackup } from "../../../lib/ops/recovery/index.js";
 import type { Sql } from "../../../lib/open/sqlite/index.js";
 import { long } from "../../support/long.js";
-import { clusters, type Context, describeBoth, dropLog, lead, type Members, until } from "./members.js";
+import { clusters, type Context, damage, describeBoth, dropLog, lead, until } from "./members.js";
 import { scratchDirectories } from "./support.js";
 
 const PROGRAM = {
@@ -17,13 +17,6 @@ const PROGRAM = {
   },
 };
 const total = (sql: Sql) => sql<{ n: number }>`SELECT sum(length(body)) AS n FROM docs`[0]?.n;
-
-async function damage(members: Members, id: string): Promise<void> {
-  await members.stop(id);
-  const file = fs.openSync(members.fileOf(id), "r+");
-  fs.writeSync(file, new Uint8Array(4096), 0, 4096, 50 * 4096);
-  fs.closeSync(file);
-}
 
 describeBoth("the disk of a SQLite store", (opener) => {
   const [cluster, emptyDirectory] = [clusters(opener), scratchDirectories()];

@@ -1,4 +1,4 @@
-import { rmSync } from "node:fs";
+import { closeSync, openSync, rmSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { findFree } from "../../../lib/cli/cluster.js";
 import { type Clock, type RaftMetrics, systemClock, waitFor } from "../../../lib/index.js";
@@ -140,6 +140,14 @@ export async function lead(member: { node: Pick<Watched, "id" | "metrics" | "tra
     if (leaderId === node.id) await until(member, (now) => now.leadership?.established !== false);
     else await node.transferLeadership(node.id).catch(() => undefined);
   }
+}
+
+/** Stops a member, and overwrites a page of its database. */
+export async function damage(members: Members, id: string): Promise<void> {
+  await members.stop(id);
+  const file = openSync(members.fileOf(id), "r+");
+  writeSync(file, new Uint8Array(4096), 0, 4096, 50 * 4096);
+  closeSync(file);
 }
 
 /** From then on, an empty member needs a copy of the database. */

@@ -16,7 +16,7 @@ import type { Entries } from "../../../core/entries.js";
 import type { LogIndex, NodeId, Term } from "../../../core/entry.js";
 import { Queue } from "../../../core/queue.js";
 import type { ProposalOutcome, TurnOutput } from "../../../core/turn.js";
-import { describeLostFiles, lostFilesError } from "../../../events/diagnosis.js";
+import { applyBlockedError, describeLostFiles, lostFilesError } from "../../../events/diagnosis.js";
 import { describeHistoryConflict } from "../../../events/text.js";
 import type { CommandRun } from "../command-runs.js";
 import type { NodeContext } from "../context.js";
@@ -59,6 +59,8 @@ export class ClientCalls {
   private diverged: DivergedError | NotLeaderError | null = null;
   /** Null unless the node has lost its files. After a sole leader, nobody can commit anything. */
   private loss: { readonly error: StorageError; readonly wasSoleLeader: boolean } | null = null;
+  /** Null unless a committed entry waits for room in the database. */
+  private blocked: StorageFullError | null = null;
   private wasRestoring = false;
   private isInstalling = false;
   private knownHistory = 0;
@@ -234,6 +236,12 @@ export class ClientCalls {
     if (isInstalling) this.reads.rejectConfirmed(() => this.installingError());
   }
 
+  /** While the database has no room for the next entry, local calls are refused. Stale reads and other nodes are served. */
+  setApplyBlocked(isBlocked: boolean): void {
+    this.blocked = isBlocked ? applyBlockedError(this.node.core.id) : null;
+    if (this.blocked !== null) this.rejectLocalReads(this.blocked);
+  }
+
   /**
    * Called while this follower's disk is full. Rejects the reads that wait for entries from the leader, because the
    * follower can't store those entries.
@@ -272,7 +280,8 @@ export class ClientCalls {
 
   /** Says why calls make no progress. */
   diagnose(): string {
-    return this.loss === null ? this.forwarder.diagnose() : describeLostFiles(this.node.core.id);
+    if (this.loss !== null) return describeLostFiles(this.node.core.id);
+    return this.blocked?.message ?? this.forwarder.diagnose();
   }
 
   /** The error for a call that needs the leader. */
@@ -291,6 +300,10 @@ export class ClientCalls {
    */
   refuseOutdated(error: OutdatedError): void {
     this.outdated = error;
+    this.rejectLocalReads(error);
+  }
+
+  private rejectLocalReads(error: Error): void {
     for (const call of [...this.values()]) if (call instanceof PendingRead && !call.isRemote) call.reject(error);
   }
 
@@ -402,9 +415,10 @@ export class ClientCalls {
     );
   }
 
-  /** The error for a local call that this unfit node would answer too late; null if the call has a chance. */
+  /** The error for a local call that this node would answer too late; null if the call has a chance. */
   private backlogRefusal({ timeoutMs }: ClientCall<unknown>): Error | null {
     const { core } = this.node;
+    if (this.blocked !== null) return this.blocked;
     if (core.unfitReason === null) return null;
     if (core.unfitReason === "applicationBehind" && !core.isLeader)
       return this.behindError("takes no entries until its application has caught up");

@@ -29,10 +29,15 @@ export class DiskWatch {
     private readonly facts: FactExchange,
     private readonly keeper: Pick<SnapshotKeeper, "notePressure">,
     private readonly lostFiles: Pick<LostFiles, "note">,
+    private readonly onApplyBlocked: (isBlocked: boolean) => void,
   ) {}
 
   get versionConflict(): string | null {
     return this.latest?.versionConflict ?? null;
+  }
+
+  get isApplyBlocked(): boolean {
+    return this.latest?.isApplyBlocked ?? false;
   }
 
   /** Asks now, and regularly from then on. */
@@ -78,22 +83,22 @@ export class DiskWatch {
         isConflict: conflict !== null,
         message: conflict ?? "the connected members run one version of SQLite",
       });
+    const wasBlocked = this.isApplyBlocked;
     this.latest = survey;
     this.phase = "waiting";
     this.cancelTimer = clock.schedule(SURVEY_MS, () => this.survey());
     this.facts.share(survey.facts);
     this.keeper.notePressure(survey.logPressure);
+    if (survey.isApplyBlocked !== wasBlocked) this.onApplyBlocked(survey.isApplyBlocked);
     const { reported } = this;
     if (reported === null) return;
-    const hasMoved =
-      differs(reported.databaseBytes, survey.databaseBytes) || differs(reported.freeBytes, survey.freeBytes);
-    if (hasMoved || reported.isLogFull !== core.isStorageFull) this.reportUsage();
+    if (hasNews(survey, reported) || reported.isLogFull !== core.isStorageFull) this.reportUsage();
     if (this.isReportedFull === (shortage !== null)) return;
     this.isReportedFull = shortage !== null;
     loop.report(
       shortage === null
         ? { type: "StorageFreed", term }
-        : { type: "StorageFull", term, error: shortage, isOnlyGrowthRefused: true },
+        : { type: "StorageFull", term, error: shortage, isOnlyGrowthRefused: !survey.isApplyBlocked },
     );
   }
 
@@ -105,12 +110,29 @@ export class DiskWatch {
       ...logUsage,
       ...(latest !== null && { databaseBytes: latest.databaseBytes, isLogFull: core.isStorageFull }),
       ...(latest !== null && latest.freeBytes < Infinity && { freeBytes: latest.freeBytes }),
+      ...(latest !== null && latest.marginBytes < Infinity && { marginBytes: latest.marginBytes }),
+      ...(latest?.isGrowthRefused === true && { isGrowthRefused: true }),
+      ...(this.isApplyBlocked && { isApplyBlocked: true }),
     };
     loop.report({ type: "StorageMeasured", term: core.term, ...this.reported });
   }
 }
 
+function hasNews(survey: DiskSurvey, reported: StorageUsage): boolean {
+  const { marginBytes = Infinity, isGrowthRefused = false, isApplyBlocked = false } = reported;
+  const wasLow = marginBytes < 0;
+  const isLow = survey.marginBytes < 0;
+  return (
+    differs(reported.databaseBytes, survey.databaseBytes) ||
+    differs(reported.freeBytes, survey.freeBytes) ||
+    differs(reported.marginBytes, survey.marginBytes) ||
+    wasLow !== isLow ||
+    isGrowthRefused !== survey.isGrowthRefused ||
+    isApplyBlocked !== survey.isApplyBlocked
+  );
+}
+
 function differs(reported: number | undefined, bytes: number): boolean {
   if (reported === undefined) return bytes < Infinity;
-  return Math.abs(reported - bytes) >= Math.max(STEP.bytes, STEP.share * reported);
+  return Math.abs(reported - bytes) >= Math.max(STEP.bytes, STEP.share * Math.abs(reported));
 }

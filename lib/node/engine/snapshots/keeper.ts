@@ -293,6 +293,7 @@ export class SnapshotKeeper {
         type: "SnapshotFailed",
         term: core.term,
         error: messageOf(error),
+        ...(!isCopy && last.index > (this.stored?.last.index ?? 0) && { blocksCompaction: true }),
       });
       checkStorage(this.node);
       throw error;

@@ -10,6 +10,8 @@ const RESERVE = { bytes: 32 * MIB, ofDatabase: 1 / 50, ofDisk: 1 / 5 };
 export const USUAL_WAL_BYTES = 4 * MIB;
 /** The warning comes when the free space is less than this many databases, beside the reserve. */
 const WARNING_FACTOR = 1.25;
+/** A small database is warned this long before its growth is refused: `bytes`, but at most a share of the disk. */
+const HEADROOM = { bytes: 256 * MIB, ofDisk: 1 / 10 };
 /** SQLite writes far less than the reserve in this time, so a measurement of the disk stays good. */
 const FRESH_MS = 2;
 const UNKNOWN = { freeBytes: Infinity, totalBytes: Infinity };
@@ -37,6 +39,8 @@ export interface Balance {
   readonly reserveBytes: number;
   /** By how much the backlog of the pipes may still grow. No trial admits it, so rows must leave that room. */
   readonly pipeBytes: number;
+  /** With less room for growth than this, the disk is low, however small the database is. */
+  readonly headroomBytes: number;
   /** See `MemberFacts`. */
   readonly capacityBytes: number;
   readonly workBytes: number;
@@ -99,6 +103,7 @@ export class DiskAccount {
       reclaimableBytes,
       reserveBytes,
       pipeBytes,
+      headroomBytes: Math.min(HEADROOM.bytes, HEADROOM.ofDisk * totalBytes),
       capacityBytes,
       workBytes,
     };
@@ -125,9 +130,11 @@ export function roomForFile({ spareBytes, reserveBytes }: Balance): number {
   return spareBytes - reserveBytes / 4;
 }
 
-/** How much the disk has beyond what the warning asks for. */
-export function marginOf({ databaseBytes, spareBytes, reclaimableBytes, reserveBytes, pipeBytes }: Balance): number {
-  return spareBytes + reclaimableBytes - reserveBytes - pipeBytes - WARNING_FACTOR * databaseBytes;
+/** How much the disk has beyond the room for a second database, or beyond `headroomBytes` if that is more. */
+export function marginOf(balance: Balance, headroomBytes = 0): number {
+  const { databaseBytes, spareBytes, reclaimableBytes, reserveBytes, pipeBytes } = balance;
+  const wantedBytes = Math.max(WARNING_FACTOR * databaseBytes, headroomBytes);
+  return spareBytes + reclaimableBytes - reserveBytes - pipeBytes - wantedBytes;
 }
 
 export function describeBalance({ databaseBytes, freeBytes, pipeBytes }: Balance): string {

@@ -35,6 +35,12 @@ export function roomOfMajority(own: Room, cluster: ClusterFacts | null): Room {
   return { capacityBytes: reached("capacityBytes"), workBytes: reached("workBytes") };
 }
 
+/** False on a member that has just started or is cut off. It knows too little of the other disks. */
+export function knowsMajority({ self, configuration, peers }: ClusterFacts): boolean {
+  const hasTold = (id: string): number => Number(id === self || peers.has(id));
+  return configuration.voters.length > 0 && quorumReached(configuration, hasTold) > 0;
+}
+
 /** Keeps the transactions of one trial out of the log if no majority could apply them. */
 export class Admission {
   /** True once the trial has taken so much that a further transaction might be refused only because of the earlier ones. */

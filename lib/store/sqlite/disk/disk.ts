@@ -36,6 +36,7 @@ interface DiskContext
   readonly commit: () => void;
   /** Is called before anything else can use the new file. */
   readonly onReplaced: (rows: "same" | "new") => void;
+  readonly onApplyBlocked: () => void;
   /** Returns the error to throw for one of SQLite. */
   readonly noted: (error: unknown) => unknown;
 }
@@ -44,11 +45,12 @@ interface DiskContext
 export class DatabaseDisk implements OwnDisk {
   readonly upkeep: Upkeep;
   readonly copies: OpenCopies;
+  /** True while a committed entry waits, and with it all later ones. */
+  isWaitingForRoom = false;
   private readonly closing = new AbortController();
   /** The room that files which are being written may take. */
   private promisedBytes = 0;
   private waitingShrinks = 0;
-  private isWaitingForRoom = false;
   /** False during the start. */
   private isRunning = false;
 
@@ -60,9 +62,9 @@ export class DatabaseDisk implements OwnDisk {
 
   survey(cluster: ClusterFacts): DiskSurvey {
     const { versions } = this.context;
-    const { balance, isFull } = this.upkeep.survey(cluster);
+    const { balance, isFull, isMajorityFull } = this.upkeep.survey(cluster);
     const { databaseBytes, freeBytes, capacityBytes, workBytes } = balance;
-    if (this.promisedBytes === 0) this.upkeep.warnIfLow(balance);
+    if (this.promisedBytes === 0) this.upkeep.updateMargin(balance);
     const room = this.isWaitingForRoom ? { capacityBytes: 0, workBytes: 0 } : { capacityBytes, workBytes };
     const shortage = isFull || this.isWaitingForRoom ? describeBalance(balance) : null;
     const versionConflict = versions.compareWith(cluster);
@@ -74,6 +76,10 @@ export class DatabaseDisk implements OwnDisk {
       facts: { ...versions.facts, ...room, ...pressure.facts },
       databaseBytes,
       freeBytes,
+      marginBytes: this.upkeep.marginBytes,
+      // Only trials refuse growth. A member that has stopped applying doesn't know the current size of the rows.
+      isGrowthRefused: isMajorityFull && this.context.rules() === "effects" && !this.isWaitingForRoom,
+      isApplyBlocked: this.isWaitingForRoom,
       logPressure,
       shortage,
       versionConflict,
@@ -189,6 +195,7 @@ export class DatabaseDisk implements OwnDisk {
       throw new StorageFullError(`the start can't apply the log: ${describeBalance(account.balance())}`);
     const wantedBytes = account.balance().freeBytes + MIB;
     this.isWaitingForRoom = true;
+    this.context.onApplyBlocked();
     for (let waitedMs = 0; waitedMs < RETRY_MS && !signal.aborted; waitedMs += POLL_MS) {
       await pause(POLL_MS, this.context.clock, signal);
       if (account.freeBytes >= wantedBytes) break;

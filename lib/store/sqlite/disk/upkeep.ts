@@ -3,16 +3,19 @@ import { StorageFullError } from "../../../base/errors.js";
 import type { Warn } from "../../../base/warning.js";
 import type { DatabaseFile } from "../file.js";
 import { type Balance, describeBalance, DiskAccount, marginOf, MIB, roomForFile, USUAL_WAL_BYTES } from "./account.js";
-import { Admission, type Leeway, type Room, roomOfMajority } from "./admission.js";
+import { Admission, knowsMajority, type Leeway, type Room, roomOfMajority } from "./admission.js";
 import type { OpenCopies } from "./copies.js";
 import { LogPressureGauge } from "./log-pressure.js";
+import { Shortage } from "./shortage.js";
 
 /** Work whose journals are larger than this is followed by a new connection. */
 const LARGE_BYTES = 2 * USUAL_WAL_BYTES;
 /** A new connection has an empty cache. So while there is room, it waits for this many surveys. */
 const REOPEN_AFTER_SURVEYS = 10;
-/** A database counts as full with less room than this, and until it has twice as much. */
-const FULL_BYTES = MIB / 2;
+/** A shorter shortage of the majority may end by itself, because a snapshot frees the log or another member connects. */
+const LASTING_SURVEYS = 4;
+/** By default, the log grows by this much between two snapshots. */
+const LOG_CYCLE_BYTES = 64 * MIB;
 /** While the disk has this much to spare, and its free space has not moved, a trial uses the previous balance. */
 const ROOMY_BYTES = 256 * MIB;
 const TIGHT_BYTES = 48 * MIB;
@@ -40,42 +43,49 @@ export class Upkeep {
   leeway: Leeway = { growthBytes: 0, workBytes: 0 };
   /** True if the pages in SQLite's cache might not fit on the disk. Writes must then not wait for their commit. */
   isTight = false;
+  /** See the event `StorageMeasured`. */
+  marginBytes = Infinity;
   private cluster: ClusterFacts | null = null;
   private latest: { readonly balance: Balance; readonly room: Room } | null = null;
   /** The number of surveys since large work; null if the connection has done none. */
   private bloatedFor: number | null = null;
-  /** The room that ends the shortage; null if there is none. */
-  private wantedBytes: number | null = null;
+  private readonly shortages = { own: new Shortage(), ofMajority: new Shortage() };
   /** Null unless the file had no room for its write-ahead log. With the same free space, it still has none. */
   private freeAfterReopening: number | null = null;
-  private isWarned = false;
 
   constructor(private readonly context: UpkeepContext) {
     this.account = new DiskAccount(context.file, () => context.copies.draftBytes, context.reservedForPipes);
   }
 
   /** Called regularly, and never during a trial. */
-  survey(cluster: ClusterFacts): { readonly balance: Balance; readonly isFull: boolean } {
+  survey(cluster: ClusterFacts): {
+    readonly balance: Balance;
+    readonly isFull: boolean;
+    readonly isMajorityFull: boolean;
+  } {
     this.cluster = cluster;
     this.keepRoom();
     if (this.bloatedFor !== null) this.bloatedFor += 1;
     if (this.bloatedFor !== null || this.isWalLarge) this.afterLargeWork();
-    const { balance } = this.measure();
-    const roomBytes = balance.workBytes < FULL_BYTES ? 0 : balance.capacityBytes - balance.usedBytes;
-    if (roomBytes < FULL_BYTES) this.wantedBytes ??= 2 * FULL_BYTES;
-    if (roomBytes >= (this.wantedBytes ?? 0)) this.wantedBytes = null;
-    return { balance, isFull: this.wantedBytes !== null };
+    const { balance, room } = this.measure();
+    const { own, ofMajority } = this.shortages;
+    own.survey(balance, balance.usedBytes);
+    ofMajority.survey(knowsMajority(cluster) ? room : null, balance.usedBytes);
+    return { balance, isFull: own.surveys > 0, isMajorityFull: ofMajority.surveys >= LASTING_SURVEYS };
   }
 
-  /** Warns once, and again after the disk has had enough space. */
-  warnIfLow(balance: Balance): void {
-    const margin = marginOf(balance);
-    if (margin > balance.reserveBytes + balance.databaseBytes / 4) this.isWarned = false;
-    if (margin >= 0 || this.isWarned) return;
-    this.isWarned = true;
+  /** Warns when the margin turns negative. A low disk must then gain some more, so that the warning doesn't flap. */
+  updateMargin(balance: Balance): void {
+    const { headroomBytes } = balance;
+    const wasLow = this.marginBytes < 0;
+    const bytes = marginOf(balance, headroomBytes);
+    const untilRecovered = bytes - Math.min(headroomBytes, LOG_CYCLE_BYTES);
+    const isLow = (wasLow ? untilRecovered : bytes) < 0;
+    this.marginBytes = Math.floor(isLow ? untilRecovered : bytes);
+    if (wasLow || !isLow) return;
     this.context.warn(
       "RXRAFT_DISK_LOW",
-      `${describeBalance(balance)}. A member that falls far behind needs room for a second database; enlarge the volume, or delete rows and run \`rxraft snapshot --shrink\``,
+      `${describeBalance(balance)}. A member needs room to grow, and for a second database if it falls far behind; enlarge the volume, or delete rows and run \`rxraft snapshot --shrink\``,
     );
   }
 
@@ -95,7 +105,8 @@ export class Upkeep {
     return new Admission(this.context.file, this.account, room, (bytes, purpose) => {
       this.pressure.noteRefusal(bytes);
       // A disk is not full only because one transaction is huge.
-      if (purpose === "growth" && bytes <= LARGE_BYTES) this.wantedBytes = Math.max(bytes, 2 * FULL_BYTES);
+      if (purpose === "growth" && bytes <= LARGE_BYTES)
+        for (const shortage of Object.values(this.shortages)) shortage.noteRefusal(bytes);
     });
   }
 

@@ -9,13 +9,15 @@ test("a disk is reported full once, until both the log and the database have roo
   const report = (event: RaftEventBody) => void events.push(...watch.joined([event]));
   const core = { id: "a", term: 1, configuration: NO_CONFIGURATION, isStorageFull: false };
   let shortage: string | null = "no room";
-  const survey = async () => ({ facts: {}, databaseBytes: 9, freeBytes: 1, shortage, versionConflict: null });
+  const room = { marginBytes: -1, isGrowthRefused: false, isApplyBlocked: false };
+  const survey = async () => ({ ...room, facts: {}, databaseBytes: 9, freeBytes: 1, shortage, versionConflict: null });
   const watch: DiskWatch = new DiskWatch(
     { clock, core, loop: { report } } as never,
     { survey } as never,
     { share: jest.fn() } as never,
     { notePressure: jest.fn() },
     { note: jest.fn() },
+    jest.fn(),
   );
   const next = () => clock.advance(1_000).then(() => events.splice(0));
   watch.noteLogUsage({ logBytes: 1, snapshotBytes: 0, stateBytes: 0 });

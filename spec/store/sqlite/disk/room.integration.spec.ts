@@ -9,6 +9,7 @@ import { openTestDatabases } from "../../../../lib/testing/test-databases.js";
 import { clusters, until } from "../members.js";
 import { describeWithSqlite } from "../support.js";
 import { DOCS, MIB, names, smallDisks } from "./support.js";
+import { failInserts } from "./volumes.js";
 
 const PROGRAM = {
   ...DOCS,
@@ -125,19 +126,13 @@ describeWithSqlite("a database on a small disk", () => {
     await using members = await openTestDatabases(PROGRAM);
     await members.member("a").run("add", "first", 10);
     await members.advance(1_000);
-    const probe = new Database(":memory:");
-    const statements = Object.getPrototypeOf(probe.prepare("SELECT 1")) as Database.Statement;
-    probe.close();
-    const { run } = statements;
-    jest.spyOn(statements, "run").mockImplementation(function (this: Database.Statement, ...values) {
-      const isFull = /2.db\.sqlite$/.test(this.database.name) && sizes[2] === 10 && this.source.startsWith("INSERT");
-      if (isFull) throw new Database.SqliteError("database or disk is full", "SQLITE_FULL");
-      return run.apply(this, values);
-    });
+    failInserts((directory) => basename(directory) === "2" && sizes[2] === 10);
     await members.member("a").run("add", "second", 10);
     await members.advance(2_000);
     expect(await members.member("c").read(names, { consistency: "stale" })).toEqual(["first"]);
+    await expect(members.member("c").read(names)).rejects.toThrow(StorageFullError);
     sizes[2] = 100;
+    await members.advance(1_000);
     expect(await members.member("c").read(names)).toEqual(["first", "second"]);
     await members.advance(1_000);
     sizes[2] = 10;
