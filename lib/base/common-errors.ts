@@ -72,7 +72,7 @@ export class ActionRefusedError extends RaftError {
     readonly reason: string,
     options?: ErrorOptions,
   ) {
-    super(`the reducer refused the action: ${reason}`, options);
+    super(`the store refused the action: ${reason}`, options);
   }
 }
 

@@ -53,7 +53,7 @@ export interface ApplicationEventBodies {
    */
   ActionsRefused: { readonly index: LogIndex; readonly count: number };
   /**
-   * ⊞ The entry at `index` has fired `count` timers and wills. The reducer has refused `failed` of them, which are dropped;
+   * ⊞ The entry at `index` has fired `count` timers and wills. The store has refused `failed` of them, which are dropped;
    * `error` is the message of the first. A start, a snapshot or catching up reports none; after a crash, the last ones may
    * come again.
    */

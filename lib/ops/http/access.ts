@@ -229,11 +229,21 @@ function refuseForeignPage(exchange: Exchange): void {
   throw new HttpProblem(403, "cross_origin", message);
 }
 
-export function unauthorized(exchange: Exchange): HttpProblem {
+/** @param mayHaveLogin true if the reader may be a visitor of the application, who knows nothing of tokens. */
+export function unauthorized(exchange: Exchange, mayHaveLogin = exchange.header("cookie") !== undefined): HttpProblem {
+  const [ifMissing, ifRefused] = mayHaveLogin
+    ? [
+        "log in again, or send a token if the service uses tokens",
+        "the token is wrong or has expired, so get a new one",
+      ]
+    : [
+        "send a token as `Authorization: Bearer <token>`",
+        "check the token, and that the node was given the same token",
+      ];
   const message =
     exchange.header("authorization") === undefined
-      ? "the request has no accepted credentials; send a token as `Authorization: Bearer <token>`"
-      : "this node does not accept the Authorization header; check the token, and that the node was given the same token";
+      ? `the request has no accepted credentials; ${ifMissing}`
+      : `this node does not accept the Authorization header; ${ifRefused}`;
   return new HttpProblem(401, "unauthorized", message, { "WWW-Authenticate": 'Bearer realm="rxraft"' });
 }
 

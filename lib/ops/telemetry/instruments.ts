@@ -205,7 +205,7 @@ export const READINGS: readonly Reading[] = [
     "counter",
     "timers.failed",
     "{timer}",
-    "Fired timers and wills that the reducer has refused.",
+    "Fired timers and wills whose action was refused.",
     "timersFailed",
   ),
   ofApplication(

@@ -231,7 +231,7 @@ describeBoth("a SQLite store", (opener) => {
       await using stage = await served();
       await expect(stage.client.dispatch(["wipe"])).rejects.toThrow("finish the rollout");
       await stage.client.dispatch(["add", "one"]);
-      await expect(stage.client.dispatch(["add", "one"])).rejects.toThrow(/^the reducer refused the action: UNIQUE/);
+      await expect(stage.client.dispatch(["add", "one"])).rejects.toThrow(/^the store refused the action: UNIQUE/);
     });
 
     // With `openDatabase`, every call needs all migrations; see database/releases.integration.spec.ts.

@@ -146,11 +146,12 @@ export class Upgrades {
         ? `version ${needed.machine} of the application`
         : `format ${needed.format} of rxraft`;
     const need = `the call needs ${what} on every member`;
-    if (core.leaderId === null) return `${need}; ${this.diagnoseCluster()}`;
+    // A new cluster agrees on its versions too, so name them only if a member may lack them.
+    if (core.leaderId === null) return this.diagnoseCluster();
     const members = core.isLeader ? core.membersBelow(needed) : this.heldBackBy;
     if (members === null)
       return `${need}, but the leader ${core.leaderId} does not answer; upgrade its rxraft, or check the connection`;
-    if (members.length === 0) return `${need}; ${this.diagnoseCluster()}`;
+    if (members.length === 0) return this.diagnoseCluster();
     return `${need}, but ${members.join(", ")} did not report it; upgrade or start each of them, or remove a member that is gone for good`;
   }
 }

@@ -122,7 +122,7 @@ export class LegacyMember extends Member {
     const { node } = this.parts.host;
     const metrics = node.metrics.value;
     const need = `the call needs migration ${this.parts.machine.version + 1}`;
-    if (metrics.leaderId === null) return `${need}; ${diagnoseMetrics(metrics)}`;
+    if (metrics.leaderId === null) return diagnoseMetrics(metrics);
     return `${need}, but ${node.comparer.delay?.reason ?? `the leader ${metrics.leaderId} has not logged it; it must have the same text, and use rxraft/sqlite`}`;
   }
 
