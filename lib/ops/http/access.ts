@@ -229,21 +229,16 @@ function refuseForeignPage(exchange: Exchange): void {
   throw new HttpProblem(403, "cross_origin", message);
 }
 
-/** @param mayHaveLogin true if the reader may be a visitor of the application, who knows nothing of tokens. */
-export function unauthorized(exchange: Exchange, mayHaveLogin = exchange.header("cookie") !== undefined): HttpProblem {
-  const [ifMissing, ifRefused] = mayHaveLogin
-    ? [
-        "log in again, or send a token if the service uses tokens",
-        "the token is wrong or has expired, so get a new one",
-      ]
-    : [
-        "send a token as `Authorization: Bearer <token>`",
-        "check the token, and that the node was given the same token",
-      ];
+export function unauthorized(exchange: Exchange): HttpProblem {
+  // A browser sends no cookie that has expired, so other headers must show that a page is asking.
+  const mayHaveLogin = ["cookie", "sec-fetch-site", "origin", "referer"].some(
+    (name) => exchange.header(name) !== undefined,
+  );
+  const advice = mayHaveLogin ? "log in again" : "send a token as `Authorization: Bearer <token>`";
   const message =
     exchange.header("authorization") === undefined
-      ? `the request has no accepted credentials; ${ifMissing}`
-      : `this node does not accept the Authorization header; ${ifRefused}`;
+      ? `the request has no accepted credentials; ${advice}`
+      : "this node does not accept the Authorization header; check that the token has not expired, and that the node knows it";
   return new HttpProblem(401, "unauthorized", message, { "WWW-Authenticate": 'Bearer realm="rxraft"' });
 }
 

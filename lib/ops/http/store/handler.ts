@@ -119,7 +119,7 @@ export function storeHandler<
 
   const rightsFor = async (exchange: Exchange): Promise<Rights> => {
     const verdict = await options.authorize(exchange.request as Request);
-    if (!verdict) throw unauthorized(exchange, true); // a browser sends no cookie that has expired
+    if (!verdict) throw unauthorized(exchange);
     return rightsOf(verdict, onError);
   };
   const { clock } = routes.service.coordinationService;

@@ -115,6 +115,13 @@ describe("the routes of locks", () => {
     expect(await ask(`${url}/locks`)).toMatch(/^401 .*Authorization: Bearer/);
   });
 
+  it.each([{ cookie: "session=ended" }, { "sec-fetch-site": "same-origin" }, { referer: "http://localhost/" }])(
+    "tell a visitor with %j to log in, and not to send a token",
+    async (headers) => {
+      expect(await ask(`${url}/locks`, { headers })).toMatch(/^401 .*no accepted credentials; log in again"/);
+    },
+  );
+
   it("show and give a user only the locks of the grant", async () => {
     ({ url } = await served.serve({ authorize: () => ({ user: "ada", locks: (name) => name.startsWith("ada/") }) }));
     await served.member.lock("payroll");
