@@ -3,6 +3,7 @@ import type { Applied } from "../base/call.js";
 import type { Shrunk } from "../base/database-files.js";
 import type { Limits } from "../base/limits.js";
 import type { CallSignal, Clock } from "../base/ports.js";
+import type { Warn } from "../base/warning.js";
 import type { NodeId } from "../core/entry.js";
 import type { Comparison } from "../core/events.js";
 import type { ListenerFailures } from "./failures.js";
@@ -28,6 +29,8 @@ export interface NodeInternals {
   readonly stream?: ApplicationStream;
   /** Missing in a node of an older copy of rxraft. */
   readonly problems?: Pick<ProblemReporter, "raise" | "clear">;
+  /** Emits a process warning, unless the node is simulated. */
+  readonly warn?: Warn;
   /** True if the state machine has `notices`, as one from `withSessions` has. */
   readonly hasSessions: boolean;
   /** Waits until the cluster has the version and the migration that a command needs. Returns null if it has already. */

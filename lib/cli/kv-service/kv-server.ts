@@ -1,4 +1,5 @@
-import { catchError, EMPTY, filter, type Observable, retry, switchMap, take, timer } from "rxjs";
+import { catchError, EMPTY, filter, type Observable, retry, type Subscription, switchMap, take, timer } from "rxjs";
+import { internalsOf } from "../../events/internals.js";
 import type { StateMachine } from "../../base/ports.js";
 import { CoordinationService } from "../../store/coordination/coordination-service.js";
 import type { NodeId } from "../../core/entry.js";
@@ -104,12 +105,15 @@ export async function openKvServer(options: KvServerOptions, httpOptions: HttpSe
       await node.stop();
       throw error;
     });
+    let watching: Subscription | undefined;
     const settling = caughtUp(node).subscribe(() => {
       const warning = service.quota?.settle() ?? null;
       if (warning !== null) onQuotaWarning?.(warning);
+      watching = service.quota?.watch(internalsOf(node.metrics));
     });
     const stop = async (): Promise<void> => {
       settling.unsubscribe();
+      watching?.unsubscribe();
       await service.drain(stopTimeoutMs * STOP_SHARES.requests);
       await node.stop().finally(() => service.close(stopTimeoutMs * STOP_SHARES.eventStreams));
     };

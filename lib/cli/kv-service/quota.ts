@@ -1,4 +1,7 @@
 import { totalmem } from "node:os";
+import type { Subscription } from "rxjs";
+import type { NodeInternals } from "../../events/internals.js";
+import { NEAR_LIMIT } from "../../events/problems/application-rules.js";
 import { HttpProblem } from "../../ops/http/exchange.js";
 import { overloaded } from "../../ops/http/limits.js";
 import type { Reading } from "../../ops/telemetry/instruments.js";
@@ -64,8 +67,22 @@ export class Quota {
     const { footprint } = this.machine;
     if (bytes > this.defaultBytes)
       return `the store uses ${footprint} bytes, more than the default quota of ${this.defaultBytes} that suits this node's memory, so its quota is ${bytes}; give the node more memory, or set --quota-mib`;
-    if (footprint < NEARLY_FULL * bytes) return null;
+    if (footprint < NEAR_LIMIT.begins * bytes) return null;
     return `the store uses ${footprint} bytes of its quota of ${bytes}, beyond which puts are refused; delete keys, or restart the nodes with a higher --quota-mib`;
+  }
+
+  /** Raises and ends the problem `quotaNearLimit`. Call it after `settle`. */
+  watch({ stream, problems }: Pick<NodeInternals, "stream" | "problems"> = {}): Subscription | undefined {
+    let isNear = false;
+    const review = (): void => {
+      const wasNear = isNear;
+      isNear = this.machine.footprint > this.bytes * (wasNear ? NEAR_LIMIT.ends : NEAR_LIMIT.begins);
+      if (isNear === wasNear) return;
+      if (isNear) problems?.raise("quotaNearLimit");
+      else problems?.clear("quotaNearLimit");
+    };
+    review();
+    return stream?.published.subscribe(review);
   }
 
   /**
@@ -102,7 +119,6 @@ export class Quota {
 }
 
 const STEP = 1.5;
-const NEARLY_FULL = 0.8;
 
 const MIB = 2 ** 20;
 /** The heap that a node needs besides its store: 11 MiB when idle, plus its events, log entries and requests. */

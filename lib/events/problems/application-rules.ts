@@ -1,3 +1,87 @@
-import type { Rule } from "./rule.js";
+import type { Facts, Rule, Verdict } from "./rule.js";
 
-export const APPLICATION_PROBLEMS = {} satisfies Record<string, Rule>;
+/** Shares of a limit. The gap keeps a size that hovers around the first from raising its problem again and again. */
+export const NEAR_LIMIT = { begins: 0.8, ends: 0.75 } as const;
+
+export const APPLICATION_PROBLEMS = {
+  slowStatement: {
+    severity: "warning",
+    subject: "node",
+    title: "Slow SQL holds up calls",
+    message: "Slow SQL has recently blocked <node> for seconds, and calls wait behind such SQL.",
+    nextStep: "Find it in the warning RXRAFT_SLOW_STATEMENT of <node>, and add an index or split the work.",
+    about:
+      "One statement or transaction has [blocked the member](../guides/sqlite.md#find-slow-sql) for 2 seconds or more. Migrations, and the replay at a start, don't count.",
+    lastsMs: 300_000,
+    blocksCalls: true,
+  },
+  timerDropped: {
+    severity: "warning",
+    subject: "cluster",
+    title: "A timer was dropped",
+    message: "The action of a timer or will has failed, and does not run again.",
+    nextStep: "Find it in the warning RXRAFT_TIMER_DROPPED, remove the cause, and dispatch the action yourself.",
+    about:
+      "A reducer or a transaction has refused the action of a timer or will. A recurring timer ends with that, because the action has not set the next one. A member forgets the problem when it restarts. See [A timer has no effect](../operations/troubleshooting.md#an-action-fails-or-a-timer-has-no-effect).",
+    lastsMs: 3_600_000,
+  },
+  timerWaits: {
+    severity: "warning",
+    subject: "node",
+    title: "A timer can't fire",
+    message: "<node> can't run the transaction of a timer, so the timer waits for a member that can.",
+    nextStep: "Deploy the transaction that the warning RXRAFT_TIMER_WAITS names, or cancel the timer.",
+    about:
+      "The member lacks the transaction of [a pending timer](../guides/sqlite.md#timers-in-a-migration), or the transaction has thrown while the program did not fit the schema. Ends when the member can run all timers, or those that it can't run have fired elsewhere or were cancelled.",
+    afterMs: 60_000,
+  },
+  jobFailing: {
+    severity: "warning",
+    subject: "job",
+    title: "A job keeps failing",
+    message: 'The job "<job>" keeps failing on <node>.',
+    nextStep: "Read its error in the event JobEnded or in the log of <node>, and remove the cause.",
+    about:
+      "Three runs in a row of [a job or a schedule](../guides/jobs-and-schedules.md) have failed on this member. Ends when a run succeeds, or the job moves or is stopped. With `whileLeader` and `whileHolding`, a run that lasts a minute counts as a success. Errors that go to a job's subscriber don't count, nor do the jobs of clients.",
+  },
+  slotOverdue: {
+    severity: "warning",
+    subject: "cluster",
+    title: "A schedule is overdue",
+    message: "A schedule has not started its slot: no process runs it, or an earlier run hangs.",
+    nextStep:
+      "Find it in the event SlotsOverdue, and start or restart its process. If it is retired, run `rxraft reset-schedule`.",
+    about:
+      "A slot has not started a minute after its time. Ends within 10 seconds after the schedule has caught up or was reset. See [A job doesn't run](../operations/troubleshooting.md#a-job-doesnt-run-or-a-lock-is-stuck).",
+    find: ({ application }) => (application?.overdueSlots ?? 0) > 0,
+    on: { SlotsOverdue: ({ count }) => count > 0 },
+  },
+  tableNearLimit: {
+    severity: "warning",
+    subject: "cluster",
+    title: "Near a limit",
+    message: "The cluster is near its limit of lock claims, schedules, sessions, idempotency keys or timers.",
+    nextStep: "See which in the event TablesCounted, and let the application keep fewer of them.",
+    about:
+      "One of these tables is above 80 % of [its limit](limits.md#locks-and-schedules), at which calls are refused. Ends when all are at 75 % or less.",
+    find: judgeTables,
+    on: { TablesCounted: (_, metrics) => judgeTables(metrics) },
+  },
+  quotaNearLimit: {
+    severity: "warning",
+    subject: "node",
+    title: "The store is nearly full",
+    message: "The key-value store is near or at the quota of <node>, beyond which puts are refused.",
+    nextStep: "Delete keys, or restart the members with more memory and a higher --quota-mib.",
+    about:
+      "The store of `rxraft serve` is above 80 % of [its quota](../operations/key-value-service.md#the-quota). Ends at 75 % or less.",
+  },
+} satisfies Record<string, Rule>;
+
+/** Any write may change the tables, so a problem that is listed is not built again. */
+function judgeTables({ application, problems }: Facts): Verdict {
+  const fullness = application?.fullness ?? 0;
+  if (fullness <= NEAR_LIMIT.ends) return false;
+  const isNew = fullness > NEAR_LIMIT.begins && problems?.some(({ code }) => code === "tableNearLimit") !== true;
+  return isNew ? true : undefined;
+}

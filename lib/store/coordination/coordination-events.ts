@@ -6,6 +6,7 @@ import type { ApplicationStream } from "../../events/internals.js";
 import { MAX_CHANGES, type Report } from "../../events/outbox.js";
 import { CatchUpWatch } from "./catch-up-watch.js";
 import { MAX_CLAIMS } from "./claim.js";
+import type { DroppedTimers } from "./dropped-timers.js";
 import { HISTORY_LOCK, isStandIn } from "./history-wait.js";
 import type { Claim } from "./lock-table.js";
 import { MAX_SCHEDULES, type ScheduleRow } from "./schedule-table.js";
@@ -65,7 +66,12 @@ export class CoordinationEvents {
   }
 
   /** Publishes in the stream of a node that has not started yet. */
-  publishIn(stream: ApplicationStream, plans: Plans): Subscription {
+  publishIn(stream: ApplicationStream, plans: Plans, dropped: DroppedTimers): Subscription {
+    const takeNews = (batches: number): Report[] => {
+      const news = this.unpublished.splice(0, batches).flatMap((batch) => this.newsOf(batch));
+      for (const event of news) if (event.type === "TimersFired") dropped.note(event);
+      return news;
+    };
     const subscription = stream.published.subscribe(() => {
       const { runningState, applied, snapshot, counters } = stream.fold.current;
       if (runningState !== "running") return;
@@ -80,11 +86,13 @@ export class CoordinationEvents {
       // All in one turn, because `tell` calls this function again. A wrapper may cut a batch into thousands.
       let due = 0;
       while ((this.unpublished[due]?.index ?? Infinity) <= applied.index) due += 1;
-      if (due > 0) stream.tell(this.unpublished.splice(0, due).flatMap((batch) => this.newsOf(batch)));
+      if (due > 0) stream.tell(takeNews(due));
     });
     subscription.add(() => {
       this.audience = this.restored = this.tables().listener = null;
-      this.unpublished.length = 0;
+      // A node that is stopping still applies entries, and the next start reports none of their drops.
+      takeNews(Infinity);
+      dropped.close();
     });
     return subscription;
   }

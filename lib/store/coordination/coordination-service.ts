@@ -26,6 +26,7 @@ import { HistoryWait } from "./history-wait.js";
 import type { CoordinationEvents } from "./coordination-events.js";
 import type { Claim, Claimant, LockStep } from "./lock-table.js";
 import { OpenStreams } from "./open-streams.js";
+import { DroppedTimers } from "./dropped-timers.js";
 import { watchOverdueSlots } from "./overdue-slots.js";
 import type { PipeService } from "./pipes/pipe-service.js";
 import { recordStep } from "./schedule-calls.js";
@@ -117,7 +118,7 @@ export class CoordinationService {
     this.lifetime.add(() => this.endWaits());
     const stream = internals?.stream;
     this.streams = new OpenStreams(stream?.outbox);
-    this.lifetime.add(stream && machine.coordinationEvents.publishIn(stream, this.plans));
+    this.lifetime.add(stream && machine.coordinationEvents.publishIn(stream, this.plans, new DroppedTimers(internals)));
     this.lifetime.add(stream && watchOverdueSlots(this, stream, machine.coordinationEvents.catchUp));
     this.countDown<Claim>(machine.locksChanged, {
       maxTickMs: TICK_MS,

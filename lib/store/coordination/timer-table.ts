@@ -97,6 +97,7 @@ export class TimerTable {
   private readonly bytes: UserCounts;
   private readonly sum = { high: 0, low: 0 };
   private nextOrder = 0;
+  private parked = 0;
   /** What the running `attempt` has replaced; null outside of one. */
   private replaced: Replaced[] | null = null;
   private hasChanged = false;
@@ -117,6 +118,11 @@ export class TimerTable {
 
   get hasWills(): boolean {
     return this.wills.size > 0;
+  }
+
+  /** True if a timer that is no will is never due. So a member of `openDatabase` marks those that it can't run. */
+  get hasParked(): boolean {
+    return this.parked > 0;
   }
 
   /** When the next timer is due; Infinity if none ever is. */
@@ -279,6 +285,7 @@ export class TimerTable {
     this.bytes.add(user, bytesOf(row.timer));
     this.addToSum(row, 1);
     if (client !== undefined) this.wills.set(client.id, (this.wills.get(client.id) ?? new Set<Row>()).add(row));
+    else if (row.time === Infinity) this.parked += 1;
   }
 
   /** Leaves the row's name in `rows`, because a replacement is faster than a deletion and an insertion. */
@@ -287,6 +294,7 @@ export class TimerTable {
     invariant(this.queue.delete(row), () => `the timer ${JSON.stringify(name)} is not in the queue`);
     this.bytes.remove(user, bytesOf(row.timer));
     this.addToSum(row, -1);
+    if (client === undefined && row.time === Infinity) this.parked -= 1;
     if (client === undefined) return;
     const wills = this.wills.get(client.id);
     if (wills?.delete(row) === true && wills.size === 0) this.wills.delete(client.id);

@@ -141,6 +141,7 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
 
   /** Runs the job as soon as the previous run has ended. `subscriber` closes when the tenure ends. */
   private start(owner: Owner<T>, tenure: G, subscriber: Subscriber<T>): void {
+    subscriber.add(() => this.reporting.health?.reset());
     if (this.running === null) return this.run(owner, tenure, subscriber, 0);
     const warning = this.warnIfStuck("can't start", subscriber);
     void this.running.then(() => {
@@ -158,7 +159,8 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
     const abort = new Subscription(bindContext(() => controller.abort()));
     subscriber.add(abort);
     const startedAt = clock.now();
-    const { name, outbox } = this.reporting;
+    const { name, outbox, health } = this.reporting;
+    health?.beginProbation(clock);
     const ids = { name, slot: null, attempt: (streak?.failures ?? failures) + 1, token: tenure.fencingToken };
     const run = new RunReport(outbox, clock, ids, controller.signal);
     const report = (error: unknown): void => {
@@ -172,8 +174,13 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
       report(error);
       abort.unsubscribe();
       if (subscriber.closed) return;
+      health?.noteFailure();
       const inARow = streak?.noteFailure() ?? (clock.now() - startedAt > maxRetryDelayMs ? 1 : failures + 1);
       this.after(retryDelayMs(inARow), subscriber, () => this.run(owner, tenure, subscriber, inARow));
+    };
+    const succeed = (): void => {
+      run.end();
+      health?.reset();
     };
     // The next run waits for an async teardown.
     const endOnAbort = (end: () => unknown): void =>
@@ -189,12 +196,12 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
       if (result.kind === "unknown") return this.refuseResult(subscriber, run);
       const finish = (value: T): void => {
         if (isSubscription(value)) endOnAbort(() => value.unsubscribe());
-        else run.end();
+        else succeed();
         emit(value);
       };
       if (result.kind === "promise") return this.runAsync(owner, result.promise, finish, retry);
       if (result.kind === "iterator" && (!this.wasSubscribed || this.asyncRuns.value !== null))
-        return this.runAsync(owner, iterate(result.iterable, controller.signal, emit), () => run.end(), retry);
+        return this.runAsync(owner, iterate(result.iterable, controller.signal, emit), succeed, retry);
       if (result.kind === "teardown") {
         this.shareRuns(owner);
         return endOnAbort(result.end);

@@ -5,6 +5,7 @@ import { type ConfigProblem, JobError } from "../../base/errors.js";
 import { type Clock, systemClock } from "../../base/ports.js";
 import type { Outbox } from "../../events/outbox.js";
 import { errorTextOf } from "./run-report.js";
+import type { JobHealth } from "./job-health.js";
 
 export interface JobOptions {
   /**
@@ -39,6 +40,8 @@ export interface JobSettings {
 export interface JobReporting {
   readonly name: string;
   readonly outbox: Outbox | undefined;
+  /** Missing for a pipe, which has a problem of its own. */
+  readonly health?: JobHealth;
 }
 
 /** @param title names the job in errors that are printed to the console. */

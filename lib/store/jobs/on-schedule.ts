@@ -35,6 +35,7 @@ import { type SlotProgress, Schedule, type ScheduleSettings, type Slot } from ".
 import { Slots } from "./slots.js";
 import { type HoldingContext, type LockingStore, LockRightToRun } from "./while-holding.js";
 import { type JobContext, jobProblems, leadershipOf } from "./while-leader.js";
+import { JobHealth } from "./job-health.js";
 
 /** The node of a replicated store, or a node whose state machine was created with `withSessions`. */
 export interface ScheduleNode extends ObservedNode {
@@ -162,6 +163,7 @@ export function onSchedule(
     name,
     outbox,
     ignoresStops,
+    health: new JobHealth(source, name),
   };
   const releaseName = reserveName(source, name, slots);
   const runner =

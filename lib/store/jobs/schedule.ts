@@ -15,6 +15,7 @@ import { classify, completion, isSubscription, iterate } from "./job-result.js";
 import type { JobSettings } from "./job-settings.js";
 import { isAbort, RunReport } from "./run-report.js";
 import type { Slots } from "./slots.js";
+import type { JobHealth } from "./job-health.js";
 
 export interface ScheduleSettings extends JobSettings {
   readonly name: string;
@@ -24,6 +25,7 @@ export interface ScheduleSettings extends JobSettings {
   readonly catchUpMs: number;
   readonly handoverMs: number;
   readonly outbox: Outbox | undefined;
+  readonly health: JobHealth;
 }
 
 /** The right under which slots run: a leadership, or a lock. */
@@ -99,6 +101,7 @@ export class Schedule<G extends Tenure> {
     context.signal.addEventListener("abort", () => {
       if (!this.isStopped && !this.ledger.hasEnded()) this.current = null;
     });
+    context.signal.addEventListener("abort", () => this.settings.health.reset());
     try {
       await this.runSlots(context);
     } finally {
@@ -191,7 +194,7 @@ export class Schedule<G extends Tenure> {
 
   /** Makes one attempt at a slot. */
   private async run(slot: number, attempt: number, context: G): Promise<ProgressWithStops> {
-    const { name, maxAttempts, callOnError, retryDelayMs, outbox, clock } = this.settings;
+    const { name, maxAttempts, callOnError, retryDelayMs, outbox, clock, health } = this.settings;
     const { signal, fencingToken: term } = context;
     await this.tearDown();
     const own = { slot, attempt, term };
@@ -209,8 +212,12 @@ export class Schedule<G extends Tenure> {
     try {
       await this.callJob({ ...context, slot: new Date(slot), attempt });
       run.end("finished");
+      health.reset();
     } catch (error) {
-      if (!signal.aborted) this.current = null;
+      if (!signal.aborted) {
+        this.current = null;
+        health.noteFailure();
+      }
       run.fail(error);
       if (!isAbort(error, signal)) callOnError(error);
       const counted = this.countedAttempts(progress);

@@ -18,6 +18,7 @@ import {
   type JobSettings,
   jobSettings,
 } from "./job-settings.js";
+import { JobHealth } from "./job-health.js";
 
 /** The store of a member, or a remote store. */
 export type LockingStore = Pick<Store<unknown, never>, "lock" | "tryLock">;
@@ -63,7 +64,7 @@ export function whileHolding<T>(
   const given = checked(options, HOLDING_OPTIONS, problems);
   const locker = lockerOf(store);
   const { right, settings, reporting } = underLock(locker, name, { ...given, clock: options.clock });
-  const runner = new JobRunner(right, job, settings, reporting);
+  const runner = new JobRunner(right, job, settings, { health: new JobHealth(store, name), ...reporting });
   return Object.assign(guardedJob(runner.values, locker.failures), { stop: () => runner.stop() });
 }
 

@@ -8,6 +8,7 @@ import { type ActiveLeadership, activeLeadership, checkLease } from "../../event
 import type { ObservedNode } from "../../events/operators.js";
 import { type Job, JobRunner, type RightToRun } from "./job-runner.js";
 import { functionProblems, JOB_OPTIONS, type JobOptions, jobSettings } from "./job-settings.js";
+import { JobHealth } from "./job-health.js";
 
 /** The argument of a job. */
 export interface JobContext extends ActiveLeadership {
@@ -71,7 +72,7 @@ export function whileLeader<T>(
   const rules = { ...JOB_OPTIONS, name: rule(`1 to ${MAX_NAME} characters`, isName, "whileLeader") };
   const { name, ...given } = checked(options, rules, jobProblems(node, job));
   const observed = nodeOf(node, "events");
-  const reporting = { name, outbox: outboxOf(observed.metrics) };
+  const reporting = { name, outbox: outboxOf(observed.metrics), health: new JobHealth(observed, name) };
   const title = options.name === undefined ? "the job of whileLeader" : `the job "${name}"`;
   const settings = jobSettings(title, given, reporting);
   const runner = new JobRunner(leadershipOf(observed), job, settings, reporting);

@@ -37,6 +37,7 @@ import { type Conflict, conflictBetween } from "./migration-list.js";
 import { type LoggedMigration, OwnTables } from "./own-tables.js";
 import { pageOf } from "./pages.js";
 import type { MemberProgram, Sql, SqliteState } from "./program.js";
+import { SlowStatements } from "./slow-statements.js";
 import { isTransition, transitionOf } from "./transitions.js";
 import { VersionWatch } from "./versions.js";
 import { commitFailed, type Warning } from "./warnings.js";
@@ -81,6 +82,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   readonly damage = new BehaviorSubject<string | null>(null);
   readonly exceptions = new RecentExceptions();
   readonly bugs = new BugWarnings();
+  readonly slow = new SlowStatements();
   readonly transitions = new TransitionFeed<SqliteState, unknown>();
   /** Emits the entry of the changeover. */
   readonly changedOver = new Subject<LogIndex>();
@@ -115,7 +117,9 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     const { program, clock, compares = false } = parts;
     this.access = new Access(
       this.tracker.tracking((text, values, shape) =>
-        this.answering(({ read }) => this.inner.read(() => read(text, values, shape))),
+        this.answering(({ read }) =>
+          this.inner.read(() => this.slow.time("statement", text, () => read(text, values, shape))),
+        ),
       ),
       (text) => this.inner.statementOf(text),
       program.orm,
@@ -126,6 +130,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       compares,
       exceptions: this.exceptions,
       bugs: this.bugs,
+      slow: this.slow,
       version: () => this.version,
       warn: (warning) => this.warnings.next(warning),
       answering: (read) => this.answering(read),
@@ -406,6 +411,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
         program,
         clock,
         access: this.access,
+        slow: this.slow,
         journal: this.journaling,
         timers: this.timers,
         agreedFormat: () => cluster?.agreedFormat() ?? 0,

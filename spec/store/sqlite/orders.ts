@@ -39,5 +39,8 @@ export async function whenReady(origin: string): Promise<void> {
 /** Expects a clean exit, and no warning but the one that a busy machine causes. */
 export async function shutDown(member: Child): Promise<void> {
   member.process.kill("SIGTERM");
-  expect(await member.ended).toMatchObject({ code: 0, stderr: expect.not.stringMatching(/RXRAFT_(?!SLOW_QUERY)/) });
+  expect(await member.ended).toMatchObject({
+    code: 0,
+    stderr: expect.not.stringMatching(/RXRAFT_(?!SLOW_QUERY|SLOW_STATEMENT)/),
+  });
 }

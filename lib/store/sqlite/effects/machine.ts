@@ -18,7 +18,7 @@ import { TimerRows } from "./timer-rows.js";
 import { Trial } from "./trial.js";
 import { Writer } from "./writer.js";
 
-interface EffectsParts extends Pick<ApplyContext, "program" | "access" | "journal" | "onDiverged"> {
+interface EffectsParts extends Pick<ApplyContext, "program" | "access" | "slow" | "journal" | "onDiverged"> {
   readonly clock: Pick<Clock, "schedule">;
   readonly timers: TimerTable;
   /** 0 until the member knows it. No applied entry may depend on it. */
@@ -111,11 +111,12 @@ export class EffectsMachine implements InnerMachine {
 
   /** Makes all that belongs to one connection, such as its statements and what is known of its root pages. */
   private placeOf(connected: Connected): ApplyContext & Connected {
-    const { program, access, journal, onDiverged, timers, warn } = this.parts;
+    const { program, access, slow, journal, onDiverged, timers, warn } = this.parts;
     const { db } = connected.file;
     return {
       program,
       access,
+      slow,
       journal,
       onDiverged,
       transaction: this.transaction,

@@ -8,6 +8,7 @@ import type { Circumstances, Write } from "./entries.js";
 import { NO_WRITES } from "./reading.js";
 import { type Execute, type Executed, executeRead, narrowed, rewriting, type Shape } from "./statements.js";
 import { NO_ROWID, type Prepared, type Writer } from "./writer.js";
+import type { SlowStatements } from "../slow-statements.js";
 
 /** SQLite's errors that follow from the statement and the rows. Every member gets them alike. */
 export const OF_THE_DATA = /^SQLITE_(ERROR|CONSTRAINT|MISMATCH|RANGE|TOOBIG|CORRUPT_VTAB|LOCKED)/;
@@ -29,6 +30,7 @@ export class Recording {
     private readonly writer: Writer,
     readonly entry: Circumstances,
     private readonly maxBytes: number,
+    private readonly slow: SlowStatements,
   ) {}
 
   get texts(): string[] {
@@ -46,7 +48,7 @@ export class Recording {
   }
 
   readonly execute: Execute = (text, values, shape) => {
-    const executed = this.watched(() => this.run(text, values, shape));
+    const executed = this.watched(() => this.slow.time("statement", text, () => this.run(text, values, shape)));
     if (shape?.needsRowid !== true) return executed;
     return { ...executed, lastInsertRowid: this.lastRowid };
   };

@@ -81,6 +81,14 @@ export class SlowWork {
     this.elsewhere.set(member, { label, until: this.clock.now() + GRACE_MS });
   }
 
+  /** Says why calls wait, if another member is in a slow trial. */
+  diagnose(): string | null {
+    for (const [member, { until }] of this.elsewhere)
+      if (this.clock.now() < until)
+        return `${member} is running a slow transaction; see its warning RXRAFT_SLOW_STATEMENT, or raise timeoutMs`;
+    return null;
+  }
+
   /** A reservation for the copy of a call would make the trial of its original stale. */
   needsReservation(item: WorkItem): boolean {
     if (item.isAlone === true) return true;

@@ -5,6 +5,7 @@ import type { Sql } from "../program.js";
 import { ownSql, rowsOf, sqlTag } from "../sql.js";
 import { checkBeginning, statementsOf } from "../syntax.js";
 import { reportingHazards } from "./hazards.js";
+import type { SlowStatements } from "../slow-statements.js";
 
 /** `strict` from the first logged migration on. */
 export type Rules = "strict" | "example";
@@ -37,6 +38,7 @@ export class Connection {
     readonly db: Database,
     readonly rules: Rules,
     calendar: Database,
+    slow: SlowStatements,
     onHazard: (hazard: string) => void,
   ) {
     if (rules === "strict") replaceImpureFunctions(db, calendar, () => this.running?.now ?? null);
@@ -53,9 +55,12 @@ export class Connection {
       else checkAsTheExample(text);
       return db.prepare(text);
     });
-    this.querySql = reportingHazards(querySql, onHazard);
+    this.querySql = reportingHazards(
+      (text, ...values) => slow.time("statement", text, () => querySql(text, ...values)),
+      onHazard,
+    );
     this.transactionSql = reportingHazards(
-      (text, ...values) => this.watched(() => unwatched(text, ...values)),
+      (text, ...values) => this.watched(() => slow.time("statement", text, () => unwatched(text, ...values))),
       onHazard,
     );
   }

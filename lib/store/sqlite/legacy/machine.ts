@@ -18,9 +18,11 @@ import { applyCalls, type ApplyContext, applyMigration } from "./apply.js";
 import { Connection, type Rules } from "./connection.js";
 import { doubtAbout } from "./doubt.js";
 import { hazardsIn } from "./hazards.js";
+import type { SlowStatements } from "../slow-statements.js";
 
 interface LegacyParts extends Pick<ApplyContext, "program" | "exceptions" | "bugs"> {
   readonly clock: Pick<Clock, "wallTime">;
+  readonly slow: SlowStatements;
   /** False if no comparison could end a doubt. */
   readonly compares: boolean;
   /** The number of migrations before the batch. */
@@ -65,9 +67,9 @@ export class LegacyMachine implements InnerMachine {
   }
 
   connect(connected: Connected): void {
-    const { program, exceptions, bugs } = this.parts;
+    const { program, exceptions, bugs, slow } = this.parts;
     const { file, calendar } = connected;
-    const connection = new Connection(file.db, this.rules, calendar, (hazard) => this.warnOfHazard(hazard));
+    const connection = new Connection(file.db, this.rules, calendar, slow, (hazard) => this.warnOfHazard(hazard));
     this.context = { program, exceptions, bugs, connection, ...connected };
   }
 

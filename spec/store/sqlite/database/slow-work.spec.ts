@@ -91,6 +91,13 @@ describe("slow work", () => {
     expect(work.needsReservation(call(3))).toBe(false);
   });
 
+  it("explains the timeouts of other members while its notices come", () => {
+    work.note(noticeOf([7, 2]), true);
+    expect(work.diagnose()).toMatch("a is running a slow transaction");
+    now += 2_000;
+    expect(work.diagnose()).toBeNull();
+  });
+
   it("is not begun again by another member while its notices come, and holds up no other call", () => {
     run(call(1), 4_000);
     work.note(noticeOf([7, 2]), true);

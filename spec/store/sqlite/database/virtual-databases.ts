@@ -15,6 +15,8 @@ export class VirtualDatabases<T extends DatabaseOptions["transactions"]> {
   syncMs = 0;
   /** Only the members' `now()` shows it. It stands for the time in which they compute. */
   computedMs = 0;
+  /** Set it before `open`. See `untimed-queries.ts`. */
+  timesStatements = false;
 
   async open(
     emptyDirectory: () => string,
@@ -23,6 +25,7 @@ export class VirtualDatabases<T extends DatabaseOptions["transactions"]> {
   ): Promise<this> {
     const { clock, network } = this;
     const ownClock = {
+      timesStatements: this.timesStatements,
       now: () => clock.now() + this.computedMs,
       wallTime: () => clock.wallTime() + this.computedMs,
       schedule: clock.schedule.bind(clock),

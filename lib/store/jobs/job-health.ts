@@ -1,0 +1,43 @@
+import type { Observable } from "rxjs";
+import type { Clock } from "../../base/ports.js";
+import { internalsOf, type NodeInternals } from "../../events/internals.js";
+
+const FAILURES_IN_A_ROW = 3;
+const PROBATION_MS = 60_000;
+
+/** Raises and ends the problem `jobFailing` for one job. */
+export class JobHealth {
+  /** Missing in a client. */
+  private readonly problems: NodeInternals["problems"];
+  private failures = 0;
+  private cancelProbation: (() => void) | undefined;
+
+  /** @param owner the node or store that runs the job. */
+  constructor(
+    owner: object,
+    private readonly job: string,
+  ) {
+    const { metrics } = owner as { readonly metrics?: Observable<unknown> };
+    this.problems = metrics && internalsOf(metrics)?.problems;
+  }
+
+  /** For a run that may never end. It counts as a success once it has lasted for a while. */
+  beginProbation(clock: Clock): void {
+    this.cancelProbation?.();
+    if (this.failures > 0) this.cancelProbation = clock.schedule(PROBATION_MS, () => this.reset());
+  }
+
+  noteFailure(): void {
+    if (this.problems === undefined) return;
+    this.cancelProbation?.();
+    this.failures += 1;
+    if (this.failures >= FAILURES_IN_A_ROW) this.problems.raise("jobFailing", { job: this.job });
+  }
+
+  /** Call it after a success, and when the job no longer runs in this process. */
+  reset(): void {
+    this.cancelProbation?.();
+    if (this.failures >= FAILURES_IN_A_ROW) this.problems?.clear("jobFailing", this.job);
+    this.failures = 0;
+  }
+}

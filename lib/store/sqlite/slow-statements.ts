@@ -1,0 +1,60 @@
+import type { Warn } from "../../base/warning.js";
+import type { NodeInternals } from "../../events/internals.js";
+import { redacted } from "./redacted.js";
+
+const WARNING_MS = 500;
+const PROBLEM_MS = 2_000;
+/** In each period, a member names at most so many statements, and each of them once. */
+const PERIOD = { ms: 600_000, maxWarnings: 20 };
+
+type TimedNode = Pick<Required<NodeInternals>, "clock" | "problems" | "stream">;
+
+/** Times the application's SQL, and names what has blocked the member. */
+export class SlowStatements {
+  private audience: { readonly node: TimedNode; readonly warn: Warn } | null = null;
+  private readonly named = new Set<string>();
+  private periodEndsAt = -Infinity;
+  /** The sum for all slow work so far. */
+  private slowMs = 0;
+
+  /** Nothing is timed before this call. */
+  reportTo(node: TimedNode, warn: Warn): void {
+    this.audience = { node, warn };
+  }
+
+  /** @param text of a statement, whole or as a template; or the name of a transaction. */
+  time<T>(kind: "statement" | "transaction", text: string | readonly string[], work: () => T): T {
+    const { audience, slowMs } = this;
+    if (audience === null) return work();
+    const { clock, stream, problems } = audience.node;
+    const startedAt = clock.now();
+    try {
+      return work();
+    } finally {
+      const ms = clock.now() - startedAt;
+      if (ms >= WARNING_MS && stream.fold.current.runningState === "running") {
+        if (ms >= PROBLEM_MS) problems.raise("slowStatement");
+        // A transaction is named only if its slow statements don't explain its time.
+        const unexplainedMs = ms - (this.slowMs - slowMs);
+        this.slowMs = slowMs + ms;
+        const whole = [text].flat().join("?");
+        const name = kind === "statement" ? redacted(whole) : whole;
+        if (unexplainedMs >= WARNING_MS && this.admit(name, clock.now()))
+          audience.warn(
+            "RXRAFT_SLOW_STATEMENT",
+            `a ${kind} has blocked ${stream.fold.current.nodeId} for ${Math.round(ms)} ms, so add an index or split the work: ${name}`,
+          );
+      }
+    }
+  }
+
+  private admit(name: string, now: number): boolean {
+    if (now >= this.periodEndsAt) {
+      this.periodEndsAt = now + PERIOD.ms;
+      this.named.clear();
+    }
+    if (this.named.has(name) || this.named.size >= PERIOD.maxWarnings) return false;
+    this.named.add(name);
+    return true;
+  }
+}
