@@ -7,6 +7,7 @@ import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
 import { add, NOTES, PROGRAM, texts } from "./sqlite/database/support.js";
 import { clusters, describeBoth } from "./sqlite/members.js";
 import { describeWithSqlite } from "./sqlite/support.js";
+import { catchWarnings } from "../support/warnings.js";
 
 type Action = readonly ["act"];
 type Code = (context: Pick<ReducerContext<Action>, "at" | "whenGone" | "now">) => unknown;
@@ -135,6 +136,7 @@ for (const [name, describeKind, open] of [
     );
 
     it("is reported for a timer, unless it is deliberate", async () => {
+      using _drops = catchWarnings(/RXRAFT_TIMER_DROPPED/);
       await using test = await open();
       for (const expire of [jest.fn(throwing(new Error("paid"))), jest.fn(() => readMissingRow())]) {
         await run(test.member("a"), ({ at, now }) => at("expiry", now + 3_600_000, ["act"]));
@@ -146,6 +148,7 @@ for (const [name, describeKind, open] of [
     });
 
     it("is reported for a will", async () => {
+      using _drops = catchWarnings(/RXRAFT_TIMER_DROPPED/);
       await using test = await open();
       const client = await test.connect({ state: false, grant: { user: "ada", allow: true } });
       await run(client, ({ whenGone }) => whenGone("gone", ["act"]));
@@ -196,6 +199,7 @@ describeBoth("an error of SQLite", (open) => {
 
 describeWithSqlite("openDatabase", () => {
   it("reports a refused statement, and again when the same line drops a timer", async () => {
+    using _drops = catchWarnings(/RXRAFT_TIMER_DROPPED/);
     const transactions = {
       typo: ({ sql }: TransactionContext) => sql`DELTE FROM notes`,
       own: ({ sql }: TransactionContext) => sql`DELETE FROM raft_timers`,
@@ -215,6 +219,7 @@ describeWithSqlite("openDatabase", () => {
   });
 
   it("reports a missing value only if it drops a timer", async () => {
+    using _drops = catchWarnings(/RXRAFT_TIMER_DROPPED/);
     const transactions = {
       empty: ({ sql }: TransactionContext) => sql`INSERT INTO names VALUES (NULL)`,
       later: ({ at, now }: TransactionContext) => at("t", now, ["empty"]),

@@ -5,6 +5,7 @@ import { openTestStores } from "../../lib/testing/index.js";
 import { long } from "../support/long.js";
 import { recorded } from "../support/recorded.js";
 import { StoreCluster } from "../support/store-cluster.js";
+import { catchWarnings } from "../support/warnings.js";
 
 function withdraw(cents: number, take: number): number {
   if (take > cents) throw new Error("no funds");
@@ -85,6 +86,7 @@ describe("the transitions of a reducer", () => {
   });
 
   test("tell timers from wills, also if the wills need several entries, and have a refused timer", async () => {
+    using _drops = catchWarnings(/RXRAFT_TIMER_DROPPED/);
     const wills = Array.from({ length: 9 }, (_, at) => `will ${at}`);
     function reducer(count: number, action: string, { now, at, whenGone }: ReducerContext<string>): number {
       if (action === "fail") throw new Error("too late");

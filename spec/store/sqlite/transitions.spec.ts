@@ -4,6 +4,7 @@ import { openTestDatabases } from "../../../lib/testing/index.js";
 import { recorded } from "../../support/recorded.js";
 import { clusters } from "./members.js";
 import { describeWithSqlite } from "./support.js";
+import { catchWarnings } from "../../support/warnings.js";
 
 const NOTES = "CREATE TABLE notes (text UNIQUE)";
 const INSERT = expect.stringMatching(/^INSERT INTO notes VALUES \(\?\)$/);
@@ -28,6 +29,7 @@ const UNIQUE = expect.stringContaining("UNIQUE");
 
 describeWithSqlite("the transitions of openDatabase", () => {
   it("have the user, the outcome and the statements of each call, timer and will, on every member", async () => {
+    using _drops = catchWarnings(/RXRAFT_TIMER_DROPPED/);
     await using test = await openTestDatabases(PROGRAM);
     await Promise.all(test.members.map((db) => db.migrate(1)));
     const seen = test.members.map((db) => recorded(db.transitions).notes);

@@ -117,7 +117,7 @@ describe("a timer", () => {
   });
 
   test("whose action is refused is dropped and counted, and the others fire", async () => {
-    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
+    using _warnings = catchWarnings(/RXRAFT_(LIKELY_BUG|TIMER_DROPPED)/);
     const { cluster, dispatch, textsOf, events } = await started();
     const bad = { ...timer("child", 0), refuse: "on purpose" };
     const at = [
@@ -195,6 +195,7 @@ describe("the timers", () => {
   });
 
   long(test)("have a share for each user, which their own timers take too", async () => {
+    using _drops = catchWarnings(/RXRAFT_TIMER_DROPPED/);
     const { cluster, connect, dispatch, events } = await started();
     const [ann, bob] = [
       await connect({ grant: { user: "ann", allow: true } }),

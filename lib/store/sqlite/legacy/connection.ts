@@ -1,3 +1,4 @@
+import { withLongStacks } from "../../bug-warnings.js";
 import { codeOf, type Database } from "../driver.js";
 import { checkAsTheExample, replaceFunctionsAsTheExample } from "./example-rules.js";
 import { replaceImpureFunctions } from "../functions.js";
@@ -76,7 +77,7 @@ export class Connection {
     this.sql`SAVEPOINT entry`;
     this.running = attempt;
     try {
-      outcome = { value: code() };
+      outcome = { value: withLongStacks(code) };
     } catch (error) {
       outcome = { error };
     }
