@@ -10,7 +10,7 @@ export function addSlowFunction(block: (ms: number) => void): void {
   jest.spyOn(Database.prototype, "prepare").mockImplementation(function (this: Database.Database, text) {
     if (!known.has(this)) this.function("slow", (ms) => (block(Number(ms)), 1));
     known.add(this);
-    return prepare.call(this, text as string);
+    return prepare.call(this, text);
   });
 }
 

@@ -87,6 +87,7 @@ describeWithSqlite("slow SQL of openSqlite", () => {
     let blockedMs = 0;
     addSlowFunction((ms) => (blockedMs += ms));
     const clock = { ...systemClock, timesStatements: true, now: () => systemClock.now() + blockedMs };
+    // eslint-disable-next-line @typescript-eslint/no-deprecated -- it is the subject of this test
     await using db = await openSqlite({
       node: { id: "a", peers: { a: "127.0.0.1:0" }, dataDir: emptyDirectory(), clock, requestTimeoutMs: 200_000 },
       migrations: [NOTES],
