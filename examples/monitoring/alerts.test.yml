@@ -20,12 +20,13 @@ tests:
               description: All members are down, or Prometheus can't reach them.
       - { eval_time: 21m, alertname: RxraftClusterDown }
 
-  - name: a certificate alerts from 14 days before its end until its renewal, and a node without one never does
+  - name: a certificate alerts until its renewal, and a node without one never does
     interval: 1m
     input_series:
-      - series: 'rxraft_certificate_expiry_timestamp_seconds{job="shop",node_id="a"}'
-        values: 1209900x9 9000000x5
-      - { series: 'rxraft_certificate_expiry_timestamp_seconds{job="blog",node_id="a"}', values: 0x15 }
+      - series: 'rxraft_problems{job="shop",node_id="a",code="certificateExpiring",severity="warning"}'
+        values: 0x5 1x3 0x5
+      - series: 'rxraft_problems{job="blog",node_id="a",code="certificateExpiring",severity="warning"}'
+        values: 0x15
     alert_rule_test:
       - { eval_time: 5m, alertname: RxraftCertificateExpires }
       - eval_time: 6m
@@ -33,7 +34,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: shop, node_id: a }
             exp_annotations:
-              summary: A certificate of a has less than 14 days left
+              summary: A certificate of a expires soon
               description: Renew the certificate of the node, or that of its authority.
       - { eval_time: 10m, alertname: RxraftCertificateExpires }
 
@@ -56,8 +57,10 @@ tests:
   - name: an overdue slot alerts once for the cluster, unless it starts soon
     interval: 1m
     input_series:
-      - { series: 'rxraft_slots_overdue{job="shop",node_id="a"}', values: 0 1 1 0 0 1x10 }
-      - { series: 'rxraft_slots_overdue{job="shop",node_id="b"}', values: 0 1 1 0 0 1x10 }
+      - series: 'rxraft_problems{job="shop",node_id="a",code="slotOverdue",severity="warning"}'
+        values: 0 1 1 0 0 1x10
+      - series: 'rxraft_problems{job="shop",node_id="b",code="slotOverdue",severity="warning"}'
+        values: 0 1 1 0 0 1x10
     alert_rule_test:
       - { eval_time: 2m, alertname: RxraftSlotOverdue }
       - eval_time: 7m
@@ -73,6 +76,8 @@ tests:
     input_series:
       - { series: 'rxraft_table_fullness{job="shop",node_id="a"}', values: 0.8x9 0.85x10 }
       - { series: 'rxraft_table_fullness{job="shop",node_id="b"}', values: 0.8x9 0.84x10 }
+      - series: 'rxraft_problems{job="shop",node_id="a",code="tableNearLimit",severity="warning"}'
+        values: 0x9 1x10
     alert_rule_test:
       - { eval_time: 14m, alertname: RxraftTableNearLimit }
       - eval_time: 15m
@@ -158,6 +163,8 @@ tests:
       - { series: 'rxraft_pipe_backlog_limit_bytes{job="shop",node_id="a",pipe="hook"}', values: 1000x7 stale }
       - { series: 'rxraft_pipe_backlog_limit_bytes{job="shop",node_id="b",pipe="hook"}', values: 1000x7 stale }
       - { series: 'rxraft_pipe_backlog_limit_bytes{job="shop",node_id="a",pipe="audit"}', values: 1000x9 }
+      - series: 'rxraft_problems{job="shop",node_id="a",code="pipeBehind",severity="warning"}'
+        values: 0x4 1x2 0x1
     alert_rule_test:
       - { eval_time: 4m, alertname: RxraftPipeBehind }
       - eval_time: 5m
@@ -214,3 +221,42 @@ tests:
               summary: The pipe hook has not started for 30 minutes
               description: It gets no transition from before its start. `rxraft status` says what it waits for.
       - { eval_time: 35m, alertname: RxraftPipeWaits }
+
+  - name: a problem without an alert of its own alerts at once if it is critical, and otherwise if it lasts
+    interval: 1m
+    input_series:
+      - series: 'rxraft_problems{job="shop",node_id="a",code="filesLost",severity="critical"}'
+        values: 1x10
+      - series: 'rxraft_problems{job="shop",node_id="a",code="noLeader",severity="critical"}'
+        values: 0 1x9
+      - series: 'rxraft_problems{job="shop",node_id="a",code="leaderUnknown",severity="warning"}'
+        values: 1 0x9
+      - series: 'rxraft_problems{job="shop",node_id="a",code="pipeStuck",severity="warning"}'
+        values: 1x10
+      - series: 'rxraft_problems{job="shop",node_id="b",code="pipeStuck",severity="warning"}'
+        values: 1x10
+      - series: 'rxraft_problems{job="shop",node_id="a",code="portExposed",severity="warning"}'
+        values: 1x10
+    alert_rule_test:
+      - { eval_time: 4m, alertname: RxraftProblem }
+      - eval_time: 1m
+        alertname: RxraftCriticalProblem
+        exp_alerts:
+          - exp_labels: { severity: critical, job: shop, node_id: a, code: filesLost }
+            exp_annotations:
+              summary: a has the problem filesLost
+              description: "`rxraft status` explains it, and gives the next step."
+      - eval_time: 1m
+        alertname: RxraftNoLeader
+        exp_alerts:
+          - exp_labels: { severity: critical, job: shop, node_id: a }
+            exp_annotations:
+              summary: a knows no leader, so it can't write
+              description: "Check that a majority of the voters runs, and that this node reaches them."
+      - eval_time: 5m
+        alertname: RxraftProblem
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop, code: pipeStuck }
+            exp_annotations:
+              summary: shop has the problem pipeStuck
+              description: "`rxraft status` explains it, and gives the next step."

@@ -1,6 +1,25 @@
 groups:
   - name: rxraft
     rules:
+      # The members decide what is a problem. These two rules cover every code that has no alert of its own below.
+      - alert: RxraftCriticalProblem
+        expr: >-
+          rxraft_problems{severity="critical",
+          code!~"noLeader|nodeFailed|outdated|statesDiffer|replayChanged|diskFull|pipeOverflow"} > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.node_id }} has the problem {{ $labels.code }}"
+          description: "`rxraft status` explains it, and gives the next step."
+      - alert: RxraftProblem
+        expr: >-
+          max by (job, code) (rxraft_problems{severity="warning",
+          code!~"leaderUnknown|noCluster|unfit|pausedLeader|memberUnreachable|statesUnchecked|certificateExpiring",
+          code!~"portExposed|diskLow|quotaNearLimit|slotOverdue|tableNearLimit|pipeBehind|pipeWaits"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has the problem {{ $labels.code }}"
+          description: "`rxraft status` explains it, and gives the next step."
       # Unlike `up == 0`, this also fires if the targets have vanished. It ends a day after the last member was seen.
       - alert: RxraftClusterDown
         expr: count by (job) (count_over_time(rxraft_running[1d])) unless count by (job) (rxraft_running)
@@ -10,14 +29,14 @@ groups:
           summary: "No member of {{ $labels.job }} reports its metrics"
           description: All members are down, or Prometheus can't reach them.
       - alert: RxraftNoLeader
-        expr: rxraft_has_leader == 0 and rxraft_running == 1
+        expr: max without (code, severity) (rxraft_problems{code=~"noLeader|leaderUnknown|noCluster"}) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.node_id }} knows no leader, so it can't write"
           description: Check that a majority of the voters runs, and that this node reaches them.
       - alert: RxraftNodeNotWorking
-        expr: rxraft_running == 0 or rxraft_outdated == 1
+        expr: rxraft_running == 0 or max without (code, severity) (rxraft_problems{code="outdated"}) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -31,20 +50,16 @@ groups:
           summary: "{{ $labels.node_id }} is unfit to lead and to serve"
           description: "`rxraft status` and the node's /readyz say why."
       - alert: RxraftStatesDiffer
-        expr: max by (job) (rxraft_comparison_differs) == 1
+        expr: max by (job) (rxraft_problems{code=~"statesDiffer|replayChanged"}) > 0
         labels: { severity: critical }
         annotations:
           summary: "The members of {{ $labels.job }} have different states"
-          description: "`rxraft compare` shows where. They run different code, or code that is not deterministic."
-      # Lengthen the offset if a check of your whole state takes more than 15 minutes.
+          description: "`rxraft status` gives the next step. They run different code, or code that is not deterministic."
       - alert: RxraftStatesUnchecked
-        expr: >-
-          max by (job) (rxraft_comparison_equal_index) < max by (job) (rxraft_log_applied_index offset 15m)
-          unless max by (job) (rxraft_comparison_differs) == 1
-        for: 30m
+        expr: max by (job) (rxraft_problems{code="statesUnchecked"}) > 0
         labels: { severity: warning }
         annotations:
-          summary: "Changes in {{ $labels.job }} have not been compared on all members for over 30 minutes"
+          summary: "The comparison of the states in {{ $labels.job }} keeps failing"
           description: "`rxraft status` names the members that are left out, and says why."
       - alert: RxraftPeerUnreachable
         expr: rxraft_peer_unreachable == 1
@@ -81,15 +96,14 @@ groups:
         annotations:
           summary: "Proposals keep failing on {{ $labels.node_id }}"
           description: The events ProposalRejected and ProposalsDropped have the reasons.
-      # Shorten the 14 days if you renew your certificates later than that.
       - alert: RxraftCertificateExpires
-        expr: (rxraft_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        expr: max without (code, severity) (rxraft_problems{code="certificateExpiring"}) > 0
         labels: { severity: warning }
         annotations:
-          summary: "A certificate of {{ $labels.node_id }} has less than 14 days left"
+          summary: "A certificate of {{ $labels.node_id }} expires soon"
           description: Renew the certificate of the node, or that of its authority.
       - alert: RxraftPortExposed
-        expr: rxraft_port_exposed == 1
+        expr: max without (code, severity) (rxraft_problems{code="portExposed"}) > 0
         for: 1h
         labels: { severity: warning }
         annotations:
@@ -104,7 +118,7 @@ groups:
           summary: "The disk of {{ $labels.node_id }} is getting too small for its database"
           description: Enlarge the volume. Unless it is full, you can also delete rows and run rxraft snapshot --shrink.
       - alert: RxraftDiskFull
-        expr: rxraft_storage_full == 1
+        expr: max without (code, severity) (rxraft_problems{code="diskFull"}) > 0
         labels: { severity: critical }
         annotations:
           summary: "The disk of {{ $labels.node_id }} is full"
@@ -118,7 +132,9 @@ groups:
           summary: "{{ $labels.job }} has had no backup for over 26 hours"
           description: Check the job that runs `rxraft backup` or saveBackup(), and take a backup now.
       - alert: RxraftStoreNearQuota
-        expr: rxraft_kv_used_bytes / rxraft_kv_quota_bytes > 0.8
+        expr: >-
+          rxraft_kv_used_bytes / rxraft_kv_quota_bytes
+          and on (job, node_id) rxraft_problems{code="quotaNearLimit"} > 0
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -144,21 +160,24 @@ groups:
           summary: "Jobs have failed {{ $value }} times on {{ $labels.node_id }} within 15 minutes"
           description: The event JobEnded has the name of the job and its error.
       - alert: RxraftSlotOverdue
-        expr: max by (job) (rxraft_slots_overdue) > 0
+        expr: max by (job) (rxraft_problems{code="slotOverdue"}) > 0
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: "A schedule of {{ $labels.job }} has not started its slot"
           description: No process runs the schedule, or its last run hangs. The event SlotsOverdue names it.
       - alert: RxraftTableNearLimit
-        expr: max by (job) (rxraft_table_fullness) > 0.8
+        expr: max by (job) (rxraft_table_fullness) and max by (job) (rxraft_problems{code="tableNearLimit"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "A table of {{ $labels.job }} is at {{ $value | humanizePercentage }} of its limit"
           description: At the limit, new claims, schedules, sessions, keys or timers are refused. The event TablesCounted has their numbers.
+      # Names the fullest pipe.
       - alert: RxraftPipeBehind
-        expr: max by (job, pipe) (rxraft_pipe_backlog_size_bytes / rxraft_pipe_backlog_limit_bytes) >= 0.5
+        expr: >-
+          topk by (job) (1, max by (job, pipe) (rxraft_pipe_backlog_size_bytes / rxraft_pipe_backlog_limit_bytes))
+          and on (job) rxraft_problems{code="pipeBehind"} > 0
         labels: { severity: warning }
         annotations:
           summary: "The backlog of the pipe {{ $labels.pipe }} is at {{ $value | humanizePercentage }} of its bound"

@@ -136,6 +136,7 @@ const RAISED: Partial<Record<EventType, string>> = {
   NodeUnfit: "diskStalled",
   ApplyingStopped: "outdated",
   ExposureChanged: "portExposed",
+  SlotsOverdue: "slotOverdue",
 };
 
 describe("the effect of each kind of event on the metrics", () => {

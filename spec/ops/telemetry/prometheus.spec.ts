@@ -16,6 +16,7 @@ import { RolloutCluster } from "../../support/rollout-cluster.js";
 import { StoreCluster } from "../../support/store-cluster.js";
 import { started as startedWithTimers } from "../../store/time/support.js";
 import { needing } from "../../support/skipping.js";
+import { CODES } from "../../../lib/events/problems/rules.js";
 
 let cluster: MemoryCluster;
 let leader: NodeRun;
@@ -265,6 +266,11 @@ describe("the files for operators", () => {
     const store = (await RolloutCluster.started(NOTES)).store("a");
     const text = metricsText(leader.node)() + metricsText(store.node)() + (await served());
     expect(text.match(/^\w+/gm)).toEqual(expect.arrayContaining([...queried]));
+  });
+
+  it("the alerts name only codes that exist", () => {
+    const selectors = defined(readFileSync("examples/monitoring/alerts.yml", "utf8").match(/(?<=code[=!]~?")[^"]+/g));
+    expect(CODES).toEqual(expect.arrayContaining(selectors.flatMap((each) => each.split("|"))));
   });
 
   const promtool = process.env["PROMTOOL"] ?? "/usr/bin/promtool";
