@@ -61,7 +61,7 @@ export interface ClusterIdentity {
   /** Set by a recovery or a restore. */
   readonly lockWait?: LockWait;
   /**
-   * Set by a recovery or a restore. Releases up to 0.4.0 ignore it.
+   * Only for rxraft itself: the histories before a recovery or a restore.
    * @internal
    */
   readonly ancestry?: Ancestry;

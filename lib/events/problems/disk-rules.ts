@@ -79,7 +79,7 @@ export const DISK_PROBLEMS = {
     nextStep:
       "Enlarge the volume, or delete other programs' files from it. Unless it is full, you can also delete rows and run `rxraft snapshot --shrink`.",
     about:
-      "Only with SQLite. It lasts while [the disk's margin](../operations/disks.md#with-sqlite) is negative, and begins with the warning `RXRAFT_DISK_LOW`. A member of rxraft 0.4.0 has it only once it has no room for more rows.",
+      "Only with SQLite. It lasts while [the disk's margin](../operations/disks.md#with-sqlite) is negative, and begins with the warning `RXRAFT_DISK_LOW`.",
     find: (m) => (m.storage?.marginBytes === undefined ? m.isStorageFull && !isLogFull(m) : m.storage.marginBytes < 0),
   },
   snapshotFailed: {

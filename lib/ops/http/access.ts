@@ -238,7 +238,7 @@ export function unauthorized(exchange: Exchange): HttpProblem {
   const message =
     exchange.header("authorization") === undefined
       ? `the request has no accepted credentials; ${advice}`
-      : "this node does not accept the Authorization header; check that the token has not expired, and that the node knows it";
+      : "this node does not accept the Authorization header; check the token, which may have expired";
   return new HttpProblem(401, "unauthorized", message, { "WWW-Authenticate": 'Bearer realm="rxraft"' });
 }
 

@@ -137,6 +137,7 @@ const RAISED: Partial<Record<EventType, string>> = {
   ApplyingStopped: "outdated",
   ExposureChanged: "portExposed",
   SlotsOverdue: "slotOverdue",
+  SqliteVersionsChanged: "sqliteVersionsDiffer",
 };
 
 describe("the effect of each kind of event on the metrics", () => {

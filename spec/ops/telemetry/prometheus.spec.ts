@@ -17,6 +17,7 @@ import { StoreCluster } from "../../support/store-cluster.js";
 import { started as startedWithTimers } from "../../store/time/support.js";
 import { needing } from "../../support/skipping.js";
 import { CODES } from "../../../lib/events/problems/rules.js";
+import { catchWarnings } from "../../support/warnings.js";
 
 let cluster: MemoryCluster;
 let leader: NodeRun;
@@ -191,6 +192,7 @@ describe("the numbers of the application", () => {
   });
 
   it("show the timers that wait, have fired and have failed", async () => {
+    using _warnings = catchWarnings(/RXRAFT_TIMER_DROPPED/);
     const { cluster: stores, dispatch } = await startedWithTimers();
     registerMetrics(stores.member("a").store, { registry });
     const at = [

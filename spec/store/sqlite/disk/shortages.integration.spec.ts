@@ -26,7 +26,10 @@ describeWithSqlite("volumes that run out of space", () => {
     await volumes.advance(65_000);
     expect(small.metrics.value.problems).toBe(problems);
     const summary = summaryOf(volumes.all().map(({ metrics }) => metrics.value));
-    expect(summary).toMatchObject({ headline: expect.stringMatching(/^A disk is full: node . leads/), detail: "" });
+    expect(summary).toMatchObject({
+      headline: expect.stringMatching(/^A disk is full: node . leads/),
+      detail: expect.stringMatching(/^The disk of \S+ is full\. See all 2 problems below\.$/),
+    });
 
     await volumes.leave({});
     expect(await followed).toEqual(["first", "second"]);
