@@ -7,6 +7,8 @@ const PROBLEM_MS = 2_000;
 /** In each period, a member names at most so many statements, and each of them once. */
 const PERIOD = { ms: 600_000, maxWarnings: 20 };
 
+type Kind = "statement" | "transaction";
+type Text = string | readonly string[];
 type TimedNode = Pick<Required<NodeInternals>, "clock" | "problems" | "stream">;
 
 /** Times the application's SQL, and names what has blocked the member. */
@@ -23,29 +25,37 @@ export class SlowStatements {
   }
 
   /** @param text of a statement, whole or as a template; or the name of a transaction. */
-  time<T>(kind: "statement" | "transaction", text: string | readonly string[], work: () => T): T {
-    const { audience, slowMs } = this;
-    if (audience === null) return work();
-    const { clock, stream, problems } = audience.node;
-    const startedAt = clock.now();
+  time<T>(kind: Kind, text: Text, work: () => T): T {
+    const { now, slowMs } = this;
     try {
       return work();
     } finally {
-      const ms = clock.now() - startedAt;
-      if (ms >= WARNING_MS && stream.fold.current.runningState === "running") {
-        if (ms >= PROBLEM_MS) problems.raise("slowStatement");
-        // A transaction is named only if its slow statements don't explain its time.
-        const unexplainedMs = ms - (this.slowMs - slowMs);
-        this.slowMs = slowMs + ms;
-        const whole = [text].flat().join("?");
-        const name = kind === "statement" ? redacted(whole) : whole;
-        if (unexplainedMs >= WARNING_MS && this.admit(name, clock.now()))
-          audience.warn(
-            "RXRAFT_SLOW_STATEMENT",
-            `a ${kind} has blocked ${stream.fold.current.nodeId} for ${Math.round(ms)} ms, so add an index or split the work: ${name}`,
-          );
-      }
+      this.noteEnd(kind, text, now, slowMs);
     }
+  }
+
+  /** With `noteEnd`, this times the statements of a write without allocating a closure for each. */
+  get now(): number {
+    return this.audience?.node.clock.now() ?? 0;
+  }
+
+  noteEnd(kind: Kind, text: Text, startedAt: number, slowMsAtStart = this.slowMs): void {
+    const { audience, now } = this;
+    const ms = now - startedAt;
+    if (audience === null || ms < WARNING_MS) return;
+    const { runningState, nodeId } = audience.node.stream.fold.current;
+    if (runningState !== "running") return;
+    if (ms >= PROBLEM_MS) audience.node.problems.raise("slowStatement");
+    // A transaction is named only if its slow statements don't explain its time.
+    const unexplainedMs = ms - (this.slowMs - slowMsAtStart);
+    this.slowMs = slowMsAtStart + ms;
+    const whole = [text].flat().join("?");
+    const name = kind === "statement" ? redacted(whole) : whole;
+    if (unexplainedMs >= WARNING_MS && this.admit(name, now))
+      audience.warn(
+        "RXRAFT_SLOW_STATEMENT",
+        `a ${kind} has blocked ${nodeId} for ${Math.round(ms)} ms, so add an index or split the work: ${name}`,
+      );
   }
 
   private admit(name: string, now: number): boolean {

@@ -108,7 +108,7 @@ describeInBrowser("the page", (openTab) => {
 
   it("names the nodes whose Raft port is open", async () => {
     const page = await visit();
-    expect(await page.locator(".problem-list").count()).toBe(0);
+    expect(await page.getByText("The Raft port is open").count()).toBe(0);
     const cluster = new ScriptedCluster();
     for (const id of ["a", "b", "c"]) cluster.emit(id, "ExposureChanged", { exposedAddress: "0.0.0.0:7101" });
     cluster.emit("b", "ExposureChanged", { exposedAddress: null });

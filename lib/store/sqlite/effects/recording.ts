@@ -48,9 +48,13 @@ export class Recording {
   }
 
   readonly execute: Execute = (text, values, shape) => {
-    const executed = this.watched(() => this.slow.time("statement", text, () => this.run(text, values, shape)));
-    if (shape?.needsRowid !== true) return executed;
-    return { ...executed, lastInsertRowid: this.lastRowid };
+    const startedAt = this.slow.now;
+    try {
+      const executed = this.watched(() => this.run(text, values, shape));
+      return shape?.needsRowid === true ? { ...executed, lastInsertRowid: this.lastRowid } : executed;
+    } finally {
+      this.slow.noteEnd("statement", text, startedAt);
+    }
   };
 
   /** @param write one of `TIMER_WRITES`. */
