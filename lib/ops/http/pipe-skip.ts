@@ -8,7 +8,7 @@ import type { Progress } from "../../store/coordination/pipes/commands.js";
 import type { Cursor } from "../../store/coordination/pipes/journal.js";
 import type { PipeService } from "../../store/coordination/pipes/pipe-service.js";
 import { isBefore, type Position } from "../../store/coordination/pipes/rows.js";
-import { pageAfter, progressAfter } from "../../store/pipes/reader.js";
+import { pageAfter, progressAfter } from "../../store/coordination/pipes/reader.js";
 import { idOf } from "../../store/transitions.js";
 import { catchUp } from "./catch-up.js";
 import { HttpProblem } from "./exchange.js";

@@ -10,6 +10,7 @@ import type { Locker } from "../coordination/locker.js";
 import type { Progress } from "../coordination/pipes/commands.js";
 import type { Cursor } from "../coordination/pipes/journal.js";
 import { ENTRY_MS, type PipeService } from "../coordination/pipes/pipe-service.js";
+import { type Break, pageAfter, progressAfter } from "../coordination/pipes/reader.js";
 import { isBefore, type Row } from "../coordination/pipes/rows.js";
 import { retryUntil } from "../coordination/retrying.js";
 import { errorTextOf, isAbort } from "../jobs/run-report.js";
@@ -17,8 +18,7 @@ import type { HoldingContext } from "../jobs/while-holding.js";
 import { BatchSizer } from "./batch-sizer.js";
 import { whenConsumed } from "./consumption.js";
 import { CursorSaver } from "./cursor-saver.js";
-import { type Break, type Decoding, type PipedTransition, pipedTransitionOf } from "./piped-transition.js";
-import { pageAfter, progressAfter } from "./reader.js";
+import { type Decoding, type PipedTransition, pipedTransitionOf } from "./piped-transition.js";
 import type { PipeSettings } from "./start.js";
 
 /** The second argument of a pipe's consumer. */

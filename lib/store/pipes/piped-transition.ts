@@ -4,7 +4,8 @@ import type { Codec } from "../../base/ports.js";
 import { historyAt } from "../../core/ancestry.js";
 import type { ClusterIdentity } from "../../core/configuration.js";
 import type { LogIndex } from "../../core/entry.js";
-import type { Position, Row } from "../coordination/pipes/rows.js";
+import type { Break } from "../coordination/pipes/reader.js";
+import type { Row } from "../coordination/pipes/rows.js";
 import { attribute, type Draft, idOf } from "../transitions.js";
 
 /**
@@ -63,10 +64,6 @@ export type PipedTransition<A = unknown, Results = unknown> = {
       | { readonly origin: "snapshot"; readonly reason: "overflow"; readonly missed: number }
     ))
 );
-
-/** A value that the journal has no row for. */
-export type Break = Position &
-  ({ readonly origin: "start" } | { readonly origin: "overflow"; readonly missed: number });
 
 export interface Decoding {
   readonly actionCodec: Pick<Codec<unknown>, "decode">;

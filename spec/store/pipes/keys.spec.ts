@@ -1,7 +1,9 @@
+import { systemClock } from "../../../lib/base/ports.js";
 import { msgpackCodec } from "../../../lib/index.js";
+import { statusOf } from "../../../lib/store/coordination/pipes/backlogs.js";
 import { Journal } from "../../../lib/store/coordination/pipes/journal.js";
 import { pipedTransitionOf } from "../../../lib/store/pipes/piped-transition.js";
-import { pageAfter, progressAfter } from "../../../lib/store/pipes/reader.js";
+import { pageAfter, progressAfter } from "../../../lib/store/coordination/pipes/reader.js";
 import { add, describeKinds, openCluster, Receiver } from "./support.js";
 
 const identity = { history: 7, incarnations: {} };
@@ -41,5 +43,9 @@ it.each([
   const read = (progress: typeof cursor) => pageAfter(progress, journal, 1, { ...identity, ...traces });
   const page = read(cursor);
   expect(page).toMatchObject([{ origin: "restored" }, { origin: "overflow", missed: 3 }]);
+  const internals = { stream: { fold: { current: { membership: { effective: { identity: traces } } } } } };
+  const service = { journal, internals, coordination: { clock: systemClock }, failures: new Map() };
+  const { nextId } = statusOf({ ...cursor, name: "hook", bytes: 0, maxBytes: 4096 }, service as never);
+  expect(nextId).toBe(`${page[0]?.index}:0`);
   for (const done of [1, 2]) expect(read(page.slice(0, done).reduce(progressAfter, cursor))).toEqual(page.slice(done));
 });

@@ -30,14 +30,14 @@ export const PIPE_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "does not announce the overflow of a pipe",
-    file: "lib/store/pipes/reader.ts",
+    file: "lib/store/coordination/pipes/reader.ts",
     edits: [["if (isBefore(progress, start))", "if (false)"]],
     circumstances: PIPES,
     expectedFailure: LOST,
   },
   {
     name: "announces one transition too few in a pipe's gap",
-    file: "lib/store/pipes/reader.ts",
+    file: "lib/store/coordination/pipes/reader.ts",
     edits: [["start.count - progress.count", "start.count - progress.count - 1"]],
     circumstances: PIPES,
     expectedFailure: LOST,

@@ -6,7 +6,8 @@ import type { PipeStatus } from "../../../core/application-events.js";
 import type { Cursor } from "./journal.js";
 import { PipeProblems } from "./pipe-problems.js";
 import type { PipeService } from "./pipe-service.js";
-import { isBefore } from "./rows.js";
+import { pageAfter } from "./reader.js";
+import { isBefore, type Row } from "./rows.js";
 
 const MEASURE_MS = 1_000;
 const NO_BACKLOG = { backlog: 0, backlogBytes: 0, maxBacklogBytes: 0, ageMs: 0, missed: 0 } as const;
@@ -51,13 +52,12 @@ function measure(service: PipeService): PipeStatus[] | null {
   }
 }
 
-export function statusOf(cursor: Cursor, { journal, coordination, failures }: PipeService): PipeStatus {
+export function statusOf(cursor: Cursor, { journal, coordination, failures, internals }: PipeService): PipeStatus {
   const wallTime = coordination.clock.wallTime();
   const { start, end } = journal;
-  const rows = journal.rowsAfter(cursor);
-  const oldest = rows.find(({ time }) => time > 0);
-  // The values for the start and for an overflow have no rows.
-  const next = [{ index: cursor.startIndex, nth: 1 }, start].find((each) => isBefore(cursor, each)) ?? rows[0];
+  const page = pageAfter(cursor, journal, 1, internals.stream.fold.current.membership.effective.identity ?? {});
+  const [next] = page;
+  const oldest = page.find((item): item is Row => "time" in item && item.time > 0);
   const failure = failures.get(cursor.name);
   return {
     name: cursor.name,

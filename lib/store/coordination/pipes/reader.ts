@@ -1,9 +1,12 @@
-import type { ClusterIdentity } from "../../core/configuration.js";
-import { isRestoredIndex } from "../../core/restored.js";
-import type { Progress } from "../coordination/pipes/commands.js";
-import { countOf, type Journal } from "../coordination/pipes/journal.js";
-import { isBefore, type Position, type Row, sizeOf } from "../coordination/pipes/rows.js";
-import type { Break } from "./piped-transition.js";
+import type { ClusterIdentity } from "../../../core/configuration.js";
+import { isRestoredIndex } from "../../../core/restored.js";
+import type { Progress } from "./commands.js";
+import { countOf, type Journal } from "./journal.js";
+import { isBefore, type Position, type Row, sizeOf } from "./rows.js";
+
+/** A value that the journal has no row for. */
+export type Break = Position &
+  ({ readonly origin: "start" } | { readonly origin: "overflow"; readonly missed: number });
 
 /** A page takes no further segment once it has this size. */
 const PAGE_BYTES = 4 << 20;
@@ -13,7 +16,7 @@ export function pageAfter(
   progress: Progress,
   journal: Journal,
   wanted: number,
-  identity: ClusterIdentity,
+  identity: Partial<ClusterIdentity>,
 ): (Row | Break)[] {
   const { start } = journal;
   const page: (Row | Break)[] = [];
@@ -43,7 +46,7 @@ export function pageAfter(
 function droppedRestore(
   progress: Position,
   lastDropped: Position,
-  { ancestry = [], lockWait }: ClusterIdentity,
+  { ancestry = [], lockWait }: Partial<ClusterIdentity>,
 ): Row[] {
   const endsWithRestore = lastDropped.nth === 0;
   const row: Row = { index: lastDropped.index - Number(endsWithRestore), nth: 0, origin: "restored", time: 0 };
