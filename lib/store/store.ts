@@ -4,7 +4,7 @@ import { refuseUnknownOptions } from "../base/check.js";
 import { ActionRefusedError, ResultLostError, StoppedError, StorageError } from "../base/errors.js";
 import { limitsOf } from "../base/limits.js";
 import { type Clock, type Codec, systemClock } from "../base/ports.js";
-import { requireCoordinationService } from "./coordination/coordination-service.js";
+import { coordinationServiceOf, requireCoordinationService } from "./coordination/coordination-service.js";
 import type { Lock, LockOptions } from "./coordination/lock.js";
 import type { Locker } from "./coordination/locker.js";
 import { secureRandom, type ClockAndRandom } from "./coordination/clock-and-random.js";
@@ -397,10 +397,16 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     return guardedLike(node.metrics, actions);
   }
 
-  /** Ends the locks. If a leader is known, releases them and closes the client session. Then stops the node. */
+  /**
+   * Ends the locks. If a leader is known, first gives the running batches of pipes up to 1 s, and then releases the locks
+   * and closes the client session. Then stops the node.
+   */
   async stop(): Promise<void> {
     const hasLeader = (): boolean =>
       this.metrics.value.leaderId !== null && this.metrics.value.runningState === "running";
+    const drains = hasLeader() ? coordinationServiceOf(this.metrics)?.pipes?.drains : undefined;
+    const batches = [...(drains ?? [])].flatMap((drain) => drain() ?? []);
+    if (batches.length > 0) await Promise.all(batches);
     if (this.madeLocker !== null) await this.madeLocker.stop(new StoppedError("stopping"), hasLeader());
     if (hasLeader()) await this.closeSession();
     if (hasLeader() && membersOf(this.metrics.value.membership.effective).length === 1) await this.checkLastActions();

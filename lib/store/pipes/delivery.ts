@@ -65,7 +65,7 @@ export class Delivery {
   private readonly sizer: BatchSizer;
   /** The signal of the consumer, while that is at work. */
   private consuming: AbortSignal | null = null;
-  /** Null until a stop waits for the consumer. Aborts at the end of that wait. */
+  /** Null until a stop begins. Aborts when the stop no longer waits for the consumer. */
   private drained: Interruption | null = null;
 
   constructor(private readonly parts: DeliveryParts) {
@@ -90,8 +90,8 @@ export class Delivery {
   /** Lets a running batch finish, and begins no other. Null if there is none to wait for. */
   drain(): Promise<void> | null {
     const { consuming } = this;
+    const drained = (this.drained ??= new Interruption());
     if (consuming === null || consuming.aborted) return null;
-    const drained = (this.drained = new Interruption());
     const clocks = [this.parts.pipes.coordination.clock, systemClock]; // the clock of a test may stand still
     return Promise.race(clocks.map((clock) => pause(DRAIN_MS, clock, drained, consuming))).then(() => this.endDrain());
   }

@@ -110,11 +110,13 @@ export function pipeTransitions<A, Results = unknown>(
     { ...settings, streak: delivery },
     job.reporting,
   );
+  const drain = (): Promise<void> | null => delivery.drain();
+  pipes.drains.add(drain);
   let stopping: Promise<void> | undefined;
   return {
     started,
     stop() {
-      stopping ??= delivery.drain()?.then(() => runner.stop()) ?? runner.stop();
+      stopping ??= (drain()?.then(() => runner.stop()) ?? runner.stop()).finally(() => pipes.drains.delete(drain));
       end();
       return stopping;
     },

@@ -1,5 +1,5 @@
 import { pause } from "../../../lib/base/waits.js";
-import { type PipeContext, type PipeOptions, pipeTransitions } from "../../../lib/index.js";
+import { type Pipe, type PipeContext, type PipeOptions, pipeTransitions } from "../../../lib/index.js";
 import { NOTES, ServedCluster } from "../../ops/http/served-cluster.js";
 import { ClientFixture } from "../../support/client-fixture.js";
 import { defined } from "../../support/defined.js";
@@ -53,7 +53,11 @@ const hang = () => new Promise(() => undefined);
 const pipeProblems = () =>
   stores.running.flatMap(({ metrics }) => defined(metrics.value.problems)).filter(({ subject }) => subject === "mail");
 
-describe("the stop of a pipe", () => {
+describe.each<[string, (pipe: Pipe) => Promise<unknown>]>([
+  ["a pipe", (pipe) => pipe.stop()],
+  ["a pipe's store", () => stores.store("a").stop()],
+  ["a pipe and its store at once", (pipe) => Promise.all([pipe.stop(), stores.store("a").stop()])],
+])("the stop of %s", (_, stop) => {
   async function stopDuringBatch() {
     let finish = (): void => undefined;
     send = (_, { signal }) =>
@@ -62,7 +66,7 @@ describe("the stop of a pipe", () => {
     const pipe = pipeOn("a");
     await stores.until(() => calls.length > 0);
     send = () => null;
-    return { stopping: pipe.stop(), finish, ...defined(calls[0]).context };
+    return { stopping: stop(pipe), finish, ...defined(calls[0]).context };
   }
 
   it("saves the batch that succeeds meanwhile, and begins no other", async () => {
@@ -100,7 +104,7 @@ describe("the stop of a pipe", () => {
     const pipe = pipeOn("a");
     await write("1");
     await stores.settle(100);
-    const stopping = pipe.stop();
+    const stopping = stop(pipe);
     expect(calls[0]?.context.signal.aborted).toBe(true);
     await stores.run(stopping);
   });

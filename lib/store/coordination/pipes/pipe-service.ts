@@ -50,6 +50,8 @@ export class PipeService {
   readonly unstarted = new Map<string, Unstarted>();
   readonly unstartedChanges = new Subject<void>();
   readonly failures = new Map<string, Failure>();
+  /** One for each pipe that may have a running batch in this process. See `Delivery.drain`. */
+  readonly drains = new Set<() => Promise<void> | null>();
   readonly internals: Required<NodeInternals>;
   private readonly failureChanges = new Subject<void>();
 
