@@ -1,9 +1,11 @@
 import { firstValueFrom, takeUntil } from "rxjs";
+import { calendarOf } from "../../base/calendar.js";
 import { Interruption } from "../../base/call.js";
 import { DivergedError, LockLostError, StorageFullError } from "../../base/errors.js";
 import { systemClock } from "../../base/ports.js";
 import { pause, unlessAborted } from "../../base/waits.js";
 import { aborted } from "../../events/operators.js";
+import { PIPE_MS } from "../../events/problems/pipe-rules.js";
 import { isOutvoted } from "../../events/verdict.js";
 import type { HeldLock, Lock } from "../coordination/lock.js";
 import type { Locker } from "../coordination/locker.js";
@@ -62,6 +64,8 @@ export class Delivery {
   failures = 0;
   private tenure: Tenure | null = null;
   private yieldsAt = 0;
+  /** When the latest call began. Only kept if batches can have several values. */
+  private calledAt = 0;
   private readonly sizer: BatchSizer;
   /** The signal of the consumer, while that is at work. */
   private consuming: AbortSignal | null = null;
@@ -98,20 +102,26 @@ export class Delivery {
 
   /**
    * An operator has skipped a value, or is about to and needs the batch split. If that outdates the current batch, the
-   * lock passes on, which aborts the signal and also ends a pause between two attempts.
+   * lock passes on, which aborts the signal and also ends a pause between two attempts. Otherwise the holder
+   * says if the next value is at fault.
    */
   async intervene(isSkip: boolean): Promise<void> {
     const { tenure, sizer } = this;
-    const { journal } = this.parts.pipes;
-    const saved = journal.cursorOf(this.parts.name);
+    const { pipes, name } = this.parts;
+    const { journal } = pipes;
+    const saved = journal.cursorOf(name);
     if (saved === undefined) return;
     sizer.split(saved, isSkip ? 0 : journal.end.count - saved.count);
     await tenure?.saver.flush();
     if (!tenure?.progress) return;
     const mustSplit = !isSkip && (sizer.unfinished?.size ?? 0) > 1;
-    if (!mustSplit && !isBefore(tenure.progress, saved)) return;
-    void tenure.lock.release();
-    tenure.abandoned.abort(new Error("an operator has given up the batch"));
+    if (mustSplit || isBefore(tenure.progress, saved)) {
+      void tenure.lock.release();
+      tenure.abandoned.abort(new Error("an operator has given up the batch"));
+    } else if (!isSkip && tenure.lock.held && this.isStuckAfter(tenure.progress)) {
+      const { startIndex, index, nth, count, missed } = tenure.progress;
+      await pipes.save({ name, lock: tenure.lock.proof(), isStuck: true, startIndex, index, nth, count, missed });
+    }
   }
 
   /** Call it after each failed run. Returns the number of failures in a row. */
@@ -138,6 +148,15 @@ export class Delivery {
       if (page.length > 0 && this.drained === null) await this.deliver(page, tenure, context);
       else await this.whenChanged(signal);
     }
+  }
+
+  /** False as long as the next value may be a good one, which has only waited for another of its batch. */
+  private isStuckAfter(progress: Progress): boolean {
+    const { pipes, name, maxBatch } = this.parts;
+    const failure = pipes.failures.get(name);
+    if (maxBatch === 1 || (failure?.size === 1 && !isBefore(failure.after, progress))) return true;
+    const runningMs = calendarOf(pipes.coordination.clock).now() - this.calledAt;
+    return this.consuming?.aborted === false && runningMs >= PIPE_MS.hanging;
   }
 
   private endDrain(): void {
@@ -193,12 +212,13 @@ export class Delivery {
       const { after, size, attempt } = this.sizer.begin(tenure.progress as Progress, page.length - at);
       const items = page.slice(at, (at += size));
       this.consuming = signal;
+      if (maxBatch > 1) this.calledAt = calendarOf(clock).now();
       try {
         const batch = items.map((item) => pipedTransitionOf(item, parts));
         await whenConsumed(consume(batch, { attempt, ...context }), signal);
       } catch (error) {
         if (!signal.aborted && this.drained === null)
-          parts.pipes.noteFailure(name, { after, error: errorTextOf(error) });
+          parts.pipes.noteFailure(name, { after, size, error: errorTextOf(error) });
         throw error;
       } finally {
         this.endCall(signal);

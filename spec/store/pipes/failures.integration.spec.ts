@@ -196,6 +196,55 @@ describe("rxraft skip-transition", () => {
     });
   });
 
+  it("keeps a slow value at the head of a hanging batch, and skips the one that then hangs alone", async () => {
+    using _warnings = catchWarnings(/RXRAFT_PIPE_STUCK/);
+    send = async (texts, { signal }) => {
+      await (texts.includes("typo") ? hang() : pause(20_000, stores.clock, signal));
+      signal.throwIfAborted();
+    };
+    const skipAsAdvised = () => skip(/mail (\S+)`/.exec(defined(pipeProblems()[0]).nextStep)?.[1]);
+    await write("ann", "typo", "bob");
+    pipeOn("a", { maxBatch: 100 });
+    await stores.settle(305_000);
+    for (const _ of [1, 2])
+      expect(await skipAsAdvised()).toMatchObject({ code: 1, error: expect.stringContaining("a batch of its own") });
+    await stores.settle(325_000);
+    expect(await skipAsAdvised()).toMatchObject({ code: 0 });
+    await stores.settle(21_000);
+    expect(sent).toEqual(["ann", "bob"]);
+  });
+
+  it("skips the head of a batch once it has failed alone", async () => {
+    send = (texts) => texts.includes("typo") && fail();
+    const [id] = await write("typo", "ann");
+    for (const id of "ab") pipeOn(id, { maxBatch: 100, retryDelayMs: 600_000 });
+    await stores.settle(500);
+    expect(await skip(id)).toMatchObject({ code: 0 });
+    await stores.settle(500);
+    expect(sent).toEqual(["ann"]);
+  });
+
+  it("keeps the head of a batch whose holder has crashed", async () => {
+    send = hang;
+    const [id] = await write("ann", "typo");
+    pipeOn("b", { maxBatch: 100 });
+    await stores.settle(500);
+    stores.crash("b");
+    await stores.settle(2_000);
+    expect((await skip(id)).error).toContain("nothing was skipped");
+  });
+
+  it("refuses the value for a gap", async () => {
+    using _warnings = catchWarnings(/RXRAFT_PIPE/);
+    send = fail;
+    pipeOn("a", { maxBacklogBytes: 4096 });
+    await stores.settle(500);
+    await write(...numbers(12, 380));
+    await stores.settle(2_000);
+    const id = stores.store("c").metrics.value.application?.pipes?.[0]?.nextId;
+    expect((await skip(id)).error).toContain('of the gap "overflow"');
+  });
+
   it("needs no holder, and outlasts a crash of all members", async () => {
     const [id] = await write("typo", "ann");
     expect(await skip(id)).toMatchObject({ code: 0 });

@@ -16,7 +16,8 @@ export type PipeCommand = { readonly type: "pipe"; readonly format: typeof PIPE_
 export type PipeStep = { readonly name: string; readonly lock?: LockProof } & (
   | /** Starts a pipe, unless it exists. Only the holder of the lock changes the bound of one that does. */
     { readonly step: "open"; readonly maxBytes: number }
-  | ({ readonly step: "save" } & Progress)
+    /** With `isStuck`, the holder tells an operator that the next value fails or hangs alone. That changes no state. */
+  | ({ readonly step: "save"; readonly isStuck?: true } & Progress)
   | { readonly step: "reset" }
 );
 

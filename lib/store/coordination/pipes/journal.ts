@@ -54,6 +54,8 @@ export class Journal {
   readonly changes = new Subject<void>();
   /** Emits an operator's `save`, which has no lock, in the middle of its batch. It skips a value, or moves nothing. */
   readonly interventions = new Subject<{ readonly name: string; readonly isSkip: boolean }>();
+  /** Emits each `save` with `isStuck`. */
+  readonly stuckReports = new Subject<Position & { readonly name: string }>();
   // The arrays are replaced and never changed, so that a view needs no copy.
   cursors: readonly Cursor[] = [];
   start = ZERO;
@@ -102,8 +104,9 @@ export class Journal {
     this.cursors = next === undefined ? others : [...others, next].sort((a, b) => a.startIndex - b.startIndex);
     this.dropUnneeded();
     this.adaptBound();
-    if (step.step === "save" && step.lock === undefined)
-      this.interventions.next({ name: step.name, isSkip: next !== old });
+    if (step.step !== "save") return;
+    if (step.lock === undefined) this.interventions.next({ name: step.name, isSkip: next !== old });
+    else if (step.isStuck === true) this.stuckReports.next(step);
   }
 
   /** Call it once the store shows the state after the batch. */

@@ -36,6 +36,7 @@ export interface Unstarted {
 /** The latest batch of a pipe that has failed in this process. */
 interface Failure {
   readonly after: Position;
+  readonly size: number;
   readonly error: string;
 }
 
