@@ -25,8 +25,11 @@ import type { PipeSettings } from "./start.js";
 
 /** The second argument of a pipe's consumer. */
 export interface PipeContext extends HoldingContext {
-  /** 1 at first, and one more whenever this process repeats the batch or its first part. Each process counts for itself. */
-  readonly attempt: number;
+  /**
+   * 1 at first, and one more whenever this process repeats the batch or its first part. Each process counts for itself.
+   * A pipe always sets it.
+   */
+  readonly attempt?: number;
 }
 
 interface DeliveryParts extends PipeSettings, Decoding {

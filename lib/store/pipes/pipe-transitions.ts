@@ -62,10 +62,7 @@ const OPTIONS = {
 export function pipeTransitions<A, Results = unknown>(
   store: { readonly transitions: Observable<Transition<unknown, A>>; readonly "~results"?: Results },
   name: string,
-  consume: (
-    batch: readonly (PipedTransition<A, Results> & { readonly key: string })[],
-    context: PipeContext,
-  ) => unknown,
+  consume: (batch: readonly PipedTransition<A, Results>[], context: PipeContext) => unknown,
   options: PipeOptions = {},
 ): Pipe {
   const pipes = pipeServiceOf(store);
