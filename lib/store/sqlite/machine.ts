@@ -89,7 +89,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   readonly diverged = new Subject<Divergence>();
   /** Emits if a commit that nobody waits for finds an invariant broken. */
   readonly broken = new Subject<InvariantError>();
-  /** Emits whenever a committed entry has found no room. */
+  /** Emits regularly while `disk.isApplyBlocked`. */
   readonly applyBlocked = new Subject<void>();
   /** May repeat itself. */
   readonly warnings = new Subject<Warning>();

@@ -180,14 +180,18 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
   }
 
   /** A committed entry can't be refused. So it waits for room, as a write to the log does. */
-  private applyWhenRoom(batch: readonly Committed<C>[], last: LogId): readonly R[] | Promise<readonly R[]> {
+  private applyWhenRoom(
+    batch: readonly Committed<C>[],
+    last: LogId,
+    waitedMs = 0,
+  ): readonly R[] | Promise<readonly R[]> {
     const mark = this.markAt(last);
     try {
       return this.machine.apply(batch, mark);
     } catch (error) {
       if (this.own?.disk.isOutOfRoom(error) !== true) throw error;
       if (batch.length > 1) return this.applyInTwo(batch, batch.length >> 1); // a part needs smaller journals
-      return this.disk.whenRoomier().then(() => this.applyWhenRoom(batch, last));
+      return this.disk.whenRoomier(waitedMs).then((ms) => this.applyWhenRoom(batch, last, ms));
     }
   }
 

@@ -26,8 +26,8 @@ export interface OwnDisk extends Pick<DatabaseFiles, "beginCopy" | "readCopy"> {
   shrink(signal: CallSignal): Promise<Shrunk | null>;
   /** True if `apply` or `sync` has failed for lack of room. It has then had no effect, and may be called again. */
   isOutOfRoom(error: unknown): boolean;
-  /** Resolves when another attempt is worthwhile. */
-  whenRoomier(): Promise<void>;
+  /** Resolves when another attempt is worthwhile. Takes and returns the time that the entry has waited so far. */
+  whenRoomier(waitedMs: number): Promise<number>;
   /** Ends all waits, because `close` is about to come. */
   expectClose(): void;
 }

@@ -24,6 +24,8 @@ import { Upkeep, type UpkeepContext } from "./upkeep.js";
 const POLL_MS = 250;
 /** An entry that waits for room is tried again after this time, even if the free space has not grown. */
 const RETRY_MS = 30_000;
+/** A shorter wait for room only delays the calls. It may end by itself, for example when a copy is given up. */
+const GRACE_MS = 1_000;
 /** For how long the reader of a frozen file may pause. A backup gets that time again while it is in nobody's way. */
 const MAX_STALL_MS = { usual: 60_000, backupWithRoom: 3_600_000 };
 
@@ -45,8 +47,8 @@ interface DiskContext
 export class DatabaseDisk implements OwnDisk {
   readonly upkeep: Upkeep;
   readonly copies: OpenCopies;
-  /** True while a committed entry waits, and with it all later ones. */
-  isWaitingForRoom = false;
+  /** For how long a committed entry has waited for room, and with it all later ones; null if none does. */
+  private waitedMs: number | null = null;
   private readonly closing = new AbortController();
   /** The room that files which are being written may take. */
   private promisedBytes = 0;
@@ -60,13 +62,18 @@ export class DatabaseDisk implements OwnDisk {
     this.upkeep = new Upkeep({ ...context, copies: this.copies });
   }
 
+  get isApplyBlocked(): boolean {
+    return (this.waitedMs ?? 0) >= GRACE_MS;
+  }
+
   survey(cluster: ClusterFacts): DiskSurvey {
     const { versions } = this.context;
     const { balance, isFull, isMajorityFull } = this.upkeep.survey(cluster);
     const { databaseBytes, freeBytes, capacityBytes, workBytes } = balance;
     if (this.promisedBytes === 0) this.upkeep.updateMargin(balance);
-    const room = this.isWaitingForRoom ? { capacityBytes: 0, workBytes: 0 } : { capacityBytes, workBytes };
-    const shortage = isFull || this.isWaitingForRoom ? describeBalance(balance) : null;
+    const isWaiting = this.waitedMs !== null;
+    const room = isWaiting ? { capacityBytes: 0, workBytes: 0 } : { capacityBytes, workBytes };
+    const shortage = isFull || this.isApplyBlocked ? describeBalance(balance) : null;
     const versionConflict = versions.compareWith(cluster);
     const { pressure } = this.upkeep;
     const logPressure = pressure.measure({ ...balance, ...room }, cluster.peers);
@@ -78,8 +85,8 @@ export class DatabaseDisk implements OwnDisk {
       freeBytes,
       marginBytes: this.upkeep.marginBytes,
       // Only trials refuse growth. A member that has stopped applying doesn't know the current size of the rows.
-      isGrowthRefused: isMajorityFull && this.context.rules() === "effects" && !this.isWaitingForRoom,
-      isApplyBlocked: this.isWaitingForRoom,
+      isGrowthRefused: isMajorityFull && this.context.rules() === "effects" && !isWaiting,
+      isApplyBlocked: this.isApplyBlocked,
       logPressure,
       shortage,
       versionConflict,
@@ -188,19 +195,22 @@ export class DatabaseDisk implements OwnDisk {
     return this.context.rules() === "effects" && isOutOfRoom(error);
   }
 
-  async whenRoomier(): Promise<void> {
+  async whenRoomier(earlierMs: number): Promise<number> {
     const { account } = this.upkeep;
     const { signal } = this.closing;
     if (!this.isRunning)
       throw new StorageFullError(`the start can't apply the log: ${describeBalance(account.balance())}`);
     const wantedBytes = account.balance().freeBytes + MIB;
-    this.isWaitingForRoom = true;
-    this.context.onApplyBlocked();
-    for (let waitedMs = 0; waitedMs < RETRY_MS && !signal.aborted; waitedMs += POLL_MS) {
+    let waitedMs = earlierMs;
+    while (waitedMs < earlierMs + RETRY_MS && !signal.aborted) {
+      this.waitedMs = waitedMs;
+      if (this.isApplyBlocked) this.context.onApplyBlocked();
       await pause(POLL_MS, this.context.clock, signal);
+      waitedMs += POLL_MS;
       if (account.freeBytes >= wantedBytes) break;
     }
-    this.isWaitingForRoom = false;
+    this.waitedMs = null;
+    return waitedMs;
   }
 
   expectClose(): void {

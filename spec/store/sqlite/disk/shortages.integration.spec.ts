@@ -38,6 +38,64 @@ describeWithSqlite("volumes that run out of space", () => {
     expect(volumes.codes()).toEqual([[], [], []]);
   });
 
+  it("only delay the calls of a member that has room again within a second", async () => {
+    await using volumes = await onVolumes();
+    const small = await volumes.cluster.leader();
+    const other = defined(volumes.all().find((each) => each !== small));
+    await volumes.leave({ [small.node.id]: 0 });
+    await other.run("add", "first", 10);
+    const read = Promise.allSettled([small.read(names)]);
+    await volumes.advance(700);
+    await volumes.leave({}, 0);
+    await small.run("add", "second", 10);
+    expect(await read).toMatchObject([{ value: expect.arrayContaining(["first"]) }]);
+    expect(small.metrics.value.role).toBe("leader");
+  });
+
+  it("make the clients of a member that can't apply fail over", async () => {
+    await using volumes = await onVolumes();
+    const client = await volumes.cluster.connect();
+    const lock = await client.lock("held");
+    let followed: unknown;
+    client.follow("names").subscribe((rows) => (followed = rows));
+    await volumes.leave({ a: 0 });
+    await volumes.cluster.member("b").run("add", "first", 10);
+    await volumes.advance(2_000);
+    expect(await client.read()).toEqual({ version: 1 });
+    expect(await client.query("names")).toEqual(["first"]);
+    await client.dispatch(["add", "second", 10]);
+    await volumes.advance(30_000);
+    expect([followed, lock.held]).toEqual([["first", "second"], true]);
+  });
+
+  it.each([
+    [6_000, true],
+    [20_000, false],
+  ])("stop a member for %i ms: it keeps a lock of 15 s: %s", async (ms, isKept) => {
+    await using volumes = await onVolumes();
+    const a = volumes.cluster.member("a");
+    const lock = await volumes.cluster.member("c").lock("job", { ttlMs: 15_000 });
+    await volumes.leave({ c: 0 }, 1_000);
+    await a.run("add", "first", 10);
+    await volumes.advance(ms);
+    expect(volumes.codes()[2]).toContain("diskFull");
+    expect((await a.tryLock("job")) === null).toBe(isKept);
+    await volumes.leave({}, 20_000);
+    expect(lock.held).toBe(isKept);
+  });
+
+  it.each(["a", "abc"])("still serve reads if all of them (%s) are full, and recover", async (ids) => {
+    await using volumes = await onVolumes([...ids]);
+    const a = volumes.cluster.member("a");
+    await volumes.leave({ a: 0, b: 0, c: 0 });
+    await expect(a.run("add", "refused", 10)).rejects.toThrow(StorageFullError);
+    expect(await a.read(names)).toEqual([]);
+    expect(volumes.codes()[0]).toContain("databaseFull");
+    await volumes.leave({});
+    await a.run("add", "first", 10);
+    expect(volumes.codes().flat()).toEqual([]);
+  });
+
   it("let the pipe of a member that could not apply go on afterwards", async () => {
     await using volumes = await onVolumes();
     const { cluster } = volumes;

@@ -37,9 +37,9 @@ export async function onVolumes(ids = ["a", "b", "c"], totalMib = 400) {
     all,
     codes: () => all().map(({ metrics }) => defined(metrics.value.problems).map(({ code }) => code)),
     /** Sets the free MiB of these members, empties the other volumes, and lets the members notice it. */
-    async leave(mib: typeof freeMib): Promise<void> {
+    async leave(mib: typeof freeMib, waitMs = 4_000): Promise<void> {
       freeMib = mib;
-      await advance(4_000);
+      await advance(waitMs);
     },
     async [Symbol.asyncDispose](): Promise<void> {
       await cluster.close();
