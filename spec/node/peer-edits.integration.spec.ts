@@ -1,5 +1,6 @@
-import { writeFileSync } from "node:fs";
+import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { openReplicated } from "../../lib/index.js";
 import { FileStorage } from "../../lib/node/storage/file.js";
 import { scratchDirectories } from "../store/sqlite/support.js";
 import { defined } from "../support/defined.js";
@@ -118,4 +119,16 @@ it("a directory keeps the peers, and forgets them if their file is damaged", asy
   writeFileSync(join(path, "rxraft.peers"), '{"peers":7}');
   expect(await storage.peersSlot.readPeers()).toBeNull();
   await storage.close();
+});
+
+it("a member starts although it can neither read nor write the file of its peers", async () => {
+  const node = { id: "a", peers: { a: "127.0.0.1:0" }, dataDir: scratch() };
+  const first = await openReplicated({ ...SUM, node });
+  await first.dispatch(1);
+  await first.stop();
+  rmSync(join(node.dataDir, "rxraft.peers"));
+  mkdirSync(join(node.dataDir, "rxraft.peers"));
+  await using second = await openReplicated({ ...SUM, node });
+  await second.dispatch(1);
+  expect(await second.read()).toBe(2);
 });

@@ -136,10 +136,7 @@ export class FileStorage implements Storage {
   readonly finalStateSlot: FinalStateSlot;
   /** @internal */
   readonly peersSlot: NonNullable<Storage["peersSlot"]> = {
-    readPeers: () =>
-      readPeers(this.#directory, this.#disk.thread("log")).catch((error: unknown) => {
-        throw toRaftError("open", error);
-      }),
+    readPeers: () => readPeers(this.#directory, this.#disk.thread("log")),
     savePeers: (addresses) =>
       this.#inTurn(() => {
         this.#store("savePeers");

@@ -1,15 +1,18 @@
 import { join } from "node:path";
 import { crc32 } from "node:zlib";
 import type { NodeId } from "../../../core/entry.js";
-import { parse, readText, replaceFile } from "./directory.js";
+import { parse, replaceFile } from "./directory.js";
 import type { Files } from "./disk.js";
 
 /** Releases that don't know this file leave it alone. */
 const PEERS_FILE = "rxraft.peers";
 
-/** Null if the file is missing or damaged. It only serves a warning, so the node then writes a new one. */
+/**
+ * Null if the file is missing, unreadable or damaged. It only serves a warning, so it must not stop a start. The node then
+ * writes a new one, and reports it if that fails too.
+ */
 export async function readPeers(directory: string, files: Files): Promise<ReadonlyMap<NodeId, string> | null> {
-  const { peers = null, checksum } = parse((await readText(join(directory, PEERS_FILE), files)) ?? "{}");
+  const { peers = null, checksum } = parse(await files.readFile(join(directory, PEERS_FILE), "utf8").catch(() => "{}"));
   return checksum === crc32(JSON.stringify(peers)) ? new Map(peers as [NodeId, string][]) : null;
 }
 
