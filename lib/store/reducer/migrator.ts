@@ -383,9 +383,9 @@ export class ReducerMigrator implements Migrator {
   private diagnose(): string {
     const { comparer, node } = this.parts;
     const metrics = node.metrics.value;
+    if (metrics.leaderId === null) return diagnoseMetrics(metrics);
     if (this.version === null) return `the cluster has not logged \`initial\` yet; ${diagnoseMetrics(metrics)}`;
     const need = `the call needs migration ${this.version + 1}`;
-    if (metrics.leaderId === null) return `${need}; ${diagnoseMetrics(metrics)}`;
     return `${need}, but ${comparer.delay?.reason ?? `the leader ${metrics.leaderId} has not logged it; it must have the migration, too`}`;
   }
 }
