@@ -32,11 +32,11 @@ export const STATE_PROBLEMS = {
     severity: "critical",
     subject: "cluster",
     title: "The states differ",
-    message: "The members' states differ, and a majority has outvoted <members>.",
+    message: "The members' states differ<outvoted>.",
     nextStep:
       "Run `rxraft compare` while all members are up, to see who is right. Restart a member that runs wrong code with the right code. If it still differs, back it up and replace its disk.",
     about:
-      "Clients may get wrong answers, and the majority may be the side that is wrong. It lasts until a comparison finds those members equal. See [The members' states differ](../operations/troubleshooting.md#the-members-states-differ).",
+      "The message names the members that a majority has outvoted, if any. Clients may get wrong answers, and the majority may be the side that is wrong. It lasts until a comparison finds the members equal. See [The members' states differ](../operations/troubleshooting.md#the-members-states-differ).",
     find: findDifference,
   },
   replayChanged: {
@@ -69,20 +69,20 @@ export const STATE_PROBLEMS = {
     message: "The <change> waits for <condition>.",
     nextStep: "Finish the rollout with that step, or roll it back. Remove a member that is gone for good.",
     about:
-      "The subject says what waits. An `upgrade` waits for members with an older [version](../operations/upgrading.md#the-versions-of-a-cluster) of your program or of rxraft, and so do its migrations; only the leader lists that. A `migration` waits for [a newer SQLite](../operations/upgrading.md#migrations-while-the-versions-differ), or its trial keeps timing out. The `changeover` is that from `openSqlite` to `openDatabase`.",
+      "The subject says what waits. An `upgrade` waits for members with an older [version](../operations/upgrading.md#the-versions-of-a-cluster) of your program or of rxraft, and so do its migrations; only the leader lists that. A `migration` waits while its trial keeps timing out. The `changeover` is that from `openSqlite` to `openDatabase`.",
     afterMs: 600_000,
   },
   sqliteVersionsDiffer: {
     severity: "warning",
     subject: "cluster",
     title: "The versions of SQLite differ",
-    message: "The members run, or have run, different versions of SQLite, so their rows may differ.",
+    message:
+      "The members' versions of SQLite differ, have differed or are unknown, so rows may differ and migrations may wait.",
     nextStep:
-      "Stop the writes until all members have the same better-sqlite3, and then run `rxraft compare`. Back up a member before you replace it.",
+      "Give all members the same better-sqlite3 and rxraft, and then run `rxraft compare`. `rxraft status` says whether to stop the writes meanwhile. Back up a member before you replace it.",
     about:
-      "`rxraft status` and `metrics.sqliteConflict` name the versions. It lasts until they are equal, and no member lacks a write because of them. See [Upgrade better-sqlite3](../operations/upgrading.md#upgrade-better-sqlite3).",
-    // The field begins with a migration's delay if no versions are known to differ.
-    find: ({ sqliteConflict }) => typeof sqliteConflict === "string" && !sqliteConflict.startsWith("migration "),
+      "`rxraft status` and `metrics.sqliteConflict` name the versions and the members. It lasts until the versions are equal, and no member lacks a write because of them. An unknown version counts only while a migration waits for it. See [Upgrade better-sqlite3](../operations/upgrading.md#upgrade-better-sqlite3).",
+    find: (m) => typeof m.sqliteConflict === "string",
   },
   statesUnchecked: {
     severity: "warning",
@@ -92,7 +92,7 @@ export const STATE_PROBLEMS = {
     nextStep:
       "Run `rxraft compare`, which says why. If <node> gives no answer, or the leader keeps changing, lower the load. If it can't show its state, give it `comparable`, or `compare: false`.",
     about:
-      "Three [comparisons](../about/design.md#comparing-states) in a row have left this running member out, or were cut short by a change of leader. It ends with the next one that includes the member.",
+      "Three [comparisons](../about/design.md#comparing-states) in a row have left this running member out, or were cut short by a change of leader. It ends with the next one that includes the member. A sole member doesn't list it.",
     afterMs: 600_000,
     find: (m) => (m.isOutdated || m.isRemoved === true ? false : undefined),
   },
@@ -104,5 +104,9 @@ function findDifference({ comparison, nodeId }: Facts): Verdict {
   const { difference, changedReplays, outvoted, isSuspended } = comparison;
   const counts = (id: NodeId): boolean => (id === nodeId ? isSuspended !== true : !changedReplays.includes(id));
   const sides = difference.groups.filter((group) => group.some(counts));
-  return sides.length > 1 && [{ members: outvoted.join(", ") || "nobody" }];
+  return (
+    sides.length > 1 && [
+      { outvoted: outvoted.length === 0 ? "" : `, and a majority has outvoted ${outvoted.join(", ")}` },
+    ]
+  );
 }

@@ -1,3 +1,4 @@
+import { membersOf } from "../../core/configuration.js";
 import type { Context } from "./context.js";
 import type { Verdict } from "./messages.js";
 
@@ -31,7 +32,8 @@ export class MissedPasses {
   }
 
   private get canBeCompared(): boolean {
-    return this.context.resolved.compare !== null && !this.context.fold.current.isOutdated;
+    const { isOutdated, membership } = this.context.fold.current;
+    return this.context.resolved.compare !== null && !isOutdated && membersOf(membership.effective).length > 1;
   }
 
   private endPass(hasFailed: boolean): void {

@@ -56,14 +56,6 @@ export class VersionWatch {
     return `the members run different versions of SQLite: ${found}. They may write different rows, and only a member with the version that ran a transaction is sure to have its acknowledged rows. Stop the writes until all have the same better-sqlite3, and back up a member before you replace it`;
   }
 
-  /** Names the members whose SQLite is unknown, or older than another's. */
-  get membersToUpgrade(): string {
-    return namesOf([
-      ...this.olderMembers,
-      ...this.others.flatMap((id) => (this.told.has(id) ? [] : [[id, null] as const])),
-    ]);
-  }
-
   /** Returns `conflict`, and `delay`. */
   compareWith(cluster: ClusterFacts): string | null {
     const haveAllTold = membersOf(cluster.configuration).every((id) => id === cluster.self || cluster.peers.has(id));
@@ -102,7 +94,8 @@ export class VersionWatch {
 
   /** Like `obstacleTo`, for a migration that nobody has tried. So this member may be the one on which it fails. */
   obstacleToUntried(migration: string): string | null {
-    const older = this.olderMembers;
+    const all = this.cluster === null ? [] : [[this.cluster.self, this.own] as const, ...this.told];
+    const older = all.filter(([, version]) => all.some(([, other]) => isOlder(version, other)));
     return older.length > 0 ? this.obstacleBy(older, migration) : null;
   }
 
@@ -131,11 +124,6 @@ export class VersionWatch {
   private get knowsMajority(): boolean {
     const { cluster, told } = this;
     return cluster !== null && voteResult(cluster.configuration, (id) => id === cluster.self || told.has(id)) === "won";
-  }
-
-  private get olderMembers(): (readonly [NodeId, string])[] {
-    const all = this.cluster === null ? [] : [[this.cluster.self, this.own] as const, ...this.told];
-    return all.filter(([, version]) => all.some(([, other]) => isOlder(version, other)));
   }
 
   private get others(): NodeId[] {

@@ -101,12 +101,9 @@ describeWithSqlite("members with different versions of SQLite", () => {
       return members;
     }
 
-    it("list a long wait as a problem, until the members that it names are upgraded", async () => {
+    it("have a problem from the start of the wait until all are upgraded", async () => {
       await using members = await rollout();
-      await members.advance(600_000);
-      const message = expect.stringContaining("waits for b, c to run the newest better-sqlite3") as unknown;
-      const problem = { code: "migrationWaits", subject: "migration", message };
-      expect(members.member("a").metrics.value.problems).toContainEqual(expect.objectContaining(problem));
+      expect(members.member("a").metrics.value.problems).toMatchObject([{ code: "sqliteVersionsDiffer" }]);
       for (const id of ["b", "c"]) await members.restart(id, { migrations });
       await members.advance(5_000);
       expect(members.members.flatMap(({ metrics }) => metrics.value.problems)).toEqual([]);
@@ -167,6 +164,7 @@ describeWithSqlite("members with different versions of SQLite", () => {
       jest.spyOn(VersionWatch.prototype, "facts", "get").mockReturnValue({});
       await using members = await rollout();
       expect(members.member("a").metrics.value.sqliteConflict).toMatch(/waits.* the version on b, c is unknown/);
+      expect(members.member("a").metrics.value.problems).toMatchObject([{ code: "sqliteVersionsDiffer" }]);
     });
 
     it("stop the rollout at its first member if the migration has a mistake", async () => {
