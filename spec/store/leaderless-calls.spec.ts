@@ -23,7 +23,7 @@ test("a call without a leader blames no migration", async () => {
   await cluster.dispatch(1);
   await cluster.settle();
   const migrations = { 1: { before: program.reducer, up: () => 2 } };
-  const store = await cluster.start("a", { ...program, version: 1, versionOf: (action) => action, migrations });
+  const store = await cluster.start("a", { ...program, version: 1, versionOf: (action: number) => action, migrations });
   await cluster.run(store.dispatch(0));
   for (const id of "bc") await cluster.stop(id);
   await cluster.settle();
