@@ -144,16 +144,23 @@ export class ComparisonLeader {
 
   /** One missed page leaves a member unchecked. Without retries, a busy machine would never get through a long pass. */
   private async checkPage(members: readonly NodeId[], from: unknown): Promise<Check> {
-    const { fold, migrator } = this.context;
+    const { clock, migrator } = this.context;
     const maxRetries = from === undefined ? RETRIES.ofFirstPage : RETRIES.ofLaterPage;
     for (let retries = 0; ; retries += 1) {
+      const askedAt = clock.now();
       const check = await this.inquiry.check(members, from, null, retries);
       const isOnlyPage = from === undefined && check.next === undefined;
-      const isMissed = members.some((id) => !check.answers.has(id) && !Object.hasOwn(fold.current.unreachable, id));
+      const isMissed = members.some((id) => !check.answers.has(id) && this.isInTouch(id, askedAt));
       // A migration must not wait for the retries.
       if (!isMissed || isOnlyPage || retries === maxRetries || migrator?.hasWork === true) return check;
       await this.rest(PAGE_REST_MS);
     }
+  }
+
+  /** A busy member still answers heartbeats. One that is down or removed doesn't, and is not worth a retry. */
+  private isInTouch(id: NodeId, sinceAt: number): boolean {
+    const { nodeId, peers, unreachable } = this.context.fold.current;
+    return id === nodeId || (!Object.hasOwn(unreachable, id) && (peers.get(id)?.lastContactAt ?? -Infinity) > sinceAt);
   }
 
   private conclude(pass: Pass, values: Verdict["values"]): void {

@@ -75,6 +75,16 @@ describe("a comparison", () => {
     expect((await cluster.compareNow("a")).comparison.verdict).toBe("equal");
   });
 
+  it("repeats no page for a member that has stopped answering heartbeats", async () => {
+    const cluster = await losing(10, (answer) => {
+      if (answer === 3) cluster.network.intercept((from) => (from === "c" ? "drop" : "deliver"));
+      return false;
+    });
+    const startedAt = cluster.clock.now();
+    expect((await cluster.compareNow("a")).comparison.unchecked).toHaveProperty("c");
+    expect(cluster.clock.now() - startedAt).toBeLessThan(10_000);
+  });
+
   it("is repeated in an idle cluster for a member that has missed it", async () => {
     const cluster = await losing(1, (answer) => answer === 1);
     expect((await cluster.compareNow("a")).comparison.unchecked).toHaveProperty("c");
