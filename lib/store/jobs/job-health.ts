@@ -5,6 +5,9 @@ import { internalsOf, type NodeInternals } from "../../events/internals.js";
 const FAILURES_IN_A_ROW = 3;
 const PROBATION_MS = 60_000;
 
+/** By node. Jobs of one name, such as all unnamed ones, share a problem. */
+const FAILING = /* @__PURE__ */ new WeakMap<object, Set<JobHealth>>();
+
 /** Raises and ends the problem `jobFailing` for one job. */
 export class JobHealth {
   /** Missing in a client. */
@@ -24,20 +27,28 @@ export class JobHealth {
   /** For a run that may never end. It counts as a success once it has lasted for a while. */
   beginProbation(clock: Clock): void {
     this.cancelProbation?.();
-    if (this.failures > 0) this.cancelProbation = clock.schedule(PROBATION_MS, () => this.reset());
+    if (this.failures > 0) this.cancelProbation = clock.schedule(PROBATION_MS, () => this.noteSuccess());
   }
 
   noteFailure(): void {
     if (this.problems === undefined) return;
     this.cancelProbation?.();
     this.failures += 1;
-    if (this.failures >= FAILURES_IN_A_ROW) this.problems.raise("jobFailing", { job: this.job });
+    if (this.failures < FAILURES_IN_A_ROW) return;
+    FAILING.set(this.problems, (FAILING.get(this.problems) ?? new Set<JobHealth>()).add(this));
+    this.problems.raise("jobFailing", { job: this.job });
   }
 
-  /** Call it after a success, and when the job no longer runs in this process. */
-  reset(): void {
-    this.cancelProbation?.();
-    if (this.failures >= FAILURES_IN_A_ROW) this.problems?.clear("jobFailing", this.job);
+  noteSuccess(): void {
     this.failures = 0;
+    this.endProblem();
+  }
+
+  /** Call it when the job no longer runs here. Its failures still count if it comes back. */
+  endProblem(): void {
+    this.cancelProbation?.();
+    const failing = this.problems && FAILING.get(this.problems);
+    if (failing?.delete(this) === true && ![...failing].some(({ job }) => job === this.job))
+      this.problems?.clear("jobFailing", this.job);
   }
 }

@@ -141,7 +141,7 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
 
   /** Runs the job as soon as the previous run has ended. `subscriber` closes when the tenure ends. */
   private start(owner: Owner<T>, tenure: G, subscriber: Subscriber<T>): void {
-    subscriber.add(() => this.reporting.health?.reset());
+    subscriber.add(() => this.reporting.health?.endProblem());
     if (this.running === null) return this.run(owner, tenure, subscriber, 0);
     const warning = this.warnIfStuck("can't start", subscriber);
     void this.running.then(() => {
@@ -180,7 +180,7 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
     };
     const succeed = (): void => {
       run.end();
-      health?.reset();
+      health?.noteSuccess();
     };
     // The next run waits for an async teardown.
     const endOnAbort = (end: () => unknown): void =>

@@ -101,7 +101,7 @@ export class Schedule<G extends Tenure> {
     context.signal.addEventListener("abort", () => {
       if (!this.isStopped && !this.ledger.hasEnded()) this.current = null;
     });
-    context.signal.addEventListener("abort", () => this.settings.health.reset());
+    context.signal.addEventListener("abort", () => this.settings.health.endProblem());
     try {
       await this.runSlots(context);
     } finally {
@@ -212,7 +212,7 @@ export class Schedule<G extends Tenure> {
     try {
       await this.callJob({ ...context, slot: new Date(slot), attempt });
       run.end("finished");
-      health.reset();
+      health.noteSuccess();
     } catch (error) {
       if (!signal.aborted) {
         this.current = null;

@@ -47,6 +47,31 @@ describe("the problem of a job that has failed three times", () => {
     expect(problems()).toEqual([]);
   });
 
+  it.each(["whileLeader", "onSchedule"] as const)("begins although %s moves after each failure", async (kind) => {
+    const cluster = await RolloutCluster.started({ initial: 0, reducer: () => 0 });
+    const work = jest.fn<Promise<unknown>, []>().mockRejectedValue(new Error("no route"));
+    await cluster.lead("b");
+    KINDS[kind](cluster.store("a"), work, { clock: cluster.clock, onError: () => undefined, retryDelayMs: 20_000 });
+    for (const runs of [1, 2, 3]) {
+      await cluster.lead("b");
+      await cluster.lead("a");
+      await cluster.until(() => work.mock.calls.length === runs);
+      await cluster.settle(100);
+      expect(cluster.store("a").metrics.value.problems).toHaveLength(runs === 3 ? 1 : 0);
+    }
+  });
+
+  it("lasts until all failing jobs of its name are stopped", async () => {
+    const { cluster, work, job, problems } = await failing("whileLeader");
+    const namesake = KINDS.whileLeader(cluster.store("a"), work, { clock: cluster.clock, onError: () => undefined });
+    await cluster.settle();
+    const listed = problems();
+    await cluster.run(job.stop());
+    expect(problems()).toBe(listed);
+    await cluster.run(namesake.stop());
+    expect(problems()).toEqual([]);
+  });
+
   it("ends when a run has lasted a minute", async () => {
     const { cluster, work, problems } = await failing("whileLeader");
     work.mockReturnValue(new Promise(() => undefined));
