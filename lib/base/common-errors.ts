@@ -68,11 +68,13 @@ export class ActionRefusedError extends RaftError {
   override readonly name = "ActionRefusedError";
   override readonly code = "RAFT_ACTION_REFUSED";
 
+  /** @param by who has refused, for the message. */
   constructor(
     readonly reason: string,
     options?: ErrorOptions,
+    by: "reducer" | "store" = "reducer",
   ) {
-    super(`the store refused the action: ${reason}`, options);
+    super(`the ${by} refused the action: ${reason}`, options);
   }
 }
 

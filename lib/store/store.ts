@@ -90,6 +90,11 @@ export interface ReplicatedStoreParts<S, A> {
    * @internal
    */
   readonly needsMigration?: (error: unknown) => boolean;
+  /**
+   * Whom an `ActionRefusedError` names, if the store has no reducer.
+   * @internal
+   */
+  readonly refuser?: "store";
 }
 
 /** What a member needs to serve its store to clients. */
@@ -100,6 +105,8 @@ export interface Served<S, A> {
   readonly isMutable: boolean;
   /** True if the store has a `result` function. */
   readonly hasResult: boolean;
+  /** @internal */
+  readonly refuser?: "store" | undefined;
   /** True if the reducer gets a context. */
   readonly hasContext: boolean;
   readonly actionCodec: Codec<A>;
@@ -198,6 +205,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     answersVersion = () => this.served.version,
     isStateReady = () => (reduced.query?.(undefined as never), true),
     needsMigration,
+    refuser,
   }: ReplicatedStoreParts<S, A>) {
     const read: ReplicatedNode<S, A>["read"] = (query, options) => node.read(query, options);
     this.readState = doesNodeWait ? read : waitingRead(node, read, { clock, requestTimeoutMs, maxPendingReads });
@@ -217,7 +225,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       actionCodec,
       hasSessionCodec,
       commandOf: ownCommandOf,
-      resultOf: (applied) => dispatched(applied, reduced) as Dispatched<R>,
+      resultOf: (applied) => dispatched(applied, reduced, refuser) as Dispatched<R>,
     });
     const shown = new BehaviorSubject(reduced.current.value);
     reduced.current.pipe(filter((next) => supersedes(next, shown.value))).subscribe((current) => shown.next(current));
@@ -227,6 +235,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       shown,
       isMutable: reduced.isFrozen !== true,
       hasResult,
+      refuser,
       hasContext,
       actionCodec,
       version,
@@ -458,12 +467,15 @@ function readabilityOf(
 function dispatched(
   { index, term, value: outcome }: Applied<Reduced>,
   { resultCodec = null, exceptions }: Partial<LocalOutcomes>,
+  refuser: "store" | undefined,
 ): Dispatched | Dispatched<unknown> {
   if (outcome.ok && resultCodec === null) return { index, term };
   if (outcome.ok && outcome.result !== undefined) return { index, term, value: resultCodec?.decode(outcome.result) };
   // This node has no exception if the action reached it in a snapshot.
   const origin = exceptions?.has(index) === true ? { cause: exceptions.get(index) } : {};
-  throw outcome.ok ? new ResultLostError(index, term, origin) : new ActionRefusedError(outcome.message, origin);
+  throw outcome.ok
+    ? new ResultLostError(index, term, origin)
+    : new ActionRefusedError(outcome.message, origin, refuser);
 }
 
 /** The longest time that `stop` waits for the session to close. */

@@ -214,7 +214,7 @@ describe("a refused action", () => {
     const events = recorded(store.events.pipe(ofType("ActionsRefused")), ({ count }) => count);
     const withKey = () => store.dispatch("refused", { key: "k" });
     await cluster.run(Promise.allSettled([store.dispatch("refused"), store.dispatch("taken"), withKey()]));
-    await expect(cluster.run(withKey())).rejects.toThrow("the store refused the action: not this word");
+    await expect(cluster.run(withKey())).rejects.toThrow("the reducer refused the action: not this word");
     await cluster.clock.advance(2_000);
     const counts = () => cluster.ids.map((id) => cluster.member(id).store.metrics.value.application?.actionsRefused);
     expect([counts(), events.notes]).toEqual([[2, 2, 2], [2]]);

@@ -157,7 +157,7 @@ export class RemoteActions {
     if (outcome.type !== "applied")
       throw errorOfMetaRefusal(outcome, { key: key === undefined ? key : { name: key }, lock }) ?? unexpected(outcome);
     const { index, term, value } = outcome;
-    if (!value.ok) throw new ActionRefusedError(value.message);
+    if (!value.ok) throw new ActionRefusedError(value.message, {}, outcome.by);
     this.lastIndex = Math.max(this.lastIndex, index);
     if (value.result !== undefined) return { index, term, value: this.#codec.decode(value.result) };
     if (outcome.hasResult === true) throw new ResultLostError(index, term);

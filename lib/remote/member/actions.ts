@@ -55,7 +55,7 @@ export class Actions {
   }
 
   async dispatch(call: DispatchRequest, rights: Rights, limits: Limits): Promise<Calls["dispatch"][1]> {
-    const { version, hasResult } = this.served;
+    const { version, hasResult, refuser } = this.served;
     const allow = allowOf(rights);
     if (call.version > version) throw tooOld(version, call.version);
     if (rights.user !== "") this.rate?.count(rights.user, call);
@@ -72,6 +72,7 @@ export class Actions {
       return {
         hasResult,
         ...result,
+        ...(refuser && result.type === "applied" && !result.value.ok && { by: refuser }),
         ...(this.coordinationService.wills?.has(call.session) === true && { hasWills: true }),
       };
     } catch (error) {

@@ -126,7 +126,11 @@ export interface Calls {
   release: [ClaimId, null];
   schedule: [ScheduleRequest, ScheduleProgress];
   open: [{ readonly secret: string } & CallFields, LoggedResult<never>];
-  dispatch: [DispatchRequest, LoggedResult<Reduced> & { readonly hasResult?: boolean; readonly hasWills?: true }];
+  /** `by` comes with the refusal of a store that has no reducer. */
+  dispatch: [
+    DispatchRequest,
+    LoggedResult<Reduced> & { readonly by?: "store"; readonly hasResult?: boolean; readonly hasWills?: true },
+  ];
   /**
    * The answer is null, and the call has no effect, if the previous action has not come in time. It is a type of its own
    * so that members up to 0.4.0 refuse it; they would overlook a field.

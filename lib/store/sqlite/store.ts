@@ -98,7 +98,7 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
     parts: ReplicatedStoreParts<SqliteState, ActionOf<T>>,
     private readonly sqlite: SqliteParts,
   ) {
-    super(parts);
+    super({ ...parts, refuser: "store" });
     this.plainSql = sqlite.plainSqlOf({
       read: (query, options) => this.read(query, options),
       dispatch: (batch, options) => super.dispatch(batch as never, options),

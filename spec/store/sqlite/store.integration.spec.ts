@@ -232,6 +232,7 @@ describeBoth("a SQLite store", (opener) => {
       await expect(stage.client.dispatch(["wipe"])).rejects.toThrow("finish the rollout");
       await stage.client.dispatch(["add", "one"]);
       await expect(stage.client.dispatch(["add", "one"])).rejects.toThrow(/^the store refused the action: UNIQUE/);
+      await expect(stage.db.dispatch(["add", "one"])).rejects.toThrow(/^the store refused the action: UNIQUE/);
     });
 
     // With `openDatabase`, every call needs all migrations; see database/releases.integration.spec.ts.

@@ -147,7 +147,11 @@ export class LegacyMember extends Member {
     const { machine } = this.parts;
     await this.waitWhile(() => machine.version < version && machine.pending !== null, limits);
     if (machine.version >= version) return;
-    throw new ActionRefusedError(machine.conflict?.message ?? refusalOf(machine.version + 1, machine.refusal ?? ""));
+    throw new ActionRefusedError(
+      machine.conflict?.message ?? refusalOf(machine.version + 1, machine.refusal ?? ""),
+      {},
+      "store",
+    );
   }
 
   /** Says whose SQLite may refuse the next migration, although that of others applies it. */
