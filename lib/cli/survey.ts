@@ -2,11 +2,12 @@
 import type { Configuration } from "../core/configuration.js";
 import { ofNode } from "../core/entry.js";
 import type { RaftMetrics } from "../events/metrics.js";
+import { isProblemList } from "../ops/dashboard/shapes.js";
 import { httpOf } from "../ops/http/member-report.js";
 import { historyIn } from "../remote/watch/identity.js";
 import { AccessError, type ClusterClient, jsonOf, refusalError } from "./cluster-client.js";
 import type { NodeAnswer } from "./split-brain.js";
-import { messageOf } from "./terminal.js";
+import { CliError, messageOf } from "./terminal.js";
 
 /** How long `survey` waits for each node. */
 export const PROBE_TIMEOUT_MS = 5000;
@@ -83,6 +84,8 @@ export async function metricsAt(endpoint: string, { named }: ClusterClient, node
   const reply = await named.send(endpoint, "GET", "/metrics.json", { node, timeoutMs: PROBE_TIMEOUT_MS });
   const metrics = jsonOf(reply) as Partial<RaftMetrics> | null;
   if (metrics?.membership === undefined || metrics.nodeId === undefined) throw refusalError(reply);
+  if (metrics.problems !== undefined && !isProblemList(metrics.problems))
+    throw new CliError(`${endpoint} has sent a malformed list of problems`);
   named.balancers.note(endpoint, metrics.nodeId);
   return metrics as RaftMetrics;
 }

@@ -1,3 +1,4 @@
+import { isMember } from "../../core/configuration.js";
 import { type NodeId, ofNode } from "../../core/entry.js";
 import type { Problem } from "../../core/problem.js";
 import type { RaftMetrics } from "../metrics.js";
@@ -13,7 +14,10 @@ import { byUrgency, problemOf } from "./rules.js";
 export function joinProblems(answers: readonly RaftMetrics[], silent: readonly NodeId[]): Problem[] {
   const [leader] = answers.filter(({ role }) => role === "leader").sort((a, b) => b.term - a.term);
   const reported = answers.flatMap((metrics) => credibleProblems(metrics, leader));
-  const stopped = answers.filter(({ runningState }) => runningState === "stopped").map(({ nodeId }) => nodeId);
+  const stopped = answers
+    .filter(({ runningState, isRemoved }) => runningState === "stopped" && isRemoved !== true)
+    .map(({ nodeId }) => nodeId)
+    .filter((id) => leader === undefined || isMember(leader.membership.effective, id));
   const all = [
     ...(isListed(reported, "twoClusters") ? [] : unnoticedSplit(answers.filter((each) => !hasEnded(each)))),
     ...stopped.map((id) => missing(id, `${id} is stopped.`)),

@@ -3,7 +3,7 @@
  */
 import type { Rows } from "../../store/coordination/mirror.js";
 import { NO_APPLICATION_METRICS } from "../../events/application-metrics.js";
-import { initialMetrics, type RaftMetrics } from "../../index.js";
+import { initialMetrics, type RaftMetrics } from "../../events/metrics.js";
 
 export const MAX_NODES = 32;
 
@@ -38,6 +38,10 @@ export function hasItemShape(value: unknown): boolean {
 
 export function isMetrics(value: unknown, checked?: RaftMetrics): value is RaftMetrics {
   return metrics(value, checked);
+}
+
+export function isProblemList(value: unknown): boolean {
+  return problems(value);
 }
 
 /** True for some or all lists of a member's tables. */

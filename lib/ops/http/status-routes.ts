@@ -106,7 +106,10 @@ export class Readiness {
     const { runningState } = metrics;
     if (this.#isShuttingDown) return "the node is shutting down";
     if (runningState !== "running") return `the node is not running (state: ${runningState})`;
-    const [reason] = problemsOf(metrics).flatMap((problem) => ruleOf(problem)?.unready?.(metrics) ?? []);
+    // Only the other fields count, because a test may have changed them in a copy of real metrics.
+    const [reason] = problemsOf({ ...metrics, problems: [] }).flatMap(
+      (problem) => ruleOf(problem)?.unready?.(metrics) ?? [],
+    );
     if (reason !== undefined) return reason;
     this.#reading ??= this.#read().finally(() => (this.#reading = null));
     return this.#reading;

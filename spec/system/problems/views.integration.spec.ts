@@ -1,0 +1,73 @@
+import type { RaftEventBody } from "../../../lib/core/events.js";
+import { problemOf } from "../../../lib/events/problems/rules.js";
+import { initialMetrics, type RaftMetrics, reduceMetrics } from "../../../lib/index.js";
+import { History } from "../../../lib/ops/dashboard/history.js";
+import type { ServedNode } from "../../../lib/ops/http/handler.js";
+import { Readiness } from "../../../lib/ops/http/status-routes.js";
+import { NOTES } from "../../ops/http/served-cluster.js";
+import { body, electedIn, stamped, stampedAll } from "../../support/events.js";
+import { RolloutCluster } from "../../support/rollout-cluster.js";
+import { statusOf, summaryOf } from "./views.js";
+
+afterEach(() => jest.restoreAllMocks());
+
+const after = (...events: RaftEventBody[]) =>
+  stampedAll([body("NodeStarted"), ...events]).reduce(reduceMetrics, initialMetrics());
+
+describe("readiness", () => {
+  const REASONS = ["outdated", "storageFull", "outvoted", "damaged", "storageStalled", "electionsPaused", "later"];
+  const FIELDS = {
+    leaderId: [null, "b"],
+    isRemoved: [false, true],
+    unfitReason: [null, ...REASONS],
+    foreignPeers: [null, ["b"]],
+    isStorageFull: [false, true],
+    isOutdated: [false, true],
+  };
+
+  it.each([
+    ["no list", undefined],
+    ["an empty list", []],
+    ["the list of an earlier moment", after().problems],
+  ])("of a double with %s follows its leader, fitness, removal and history", async (_, problems) => {
+    const doubles = Object.entries(FIELDS).reduce(
+      (all, [name, values]) => all.flatMap((each) => values.map((value) => ({ ...each, [name]: value }))),
+      [{ ...after(), problems } as RaftMetrics],
+    );
+    for (const value of doubles) {
+      const node = { metrics: { value }, read: async () => null } as unknown as ServedNode;
+      const isReady = value.leaderId !== null && !value.isRemoved && !value.unfitReason && !value.foreignPeers;
+      expect(await new Readiness(node, 1_000).obstacle()).toEqual(isReady ? null : expect.any(String));
+    }
+  });
+});
+
+it("neither status nor the dashboard misses a removed node that was stopped, but still answers", async () => {
+  const cluster = await RolloutCluster.started(NOTES);
+  await cluster.lead("a");
+  const stores = [...cluster.running];
+  await cluster.run(cluster.store("a").node.changeMembership({ remove: ["c"] }));
+  await cluster.settle();
+  await cluster.stop("c");
+  const all = stores.map(({ metrics }) => metrics.value);
+  expect(summaryOf(all)).toMatchObject({ tone: "good", problems: [] });
+  expect(await statusOf(all)).toEqual({ code: 0, text: expect.not.stringContaining("Warning") });
+});
+
+describe.each([[null], ["text"], [[null]], [[{ ...problemOf("jobFailing", "a"), nextStep: 7 }]]])(
+  "the malformed problems %j",
+  (problems) => {
+    it("cost status only the answer that has them", async () => {
+      const leader = after(...electedIn(1), body("PeerUnreachable", { peer: "c" }));
+      const malformed = { ...after(), nodeId: "b", problems } as unknown as RaftMetrics;
+      expect(await statusOf([leader, malformed])).toEqual({ code: 1, text: expect.stringContaining("can't reach c") });
+    });
+
+    it("are skipped by the dashboard", () => {
+      const history = new History();
+      history.add("a", stamped(body("NodeStarted"), 1), 1_000);
+      history.add("a", { ...stamped(body("ProblemsReported", { code: "jobFailing" }), 2), problems }, 1_000);
+      expect(history.skipped).toBe(1);
+    });
+  },
+);
