@@ -176,6 +176,28 @@ tests:
               description: At the bound, it loses the oldest transitions. Check its receiver, raise maxBacklogBytes, or if it is retired, run rxraft reset-pipe.
       - { eval_time: 8m, alertname: RxraftPipeBehind }
 
+  - name: each pipe that is behind has its alert
+    interval: 1m
+    input_series:
+      - { series: 'rxraft_pipe_backlog_size_bytes{job="shop",node_id="a",pipe="hook"}', values: 900x2 }
+      - { series: 'rxraft_pipe_backlog_size_bytes{job="shop",node_id="a",pipe="audit"}', values: 600x2 }
+      - { series: 'rxraft_pipe_backlog_limit_bytes{job="shop",node_id="a",pipe="hook"}', values: 1000x2 }
+      - { series: 'rxraft_pipe_backlog_limit_bytes{job="shop",node_id="a",pipe="audit"}', values: 1000x2 }
+      - { series: 'rxraft_problems{job="shop",node_id="a",code="pipeBehind",severity="warning"}', values: 2x2 }
+    promql_expr_test:
+      - expr: count(ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{ value: 2 }]
+
+  - name: a low disk alerts although its free space is unknown
+    interval: 1m
+    input_series:
+      - { series: 'rxraft_problems{job="shop",node_id="a",code="diskLow",severity="warning"}', values: 1x7 }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="RxraftDiskLow",alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{ value: 1 }]
+
   - name: lost transitions alert for 15 minutes, and not again after a replay, an outage or a reset
     interval: 1m
     input_series:

@@ -111,7 +111,7 @@ groups:
           description: Give all nodes a secret, and remove any "none" from it.
       # Fires before writes are refused, and while a member can still receive the database beside its own.
       - alert: RxraftDiskLow
-        expr: rxraft_disk_margin_bytes < 0
+        expr: rxraft_disk_margin_bytes < 0 or max without (code, severity) (rxraft_problems{code="diskLow"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -173,11 +173,9 @@ groups:
         annotations:
           summary: "A table of {{ $labels.job }} is at {{ $value | humanizePercentage }} of its limit"
           description: At the limit, new claims, schedules, sessions, keys or timers are refused. The event TablesCounted has their numbers.
-      # Names the fullest pipe.
+      # Not `rxraft_problems`, which doesn't name the pipe.
       - alert: RxraftPipeBehind
-        expr: >-
-          topk by (job) (1, max by (job, pipe) (rxraft_pipe_backlog_size_bytes / rxraft_pipe_backlog_limit_bytes))
-          and on (job) rxraft_problems{code="pipeBehind"} > 0
+        expr: max by (job, pipe) (rxraft_pipe_backlog_size_bytes / rxraft_pipe_backlog_limit_bytes) >= 0.5
         labels: { severity: warning }
         annotations:
           summary: "The backlog of the pipe {{ $labels.pipe }} is at {{ $value | humanizePercentage }} of its bound"
