@@ -7,11 +7,16 @@ import { needing } from "../../support/skipping.js";
 import { copyBuildTo } from "../../support/built-once.js";
 
 const ROOT = resolve(__dirname, "../../..");
+const DRIVER = "better-sqlite3, which did not compile (`npm run build:sqlite` says why)";
 
 /** Like `describe`, for tests that need the native part of better-sqlite3. Jest's global setup tries to compile it. */
 export function describeWithSqlite(name: string, defineTests: () => void): void {
-  const driver = "better-sqlite3, which did not compile (`npm run build:sqlite` says why)";
-  needing(driver, !skipsSqlite(), describe)(name, defineTests);
+  needing(DRIVER, !skipsSqlite(), describe)(name, defineTests);
+}
+
+/** Like `describeWithSqlite`, for one test. */
+export function itWithSqlite(name: string, test: () => Promise<void>): void {
+  needing(DRIVER, !skipsSqlite(), it)(name, test);
 }
 
 /** True if the tests that need better-sqlite3 are skipped. */

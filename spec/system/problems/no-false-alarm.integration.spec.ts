@@ -7,6 +7,7 @@ import {
   reduceMetrics,
 } from "../../../lib/index.js";
 import { openTestDatabases, openTestStores } from "../../../lib/testing/index.js";
+import { itWithSqlite } from "../../store/sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import type { AnyStore } from "../../support/rollout-cluster.js";
 
@@ -37,9 +38,9 @@ const STORES = {
   },
 };
 
-it.each(Object.entries(STORES))(
-  "with %s, a first start, a rolling release and an idle day raise no critical problem, and leave none behind",
-  async (_, open) => {
+describe.each(Object.entries(STORES))("with %s", (kind, open) => {
+  const test = kind === "SQLite" ? itWithSqlite : it;
+  test("a first start, a rolling release and an idle day raise no critical problem, and leave none behind", async () => {
     const folded = new Map<string, RaftMetrics>();
     const raised = new Set<string>();
     const reporter = (event: RaftEvent) => {
@@ -69,5 +70,5 @@ it.each(Object.entries(STORES))(
     expect([...raised]).toEqual([]);
     expect(done.mails).toBeGreaterThanOrEqual(6);
     expect(done.reports).toBeGreaterThanOrEqual(4);
-  },
-);
+  });
+});

@@ -1,4 +1,5 @@
-import { CODES, RULES } from "../../../lib/events/problems/rules.js";
+import { CODES, type ProblemCode, RULES } from "../../../lib/events/problems/rules.js";
+import { itWithSqlite } from "../../store/sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { APPLICATION_CASES } from "./application-cases.js";
 import type { Cases, Member } from "./case.js";
@@ -16,14 +17,27 @@ const CASES: Cases<typeof RULES> = {
   ...APPLICATION_CASES,
 };
 
+const WITH_SQLITE: readonly ProblemCode[] = [
+  "filesLost",
+  "databaseDamaged",
+  "databaseFull",
+  "diskLow",
+  "migrationFailed",
+  "sqliteVersionsDiffer",
+  "slowStatement",
+  "timerDropped",
+  "timerWaits",
+  "tableNearLimit",
+];
+
 afterEach(() => jest.restoreAllMocks());
 
 const metricsOf = (members: readonly Member[]) =>
   members.map((each) => ("metrics" in each ? each.metrics.value : each));
 
-it.each(CODES)(
-  "%s shows in the metrics, the gauge, status and the headline, and its next step ends it",
-  async (code) => {
+describe.each(CODES)("%s", (code) => {
+  const test = WITH_SQLITE.includes(code) ? itWithSqlite : it;
+  test("shows in the metrics, the gauge, status and the headline, and its next step ends it", async () => {
     const steps: string[] = [];
     await CASES[code]({
       async sees(members, subject, headline = RULES[code].title) {
@@ -56,5 +70,5 @@ it.each(CODES)(
       },
     });
     expect(steps.slice(-2)).toEqual(["problem", "health"]);
-  },
-);
+  });
+});
