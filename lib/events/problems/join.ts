@@ -44,7 +44,7 @@ function credibleProblems(metrics: RaftMetrics, leader: RaftMetrics | undefined)
 
 /** Two whole clusters may know nothing of each other. A node without data belongs to neither. */
 function unnoticedSplit(answers: readonly RaftMetrics[]): Problem[] {
-  const histories = new Set(answers.flatMap(({ membership }) => membership.effective.identity?.history || []));
+  const histories = new Set(answers.map(({ membership }) => membership.effective.identity?.history).filter(Boolean));
   const message = "The nodes that have answered belong to different clusters.";
   const nextStep = "Check their HTTP addresses. If those are right, back up both clusters, and keep only one.";
   return histories.size > 1 ? [{ ...problemOf("twoClusters", "cluster"), message, nextStep }] : [];

@@ -66,7 +66,7 @@ describe.each([[null], ["text"], [[null]], [[{ ...problemOf("jobFailing", "a"), 
     it("are skipped by the dashboard", () => {
       const history = new History();
       history.add("a", stamped(body("NodeStarted"), 1), 1_000);
-      history.add("a", { ...stamped(body("ProblemsReported", { code: "jobFailing" }), 2), problems }, 1_000);
+      history.add("a", { ...stamped(body("ProblemsReported", { code: "jobFailing" }), 2), problems } as never, 1_000);
       expect(history.skipped).toBe(1);
     });
   },
