@@ -62,6 +62,15 @@ export const STATE_PROBLEMS = {
     about:
       "It lasts until the migration succeeds, or the member restarts without it. The guides say what works meanwhile, [with a reducer](../guides/migrations.md#what-happens-in-the-rollout) and [with SQL](../guides/sqlite.md#if-a-migration-fails).",
   },
+  schemaStopsWrites: {
+    severity: "warning",
+    subject: "cluster",
+    title: "The schema stops some writes",
+    message: "A default or a trigger of the SQL schema makes the writes fail that use it.",
+    nextStep: "Find it in the warning RXRAFT_SQL_HAZARD, and correct it with a new migration.",
+    about:
+      "It asks for local time, or for `'now'` from a date function that [a check or an index also uses](../guides/sqlite.md#if-a-migration-fails). It lasts until a migration has corrected that.",
+  },
   migrationWaits: {
     severity: "warning",
     subject: "change",

@@ -80,6 +80,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   readonly migrated = new Subject<LoggedMigration & { readonly index: LogIndex }>();
   /** Says how the file is damaged; null as long as no damage is known. */
   readonly damage = new BehaviorSubject<string | null>(null);
+  /** True while a default or a trigger needs a time that it can't get. */
+  readonly schemaStopsWrites = new BehaviorSubject(false);
   readonly exceptions = new RecentExceptions();
   readonly bugs = new BugWarnings();
   readonly slow = new SlowStatements();
@@ -412,6 +414,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
         clock,
         access: this.access,
         slow: this.slow,
+        onSchemaChecked: (stopsWrites) => this.schemaStopsWrites.next(stopsWrites),
         journal: this.journaling,
         timers: this.timers,
         agreedFormat: () => cluster?.agreedFormat() ?? 0,

@@ -23,6 +23,7 @@ const WITH_SQLITE: readonly ProblemCode[] = [
   "databaseFull",
   "diskLow",
   "migrationFailed",
+  "schemaStopsWrites",
   "sqliteVersionsDiffer",
   "slowStatement",
   "timerDropped",

@@ -7,6 +7,7 @@ import { NOTES, SHOUTED_NOTES } from "../../ops/http/served-cluster.js";
 import { PROGRAM } from "../../store/sqlite/database/support.js";
 import { type Program, RolloutCluster } from "../../support/rollout-cluster.js";
 import type { Cases } from "./case.js";
+import { catchWarnings } from "../../support/warnings.js";
 
 /** Few heartbeats let minutes pass quickly. */
 const CALM = { heartbeatIntervalMs: 400, electionTimeoutMinMs: 1_500, electionTimeoutMaxMs: 2_500 };
@@ -99,6 +100,25 @@ export const STATE_CASES: Cases<typeof STATE_PROBLEMS> = {
     expect((await sees(await release("a", "DROP TABLE missing"), "a")).message).toContain("Migration 2 of a");
     await sees(await release("b", "CREATE TABLE tags (name)"), "a"); // now its text is not the cluster's
     await seesHealth(await release("ac", "CREATE TABLE tags (name)"));
+  },
+
+  async schemaStopsWrites({ sees, seesHealth }) {
+    using _warnings = catchWarnings(/RXRAFT_SQL_HAZARD|RXRAFT_LIKELY_BUG/);
+    const migrations = [
+      "CREATE TABLE bills (due, made DEFAULT (strftime('%s', 'now'))); CREATE INDEX by_month ON bills (strftime('%Y-%m', due))",
+    ];
+    await using databases = await openTestDatabases({
+      migrations,
+      transactions: { bill: ({ sql }) => void sql`INSERT INTO bills (due) VALUES ('2030-01-01')` },
+    });
+    await expect(databases.member("a").run("bill")).rejects.toThrow(/now/);
+    for (const id of "abc") await databases.restart(id);
+    await databases.advance(5_000);
+    await sees(databases.members, "cluster");
+    for (const id of "abc") await databases.restart(id, { migrations: [...migrations, "DROP INDEX by_month"] });
+    await databases.member("a").run("bill");
+    await databases.advance(5_000);
+    await seesHealth(databases.members);
   },
 
   async migrationWaits({ sees, seesHealth }) {

@@ -21,6 +21,7 @@ import { Writer } from "./writer.js";
 interface EffectsParts extends Pick<ApplyContext, "program" | "access" | "slow" | "journal" | "onDiverged"> {
   readonly clock: Pick<Clock, "schedule">;
   readonly timers: TimerTable;
+  readonly onSchemaChecked: (stopsWrites: boolean) => void;
   /** 0 until the member knows it. No applied entry may depend on it. */
   readonly agreedFormat: () => number;
   /** Runs a use of the connection. */
@@ -105,6 +106,7 @@ export class EffectsMachine implements InnerMachine {
     const { file, tables } = this.place;
     const [refused] = refusedTimesIn(definitionsOf(file.db), agreedFormat() || SCHEMA_RULES_FORMAT);
     if (refused !== undefined) warn({ code: "RXRAFT_SQL_HAZARD", message: refused.message });
+    this.parts.onSchemaChecked(refused !== undefined);
     const [declared, { inherited }] = [program.migrations.length, tables];
     if (declared < inherited && tables.migrations.length === 0) warn(migrationSkipped(inherited, declared));
   }
