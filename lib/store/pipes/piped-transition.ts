@@ -16,7 +16,7 @@ export type PipedTransition<A = unknown, Results = unknown> = {
   /** The same in every attempt and on every member. Other clusters have the same ids, so send `key` to a receiver. */
   readonly id: string;
   /**
-   * An idempotency key, which no value of another pipe or cluster has. It is the same in every attempt and on every
+   * An idempotency key, which no value of another cluster has. It is the same in every attempt and pipe, and on every
    * member, also after a restore. A pipe always sets it.
    */
   readonly key?: string;
@@ -104,8 +104,9 @@ export function pipedTransitionOf(item: Row | Break, source: Source): PipedTrans
 /**
  * Receivers store the keys, so this must never change. An overflow must differ from its last transition. The time
  * tells clusters apart whose history is not random: copies of a directory, and storages without an incarnation.
+ * A transition has the same key in all pipes, or the receiver would get it twice while a pipe is renamed.
  */
 function digestForKey(item: Row | Break, { name, pipes }: Source): string {
   const detail = item.origin === "overflow" ? item.missed : item.origin === "start" ? 0 : item.time;
-  return digestOf([historyAt(pipes.identity, item.index), name, item.origin === "overflow", detail]).text;
+  return digestOf([historyAt(pipes.identity, item.index), item.origin === "overflow" && name, detail]).text;
 }

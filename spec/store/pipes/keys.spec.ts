@@ -9,7 +9,7 @@ import { add, describeKinds, openCluster, Receiver } from "./support.js";
 const identity = { history: 7, incarnations: {} };
 
 describeKinds("the keys", (kind) => {
-  it("differ between pipes, and between clusters with the same options", async () => {
+  it("are the same in a renamed pipe, and differ between clusters with the same options", async () => {
     const values = [];
     for (const _ of [1, 2]) {
       const [cluster, receivers] = [await openCluster(kind), [new Receiver("mail"), new Receiver("短信")]];
@@ -17,10 +17,12 @@ describeKinds("the keys", (kind) => {
       await add(await cluster.leader(), "order");
       await cluster.advance(3_000);
       await cluster.close();
-      values.push(...receivers.flatMap((receiver) => receiver.values));
+      const [first, second] = receivers.map((receiver) => receiver.values);
+      expect(second?.[1]).toMatchObject({ key: first?.[1]?.key });
+      values.push(...(first ?? []));
     }
-    expect(new Set(values.map(({ id }) => id)).size).toBeLessThan(8);
-    expect([...new Set(values.map(({ key }) => key))]).toEqual(Array(8).fill(expect.stringMatching(/^[\da-f-]+$/)));
+    expect(new Set(values.map(({ id }) => id)).size).toBeLessThan(4);
+    expect([...new Set(values.map(({ key }) => key))]).toEqual(Array(4).fill(expect.stringMatching(/^[\da-f-]+$/)));
   });
 });
 
@@ -33,7 +35,7 @@ it("a key stays the same in later releases, and an overflow has another than its
   const source = { name: "hook", pipes: { identity }, actionCodec: msgpackCodec(), isDatabase: false };
   const last = pipedTransitionOf({ index: 9, nth: 1, origin: "migration", time: 3 }, source);
   const gap = pipedTransitionOf({ index: 9, nth: 1, origin: "overflow", missed: 3 }, source);
-  expect([last.key, gap.key]).toEqual(["8119ae16dd7984f4-9-1", "a2eca270e1892360-9-1"]);
+  expect([last.key, gap.key]).toEqual(["403674c11c3df0b9-9-1", "86c2ec7ad9c49a6c-9-1"]);
 });
 
 it.each([
