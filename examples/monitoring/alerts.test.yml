@@ -260,7 +260,7 @@ tests:
       - series: 'rxraft_problems{job="shop",node_id="a",code="portExposed",severity="warning"}'
         values: 1x10
     alert_rule_test:
-      - { eval_time: 4m, alertname: RxraftProblem }
+      - { eval_time: 2m, alertname: RxraftProblem }
       - eval_time: 1m
         alertname: RxraftCriticalProblem
         exp_alerts:

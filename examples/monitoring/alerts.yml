@@ -15,7 +15,7 @@ groups:
           max by (job, code) (rxraft_problems{severity="warning",
           code!~"leaderUnknown|noCluster|unfit|pausedLeader|memberUnreachable|statesUnchecked|certificateExpiring",
           code!~"portExposed|diskLow|quotaNearLimit|slotOverdue|tableNearLimit|pipeBehind|pipeWaits"}) > 0
-        for: 5m
+        for: 3m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} has the problem {{ $labels.code }}"

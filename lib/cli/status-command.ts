@@ -55,7 +55,12 @@ interface NodeStatus {
   /** Says why the cluster still follows the rules of `openSqlite`, if the node runs `openDatabase`. */
   readonly changeoverDelay: string | null;
   /** Only with SQLite: the size of the database, the free space of its disk, and whether that is full. */
-  readonly disk?: { readonly databaseBytes: number; readonly freeBytes: number | null; readonly isFull: boolean };
+  readonly disk?: {
+    readonly databaseBytes: number;
+    readonly freeBytes: number | null;
+    readonly isFull: boolean;
+    readonly marginBytes?: number;
+  };
   /** Only while the members' versions of SQLite differ. */
   readonly sqliteConflict?: string;
   /** Only if the node knows a pipe. */
@@ -153,7 +158,7 @@ function highestCommit(own: RaftMetrics, answers: Survey["answers"]): number {
 function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: number): NodeStatus {
   const { role, term, leaderId, committed, applied, snapshot, membership, runningState } = metrics;
   const member = ofNode(membership.effective.nodes, id);
-  const { databaseBytes, freeBytes = null } = metrics.storage ?? {};
+  const { databaseBytes, freeBytes = null, marginBytes } = metrics.storage ?? {};
   const pipes = metrics.application?.pipes ?? [];
   const isRemoved = metrics.isRemoved === true;
   const standing = isRemoved ? "removed" : member === undefined ? `${role} (not a member)` : role;
@@ -175,7 +180,14 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
     ...(metrics.hasLostFiles === true && { hasLostFiles: true }),
     exposedAddress: metrics.exposedAddress ?? null,
     changeoverDelay: metrics.changeoverDelay ?? null,
-    ...(databaseBytes !== undefined && { disk: { databaseBytes, freeBytes, isFull: metrics.isStorageFull } }),
+    ...(databaseBytes !== undefined && {
+      disk: {
+        databaseBytes,
+        freeBytes,
+        isFull: metrics.isStorageFull,
+        ...(marginBytes !== undefined && { marginBytes }),
+      },
+    }),
     ...(typeof metrics.sqliteConflict === "string" && { sqliteConflict: metrics.sqliteConflict }),
     ...(pipes.length > 0 && { pipes }),
     comparison: member === undefined || isRemoved ? null : (metrics.comparison ?? null),
@@ -249,7 +261,9 @@ function linesOf({ code, severity, sinceTime, message, nextStep }: Problem, { st
 function diskNotes({ id, disk }: NodeStatus): string[] {
   if (disk === undefined) return [];
   const free = disk.freeBytes === null ? "" : `, ${describeBytes(disk.freeBytes)} free`;
-  return [`Disk of ${printable(id)}: database ${describeBytes(disk.databaseBytes)}${free}.`];
+  const { marginBytes = 0 } = disk;
+  const lack = marginBytes < 0 ? `; with its reserves, it needs ${describeBytes(-marginBytes)} more` : "";
+  return [`Disk of ${printable(id)}: database ${describeBytes(disk.databaseBytes)}${free}${lack}.`];
 }
 
 /** Only the leader knows of a transfer. It keeps a member that has gone down in that state for a while. */

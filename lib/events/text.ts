@@ -307,7 +307,7 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
     "error",
     (e, node) =>
       e.isOnlyGrowthRefused === true
-        ? `the disk of ${node} is full (${e.error}); delete rows, free space or enlarge the volume`
+        ? `the disk of ${node} has no room for more rows (${e.error}); delete rows, free space or enlarge the volume`
         : `${node} refuses commands, because its disk is full (${e.error}); free space or enlarge the volume`,
   ],
   StorageFreed: ["info", (_, node) => `${node} has disk space again`],

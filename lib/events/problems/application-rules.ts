@@ -8,7 +8,7 @@ export const APPLICATION_PROBLEMS = {
     severity: "warning",
     subject: "node",
     title: "Slow SQL holds up calls",
-    message: "Slow SQL has recently blocked <node> for seconds, and calls wait behind such SQL.",
+    message: "Slow SQL has recently blocked <node>, and calls wait behind such SQL.",
     nextStep: "Find it in the warning RXRAFT_SLOW_STATEMENT of <node>, and add an index or split the work.",
     about:
       "One statement or transaction has [blocked the member](../guides/sqlite.md#find-slow-sql) for 2 seconds or more. Migrations, and the replay at a start, don't count.",
@@ -20,7 +20,8 @@ export const APPLICATION_PROBLEMS = {
     subject: "cluster",
     title: "A timer was dropped",
     message: "The action of a timer or will has failed, and does not run again.",
-    nextStep: "Find it in the warning RXRAFT_TIMER_DROPPED, remove the cause, and dispatch the action yourself.",
+    nextStep:
+      "Find it in the warning RXRAFT_TIMER_DROPPED, remove the cause, and dispatch the action yourself, only once. This problem stays for an hour or until a restart, whether or not you have.",
     about:
       "A reducer or a transaction has refused the action of a timer or will. A recurring timer ends with that, because the action has not set the next one. A member forgets the problem when it restarts. See [A timer has no effect](../operations/troubleshooting.md#an-action-fails-or-a-timer-has-no-effect).",
     lastsMs: 3_600_000,

@@ -67,7 +67,7 @@ export const CLUSTER_PROBLEMS = {
     subject: "member",
     title: WEAKENED,
     message: "<node> can't reach <member>.",
-    nextStep: "Start <member>, or check its address and the network, before another member fails.",
+    nextStep: "Start <member>, or check its address and the network.",
     about:
       "It lasts until the connection is back, or the member is removed. `metrics.unreachable` has [the reason](../operations/troubleshooting.md#members-cant-connect). `rxraft status` and the dashboard also list it for a member that doesn't answer them.",
     find: (m) => {
@@ -79,8 +79,8 @@ export const CLUSTER_PROBLEMS = {
     severity: "critical",
     subject: "node",
     title: "A member has no leader",
-    message: "<node> finds no leader, so its writes fail.",
-    nextStep: "Start the voters that are down, with their data, and check that <node> reaches a majority of them.",
+    message: "<node> has no leader, so its writes fail.",
+    nextStep: "Start the voters that are down, with their data, and check the network between them and <node>.",
     about:
       "It takes the place of `leaderUnknown`, and lasts until the member knows a leader. The member waits at least three election timeouts before it lists it. See [There is no leader](../operations/troubleshooting.md#there-is-no-leader).",
     afterMs: 10_000,
@@ -91,7 +91,7 @@ export const CLUSTER_PROBLEMS = {
     severity: "warning",
     subject: "node",
     title: WEAKENED,
-    message: "<node> knows no leader yet, so its writes wait.",
+    message: "<node> has no leader yet, so its writes wait.",
     nextStep: "Wait for the election, which needs a majority of the voters.",
     about: "It is normal for a moment after a start, and during an election.",
     find: (m) => lacksLeader(m) && isInCluster(m) && !m.problems?.some(({ code }) => code === "noLeader"),

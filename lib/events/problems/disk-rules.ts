@@ -37,7 +37,7 @@ export const DISK_PROBLEMS = {
     severity: "critical",
     subject: "cluster",
     title: "The database can't grow",
-    message: "No majority of the voters has room for more rows, so transactions that need space are refused.",
+    message: "No majority of the voters has room for more rows, so transactions that need a new page are refused.",
     nextStep:
       "Enlarge the volumes that are low, and start any voter that is down. Or delete rows, a few MiB at a time, if deletes still work.",
     about:
@@ -75,7 +75,7 @@ export const DISK_PROBLEMS = {
     severity: "warning",
     subject: "node",
     title: "A disk is running out of space",
-    message: "The disk of <node> has too little space for its database.",
+    message: "The disk of <node> has too little space for its database and its reserves.",
     nextStep:
       "Enlarge the volume, or delete other programs' files from it. Unless it is full, you can also delete rows and run `rxraft snapshot --shrink`.",
     about:

@@ -22,7 +22,8 @@ export const PIPE_PROBLEMS = {
     subject: "pipe",
     title: "No member runs a pipe",
     message: 'No member runs the pipe "<pipe>", so its backlog is not delivered.',
-    nextStep: "Run the pipe under this name again. If it is retired, drop its backlog with `rxraft reset-pipe <name>`.",
+    nextStep:
+      "Run the pipe under this name until it is up to date; it repeats, with the same keys, what a successor has delivered. If it is retired, drop its backlog with `rxraft reset-pipe <name>`.",
     about:
       "A pipe has had a backlog and no holder for a minute, usually because it was [renamed or retired](../guides/following-changes.md#add-change-or-retire-a-pipe). It ends when a member runs the pipe, or with a reset.",
   },
@@ -58,10 +59,12 @@ export const PIPE_PROBLEMS = {
     subject: "pipe",
     title: "A pipe has not started",
     message: 'The pipe "<pipe>" has not started, and will get no transition from before its start.',
-    nextStep: "Run `rxraft status`, which says what the pipe waits for. During an upgrade, finish the rollout.",
+    nextStep:
+      "Remove the obstacle that the pipe's line in `rxraft status` names. During an upgrade, finish the rollout.",
     about:
       "The start of [a new pipe](../guides/following-changes.md#add-change-or-retire-a-pipe) has failed, or takes more than a few seconds. Only the members that run the pipe list it. It ends when the pipe starts or is stopped.",
-    find: (metrics) => pipesWhere(metrics, ({ waitsFor }) => waitsFor !== null),
+    // Without a leader, a member may only not know yet that the pipe has started.
+    find: (metrics) => metrics.leaderId !== null && pipesWhere(metrics, ({ waitsFor }) => waitsFor !== null),
   },
 } satisfies Record<string, Rule>;
 

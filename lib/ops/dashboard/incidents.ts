@@ -8,6 +8,7 @@ import { type Frame, hasWitness, spareVoters, type Tone } from "./cluster.js";
 import { compare, countThrough, endOf, type Item, type Moment, sentenceOf } from "./facts.js";
 import { deadHolders } from "./lock-incidents.js";
 import { capitalized, duration, list, named, plainError } from "./words.js";
+import { ruleOf } from "../../events/problems/rules.js";
 
 export interface Incident extends Moment {
   readonly tone: Tone;
@@ -351,7 +352,7 @@ function warnings(frames: readonly Frame[], told: Told, findings: Findings): Inc
     const { node, item, severity } = frame.fact;
     if (told.has(frame) || (item.type === "EventLoopStalled" && item.stalledMs < MIN_STALL_MS)) continue;
     const isWrong = severity === "warn" || severity === "error";
-    if (item.type === "ProblemsReported" && item.code === "migrationFailed") continue; // its cause has an event
+    if (item.type === "ProblemsReported" && hasOwnEvent(item)) continue;
     if (isWrong ? TOLD_ELSEWHERE.has(item.type) : !WORTH_TELLING.has(item.type)) continue;
     const ends = item.type === "PeerUnreachable" ? [node, item.peer].sort() : [node];
     if (item.type === "PeerUnreachable" || item.type === "Disconnected") {
@@ -376,9 +377,15 @@ function warnings(frames: readonly Frame[], told: Told, findings: Findings): Inc
   return groups.map(({ first, last }) => findings.warnings.get(first, last, () => warning(first, last.timeMs)));
 }
 
+/** True if the warning or the cause of a problem is an incident already. */
+function hasOwnEvent({ code }: EventOf<"ProblemsReported">): boolean {
+  return ruleOf({ code })?.warning !== undefined || ["migrationFailed", "timerDropped", "slowStatement"].includes(code);
+}
+
 /** What a warning is about, if that is not the node that reports it. */
 function subjectOf(item: Item): string | undefined {
   if (item.type === "MemberLostData") return item.member;
+  if (item.type === "ProblemsReported") return JSON.stringify([item.code, item.problems.map(({ subject }) => subject)]);
   if (item.type === "TimersFired") return "the cluster";
   if (item.type === "ErrorReported") return JSON.stringify([item.subject, item.reason]);
   if (item.type === "WarningRaised") return pipeWarningOf(item) ?? item.message;

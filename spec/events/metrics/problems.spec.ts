@@ -10,6 +10,7 @@ import { defined } from "../../support/defined.js";
 import { body, electedIn, stamped, stampedAll } from "../../support/events.js";
 import { FakeNode } from "../../support/fake-node.js";
 import { RolloutCluster } from "../../support/rollout-cluster.js";
+import { waitingPipe } from "../../support/pipe-status.js";
 
 afterEach(() => jest.restoreAllMocks());
 
@@ -76,6 +77,12 @@ describe("the list of problems", () => {
     const old = ofEarlierRelease(metricsOf("a", body("StorageFull")));
     expect(problemsOf(old)).toMatchObject([{ code: "diskFull", sinceTime: 0 }]);
     expect(namesOf(reduceMetrics(old, stamped(body("CommitAdvanced"), 4)).problems)).toEqual(["diskFull a"]);
+  });
+
+  it("blames no waiting pipe while the member has no leader", () => {
+    const waiting = body("PipesMeasured", { pipes: [waitingPipe("mail")] });
+    expect(namesOf(metricsOf("b", waiting).problems)).toEqual(["pipeWaits mail"]);
+    expect(namesOf(metricsOf("b", waiting, body("LeaderLost")).problems)).toEqual(["leaderUnknown b"]);
   });
 
   it("gives a timeout its reason", () => {

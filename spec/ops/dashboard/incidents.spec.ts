@@ -7,6 +7,7 @@ import { openTestStores } from "../../../lib/testing/index.js";
 import { defined } from "../../support/defined.js";
 import { FAILOVER, ScriptedCluster, START_MS } from "./scripted-cluster.js";
 import { healthOf } from "../../../lib/ops/dashboard/health.js";
+import { describeProblem, problemOf } from "../../../lib/events/problems/rules.js";
 
 /** The page's account of these events, without the first election. The page has no connection to the nodes in `lost`. */
 function accountOf(
@@ -140,6 +141,20 @@ describe("the account of a cluster", () => {
     cluster.timeMs += 7;
     cluster.elect("b", "c");
     expect(accountOf(cluster.events).incidents[0]).toContain("after 307 ms without a leader");
+  });
+
+  it("tells once of a problem that all members report and warn of", () => {
+    const cluster = new ScriptedCluster();
+    for (const id of "abc") {
+      const stuck = problemOf("pipeStuck", id, { pipe: "mail" });
+      for (const problem of [stuck, problemOf("pipeAbandoned", id, { pipe: "old" })])
+        cluster.emit(id, "ProblemsReported", { code: problem.code, problems: [problem] });
+      cluster.emit(id, "WarningRaised", { code: "RXRAFT_PIPE_STUCK", message: describeProblem(stuck) });
+    }
+    expect(accountOf(cluster.events).incidents).toEqual([
+      expect.stringContaining('"old"'),
+      expect.stringContaining('"mail"'),
+    ]);
   });
 
   it.each([
