@@ -106,6 +106,7 @@ function afterTheEnd({ problems = NO_PROBLEMS, runningState, nodeId }: Facts, wa
 }
 
 function problemsIn(verdict: Verdict, code: ProblemCode, { nodeId }: Facts, wallTime: number): Problem[] {
-  const findings = verdict === true ? [{}] : verdict || [];
+  if (!verdict) return [];
+  const findings = verdict === true ? [{}] : verdict;
   return findings.map((finding) => problemOf(code, nodeId, finding, wallTime));
 }

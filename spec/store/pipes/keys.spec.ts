@@ -21,7 +21,8 @@ describeKinds("the keys", (kind) => {
       expect(second?.[1]).toMatchObject({ key: first?.[1]?.key });
       values.push(...(first ?? []));
     }
-    expect(new Set(values.map(({ id }) => id)).size).toBeLessThan(4);
+    // The rest of a key is the id, which may be the same in both clusters.
+    expect(new Set(values.map(({ key }) => key?.split("-")[0])).size).toBe(4);
     expect([...new Set(values.map(({ key }) => key))]).toEqual(Array(4).fill(expect.stringMatching(/^[\da-f-]+$/)));
   });
 });
