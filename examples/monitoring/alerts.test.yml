@@ -194,7 +194,7 @@ tests:
     input_series:
       - { series: 'rxraft_problems{job="shop",node_id="a",code="diskLow",severity="warning"}', values: 1x7 }
     promql_expr_test:
-      - expr: count(ALERTS{alertname="RxraftDiskLow",alertstate="firing"})
+      - expr: count(ALERTS{alertname="RxraftProblem",alertstate="firing"})
         eval_time: 7m
         exp_samples: [{ value: 1 }]
 

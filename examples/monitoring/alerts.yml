@@ -14,7 +14,8 @@ groups:
         expr: >-
           max by (job, code) (rxraft_problems{severity="warning",
           code!~"leaderUnknown|noCluster|unfit|pausedLeader|memberUnreachable|statesUnchecked|certificateExpiring",
-          code!~"portExposed|diskLow|quotaNearLimit|slotOverdue|tableNearLimit|pipeBehind|pipeWaits"}) > 0
+          code!~"portExposed|quotaNearLimit|slotOverdue|tableNearLimit|pipeBehind|pipeWaits"}
+          unless (rxraft_problems{code="diskLow"} and on (job, node_id) rxraft_disk_margin_bytes)) > 0
         for: 3m
         labels: { severity: warning }
         annotations:
@@ -111,7 +112,7 @@ groups:
           description: Give all nodes a secret, and remove any "none" from it.
       # Fires before writes are refused, and while a member can still receive the database beside its own.
       - alert: RxraftDiskLow
-        expr: rxraft_disk_margin_bytes < 0 or max without (code, severity) (rxraft_problems{code="diskLow"}) > 0
+        expr: rxraft_disk_margin_bytes < 0
         for: 5m
         labels: { severity: warning }
         annotations:
