@@ -199,6 +199,7 @@ const EVIDENCE: ReadonlyMap<string, Check> = new Map([
   ["PeerUnreachable", fields({ peer: isName, error: text })],
   ["FatalErrorRaised", fields({ error: text })],
   ["WarningRaised", fields({ code: text, message: text })],
+  ["ProblemsReported", fields({ code: text, problems })],
   ["MemberLostData", fields({ member: isName })],
   ["StatesDiffer", difference],
   ["StateMigrated", fields({ version: number, index: number })],
