@@ -140,6 +140,8 @@ describeInBrowser("the dashboard of real nodes", (openTab) => {
     withCluster(scripts.file(COMMAND), async (cluster) => {
       const page = await openPatientTab();
       await page.goto(defined(cluster.members[0]).url);
+      // A page that was served before the bootstrap reloads itself once, which would cancel the next navigation.
+      await untilFollowed(page, ["a", "b", "c"]);
       const leader = await shownLeader(page);
       const home = defined(cluster.members.find(({ id }) => (id === leader) === (role === "leader")));
       await page.goto(home.url);
