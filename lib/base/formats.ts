@@ -53,9 +53,15 @@ export const PIPE_FORMAT = 5;
 /** Transactions without an action: the batches of plain SQL. The first that writes raises the format to this one. */
 export const PLAIN_SQL_FORMAT = 5;
 
+/**
+ * A command with an idempotency key names a limit on the bytes of all keys, which replaces the limit on their number. No
+ * key raises the format to this one. Otherwise, such a command is like one of `PROTOTYPE_FORMAT`.
+ */
+export const KEY_BYTES_FORMAT = 6;
+
 /** True if the sessions treat a `command` of this format by the rules of format 3. */
 export function hasPrototypeRules(format: unknown): boolean {
-  return format === PROTOTYPE_FORMAT || format === SCHEMA_RULES_FORMAT;
+  return format === PROTOTYPE_FORMAT || format === SCHEMA_RULES_FORMAT || format === KEY_BYTES_FORMAT;
 }
 
 /**

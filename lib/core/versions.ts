@@ -15,7 +15,7 @@ import type { VersionReportInput } from "./turn.js";
  * The highest format of rxraft that this build reads. Raise it for every new message, field, record or command, and
  * list what it adds in base/formats.ts and in UPGRADE-NOTES.md.
  */
-export const FORMAT = 5;
+export const FORMAT = 6;
 
 export const NO_VERSIONS: Versions = Object.freeze({ machine: 0, format: 0 });
 

@@ -68,6 +68,17 @@ export const APPLICATION_PROBLEMS = {
     find: judgeTables,
     on: { TablesCounted: (_, metrics) => judgeTables(metrics) },
   },
+  keysNearLimit: {
+    severity: "warning",
+    subject: "cluster",
+    title: "Many idempotency keys",
+    message:
+      "The idempotency keys of the last hour take about half of their limit or more. At the limit, writes with a new key are refused.",
+    nextStep:
+      "Run `rxraft upgrade` if you haven't since the last release of rxraft, because it may raise the limit. Otherwise use shorter or fewer keys.",
+    about:
+      "The keys have reached 50 % of [their limit](limits.md#sessions-and-idempotency-keys). The warning comes this early because nothing frees a key before its hour has passed. Ends below 47 %.",
+  },
   quotaNearLimit: {
     severity: "warning",
     subject: "node",

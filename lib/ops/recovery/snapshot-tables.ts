@@ -1,7 +1,7 @@
 import { watchForCheckpoint } from "../../base/checkpoint.js";
 import { ByteReader } from "../../base/chunks.js";
 import { EncodingError, OutdatedError } from "../../base/errors.js";
-import { BASIS_FORMAT, CLEAN_STOP_FORMAT } from "../../base/formats.js";
+import { BASIS_FORMAT, CLEAN_STOP_FORMAT, KEY_BYTES_FORMAT } from "../../base/formats.js";
 import { hasCleanStops } from "../../store/coordination/schedule-table.js";
 import { decodeSection } from "../../store/coordination/section.js";
 import type { CoordinationView } from "../../store/coordination/tables.js";
@@ -45,7 +45,9 @@ async function tablesOf(reader: ByteReader): Promise<SnapshotTables> {
     format = 0,
     head,
     schedules,
+    keys,
   } = await decodeTable(new ByteReader(rejoined(prefix, reader.rest())));
+  if (keys?.maxBytes !== undefined) return { claims, format: KEY_BYTES_FORMAT };
   if (hasCleanStops(schedules)) return { claims, format: CLEAN_STOP_FORMAT };
   return { claims, format: head === undefined ? format : BASIS_FORMAT };
 }

@@ -7,7 +7,8 @@ import { encodeCommand, msgpackCodec } from "../../base/codec/index.js";
 import type { SessionResults } from "../../store/coordination/coordinator.js";
 import type { CoordinationService } from "../../store/coordination/coordination-service.js";
 import type { Reduced } from "../../store/reducer/replicated-machine.js";
-import type { LoggedResult, SessionCommand } from "../../store/sessions/session-command.js";
+import type { LoggedResult, SessionCommand, Stamped } from "../../store/sessions/session-command.js";
+import { explainKeyLimit, withKeyLimit } from "../../store/sessions/keys/key-limits.js";
 import { hashed } from "../../store/sessions/command-meta.js";
 import type { Served } from "../../store/store.js";
 import type { ActionRate } from "./action-rate.js";
@@ -164,7 +165,9 @@ export class Actions {
     const format = isNewest ? PROTOTYPE_FORMAT : COORDINATION_FORMAT;
     // A spread before new fields would give each command a hidden class of its own.
     const stamped = Object.assign({}, command, { wallTime: this.coordinationService.clock.wallTime(), format });
-    return (await this.coordinationService.propose<LoggedResult<Reduced>>(stamped, limits, callerLimitMs)).value;
+    const logged = withKeyLimit(stamped as Stamped, agreed);
+    const { value } = await this.coordinationService.propose<LoggedResult<Reduced>>(logged, limits, callerLimitMs);
+    return explainKeyLimit(value, agreed);
   }
 }
 

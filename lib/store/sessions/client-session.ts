@@ -20,6 +20,7 @@ import type { ObservedNode } from "../../events/operators.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { estimateBytes, PendingBytes } from "../pending-bytes.js";
 import { type FirstAttempt, indeterminate, type Retried, Retrier } from "../retry.js";
+import { explainKeyLimit, withKeyLimit } from "./keys/key-limits.js";
 import { KeepAlive } from "./keep-alive.js";
 import { SequenceWindow } from "./sequence-window.js";
 import type { LoggedResult, NumberedCommand, SessionCommand, SessionId, SessionResult } from "./session-command.js";
@@ -269,7 +270,7 @@ export class ClientSession<C, R> {
       builtAt = clock.now();
       const numbered = this.numbered(sequence, commandOf());
       const format = numbered.format === PROTOTYPE_FORMAT ? PROTOTYPE_FORMAT : COORDINATION_FORMAT;
-      return node.propose(terms ? { ...numbered, format, terms } : numbered, attempt);
+      return node.propose(terms ? withKeyLimit({ ...numbered, format, terms }, this.agreedFormat) : numbered, attempt);
     };
     try {
       const applied = this.appliedFrom(await retrier.retry(propose, limits, first), limits, terms);
@@ -322,10 +323,16 @@ export class ClientSession<C, R> {
     this.keepAlive.stop();
   }
 
+  /** Spares each command the copy that `metrics.value` makes. */
+  private get agreedFormat(): number {
+    const { metrics } = this.parts.node;
+    return (internalsOf(metrics)?.stream?.fold.current ?? metrics.value).versions?.agreed.format ?? 0;
+  }
+
   private currentFormat(): 0 | 1 | 2 | 3 {
     const { format = 0, node } = this.parts;
     if (this.format >= Math.max(format, COORDINATION_FORMAT)) return this.format;
-    const usable = Math.min(format, node.metrics.value.versions?.agreed.format ?? 0);
+    const usable = Math.min(format, this.agreedFormat);
     if (stampOf(node).format === undefined) return (this.format = usable > 0 ? 1 : 0);
     return (this.format = usable >= PROTOTYPE_FORMAT ? PROTOTYPE_FORMAT : COORDINATION_FORMAT);
   }
@@ -386,7 +393,7 @@ export class ClientSession<C, R> {
     terms: CommandMeta | undefined,
   ): Applied<R> {
     if (value.type === "applied") return { index: value.index, term: value.term, value: value.value };
-    const unmet = terms && errorOfMetaRefusal(value, terms);
+    const unmet = terms && errorOfMetaRefusal(explainKeyLimit(value, this.agreedFormat), terms);
     if (unmet) throw unmet;
     if (value.type !== "refused")
       throw new ProposalRejectedError(`the command was answered with '${value.type}'`, NEEDS_SESSIONS);

@@ -16,6 +16,7 @@ import type { DispatchOptions } from "../interface.js";
 import type { LoggedResult } from "./session-command.js";
 
 export const MAX_REMOTE_SESSIONS: Capacity = { all: 10_000, ofUser: 200 };
+/** Holds until the log has a limit in bytes. See keys/key-limits.ts. */
 export const MAX_KEYS: Capacity = { all: 100_000, ofUser: 5_000 };
 
 /** What a command of a session needs in order to take effect. */
@@ -27,7 +28,7 @@ export interface CommandMeta {
   /** See `WillOwner`. */
   readonly isRenewing?: true;
   /** The command takes effect only if the key is new. `hash` tells a repeated action from a different one. */
-  readonly key?: { readonly name: string; readonly hash: number };
+  readonly key?: { readonly name: string; readonly hash: number; readonly maxBytes?: number };
   readonly lock?: LockProof;
 }
 
@@ -84,34 +85,23 @@ export function errorOfMetaRefusal(
     );
     return new ResultLostError(result.index, result.term, { cause });
   }
-  switch (result.type === "refused" ? result.reason : null) {
+  if (result.type !== "refused") return null;
+  const { limit, advice = "retry later" } = result as { readonly limit?: number; readonly advice?: string };
+  const full = (table: string, usualLimit: number): RaftError =>
+    new OverloadedError(table, limit ?? usualLimit, advice, "cluster");
+  switch (result.reason) {
     case "lockLost":
       return new LockLostError(lock?.name ?? "", "the cluster has ended its claim, so the action had no effect");
     case "keyReused":
       return new KeyReusedError(key?.name ?? "");
     case "keys":
-      return new OverloadedError(
-        "keys of the last hour",
-        MAX_KEYS.all,
-        "retry later, or dispatch without a key",
-        "cluster",
-      );
+      return full("keys of the last hour", MAX_KEYS.all);
     case "keysOfUser":
-      return new OverloadedError("keys of one user in the last hour", MAX_KEYS.ofUser, "retry later", "cluster");
+      return full("keys of one user in the last hour", MAX_KEYS.ofUser);
     case "sessions":
-      return new OverloadedError(
-        "clients that have dispatched lately",
-        MAX_REMOTE_SESSIONS.all,
-        "retry later",
-        "cluster",
-      );
+      return full("clients that have dispatched lately", MAX_REMOTE_SESSIONS.all);
     case "sessionsOfUser":
-      return new OverloadedError(
-        "clients of one user that have dispatched lately",
-        MAX_REMOTE_SESSIONS.ofUser,
-        "retry later",
-        "cluster",
-      );
+      return full("clients of one user that have dispatched lately", MAX_REMOTE_SESSIONS.ofUser);
     default:
       return null;
   }

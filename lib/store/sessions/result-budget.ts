@@ -6,7 +6,7 @@ import type { CachedResult } from "./session-table.js";
 const SMALL_BYTES = 256;
 
 /**
- * Bounds the bytes of the results in a table. A result that finds no room is not kept: a repetition of its command then
+ * Bounds the bytes of the results of remote sessions. A result that finds no room is not kept: a repetition of its command then
  * learns only that the command has taken effect. No kept result ever gives way.
  *
  * What is kept must not depend on how a node has batched the entries. But a table frees results while it judges a batch,
@@ -43,17 +43,14 @@ export class ResultBudget {
     return this.awaited.size > 0 && this.awaited.has(record);
   }
 
-  /** Gives an expected record its bytes, or if they find no room, those of `briefly`, if they are small. */
+  /** Gives an expected record its `fittingResult`. */
   fill(record: CachedResult, bytes: Uint8Array | null, briefly: () => Uint8Array | null): void {
     const expected = this.awaited.get(record);
     invariant(expected !== undefined, () => `the result of entry ${record.index} was not expected`);
     const { user, isBounded, freed } = expected;
     this.awaited.delete(record);
     this.settleUpTo(freed);
-    const fits = (each: Uint8Array | null): boolean =>
-      each === null || !isBounded || each.length <= SMALL_BYTES || this.bytes.exceeded(user, each.length) === null;
-    const kept = fits(bytes) ? bytes : briefly();
-    record.bytes = fits(kept) ? kept : null;
+    record.bytes = fittingResult(bytes, briefly, (length) => !isBounded || this.bytes.exceeded(user, length) === null);
     this.count(record, user);
   }
 
@@ -75,4 +72,17 @@ export class ResultBudget {
       if (bytes !== null) this.bytes.remove(user, bytes.length);
     this.settled = count;
   }
+}
+
+/** Returns the bytes of a result, or those of `briefly` if they find no room. Returns null if these find none either. */
+export function fittingResult(
+  bytes: Uint8Array | null,
+  briefly: () => Uint8Array | null,
+  hasRoom: (length: number) => boolean,
+): Uint8Array | null {
+  const fits = (each: Uint8Array | null): boolean =>
+    each === null || each.length <= SMALL_BYTES || hasRoom(each.length);
+  if (fits(bytes)) return bytes;
+  const brief = briefly();
+  return fits(brief) ? brief : null;
 }

@@ -61,10 +61,10 @@ export type SessionCommand<C> =
 
 export interface Stamped {
   /**
-   * The format of rxraft by whose rules this command and all later ones are applied. Only a `command` has 1 or 3.
+   * The format of rxraft by whose rules this command and all later ones are applied. Only a `command` has 1, 3 or 6.
    * @internal
    */
-  readonly format?: 1 | 2 | 3;
+  readonly format?: 1 | 2 | 3 | 6;
   /**
    * Counts only from format 2 on.
    * @internal
@@ -101,7 +101,13 @@ export type LoggedResult<R> =
   | SessionResult<R>
   | CoordinationResult
   | { readonly type: "expired" }
-  | { readonly type: "refused"; readonly reason: MetaRefusal | "stale" }
+  /** `explainKeyLimit` adds the last two fields. */
+  | {
+      readonly type: "refused";
+      readonly reason: MetaRefusal | "stale";
+      readonly limit?: number;
+      readonly advice?: string;
+    }
   /** The action of this key, or of a remote session, was applied before, but its result was too large to keep. */
   | { readonly type: "forgotten"; readonly index: LogIndex; readonly term: Term };
 

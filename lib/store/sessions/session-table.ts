@@ -7,12 +7,14 @@ import { type Capacity, UserCounts } from "../coordination/user-counts.js";
 import type { LogIndex, Term } from "../../core/entry.js";
 import { invariant } from "../../core/invariant.js";
 import { NO_HEAD } from "./basis.js";
-import { KeyTable, type KeysView } from "./key-table.js";
+import { keyLimitOf } from "./keys/key-limits.js";
+import { KeyTable, type KeysHead, type KeysView } from "./keys/key-table.js";
+import type { PackedKeys } from "./keys/packed-keys.js";
 import { ResultBudget } from "./result-budget.js";
 import { isBounded, type LoggedResult, type NumberedCommand, type SessionId, termsOf } from "./session-command.js";
 import type { SessionLimits } from "./session-limits.js";
 import { SkippedEntries } from "./skipped-entries.js";
-import { MAX_KEYS, MAX_REMOTE_SESSIONS, type MetaRefusal } from "./command-meta.js";
+import { MAX_REMOTE_SESSIONS, type MetaRefusal } from "./command-meta.js";
 
 /** The stored result of a session's command. Retries of the command return it. */
 export interface CachedResult {
@@ -57,7 +59,7 @@ export interface ExpirableSession extends Expirable {
 }
 
 /** The state of the table at one moment, for a snapshot. */
-export interface TableView {
+export interface TableView<Keys = KeysHead> {
   readonly neededVersion: number;
   /** Default 0. */
   readonly format?: number;
@@ -76,7 +78,7 @@ export interface TableView {
   readonly hasJournal?: true;
   /** These two exist from format 2 on. */
   readonly claims?: CoordinationView["claims"];
-  readonly keys?: KeysView;
+  readonly keys?: Keys;
 }
 
 /**
@@ -144,6 +146,7 @@ export class SessionTable {
       entriesWithoutEffect: [],
       schedules: [],
     },
+    keys?: PackedKeys,
   ) {
     this.neededVersion = from.neededVersion;
     this.format = from.format ?? 0;
@@ -152,7 +155,7 @@ export class SessionTable {
     this.head = from.head ?? NO_HEAD;
     this.hasJournal = from.hasJournal === true;
     this.coordination = new CoordinationTables({ ...from, claims: from.claims ?? [] });
-    this.keys = new KeyTable(from.keys);
+    this.keys = new KeyTable(from.keys, keys);
     for (const { remote, results } of from.sessions) {
       if (remote === null) continue;
       this.remoteSessions.add(remote.user);
@@ -178,9 +181,9 @@ export class SessionTable {
   }
 
   sizes(): OtherSizes {
-    const keys = this.keys.size;
-    const fullness = Math.max(this.remoteSessions.size / MAX_REMOTE_SESSIONS.all, keys / MAX_KEYS.all);
-    return { sessions: this.sessions.size, keys, fullness };
+    const { usage } = this.keys;
+    const fullness = Math.max(this.remoteSessions.size / MAX_REMOTE_SESSIONS.all, this.keys.fullnessOf(usage));
+    return { sessions: this.sessions.size, keys: usage.keys, fullness };
   }
 
   /** The sessions that a `Countdown` watches. */
@@ -251,7 +254,8 @@ export class SessionTable {
     const session = this.find(command.session, secret);
     if (session === undefined) return true;
     if (command.sequence <= session.ackedThrough || session.results.has(command.sequence)) return true;
-    if (key !== undefined && (this.keys.find(user, key.name) !== undefined || this.keys.isFullFor(user))) return true;
+    if (key !== undefined && this.keys.find(user, key.name) !== undefined) return true;
+    if (key !== undefined && this.keys.exceeded(user, key.name, keyLimitOf(command)) !== null) return true;
     return lock !== undefined && !this.coordination.locks.isHeldBy(lock);
   }
 
@@ -307,7 +311,7 @@ export class SessionTable {
    * Returns the current state of the table. The view shares its `Session` objects with the table. `touch` copies a
    * shared session before changing it, so the view never changes.
    */
-  view(): TableView {
+  view(): TableView<KeysView> {
     invariant(this.remoteBytes.isSettled, () => "a snapshot was taken in the middle of a batch");
     this.generation += 1;
     return {

@@ -1,11 +1,15 @@
 import type { ByteReader } from "../../base/chunks.js";
 import { EncodingError, OutdatedError } from "../../base/errors.js";
+import { fieldsOf, isCount } from "../../base/fields.js";
 import { COORDINATION_FORMAT, EVOLUTION_FORMAT } from "../../base/formats.js";
 import { hasCleanStops, type ScheduleProgress } from "../coordination/schedule-table.js";
 import { decodeSection, encodeSection } from "../coordination/section.js";
 import type { CoordinationView } from "../coordination/tables.js";
 import type { LogIndex } from "../../core/entry.js";
-import type { KeysView } from "./key-table.js";
+import { decodePages, encodePages, lazyListOf, packList } from "./keys/key-codec.js";
+import { type Key, malformedKeys } from "./keys/key-record.js";
+import type { KeysHead, KeysView } from "./keys/key-table.js";
+import type { PackedKeys } from "./keys/packed-keys.js";
 import type { CachedResult, Session, TableView } from "./session-table.js";
 import { META_REFUSALS } from "./command-meta.js";
 
@@ -35,12 +39,16 @@ import { META_REFUSALS } from "./command-meta.js";
  *
  * Version 8 adds what format 5 has: `hasJournal` to the section, and `cleanStops` to a schedule.
  *
+ * Version 9 says that a key has used format 6. The section has the table's `format` and the keys' `maxBytes`. The keys
+ * themselves follow the section (see `encodePages`).
+ *
  * In a `result` row, a length of 2^32 − 1 means that the result could not be encoded. The lengths just below it stand for
  * the `META_REFUSALS`. The table has no checksum, because the storage adds one. Two nodes in the same state write the
  * same bytes.
  */
 const MAGIC = 0x52585345;
-const VERSION = 8;
+const VERSION = 9;
+const VERSION_OF_FORMAT_5 = 8;
 const VERSION_OF_FORMAT_4 = 7;
 const VERSION_OF_FORMAT_3 = 6;
 const VERSION_OF_FORMAT_2 = 5;
@@ -56,12 +64,13 @@ const CHUNK_BYTES = 64 * 1024;
 
 interface Section {
   readonly coordination: CoordinationView;
-  readonly keys: KeysView;
+  readonly keys: KeysHead & { readonly keys?: readonly Key[] };
   /** One item for each session, in their order. */
   readonly sessions: readonly (readonly [activeIndex: LogIndex, remote: Session["remote"], lapsedAt?: LogIndex])[];
   readonly now?: number;
   readonly head?: string;
   readonly hasJournal?: true;
+  readonly format?: number;
 }
 
 /**
@@ -81,10 +90,10 @@ export function* encodeTable({
   now = 0,
   head,
   hasJournal,
-  keys = { minute: 0, keys: [] },
-}: TableView): IterableIterator<Uint8Array> {
+  keys: { minute, maxBytes, count, pages } = { minute: 0, count: 0, pages: [] },
+}: TableView<KeysView>): IterableIterator<Uint8Array> {
   const chunk = new Chunk();
-  const version = hasJournal ? VERSION : versionFor(format, schedules, head);
+  const version = maxBytes === undefined ? versionFor(format, schedules, head, hasJournal) : VERSION;
   chunk.u32(MAGIC).u32(version).f64(neededVersion).f64(time).f64(skippedFrom).u32(skipped.length).u32(sessions.length);
   for (const index of skipped) {
     if (!chunk.hasRoomFor(8)) yield chunk.take();
@@ -120,14 +129,22 @@ export function* encodeTable({
       ...(now > 0 && { now }),
       ...(head !== undefined && { head }),
       ...(hasJournal && { hasJournal }),
+      ...(version > VERSION_OF_FORMAT_5 && { format }),
     };
+    const keys = maxBytes === undefined ? { minute, keys: lazyListOf(pages, count) } : { minute, maxBytes };
     yield* encodeSection({ coordination, keys, sessions: activities, ...optional } satisfies Section);
+    if (maxBytes !== undefined) yield* encodePages(pages);
   } else if (version > VERSION_WITHOUT_SCHEDULES) yield* encodeSchedules(schedules);
 }
 
 /** The oldest version that can hold the table, so that older builds read it for as long as possible. */
-function versionFor(format: number, schedules: TableView["schedules"], head: string | undefined): number {
-  if (hasCleanStops(schedules)) return VERSION;
+function versionFor(
+  format: number,
+  schedules: TableView["schedules"],
+  head: string | undefined,
+  hasJournal = false,
+): number {
+  if (hasJournal || hasCleanStops(schedules)) return VERSION_OF_FORMAT_5;
   if (head !== undefined) return VERSION_OF_FORMAT_4;
   if (format >= EVOLUTION_FORMAT) return VERSION_OF_FORMAT_3;
   if (format === COORDINATION_FORMAT) return VERSION_OF_FORMAT_2;
@@ -147,9 +164,10 @@ function* encodeSchedules(schedules: TableView["schedules"]): IterableIterator<U
 
 /**
  * Reads the bytes that `encodeTable` has written. The bytes after the table stay in `reader`.
+ * @param packedKeys gets the idempotency keys. Default: they are skipped.
  * @throws {Error} if the bytes are not a table of a known version.
  */
-export async function decodeTable(reader: ByteReader): Promise<TableView> {
+export async function decodeTable(reader: ByteReader, packedKeys?: PackedKeys): Promise<TableView> {
   await reader.need(8);
   if (reader.u32() !== MAGIC)
     throw new EncodingError("the snapshot has no session table: it was taken by a state machine without sessions");
@@ -174,7 +192,7 @@ export async function decodeTable(reader: ByteReader): Promise<TableView> {
   for (let i = 0; i < sessionCount; i += 1) sessions.push(await decodeSession(reader));
   const table = { neededVersion, time, skippedFrom, entriesWithoutEffect: skipped };
   const format = version >= VERSION_OF_FORMAT_3 ? EVOLUTION_FORMAT : COORDINATION_FORMAT;
-  if (version >= VERSION_OF_FORMAT_2) return { ...table, format, ...(await readSection(reader, sessions)) };
+  if (version >= VERSION_OF_FORMAT_2) return { ...table, ...(await readSection(reader, sessions, format, packedKeys)) };
   const schedules = version > VERSION_WITHOUT_SCHEDULES ? await decodeSchedules(reader) : [];
   return { ...table, format: version === VERSION_OF_FORMAT_1 ? 1 : 0, sessions, schedules };
 }
@@ -182,9 +200,11 @@ export async function decodeTable(reader: ByteReader): Promise<TableView> {
 async function readSection(
   reader: ByteReader,
   sessions: readonly Session[],
-): Promise<Pick<TableView, "sessions" | "schedules" | "claims" | "released" | "keys" | "now" | "head" | "hasJournal">> {
+  formatOfVersion: number,
+  packedKeys: PackedKeys | undefined,
+): Promise<Omit<TableView, "neededVersion" | "time" | "skippedFrom" | "entriesWithoutEffect">> {
   const section = (await decodeSection(reader)) as Partial<Section> | null;
-  const { coordination, keys, now = 0, head, hasJournal } = section ?? {};
+  const { coordination, keys, now = 0, head, hasJournal, format = formatOfVersion } = section ?? {};
   if (section?.sessions?.length !== sessions.length || coordination === undefined || keys === undefined)
     throw new EncodingError("the locks and keys of the snapshot don't fit its sessions");
   const completed = sessions.map((session, i) => {
@@ -193,12 +213,24 @@ async function readSection(
   });
   return {
     ...coordination,
-    keys,
+    keys: await readKeys(keys, reader, packedKeys),
+    format,
     now,
     ...(head !== undefined && { head }),
     ...(hasJournal && { hasJournal }),
     sessions: completed,
   };
+}
+
+async function readKeys(ofSection: unknown, reader: ByteReader, into: PackedKeys | undefined): Promise<KeysHead> {
+  const { minute, maxBytes, keys } = fieldsOf(ofSection);
+  if (!isCount(minute)) throw malformedKeys();
+  if (!isCount(maxBytes)) {
+    packList(keys, into);
+    return { minute };
+  }
+  await decodePages(reader, into);
+  return { minute, maxBytes };
 }
 
 async function decodeSchedules(reader: ByteReader): Promise<TableView["schedules"]> {

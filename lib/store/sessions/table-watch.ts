@@ -1,5 +1,7 @@
 import { Subject } from "rxjs";
 import { COORDINATION_FORMAT } from "../../base/formats.js";
+import { internalsOf } from "../../events/internals.js";
+import type { ProblemReporter } from "../../events/problems/reporter.js";
 import type { SessionResults } from "../coordination/coordinator.js";
 import {
   type CoordinatedMachine,
@@ -19,6 +21,8 @@ const TICK_MS = 1_000;
 const EXPIRY_TIMEOUT_MS = 5_000;
 /** Keeps the entry below 4 kB. The other sessions follow at the next tick. */
 const MAX_SESSIONS_PER_ENTRY = 200;
+/** Keys leave a minute at a time. The gap keeps a steady rate from raising their problem every minute. */
+const HALF_FULL = { begins: 0.5, ends: 0.47 };
 
 /** Connects the session table with what happens outside the log: the waits for locks, and the timers of expiry. */
 export class TableWatch implements CoordinatedMachine {
@@ -33,6 +37,7 @@ export class TableWatch implements CoordinatedMachine {
   /** See `CoordinationService.isWrapped`. */
   isWrapped = false;
   private readonly sessionsChanged = new Subject<void>();
+  private areKeysHalfFull = false;
 
   constructor(
     private readonly table: () => SessionTable,
@@ -94,6 +99,9 @@ export class TableWatch implements CoordinatedMachine {
       items: () => this.table().keys.expirables(),
       expire: ([minute]) => expire({ sessions: [], minute: minute?.index ?? 0 }),
     });
+    const { problems } = internalsOf(node.metrics) ?? {};
+    if (problems !== undefined)
+      coordinationService.lifetime.add(this.sessionsChanged.subscribe(() => this.judgeKeys(problems)));
     return coordinationService;
   }
 
@@ -111,5 +119,14 @@ export class TableWatch implements CoordinatedMachine {
     this.coordinationEvents.noteLoaded();
     this.haveLocksChanged = this.haveSessionsChanged = true;
     this.publish();
+  }
+
+  private judgeKeys(problems: Pick<ProblemReporter, "raise" | "clear">): void {
+    const { keys } = this.table();
+    const wereHalfFull = this.areKeysHalfFull;
+    this.areKeysHalfFull = keys.fullnessOf(keys.usage) >= (wereHalfFull ? HALF_FULL.ends : HALF_FULL.begins);
+    if (this.areKeysHalfFull === wereHalfFull) return;
+    if (wereHalfFull) problems.clear("keysNearLimit");
+    else problems.raise("keysNearLimit");
   }
 }

@@ -112,6 +112,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   logsEffects = false;
   /** Null if the program's migrations continue the logged ones. */
   conflict: Conflict | null = null;
+  /** What the idempotency keys take in a checkpoint. */
+  keyBytes = (): number => 0;
   private place: Opened | null = null;
 
   constructor(private readonly parts: MachineParts) {
@@ -344,6 +346,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       clock: this.parts.clock,
       rules: () => this.rules,
       reservedForPipes: () => this.journaling.reservedBytes,
+      keyBytes: () => this.keyBytes(),
       commit: () => this.commit(),
       reopen: () => this.reopen(),
       onReplaced: (rows) => (rows === "same" ? this.reattach() : this.takeNewRows()),

@@ -4,7 +4,7 @@ import { msgpackCodec } from "../../../lib/base/codec/index.js";
 import { applicationOf } from "../../../lib/store/coordination/overview.js";
 import * as rx from "../../../lib/index.js";
 import { rightsOf } from "../../../lib/remote/member/rights.js";
-import { KeyTable } from "../../../lib/store/sessions/key-table.js";
+import { KeyTable } from "../../../lib/store/sessions/keys/key-table.js";
 import { openTestStores } from "../../../lib/testing/index.js";
 import { defined } from "../../support/defined.js";
 import { outcomeOf } from "../../support/memory-cluster.js";

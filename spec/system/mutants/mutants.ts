@@ -432,7 +432,10 @@ export const MUTANTS: readonly Mutant[] = [
     name: "loses its sessions in a snapshot",
     file: "lib/store/sessions/session-machine.ts",
     edits: [
-      ["const view = await decodeTable(reader);", "const view = { ...(await decodeTable(reader)), sessions: [] };"],
+      [
+        "const view = await decodeTable(reader, keys);",
+        "const view = { ...(await decodeTable(reader, keys)), sessions: [] };",
+      ],
     ],
     circumstances: SESSIONS,
     expectedFailure: /every server (applies the same commands|gives the same results)/,

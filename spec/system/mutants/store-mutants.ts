@@ -114,7 +114,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
   {
     name: "forgets the keys of actions when it restores a snapshot",
     file: "lib/store/sessions/session-table.ts",
-    edits: [["new KeyTable(from.keys)", "new KeyTable()"]],
+    edits: [["new KeyTable(from.keys, keys)", "new KeyTable()"]],
     circumstances: SNAPSHOTS,
     expectedFailure: /all replicas have equal tables/,
   },

@@ -2,6 +2,7 @@ import { openKvServer } from "../../../lib/cli/kv-service/kv-server.js";
 import type { APPLICATION_PROBLEMS } from "../../../lib/events/problems/application-rules.js";
 import { onSchedule, waitFor, whileLeader } from "../../../lib/index.js";
 import type { TransactionContext } from "../../../lib/open/sqlite/index.js";
+import { KEY_LIMIT } from "../../../lib/store/sessions/keys/key-limits.js";
 import { TIMER_BYTES } from "../../../lib/store/context.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
 import { slowDatabases } from "../../store/sqlite/database/slow-databases.js";
@@ -104,6 +105,24 @@ export const APPLICATION_CASES: Cases<typeof APPLICATION_PROBLEMS> = {
     await db.run("drop", "large");
     await test.advance(100);
     await seesHealth([db]);
+  },
+
+  async keysNearLimit({ sees, seesHealth }) {
+    jest.replaceProperty(KEY_LIMIT, "maxBytes", 10 * 65);
+    await using test = await openTestDatabases({ ...DATABASE, ids: ["a"] });
+    const db = test.member("a");
+    for (const key of "1234") await db.dispatch(["add", key], { key });
+    await test.advance(100);
+    await seesHealth([db]);
+    await db.dispatch(["add", "5"], { key: "5" });
+    await test.advance(100);
+    await sees([db], "cluster");
+    await db.node.takeSnapshot();
+    const restarted = await test.restart("a");
+    await test.advance(1_000);
+    await sees([restarted], "cluster");
+    await test.advance(65 * 60_000);
+    await seesHealth([restarted]);
   },
 
   async quotaNearLimit({ sees, seesHealth }) {

@@ -6,6 +6,8 @@ export const MIB = 1 << 20;
 
 /** The reserve is `bytes` and a share of the database, but at most a share of the disk. */
 const RESERVE = { bytes: 32 * MIB, ofDatabase: 1 / 50, ofDisk: 1 / 5 };
+/** The idempotency keys add to that: once for the next checkpoint, and once for the log that makes it due. */
+const KEY_COPIES = 2;
 /** The write-ahead log grows to this size between two checkpoints. */
 export const USUAL_WAL_BYTES = 4 * MIB;
 /** The warning comes when the free space is less than this many databases, beside the reserve. */
@@ -59,6 +61,7 @@ export class DiskAccount {
     private readonly file: DatabaseFile,
     private readonly draftBytes: () => number,
     private readonly pipeBytes: () => number,
+    private readonly keyBytes: () => number,
   ) {
     const temporary = process.env["SQLITE_TMPDIR"] ?? "";
     this.otherVolume =
@@ -83,7 +86,8 @@ export class DiskAccount {
     const { bytes: databaseBytes, usedBytes } = file.size;
     const fileBytes = fstatSync(file.descriptor).size;
     const reserveBytes = Math.floor(
-      Math.min(RESERVE.bytes + RESERVE.ofDatabase * databaseBytes, RESERVE.ofDisk * totalBytes),
+      Math.min(RESERVE.bytes + RESERVE.ofDatabase * databaseBytes, RESERVE.ofDisk * totalBytes) +
+        KEY_COPIES * this.keyBytes(),
     );
     const draftBytes = this.draftBytes();
     const reclaimableBytes = file.walBytes + draftBytes;

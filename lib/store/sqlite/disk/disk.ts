@@ -31,7 +31,7 @@ const MAX_STALL_MS = { usual: 60_000, backupWithRoom: 3_600_000 };
 
 /** What the disk needs of the state machine. */
 interface DiskContext
-  extends Omit<CopyContext, "onReleased">, Pick<UpkeepContext, "reopen" | "warn" | "reservedForPipes"> {
+  extends Omit<CopyContext, "onReleased">, Pick<UpkeepContext, "reopen" | "warn" | "reservedForPipes" | "keyBytes"> {
   readonly versions: VersionWatch;
   readonly rules: () => "example" | "strict" | "effects";
   /** Leaves no transaction open. */

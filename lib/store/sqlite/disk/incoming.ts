@@ -2,7 +2,7 @@
 import { open } from "node:fs/promises";
 import { START_AFRESH } from "../../../base/development-advice.js";
 import { CHECKPOINT_HEADER } from "../../../base/checkpoint.js";
-import { ByteReader, concatBytes } from "../../../base/chunks.js";
+import { ByteReader } from "../../../base/chunks.js";
 import { OutdatedError, StorageError } from "../../../base/errors.js";
 import { fieldsOf } from "../../../base/fields.js";
 import { decodeTable } from "../../sessions/table-codec.js";
@@ -29,11 +29,10 @@ export async function* checkpointFrom(
   const reader = new ByteReader(watched());
   try {
     const isKnown = await skipTable(reader);
-    const read = concatBytes(seen);
-    const head = read.subarray(0, read.length - reader.bufferedBytes);
+    const head = withoutEnd(seen, reader.bufferedBytes);
     seen = null;
     if (isKnown) await store(reader.rest());
-    yield* isKnown ? [CHECKPOINT_HEADER, head] : [head];
+    yield* isKnown ? [CHECKPOINT_HEADER, ...head] : head;
     if (!isKnown) yield* reader.rest();
   } finally {
     await reader.close();
@@ -86,6 +85,17 @@ async function skipTable(reader: ByteReader): Promise<boolean> {
     if (error instanceof OutdatedError) return false;
     throw error;
   }
+}
+
+/** Joining the chunks would block the thread, because the table may have millions of keys. */
+function withoutEnd(chunks: readonly Uint8Array[], endBytes: number): Uint8Array[] {
+  const kept = [...chunks];
+  for (let left = endBytes; left > 0;) {
+    const last = kept.pop() as Uint8Array;
+    if (last.length > left) kept.push(last.subarray(0, last.length - left));
+    left -= last.length;
+  }
+  return kept;
 }
 
 async function writeDurably(path: string, chunks: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<void> {

@@ -28,6 +28,7 @@ export interface UpkeepContext {
   readonly warn: Warn;
   /** See `Balance.pipeBytes`. */
   readonly reservedForPipes: () => number;
+  readonly keyBytes: () => number;
 }
 
 /**
@@ -54,7 +55,12 @@ export class Upkeep {
   private freeAfterReopening: number | null = null;
 
   constructor(private readonly context: UpkeepContext) {
-    this.account = new DiskAccount(context.file, () => context.copies.draftBytes, context.reservedForPipes);
+    this.account = new DiskAccount(
+      context.file,
+      () => context.copies.draftBytes,
+      context.reservedForPipes,
+      context.keyBytes,
+    );
   }
 
   /** Called regularly, and never during a trial. */

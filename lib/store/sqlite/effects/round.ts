@@ -180,7 +180,8 @@ export class Round {
       ...(limits.signal && { signal: limits.signal }),
     };
     // An earlier release looks for the format only here. It must stop, rather than apply the entry by its own rules.
-    const format = "format" in entry ? { format: entry.format } : null;
+    const ofEnvelope = "format" in envelope ? envelope.format : 0;
+    const format = "format" in entry && entry.format > ofEnvelope ? { format: entry.format } : null;
     return this.parts.host.submit(Object.assign({}, envelope, { command: entry, basis }, format), options).then(
       (applied) => ({ applied, attempt }),
       (failure: unknown) => ({ failure }),

@@ -113,8 +113,10 @@ describeWithSqlite("the schema of openDatabase", () => {
     const { index, value } = await client.dispatch(["signUp"], { key: "k" });
     expect(value).toBe("done");
     expect(await client.dispatch(["signUp"], { key: "k" })).toMatchObject({ index });
-    expect((await firstValueFrom(db.node.committed({ from: index }))).command).toHaveProperty("format", 5);
+    expect((await firstValueFrom(db.node.committed({ from: index }))).command).toHaveProperty("format", 6);
     expect(await db.read((sql) => sql`SELECT id FROM users`)).toEqual([{ id: 1 }]);
+    const { index: withoutKey } = await client.dispatch(["signUp"]);
+    expect((await firstValueFrom(db.node.committed({ from: withoutKey }))).command).toHaveProperty("format", 5);
     expect(warnings).toEqual([]);
   });
 
