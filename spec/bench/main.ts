@@ -15,6 +15,7 @@ import { counted, LAST_RELEASE } from "./parts/counted.js";
 import { data } from "./parts/data.js";
 import { delays, stalls } from "./parts/delays.js";
 import { followed } from "./parts/followed.js";
+import { idempotency, keyedHours } from "./parts/idempotency.js";
 import { hops } from "./parts/hops.js";
 import { largeCommands, library, manyKeys } from "./parts/library.js";
 import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
@@ -71,6 +72,12 @@ const PARTS = [
   { name: "state", measure: largeState, title: "snapshots of a large state, beside a writer" },
   { name: "step", measure: longestStep, title: "the longest synchronous step" },
   { name: "waiting", measure: waiting, title: "the cost of a proposal while others wait" },
+  {
+    name: "idempotency",
+    measure: idempotency,
+    title: "only on request: memory, pauses and recovery with a million idempotency keys",
+  },
+  { name: "hours", measure: keyedHours, title: "only on request: 500 keyed writes a second for two virtual hours" },
   { name: "batch", measure: batch, title: "only on request: an order as a batch of d1Of, beside a transaction" },
   { name: "pipe", measure: pipe, title: "only on request: the cost of a pipe and of its backlog" },
   { name: "sqlite", measure: sqlite, title: "only on request: rxraft/sqlite with a small and a large database" },
@@ -78,7 +85,7 @@ const PARTS = [
   { name: "soak", measure: soak, title: "only on request: the memory of the orders service over 30 minutes" },
 ];
 const NAMES = PARTS.map(({ name }) => name);
-const ON_REQUEST = ["batch", "pipe", "sqlite", "rejoin", "soak"];
+const ON_REQUEST = ["idempotency", "hours", "batch", "pipe", "sqlite", "rejoin", "soak"];
 
 const USAGE = `npm run bench -- [part …] [options]
 

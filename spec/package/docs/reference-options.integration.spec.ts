@@ -13,7 +13,8 @@ import { MAX_CLAIMS } from "../../../lib/store/coordination/claim.js";
 import { MAX_SCHEDULES } from "../../../lib/store/coordination/schedule-table.js";
 import { JOB_OPTIONS, jobSettings } from "../../../lib/store/jobs/job-settings.js";
 import { SCHEDULE_OPTIONS } from "../../../lib/store/jobs/on-schedule.js";
-import { MAX_KEYS, MAX_REMOTE_SESSIONS } from "../../../lib/store/sessions/command-meta.js";
+import { capacityOf, KEY_LIMIT } from "../../../lib/store/sessions/keys/key-limits.js";
+import { MAX_REMOTE_SESSIONS } from "../../../lib/store/sessions/command-meta.js";
 import { DEFAULT_SESSION_LIMITS } from "../../../lib/store/sessions/session-limits.js";
 import { defined } from "../../support/defined.js";
 import { ROOT } from "./markdown.js";
@@ -145,7 +146,7 @@ describe("the page of limits", () => {
     ["claims", MAX_CLAIMS],
     ["schedules", MAX_SCHEDULES],
     ["waiting timers", TIMER_BYTES],
-    ["idempotency keys", MAX_KEYS],
+    ["idempotency keys", capacityOf(KEY_LIMIT.maxBytes)],
     ["clients that have dispatched", MAX_REMOTE_SESSIONS],
   ])("has the cluster's room for %s", (what, capacity) => {
     const row = defined(limits.rows("what").find((each) => each["what"]?.startsWith(what)));
