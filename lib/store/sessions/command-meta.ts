@@ -13,7 +13,7 @@ import { isName, isSecret, isUser, MAX_NAME } from "../coordination/fields.js";
 import type { HeldLock } from "../coordination/lock.js";
 import type { Capacity } from "../coordination/user-counts.js";
 import type { DispatchOptions } from "../interface.js";
-import type { LoggedResult } from "./session-command.js";
+import type { LoggedResult, SessionRefusal } from "./session-command.js";
 
 export const MAX_REMOTE_SESSIONS: Capacity = { all: 10_000, ofUser: 200 };
 /** Holds until the log has a limit in bytes. See keys/key-limits.ts. */
@@ -76,7 +76,11 @@ export function isCommandMeta(value: unknown): value is CommandMeta {
 
 /** Returns the error for a result that is due to the terms of its command; null for any other result. */
 export function errorOfMetaRefusal(
-  result: LoggedResult<unknown>,
+  result: LoggedResult<unknown> & {
+    readonly reason?: SessionRefusal | MetaRefusal | "stale";
+    readonly limit?: number;
+    readonly advice?: string;
+  },
   { key, lock }: { readonly key?: { readonly name: string } | undefined; readonly lock?: LockProof | undefined },
 ): RaftError | null {
   if (result.type === "forgotten") {
@@ -85,10 +89,8 @@ export function errorOfMetaRefusal(
     );
     return new ResultLostError(result.index, result.term, { cause });
   }
-  if (result.type !== "refused") return null;
-  const { limit, advice = "retry later" } = result as { readonly limit?: number; readonly advice?: string };
   const full = (table: string, usualLimit: number): RaftError =>
-    new OverloadedError(table, limit ?? usualLimit, advice, "cluster");
+    new OverloadedError(table, result.limit ?? usualLimit, result.advice ?? "retry later", "cluster");
   switch (result.reason) {
     case "lockLost":
       return new LockLostError(lock?.name ?? "", "the cluster has ended its claim, so the action had no effect");

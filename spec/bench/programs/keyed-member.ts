@@ -18,7 +18,7 @@ export interface KeyedSettings {
 
 const { kind, node, httpPort } = JSON.parse(process.argv[2] ?? "") as KeyedSettings;
 const store = await (kind === "SQLite" ? openDatabase({ ...DATABASE, node }) : openReplicated({ ...REDUCER, node }));
-createServer(opsHandler(store.node)).listen(httpPort, "127.0.0.1");
+createServer(opsHandler(store.node, { authorize: () => "admin" })).listen(httpPort, "127.0.0.1");
 const pauses = monitorEventLoopDelay({ resolution: 1 });
 pauses.enable();
 
