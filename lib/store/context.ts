@@ -30,7 +30,7 @@ export interface ReducerContext<A = unknown> {
   cancel(this: void, name: string): void;
 }
 
-/** The bytes of a store's timers and wills. They decide what an action does, so a change needs a new format. */
+/** The bytes of a reducer's timers and wills. They decide what an action does, so a change needs a new format. */
 export const TIMER_BYTES: Capacity = { all: 128 << 20, ofUser: 16 << 20 };
 
 /** What the log says of an entry, beside its action. */
@@ -110,7 +110,7 @@ export class Contexts<A> {
 export interface TimerScope {
   readonly client: WillOwner | null;
   readonly payer: string;
-  readonly timers: Pick<TimerTable, "set" | "cancel">;
+  readonly timers: Pick<TimerTable, "set" | "cancel" | "capacity">;
 }
 
 /** Makes the functions of a context that set timers. @param scopeOf throws unless an action is running. */
@@ -130,7 +130,7 @@ export function timerCalls<A>(
     );
     if (limit === null) return;
     const resource = `bytes of the timers and wills of ${limit === "all" ? "all users" : "one user"}`;
-    throw new OverloadedError(resource, TIMER_BYTES[limit], "cancel some, or let them fire", "cluster");
+    throw new OverloadedError(resource, timers.capacity[limit], "cancel some, or let them fire", "cluster");
   };
   return {
     at(name, time, action) {

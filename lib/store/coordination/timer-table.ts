@@ -103,7 +103,7 @@ export class TimerTable {
   private hasChanged = false;
 
   /** @param capacity in bytes. */
-  constructor(private readonly capacity: Capacity) {
+  constructor(readonly capacity: Capacity) {
     this.bytes = new UserCounts(capacity);
   }
 

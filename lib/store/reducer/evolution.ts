@@ -226,7 +226,7 @@ export class Evolution<S, A> {
       const allowed = `the function with which the cluster has run this migration; put it back. ${START_AFRESH}`;
       throw new ConfigError([{ option, value: undefined, allowed }]);
     }
-    const edit = (): TimerEdit[] => timerEdits(timers.view(), rewrite, defaultCommandCodec());
+    const edit = (): TimerEdit[] => timerEdits(timers.view(), timers.capacity, rewrite, defaultCommandCodec());
     this.triedTimers = { changedAt, edits: blaming(option, rewrite, edit) };
     return this.triedTimers.edits;
   }

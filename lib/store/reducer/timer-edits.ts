@@ -1,10 +1,9 @@
 /** How a migration rewrites the timers and wills that wait, for reducers and for `openDatabase`. */
 import type { Codec } from "../../base/ports.js";
 import { bytesOf, type Timer, type TimerEdit } from "../coordination/timer-table.js";
-import { UserCounts } from "../coordination/user-counts.js";
+import { type Capacity, UserCounts } from "../coordination/user-counts.js";
 import type { Report } from "../../node/engine/comparison/port.js";
 import { synchronous } from "./checked-state.js";
-import { TIMER_BYTES } from "../context.js";
 
 /** Returns the new action of a timer, or null to drop the timer. */
 export type RewriteTimer = (action: never, name: string) => unknown;
@@ -16,11 +15,12 @@ export type RewriteTimer = (action: never, name: string) => unknown;
  */
 export function timerEdits(
   timers: readonly Timer[],
+  capacity: Capacity,
   rewrite: RewriteTimer,
   codec: Codec<unknown>,
   onChanged?: (action: unknown) => void,
 ): TimerEdit[] {
-  const bytes = new UserCounts(TIMER_BYTES);
+  const bytes = new UserCounts(capacity);
   const edits: TimerEdit[] = [];
   for (const timer of timers) {
     const old = timer.payload as Uint8Array; // `at` and `whenGone` give each timer one

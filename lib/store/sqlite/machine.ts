@@ -10,7 +10,6 @@ import { invariant, InvariantError } from "../../core/invariant.js";
 import type { OwnDatabase } from "../../node/engine/databases/own-database.js";
 import { REJOIN } from "../../node/engine/databases/start.js";
 import { BugWarnings } from "../bug-warnings.js";
-import { TIMER_BYTES } from "../context.js";
 import type { Shown } from "../reducer/shown-state.js";
 import { RecentExceptions } from "../recent-exceptions.js";
 import type { Reduced, StoreEntry } from "../reducer/replicated-machine.js";
@@ -27,6 +26,7 @@ import { EffectsMachine } from "./effects/machine.js";
 import type { OpenTransaction } from "./effects/open-transaction.js";
 import { type Execute, readerOf } from "./effects/statements.js";
 import { TableTracker } from "./effects/table-tracker.js";
+import { DATABASE_TIMER_BYTES } from "./effects/timer-rows.js";
 import type { Trial } from "./effects/trial.js";
 import { type Entry, entryOf, isCall, isMigration, type Migration } from "./entries.js";
 import { DatabaseFile } from "./file.js";
@@ -97,7 +97,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   readonly warnings = new Subject<Warning>();
   /** Warnings about the disk and the driver. Each is news, even if its text is not. */
   readonly alerts = new Subject<Warning>();
-  readonly timers = new TimerTable(TIMER_BYTES);
+  readonly timers = new TimerTable(DATABASE_TIMER_BYTES);
   readonly journaling = new DatabaseJournal({
     hasChangedOver: () => this.logsEffects,
     upkeep: () => this.disk.upkeep,

@@ -1,11 +1,19 @@
 import type { Statement } from "better-sqlite3";
 import type { Timer, TimerEdit, TimerTable } from "../../coordination/timer-table.js";
+import type { Capacity } from "../../coordination/user-counts.js";
 import type { LogIndex } from "../../../core/entry.js";
 import type { Database } from "../driver.js";
 import { valueCodec } from "../entries.js";
+import type { LoggedMigration } from "../own-tables.js";
 import type { Sql } from "../program.js";
 import { ownSql } from "../sql.js";
-import { TIMER_WRITES } from "./entries.js";
+import { TIMER_WRITES, type TriedMigration } from "./entries.js";
+
+/**
+ * The bytes of a database's timers and wills. Only a trial checks them, and every member applies what it has logged. So
+ * members may differ in this capacity, and a change needs no new format.
+ */
+export const DATABASE_TIMER_BYTES: Capacity = { all: 256 << 20, ofUser: 16 << 20 };
 
 interface Row extends Omit<Timer, "client"> {
   readonly client: LogIndex | null;
@@ -79,6 +87,15 @@ export class TimerRows {
 
   refreshAll(): void {
     this.mirror.restore(this.sql<Row>`SELECT * FROM raft_timers ORDER BY rowid`.map((row) => this.timerOf(row)));
+  }
+
+  /**
+   * Reading all timers may block the member for seconds. That is needed only if the migration may have changed some, if
+   * only through a trigger, or to bring back those that were left to others.
+   */
+  refreshAfter(migration: TriedMigration, logged: readonly LoggedMigration[]): void {
+    const mayHaveChanged = migration.timers !== undefined || logged.some(({ text }) => /raft_timers/i.test(text));
+    if (mayHaveChanged || this.mirror.hasParked) this.refreshAll();
   }
 
   /** Until its next start or migration, this member no longer tries to fire the timer. */

@@ -1,6 +1,8 @@
 import { ofType } from "../../../../lib/index.js";
 import { type TransactionContext, TransactionRefusedError } from "../../../../lib/open/sqlite/index.js";
 import { TIMER_BYTES } from "../../../../lib/store/context.js";
+import { TimerTable } from "../../../../lib/store/coordination/timer-table.js";
+import { DATABASE_TIMER_BYTES } from "../../../../lib/store/sqlite/effects/timer-rows.js";
 import { openTestDatabases } from "../../../../lib/testing/index.js";
 import { long } from "../../../support/long.js";
 import { recorded } from "../../../support/recorded.js";
@@ -29,6 +31,7 @@ const PROGRAM = { migrations: [NOTES], transactions };
 
 describeWithSqlite("the timers of openDatabase", () => {
   const { warnings } = clusters();
+  afterEach(() => jest.restoreAllMocks());
 
   it("fire once and in order, also after a restart, unless they are replaced or cancelled", async () => {
     await using test = await openTestDatabases(PROGRAM);
@@ -159,7 +162,7 @@ describeWithSqlite("the timers of openDatabase", () => {
     await using test = await openTestDatabases({ ...PROGRAM, ids: ["a"] });
     const db = test.member("a");
     await expect(db.run("plan", "t", 1, ["ad", "typo"])).rejects.toThrow('name is "ad"');
-    const limit = jest.replaceProperty(TIMER_BYTES, "all", 1_000);
+    const limit = jest.replaceProperty(DATABASE_TIMER_BYTES, "all", 1_000);
     const outcomes = await Promise.allSettled(["1", "2", "3"].map((name) => db.run("plan", name, 60_000, ["add", ""])));
     limit.restore();
     expect(outcomes).toMatchObject([
@@ -167,6 +170,35 @@ describeWithSqlite("the timers of openDatabase", () => {
       { status: "fulfilled" },
       { reason: { reason: expect.stringMatching("bytes of the timers") } },
     ]);
+  });
+
+  it("may exceed the room of a reducer's timers, also in a migration", async () => {
+    await using test = await openTestDatabases({ ...PROGRAM, ids: ["a"] });
+    jest.replaceProperty(TIMER_BYTES, "all", 100);
+    await test.member("a").run("plan", "t", 60_000, ["add", "old"]);
+    const db = await test.restart("a", { migrations: [NOTES, ""], timerMigrations: { 2: () => ["add", "new"] } });
+    await test.advance(61_000);
+    expect(await db.read(texts)).toEqual(["new"]);
+  });
+
+  it("are loaded and fired by a member that has less room than they take", async () => {
+    await using test = await openTestDatabases({ ...PROGRAM, ids: ["a"] });
+    for (const name of ["1", "2"]) await test.member("a").run("plan", name, 60_000, ["add", name]);
+    jest.replaceProperty(DATABASE_TIMER_BYTES, "all", 100);
+    const db = await test.restart("a");
+    await test.advance(61_000);
+    expect(await db.read(texts)).toEqual(["1", "2"]);
+  });
+
+  it("are not read again after a migration that leaves them alone", async () => {
+    await using test = await openTestDatabases({ ...PROGRAM, ids: ["a"] });
+    await test.member("a").run("plan", "t", 60_000, ["add", "kept"]);
+    const load = jest.spyOn(TimerTable.prototype, "load");
+    const db = await test.restart("a", { migrations: [NOTES, "ALTER TABLE notes ADD title"] });
+    await db.migrate(2);
+    expect(load).toHaveBeenCalledTimes(1); // for the start
+    await test.advance(61_000);
+    expect(await db.read(texts)).toEqual(["kept"]);
   });
 
   it("run the will of a client that stops or falls silent, and not that of one that stays", async () => {
