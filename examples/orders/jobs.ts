@@ -1,4 +1,5 @@
 /** Every process starts these jobs, and one at a time runs each. */
+import { concatMap, from, groupBy, lastValueFrom, mergeMap } from "rxjs";
 import { onSchedule, pipeTransitions } from "rxraft";
 import { db } from "./database.js";
 import type { Order } from "./schema.js";
@@ -6,14 +7,30 @@ import type { Order } from "./schema.js";
 export const purging = onSchedule(db, "0 3 * * *", () => db.run("purge"), { name: "purge" });
 
 // The cluster keeps each transition until this function has finished with it. After an error, it comes again.
-export const delivering = pipeTransitions(db, "webhook", async (batch) => {
-  for (const { transaction, value, reason, missed } of batch) {
-    const settles = transaction === "pay" || transaction === "cancel" || transaction === "expire";
-    if (settles && value) await callWebhook(value); // a refused transaction has no value
-    if (reason === "overflow") console.error(`the webhook has missed up to ${missed} orders; reconcile its receiver`);
-    if (reason === "start") await db.migrate(3); // in an older database, this drops the outbox that the pipe replaces
-  }
-});
+export const delivering = pipeTransitions(
+  db,
+  "webhook",
+  async (batch) => {
+    const settled: Order[] = [];
+    for (const { transaction, value, reason, missed } of batch) {
+      const settles = transaction === "pay" || transaction === "cancel" || transaction === "expire";
+      if (settles && value) settled.push(value); // a refused transaction has no value
+      if (reason === "overflow") console.error(`the webhook has missed up to ${missed} orders; reconcile its receiver`);
+      if (reason === "start") await db.migrate(3); // in an older database, this drops the outbox that the pipe replaces
+    }
+    await sendAll(settled);
+  },
+  { maxBatch: 200 },
+);
+
+/** One call at a time would be too slow for a busy shop. So only the orders of the same user wait for each other. */
+function sendAll(orders: readonly Order[]): Promise<void> {
+  const calls = from(orders).pipe(
+    groupBy(({ user }) => user),
+    mergeMap((ofUser) => ofUser.pipe(concatMap(callWebhook))),
+  );
+  return lastValueFrom(calls, { defaultValue: undefined });
+}
 
 /** A crash may repeat a call. The order has a UUID, which makes an idempotency key; without one, send the `key` of the pipe. */
 async function callWebhook(order: Order): Promise<void> {

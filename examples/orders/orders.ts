@@ -1,5 +1,5 @@
 /** Everything that the service writes and reads. A transaction may run twice, so it touches only the database. */
-import { and, desc, eq, lt } from "drizzle-orm";
+import { and, desc, eq, gt, lt, lte } from "drizzle-orm";
 import type { BetterSQLite3Database } from "drizzle-orm/better-sqlite3";
 import type { QueryContext, TransactionContext } from "rxraft/sqlite";
 import type * as schema from "./schema.js";
@@ -11,6 +11,7 @@ type Reading = QueryContext<Orm>;
 
 const PAY_WITHIN_MS = Number(process.env.PAY_WITHIN_MS ?? 15 * 60_000);
 const KEEP_CANCELLED_MS = Number(process.env.KEEP_CANCELLED_MS ?? 30 * 24 * 3_600_000);
+const PURGE_STEP = 500;
 
 export const transactions = {
   place({ orm, now, user, at }: Writing, item: string): Order {
@@ -33,9 +34,16 @@ export const transactions = {
   expire({ orm }: Writing, id: string): Order {
     return settle(orm, id, "cancelled");
   },
-  purge({ orm, now }: Writing): void {
-    const isOld = and(eq(orders.status, "cancelled"), lt(orders.placedAt, now - KEEP_CANCELLED_MS));
-    orm.delete(orders).where(isOld).run();
+  /** All writes wait for a transaction. So this one looks at a few orders, and leaves the next ones to a timer. */
+  purge({ orm, now, at }: Writing, after = 0): void {
+    const [keepFrom, isLeft] = [now - KEEP_CANCELLED_MS, gt(orders.number, after)];
+    const columns = { number: orders.number, placedAt: orders.placedAt };
+    const last = orm.select(columns).from(orders).where(isLeft).orderBy(orders.number).limit(PURGE_STEP).all().at(-1);
+    if (last === undefined) return;
+    const isInStep = and(isLeft, lte(orders.number, last.number));
+    const isOld = and(eq(orders.status, "cancelled"), lt(orders.placedAt, keepFrom));
+    orm.delete(orders).where(and(isInStep, isOld)).run();
+    if (last.placedAt < keepFrom) at(`purge/${last.number}`, now, ["purge", last.number]);
   },
   arrive({ orm, client, user, whenGone }: Writing): void {
     orm.insert(tabs).values({ client, user }).onConflictDoNothing().run();
@@ -49,7 +57,7 @@ export const transactions = {
 export const queries = {
   newest: ({ orm }: Reading) => orm.select().from(orders).orderBy(desc(orders.placedAt)).limit(20).all(),
   order: ({ orm }: Reading, id: string) => orm.select().from(orders).where(eq(orders.id, id)).get(),
-  online: ({ orm }: Reading) => orm.selectDistinct({ user: tabs.user }).from(tabs).orderBy(tabs.user).all(),
+  online: ({ orm }: Reading) => orm.selectDistinct({ user: tabs.user }).from(tabs).orderBy(tabs.user).limit(100).all(),
 };
 
 /** A call without a user has only the guest's rights; see `dispatchOptionsOf` in server.ts. */

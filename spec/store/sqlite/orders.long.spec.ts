@@ -67,7 +67,7 @@ describeWithSqlite("the orders service", () => {
   it("says how many orders the webhook may have missed in a long outage, and sends the later ones", async () => {
     const { begin, edit } = releaseEditor();
     begin("small-backlog");
-    edit("jobs.js", /^\}\);/m, "}, { maxBacklogBytes: 4096, maxRetryDelayMs: 1000 });");
+    edit("jobs.js", /maxBatch: \d+/, "$&, maxBacklogBytes: 4096, maxRetryDelayMs: 1000");
     await using webhook = await Webhook.open(() => true);
     const member = await start("small-backlog", { NODE_ID: "small", WEBHOOK_URL: webhook.url });
     const origin = await copy.translate(URLS.a);

@@ -35,9 +35,12 @@ function makeObservable(folder: string): void {
   edit(folder, "jobs.js", /"0 3 \* \* \*", .*"purge"\)/, `"* * * * * *", ({ slot, attempt }) => ${job}`);
 }
 
-/** The receiver fails often, and the default backlog would reserve more than a third of a small disk. */
+/**
+ * The receiver fails often, and the default backlog would reserve more than a third of a small disk. With batches of
+ * one, the receiver sees the pipe's order across all users.
+ */
 function tunePipe(folder: string): void {
-  edit(folder, "jobs.js", /^\}\);/m, "}, { retryDelayMs: 50, maxBacklogBytes: 1 << 20 });");
+  edit(folder, "jobs.js", /maxBatch: \d+/, "maxBatch: 1, retryDelayMs: 50, maxBacklogBytes: 1 << 20");
 }
 
 /** The route `/mine` answers with the user's orders, from both `query` and `follow`. */
@@ -62,8 +65,7 @@ function useReducer(folder: string, version: number): void {
   edit(folder, "database.js", /openDatabase\(\{\s*(node: \{[^]*?\}),\s*migrations[^]*?\n\}\);/, opening);
   edit(folder, "server.js", /, sql: "write"/, "");
   edit(folder, "jobs.js", /^/, 'import { settledBy } from "./orders.js";');
-  const loop = "for (const order of batch.flatMap(settledBy)) await callWebhook(order);";
-  edit(folder, "jobs.js", /for \(const [^]*?^ {2}\}/m, loop);
+  edit(folder, "jobs.js", /const settled = [^]*?sendAll\(settled\)/, "await sendAll(batch.flatMap(settledBy))");
 }
 
 function addColumn(folder: string): void {
