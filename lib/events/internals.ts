@@ -1,6 +1,7 @@
 import type { BehaviorSubject, Observable } from "rxjs";
 import type { Applied } from "../base/call.js";
 import type { Shrunk } from "../base/database-files.js";
+import type { Demand } from "../base/demand.js";
 import type { Limits } from "../base/limits.js";
 import type { CallSignal, Clock } from "../base/ports.js";
 import type { Warn } from "../base/warning.js";
@@ -54,6 +55,10 @@ export interface NodeInternals {
   /** Emits nothing, and ends like the node's streams. A subscription costs next to nothing. */
   readonly ended?: Observable<never>;
   readonly encoded?: EncodedProposals;
+  /** Hold it while somebody waits for what other members write. See `Backend.deliverPromptly`. */
+  readonly promptEntries?: Demand;
+  /** Hold it while other members wait for what this one proposes. See `Backend.awaitEntries`. */
+  readonly urgentCommits?: Demand;
   /** Call it once the node has started. */
   readonly restart: () => Restart;
   /** While a store opens, nobody can see its transitions. A stop in that time keeps `appliedBefore` for the next start. */
@@ -139,6 +144,11 @@ export function internalsOf(metrics: Observable<unknown>): NodeInternals | undef
 /** Takes the events of the jobs and clients of the node that owns `metrics`. */
 export function outboxOf(metrics: Observable<unknown>): Outbox | undefined {
   return internalsOf(metrics)?.stream?.outbox;
+}
+
+/** See `NodeInternals.promptEntries`. The library's own permanent subscriptions must not hold it. */
+export function promptEntriesOf(metrics: Observable<unknown>): Demand | undefined {
+  return internalsOf(metrics)?.promptEntries;
 }
 
 /** Guards `source` like the streams of the node that owns `metrics`. */

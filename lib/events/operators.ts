@@ -22,11 +22,13 @@ import {
   type NodeOrStore,
   unknownOptions,
 } from "../base/check.js";
+import { demanding } from "../base/demand.js";
 import { ConfigError, StoppedError, TimeoutError } from "../base/errors.js";
 import type { CallSignal } from "../base/ports.js";
 import type { NodeId, Term } from "../core/entry.js";
 import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
 import { diagnoseMetrics } from "./diagnosis.js";
+import { promptEntriesOf } from "./internals.js";
 import type { MembershipMetrics, ObservableValue, RaftMetrics } from "./metrics.js";
 import type { OwnMetrics } from "./own-metrics.js";
 import { EVENT_TYPES, isEventType } from "./text.js";
@@ -183,7 +185,7 @@ export function waitFor(
     return Promise.reject(
       new ConfigError([{ option: "timeoutMs", value: timeoutMs, allowed: `0 to ${MAX_TIMER_MS}` }]),
     );
-  const satisfied = node.metrics.pipe(
+  const satisfied = demanding(promptEntriesOf(node.metrics), node.metrics).pipe(
     filter((metrics) => predicate(metrics)),
     take(1),
     throwIfEmpty(() => new StoppedError(node.metrics.value.runningState ?? "stopped")),

@@ -1,6 +1,7 @@
 import { BehaviorSubject, defer, filter, ignoreElements, map, NEVER, type Observable, share } from "rxjs";
 import type { Applied, CommittedOptions, ReadOptions } from "../base/call.js";
 import { refuseUnknownOptions } from "../base/check.js";
+import { demanding } from "../base/demand.js";
 import { ActionRefusedError, ResultLostError, StoppedError, StorageError } from "../base/errors.js";
 import { limitsOf } from "../base/limits.js";
 import { type Clock, type Codec, systemClock } from "../base/ports.js";
@@ -12,7 +13,7 @@ import { membersOf } from "../core/configuration.js";
 import type { LogIndex, Term } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
 import { DEFAULT_LIMITS } from "../node/engine/options.js";
-import { guardedLike, internalsOf } from "../events/internals.js";
+import { guardedLike, internalsOf, promptEntriesOf } from "../events/internals.js";
 import type { LiveValue, RaftMetrics } from "../events/metrics.js";
 import { warnerOf } from "../events/warnings.js";
 import type { RaftNode } from "../node/raft-node.js";
@@ -174,6 +175,12 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   readonly metrics: StoreMetrics<RaftMetrics>;
   /** @internal */
   readonly served: Served<S, A>;
+  /**
+   * Like `transitions`, for a recorder that nobody waits for: the node goes on collecting entries. Missing in a store of an
+   * older copy of rxraft.
+   * @internal
+   */
+  readonly lazyTransitions?: Observable<Transition<S, A>>;
 
   private readonly environment: ClockAndRandom & { readonly requestTimeoutMs: number };
   private madeLocker: Locker | null = null;
@@ -266,8 +273,12 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       ended,
       failures,
     });
+    const promptEntries = promptEntriesOf(node.metrics);
+    const { followed } = this.queries;
+    const setFollowing = promptEntries?.createSwitch();
+    followed.changed.subscribe(() => setFollowing?.(followed.size > 0));
     const streams = storeStreams({
-      state: { values: states, current: () => shown.value.state },
+      state: { values: demanding(promptEntries, states), current: () => shown.value.state },
       connection: { values: connectionsOf(node.metrics), current: () => connectionOf(node.metrics.value) },
       ended,
       failures,
@@ -276,7 +287,8 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     this.connection = streams.connection;
     const transitions = (reduced.transitions?.values ?? NEVER) as Observable<Transition<S, A>>;
     const endedAtOnce = internalsOf(node.metrics)?.ended?.pipe(share()) ?? ended;
-    this.transitions = guardedLike(node.metrics, until(transitions, endedAtOnce));
+    this.lazyTransitions = guardedLike(node.metrics, until(transitions, endedAtOnce));
+    this.transitions = guardedLike(node.metrics, until(demanding(promptEntries, transitions), endedAtOnce));
     reportConnection(node.metrics);
   }
 

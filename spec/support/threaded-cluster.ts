@@ -19,6 +19,7 @@ import { outcomeOf } from "./memory-cluster.js";
 export class VirtualThread implements Clock {
   /** The bytes of all frames that were sent to this thread. */
   receivedBytes = 0;
+  receivedFrames = 0;
   private readonly ready = new Queue<() => void>();
   private listener: (frame: ArrayBuffer) => void = () => undefined;
   private busyUntil = 0;
@@ -70,6 +71,7 @@ export class VirtualThread implements Clock {
       on: (_event, listener) => (this.listener = listener),
       postMessage: (frame) => {
         other.receivedBytes += frame.byteLength;
+        other.receivedFrames += 1;
         this.clock.schedule(this.now() - this.clock.now(), () => other.yield(() => other.listener(frame)));
       },
     };
@@ -100,7 +102,7 @@ export interface ThreadedOptions<C, R> {
   /** Default true. */
   readonly isolate?: boolean;
   readonly bounds?: Partial<BacklogBounds>;
-  readonly settings?: (id: string) => Partial<NodeOptions<C, R, string, string[]>>;
+  readonly settings?: (id: string, clock: Clock) => Partial<NodeOptions<C, R, string, string[]>>;
 }
 
 /** Nodes with the thread backend, in memory and in virtual time. Nothing listens to their events unless a test does. */
@@ -157,7 +159,7 @@ export class ThreadedCluster<C = string, R = number> {
       commandCodec: msgpackCodec<C>(),
       onUnhandledError: (error: unknown) => void Promise.reject(error as Error), // fails the test
       ...adapters,
-      ...settings?.(id),
+      ...settings?.(id, worker),
     };
     if (!isolate) return { node: createNode(options), application, worker, isTerminated: false };
 
@@ -165,7 +167,9 @@ export class ThreadedCluster<C = string, R = number> {
     const bounds = { ...backlogBounds(resolved.limits), ...this.options.bounds };
     const spawn = (memory: SharedArrayBuffer): NodeThread => {
       const setup = { resolved, peers, bounds, memory };
-      worker.yield(() => new WorkerNode(worker.portTo(application), setup, adapters).start());
+      worker.yield(() =>
+        new WorkerNode(worker.portTo(application), setup, { ...adapters, storage: options.storage }).start(),
+      );
       let exit: (error: null) => void;
       return {
         port: application.portTo(worker),

@@ -31,6 +31,8 @@ interface MachineHostOptions {
 export class MachineHost {
   /** The last command that the state machine has applied. The node's thread learns of it later, or never if it stops. */
   appliedIndex: LogIndex = 0;
+  /** True if the metrics must show each batch at once, even without a caller. `committed()` and `waitFor` follow them. */
+  reportsEveryBatch = false;
   private readonly subscription = new Subscription();
   /** Null unless the node has opened a database, and has not begun to close it. */
   private openDatabase: Database | null = null;
@@ -91,7 +93,7 @@ export class MachineHost {
         const last = entries.at(-1);
         if (last === undefined || values.length !== entries.length) return; // a wrong count makes the node fail
         this.appliedIndex = last.index;
-        if (runs.every((run) => run instanceof Run)) return; // no caller waits in this thread
+        if (!this.reportsEveryBatch && runs.every((run) => run instanceof Run)) return; // nobody waits in this thread
         const applyMs = isPromise(results) ? clock.now() - startedAt : blockedMs;
         this.options.applied.report({ index: last.index, term: last.term }, applyMs);
         this.answer(named, values);

@@ -9,6 +9,7 @@ const IS_HEARD = 1;
 const POSTED_EVENTS = 2;
 const AWAITS_ENTRIES = 3;
 const WORK_NUMBER = 4;
+const IS_PROMPT = 5;
 
 /** Stands for Infinity, in µs. */
 const FOREVER = 2 ** 62;
@@ -27,7 +28,7 @@ export class SharedCells {
 
   constructor(readonly memory = new SharedArrayBuffer(64)) {
     this.#longs = new BigInt64Array(memory, 0, 3);
-    this.#ints = new Int32Array(memory, 24, 5);
+    this.#ints = new Int32Array(memory, 24, 6);
     this.#label = new Float64Array(memory, 48, 2);
   }
 
@@ -81,6 +82,15 @@ export class SharedCells {
 
   set awaitsEntries(isWaiting: boolean) {
     Atomics.store(this.#ints, AWAITS_ENTRIES, Number(isWaiting));
+  }
+
+  /** See `Backend.deliverPromptly`. */
+  get isPrompt(): boolean {
+    return Atomics.load(this.#ints, IS_PROMPT) === 1;
+  }
+
+  set isPrompt(isPrompt: boolean) {
+    Atomics.store(this.#ints, IS_PROMPT, Number(isPrompt));
   }
 
   /** See `BusyNotices`. */

@@ -11,7 +11,7 @@ import { lockOfSchedule } from "../../store/coordination/schedule-table.js";
 import { UserCounts } from "../../store/coordination/user-counts.js";
 import { reportDenial } from "../../events/denials.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
-import { internalsOf } from "../../events/internals.js";
+import { internalsOf, promptEntriesOf } from "../../events/internals.js";
 import { isBarred } from "../../events/verdict.js";
 import type { ReplicatedStore } from "../../store/store.js";
 import { ActionRate } from "./action-rate.js";
@@ -225,6 +225,7 @@ export class StoreService {
       runId: coordinationService.node.metrics.value.runId,
       clock: coordinationService.clock,
       shown: store.served.shown,
+      promptEntries: promptEntriesOf(coordinationService.node.metrics),
       views,
       scheduler,
       list: coordinationService.streams,

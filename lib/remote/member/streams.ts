@@ -1,4 +1,5 @@
 import { pairwise, Subscription } from "rxjs";
+import type { Demand } from "../../base/demand.js";
 import { OverloadedError } from "../../base/errors.js";
 import type { Clock } from "../../base/ports.js";
 import { digestOf } from "../../base/codec/digest.js";
@@ -67,6 +68,8 @@ interface StreamsParts {
   readonly runId: string;
   readonly clock: Clock;
   readonly shown: Served<unknown, unknown>["shown"];
+  /** See `NodeInternals.promptEntries`. */
+  readonly promptEntries: Demand | undefined;
   readonly views: Views;
   readonly scheduler: FairScheduler;
   readonly list: OpenStreams;
@@ -218,6 +221,7 @@ export class Streams {
       this.cancelRound = null;
       views.forget();
     });
+    activity.add(this.parts.promptEntries?.hold());
     this.activity = activity;
   }
 

@@ -15,7 +15,7 @@ import { type Clock, systemClock } from "../../base/ports.js";
 import { within } from "../../base/waits.js";
 import type { LogIndex } from "../../core/entry.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
-import { internalsOf } from "../../events/internals.js";
+import { internalsOf, promptEntriesOf } from "../../events/internals.js";
 import type { LiveValue, ObservableValue, RaftMetrics, ServerMetrics } from "../../events/metrics.js";
 import { type ClaimState, MAX_CLAIMS } from "./claim.js";
 import type { Attempt, ClientWills, Coordinator, SessionResults, WaitRequest } from "./coordinator.js";
@@ -28,6 +28,7 @@ import type { Claim, Claimant, LockStep } from "./lock-table.js";
 import { OpenStreams } from "./open-streams.js";
 import { DroppedTimers } from "./dropped-timers.js";
 import { watchOverdueSlots } from "./overdue-slots.js";
+import { isLockOfPipe } from "./pipes/commands.js";
 import type { PipeService } from "./pipes/pipe-service.js";
 import { recordStep } from "./schedule-calls.js";
 import type { CoordinationCommand, CoordinationResult, CoordinationTables } from "./tables.js";
@@ -253,7 +254,14 @@ export class CoordinationService {
 
   private async proposeSteps(steps: readonly LockStep[]): Promise<readonly ClaimState[]> {
     const limits = limitsOf("lock", {}, ENTRY_MS, this.clock);
-    return (await this.apply({ type: "locks", format: this.format, steps }, limits)).states;
+    // The next holder may wait on another member, with a claim that this one has not applied yet.
+    const mayPassOn = steps.some(({ type }) => type === "release" || type === "expire");
+    const endUrgency = mayPassOn ? internalsOf(this.node.metrics)?.urgentCommits?.hold() : undefined;
+    try {
+      return (await this.apply({ type: "locks", format: this.format, steps }, limits)).states;
+    } finally {
+      endUrgency?.();
+    }
   }
 
   private expire(due: readonly Claim[]): Promise<unknown> {
@@ -272,7 +280,10 @@ export class CoordinationService {
     if (this.waitCount >= MAX_WAITS) return Promise.reject(new OverloadedError("waits", MAX_WAITS, "retry later"));
     return new Promise((resolve) => {
       const waits = this.waits.get(name) ?? new Map<string, () => void>();
+      // All members but one wait for the lock of a pipe as long as they run. That must not keep them awake.
+      const endDemand = isLockOfPipe(name) ? undefined : promptEntriesOf(this.node.metrics)?.hold();
       const answer = (): void => {
+        endDemand?.();
         cancelTimer();
         stopListening();
         waits.delete(id);

@@ -1,4 +1,5 @@
 import { firstValueFrom, takeUntil } from "rxjs";
+import { promptEntriesOf } from "../../events/internals.js";
 import { calendarOf } from "../../base/calendar.js";
 import { Interruption } from "../../base/call.js";
 import { DivergedError, LockLostError, StorageFullError } from "../../base/errors.js";
@@ -83,6 +84,7 @@ export class Delivery {
     const previous = this.tenure?.progress ?? null;
     const tenure = this.tenureOf(context.lock as OwnLock);
     await unlessAborted(this.parts.started, context.signal);
+    const endDemand = promptEntriesOf(this.parts.pipes.coordination.node.metrics)?.hold();
     const work = this.deliverAll(tenure, context, previous);
     try {
       await unlessAborted(work, tenure.abandoned);
@@ -90,6 +92,7 @@ export class Delivery {
       if (!tenure.abandoned.aborted) throw error;
       work.catch((late: unknown) => isAbort(late, context.signal) || this.parts.report(late));
     } finally {
+      endDemand?.();
       await tenure.saver.flush();
     }
   }

@@ -13,6 +13,8 @@ import {
   tap,
   throwError,
 } from "rxjs";
+import { demanding } from "../../../base/demand.js";
+import { promptEntriesOf } from "../../../events/internals.js";
 import type { ReplicatedStore } from "../../../store/store.js";
 import { MAX_PAGE_ITEMS, type TransitionPage } from "../../../remote/watch/inspection.js";
 import { badParameter, choiceParam, countParam, type Exchange, HttpProblem, paramsOf, problemOf } from "../exchange.js";
@@ -25,7 +27,7 @@ import { PAGE_CHARACTERS } from "./value-page.js";
 
 export type InspectedStore = Pick<
   ReplicatedStore<unknown, unknown, unknown, Record<string, (context: never, argument: unknown) => unknown>>,
-  "transitions" | "served" | "metrics" | "read" | "query"
+  "transitions" | "lazyTransitions" | "served" | "metrics" | "read" | "query"
 >;
 
 export const DEFAULT_PAGE_ITEMS = 100;
@@ -46,7 +48,7 @@ export class Inspector {
     this.#history = new TransitionHistory(this.#appliedIndex, limits.maxBufferedEvents, limits.maxBufferedEventBytes);
     this.#streams = new StreamPool("streams of transitions", limits.maxEventStreams, limits);
     this.#freshness = new Freshness(service.node);
-    this.#recording = store.transitions
+    this.#recording = (store.lazyTransitions ?? store.transitions)
       .pipe(catchError(() => EMPTY)) // `/healthz` and the events report a failed node
       .subscribe((transition) => {
         try {
@@ -139,7 +141,7 @@ export class Inspector {
       tap((error) => outgoing.write(endEvent(idOf(position), problemOf(error)))),
       mergeMap((error) => throwError(() => error)),
     );
-    merge(news, heartbeats, outages)
+    demanding(promptEntriesOf(this.store.metrics), merge(news, heartbeats, outages))
       .pipe(takeUntil(merge(fromEvent(outgoing, "close"), shutdown)))
       .subscribe({
         complete: () => endNow(outgoing),

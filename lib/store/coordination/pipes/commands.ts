@@ -44,3 +44,7 @@ export function isPipeCommand(value: unknown): value is PipeCommand {
 export function lockOfPipe(name: string): string {
   return `pipe/${name}`;
 }
+
+export function isLockOfPipe(lock: string): boolean {
+  return lock.startsWith(lockOfPipe(""));
+}
