@@ -27,7 +27,7 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     digest: "970f85c1938dc4f6",
     committed: 44,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "f8283ea886e76231", committed: 74 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "fbb65c480b1c7f4a", committed: 77 },
 ];
 
 beforeEach(hideWordingFromTranscripts);
