@@ -5,7 +5,7 @@ import { availableParallelism } from "node:os";
 // hundreds of processes, and none of them connects to another machine.
 delete process.env.NODE_EXTRA_CA_CERTS;
 // What untimed-queries.ts does inside Jest, this does for the processes that the tests start.
-process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ""} --disable-warning=RXRAFT_SLOW_QUERY --disable-warning=RXRAFT_SLOW_STATEMENT`;
+process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ""} --disable-warning=RXRAFT_SLOW_QUERY --disable-warning=RXRAFT_SLOW_STATEMENT --disable-warning=RXRAFT_COSTLY_QUERIES`;
 
 /**
  * `npm test` runs the quick tests. jest.integration.config.js and jest.all.config.js have the other tiers.

@@ -24,6 +24,7 @@ import { MemberLocker } from "./member-locker.js";
 import type { AnswerOf, ArgumentOf, LiveAnswer, NoQueries, Queries, Querying } from "./queries/interface.js";
 import { MemberQueries } from "./queries/member-queries.js";
 import { QueryRunner } from "./queries/runner.js";
+import { CostWatch } from "./queries/cost-watch.js";
 import type { TableVersions } from "./queries/table-versions.js";
 import type { LocalOutcomes, Reduced, ReplicatedMachine } from "./reducer/replicated-machine.js";
 import { resumedLog } from "./resumed-log.js";
@@ -238,6 +239,8 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     reduced.current.pipe(filter((next) => supersedes(next, shown.value))).subscribe((current) => shown.next(current));
     const version = machine.versioning?.version ?? 0;
     const hasResult = (reduced.resultCodec ?? null) !== null;
+    const warn = warnerOf(node.metrics);
+    const costs = tableVersions?.arePure === false ? new CostWatch(warn) : null;
     this.served = {
       shown,
       isMutable: reduced.isFrozen !== true,
@@ -248,7 +251,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       version,
       answersVersion,
       commandOf,
-      queries: new QueryRunner(queries, queryContext, clock, warnerOf(node.metrics), answerOnce),
+      queries: new QueryRunner(queries, queryContext, clock, warn, answerOnce, costs),
       tableVersions,
       isReadable: readabilityOf(node, isStateReady),
     };

@@ -35,8 +35,8 @@ export interface PlainSqlOptions<Q = NoQueries, Orm = never> extends CommonOptio
   /** What `query` and `follow` may ask, also from clients. They only read. */
   readonly queries?: Q & Queries<QueryContext<NoInfer<Orm>>>;
   /**
-   * Promises that the queries read only the database, their argument and their user. A write then skips the followed
-   * queries that don't read its tables, even if there are 100 or fewer. Default false.
+   * Promises that the queries read only the database, their argument and their user. A write then runs only the followed
+   * queries that may read its rows. Default false.
    */
   readonly pureQueries?: boolean | undefined;
   /** The option of `openSqlite`. It counts only until such a cluster has changed over. */

@@ -19,7 +19,7 @@ type News = Extract<Frame, { type: "answers" }>["answers"][number];
  */
 const UPDATE_MS = { all: 500, ofOne: 100 };
 
-/** A query whose tables were not written may also read a variable or the clock, so it is skipped only for this long. */
+/** Without `pureQueries`, a query may also read a variable or the clock, so it is skipped only for this long. */
 const MAX_SKIP_MS = 1_000;
 
 export interface AnswersParts {
@@ -143,7 +143,8 @@ export class Answers {
       }
       spentMs += Math.min(UPDATE_MS.ofOne, this.parts.clock.now() - startedAt);
     }
-    this.skipsUntil = hasSkippedWrite ? Math.min(this.skipsUntil, this.parts.clock.now() + MAX_SKIP_MS) : Infinity;
+    const mayBeStale = hasSkippedWrite && this.parts.tableVersions?.arePure !== true;
+    this.skipsUntil = mayBeStale ? Math.min(this.skipsUntil, this.parts.clock.now() + MAX_SKIP_MS) : Infinity;
     const news = [...new Map<number, News[1]>([...frames, ...this.failures])];
     this.failures.clear();
     return news;

@@ -43,7 +43,8 @@ const RETRY_MS = 250;
 
 /**
  * The queries of a member's own code. They run with each change, as the subscribers of `state` do. A database may skip those
- * whose tables it has not written. They run later in the background, because they may also read a variable or the clock.
+ * whose tables it has not written. Without `pureQueries`, they run later in the background, because they may also read a
+ * variable or the clock.
  */
 export class MemberQueries {
   readonly followed: FollowedQueries;
@@ -136,7 +137,7 @@ export class MemberQueries {
   private refreshAffected(): void {
     if (this.index === null) return this.refresh(0);
     const affected = this.index.takeAffected();
-    if (affected.length < this.index.size) this.sweep.request();
+    if (affected.length < this.index.size && this.parts.tableVersions?.arePure !== true) this.sweep.request();
     this.rerun(affected);
   }
 

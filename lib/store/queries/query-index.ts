@@ -1,13 +1,13 @@
 import type { FollowedQuery } from "./followed.js";
-import type { ReadSet, Tables, TableVersions } from "./table-versions.js";
+import type { ReadSet, Scope, Scopes, TableVersions } from "./table-versions.js";
 
-const UNKNOWN: ReadSet = { tables: null, version: 0 };
+const UNKNOWN: ReadSet = { scopes: null, version: 0 };
 
-/** The followed queries of a member by the tables that they have last read, so that a write visits no other query. */
+/** The followed queries of a member by what they have last read, so that a write visits no other query. */
 export class QueryIndex {
   private readonly readSets = new Map<FollowedQuery, ReadSet>();
   /** Null has the queries that every write affects. */
-  private readonly byTable = new Map<string | null, Set<FollowedQuery>>();
+  private readonly byScope = new Map<Scope | null, Set<FollowedQuery>>();
   private takenVersion = 0;
 
   constructor(private readonly versions: TableVersions) {}
@@ -16,7 +16,7 @@ export class QueryIndex {
     return this.readSets.size;
   }
 
-  /** Runs a query, and files it under the tables that it reads. If it throws, the next write affects it. */
+  /** Runs a query, and files it under what it reads. If it throws, the next write affects it. */
   track<T>(query: FollowedQuery, run: () => T): T {
     if (this.size === 0) {
       this.versions.watchers.add(this);
@@ -44,9 +44,10 @@ export class QueryIndex {
     const affected = new Set<FollowedQuery>();
     // Clients don't count here, so that their number changes nothing for the member's own code.
     const runsAll = !this.versions.maySkipAmong([this]);
-    for (const [table, queries] of this.byTable)
-      if (runsAll || table === null || this.versions.isWrittenSince(table, this.takenVersion))
-        for (const query of queries) affected.add(query);
+    const written = runsAll ? null : this.versions.writtenSince(this.takenVersion);
+    for (const scope of written === null ? this.byScope.keys() : [null, ...written])
+      if (runsAll || scope === null || this.versions.isWrittenSince(scope, this.takenVersion))
+        for (const query of this.byScope.get(scope) ?? []) affected.add(query);
     this.takenVersion = this.versions.version;
     return [...affected].sort((a, b) => a.id - b.id);
   }
@@ -61,22 +62,22 @@ export class QueryIndex {
   }
 
   private set(query: FollowedQuery, readSet: ReadSet): void {
-    if (this.readSets.get(query)?.tables !== readSet.tables) {
+    if (this.readSets.get(query)?.scopes !== readSet.scopes) {
       this.unlink(query);
-      for (const table of keysOf(readSet.tables))
-        this.byTable.set(table, (this.byTable.get(table) ?? new Set<FollowedQuery>()).add(query));
+      for (const scope of keysOf(readSet.scopes))
+        this.byScope.set(scope, (this.byScope.get(scope) ?? new Set<FollowedQuery>()).add(query));
     }
     this.readSets.set(query, readSet);
   }
 
   private unlink(query: FollowedQuery): void {
-    for (const table of keysOf(this.readSets.get(query)?.tables ?? null)) {
-      const queries = this.byTable.get(table);
-      if (queries?.delete(query) === true && queries.size === 0) this.byTable.delete(table);
+    for (const scope of keysOf(this.readSets.get(query)?.scopes ?? null)) {
+      const queries = this.byScope.get(scope);
+      if (queries?.delete(query) === true && queries.size === 0) this.byScope.delete(scope);
     }
   }
 }
 
-function keysOf(tables: Tables): readonly (string | null)[] {
-  return tables ?? [null];
+function keysOf(scopes: Scopes): readonly (Scope | null)[] {
+  return scopes ?? [null];
 }

@@ -6,6 +6,7 @@ import { msgpackCodec } from "../../base/codec/index.js";
 import { isName } from "../coordination/fields.js";
 import { isRecord } from "../../core/membership.js";
 import { synchronous } from "../reducer/checked-state.js";
+import type { CostWatch } from "./cost-watch.js";
 import type { Queries } from "./interface.js";
 import { type Question, unknownQuery } from "./question.js";
 
@@ -23,6 +24,7 @@ export class QueryRunner {
     private readonly clock: Pick<Clock, "now">,
     private readonly warn: Warn,
     private readonly answerOnce = (query: () => unknown): unknown => query(),
+    private readonly costs: CostWatch | null = null,
   ) {}
 
   get names(): string[] {
@@ -48,7 +50,9 @@ export class QueryRunner {
       this.queries[name]?.(this.contextOf(user) as never, this.argumentOf(question) as never);
     // All who follow an equal question share its answer.
     const answer = question.id === undefined ? this.answerOnce(query) : withoutContext(query);
-    const ms = Math.round(this.clock.now() - startedAt);
+    const elapsedMs = this.clock.now() - startedAt;
+    if (question.id !== undefined) this.costs?.noteRun(startedAt, elapsedMs);
+    const ms = Math.round(elapsedMs);
     if (ms >= SLOW_MS && !this.slow.has(name)) {
       this.slow.add(name);
       this.warn("RXRAFT_SLOW_QUERY", `the query ${name} has blocked its member for ${ms} ms; let it read fewer rows`);

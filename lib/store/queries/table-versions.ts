@@ -1,9 +1,18 @@
 /** The names of tables. Null stands for all, where they are not known. */
 export type Tables = readonly string[] | null;
 
+/** Stands for the rows of a table that have certain values. It is a hash of `ROW_KEY_BITS` bits. */
+export type RowKey = number;
+export const ROW_KEY_BITS = 18;
+
+/** What is read or written: a table, or with `pureQueries` some of its rows. */
+export type Scope = string | RowKey;
+/** Null stands for the whole database. */
+export type Scopes = readonly Scope[] | null;
+
 /** What one run of a query has read. */
 export interface ReadSet {
-  readonly tables: Tables;
+  readonly scopes: Scopes;
   /** `TableVersions.version` during the run. */
   readonly version: number;
 }
@@ -23,12 +32,15 @@ export class TableVersions {
   /** Whoever keeps read sets. While there is nobody, the database need not find out which tables it writes. */
   readonly watchers = new Set<Watcher>();
   private readonly writtenAt = new Map<string, number>();
+  /** By row key. Takes 2 MiB, however many rows are written. */
+  private rowsWrittenAt: Float64Array | null = null;
   private allWrittenAt = 0;
-  /** Of the query that is running: the tables of each statement. */
-  private reads: Set<Tables> | null = null;
+  private lastWritten: Scopes = null;
+  /** Of the query that is running: the scopes of each statement. */
+  private reads: Set<Scopes> | null = null;
 
   /** @param arePure the option `pureQueries`. */
-  constructor(private readonly arePure = false) {}
+  constructor(readonly arePure = false) {}
 
   get isTracking(): boolean {
     return this.reads !== null;
@@ -48,40 +60,51 @@ export class TableVersions {
   /** Runs a query. One that reads no table has its answer from elsewhere, so any write may change it. */
   track<T>(query: () => T): { readonly result: T; readonly readSet: ReadSet } {
     const { reads: outer, version } = this;
-    const reads = (this.reads = new Set<Tables>());
+    const reads = (this.reads = new Set<Scopes>());
     try {
       const result = query();
-      const tables = unionOf(reads);
-      return { result, readSet: { tables: tables?.length === 0 ? null : tables, version } };
+      const scopes = unionOf(reads);
+      return { result, readSet: { scopes: scopes?.length === 0 ? null : scopes, version } };
     } finally {
       this.reads = outer;
     }
   }
 
-  noteRead(tables: Tables): void {
-    this.reads?.add(tables);
+  noteRead(scopes: Scopes): void {
+    this.reads?.add(scopes);
   }
 
-  noteWritten(tables: Tables): void {
+  noteWritten(scopes: Scopes): void {
     this.version += 1;
-    if (tables === null) {
+    this.lastWritten = scopes;
+    if (scopes === null) {
       this.allWrittenAt = this.version;
       if (this.writtenAt.size > 0) this.writtenAt.clear();
-    } else for (const table of tables) this.writtenAt.set(table, this.version);
+      return;
+    }
+    for (const scope of scopes)
+      if (typeof scope === "string") this.writtenAt.set(scope, this.version);
+      else (this.rowsWrittenAt ??= new Float64Array(1 << ROW_KEY_BITS))[scope] = this.version;
   }
 
-  /** True if none of the tables has been written since. */
-  isCurrent({ tables, version }: ReadSet): boolean {
-    return tables?.every((table) => !this.isWrittenSince(table, version)) === true;
+  /** True if nothing that was read has been written since. */
+  isCurrent({ scopes, version }: ReadSet): boolean {
+    return scopes?.every((scope) => !this.isWrittenSince(scope, version)) === true;
   }
 
-  isWrittenSince(table: string, version: number): boolean {
-    return (this.writtenAt.get(table) ?? this.allWrittenAt) > version;
+  isWrittenSince(scope: Scope, version: number): boolean {
+    const writtenAt = typeof scope === "string" ? this.writtenAt.get(scope) : this.rowsWrittenAt?.[scope];
+    return Math.max(writtenAt ?? 0, this.allWrittenAt) > version;
+  }
+
+  /** Null if anything may have been written. Only the last batch is remembered. */
+  writtenSince(version: number): Scopes {
+    return version === this.version - 1 ? this.lastWritten : null;
   }
 }
 
-export function unionOf(lists: ReadonlySet<Tables>): Tables {
+export function unionOf(lists: ReadonlySet<Scopes>): Scopes {
   if (lists.has(null)) return null;
-  const all = [...lists] as (readonly string[])[];
-  return all.length === 1 ? (all[0] as Tables) : [...new Set(all.flat())];
+  const all = [...lists] as (readonly Scope[])[];
+  return all.length === 1 ? (all[0] as Scopes) : [...new Set(all.flat())];
 }

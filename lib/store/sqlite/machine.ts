@@ -417,6 +417,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
         clock,
         access: this.access,
         slow: this.slow,
+        tracker: this.tracker,
         onSchemaChecked: (stopsWrites) => this.schemaStopsWrites.next(stopsWrites),
         journal: this.journaling,
         timers: this.timers,

@@ -19,6 +19,7 @@ export interface WorkloadMemberTask {
   readonly pipe?: { readonly isStuck: boolean; readonly maxBacklogBytes?: number } | undefined;
   /** Sends each order as a batch of `d1Of`. */
   readonly usesBatches?: boolean | undefined;
+  readonly pureQueries?: boolean | undefined;
   readonly node: NodeOptions;
   readonly port: number;
   readonly token: string;
@@ -26,11 +27,13 @@ export interface WorkloadMemberTask {
 
 export type WorkloadMemberOrders = typeof ORDERS;
 
-const { build, work, pipe, usesBatches, node, port, token } = JSON.parse(process.argv[2] ?? "") as WorkloadMemberTask;
+const { build, work, pipe, usesBatches, pureQueries, node, port, token } = JSON.parse(
+  process.argv[2] ?? "",
+) as WorkloadMemberTask;
 
 async function openOrders() {
   const { openDatabase } = (await import(`${build}sqlite/index.js`)) as typeof Sqlite;
-  return await openDatabase({ node, ...SHOP });
+  return await openDatabase({ node, ...SHOP, ...(pureQueries === true && { pureQueries }) });
 }
 
 const library = (await import(`${build}index.js`)) as typeof Library;

@@ -9,12 +9,16 @@ export type Work = "orders" | "limiter";
 /** `stale` is a read with `consistency: "stale"`. */
 export type Operation = "write" | "read" | "stale";
 type Call = () => Promise<unknown>;
-/** Only the orders have `take`, which lowers the stock of any item, and `hot`, which always lowers that of the same. */
-export type Calls = Record<Operation, Call> & Partial<Record<"take" | "hot", Call>>;
+/**
+ * Only the orders have `take`, which lowers the stock of any item; `hot`, which always lowers that of the same; and
+ * `followed`, which orders for one of the first `FOLLOWED_CUSTOMERS`.
+ */
+export type Calls = Record<Operation, Call> & Partial<Record<"take" | "hot" | "followed", Call>>;
 export type Traffic = Record<"write" | "read", Samples>;
 
 export const NOTE = "n".repeat(200);
 export const HOT_ITEM = 0;
+export const FOLLOWED_CUSTOMERS = 1000;
 export const EXPIRY_MS = 600_000;
 /** The round trip between two zones, and the sync of a disk there. */
 export const PING_MS = 1;
@@ -103,6 +107,7 @@ export function callsOf(store: AnyStore, work: Work): Calls {
     ...(work === "orders" && {
       take: () => store.dispatch(["take", anyId()]),
       hot: () => store.dispatch(["take", HOT_ITEM]),
+      followed: () => store.dispatch(["order", anyId() % FOLLOWED_CUSTOMERS, anyId(), NOTE]),
     }),
   };
 }

@@ -11,7 +11,8 @@ import { ManualClock } from "../../support/manual-clock.js";
 
 /** Has one query, whose argument is the table that it reads. */
 function database() {
-  const [clock, tableVersions] = [new ManualClock(), new TableVersions(true)];
+  const [clock, tableVersions] = [new ManualClock(), new TableVersions()];
+  jest.spyOn(tableVersions, "maySkipAmong").mockReturnValue(true); // as among more than 100 queries
   const shown = new BehaviorSubject<{ readonly state: unknown; readonly index: number }>({ state: null, index: 1 });
   const runs: string[] = [];
   const rows = (_: unknown, table: string) => (runs.push(table), tableVersions.noteRead([table]));

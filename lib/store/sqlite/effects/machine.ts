@@ -18,7 +18,10 @@ import { TimerRows } from "./timer-rows.js";
 import { Trial } from "./trial.js";
 import { Writer } from "./writer.js";
 
-interface EffectsParts extends Pick<ApplyContext, "program" | "access" | "slow" | "journal" | "onDiverged"> {
+interface EffectsParts extends Pick<
+  ApplyContext,
+  "program" | "access" | "slow" | "tracker" | "journal" | "onDiverged"
+> {
   readonly clock: Pick<Clock, "schedule">;
   readonly timers: TimerTable;
   readonly onSchemaChecked: (stopsWrites: boolean) => void;
@@ -113,12 +116,13 @@ export class EffectsMachine implements InnerMachine {
 
   /** Makes all that belongs to one connection, such as its statements and what is known of its root pages. */
   private placeOf(connected: Connected): ApplyContext & Connected {
-    const { program, access, slow, journal, onDiverged, timers, warn } = this.parts;
+    const { program, access, slow, tracker, journal, onDiverged, timers, warn } = this.parts;
     const { db } = connected.file;
     return {
       program,
       access,
       slow,
+      tracker,
       journal,
       onDiverged,
       transaction: this.transaction,

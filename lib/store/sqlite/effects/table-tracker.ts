@@ -1,12 +1,15 @@
 import type { Committed } from "../../../base/ports.js";
-import { type Tables, type TableVersions, unionOf } from "../../queries/table-versions.js";
+import { type Scopes, type Tables, type TableVersions, unionOf } from "../../queries/table-versions.js";
 import type { Database } from "../driver.js";
 import { isKind } from "./entries.js";
+import { RowTracker } from "./row-tracker.js";
 import { StatementTables } from "./statement-tables.js";
 import type { Execute } from "./statements.js";
 
 /** Notes in `versions` which tables followed queries read, and which ones applied entries write. */
 export class TableTracker {
+  /** Made when a query is first followed with this schema, and only with `pureQueries`. */
+  rows: RowTracker | null = null;
   private db: Database | null = null;
   /** Made when a query is first followed with this schema and connection. */
   private statements: StatementTables | null = null;
@@ -16,12 +19,14 @@ export class TableTracker {
   /** @param db null before the changeover, when the log doesn't say what is written. */
   connect(db: Database | null): void {
     this.db = db;
+    if (db !== null) this.rows?.moveTo(db);
     this.statements = null;
   }
 
   /** Call it when the schema or the whole database changes, or is closed. */
   invalidateAll(): void {
     this.statements = null;
+    this.rows = null;
     this.versions.noteWritten(null);
   }
 
@@ -29,13 +34,13 @@ export class TableTracker {
   tracking(read: Execute): Execute {
     return (text, values, shape) => {
       if (!this.versions.isTracking) return read(text, values, shape);
-      let tables: Tables = null;
+      let scopes: Scopes = null;
       try {
         const executed = read(text, values, shape);
-        tables = this.tablesOf("read", text, values);
+        scopes = this.scopesRead(text, values);
         return executed;
       } finally {
-        this.versions.noteRead(tables);
+        this.versions.noteRead(scopes);
       }
     };
   }
@@ -43,14 +48,29 @@ export class TableTracker {
   /** Every statement counts: one that has failed or changed no row may still have written, as through a trigger. */
   noteApplied(batch: readonly Committed<unknown>[]): void {
     if (isKind("migration", batch.at(-1)?.command)) return this.invalidateAll();
-    if (this.db === null || this.versions.watchers.size === 0) return this.versions.noteWritten(null);
-    const written = new Set<Tables>();
+    if (this.db === null || this.versions.watchers.size === 0) {
+      this.rows?.forgetFilters();
+      return this.versions.noteWritten(null);
+    }
+    const written = new Set<Scopes>();
+    if (this.rows !== null) written.add(this.rows.takeWrittenKeys());
     for (const { command } of batch) {
       if (!isKind("effect", command)) continue;
-      for (const [text, values] of command.writes)
-        if (text >= 0) written.add(this.tablesOf("written", command.texts[text] as string, values));
+      for (const write of command.writes) {
+        const [text, values] = write;
+        if (text < 0) continue;
+        const tables = this.tablesOf("written", command.texts[text] as string, values);
+        written.add(tables);
+        if (this.rows !== null && tables !== null) written.add(this.rows.unknownRowsIn(write, tables));
+      }
     }
     this.versions.noteWritten(unionOf(written));
+  }
+
+  private scopesRead(text: string, values: readonly unknown[]): Scopes {
+    const tables = this.tablesOf("read", text, values);
+    if (tables === null || this.db === null || !this.versions.arePure) return tables;
+    return (this.rows ??= new RowTracker(this.db)).scopesRead(text, values, tables);
   }
 
   private tablesOf(use: "read" | "written", text: string, values: readonly unknown[]): Tables {

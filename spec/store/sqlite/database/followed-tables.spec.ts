@@ -2,6 +2,7 @@ import { firstValueFrom } from "rxjs";
 import { AccessError } from "../../../../lib/index.js";
 import { d1Of, type Sql } from "../../../../lib/open/sqlite/index.js";
 import { BackgroundSweep } from "../../../../lib/store/queries/background-sweep.js";
+import { TableVersions } from "../../../../lib/store/queries/table-versions.js";
 import { StatementTables } from "../../../../lib/store/sqlite/effects/statement-tables.js";
 import { openTestDatabases } from "../../../../lib/testing/index.js";
 import { describeWithSqlite } from "../support.js";
@@ -40,13 +41,13 @@ function attempt(context: { sql: Sql }, text: string): unknown {
 }
 
 /** Follows the query on a member, and by a client. */
-async function following(query: Query, schema = SCHEMA, ids = ["a"]) {
+async function following(query: Query, schema = SCHEMA, ids = ["a"], pureQueries = true) {
   const test = await openTestDatabases({
     ids,
     migrations: [schema],
     orm: (connection: Connection) => connection,
     queries: { query },
-    pureQueries: true,
+    pureQueries,
     transactions: {
       execute,
       attempt,
@@ -189,10 +190,15 @@ describeWithSqlite("a followed query, without the runs in the background,", () =
 });
 
 describeWithSqlite("a followed query that also reads a variable", () => {
+  function followingAmongMany(query: Query) {
+    jest.spyOn(TableVersions.prototype, "maySkipAmong").mockReturnValue(true);
+    return following(query, SCHEMA, ["a"], false);
+  }
+
   it("shows its new value after a write to another table, and then rests", async () => {
     let variable = 0;
     const query = jest.fn<unknown, Parameters<Query>>(({ sql }) => sql`SELECT * FROM log`.length + variable);
-    await using followed = await following(query);
+    await using followed = await followingAmongMany(query);
     variable = 1;
     await followed.write(OTHER);
     await followed.test.advance(1_500);
@@ -204,7 +210,7 @@ describeWithSqlite("a followed query that also reads a variable", () => {
 
   it("ends with the error that it throws in the background", async () => {
     let isAllowed = true;
-    await using followed = await following(({ sql }) => {
+    await using followed = await followingAmongMany(({ sql }) => {
       if (!isAllowed) throw new AccessError("forbidden", "no longer");
       return sql`SELECT * FROM log`;
     });
@@ -216,7 +222,7 @@ describeWithSqlite("a followed query that also reads a variable", () => {
 
   it("does not go back behind the answer that a client's read has brought", async () => {
     let variable = 0;
-    await using followed = await following(({ sql }) => sql`SELECT * FROM log`.length + variable);
+    await using followed = await followingAmongMany(({ sql }) => sql`SELECT * FROM log`.length + variable);
     const answers: unknown[] = [];
     followed.client.follow("query").subscribe((answer) => answers.push(answer));
     variable = 1;
