@@ -1,6 +1,7 @@
 /** Replaces the functions of SQLite that differ between members. They then hold in defaults, triggers and views too. */
 import type { Statement } from "better-sqlite3";
 import { DATE_FUNCTIONS, isTimeArgument } from "./date-calls.js";
+import { fastPathOf } from "./dates/fast-path.js";
 import type { Database } from "./driver.js";
 
 const SEED = "use the transaction's `seed`";
@@ -114,13 +115,17 @@ export function replaceImpureFunctions(
   }
   db.function("strftime", clockOf("strftime", "strftime"));
   if (repeatable !== undefined) replaceRandom(db, repeatable);
-  for (const name of DATE_FUNCTIONS)
+  for (const name of DATE_FUNCTIONS) {
+    const fastPath = fastPathOf(name);
     db.function(name, { varargs: true, deterministic: true, safeIntegers: true }, (...given: unknown[]) => {
+      const result = fastPath(given);
+      if (result !== undefined) return result;
       const isRead = (repeatable?.reading() ?? null) !== null;
       const args = isRead || repeatable?.allowsNow(name) === true ? withPresent(name, given, present) : given;
       checkDateArguments(name, args, isRead);
       return original(name, args);
     });
+  }
 }
 
 /** True if the function throws in the writing statements of `openDatabase`. */
@@ -138,7 +143,8 @@ function replaceRandom(db: Database, repeatable: Repeatable): void {
 }
 
 /** Puts the entry's time in the place of 'now'. As a time, 'subsec' means 'now' with that modifier. */
-function withPresent(name: string, args: readonly unknown[], present: (name: string) => string): unknown[] {
+function withPresent(name: string, args: readonly unknown[], present: (name: string) => string): readonly unknown[] {
+  if (!args.some((value) => typeof value === "string" && CLOCK.test(value))) return args;
   return args.flatMap((value, at) => {
     if (typeof value !== "string" || !isTimeArgument(name, at) || !CLOCK.test(value)) return [value];
     return /^now/i.test(value) || name === "timediff" ? [present(name)] : [present(name), "subsec"];
@@ -160,11 +166,13 @@ function checkDateArguments(name: string, args: readonly unknown[], allowsZone: 
 
 /** An integer stays a `bigint` on its way, because a number would become a REAL. */
 function callerOf(calendar: Database): (name: string, args: readonly unknown[]) => unknown {
-  const statements = new Map<string, Statement>();
+  const statements: Record<string, Statement[]> = {};
   return (name, args) => {
-    const text = `SELECT ${name}(${args.map(() => "?").join()})`;
-    let statement = statements.get(text);
-    if (statement === undefined) statements.set(text, (statement = calendar.prepare(text).safeIntegers().pluck()));
-    return statement.get(args);
+    const byArity = (statements[name] ??= []);
+    const statement = (byArity[args.length] ??= calendar
+      .prepare(`SELECT ${name}(${args.map(() => "?").join()})`)
+      .safeIntegers()
+      .pluck());
+    return statement.get(...args);
   };
 }
