@@ -8,6 +8,8 @@ import { type Stage, urlOf } from "../stage.js";
 
 export const LAST_RELEASE = "rxraft 0.4.0";
 const BUDGET = 1.03;
+/** For one order under load, on all members together. */
+const ORDER_BUDGET = { statements: 15, "file calls": 15 };
 const SHOWN_CHANGES = 6;
 
 /** V8 must decide nothing by time or by chance. Its optimizer would also drop some calls from the coverage. */
@@ -52,6 +54,7 @@ export async function counted(stage: Stage): Promise<void> {
       own.name,
       ...MEASURES.map((each) => numbers([own.counts[each] / callsIn(row)])),
     );
+    if (row.operation === "order" && row.callers > 1) reportOrder(report, row, own);
     for (const other of others) {
       reportRatios(report, row, own, other);
       reportChanges(report, row, own, other);
@@ -72,6 +75,13 @@ async function count(stage: Stage, row: CountedRow, { name, build }: Build): Pro
 
 function callsIn({ callers }: CountedRow): number {
   return Math.max(200, 8 * callers);
+}
+
+function reportOrder(report: Report, row: CountedRow, { counts }: Result): void {
+  for (const measure of ["statements", "file calls"] as const)
+    report.budget(`${measure} for each call: ${wordsOf(row)}`, [counts[measure] / callsIn(row)], {
+      atMost: [ORDER_BUDGET[measure]],
+    });
 }
 
 function reportRatios(report: Report, row: CountedRow, { counts }: Result, other: Result): void {

@@ -15,7 +15,7 @@ const WARNING_FACTOR = 1.25;
 /** A small database is warned this long before its growth is refused: `bytes`, but at most a share of the disk. */
 const HEADROOM = { bytes: 256 * MIB, ofDisk: 1 / 10 };
 /** SQLite writes far less than the reserve in this time, so a measurement of the disk stays good. */
-const FRESH_MS = 2;
+export const FRESH_MS = 2;
 const UNKNOWN = { freeBytes: Infinity, totalBytes: Infinity };
 
 /**

@@ -3,12 +3,14 @@ import { StorageFullError } from "../../../base/errors.js";
 import { quorumReached } from "../../../core/configuration.js";
 import { describeBytes } from "../../../events/words.js";
 import type { DatabaseFile, Size } from "../file.js";
-import { type Balance, type DiskAccount, MIB } from "./account.js";
+import { type Balance, type DiskAccount, FRESH_MS, MIB } from "./account.js";
 
 /** SQLite keeps this much of a trial's changed pages in memory. A commit writes them too. */
 const CACHE_BYTES = 16 * MIB;
 /** What any write may need. */
 const MIN_WORK_BYTES = MIB / 4;
+/** Far more than SQLite can write in `FRESH_MS`. */
+const FAR_BYTES = 256 * MIB;
 
 export type Room = Pick<Balance, "capacityBytes" | "workBytes">;
 
@@ -46,8 +48,9 @@ export class Admission {
   /** True once the trial has taken so much that a further transaction might be refused only because of the earlier ones. */
   isSpent = false;
   private readonly atStart: Size & { readonly freeBytes: number };
-  /** Before the running transaction. */
+  /** Before the running transaction. Far from the limits, it may lack the last few transactions. */
   private size: Size;
+  private measuredAt = performance.now();
 
   /** @param onRefused gets the room that was needed, and for what. */
   constructor(
@@ -72,6 +75,11 @@ export class Admission {
     return spareBytes < Infinity && spareBytes > reserveBytes + 2 * databaseBytes;
   }
 
+  /** True if only a huge transaction could be refused, so that the size need not be exact. */
+  get isFarFromLimits(): boolean {
+    return Math.min(this.room.capacityBytes - this.size.bytes, this.room.workBytes) > FAR_BYTES;
+  }
+
   /** Call it after the savepoint of a transaction, at which a full-text index stores what earlier ones have added. */
   begin(): void {
     if (this.size.usedBytes + CACHE_BYTES > this.room.capacityBytes) this.size = this.file.size;
@@ -82,6 +90,8 @@ export class Admission {
    * @throws {StorageFullError} if that must be rolled back.
    */
   admit(transaction?: { readonly onlyDeletes: boolean }): void {
+    // SQLite compiles `PRAGMA page_count` anew for each measurement.
+    if (this.isFarFromLimits && performance.now() - this.measuredAt <= FRESH_MS) return;
     const { room, journalBytes } = this;
     const { size } = this.file;
     // A table that is rebuilt leaves as many rows, but a larger file. A delete may add a few pages to an index.
@@ -102,6 +112,7 @@ export class Admission {
       );
     }
     this.size = size;
+    this.measuredAt = performance.now();
     this.isSpent = workBytes > room.workBytes / 8;
   }
 

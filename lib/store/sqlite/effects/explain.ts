@@ -18,6 +18,12 @@ export interface TableUse {
   /** The virtual tables that it reads. The program has only their addresses; see `Explainer.readsVirtual`. */
   readonly virtual: readonly (string | null)[];
   readonly writesVirtual: boolean;
+  /** The actions of foreign keys count as triggers. */
+  readonly runsTriggers: boolean;
+  /** True if it looks for violations of a foreign key that its write resolves, as an insert into a parent table does. */
+  readonly maySatisfyForeignKey: boolean;
+  /** False if it uses no expression as a rowid, as `SET id = …` does. */
+  readonly mayAssignRowid: boolean;
 }
 
 /** One instruction of a program. */
@@ -56,7 +62,7 @@ export class Explainer {
   }
 
   useOf(text: string, values: readonly unknown[] = []): TableUse {
-    const steps = this.stepsOnTables(text, values);
+    const { steps, allOpcodes } = this.programOf(text, values);
     const stepsOf = (...opcodes: string[]): Step[] => steps.filter(({ opcode }) => opcodes.includes(opcode));
     const tablesOf = (some: readonly Step[], page: "p1" | "p2"): Table[] =>
       some.flatMap((step) => (isOfNewTable(step) ? [] : (this.byPage.get(step[page]) ?? [])));
@@ -69,6 +75,9 @@ export class Explainer {
       readsUnlisted: read.length < reads.length,
       virtual: [...new Set(stepsOf("VOpen").map(({ p4 }) => p4))],
       writesVirtual: stepsOf("VUpdate").length > 0,
+      runsTriggers: allOpcodes.has("Program"),
+      maySatisfyForeignKey: allOpcodes.has("FkIfZero"),
+      mayAssignRowid: allOpcodes.has("MustBeInt"),
     };
   }
 
@@ -77,15 +86,17 @@ export class Explainer {
     return virtual.length > 0 && this.useOf(`SELECT 1 FROM ${name}`).virtual.some((each) => virtual.includes(each));
   }
 
-  /** Keeps each once, because the program of a long statement has millions of steps. */
-  private stepsOnTables(text: string, values: readonly unknown[]): Step[] {
+  /** Keeps only the steps on tables, and each once, because the program of a long statement has millions of steps. */
+  private programOf(text: string, values: readonly unknown[]): { steps: Step[]; allOpcodes: Set<string> } {
+    const allOpcodes = new Set<string>();
     const steps = new Map<string, Step>();
     for (const step of this.db.prepare<unknown[], Step>(`EXPLAIN ${text}`).iterate(...values)) {
       const { opcode, p1, p2, p3, p4, p5 } = step;
+      allOpcodes.add(opcode);
       // Except in `Clear`, `p1` only numbers a cursor.
       if (ON_TABLES.has(opcode)) steps.set([opcode, opcode === "Clear" ? p1 : p2, p3, p4, p5].join(), step);
     }
-    return [...steps.values()];
+    return { steps: [...steps.values()], allOpcodes };
   }
 }
 

@@ -40,6 +40,8 @@ interface EffectsParts extends Pick<
 export class EffectsMachine implements InnerMachine {
   readonly transaction: OpenTransaction;
   private readonly place: ApplyContext & Connected;
+  /** See `Trial`. */
+  private readonly needingSavepoint = new Set<string>();
   /** The last entry that this machine has applied. */
   private appliedIndex: LogIndex = 0;
 
@@ -64,7 +66,9 @@ export class EffectsMachine implements InnerMachine {
     const { upkeep } = this.place.disk;
     const room = reading(() => upkeep.makeRoom());
     const admission = reading(() => upkeep.beginTrial(room));
-    const trial = reading(() => new Trial(this.place, now, maxEntryBytes, admission, agreedFormat()));
+    const trial = reading(
+      () => new Trial(this.place, now, maxEntryBytes, admission, agreedFormat(), this.needingSavepoint),
+    );
     try {
       return withLongStacks(() => work(trial));
     } finally {

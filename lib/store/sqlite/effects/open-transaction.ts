@@ -47,6 +47,11 @@ export class OpenTransaction {
     this.sql = ownSql(db);
   }
 
+  /** True if a trial is a savepoint in the open transaction, rather than a transaction of its own. */
+  get hasBatches(): boolean {
+    return this.batches.length > 0;
+  }
+
   /** Goes on with a new connection. Closing the old one has rolled the batches back. */
   moveTo(db: Database): void {
     this.db = db;

@@ -20,6 +20,7 @@ export class Recording {
   readonly writes: Write[] = [];
   /** An error that ends the transaction, even if its code catches it. */
   fatal: Error | null = null;
+  hasSavepoints = false;
   private readonly positions = new Map<string, number>();
   /** The entry will have at least this size. */
   private bytes = 0;
@@ -40,6 +41,11 @@ export class Recording {
   /** Of the latest row that the transaction has inserted; 0 before the first. */
   get lastRowid(): number | bigint {
     return narrowed(BigInt(this.counters.last_insert_rowid));
+  }
+
+  /** Also true after a write that has failed, which may have left some rows. */
+  get mayHaveWritten(): boolean {
+    return this.positions.size > 0 || this.writes.length > 0;
   }
 
   /** True if it has statements that write, and each is a `DELETE`. */
@@ -104,6 +110,7 @@ export class Recording {
       );
     if (!this.positions.has(text)) this.positions.set(text, this.positions.size);
     const position = this.positions.get(text) as number;
+    this.hasSavepoints ||= prepared.kind === "savepoint";
     if (prepared.kind === "savepoint") return this.write(position, prepared.statement, values);
     const check = (prepared.check ??= writer.guard.admit(text, values));
     // Comparing with the rowid before would not do, because a new row may get the same one.

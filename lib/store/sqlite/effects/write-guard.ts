@@ -34,7 +34,7 @@ export class WriteGuard {
       );
     // A virtual table keeps its rows in shadow tables, which the program doesn't name.
     const shadows = use.writesVirtual ? explainer.tables.filter(({ type }) => type === "shadow") : [];
-    return this.rowidCheckOf([...use.written, ...shadows]);
+    return this.rowidCheckOf(addsNoRowids(text, use) ? [] : [...use.written, ...shadows]);
   }
 
   /** `ANALYZE` and the like read every table, and change none. */
@@ -66,4 +66,9 @@ export class WriteGuard {
     const modules = this.db.prepare<[], string>("SELECT upper(name) FROM pragma_module_list").pluck().all();
     return modules.filter((name) => ABOUT_FILE.test(name) && this.explainer.readsVirtual(use, name));
   }
+}
+
+function addsNoRowids(text: string, { mayAssignRowid, runsTriggers, writesVirtual }: TableUse): boolean {
+  const [first] = wordsOf(text);
+  return (first === "UPDATE" || first === "DELETE") && !mayAssignRowid && !runsTriggers && !writesVirtual;
 }

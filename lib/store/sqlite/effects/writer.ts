@@ -11,6 +11,7 @@ import { ownSql } from "../sql.js";
 import { checkBeginning, hasWord, wordsOf } from "../syntax.js";
 import type { Circumstances } from "./entries.js";
 import { type HasKey, OldKeys } from "./old-keys.js";
+import { PlainInserts } from "./plain-inserts.js";
 import { RandomIntegers } from "./reading.js";
 import { createsInternalTable, statementsToRun } from "./script.js";
 import { execute, type Executed, explains, type Shape, StatementCache } from "./statements.js";
@@ -39,6 +40,7 @@ interface OfSchema {
   readonly statements: StatementCache<Prepared>;
   readonly guard: WriteGuard;
   readonly oldKeys: OldKeys;
+  readonly plainInserts: PlainInserts;
   /** By the rules before `SCHEMA_RULES_FORMAT`, and by those since. The first set includes the second. */
   readonly withoutNow: Readonly<Record<"before" | "since", Set<string>>>;
 }
@@ -73,6 +75,10 @@ export class Writer {
 
   get guard(): WriteGuard {
     return this.ofSchema.guard;
+  }
+
+  get plainInserts(): PlainInserts {
+    return this.ofSchema.plainInserts;
   }
 
   /** True if `SCHEMA_RULES_FORMAT` allows a transaction more than the formats before it. */
@@ -175,9 +181,11 @@ export class Writer {
       before: new Set(functionsWithoutNow(definitions)),
       since: new Set(functionsWithoutNow(definitions, SCHEMA_RULES_FORMAT)),
     };
+    const guard = new WriteGuard(this.db);
     return {
       statements: new StatementCache((text) => prepared(this.db, text)),
-      guard: new WriteGuard(this.db),
+      guard,
+      plainInserts: new PlainInserts(guard.explainer),
       oldKeys: new OldKeys(this.db),
       withoutNow,
     };
