@@ -1,12 +1,12 @@
 import fs from "node:fs";
 import type Database from "better-sqlite3";
+import { CommandTooLargeError } from "../../../../lib/index.js";
 import type { TransactionContext } from "../../../../lib/open/sqlite/index.js";
 import { loadDriver } from "../../../../lib/store/sqlite/driver.js";
 import type { EffectEntry } from "../../../../lib/store/sqlite/effects/entries.js";
 import { SqliteMachine } from "../../../../lib/store/sqlite/machine.js";
 import { VirtualClock } from "../../../../lib/testing/index.js";
 import { describeWithSqlite, scratchDirectories } from "../support.js";
-import { describeWithSqlite } from "../support.js";
 import { add, execute, NOTES, texts } from "./support.js";
 
 const LARGEST = "9223372036854775807";
@@ -24,8 +24,8 @@ const transactions = {
     if (after === "timer") context.at("refused", 1_000, ["add", "later"]);
     throw new Error("refused");
   },
-  ignoreError(context: TransactionContext, text: string) {
-    expect(() => execute(context, text)).toThrow("UNIQUE");
+  ignoreSize(context: TransactionContext) {
+    expect(() => add(context, " ".repeat(2 << 20))).toThrow(CommandTooLargeError);
   },
 };
 
@@ -112,11 +112,9 @@ describeWithSqlite("a busy member", () => {
     expect(apply(round(["refuse"], ["add", "next"]))).toMatchObject([{ ok: false }, { ok: true }]);
   });
 
-  it("refuses a call that has caught the error of OR ROLLBACK", async () => {
+  it("fails a call whose write is too large, even if it catches that error", async () => {
     await open();
-    expect(round(["ignoreError", "INSERT OR ROLLBACK INTO notes (id) VALUES (1)"])).toMatchObject([
-      { outcome: { ok: false }, writes: [] },
-    ]);
+    expect(() => round(["ignoreSize"])).toThrow(CommandTooLargeError);
   });
 
   it.each([
