@@ -24,6 +24,8 @@ interface Watcher {
 
 /** Up to this number, all followed queries run after each batch of writes. */
 const MAX_UNSKIPPED = 100;
+/** Each takes memory while its query is followed. Those of a client are also checked after every write. */
+const MAX_ROW_KEYS_OF_QUERY = 1_024;
 
 /** Tells whether a query would still read the same rows. The database notes what is read, and what is written. */
 export class TableVersions {
@@ -36,8 +38,8 @@ export class TableVersions {
   private rowsWrittenAt: Float64Array | null = null;
   private allWrittenAt = 0;
   private lastWritten: Scopes = null;
-  /** Of the query that is running: the scopes of each statement. */
-  private reads: Set<Scopes> | null = null;
+  /** Of the query that is running: the scopes of each statement, and the number of row keys among them. */
+  private reads: { readonly scopes: Set<Scopes>; rowKeys: number } | null = null;
 
   /** @param arePure the option `pureQueries`. */
   constructor(readonly arePure = false) {}
@@ -60,18 +62,25 @@ export class TableVersions {
   /** Runs a query. One that reads no table has its answer from elsewhere, so any write may change it. */
   track<T>(query: () => T): { readonly result: T; readonly readSet: ReadSet } {
     const { reads: outer, version } = this;
-    const reads = (this.reads = new Set<Scopes>());
+    const reads = (this.reads = { scopes: new Set<Scopes>(), rowKeys: 0 });
     try {
       const result = query();
-      const scopes = unionOf(reads);
+      const scopes = unionOf(reads.scopes);
       return { result, readSet: { scopes: scopes?.length === 0 ? null : scopes, version } };
     } finally {
       this.reads = outer;
     }
   }
 
+  /** False if the running query would depend on too many row keys with these. */
+  hasRoomFor(scopes: Scopes): boolean {
+    return (this.reads?.rowKeys ?? 0) + countRowKeys(scopes) <= MAX_ROW_KEYS_OF_QUERY;
+  }
+
   noteRead(scopes: Scopes): void {
-    this.reads?.add(scopes);
+    if (this.reads === null) return;
+    this.reads.scopes.add(scopes);
+    this.reads.rowKeys += countRowKeys(scopes);
   }
 
   noteWritten(scopes: Scopes): void {
@@ -101,6 +110,10 @@ export class TableVersions {
   writtenSince(version: number): Scopes {
     return version === this.version - 1 ? this.lastWritten : null;
   }
+}
+
+function countRowKeys(scopes: Scopes): number {
+  return scopes?.filter((scope) => typeof scope === "number").length ?? 0;
 }
 
 export function unionOf(lists: ReadonlySet<Scopes>): Scopes {

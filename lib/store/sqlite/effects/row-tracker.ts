@@ -19,7 +19,7 @@ interface Watched {
   readonly filters: Map<string, { readonly seed: number; readonly width: number }>;
   /** Those of all filters, one after the other. */
   readonly columns: string[];
-  /** Selects these columns of one row. */
+  /** Selects these columns of one row, unless a value is too long. */
   lookUp: Statement<[bigint], unknown[]> | null;
 }
 
@@ -31,6 +31,8 @@ interface Plans {
 
 /** Each costs a hash for every written row. */
 const MAX_FILTERS_OF_TABLE = 16;
+/** A short statement can write a value that would not fit into the heap, so a row with a longer one is not read. */
+const MAX_VALUE_BYTES = 4_096;
 
 /**
  * Narrows the tables of statements to rows, for `pureQueries`. A query that filters a table depends on the row keys of its
@@ -125,11 +127,7 @@ export class RowTracker {
   private noteRows(table: string, rowids: Rowids | null): boolean {
     if (rowids === null) return false;
     const watched = this.watched.get(table) as Watched;
-    watched.lookUp ??= this.db
-      .prepare<[bigint], unknown[]>(
-        `SELECT ${watched.columns.map(quoted).join()} FROM ${quoted(table)} WHERE _rowid_ = ?`,
-      )
-      .raw();
+    watched.lookUp ??= this.db.prepare<[bigint], unknown[]>(lookUpOf(table, watched.columns)).raw();
     for (const rowid of rowids) {
       const row = watched.lookUp.get(rowid);
       if (row === undefined) return false;
@@ -160,6 +158,12 @@ export class RowTracker {
       return null;
     }
   }
+}
+
+function lookUpOf(table: string, columns: readonly string[]): string {
+  const names = columns.map(quoted);
+  const areShort = [...new Set(names)].map((name) => `ifnull(octet_length(${name}), 0) <= ${MAX_VALUE_BYTES}`);
+  return `SELECT ${names.join()} FROM ${quoted(table)} WHERE _rowid_ = ? AND ${areShort.join(" AND ")}`;
 }
 
 /** No table has this name. */

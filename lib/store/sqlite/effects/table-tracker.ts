@@ -70,7 +70,8 @@ export class TableTracker {
   private scopesRead(text: string, values: readonly unknown[]): Scopes {
     const tables = this.tablesOf("read", text, values);
     if (tables === null || this.db === null || !this.versions.arePure) return tables;
-    return (this.rows ??= new RowTracker(this.db)).scopesRead(text, values, tables);
+    const scopes = (this.rows ??= new RowTracker(this.db)).scopesRead(text, values, tables);
+    return this.versions.hasRoomFor(scopes) ? scopes : tables;
   }
 
   private tablesOf(use: "read" | "written", text: string, values: readonly unknown[]): Tables {

@@ -51,6 +51,11 @@ export function nameOf(part: Part | undefined): string | null {
   return part.word.slice(1, -1).replaceAll(quote + quote, quote);
 }
 
+/** Undefined unless the whole expression is one constant. */
+export function constantOf(expression: Parts | undefined): Constant | undefined {
+  return expression?.length === 1 ? expression[0]?.constant : undefined;
+}
+
 export function valueOf(constant: Constant, values: readonly unknown[]): unknown {
   return "literal" in constant ? constant.literal : values[constant.parameter];
 }

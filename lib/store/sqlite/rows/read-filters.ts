@@ -8,6 +8,7 @@ import {
   clauseOf,
   conjunctsOf,
   type Constant,
+  constantOf,
   flattened,
   hasAny,
   nameOf,
@@ -135,7 +136,7 @@ function equalitiesOf(term: Parts): { readonly operand: Parts; readonly candidat
 
 /** The expression is NULL, or equals one of these. */
 function constantsOf(expression: Parts, scopes: Scopes): readonly Constant[] | undefined {
-  const constant = expression.length === 1 ? expression[0]?.constant : undefined;
+  const constant = constantOf(expression);
   if (constant !== undefined) return [constant];
   const column = columnOf(expression, scopes);
   return column?.source.filter.get(column.name);

@@ -6,7 +6,7 @@ import type { Database } from "../driver.js";
 import { quoted } from "../syntax.js";
 import type { CatalogTable } from "./catalog.js";
 import { valueOf } from "./clauses.js";
-import type { WriteTarget } from "./write-target.js";
+import type { Constants, WriteTarget } from "./write-target.js";
 
 export type Rowids = readonly bigint[];
 
@@ -23,6 +23,9 @@ export interface FoundRows {
 /** Call it just before the write. Returns null if the rows are unknown. */
 export type RowFinder = (values: readonly unknown[]) => FoundRows | null;
 
+/** Returns null for more than `MAX_ROWS`. */
+type Selector = (values: unknown[]) => Rowids | null;
+
 type Step = { readonly opcode: string } & Readonly<Record<"addr" | "p1" | "p2", number>>;
 
 const MAX_ROWS = 256;
@@ -35,16 +38,10 @@ export function rowFinderOf(db: Database, text: string, parameters: number, targ
   }
   if (target.kind === "insertMany") return appendedRowFinder(db, target.table);
   const select = selectorOf(db, target.table, target.where);
+  if (target.kind === "upsert") return upsertedRowFinder(select, target.rows);
   return (values) => {
-    const bound = target.constants.map((constant) => valueOf(constant, values));
-    const before = select(bound);
-    if (before === null) return null;
-    if (target.kind !== "upsert") return { before, after: () => (target.kind === "update" ? before : []) };
-    const after = (): Rowids | null => {
-      const rowids = select(bound);
-      return rowids?.length === target.count && before.every((rowid) => rowids.includes(rowid)) ? rowids : null;
-    };
-    return { before, after };
+    const before = select(target.constants.map((constant) => valueOf(constant, values)));
+    return before === null ? null : { before, after: () => (target.kind === "update" ? before : []) };
   };
 }
 
@@ -77,8 +74,22 @@ function appendedRowFinder(db: Database, table: CatalogTable): RowFinder {
   };
 }
 
-/** The selector returns null for more than `MAX_ROWS`. */
-function selectorOf(db: Database, { name }: CatalogTable, where: string): (values: unknown[]) => Rowids | null {
+/** Looks each row up alone. For an `OR` of them, SQLite scans the table if that was small at its last `ANALYZE`. */
+function upsertedRowFinder(select: Selector, rows: readonly Constants[]): RowFinder {
+  if (rows.length > MAX_ROWS) return () => null;
+  return (values) => {
+    const keys = rows.map((row) => row.map((constant) => valueOf(constant, values)));
+    const find = (): Rowids => keys.flatMap((key) => select(key) ?? []); // a conflict target is unique
+    const before = find();
+    const after = (): Rowids | null => {
+      const rowids = new Set(find());
+      return rowids.size === rows.length && before.every((rowid) => rowids.has(rowid)) ? [...rowids] : null;
+    };
+    return { before, after };
+  };
+}
+
+function selectorOf(db: Database, { name }: CatalogTable, where: string): Selector {
   const text = `SELECT _rowid_ FROM ${quoted(name)} WHERE ${where} LIMIT ${MAX_ROWS + 1}`;
   const statement = db.prepare<unknown[], bigint>(text).pluck().safeIntegers();
   return (values) => {

@@ -45,8 +45,9 @@ function normalized(value: unknown): string | number {
   if (ArrayBuffer.isView(value))
     return Buffer.from(value.buffer, value.byteOffset, value.byteLength).toString("latin1", 0, MAX_HASHED_LENGTH);
   if (typeof value !== "string") return "";
-  const text = value
-    .replace(/\0.*|[\p{Surrogate}\ufffd]/gsu, "")
+  const [beforeZero = ""] = value.split("\0", 1);
+  const text = beforeZero
+    .replace(/[\p{Surrogate}\ufffd]/gu, "")
     .trim()
     .toLowerCase();
   return DECIMAL.test(text) ? Number(text) : text;

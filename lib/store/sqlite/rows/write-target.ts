@@ -4,6 +4,7 @@ import type { Catalog, CatalogTable } from "./catalog.js";
 import {
   clauseOf,
   type Constant,
+  constantOf,
   flattened,
   hasAny,
   nameOf,
@@ -13,18 +14,15 @@ import {
   splitAt,
 } from "./clauses.js";
 
-/** A condition in SQL, with a constant for each of its parameters. */
-export interface Condition {
-  readonly where: string;
-  readonly constants: readonly Constant[];
-}
+/** One for each parameter of `where`. */
+export type Constants = readonly Constant[];
 
 type Rows =
   | { readonly kind: "insertOne" }
   | { readonly kind: "insertMany" }
-  | ({ readonly kind: "update" | "delete" } & Condition)
-  /** The condition finds the rows by their conflict target. The statement lists `count` rows. */
-  | ({ readonly kind: "upsert"; readonly count: number } & Condition);
+  | { readonly kind: "update" | "delete"; readonly where: string; readonly constants: Constants }
+  /** `where` finds one of the listed `rows` by its conflict target. */
+  | { readonly kind: "upsert"; readonly where: string; readonly rows: readonly Constants[] };
 
 export type WriteTarget = Rows & { readonly table: CatalogTable };
 
@@ -61,13 +59,11 @@ function insertedBy(parts: Parts, table: CatalogTable): Rows | null {
   // Of a column that is listed twice, SQLite may take either value.
   if (!keys.every((key) => key !== null) || new Set(columns).size < columns.length) return null;
   if (!columns.every((column) => column !== null && table.columns.includes(column))) return null;
-  const rows = list.flatMap(({ inner }) => (inner === undefined ? [] : [splitAt(inner, [","])]));
-  const constants = rows
-    .flatMap((row) => keys.map((key) => row[columns.indexOf(key)]))
-    .map((value) => (value?.length === 1 ? value[0]?.constant : undefined));
-  if (!constants.every((constant) => constant !== undefined)) return null;
-  const ofRow = keys.map((key) => `${quoted(key)} = ?`).join(" AND ");
-  return { kind: "upsert", count: rows.length, where: rows.map(() => ofRow).join(" OR "), constants };
+  const rows = list
+    .flatMap(({ inner }) => (inner === undefined ? [] : [splitAt(inner, [","])]))
+    .map((row) => keys.map((key) => constantOf(row[columns.indexOf(key)])));
+  if (!rows.every((row) => row.every((constant) => constant !== undefined))) return null;
+  return { kind: "upsert", where: keys.map((key) => `${quoted(key)} = ?`).join(" AND "), rows };
 }
 
 /** Null stands for anything but `column` or `table.column`. */

@@ -131,6 +131,22 @@ describeWithSqlite("with pureQueries, a write runs only the followed queries of 
     await expectRuns(read, insert, NAMES);
   });
 
+  it.each([
+    [1_024, ["ada"]],
+    [1_025, NAMES],
+  ])("unless their statements together filter by more than 1,024 values: %i", async (length, names) => {
+    const read: Read = (orm, name) => Array.from({ length }, (_, at) => own(orm, at === 0 ? name : `user ${at}`));
+    await expectRuns(read, insert, names);
+  });
+
+  it.each([
+    [4_096, []],
+    [4_097, NAMES],
+  ])("unless a filtered column has more than 4,096 bytes: %i", async (bytes, names) => {
+    const read: Read = (orm, name) => orm.select().from(users).where(eq(users.name, name)).all();
+    await expectRuns(read, (orm) => orm.insert(users).values({ name: "x".repeat(bytes) }), names);
+  });
+
   it("but all without the option", () => expectRuns(own, insert, NAMES, false));
 
   it("in the orders service, beside its pipe", async () => {

@@ -57,6 +57,10 @@ describeWithSqlite("the keys of a filter", () => {
     },
   );
 
+  it("ignore what follows a zero, however long it is", () => {
+    expect(keysOfFilter(1, [[`a\0${"€".repeat(10_000_000)}`]])).toEqual([keyOfRow(1, ["a"])]);
+  });
+
   it("differ for nearly all of 1,000 users", () => {
     for (const idOf of [Number, (at: number) => `user ${at}`])
       expect(new Set(Array.from({ length: 1_000 }, (_, at) => keyOfRow(1, [idOf(at)]))).size).toBeGreaterThan(990);
