@@ -9,8 +9,8 @@ type Orm = BetterSQLite3Database<typeof schema>;
 type Writing = TransactionContext<Orm>;
 type Reading = QueryContext<Orm>;
 
-const PAY_WITHIN_MS = Number(process.env.PAY_WITHIN_MS ?? 15 * 60_000);
-const KEEP_CANCELLED_MS = Number(process.env.KEEP_CANCELLED_MS ?? 30 * 24 * 3_600_000);
+const PAY_WITHIN_MS = Number(process.env["PAY_WITHIN_MS"] ?? 15 * 60_000);
+const KEEP_CANCELLED_MS = Number(process.env["KEEP_CANCELLED_MS"] ?? 30 * 24 * 3_600_000);
 const PURGE_STEP = 500;
 
 export const transactions = {

@@ -6,9 +6,15 @@ const BLOCK_BYTES = 512;
 /** The files of the log, and its reserve for a full disk. */
 const OF_THE_LOG = /\/(log-\d{10}|rxraft\.reserve)[^/]*$/;
 
+type DataDirectory = Process & { readonly directory: string };
+
+export function bytesBesideLog(data: DataDirectory): number {
+  return bytesOnDisk(data, OF_THE_LOG);
+}
+
 /** The space that a data directory takes, with the deleted files that its process still has open. Needs Linux. */
-export function bytesBesideLog({ directory, pid }: Process & { readonly directory: string }): number {
-  const counts = (path = ""): boolean => path.startsWith(`${directory}/`) && !OF_THE_LOG.test(path);
+export function bytesOnDisk({ directory, pid }: DataDirectory, except?: RegExp): number {
+  const counts = (path = ""): boolean => path.startsWith(`${directory}/`) && except?.test(path) !== true;
   const named = pathsIn(directory, true).filter(counts);
   const open = pathsIn(`/proc/${pid}/fd`, false).filter((link) => counts(unlessGone(() => readlinkSync(link))));
   const files = [...named, ...open].flatMap((path) => unlessGone(() => statSync(path)) ?? []);

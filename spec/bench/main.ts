@@ -19,11 +19,11 @@ import { idempotency, keyedHours } from "./parts/idempotency.js";
 import { hops } from "./parts/hops.js";
 import { largeCommands, library, manyKeys } from "./parts/library.js";
 import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
+import { headline, soak } from "./parts/orders-service.js";
 import { largeState, restart } from "./parts/recovery.js";
 import { rejoin } from "./parts/rejoin.js";
 import { requests } from "./parts/requests.js";
 import { service } from "./parts/service.js";
-import { soak } from "./parts/soak.js";
 import { sqlite } from "./parts/sqlite.js";
 import { presence, stamps, testDay, timers } from "./parts/time.js";
 import { batch } from "./parts/batch.js";
@@ -41,6 +41,7 @@ const PARTS = [
   { name: "light", measure: requests, title: "latency and CPU time at 10 to 1,000 writes a second, beside the same" },
   { name: "orders", measure: orders, title: "writes and reads of openDatabase, beside PostgreSQL" },
   { name: "limiter", measure: limiter, title: "writes and reads of a rate limiter, beside Redis" },
+  { name: "headline", measure: headline, title: "the orders service with keys, timers, a pipe and followed lists" },
   { name: "zones", measure: zones, title: "the orders and a hot row with slow links and disks, beside PostgreSQL" },
   { name: "hops", measure: hops, title: "the orders in three zones on a virtual clock, beside rxraft 0.3.0" },
   { name: "followed", measure: followed, title: "the cost of 1,000 followed queries for the writes of their member" },
@@ -82,7 +83,7 @@ const PARTS = [
   { name: "pipe", measure: pipe, title: "only on request: the cost of a pipe and of its backlog" },
   { name: "sqlite", measure: sqlite, title: "only on request: rxraft/sqlite with a small and a large database" },
   { name: "rejoin", measure: rejoin, title: "only on request: the disk space and the time to replace a SQLite member" },
-  { name: "soak", measure: soak, title: "only on request: the memory of the orders service over 30 minutes" },
+  { name: "soak", measure: soak, title: "only on request: the service of the headline for 20 minutes" },
 ];
 const NAMES = PARTS.map(({ name }) => name);
 const ON_REQUEST = ["idempotency", "hours", "batch", "pipe", "sqlite", "rejoin", "soak"];
@@ -92,7 +93,8 @@ const USAGE = `npm run bench -- [part …] [options]
 Measures this library beside its peers, and prints its figures and budgets. The first run builds the peers in
 .build/peers, with Go, Rust, npm and apt. It names a peer that it can't build, and leaves it out.
 The parts orders and zones start PostgreSQL, and limiter starts Redis: apt install postgresql redis-server.
-The parts counted, orders, zones, hops, followed, data, batch, pipe, sqlite, rejoin and soak need npm run build:sqlite.
+The parts counted, orders, headline, zones, hops, followed, data, batch, pipe, sqlite, rejoin and soak need
+npm run build:sqlite.
 
 Parts (default: all but those on request):
 ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
@@ -104,7 +106,9 @@ ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
                         times. The figures are then those of processors that are so many times as fast (default 1)
   --state-mb <size>     the size of the state in the part "state" (default: 1, then 10, then 100)
   --rows-mb <size>      the size of the database in the part "rejoin", and of the large one in "sqlite" (default 2000)
-  --minutes <count>     how long the part "soak" lasts (default 30)
+  --minutes <count>     how long the part "soak" lasts (default 20)
+  --rate <count>        the writes a second in the parts "headline" and "soak" (default 300)
+  --expiry <seconds>    in the same parts, when the timer of an order fires (default 900)
   --only <words>        in the parts orders and limiter, measure only the rows with all these words, such as
                         read,remote,64. May be given more than once. The words are write, read or stale; follower,
                         remote or spread; 1, 3 or 64 callers; and budget, for a row that has one.
@@ -132,6 +136,8 @@ function parseFlags(args: readonly string[]): Setting | null {
       "rows-mb": text,
       slow: text,
       minutes: text,
+      rate: text,
+      expiry: text,
       only: { type: "string", multiple: true },
       "no-peers": { type: "boolean" },
       build: text,
@@ -152,7 +158,9 @@ function parseFlags(args: readonly string[]): Setting | null {
     stateMegabytes:
       values["state-mb"] === undefined ? [1, 10, 100] : [integerFlag("state-mb", values["state-mb"], 1, 10_000, 1)],
     rowsMegabytes: integerFlag("rows-mb", values["rows-mb"], 10, 1_000_000, 2000),
-    minutes: integerFlag("minutes", values.minutes, 1, 10_000, 30),
+    minutes: integerFlag("minutes", values.minutes, 1, 10_000, 20),
+    rate: integerFlag("rate", values.rate, 1, 100_000, 300),
+    expirySeconds: integerFlag("expiry", values.expiry, 1, 86_400, 900),
     hasPeers: values["no-peers"] !== true,
     against: (values.against ?? []).map((build) => buildFlag("against", build)),
     build: buildFlag("build", values.build ?? "dist"),

@@ -29,30 +29,39 @@ const TIMER_SLACK_MS = 1.5;
  * call late, that counts as latency, because a request would have waited as long.
  */
 export async function openLoop(
-  { perSecond, seconds }: Arrivals,
+  arrivals: Arrivals,
   call: () => Promise<unknown>,
-  { now, sleep, random }: Timing = REAL_TIMING,
+  timing: Timing = REAL_TIMING,
 ): Promise<Samples> {
   const samples = { latenciesMs: [] as number[], failures: 0, failure: null as string | null };
   const measure = async (arrivedAt: number): Promise<void> => {
     try {
       await call();
-      samples.latenciesMs.push(now() - arrivedAt);
+      samples.latenciesMs.push(timing.now() - arrivedAt);
     } catch (error) {
       samples.failures += 1;
       samples.failure = messageOf(error);
     }
   };
-  const gapMs = (): number => (-1000 * Math.log(1 - random())) / perSecond;
   const calls: Promise<void>[] = [];
+  await atRandomMoments(arrivals, (arrivedAt) => calls.push(measure(arrivedAt)), timing);
+  await Promise.all(calls);
+  return samples;
+}
+
+/** The arrivals of `openLoop`, for a caller that keeps its own samples. Resolves when the last call has begun. */
+export async function atRandomMoments(
+  { perSecond, seconds }: Arrivals,
+  begin: (arrivedAt: number) => unknown,
+  { now, sleep, random }: Timing = REAL_TIMING,
+): Promise<void> {
+  const gapMs = (): number => (-1000 * Math.log(1 - random())) / perSecond;
   const endsAt = now() + 1000 * seconds;
   for (let dueAt = now() + gapMs(); dueAt < endsAt; dueAt += gapMs()) {
     const waitMs = dueAt - now();
     if (waitMs > 0) await sleep(waitMs);
-    calls.push(measure(Math.min(now(), dueAt + TIMER_SLACK_MS)));
+    begin(Math.min(now(), dueAt + TIMER_SLACK_MS));
   }
-  await Promise.all(calls);
-  return samples;
 }
 
 /** The result of all calls that began within `seconds`. A failed call counts as infinitely slow. */

@@ -39,10 +39,15 @@ const TABLES = {
     title: "Locks and remote stores",
     header: ["workload", "system", "measured"],
   },
-  soak: {
-    title: "Memory of the orders service, MiB of a / b / c; c collects its garbage before each sample",
-    header: ["minute", "orders", "rows", "resident", "heap", "its young generation", "heap in use", "external"],
+  service: {
+    title: "The orders service",
+    header: [
+      ...["period", "writes a second", "p50 / p99 / slowest, ms", "refusals", "until a list shows it, p50 / p99, ms"],
+      ...["CPU time, % of a core", "resident, MiB of a / b / c", "heap and buffers, MiB", "disk, MiB"],
+      ...["keys", "timers waiting / fired", "pipe backlog", "problems and warnings", "elections"],
+    ],
   },
+  checks: { title: "Checks of the orders service", header: ["check", "checked", "wrong", "verdict"] },
   alone: { title: "rxraft alone", header: ["what", "measured"] },
 } as const;
 
@@ -63,7 +68,8 @@ export class Report {
     light: [],
     delays: [],
     clients: [],
-    soak: [],
+    service: [],
+    checks: [],
     alone: [],
   };
   readonly #notes: string[] = [];
@@ -109,6 +115,11 @@ export class Report {
 
   figure(what: string, values: readonly number[], unit = ""): void {
     this.row("alone", what, `${numbers(values)} ${unit}`.trim());
+  }
+
+  /** For a table whose rows are read while the run goes on. */
+  showHeader(table: Table): void {
+    this.show(lineOf(TABLES[table].header));
   }
 
   row(table: Table, ...cells: string[]): void {

@@ -26,6 +26,9 @@ export interface Setting {
   readonly rowsMegabytes: number;
   /** The length of the part `soak`. */
   readonly minutes: number;
+  /** The writes a second in the parts `headline` and `soak`, and the delay of each order's timer. */
+  readonly rate: number;
+  readonly expirySeconds: number;
 }
 
 /** What a part of the benchmark runs on. It owns the part's processes, ports and directories. */

@@ -1,0 +1,109 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { loadOf } from "../load.js";
+import { pooled } from "../open-loop.js";
+import { checkService } from "../orders-service/checks.js";
+import { countRefusals, mergeRefusals } from "../orders-service/ledger.js";
+import { OrdersService, type Sample } from "../orders-service/service.js";
+import { numbers } from "../report.js";
+import type { Stage } from "../stage.js";
+
+/** The headline's loads last so many times as long as all rounds: by default, a minute and 10 s. */
+const STEADY_FACTOR = 12;
+const PEAK_FACTOR = 2;
+const PEAK_CALLERS = 21;
+
+/** The orders service at a steady rate, and then at its peak. */
+export async function headline(stage: Stage): Promise<void> {
+  const { rate, rounds, seconds, warmUpSeconds } = stage.setting;
+  const service = await OrdersService.start(stage);
+  const endPeriod = await startPeriods(stage, service);
+  const saturate = (seconds: number): Promise<unknown> => {
+    const order = { callers: PEAK_CALLERS, isApart: true, warmSeconds: 0, seconds };
+    return Promise.all(service.members.map((member) => member.ask("load", order)));
+  };
+
+  await service.startArrivals(rate, warmUpSeconds + STEADY_FACTOR * rounds * seconds);
+  await sleepUntil(performance.now() + 1000 * warmUpSeconds);
+  await endPeriod("warm-up");
+  await service.finishArrivals();
+  await endPeriod(`${rate} a second`);
+  await saturate(PEAK_FACTOR * rounds * seconds);
+  await endPeriod(`3 × ${PEAK_CALLERS} callers`);
+  await checkService(stage, service);
+}
+
+/** The orders service at a steady rate, with a row for each minute. */
+export async function soak(stage: Stage): Promise<void> {
+  const { rate, minutes } = stage.setting;
+  const service = await OrdersService.start(stage);
+  const endPeriod = await startPeriods(stage, service);
+
+  await service.startArrivals(rate, 60 * minutes);
+  const startedAt = performance.now();
+  for (let minute = 1; minute <= minutes; minute += 1) {
+    await sleepUntil(startedAt + 60_000 * minute);
+    if (minute === minutes) await service.finishArrivals();
+    await endPeriod(`minute ${minute}`);
+  }
+  await checkService(stage, service);
+}
+
+/** An interrupted run doesn't wait for this. */
+function sleepUntil(time: number): Promise<void> {
+  return sleep(Math.max(0, time - performance.now()), undefined, { ref: false });
+}
+
+/** Returns a function that reports the time since its last call as one row. */
+async function startPeriods({ report }: Stage, service: OrdersService): Promise<(name: string) => Promise<void>> {
+  report.showHeader("service");
+  let before = await service.sample();
+  return async (name) => {
+    const after = await service.sample();
+    const cells = [...callCells(before, after), ...usageCells(before, after), mebibytes(service.diskBytes())];
+    report.row("service", name, ...cells, ...clusterCells(before, after));
+    before = after;
+  };
+}
+
+function callCells(before: Sample, { atMs, members }: Sample): string[] {
+  const samples = members.map(({ latenciesMs, refusals }) => ({
+    latenciesMs,
+    failures: countRefusals(refusals),
+    failure: null,
+  }));
+  const writes = pooled(samples, (atMs - before.atMs) / 1000);
+  const listDelaysMs = members.flatMap((member) => member.listDelaysMs);
+  const lists = loadOf(writes.perSecond, listDelaysMs);
+  const refusals = Object.entries(mergeRefusals(members.map((member) => member.refusals)));
+  return [
+    numbers([writes.perSecond]),
+    numbers([writes.p50Ms, writes.p99Ms, writes.slowestMs ?? NaN]),
+    refusals.map(([name, { count }]) => `${count} ${name}`).join(", ") || "0",
+    numbers([lists.p50Ms, lists.p99Ms]),
+  ];
+}
+
+function usageCells(before: Sample, { atMs, cpuMs, members }: Sample): string[] {
+  return [
+    numbers([(100 * (cpuMs - before.cpuMs)) / (atMs - before.atMs)]),
+    mebibytes(members.map(({ memory }) => memory.rss)),
+    mebibytes(members.map(({ memory }) => memory.heapUsed + memory.external)),
+  ];
+}
+
+function clusterCells(before: Sample, after: Sample): string[] {
+  const most = (count: (member: Sample["members"][number]) => number | undefined, { members } = after): number =>
+    Math.max(...members.map((member) => count(member) ?? NaN));
+  const growth = (count: Parameters<typeof most>[0]): number => most(count) - most(count, before);
+  return [
+    numbers([most(({ application }) => application?.keys)]),
+    numbers([most(({ application }) => application?.timers), growth(({ application }) => application?.timersFired)]),
+    numbers([most(({ application }) => application?.pipes?.[0]?.backlog)]),
+    [...new Set(after.members.flatMap(({ problems }) => problems))].join(", ") || "none",
+    numbers([growth(({ term }) => term)]),
+  ];
+}
+
+function mebibytes(bytes: readonly number[]): string {
+  return numbers(bytes.map((each) => each / 2 ** 20));
+}
