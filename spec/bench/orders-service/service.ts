@@ -47,6 +47,12 @@ export class OrdersService {
     return new OrdersService(members, new Ledger(expiryMs), directories);
   }
 
+  /** Each member gets so many callers, which write without a pause. */
+  async runCallers(callers: number, seconds: number): Promise<void> {
+    const order = { callers, isApart: true, warmSeconds: 0, seconds };
+    await Promise.all(this.members.map((member) => member.ask("load", order)));
+  }
+
   /** Orders keep arriving while samples are taken. */
   async startArrivals(perSecond: number, seconds: number): Promise<void> {
     const share = { perSecond: perSecond / this.members.length, seconds };

@@ -11,23 +11,18 @@ import type { Stage } from "../stage.js";
 const STEADY_FACTOR = 12;
 const PEAK_FACTOR = 2;
 const PEAK_CALLERS = 21;
+const WARM_UP_CALLERS = 4;
 
 /** The orders service at a steady rate, and then at its peak. */
 export async function headline(stage: Stage): Promise<void> {
-  const { rate, rounds, seconds, warmUpSeconds } = stage.setting;
+  const { rate, rounds, seconds } = stage.setting;
   const service = await OrdersService.start(stage);
-  const endPeriod = await startPeriods(stage, service);
-  const saturate = (seconds: number): Promise<unknown> => {
-    const order = { callers: PEAK_CALLERS, isApart: true, warmSeconds: 0, seconds };
-    return Promise.all(service.members.map((member) => member.ask("load", order)));
-  };
+  const endPeriod = await warmUp(stage, service);
 
-  await service.startArrivals(rate, warmUpSeconds + STEADY_FACTOR * rounds * seconds);
-  await sleepUntil(performance.now() + 1000 * warmUpSeconds);
-  await endPeriod("warm-up");
+  await service.startArrivals(rate, STEADY_FACTOR * rounds * seconds);
   await service.finishArrivals();
   await endPeriod(`${rate} a second`);
-  await saturate(PEAK_FACTOR * rounds * seconds);
+  await service.runCallers(PEAK_CALLERS, PEAK_FACTOR * rounds * seconds);
   await endPeriod(`3 × ${PEAK_CALLERS} callers`);
   await checkService(stage, service);
 }
@@ -36,7 +31,7 @@ export async function headline(stage: Stage): Promise<void> {
 export async function soak(stage: Stage): Promise<void> {
   const { rate, minutes } = stage.setting;
   const service = await OrdersService.start(stage);
-  const endPeriod = await startPeriods(stage, service);
+  const endPeriod = await warmUp(stage, service);
 
   await service.startArrivals(rate, 60 * minutes);
   const startedAt = performance.now();
@@ -53,16 +48,22 @@ function sleepUntil(time: number): Promise<void> {
   return sleep(Math.max(0, time - performance.now()), undefined, { ref: false });
 }
 
-/** Returns a function that reports the time since its last call as one row. */
-async function startPeriods({ report }: Stage, service: OrdersService): Promise<(name: string) => Promise<void>> {
+/**
+ * The callers of the warm-up wait for their answers, so no queue builds up while V8 compiles.
+ * @returns a function that reports the time since the last row as a new row.
+ */
+async function warmUp({ report, setting }: Stage, service: OrdersService): Promise<(name: string) => Promise<void>> {
   report.showHeader("service");
   let before = await service.sample();
-  return async (name) => {
+  const endPeriod = async (name: string): Promise<void> => {
     const after = await service.sample();
     const cells = [...callCells(before, after), ...usageCells(before, after), mebibytes(service.diskBytes())];
     report.row("service", name, ...cells, ...clusterCells(before, after));
     before = after;
   };
+  await service.runCallers(WARM_UP_CALLERS, setting.warmUpSeconds);
+  await endPeriod("warm-up");
+  return endPeriod;
 }
 
 function callCells(before: Sample, { atMs, members }: Sample): string[] {
