@@ -33,6 +33,7 @@ export class PlainInserts {
     // instead of setting it off against an old one that the row resolves.
     const { runsTriggers, writesVirtual, maySatisfyForeignKey } = this.explainer.useOf(source, values);
     if (runsTriggers || writesVirtual || maySatisfyForeignKey) return statement;
-    return database.prepare(source.slice(0, tokens[words.indexOf("RETURNING")]?.at)).safeIntegers();
+    const clause = tokens[words.lastIndexOf(")") + 1]; // the word RETURNING may also name a parameter
+    return database.prepare(source.slice(0, clause?.at)).safeIntegers();
   }
 }

@@ -19,6 +19,9 @@ const transactions = {
     const parts = text.split("?");
     return sql(Object.assign(parts, { raw: parts }), ...values);
   },
+  bindNames({ orm }: TransactionContext, text: string, values: object) {
+    return (orm as Database.Database).prepare(text).all(values);
+  },
   refuse(context: TransactionContext, after?: "row" | "timer") {
     if (after === "row") add(context, "refused");
     if (after === "timer") context.at("refused", 1_000, ["add", "later"]);
@@ -38,7 +41,7 @@ describeWithSqlite("a busy member", () => {
   async function open(schema = "", freeMib = 10_000): Promise<void> {
     jest.spyOn(fs, "statfsSync").mockReturnValue({ bsize: 1 << 20, blocks: freeMib, bavail: freeMib } as fs.StatsFs);
     const migration = `${NOTES}; ${schema}`;
-    const program = { migrations: [migration], transactions, logsEffects: true as const };
+    const program = { migrations: [migration], transactions, orm: (db: unknown) => db, logsEffects: true as const };
     machine = new SqliteMachine({
       driver: loadDriver(),
       directory: emptyDirectory(),
@@ -160,5 +163,12 @@ describeWithSqlite("a busy member", () => {
     const statements = statementsIn(() => expect(apply(entries)).toMatchObject([{ ok: true }, { ok: true }]));
     expect(statements.includes(text)).toBe(how === "with");
     expect(apply(round(read))).toEqual(apply(entries.slice(1)));
+  });
+
+  it.each(["@", ":", "$"])("applies an insert that has the parameter %sreturning", async (sign) => {
+    await open();
+    const text = `INSERT INTO notes (text) VALUES (${sign}returning) RETURNING id`;
+    expect(apply(round(["bindNames", text, { returning: "next" }]))).toMatchObject([{ ok: true }]);
+    expect(machine.query(texts)).toEqual(["first", "next"]);
   });
 });
