@@ -1,3 +1,4 @@
+import type { Observable } from "rxjs";
 import { Interruption } from "../../../base/call.js";
 import {
   AccessError,
@@ -46,6 +47,8 @@ export interface ApplicationParts {
   /** "" on a member, and for a client with a role. */
   readonly user: User | "";
   readonly hasState: boolean;
+  /** Is watched instead of `store.state`, whose subscribers make a member deliver each entry at once. */
+  readonly lazyStates?: Observable<Counted>;
   readonly isRemote: boolean;
   /** See `ObservedMachine.latestBatch`. Only a member has it. */
   readonly latestBatch?: () => Promise<unknown>;
@@ -147,7 +150,7 @@ export class Application {
       ({ count } = view);
       cluster.count("checked", isRemote ? "view of a client" : "state of a member");
     };
-    store.state.subscribe({
+    (this.parts.lazyStates ?? store.state).subscribe({
       // A member shows a state before the invariants have heard of its batch.
       next: (view) =>
         void (this.parts.latestBatch?.() ?? Promise.resolve()).then(() => cluster.guard(() => check(view))),

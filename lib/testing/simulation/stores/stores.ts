@@ -1,4 +1,5 @@
 import { AsyncLocalStorage } from "node:async_hooks";
+import { map } from "rxjs";
 import type { Committed } from "../../../base/ports.js";
 import { requireCoordinationService } from "../../../store/coordination/coordination-service.js";
 import type { LogIndex, NodeId } from "../../../core/entry.js";
@@ -176,7 +177,7 @@ export class Stores {
       queries: QUERIES,
     });
     const check = this.#transitions.checkerOf(run.id);
-    store.transitions.subscribe({
+    (store.lazyTransitions ?? store.transitions).subscribe({
       next: (transition) => cluster.guard(() => check(transition as Transition<Lists>)),
       error: () => undefined, // `SimulatedServer` handles the error of a failed node
     });
@@ -193,11 +194,13 @@ export class Stores {
       isPunctual: () => !run.wasJustPaused && run.thread?.isFree !== false,
     };
     const { version } = versioning;
+    const isLazy = new Dice(cluster.seed, `delivery to ${run.id}`).chance(0.75);
     const application = new Application(cluster, this, {
       host,
       store,
       user: "",
       hasState: true,
+      ...(isLazy && { lazyStates: store.served.shown.pipe(map(({ state }) => state)) }),
       isRemote: false,
       latestBatch: () => machine.latestBatch,
       version,
