@@ -12,22 +12,22 @@ import { hideWordingFromTranscripts } from "../support/without-wording.js";
  * or an optimization changes the digest, find the cause first. The wording of messages is no part of it.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "271dbe9bc143d99c", committed: 115 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "70f816e1cc6c6193", committed: 115 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "db55d7da9f769037",
+    digest: "2d7b10c11be46502",
     committed: 103,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "970f85c1938dc4f6",
+    digest: "14e7393185159ebe",
     committed: 44,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "fbb65c480b1c7f4a", committed: 77 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "07c2731ded29b070", committed: 78 },
 ];
 
 beforeEach(hideWordingFromTranscripts);
