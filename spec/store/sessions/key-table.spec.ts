@@ -132,6 +132,17 @@ describe("the idempotency keys of a state machine", () => {
     expect([await snapshotOf(machine, begun), before.readUInt32BE(4)]).toEqual([before, version]);
   });
 
+  it("need no global `crypto`", async () => {
+    const own = Object.getOwnPropertyDescriptor(globalThis, "crypto") as PropertyDescriptor;
+    const write = { user: "ann", name: "k", hash: 1, length: 3 };
+    Reflect.deleteProperty(globalThis, "crypto");
+    try {
+      expect((await newMachine().apply(logOf([write, write]))).slice(1)).toEqual(expectedOf([write, write]));
+    } finally {
+      Object.defineProperty(globalThis, "crypto", own);
+    }
+  });
+
   it("refuse a snapshot in which a key overruns its page", async () => {
     const machine = newMachine();
     await machine.apply(logOf([{ user: "ann", name: "k", hash: 1, length: 3, maxBytes: 10_000 }]));

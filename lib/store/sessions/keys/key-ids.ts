@@ -33,7 +33,7 @@ export class KeyIds {
   }
 
   ofRecord(page: Uint8Array, start: number): KeyId {
-    this.seed ??= (secureRandom() * 2 ** 32) | 0;
+    this.seed ??= newSeed();
     const reader = new RecordReader(page, start);
     const userEnd = reader.skipText().at;
     const end = reader.skipText().at;
@@ -42,6 +42,11 @@ export class KeyIds {
     const lengthBytes = 2 * Uint16Array.BYTES_PER_ELEMENT;
     return { ofUser, ofKey, keyBytes: end - start - lengthBytes + KEY_OVERHEAD_BYTES };
   }
+}
+
+/** This runs while an entry is applied, where an exception would stop every member. */
+function newSeed(): number {
+  return ((typeof crypto === "undefined" ? Math.random() : secureRandom()) * 2 ** 32) | 0;
 }
 
 function hashOf(bytes: Uint8Array, start: number, end: number, seed: number): number {
