@@ -11,6 +11,8 @@ export interface DatabaseFiles {
   beginCopy(id: number, purpose: CopyPurpose): Promise<number>;
   /** Always the same bytes. Throws before the last of them if the database is damaged, or has given the copy up. */
   readCopy(id: number, offset: number): AsyncIterable<Uint8Array>;
+  /** Counts as progress of a reader that is still busy with the bytes before the copy. Rejects if it was given up. */
+  renewCopy(id: number): Promise<void>;
   endCopy(id: number): Promise<void>;
   /**
    * Turns the leader's snapshot into a checkpoint, which ends once the database in it is checked and durable, beside the

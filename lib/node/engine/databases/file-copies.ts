@@ -8,11 +8,16 @@ import type { SnapshotKeeper } from "../snapshots/keeper.js";
 import { type Checkpoints, snapshotOf } from "./checkpoints.js";
 import type { BorrowedCopy } from "./copies.js";
 
+/** A database gives up a copy that nobody reads, but a head with many idempotency keys may take minutes to send. */
+const RENEWAL_BYTES = 1 << 20;
+
 /** A snapshot that is stored nowhere: `head` is that of the wrappers, and the database has the rest under `id`. */
 interface FileCopy {
   readonly id: number;
   readonly meta: SnapshotMeta;
   readonly head: readonly Uint8Array[];
+  /** How far into `head` a reader had got at the latest renewal. Reading the same bytes again is no progress. */
+  renewedAtBytes: number;
   users: number;
   hasFailed: boolean;
 }
@@ -91,7 +96,7 @@ export class FileCopies {
         throw head.reason;
       }
       const bytes = head.value.reduce((sum, { length }) => sum + length, file.value);
-      return { id, meta: { ...meta, bytes }, head: head.value, users: 0, hasFailed: false };
+      return { id, meta: { ...meta, bytes }, head: head.value, renewedAtBytes: 0, users: 0, hasFailed: false };
     });
   }
 
@@ -118,12 +123,17 @@ export class FileCopies {
     }
   }
 
-  private async *read({ id, head }: FileCopy, offset: number): AsyncGenerator<Uint8Array> {
-    for (const chunk of head) {
-      if (offset < chunk.length) yield chunk.subarray(offset);
-      offset = Math.max(0, offset - chunk.length);
+  private async *read(copy: FileCopy, offset: number): AsyncGenerator<Uint8Array> {
+    const { files } = this.database;
+    let position = 0;
+    for (const chunk of copy.head) {
+      if (offset < position + chunk.length) yield chunk.subarray(Math.max(0, offset - position));
+      position += chunk.length;
+      if (position < copy.renewedAtBytes + RENEWAL_BYTES) continue;
+      copy.renewedAtBytes = position;
+      await files.renewCopy(copy.id);
     }
-    yield* this.database.files.readCopy(id, offset);
+    yield* files.readCopy(copy.id, Math.max(0, offset - position));
   }
 
   /** The core begins the next transfer as soon as this one has failed. */

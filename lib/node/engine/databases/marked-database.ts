@@ -200,6 +200,7 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
       // The array keeps later batches from waiting for more than the beginning.
       beginCopy: async (id, purpose) => (await this.inTurn(() => [this.disk.beginCopy(id, purpose)] as const))[0],
       readCopy: (id, offset) => this.disk.readCopy(id, offset),
+      renewCopy: async (id) => this.disk.renewCopy(id),
       endCopy: async (id) => (this.owner === null ? undefined : this.own?.disk.endCopy(id)),
       receive: (chunks, last, bytes) => this.disk.receive(chunks, last, bytes, this.markAt(last)),
       keepReceived: async (last) => this.disk.keepReceived(last),

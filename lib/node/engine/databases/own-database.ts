@@ -14,6 +14,7 @@ export interface OwnDatabase<C, R> {
 
 /** See `DatabaseFiles`. `beginCopy`, `adopt` and `shrink` never overlap with `apply` or `sync`. */
 export interface OwnDisk extends Pick<DatabaseFiles, "beginCopy" | "readCopy"> {
+  renewCopy(id: number): void;
   endCopy(id: number): void;
   receive(chunks: AsyncIterable<Uint8Array>, last: LogId, bytes: number, mark: string): AsyncIterable<Uint8Array>;
   keepReceived(last: LogId | null): boolean;

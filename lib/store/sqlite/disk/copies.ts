@@ -42,9 +42,11 @@ export class OpenCopies {
   }
 
   read(id: number, offset: number): AsyncIterable<Uint8Array> {
-    const copy = this.copies.get(id);
-    if (copy === undefined) throw closed();
-    return copy.read(offset);
+    return this.copyOf(id).read(offset);
+  }
+
+  renew(id: number): void {
+    this.copyOf(id).renew();
   }
 
   end(id: number): void {
@@ -54,6 +56,12 @@ export class OpenCopies {
 
   giveUp(which: "frozen" | "all", reason: Error = closed()): void {
     for (const copy of this.copies.values()) if (which === "all" || copy.isFrozen) copy.end(reason);
+  }
+
+  private copyOf(id: number): Copy {
+    const copy = this.copies.get(id);
+    if (copy === undefined) throw closed();
+    return copy;
   }
 
   private thawIfUnused(reason: unknown): void {

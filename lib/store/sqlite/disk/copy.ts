@@ -81,6 +81,12 @@ export class Copy {
     }
   }
 
+  /** See `DatabaseFiles.renewCopy`. */
+  renew(): void {
+    this.ended.signal.throwIfAborted();
+    this.watchProgress();
+  }
+
   /** @param reason what its readers get from now on. */
   end(reason: unknown): void {
     this.ended.abort(reason);

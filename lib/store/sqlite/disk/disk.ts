@@ -120,6 +120,10 @@ export class DatabaseDisk implements OwnDisk {
     return this.copies.read(id, offset);
   }
 
+  renewCopy(id: number): void {
+    this.copies.renew(id);
+  }
+
   endCopy(id: number): void {
     this.copies.end(id);
   }
@@ -127,8 +131,9 @@ export class DatabaseDisk implements OwnDisk {
   receive(chunks: AsyncIterable<Uint8Array>, last: LogId, bytes: number, mark: string): AsyncIterable<Uint8Array> {
     const { driver, directory } = this.context.file;
     const advice = "this member keeps its own until then, so it needs less if it starts with an empty directory";
-    return checkpointFrom(chunks, (database) => {
-      this.requireRoom(bytes, "the leader's database", advice);
+    const requireRoom = (): void => this.requireRoom(bytes, "the leader's database", advice);
+    return checkpointFrom(chunks, requireRoom, (database) => {
+      requireRoom(); // the table may have taken minutes
       return this.withDraft(bytes, async (draft) => {
         await writeIncoming(driver, draft, database, mark, this.closing.signal);
         renameSync(draft, receivedPath(directory, last));

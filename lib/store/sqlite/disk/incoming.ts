@@ -14,14 +14,20 @@ import { OwnTables } from "../own-tables.js";
 /** One large sync at the end would stall the writes of the log, and leave the disk idle until then. */
 const SYNC_BYTES = 32 << 20;
 
-/** See `DatabaseFiles.receive`. @param store takes the bytes of the database, which follow the table of sessions. */
+/**
+ * See `DatabaseFiles.receive`.
+ * @param requireRoom is called at the first chunk, so that the leader doesn't send a large table in vain, again and again.
+ * @param store takes the bytes of the database, which follow the table of sessions.
+ */
 export async function* checkpointFrom(
   snapshot: AsyncIterable<Uint8Array>,
+  requireRoom: () => void,
   store: (database: AsyncIterable<Uint8Array>) => Promise<void>,
 ): AsyncGenerator<Uint8Array> {
   let seen: Uint8Array[] | null = [];
   async function* watched(): AsyncGenerator<Uint8Array> {
     for await (const chunk of snapshot) {
+      if (seen?.length === 0) requireRoom();
       seen?.push(chunk);
       yield chunk;
     }
