@@ -78,7 +78,7 @@ export function isCommandMeta(value: unknown): value is CommandMeta {
 export function errorOfMetaRefusal(
   result: LoggedResult<unknown> & {
     readonly reason?: SessionRefusal | MetaRefusal | "stale";
-    readonly limit?: number;
+    readonly limit?: unknown;
     readonly advice?: string;
   },
   { key, lock }: { readonly key?: { readonly name: string } | undefined; readonly lock?: LockProof | undefined },
@@ -90,7 +90,12 @@ export function errorOfMetaRefusal(
     return new ResultLostError(result.index, result.term, { cause });
   }
   const full = (table: string, usualLimit: number): RaftError =>
-    new OverloadedError(table, result.limit ?? usualLimit, result.advice ?? "retry later", "cluster");
+    new OverloadedError(
+      table,
+      (result.limit as number | undefined) ?? usualLimit,
+      result.advice ?? "retry later",
+      "cluster",
+    );
   switch (result.reason) {
     case "lockLost":
       return new LockLostError(lock?.name ?? "", "the cluster has ended its claim, so the action had no effect");

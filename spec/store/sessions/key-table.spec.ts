@@ -103,7 +103,7 @@ describe("the idempotency keys of a state machine", () => {
         const log = logOf(steps);
         const whole = newMachine();
         const results = await whole.apply(log);
-        expect(results.slice(1).filter(({ type }) => String(type) !== "expired")).toEqual(expectedOf(steps));
+        expect(results.slice(1).filter(({ type }: { type: string }) => type !== "expired")).toEqual(expectedOf(steps));
         let inParts = newMachine();
         for (let at = 0; at < log.length; at += size) {
           const snapshot = await snapshotOf(inParts);
