@@ -5,6 +5,7 @@ import { pipeTransitions } from "../../../lib/index.js";
 import { DEFAULT_SNAPSHOT_POLICY } from "../../../lib/node/engine/options.js";
 import { resolveStoreLimits } from "../../../lib/ops/http/store/routes.js";
 import { bytesOf, type Timer } from "../../../lib/store/coordination/timer-table.js";
+import { PackedKeys } from "../../../lib/store/sessions/keys/packed-keys.js";
 import { accepted, outcomeCodec } from "../../../lib/store/sqlite/entries.js";
 import { amountOf, ReferencePage } from "../../package/docs/reference-page.js";
 import { defined } from "../../support/defined.js";
@@ -47,11 +48,17 @@ describeWithSqlite("the orders service at 300 writes a second", () => {
     expect((count * bytesOf(timer)) / limit).toBeLessThan(0.75);
   });
 
-  it("has the documented results and sessions", async () => {
+  it("has the documented keys, results and sessions", async () => {
     await using load = await startAfterADay();
     const [order] = await load.place(1);
     const { length } = outcomeCodec.encode(accepted(order));
     expectRow(61 * 60 * PER_SECOND, "results", length, limitOf("the results of these keys"));
+    expectRow(
+      61 * 60 * PER_SECOND,
+      "keys",
+      new PackedKeys().bytesOf("user-001", crypto.randomUUID()),
+      limitOf("idempotency keys"),
+    );
     expectRow(USERS, "sessions", null, limitOf("clients that have dispatched"));
   });
 

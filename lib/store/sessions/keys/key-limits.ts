@@ -1,6 +1,7 @@
 /** The limits on idempotency keys, and how they get into the log and into errors. */
 import { isCount } from "../../../base/fields.js";
 import { KEY_BYTES_FORMAT } from "../../../base/formats.js";
+import { describeBytes } from "../../../events/words.js";
 import type { Capacity } from "../../coordination/user-counts.js";
 import { MAX_KEYS } from "../command-meta.js";
 import type { LoggedResult, Stamped } from "../session-command.js";
@@ -33,13 +34,11 @@ export function explainKeyLimit<R>(result: LoggedResult<R>, agreedFormat: number
   if (result.type !== "refused" || (result.reason !== "keys" && result.reason !== "keysOfUser")) return result;
   const { type, reason } = result;
   const whose = reason === "keys" ? "all" : "ofUser";
-  if (agreedFormat >= KEY_BYTES_FORMAT)
-    return {
-      type,
-      reason,
-      limit: capacityOf(KEY_LIMIT.maxBytes)[whose],
-      advice: "it counts bytes, so use shorter keys, or retry later",
-    };
-  const advice = "retry later, or raise the limit: upgrade all members, and run `rxraft upgrade`";
-  return { type, reason, limit: MAX_KEYS[whose], advice };
+  if (agreedFormat < KEY_BYTES_FORMAT) {
+    const advice = "retry later, or raise the limit: upgrade all members, and run `rxraft upgrade`";
+    return { type, reason, limit: MAX_KEYS[whose], advice };
+  }
+  const limit = capacityOf(KEY_LIMIT.maxBytes)[whose];
+  const advice = `that is ${describeBytes(limit)}, so use shorter keys, or retry when the oldest have expired`;
+  return { type, reason, limit, advice };
 }
