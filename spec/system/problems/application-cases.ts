@@ -3,7 +3,7 @@ import type { APPLICATION_PROBLEMS } from "../../../lib/events/problems/applicat
 import { onSchedule, waitFor, whileLeader } from "../../../lib/index.js";
 import type { TransactionContext } from "../../../lib/open/sqlite/index.js";
 import { KEY_LIMIT } from "../../../lib/store/sessions/keys/key-limits.js";
-import { TIMER_BYTES } from "../../../lib/store/context.js";
+import { DATABASE_TIMER_BYTES } from "../../../lib/store/sqlite/effects/timer-rows.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
 import { slowDatabases } from "../../store/sqlite/database/slow-databases.js";
 import { add, execute, NOTES } from "../../store/sqlite/database/support.js";
@@ -89,7 +89,7 @@ export const APPLICATION_CASES: Cases<typeof APPLICATION_PROBLEMS> = {
   },
 
   async tableNearLimit({ sees, seesHealth }) {
-    jest.replaceProperty(TIMER_BYTES, "all", 10_000);
+    jest.replaceProperty(DATABASE_TIMER_BYTES, "all", 10_000);
     await using test = await openTestDatabases({ ...DATABASE, ids: ["a"] });
     const db = test.member("a");
     await db.run("plan", "large", ["add", "x".repeat(7_300)]);
