@@ -176,13 +176,8 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   readonly metrics: StoreMetrics<RaftMetrics>;
   /** @internal */
   readonly served: Served<S, A>;
-  /**
-   * Like `transitions`, for a recorder that nobody waits for: the node goes on collecting entries. Missing in a store of an
-   * older copy of rxraft.
-   * @internal
-   */
-  readonly lazyTransitions?: Observable<Transition<S, A>>;
 
+  private readonly ownTransitions: Readonly<Record<"prompt" | "lazy", Observable<Transition<S, A>>>>;
   private readonly environment: ClockAndRandom & { readonly requestTimeoutMs: number };
   private madeLocker: Locker | null = null;
   private readonly queries: MemberQueries;
@@ -290,9 +285,22 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     this.connection = streams.connection;
     const transitions = (reduced.transitions?.values ?? NEVER) as Observable<Transition<S, A>>;
     const endedAtOnce = internalsOf(node.metrics)?.ended?.pipe(share()) ?? ended;
-    this.lazyTransitions = guardedLike(node.metrics, until(transitions, endedAtOnce));
     this.transitions = guardedLike(node.metrics, until(demanding(promptEntries, transitions), endedAtOnce));
+    this.ownTransitions = {
+      prompt: this.transitions,
+      lazy: guardedLike(node.metrics, until(transitions, endedAtOnce)),
+    };
     reportConnection(node.metrics);
+  }
+
+  /**
+   * Like `transitions`, but a subscription doesn't end the batching of entries. Undefined if the application has replaced
+   * `transitions`, perhaps to hide secrets, and in an older copy of rxraft.
+   * @internal
+   */
+  get lazyTransitions(): Observable<Transition<S, A>> | undefined {
+    const { prompt, lazy } = this.ownTransitions;
+    return this.transitions === prompt ? lazy : undefined;
   }
 
   /**
