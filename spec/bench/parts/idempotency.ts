@@ -2,6 +2,8 @@ import { execFile } from "node:child_process";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
+import { msgpackCodec } from "../../../lib/base/codec/index.js";
+import { accepted, outcomeCodec } from "../../../lib/store/sqlite/entries.js";
 import { bundle } from "../../store/sqlite/bundle.js";
 import { addressOf, Cluster, IDS, peersAt } from "../cluster.js";
 import type { Program } from "../orders.js";
@@ -15,6 +17,11 @@ const KINDS: readonly Kind[] = ["a reducer", "SQLite"];
 const KEYS = 1_000_000;
 /** After each recovery, one write in so many is repeated. */
 const SAMPLE_STEP = 97;
+/** The writes return nothing, which each kind encodes in its own way. */
+const RESULT_BYTES: Readonly<Record<Kind, number>> = {
+  "a reducer": msgpackCodec().encode({ ok: true }).length,
+  SQLite: outcomeCodec.encode(accepted(undefined)).length,
+};
 
 type Member = Program<KeyedOrders>;
 
@@ -37,8 +44,8 @@ export async function idempotency(stage: Stage): Promise<void> {
     const emptyBytes = await follower.ask("liveBytes");
     const writing = await longestPause([follower], () => leader.ask("write", { to: KEYS, step: 1 }));
     await requireAll(follower);
-    const bytes = ((await follower.ask("liveBytes")) - emptyBytes) / KEYS - TEXT_BYTES;
-    stage.report.budget(`${title}: live bytes for each, beyond its text`, [bytes], { atMost: [64] });
+    const bytes = ((await follower.ask("liveBytes")) - emptyBytes) / KEYS - TEXT_BYTES - RESULT_BYTES[kind];
+    stage.report.budget(`${title}: live bytes for each, beyond its text and its result`, [bytes], { atMost: [64] });
     stage.report.figure(
       `${title}: longest pause of a follower while they are written at the peak rate`,
       [writing],
