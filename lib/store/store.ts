@@ -176,8 +176,13 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   readonly metrics: StoreMetrics<RaftMetrics>;
   /** @internal */
   readonly served: Served<S, A>;
+  /**
+   * `prompt` is the original `transitions`. `lazy` has the same values, but a subscription doesn't end the batching of
+   * entries. Missing in an older copy of rxraft.
+   * @internal
+   */
+  readonly ownTransitions?: Readonly<Record<"prompt" | "lazy", Observable<Transition<S, A>>>>;
 
-  private readonly ownTransitions: Readonly<Record<"prompt" | "lazy", Observable<Transition<S, A>>>>;
   private readonly environment: ClockAndRandom & { readonly requestTimeoutMs: number };
   private madeLocker: Locker | null = null;
   private readonly queries: MemberQueries;
@@ -291,16 +296,6 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       lazy: guardedLike(node.metrics, until(transitions, endedAtOnce)),
     };
     reportConnection(node.metrics);
-  }
-
-  /**
-   * Like `transitions`, but a subscription doesn't end the batching of entries. Undefined if the application has replaced
-   * `transitions`, perhaps to hide secrets, and in an older copy of rxraft.
-   * @internal
-   */
-  get lazyTransitions(): Observable<Transition<S, A>> | undefined {
-    const { prompt, lazy } = this.ownTransitions;
-    return this.transitions === prompt ? lazy : undefined;
   }
 
   /**

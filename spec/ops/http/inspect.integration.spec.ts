@@ -1,4 +1,4 @@
-import { merge, NEVER, of } from "rxjs";
+import { map, merge, NEVER, of } from "rxjs";
 import { ConfigError, Table } from "../../../lib/index.js";
 import { type AccessRecord, bearerTokens, opsHandler, type OpsOptions } from "../../../lib/ops/http/index.js";
 import type { TransitionPage, ValuePage } from "../../../lib/remote/watch/inspection.js";
@@ -13,6 +13,8 @@ function stepsOf(initial: unknown, ...steps: ((state: never) => unknown)[]): Pro
   return { initial, reducer: (state: unknown, step: number) => steps[step]?.(state as never) };
 }
 
+type Store = ReturnType<ServedCluster["stores"]["store"]>;
+
 let served: ServedCluster;
 afterEach(() => served.close());
 
@@ -24,10 +26,14 @@ describe.each(["node:http", "the Fetch API"])("inspect through %s", (kind) => {
     handler.close();
   });
 
-  async function open(program: Program, options: OpsOptions = {}): Promise<void> {
+  async function open(program: Program, options: OpsOptions = {}, wrap = (store: Store): unknown => store) {
     served = await ServedCluster.open(program);
     aborter = new AbortController();
-    handler = opsHandler(served.stores.store("a"), { authorize: () => "admin", inspect: true, ...options });
+    handler = opsHandler(wrap(served.stores.store("a")) as Store, {
+      authorize: () => "admin",
+      inspect: true,
+      ...options,
+    });
     await served.serve("inspected", handler);
   }
 
@@ -68,6 +74,22 @@ describe.each(["node:http", "the Fetch API"])("inspect through %s", (kind) => {
       const granted = await send("/state.json", { authorization: `Bearer ${tokens.admin}` });
       expect([granted.status, granted.headers.get("cache-control")]).toEqual([200, "no-store"]);
       expect(records.at(-1)).toMatchObject({ denial: null, resource: "/state.json" });
+    });
+
+    it.each<[string, (store: object, replaced: object) => unknown]>([
+      ["an assignment", (store, replaced) => Object.assign(store, replaced)],
+      ["a derived object", (store, replaced) => Object.assign(Object.create(store) as object, replaced)],
+      [
+        "a Proxy",
+        (store, replaced) =>
+          new Proxy(store, { get: (_, name): unknown => Reflect.get(name === "transitions" ? replaced : store, name) }),
+      ],
+    ])("shows only the transitions that the application has redacted with %s", async (_, wrap) => {
+      await open(NOTES, {}, (store) =>
+        wrap(store, { transitions: store.transitions.pipe(map((each) => ({ ...each, action: "redacted" }))) }),
+      );
+      await served.during(served.stores.store("a").dispatch(["card", "secret"]));
+      expect(actionsOf(await latest())).toEqual(['"redacted"']);
     });
 
     it("ends a stream whose client is no longer an admin", async () => {

@@ -177,7 +177,7 @@ export class Stores {
       queries: QUERIES,
     });
     const check = this.#transitions.checkerOf(run.id);
-    (store.lazyTransitions ?? store.transitions).subscribe({
+    (store.ownTransitions?.lazy ?? store.transitions).subscribe({
       next: (transition) => cluster.guard(() => check(transition as Transition<Lists>)),
       error: () => undefined, // `SimulatedServer` handles the error of a failed node
     });
