@@ -140,6 +140,19 @@ describe("committed()", () => {
     expect([leader.machine.words, copy.words]).toEqual([["word"], ["word"]]);
   });
 
+  test("gives another machine with sessions a keyed action once, and no new kind of command", async () => {
+    const cluster = await StoreCluster.started();
+    const { store } = await cluster.leader();
+    const [copy, seen] = [new ListMachine(), [] as WordCommand[]];
+    const mirror = seeing(sessions(copy), (command) => (seen.push(command), command));
+    store.node.committed().subscribe((entry) => void mirror([entry as never]));
+    await cluster.run(Promise.all(["a", "b"].map((id) => cluster.member(id).store.dispatch("word", { key: "same" }))));
+    await cluster.clock.settle();
+    expect(seen.filter(({ type }) => type === "command")).toMatchObject([{ format: 6 }, { format: 6 }]);
+    expect(typesOf(seen)).toEqual(["command", "openSession"]);
+    expect(copy.words).toEqual(["word"]);
+  });
+
   test("of a store's node has locks and terms only from when the program uses them", async () => {
     const cluster = await StoreCluster.started({ sessions: { sessionTimeoutMs: 3_000 } });
     const { store, clock } = await cluster.leader();
