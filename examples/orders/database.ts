@@ -22,7 +22,7 @@ export const db = await openDatabase({
   orm: (connection) => drizzle(connection, { schema }),
   transactions,
   queries,
-  pureQueries: true, // they read only the database, so a write runs only those of its rows
+  pureQueries: true, // they read only the database, their argument and their user
 });
 
 function parsePeer(text: string) {
