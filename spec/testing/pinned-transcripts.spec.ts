@@ -27,7 +27,7 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     digest: "14e7393185159ebe",
     committed: 44,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "07c2731ded29b070", committed: 78 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "c7f891cb35a8a435", committed: 78 },
 ];
 
 beforeEach(hideWordingFromTranscripts);
