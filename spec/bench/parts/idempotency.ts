@@ -46,10 +46,10 @@ export async function idempotency(stage: Stage): Promise<void> {
     await requireAll(follower);
     const bytes = ((await follower.ask("liveBytes")) - emptyBytes) / KEYS - TEXT_BYTES - RESULT_BYTES[kind];
     stage.report.budget(`${title}: live bytes for each, beyond its text and its result`, [bytes], { atMost: [64] });
-    stage.report.figure(
-      `${title}: longest pause of a follower while they are written at the peak rate`,
+    stage.report.budget(
+      `${title}: longest pause of a follower while they are written at the peak rate, ms`,
       [writing],
-      "ms",
+      { atMost: [50] },
     );
     const snapshot = await longestPause(cluster.members, async () => {
       for (const member of cluster.members) await member.ask("compact");
