@@ -145,7 +145,7 @@ describe("committed()", () => {
     const { store } = await cluster.leader();
     const [copy, seen] = [new ListMachine(), [] as WordCommand[]];
     const mirror = seeing(sessions(copy), (command) => (seen.push(command), command));
-    store.node.committed().subscribe((entry) => void mirror([entry as never]));
+    store.node.committed().subscribe((entry) => void mirror([entry]));
     await cluster.run(Promise.all(["a", "b"].map((id) => cluster.member(id).store.dispatch("word", { key: "same" }))));
     await cluster.clock.settle();
     expect(seen.filter(({ type }) => type === "command")).toMatchObject([{ format: 6 }, { format: 6 }]);
