@@ -1,3 +1,4 @@
+import type { ApplicationEventBodies } from "../../core/application-events.js";
 import type { LogIndex, NodeId, Term } from "../../core/entry.js";
 import type { RaftEvent, RaftEventBody, ReplicationState, Role } from "../../core/events.js";
 import type { CoreStatus } from "../../core/state.js";
@@ -30,9 +31,17 @@ export function expectLateTurn(run: RunRecord, events: readonly RaftEventBody[],
   if (left > 0) run.unpublished.push({ left, status, endsWithApplied: events.at(-1)?.type === "EntriesApplied" });
 }
 
-/** The application's thread publishes events of these kinds itself. */
+/** The application's thread publishes events of these kinds itself. The compiler reports a missing application event. */
+const APPLICATION_THREAD_EVENTS: Record<keyof ApplicationEventBodies | "SubscriberFailed" | "EntriesApplied", unknown> =
+  {
+    ...APPLICATION_RULES,
+    ProblemsReported: true,
+    SubscriberFailed: true,
+    EntriesApplied: true,
+  };
+
 function isFromNodeThread({ type }: Pick<RaftEventBody, "type">): boolean {
-  return type !== "SubscriberFailed" && type !== "EntriesApplied" && !Object.hasOwn(APPLICATION_RULES, type);
+  return !Object.hasOwn(APPLICATION_THREAD_EVENTS, type);
 }
 
 /**
