@@ -1,13 +1,11 @@
 import { readFileSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { describeWithSqlite, skipsSqlite } from "../../store/sqlite/support.js";
-import { defined } from "../../support/defined.js";
 import { long } from "../../support/long.js";
 import { describeOnPosix } from "../../support/platform.js";
 import { needing } from "../../support/skipping.js";
 import { isInstalled, isSetUp, problemWith, shellCommandsOf } from "./commands.js";
 import { EXAMPLE_CLIENTS } from "./example-clients.js";
-import { followGettingStarted } from "./getting-started.js";
 import { ROOT, patternOf, programsOf, readDocuments, type Program } from "./markdown.js";
 import { Terminal } from "./terminal.js";
 import { openUserProject, type UserProject } from "./user-project.js";
@@ -17,13 +15,9 @@ const documents = readDocuments().map((document) => ({
   programs: programsOf(document),
   commands: shellCommandsOf(document),
 }));
-/** The commands of this page use its service, so they have a test of their own. */
-const gettingStarted = defined(documents.find(({ path }) => path === "docs/getting-started.md"));
-const service = defined(gettingStarted.programs.find(({ source }) => source.includes("NODE_ID")));
-const otherDocuments = documents.filter((each) => each !== gettingStarted);
-const programs = [...documents.flatMap((document) => document.programs), ...readExamples()].filter(
-  (program) => program !== service,
-);
+/** The steps of the tutorial build on each other, so they have a test of their own. */
+const otherDocuments = documents.filter(({ path }) => path !== "docs/getting-started.md");
+const programs = [...documents.flatMap((document) => document.programs), ...readExamples()];
 /** Without better-sqlite3, the programs that need it are only type-checked. */
 const runnable = skipsSqlite()
   ? programs.filter(({ source }) => !/rxraft\/sqlite|openTestDatabases/.test(source))
@@ -44,7 +38,7 @@ long(describeOnPosix)("the examples of the documentation", () => {
   let project: UserProject;
   let outputs: ReadonlyMap<Program, Promise<readonly string[]>>;
   beforeAll(async () => {
-    project = await openUserProject([...programs, service]);
+    project = await openUserProject(programs);
     outputs = startAll(runnable, (program) => project.execute(program, EXAMPLE_CLIENTS[program.name]));
   });
   afterAll(() => project.dispose());
@@ -62,10 +56,6 @@ long(describeOnPosix)("the examples of the documentation", () => {
     describeWithSqlite(name, () => it("prints the documented output", () => undefined));
   for (const { path } of sessions.filter(({ commands }) => !commands.every(isInstalled)))
     needing("curl and OpenSSL 3", false, it)(`run without errors as shell commands: ${path}`, () => undefined);
-
-  it("lead a new user to three processes whose job survives the leader", async () => {
-    await followGettingStarted(project, service, gettingStarted.commands);
-  });
 
   it.each(sessions.filter(({ commands }) => commands.every(isInstalled)))(
     "run without errors as shell commands: $path",

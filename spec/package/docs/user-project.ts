@@ -26,8 +26,6 @@ export interface UserProject {
    * a service, `use` gets the output and sends requests before the service is stopped.
    */
   execute(program: Program, use?: (outputs: readonly string[]) => Promise<void>): Promise<readonly string[]>;
-  /** The compiled file of a program. */
-  scriptOf(program: Program): string;
   /** An empty working directory. */
   emptyDirectory(): string;
   dispose(): void;
@@ -57,7 +55,6 @@ export async function openUserProject(programs: readonly Program[]): Promise<Use
     compilerErrors,
     rxraft,
     execute: (program, use) => execute(program, scriptOf(program), emptyDirectory, use),
-    scriptOf,
     emptyDirectory,
     dispose: () => rmSync(project, { recursive: true, force: true }),
   };
