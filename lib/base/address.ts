@@ -53,6 +53,12 @@ export function isSameAddress(one: string, other: string): boolean {
   return a !== null && b !== null && a.port !== 0 && a.port === b.port && nameOf(a) === nameOf(b);
 }
 
+/** True if a server can listen on the address, but no other machine can connect to it. */
+export function isOnlyForListening(address: string): boolean {
+  const { host, port } = parseAddress(address) ?? {};
+  return port === 0 || host === "0.0.0.0" || host === "::";
+}
+
 /** Returns a problem for each address that is malformed or used twice. `option` names the table of the addresses. */
 export function addressProblems(
   option: string,

@@ -24,6 +24,13 @@ export interface RaftError {
    * `RAFT_ERROR` in a subclass of your own that sets none.
    */
   readonly code: string;
+  /**
+   * The HTTP status that fits this error, such as 409 for a refused action. After 500 and 504, the call may have taken
+   * effect. It is not named `status`, because frameworks would act on that unasked.
+   *
+   * Every instance has it. It is optional for objects that only imitate this class, and errors of an older rxraft.
+   */
+  readonly httpStatus?: number;
 }
 Object.defineProperty(RaftError.prototype, "code", { value: "RAFT_ERROR", writable: true });
 
@@ -174,15 +181,6 @@ export class OutdatedError extends RaftError {
 }
 
 /**
- * This node's state is not the cluster's, and the node has `compare: { strict: true }`. It refuses the call or the start,
- * which had no effect. A strict test cluster fails with this error, too.
- */
-export class DivergedError extends RaftError {
-  override readonly name = "DivergedError";
-  override readonly code = "RAFT_DIVERGED";
-}
-
-/**
  * A limit was reached, for example `maxPendingProposals` or the `capacity` of `bufferEvents`. A call that fails with
  * this error had no effect.
  */
@@ -272,26 +270,6 @@ export class StoppedError extends RaftError {
 }
 
 /**
- * An operation of the storage failed, or the log no longer has the requested entries. After a failed write to the log,
- * the storage accepts no more writes, and the node stops. Remove the cause of the failure, then start a new node with
- * the same data.
- *
- * If `operation` is `"propose"`, a stalled disk has made the node refuse a command. That command has no effect.
- */
-export class StorageError extends RaftError {
-  override readonly name = "StorageError";
-  override readonly code = "RAFT_STORAGE";
-
-  constructor(
-    readonly operation: string,
-    message: string,
-    options?: ErrorOptions,
-  ) {
-    super(`${operation}: ${message}`, options);
-  }
-}
-
-/**
  * A disk is full, or its quota is used up. The call had no effect. A running node keeps running, and takes commands
  * again as soon as there is space.
  */
@@ -354,12 +332,10 @@ export const COMMON_ERRORS = {
   KeyReusedError,
   AccessError,
   OutdatedError,
-  DivergedError,
   OverloadedError,
   CommandTooLargeError,
   TimeoutError,
   StoppedError,
-  StorageError,
   StorageFullError,
   TransportError,
   EncodingError,
@@ -367,6 +343,30 @@ export const COMMON_ERRORS = {
 } as const;
 
 recogniseAcrossCopies(COMMON_ERRORS);
+
+defineHttpStatus([RaftError], () => 500);
+defineHttpStatus([AccessError], ({ reason }) => (reason === "forbidden" ? 403 : 401));
+defineHttpStatus([ActionRefusedError, LockLostError, KeyReusedError], () => 409);
+defineHttpStatus([CommandTooLargeError], () => 413);
+defineHttpStatus([OutdatedError, OverloadedError, StoppedError, TransportError], () => 503);
+defineHttpStatus([ProposalIndeterminateError, TimeoutError], () => 504);
+defineHttpStatus([StorageFullError], () => 507);
+
+/** The status is on the prototype, so it is neither serialized nor compared. A program may assign one of its own. */
+export function defineHttpStatus<Type extends { readonly prototype: RaftError }>(
+  types: readonly Type[],
+  statusOf: (error: Type["prototype"]) => number,
+): void {
+  for (const type of types)
+    Object.defineProperty(type.prototype, "httpStatus", {
+      get(this: RaftError): number {
+        return statusOf(this);
+      },
+      set(this: RaftError, value: unknown): void {
+        Object.defineProperty(this, "httpStatus", { value, writable: true, enumerable: true, configurable: true });
+      },
+    });
+}
 
 /**
  * Marks each class with a symbol that all copies of the package share, and lets `instanceof` look for this mark. An

@@ -1,13 +1,12 @@
 import {
   AccessError,
   ConfigError,
-  DivergedError,
   OutdatedError,
   OverloadedError,
   ProposalIndeterminateError,
   RaftError,
   StoppedError,
-  StorageError,
+  type StorageError,
   StorageFullError,
   TimeoutError,
   TransportError,
@@ -23,12 +22,14 @@ export type Judgement = "again" | "elsewhere" | "giveUp";
 /** Says what the caller of a failed attempt should do. Whether the attempt may have taken effect is another question. */
 export function judge(error: unknown): Judgement {
   if (error instanceof OverloadedError) return error.scope === "cluster" ? "giveUp" : "again";
-  if (error instanceof StorageError) return error.operation === "propose" ? "again" : "giveUp";
+  // The classes of these four would bring all errors of nodes into the bundle of a page.
+  const code = error instanceof RaftError && error.code;
+  if (code === "RAFT_NOT_LEADER" || code === "RAFT_PROPOSAL_REJECTED") return "again";
+  if (code === "RAFT_STORAGE") return (error as StorageError).operation === "propose" ? "again" : "giveUp";
+  if (code === "RAFT_DIVERGED") return "elsewhere";
   if (error instanceof AccessError) return error.reason === "unauthorized" ? "elsewhere" : "giveUp";
   const isOneOf = (...kinds: (abstract new (...args: never[]) => Error)[]): boolean =>
     kinds.some((kind) => error instanceof kind);
-  // The classes of these two would bring all errors of nodes into the bundle of a page.
-  if (error instanceof RaftError && ["RAFT_NOT_LEADER", "RAFT_PROPOSAL_REJECTED"].includes(error.code)) return "again";
   if (isOneOf(ProposalIndeterminateError, StoppedError, TimeoutError, TransportError)) return "again";
-  return isOneOf(ConfigError, DivergedError, OutdatedError, StorageFullError) ? "elsewhere" : "giveUp";
+  return isOneOf(ConfigError, OutdatedError, StorageFullError) ? "elsewhere" : "giveUp";
 }

@@ -1,7 +1,7 @@
 /** The errors of nodes and jobs. They have a file of their own, so that a page's bundle lacks them. Import them from `errors.ts`. */
 import type { Configuration } from "../core/configuration.js";
 import type { LogIndex, NodeId } from "../core/entry.js";
-import { COMMON_ERRORS, messageOf, RaftError, recogniseAcrossCopies } from "./common-errors.js";
+import { COMMON_ERRORS, defineHttpStatus, messageOf, RaftError, recogniseAcrossCopies } from "./common-errors.js";
 
 /**
  * This node is not the leader, or could not get an answer from the leader. The call had no effect. Retry on the node
@@ -70,6 +70,35 @@ export class JobError extends RaftError {
     message: string,
   ) {
     super(message);
+  }
+}
+
+/**
+ * This node's state is not the cluster's, and the node has `compare: { strict: true }`. It refuses the call or the start,
+ * which had no effect. A strict test cluster fails with this error, too.
+ */
+export class DivergedError extends RaftError {
+  override readonly name = "DivergedError";
+  override readonly code = "RAFT_DIVERGED";
+}
+
+/**
+ * An operation of the storage failed, or the log no longer has the requested entries. After a failed write to the log,
+ * the storage accepts no more writes, and the node stops. Remove the cause of the failure, then start a new node with
+ * the same data.
+ *
+ * If `operation` is `"propose"`, a stalled disk has made the node refuse a command. That command has no effect.
+ */
+export class StorageError extends RaftError {
+  override readonly name = "StorageError";
+  override readonly code = "RAFT_STORAGE";
+
+  constructor(
+    readonly operation: string,
+    message: string,
+    options?: ErrorOptions,
+  ) {
+    super(`${operation}: ${message}`, options);
   }
 }
 
@@ -156,6 +185,8 @@ const NODE_ERRORS = {
   ProposalRejectedError,
   SessionExpiredError,
   JobError,
+  DivergedError,
+  StorageError,
   CorruptLogError,
   MembershipChangeError,
   TransferError,
@@ -163,6 +194,11 @@ const NODE_ERRORS = {
 } as const;
 
 recogniseAcrossCopies(NODE_ERRORS);
+
+defineHttpStatus([TransferError], () => 409);
+defineHttpStatus([MembershipChangeError], ({ outcome }) => (outcome === "refused" ? 409 : 504));
+defineHttpStatus([NotLeaderError, ProposalRejectedError, SessionExpiredError, DivergedError], () => 503);
+defineHttpStatus([StorageError], ({ operation }) => (operation === "propose" ? 503 : 500));
 
 /** Every class of error, by its name. */
 export const ERROR_CLASSES = { ...COMMON_ERRORS, ...NODE_ERRORS } as const;

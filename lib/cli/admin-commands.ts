@@ -1,8 +1,10 @@
 import type { Subscription } from "rxjs";
 import { printable } from "../base/printable.js";
 import { unlessAborted } from "../base/waits.js";
+import type { NodeInfo } from "../core/configuration.js";
 import type { EventOf } from "../core/events.js";
-import type { ConfigurationReport, MembersReport } from "../ops/http/member-report.js";
+import { type ConfigurationReport, httpOf, type MembersReport } from "../ops/http/member-report.js";
+import { newcomers, type Nodes, peerOf, readdressed, withHttp } from "./add-peers.js";
 import { parseId, parseKnownAddress } from "./addresses.js";
 import { type Cell, type ClientCommand, type ClientContext, print, table } from "./client-command.js";
 import { unknownAddress } from "./cluster-client.js";
@@ -42,8 +44,9 @@ export const memberListCommand: ClientCommand = {
 
 export const memberAddCommand: ClientCommand = {
   name: "member add",
-  arguments: "<id> <host:port>",
-  summary: "Add a node by its Raft address. Without --learner, the node becomes a voter when it has caught up.",
+  arguments: "<id...>",
+  summary:
+    "Add nodes that are in the `peers` of the member at --endpoint, or one node as <id> <host:port>. Without --learner, a node becomes a voter when it has caught up.",
   options: ["http", "learner", "priority", "expected", "wait"],
   examples: [
     [
@@ -54,26 +57,79 @@ export const memberAddCommand: ClientCommand = {
       "rxraft member add d 127.0.0.1:7104 --http 127.0.0.1:8104 --wait",
       "then add the node, and wait until it has caught up",
     ],
+    ["rxraft member add b c --wait", "takes both addresses of each from the member's peers"],
     ["rxraft member add e 127.0.0.1:7105 --learner", "a learner, which receives the log but does not vote"],
   ],
   run: async (context) => {
-    const [id, address] = idAndAddress(context);
-    const { http, learner = false, priority, wait } = context.flags;
-    const node = {
-      address,
-      autoPromote: !learner,
-      ...(http === undefined ? {} : { metadata: { http } }),
-      ...(priority === undefined ? {} : { priority }),
-    };
-    const added = await change(context, { add: { [id]: node } });
-    if (wait !== true) {
-      const next = learner ? "" : " until it has caught up; `rxraft member list` shows its progress";
-      return finish(context, added, `added ${id} as a learner${next}`);
-    }
-    const { effective } = await untilCaughtUp(context, id, learner);
-    return finish(context, effective, `${id} has caught up and is a ${learner ? "learner" : "voter"}`);
+    const { learner = false, wait } = context.flags;
+    const hasAddress = context.args.some((word) => word.includes(":"));
+    const { nodes, added, configuration } = await (hasAddress ? addAtAddress(context) : addPeers(context));
+    const ids = Object.keys(nodes);
+    if (wait !== true)
+      return finish(
+        context,
+        configuration,
+        added.length > 0 ? addedText(added, learner) : `${ids.join(", ")}: in the cluster already`,
+      );
+    const { now, timeoutMs } = context.cluster.options;
+    const limit = { giveUpAt: now() + timeoutMs, interrupt: context.interrupt() };
+    let effective = configuration;
+    for (const [id, node] of Object.entries(nodes)) ({ effective } = await untilCaughtUp(context, id, node, limit));
+    const role = learner ? "learner" : "voter";
+    const result = ids.length === 1 ? `has caught up and is a ${role}` : `have caught up and are ${role}s`;
+    return finish(context, effective, `${ids.join(", ")} ${result}`);
   },
 };
+
+interface Addition {
+  /** All nodes that the command names. */
+  readonly nodes: Nodes;
+  /** Those that were no members before. */
+  readonly added: readonly string[];
+  readonly configuration: ConfigurationReport;
+}
+
+async function addAtAddress(context: ClientContext): Promise<Addition> {
+  if (context.args.length !== 2)
+    throw new CliError("give one id and its address, or only ids that are in the member's `peers`", EXIT.usage);
+  const [id, address] = idAndAddress(context);
+  const nodes = { [id]: withFlags({ address }, context) };
+  return { nodes, added: [id], configuration: await change(context, { add: nodes }) };
+}
+
+async function addPeers(context: ClientContext): Promise<Addition> {
+  const { args, cluster, flags, notes } = context;
+  const ids = args.map((id) => parsed(parseId, id));
+  if (ids.length > 1 && flags.http !== undefined)
+    throw new CliError("--http is the address of one node; give one id, or one id and its host:port", EXIT.usage);
+  // The member at --endpoint may be the only one that was restarted with the longer list.
+  const asked = await cluster.json<MembersReport>(cluster.anyNode("GET", "/members"));
+  if (asked.effective.members.length === 0)
+    throw new CliError(`${asked.node} is in no cluster yet; give the HTTP address of a member in --endpoint`);
+  const nodes = Object.fromEntries(ids.map((id) => [id, withFlags(peerOf(asked, id), context)]));
+  const { effective } = await cluster.members();
+  const [add, moved] = [newcomers(nodes, effective), readdressed(asked, effective)];
+  const added = Object.keys(add);
+  if (Object.keys(moved).length === 0)
+    return { nodes, added, configuration: added.length === 0 ? effective : await change(context, { add }) };
+  const configuration = await change(context, wholeChange(effective, { ...moved, ...add }, added));
+  for (const [id, node] of Object.entries(moved))
+    notes.line(
+      printable(`took the addresses of ${id} from \`peers\`: ${node.address}, HTTP ${httpOf(node) ?? "none"}`),
+    );
+  return { nodes, added, configuration };
+}
+
+function withFlags(node: NodeInfo, { flags }: ClientContext): NodeInfo {
+  const { http = null, learner = false, priority } = flags;
+  return withHttp({ ...node, autoPromote: !learner, ...(priority === undefined ? {} : { priority }) }, http);
+}
+
+function addedText(ids: readonly string[], staysLearner: boolean): string {
+  const [role, they, their] = ids.length === 1 ? ["a learner", "it has", "its"] : ["learners", "they have", "their"];
+  const next = staysLearner ? "" : ` until ${they} caught up; \`rxraft member list\` shows ${their} progress`;
+  return `added ${ids.join(", ")} as ${role}${next}`;
+}
 
 export const memberRemoveCommand = changeCommand(
   "remove",
@@ -139,12 +195,7 @@ async function committedDespite(
   throw error;
 }
 
-/**
- * Builds a membership change that sets both the Raft address and the HTTP address of a node. The HTTP address is stored
- * in the node's metadata, and `setAddress` can't change metadata. So the request lists all voters and learners instead.
- * If somebody else changes the members meanwhile, these lists would undo that change. To prevent this, the request sets
- * `expected`: the leader then refuses the request if the configuration has changed.
- */
+/** Builds a membership change that sets both the Raft address and the HTTP address of a node. */
 async function moveNode(
   { cluster }: ClientContext,
   id: string,
@@ -155,10 +206,23 @@ async function moveNode(
   const member = effective.members.find((each) => each.id === id);
   if (member === undefined) throw new CliError(`${id} is not a member; \`rxraft member list\` shows the members`);
   const { metadata = {}, autoPromote = false, priority = 0 } = member;
+  return wholeChange(effective, { [id]: withHttp({ address, metadata, autoPromote, priority }, http) });
+}
+
+/**
+ * An HTTP address is stored in a node's metadata, and `setAddress` can't change metadata. So this change lists all voters
+ * and learners instead. If somebody else changes the members meanwhile, these lists would undo that change. To prevent
+ * this, it sets `expected`: the leader then refuses the request if the configuration has changed.
+ */
+function wholeChange(
+  effective: ConfigurationReport,
+  nodes: Nodes,
+  newLearners: readonly string[] = [],
+): Record<string, unknown> {
   return {
     voters: idsOf(effective, "voter"),
-    learners: idsOf(effective, "learner"),
-    nodes: { [id]: { address, metadata: { ...metadata, http }, autoPromote, priority } },
+    learners: [...idsOf(effective, "learner"), ...newLearners],
+    nodes,
     expected: effective.index,
   };
 }
@@ -210,18 +274,22 @@ const POLL_MS = 100;
 const PATIENCE_MS = 5000;
 
 /**
- * Shows the progress of a new node until the node is a voter. With `asLearner`, waits only until the node has all
+ * Shows the progress of a new node until the node is a voter. Without `autoPromote`, waits only until the node has all
  * committed entries.
  * @throws {CliError} with exit code 3 after the timeout of the command, or 130 after Ctrl-C.
  */
-async function untilCaughtUp(context: ClientContext, id: string, asLearner: boolean): Promise<MembersReport> {
+async function untilCaughtUp(
+  context: ClientContext,
+  id: string,
+  node: NodeInfo,
+  { giveUpAt, interrupt }: { readonly giveUpAt: number; readonly interrupt: AbortSignal },
+): Promise<MembersReport> {
   const { cluster, notes } = context;
   const { now, timeoutMs } = cluster.options;
-  const interrupt = context.interrupt();
-  const giveUpAt = now() + timeoutMs;
+  const asLearner = node.autoPromote !== true;
   let explainAt = now() + PATIENCE_MS;
   let snapshot: JoinProgress["snapshot"] = null;
-  const tail = followSnapshot(context, (received) => (snapshot = received));
+  const tail = followSnapshot(context, httpOf(node), (received) => (snapshot = received));
   try {
     for (;;) {
       const report = await unlessInterrupted(cluster.members(), interrupt, () => interrupted(id));
@@ -288,14 +356,15 @@ function interrupted(id: string): never {
 
 /**
  * Reads the new node's event stream, and calls `onReceived` as parts of a snapshot arrive at that node. Returns null
- * without --http, because the HTTP address of the new node is then unknown.
+ * if its HTTP address is unknown.
  */
 function followSnapshot(
-  { cluster, flags }: ClientContext,
+  { cluster }: ClientContext,
+  http: string | null,
   onReceived: (event: EventOf<"SnapshotReceived">) => void,
 ): Subscription | null {
-  if (flags.http === undefined) return null;
-  const items = tailEvents(cluster.urlOf(flags.http, ""), "type=SnapshotReceived", cluster.options.http.credentials);
+  if (http === null) return null;
+  const items = tailEvents(cluster.urlOf(http, ""), "type=SnapshotReceived", cluster.options.http.credentials);
   return items.subscribe((item) => {
     if (item.type === "SnapshotReceived") onReceived(item);
   });

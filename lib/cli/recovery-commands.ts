@@ -2,10 +2,9 @@ import { existsSync, statSync } from "node:fs";
 import { ConfigError } from "../base/errors.js";
 import { type BackupInfo, relayBackup, writeBackup } from "../ops/recovery/backup.js";
 import { recoverAddresses, recoverLostMajority, type RecoveryOptions, restoreBackup } from "../ops/recovery/offline.js";
-import type { Peer } from "./addresses.js";
+import { nodesOf, type Peer } from "./addresses.js";
 import { backupSource, clusterToSave } from "./backup-source.js";
 import { type ClientCommand, type ClientContext, print, type ProcessContext } from "./client-command.js";
-import { nodesOf } from "./serve.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
 import { pathOf } from "./text-file.js";
 

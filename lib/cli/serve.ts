@@ -1,16 +1,14 @@
 import { existsSync, readFileSync } from "node:fs";
 import { exhaustMap, merge, NEVER, type Observable, Subject, Subscription, timer } from "rxjs";
 import { ConfigError } from "../base/errors.js";
-import type { NodeInfo } from "../core/configuration.js";
 import { DEFAULT_SNAPSHOT_POLICY, type SnapshotPolicy } from "../node/engine/options.js";
 import type { AccessRecord } from "../ops/http/access-trace.js";
-import { HTTP_LABEL } from "../ops/http/member-report.js";
 import { isHostPattern } from "../ops/http/access.js";
 import { DEFAULT_HTTP_LIMITS, type HttpServiceOptions } from "./kv-service/http.js";
 import { type KvNode, type KvServer, openKvServer } from "./kv-service/kv-server.js";
 import type { SecretSource, TlsSource } from "../node/transport/tcp.js";
 import { isLoopback } from "../node/transport/tcp/options.js";
-import { type Address, addressText, endpointUrl, parseAddress, type Peer } from "./addresses.js";
+import { type Address, addressText, endpointUrl, nodesOf, parseAddress, type Peer } from "./addresses.js";
 import { accessLines } from "./serve-access-log.js";
 import { type Credentials, loadCredentials, secretOfEnvironment } from "./serve-credentials.js";
 import type { Log, LogFormat } from "./serve-log.js";
@@ -178,16 +176,6 @@ async function open(
 function protectionOf({ secret, nodeTls }: Credentials): { tls: TlsSource } | { secret: SecretSource | undefined } {
   if (nodeTls !== null) return { tls: () => nodeTls.value };
   return { secret: secret === null ? secretOfEnvironment(process.env) : () => secret.value };
-}
-
-/**
- * Converts `peers` to the `nodes` field of a cluster configuration. HTTP addresses go into the metadata, where clients
- * find them.
- */
-export function nodesOf(peers: Readonly<Record<string, Peer>>): Record<string, NodeInfo> {
-  const infoOf = ({ address, http }: Peer): NodeInfo =>
-    http === null ? { address } : { address, metadata: { [HTTP_LABEL]: http } };
-  return Object.fromEntries(Object.entries(peers).map(([id, peer]) => [id, infoOf(peer)]));
 }
 
 /** --keep-entries defaults to the smaller of --snapshot-entries and the library's default. */

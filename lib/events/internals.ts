@@ -7,6 +7,7 @@ import type { CallSignal, Clock } from "../base/ports.js";
 import type { Warn } from "../base/warning.js";
 import type { NodeId } from "../core/entry.js";
 import type { Comparison } from "../core/events.js";
+import type { NewNode } from "../core/membership.js";
 import type { ListenerFailures } from "./failures.js";
 import { guarded } from "./guard.js";
 import type { LeaseWatch } from "./leadership.js";
@@ -24,6 +25,8 @@ export type ApplicationStream = Pick<EventStream, "fold" | "published" | "closin
 export interface NodeInternals {
   readonly clock: Clock;
   readonly clusterId?: string;
+  /** The node's option `peers`; empty without it. Missing in a node of an older copy of rxraft. */
+  readonly peers?: Readonly<Record<NodeId, NewNode>>;
   readonly lease: Pick<LeaseWatch, "leadership" | "check">;
   readonly failures: ListenerFailures;
   /** Missing in a node of an older copy of rxraft. */

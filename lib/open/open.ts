@@ -1,10 +1,10 @@
 import { withoutContext } from "../base/async-context.js";
 import { OWN_MACHINE } from "../base/node-hook.js";
+import { type AnyPeers, type PeersOption, withParsedPeers } from "../base/peers-option.js";
 import { type Clock, type Codec, type StateMachine, systemClock } from "../base/ports.js";
 import { type Warn, warn } from "../base/warning.js";
 import { defaultCommandCodec, msgpackCodec } from "../base/codec/index.js";
 import { secureRandom } from "../store/coordination/clock-and-random.js";
-import type { NodeId } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
 import { DEFAULT_LIMITS, memoryShares, type NodeOptions } from "../node/engine/options.js";
 import { localStarter } from "../node/engine/starter.js";
@@ -33,7 +33,10 @@ import { waitingRead } from "../store/waiting-read.js";
 import type { SecretSource, TlsSource } from "../node/transport/tcp.js";
 
 /** The options of a node. The default codec is MessagePack. */
-export type RaftNodeOptions<C, R, Q = never, A = never> = Omit<NodeOptions<C, R, Q, A>, "commandCodec"> &
+export type RaftNodeOptions<C, R, Q = never, A = never, Peers = PeersOption> = Omit<
+  NodeOptions<C, R, Q, A, Peers>,
+  "commandCodec"
+> &
   Partial<Pick<NodeOptions<C, R, Q, A>, "commandCodec">>;
 
 /**
@@ -44,8 +47,10 @@ export type RaftNodeOptions<C, R, Q = never, A = never> = Omit<NodeOptions<C, R,
  * node.events.pipe(ofType('NewLeader')).subscribe({ next: console.log, error: console.error });
  * await node.start();
  */
-export function createRaftNode<C, R, Q = never, A = never>(options: RaftNodeOptions<C, R, Q, A>): RaftNode<C, R, Q, A> {
-  return nodeOnAdapters(options);
+export function createRaftNode<C, R, Q = never, A = never, Peers extends AnyPeers = AnyPeers>(
+  options: RaftNodeOptions<C, R, Q, A, PeersOption<Peers>>,
+): RaftNode<C, R, Q, A> {
+  return nodeOnAdapters(withParsedPeers<RaftNodeOptions<C, R, Q, A>>(options));
 }
 
 /** Like `createRaftNode`. A test cluster passes an `engineMachine`. */
@@ -66,16 +71,18 @@ function mayReplayLater({ stateMachine }: { readonly stateMachine: object }): bo
   return !(OWN_MACHINE in stateMachine);
 }
 
-/** The options of a node that stores its data in files and communicates over TCP. */
-export interface OpenNodeOptions<C, R, Q = never, A = never> extends Omit<
+/** The options of a node that stores its data in files and communicates over TCP. `Peers` may be `string`. */
+export interface OpenNodeOptions<C, R, Q = never, A = never, Peers = PeersOption> extends Omit<
   RaftNodeOptions<C, R, Q, A>,
   "storage" | "transport" | "peers"
 > {
   /**
    * The nodes of a new cluster, including this node. Maps each id to an address (`host:port`), or to an object with an
    * address and settings. Without `peers`, a new node waits until an existing cluster adds it.
+   *
+   * A call also takes one string, like `--peers`: `a=10.0.0.1:7101/8101/raft,b=…`. The HTTP port and path are optional.
    */
-  readonly peers?: Readonly<Record<NodeId, NewNode>>;
+  readonly peers?: Peers;
   /** The address to listen on, `host:port`. Required without `peers`. Default: this node's address in `peers`. */
   readonly listen?: string;
   /**
@@ -106,12 +113,13 @@ export interface OpenNodeOptions<C, R, Q = never, A = never> extends Omit<
  * @param onCreated receives the node before it starts. Subscribe in this callback to get every event.
  * @throws {ConfigError} if an option is wrong. Also throws the errors of `start()`. After an error, nothing stays open.
  */
-export async function openRaftNode<C, R, Q = never, A = never>(
-  options: OpenNodeOptions<C, R, Q, A>,
+export async function openRaftNode<C, R, Q = never, A = never, Peers extends AnyPeers = AnyPeers>(
+  options: OpenNodeOptions<C, R, Q, A, PeersOption<Peers>>,
   onCreated?: (node: RaftNode<C, R, Q, A>) => void,
 ): Promise<RaftNode<C, R, Q, A>> {
   checkOnCreated(onCreated);
-  return started(await durableNode(options), onCreated, (node) => awaitSoleFounding(node, options));
+  const parsed = withParsedPeers<OpenNodeOptions<C, R, Q, A>>(options);
+  return started(await durableNode(parsed), onCreated, (node) => awaitSoleFounding(node, parsed));
 }
 
 /** Starts a node. If that fails, throws only after the node has released its thread, its directory and its port. */
@@ -183,12 +191,12 @@ function addressOf(node: NewNode | undefined): string {
  * The node options of a replicated store. `stateMachine` is omitted, because the store supplies its own. `commandCodec`
  * encodes actions.
  */
-type StoreNodeOptions<S, A> =
-  | Omit<OpenNodeOptions<A, Reduced, void, S>, "stateMachine">
-  | Omit<RaftNodeOptions<A, Reduced, void, S>, "stateMachine">;
+type StoreNodeOptions<S, A, Peers = PeersOption> =
+  | Omit<OpenNodeOptions<A, Reduced, void, S, Peers>, "stateMachine">
+  | Omit<RaftNodeOptions<A, Reduced, void, S, Peers>, "stateMachine">;
 
-export interface OpenReplicatedOptions<S, A, R = never, Q = NoQueries> {
-  readonly node: StoreNodeOptions<S, A>;
+export interface OpenReplicatedOptions<S, A, R = never, Q = NoQueries, Peers = PeersOption> {
+  readonly node: StoreNodeOptions<S, A, Peers>;
   readonly reducer: Reducer<S, A>;
   /** The state before the first action. The cluster logs it once; later, only `migrations` change it. */
   readonly initial: S;
@@ -255,8 +263,15 @@ export type WithContext<Options, S, A> = Omit<Options, "context" | "reducer"> & 
 };
 
 /** With `context: true`, the reducer has a third parameter. */
-export function openReplicated<S, A, R = never, Q = NoQueries, V extends number = number>(
-  options: WithContext<OpenReplicatedOptions<S, A, R, Q>, S, A> & LastMigration<S, V>,
+export function openReplicated<
+  S,
+  A,
+  R = never,
+  Q = NoQueries,
+  V extends number = number,
+  Peers extends AnyPeers = string,
+>(
+  options: WithContext<OpenReplicatedOptions<S, A, R, Q, PeersOption<Peers>>, S, A> & LastMigration<S, V>,
   onCreated?: (node: ReplicatedNode<S, A>) => void,
 ): Promise<ReplicatedStore<S, A, R, Q>>;
 /**
@@ -269,7 +284,30 @@ export function openReplicated<S, A, R = never, Q = NoQueries, V extends number 
  * @throws {DivergedError} if the reducer was edited so that it decides past actions anew, and the other members serve.
  * @throws {ConfigError} if an option is wrong, or a migration is missing or fails. Also throws the errors of `start()`.
  */
-export function openReplicated<S, A, R = never, Q = NoQueries, V extends number = number>(
+export function openReplicated<
+  S,
+  A,
+  R = never,
+  Q = NoQueries,
+  V extends number = number,
+  Peers extends AnyPeers = string,
+>(
+  options: OpenReplicatedOptions<S, A, R, Q, PeersOption<Peers>> & LastMigration<S, V>,
+  onCreated?: (node: ReplicatedNode<S, A>) => void,
+): Promise<ReplicatedStore<S, A, R, Q>>;
+/**
+ * `Parameters<typeof openReplicated<S, A>>` reads the last signature, so `peers` is an object here. A wrapper gets the
+ * types of its parameters only if all signatures have the same type parameters.
+ * @hidden
+ */
+export function openReplicated<
+  S,
+  A,
+  R = never,
+  Q = NoQueries,
+  V extends number = number,
+  _Peers extends AnyPeers = string,
+>(
   options: OpenReplicatedOptions<S, A, R, Q> & LastMigration<S, V>,
   onCreated?: (node: ReplicatedNode<S, A>) => void,
 ): Promise<ReplicatedStore<S, A, R, Q>>;
@@ -306,7 +344,7 @@ export async function openStore<S, A, R, Q>(
 
 /** The options that every kind of store has. */
 interface CommonStoreOptions<S, A> extends Pick<OpenReplicatedOptions<S, A>, "sessions" | "onCreated"> {
-  readonly node: StoreNodeOptions<S, SessionCommand<A>>;
+  readonly node: StoreNodeOptions<S, SessionCommand<A>, PeersOption<string>>;
   readonly queries?: Queries | undefined;
 }
 
@@ -327,7 +365,10 @@ export async function assembleStore<S, A>(
 ): Promise<AssembledStore<S, A>> {
   checkOnCreated(onCreated);
   const machine = Object.assign(withSessions(inner, { ...options.sessions, ...versioning }), { [OWN_MACHINE]: true });
-  const given = { ...options.node, stateMachine: machine } as OptionsOfStoreNode<S, A>;
+  const given = withParsedPeers<OptionsOfStoreNode<S, A>>({
+    ...options.node,
+    stateMachine: machine,
+  } as OptionsOfStoreNode<S, A>);
   const { requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs, maxPendingReads = DEFAULT_LIMITS.maxPendingReads } =
     given;
   const hasAdapters = ("storage" in given || "transport" in given) && !("dataDir" in given);

@@ -336,9 +336,9 @@ describe("the commands for a running cluster", () => {
       code: 2,
       error: expect.stringContaining('"-" is not an id'),
     });
-    expect(await run("member add", ["e", "h"])).toMatchObject({
+    expect(await run("member add", ["e", "h:"])).toMatchObject({
       code: 2,
-      error: expect.stringContaining('"h" is not an address'),
+      error: expect.stringContaining('"h:" is not an address'),
     });
   });
 

@@ -37,7 +37,7 @@ describe.each(["this release", "an earlier release"])("on the data of %s,", (rel
 
   const d = { address: "d", priority: 2, metadata: { http: "http://d/a b" } };
   it.each([
-    ["add d d --http 'http://d/a b' --priority 2", { a: "a", b: "b", c: "c", d }, { add: { d } }],
+    ["add d", { a: "a", b: "b", c: "c", d }, { add: { d } }],
     ["remove c", { a: "a", b: "b" }, { remove: ["c"] }],
     ["set-address c x", { a: "a", b: "b", c: "x" }, { setAddress: { c: "x" } }],
   ])("an edit of peers asks for %s, until it is undone or applied", async (words, peers, change) => {
@@ -97,7 +97,7 @@ describe.each(["this release", "an earlier release"])("on the data of %s,", (rel
     await compact(cluster);
     age(cluster);
     for (const id of cluster.ids) await cluster.start(id, SUM);
-    expect(await commandsOf(cluster)).toEqual(["rxraft member add b b", "rxraft member add c c"]);
+    expect(await commandsOf(cluster)).toEqual(["rxraft member add b", "rxraft member add c"]);
   });
 });
 

@@ -1,3 +1,4 @@
+import type { PeersOption } from "../../base/peers-option.js";
 import { maxPayloadBytesOf, versioningOf } from "../../base/abilities.js";
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { nearestName, unknownOptions } from "../../base/check.js";
@@ -6,7 +7,6 @@ import { ConfigError, type ConfigProblem } from "../../base/errors.js";
 import type { Clock, Codec, StateMachine, Storage, Transport } from "../../base/ports.js";
 import type { NodeInfo } from "../../core/configuration.js";
 import { isValidId, type NodeId } from "../../core/entry.js";
-import type { NewNode } from "../../core/membership.js";
 import { type CoreOptions, DEFAULT_CORE_OPTIONS } from "../../core/options.js";
 import { FORMAT } from "../../core/versions.js";
 import type { Reporter } from "../../events/reporter.js";
@@ -14,7 +14,7 @@ import { type CompareOptions, compareOptionsOf, type ResolvedCompareOptions } fr
 import type { TurnObserver } from "./turn-loop.js";
 
 /** The options of a node. Numeric options must be in the ranges that `RANGES` lists. */
-export interface NodeOptions<C, R, Q = never, A = never> extends Partial<
+export interface NodeOptions<C, R, Q = never, A = never, Peers = PeersOption> extends Partial<
   Omit<CoreOptions, "id" | "seed" | "versions" | "isStateOnDisk">
 > {
   /** The id of this server, unique in the cluster. A data directory is tied to the id that created it. */
@@ -41,7 +41,7 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<
    * configuration in the log takes over; with TCP, an address in `peers` is then dialed only if the logged one fails. A
    * node with empty storage and without `peers` waits until it is added to a cluster.
    */
-  readonly peers?: Readonly<Record<NodeId, NewNode>>;
+  readonly peers?: Peers;
   /**
    * When nodes with empty storage found a cluster of their `peers`. `auto`: as soon as all of them are up. `manual`:
    * only during a call of `found()`, so that nodes which have lost their data never found a second cluster. Every node

@@ -3,7 +3,7 @@
  * the edits that are still to be applied. An edit is pending while the member is as the baseline has it. Whatever an
  * operator does to that member ends the edit. So a list that nobody has edited is never a problem.
  */
-import { isSameAddress, parseAddress } from "../../base/address.js";
+import { isOnlyForListening, isSameAddress } from "../../base/address.js";
 import type { RecoveredState } from "../../base/ports.js";
 import { shellWord } from "../../base/printable.js";
 import { type Configuration, decodeConfiguration, incarnationOf, membersOf } from "../../core/configuration.js";
@@ -55,7 +55,7 @@ export function pendingEdits(
   members: Configuration,
   ownId: NodeId,
 ): Finding[] {
-  const flag = (name: string, value?: string | number): string[] => (value ? [name, String(value)] : []);
+  const flag = (name: string, value?: string): string[] => (value ? [name, value] : []);
   const endpoint = flag("--endpoint", peers.nodes[ownId]?.metadata?.["http"]);
   const isAlone = peers.voters.length === 1 && membersOf(members).length === 1;
   return editedIds(baseline, peers).flatMap((member) => {
@@ -65,10 +65,9 @@ export function pendingEdits(
     };
     const [before, wanted] = [baseline.get(member), ofNode(peers.nodes, member)];
     if (wanted === undefined) return edit(`omits ${member}, which is still a member`, "remove");
-    const { address, metadata, priority } = wanted;
+    if (before === undefined) return edit(`lists ${member}, which is not a member`, "add");
+    const { address, metadata } = wanted;
     const place = [address, ...flag("--http", metadata?.["http"])];
-    if (before === undefined)
-      return edit(`lists ${member}, which is not a member`, "add", ...place, ...flag("--priority", priority));
     if (isAlone || isOnlyForListening(address) || isSameAddress(address, before)) return [];
     return edit(`has ${member} at ${address}, but the cluster has it at ${before}`, "set-address", ...place);
   });
@@ -76,9 +75,4 @@ export function pendingEdits(
 
 function editedIds(baseline: Addresses, { voters, nodes }: Configuration): NodeId[] {
   return [...new Set([...voters, ...baseline.keys()])].filter((id) => baseline.get(id) !== ofNode(nodes, id)?.address);
-}
-
-function isOnlyForListening(address: string): boolean {
-  const { host, port } = parseAddress(address) ?? {};
-  return port === 0 || host === "0.0.0.0" || host === "::";
 }

@@ -1,3 +1,4 @@
+import type { AnyPeers, PeersOption } from "../../base/peers-option.js";
 import type { NoQueries, Queries } from "../../store/queries/interface.js";
 import { openMember } from "./assemble.js";
 import { checkOptions, type CommonOptions, type OnCreated } from "./options.js";
@@ -5,7 +6,8 @@ import type { Program, Sql, Transactions } from "../../store/sqlite/program.js";
 import type { SqliteStore } from "../../store/sqlite/store.js";
 import { LegacyMember } from "../../store/sqlite/legacy/member.js";
 
-export interface SqliteOptions<T extends Transactions, Q = NoQueries> extends Program<T>, CommonOptions {
+export interface SqliteOptions<T extends Transactions, Q = NoQueries, Peers = PeersOption>
+  extends Program<T>, CommonOptions<Peers> {
   /** What `query` and `follow` may ask, also from clients. They only read. */
   readonly queries?: Q & Queries<{ readonly sql: Sql; readonly user: string }>;
 }
@@ -18,8 +20,8 @@ export interface SqliteOptions<T extends Transactions, Q = NoQueries> extends Pr
  * @throws {ConfigError} if an option is wrong.
  * @throws {StorageError} if better-sqlite3 does not load, or the cluster has changed over to `openDatabase`.
  */
-export async function openSqlite<T extends Transactions, Q = NoQueries>(
-  options: SqliteOptions<T, Q>,
+export async function openSqlite<T extends Transactions, Q = NoQueries, Peers extends AnyPeers = AnyPeers>(
+  options: SqliteOptions<T, Q, PeersOption<Peers>>,
   onCreated?: OnCreated,
 ): Promise<SqliteStore<T, Q>> {
   checkOptions(options, "openSqlite");

@@ -1,3 +1,4 @@
+import type { AnyPeers, PeersOption } from "../../base/peers-option.js";
 import type { NoQueries, Queries } from "../../store/queries/interface.js";
 import { openMember } from "./assemble.js";
 import { DatabaseMember } from "../../store/sqlite/effects/member.js";
@@ -6,7 +7,12 @@ import type { DatabaseTransactions, QueryContext } from "../../store/sqlite/prog
 import type { DatabaseStore } from "../../store/sqlite/store.js";
 
 /** `T` is the type of the transactions, `Q` of the queries, and `Orm` of what the option `orm` returns. */
-export interface DatabaseOptions<T = DatabaseTransactions, Q = NoQueries, Orm = never> extends PlainSqlOptions<Q, Orm> {
+export interface DatabaseOptions<
+  T = DatabaseTransactions,
+  Q = NoQueries,
+  Orm = never,
+  Peers = PeersOption,
+> extends PlainSqlOptions<Q, Orm, Peers> {
   /**
    * Synchronous functions, by name. One that throws has no effect. Arguments and results are plain data. A transaction
    * may run several times, and one run counts, so it must have no effect outside the database.
@@ -15,7 +21,7 @@ export interface DatabaseOptions<T = DatabaseTransactions, Q = NoQueries, Orm = 
 }
 
 /** All options but `transactions`, which a program may leave out if it writes only through `d1Of`. */
-export interface PlainSqlOptions<Q = NoQueries, Orm = never> extends CommonOptions {
+export interface PlainSqlOptions<Q = NoQueries, Orm = never, Peers = PeersOption> extends CommonOptions<Peers> {
   /** The SQL that leads to version 1, 2, 3 … Add to the end. The first member that has a migration applies it for all. */
   readonly migrations: readonly string[];
   /**
@@ -75,8 +81,11 @@ export function openDatabase<
   // The compiler checks the transactions once before it has looked at `orm`. Only `never` fits them all.
   Orm = never,
   List extends Iterable<string> = Iterable<string>,
+  Peers extends AnyPeers = AnyPeers,
 >(
-  options: DatabaseOptions<T, Q, Orm> | (PlainSqlOptions<Q, Orm> & NoTransactions<List>),
+  options:
+    | DatabaseOptions<T, Q, Orm, PeersOption<Peers>>
+    | (PlainSqlOptions<Q, Orm, PeersOption<Peers>> & NoTransactions<List>),
   onCreated?: OnCreated,
 ): Promise<DatabaseStore<T, Q>> {
   return openDatabaseIn<T, Q, Orm>(undefined, options, onCreated);
@@ -85,7 +94,7 @@ export function openDatabase<
 /** Like `openDatabase`. A test cluster passes the directory of the database, and adapters in `node`. */
 export async function openDatabaseIn<T extends DatabaseTransactions<Orm>, Q, Orm>(
   directory: string | undefined,
-  options: PlainSqlOptions<Q, Orm> & { readonly transactions?: T },
+  options: PlainSqlOptions<Q, Orm, PeersOption<string>> & { readonly transactions?: T },
   onCreated?: OnCreated,
 ): Promise<DatabaseStore<T, Q>> {
   checkOptions(options, "openDatabase");

@@ -1,4 +1,5 @@
 /** The options that `openDatabase` and `openSqlite` share, and their checks. */
+import type { PeersOption } from "../../base/peers-option.js";
 import { unknownOptions } from "../../base/check.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
 import { isCount } from "../../base/fields.js";
@@ -14,9 +15,12 @@ import type { SqliteState } from "../../store/sqlite/program.js";
 
 export type OnCreated = (node: ReplicatedNode<SqliteState, unknown>) => void;
 
-export interface CommonOptions {
+export interface CommonOptions<Peers = PeersOption> {
   /** The options of `openRaftNode`. The database is the file `state/db.sqlite` in `dataDir`. */
-  readonly node: Omit<OpenNodeOptions<SessionCommand<Entry>, SessionResult<Reduced>>, "stateMachine">;
+  readonly node: Omit<
+    OpenNodeOptions<SessionCommand<Entry>, SessionResult<Reduced>, never, never, Peers>,
+    "stateMachine"
+  >;
   /** The limits of the client sessions that this member opens. Default `DEFAULT_SESSION_LIMITS`. */
   readonly sessions?: Partial<SessionLimits>;
   /** Receives the node before it starts. Subscribe in this callback to get every event. */

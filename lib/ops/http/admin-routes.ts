@@ -12,7 +12,7 @@ import { REMOVED } from "../../events/diagnosis.js";
 import { internalsOf } from "../../events/internals.js";
 import { clusterIdOf, reportBackup } from "../recovery/backup-report.js";
 import { encodeBackup } from "../recovery/backup.js";
-import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf } from "./exchange.js";
+import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf, statusAs } from "./exchange.js";
 import type { Handler, ServedNode, OpsService, Routes } from "./handler.js";
 import {
   allow,
@@ -41,10 +41,10 @@ const COMPARE_TIMEOUT_MS = 300_000;
  */
 export const ADMIN_ROUTES: Routes = {
   "/members": {
-    help: 'GET: the members of the cluster; POST: changes the members. The body gives either changes (add, promote, demote, remove, setAddress), such as {"add":{"d":{"address":"host:port"}}}, or the complete lists of voters and learners. "expected": <index> refuses the change unless the current configuration has this index. "force": true begins the change even if too few of the new voters are up. A follower answers 421 if it knows the leader\'s HTTP address, and otherwise forwards the change',
+    help: 'GET: the members of the cluster, and the peers of this node; POST: changes the members. The body gives either changes (add, promote, demote, remove, setAddress), such as {"add":{"d":{"address":"host:port"}}}, or the complete lists of voters and learners. "expected": <index> refuses the change unless the current configuration has this index. "force": true begins the change even if too few of the new voters are up. A follower answers 421 if it knows the leader\'s HTTP address, and otherwise forwards the change',
     GET: (exchange, { node }) => {
       paramsOf(exchange.query, []);
-      exchange.json(membersReport(node.metrics.value));
+      exchange.json({ ...membersReport(node.metrics.value), peers: internalsOf(node.metrics)?.peers });
     },
     POST: command(async (body, exchange, { node, limits }) => {
       const { expected, force = false, ...change } = membershipChangeOf(body);
@@ -268,14 +268,19 @@ function adminProblemOf(error: unknown, node: ServedNode): unknown {
   if (error instanceof NotLeaderError) return notLeader(node, error.leaderId);
   if (error instanceof TransferError) {
     const { outcome, reason } = error;
-    return new HttpProblem(409, "transfer_failed", error.message, {}, { outcome, reason });
+    return new HttpProblem(statusAs(TransferError, error), "transfer_failed", error.message, {}, { outcome, reason });
   }
   if (error instanceof MembershipChangeError) {
     const { outcome, reason } = error;
     const current = configurationReport(node.metrics.value.membership.effectiveIndex, error.current);
-    return outcome === "refused"
-      ? new HttpProblem(409, "membership_change_refused", error.message, {}, { reason, outcome, current })
-      : new HttpProblem(504, "indeterminate", error.message, {}, { reason, outcome, current });
+    const code = outcome === "refused" ? "membership_change_refused" : "indeterminate";
+    return new HttpProblem(
+      statusAs(MembershipChangeError, error),
+      code,
+      error.message,
+      {},
+      { reason, outcome, current },
+    );
   }
   return error;
 }

@@ -9,6 +9,7 @@ import {
   OverloadedError,
   ProposalIndeterminateError,
   ProposalRejectedError,
+  type RaftError,
   StoppedError,
   StorageError,
   StorageFullError,
@@ -385,26 +386,36 @@ export class HttpProblem extends Error {
 
 const RETRY_SOON = { "Retry-After": "1" } as const;
 
+/** The errors whose message a client may see, each with its code and its headers. */
+const SHOWN_ERRORS = [
+  [ProposalIndeterminateError, "indeterminate"],
+  [ProposalRejectedError, "rejected", RETRY_SOON],
+  [CommandTooLargeError, "too_large"],
+  [OverloadedError, "overloaded", RETRY_SOON],
+  [StorageFullError, "storage_full"],
+  [NotLeaderError, "no_leader", RETRY_SOON],
+  [TimeoutError, "timeout", RETRY_SOON],
+  [StoppedError, "not_running", RETRY_SOON],
+  [OutdatedError, "outdated"],
+  [DivergedError, "diverged"],
+] as const;
+
 /**
  * Turns any error into an error response. With the codes `indeterminate` and `internal`, the outcome of a write is
  * unknown: it may have taken effect, or may do so later. Every other code guarantees that the write has no effect.
  */
 export function problemOf(error: unknown): HttpProblem {
   if (error instanceof HttpProblem) return error;
-  if (error instanceof AccessError)
-    return new HttpProblem(error.reason === "forbidden" ? 403 : 401, error.reason, error.message);
-  if (error instanceof ProposalIndeterminateError) return new HttpProblem(504, "indeterminate", error.message);
-  if (error instanceof ProposalRejectedError) return new HttpProblem(503, "rejected", error.message, RETRY_SOON);
-  if (error instanceof CommandTooLargeError) return new HttpProblem(413, "too_large", error.message);
-  if (error instanceof OverloadedError) return new HttpProblem(503, "overloaded", error.message, RETRY_SOON);
-  if (error instanceof StorageFullError) return new HttpProblem(507, "storage_full", error.message);
+  if (error instanceof AccessError) return new HttpProblem(statusAs(AccessError, error), error.reason, error.message);
   // A follower with a stalled disk has refused the command.
   if (error instanceof StorageError && error.operation === "propose")
-    return new HttpProblem(503, "rejected", error.message, RETRY_SOON);
-  if (error instanceof NotLeaderError) return new HttpProblem(503, "no_leader", error.message, RETRY_SOON);
-  if (error instanceof TimeoutError) return new HttpProblem(504, "timeout", error.message, RETRY_SOON);
-  if (error instanceof StoppedError) return new HttpProblem(503, "not_running", error.message, RETRY_SOON);
-  if (error instanceof OutdatedError) return new HttpProblem(503, "outdated", error.message);
-  if (error instanceof DivergedError) return new HttpProblem(503, "diverged", error.message);
+    return new HttpProblem(statusAs(StorageError, error), "rejected", error.message, RETRY_SOON);
+  for (const [type, code, headers] of SHOWN_ERRORS)
+    if (error instanceof type) return new HttpProblem(statusAs(type, error), code, error.message, headers);
   return new HttpProblem(500, "internal", "the node failed to answer; its log has the reason");
+}
+
+/** The `httpStatus` that `type` gives to the error. An error from an older copy of rxraft has none itself. */
+export function statusAs(type: { readonly prototype: RaftError }, error: RaftError): HttpProblem["status"] {
+  return Reflect.get(type.prototype, "httpStatus", error) as HttpProblem["status"];
 }

@@ -1,10 +1,9 @@
+import { HTTP_LABEL } from "../../base/address-text.js";
 import { type Configuration, isJoint, membersOf, type NodeInfo } from "../../core/configuration.js";
 import { type LogId, type NodeId, ofNode } from "../../core/entry.js";
 import type { Role } from "../../core/events.js";
+import type { NewNode } from "../../core/membership.js";
 import type { PeerMetrics, RaftMetrics } from "../../events/metrics.js";
-
-/** The metadata key under which a node's HTTP address is stored. The value is `host:port` or a URL. */
-export const HTTP_LABEL = "http";
 
 /** The response to `GET /members`: the cluster as the answering node sees it. */
 export interface MembersReport {
@@ -18,6 +17,8 @@ export interface MembersReport {
   readonly effective: ConfigurationReport;
   /** The latest configuration that the node knows to be committed. */
   readonly committed: ConfigurationReport;
+  /** The node's option `peers`; empty without it. Missing in the answer of an older rxraft. */
+  readonly peers?: Readonly<Record<NodeId, NewNode>>;
 }
 
 export interface LeaderReport {

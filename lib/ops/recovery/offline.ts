@@ -4,6 +4,7 @@ import { addressProblems } from "../../base/address.js";
 import { refuseUnknownOptions } from "../../base/check.js";
 import { isCheckpoint } from "../../base/checkpoint.js";
 import { ConfigError, CorruptLogError, StorageError } from "../../base/errors.js";
+import { type AnyPeers, type PeersOption, withParsedPeers } from "../../base/peers-option.js";
 import type { ExportedSnapshot, IdentifiedState, RecoveredState, Storage, StorageIdentity } from "../../base/ports.js";
 import { printable } from "../../base/printable.js";
 import { findSnapshotDamage } from "../../base/snapshot-damage.js";
@@ -230,14 +231,14 @@ async function* logAfter(
   }
 }
 
-export interface RestoreOptions extends NewHistoryOptions {
+export interface RestoreOptions<Peers = PeersOption> extends NewHistoryOptions {
   /**
    * The node that gets the backup. Its id must sort first among the ids in `peers`. Without this rule, a script that
    * restores the backup on every machine would create several separate clusters.
    */
   readonly id: NodeId;
   /** All nodes of the new cluster, this node included. Their ids and addresses may differ from the old cluster's. */
-  readonly peers: Readonly<Record<NodeId, NewNode>>;
+  readonly peers: Peers;
   /** The node's directory. It must hold no data. Created if it does not exist. */
   readonly dataDir: string;
   /** The name of the new cluster. Default `rxraft`. */
@@ -250,10 +251,13 @@ export interface RestoreOptions extends NewHistoryOptions {
  * @throws {StorageError} if the backup is damaged, or the directory has data or is in use.
  * @throws {ConfigError} if an option is wrong.
  */
-export async function restoreBackup(file: string, options: RestoreOptions): Promise<boolean> {
+export async function restoreBackup<Peers extends AnyPeers = AnyPeers>(
+  file: string,
+  options: RestoreOptions<PeersOption<Peers>>,
+): Promise<boolean> {
   refuseUnknownOptions(options, ["id", "peers", "dataDir", "clusterId", "confirm", "lockWaitMs"]);
   checkLockWait(options.lockWaitMs);
-  const { id, peers, clusterId = "rxraft" } = options;
+  const { id, peers, clusterId = "rxraft" } = withParsedPeers<RestoreOptions>(options);
   const confirm = confirmOf(options);
   const dataDir = userPath("dataDir", options.dataDir);
   file = userPath("file", file);

@@ -3,7 +3,6 @@ import {
   ActionRefusedError,
   CommandTooLargeError,
   ConfigError,
-  DivergedError,
   EncodingError,
   OutdatedError,
   OverloadedError,
@@ -38,7 +37,7 @@ function refusals(): Readonly<Record<string, abstract new (...args: never[]) => 
 
 /** Returns null for an error that a client must not see, because it may tell of the member's own code. */
 export function toWire(error: unknown): WireError | null {
-  if (judge(error) === "again" || error instanceof DivergedError)
+  if (judge(error) === "again" || (error instanceof RaftError && error.code === "RAFT_DIVERGED"))
     return { ...unavailable(diagnosisOf(error) ?? ""), ...(isSlow(error) && { isSlow: true }) };
   if (!(error instanceof RaftError && Object.hasOwn(refusals(), error.name))) return null;
   const fields = Object.entries(error).filter(([, value]) => value === null || typeof value !== "object");

@@ -11,7 +11,7 @@ import {
 import type { HttpClient } from "../../../lib/cli/http-client.js";
 import { messageOf } from "../../../lib/cli/terminal.js";
 import type { NodeInfo } from "../../../lib/core/configuration.js";
-import { HTTP_LABEL } from "../../../lib/ops/http/member-report.js";
+import { HTTP_LABEL } from "../../../lib/base/address-text.js";
 import type { Finding } from "./comparisons.js";
 import type { DatabaseAnswer, DatabaseOrder } from "./database-host.js";
 import type { Guard } from "./guard.js";

@@ -9,7 +9,7 @@ export const peersDiffer: Case = async ({ sees, seesHealth }) => {
   for (const id of cluster.ids) await cluster.start(id, NOTES);
   await cluster.settle();
   const { node } = cluster.store("a");
-  expect((await sees([node], "b")).nextStep).toContain("`rxraft member add b b`");
+  expect((await sees([node], "b")).nextStep).toContain("`rxraft member add b`");
   await cluster.run(node.changeMembership({ add: { b: "b", c: "c" } }));
   await cluster.settle();
   await seesHealth(cluster.running);
