@@ -12,14 +12,14 @@ import { ConfigError, messageOf } from "./errors.js";
  */
 export type PeersOption<Given = never> =
   | Readonly<Record<NodeId, NewNode>>
-  | (Given extends { readonly length: number }
+  | (Given extends { readonly charAt: unknown }
       ? unknown extends Given
         ? never
-        : (Given & string) | undefined
+        : Given | undefined
       : Readonly<Record<NodeId, NewNode>>);
 
 /**
- * A string fits this type, but no part of it has a `length`. Were `PeersOption` to test for `string`, the compiler
+ * A string fits this type, but no part of it has `charAt`. Were `PeersOption` to test for `string`, the compiler
  * would allow for a string inside a wrapper of the type `typeof openRaftNode`.
  * @hidden
  */

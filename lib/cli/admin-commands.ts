@@ -69,7 +69,7 @@ export const memberAddCommand: ClientCommand = {
       return finish(
         context,
         configuration,
-        added.length > 0 ? addedText(added, learner) : `${ids.join(", ")}: in the cluster already`,
+        added.length > 0 ? addedText(added, learner) : `the cluster has ${ids.join(", ")} already`,
       );
     const { now, timeoutMs } = context.cluster.options;
     const limit = { giveUpAt: now() + timeoutMs, interrupt: context.interrupt() };

@@ -98,7 +98,56 @@ store.transitions.pipe(raft.bufferEvents(async (batch) => batch.length, bounds))
 const consumeRows: Parameters<typeof raft.bufferEvents<{ row: number }>>[0] = async (batch) => batch.length;
 consumeRows([{ row: 1 }]);
 
+type Peers = Readonly<Record<string, string | { readonly address: string }>> | undefined;
+declare const peersOfOptions: [
+  raft.NodeOptions<1, 1>["peers"],
+  raft.RaftNodeOptions<1, 1>["peers"],
+  raft.OpenNodeOptions<1, 1>["peers"],
+  raft.OpenReplicatedOptions<1, 1>["node"]["peers"],
+  sqlite.DatabaseOptions["node"]["peers"],
+  Parameters<typeof raft.createRaftNode>[0]["peers"],
+  Parameters<typeof raft.openRaftNode>[0]["peers"],
+  Parameters<typeof raft.openRaftNode<1, 1>>[0]["peers"],
+  Parameters<typeof raft.openReplicated>[0]["node"]["peers"],
+  Parameters<typeof raft.openReplicated<1, 1>>[0]["node"]["peers"],
+  Parameters<typeof sqlite.openDatabase>[0]["node"]["peers"],
+  Parameters<typeof sqlite.openSqlite>[0]["node"]["peers"],
+];
+const peersAsObjects: Peers[] = peersOfOptions;
+const openAndRead: typeof raft.openRaftNode = (options) => (options.peers?.[options.id], raft.openRaftNode(options));
+const openAnnotated: typeof raft.openRaftNode = <C, R, Q, A>(options: raft.OpenNodeOptions<C, R, Q, A>) =>
+  raft.openRaftNode(options);
+const createAnnotated: typeof raft.createRaftNode = (options: raft.RaftNodeOptions<any, any, any, any>) => answer;
+const openDatabaseAndRead: typeof sqlite.openDatabase = ({ node }) => (node.peers?.[node.id], answer);
+const openStoreAndRead: typeof raft.openReplicated = (options: Pick<raft.OpenReplicatedOptions<any, any>, "node">) => (
+  options.node.peers?.["a"],
+  answer
+);
+const openStoreInferred: typeof raft.openReplicated = (options) => (options.node.peers?.["a"], answer);
+const imitatedError: raft.RaftError = Object.assign(new Error(), { code: "MINE" });
+
 // Written for 0.5.0
+
+declare const variable: string | undefined;
+declare const stateMachine: raft.StateMachine<number, number>;
+const adding = { reducer: (sum: number, by: number) => sum + by, initial: 0 };
+await raft.openRaftNode({ ...node, stateMachine, peers: variable });
+await raft.openRaftNode({ ...node, stateMachine, peers: variable ?? { a: "h:1" } });
+await raft.openRaftNode<number, number, never, never, string>({ ...node, stateMachine, peers: variable });
+await raft.openRaftNode({ ...node, stateMachine, peers: answer });
+await raft.openReplicated({ ...adding, node: { ...node, peers: variable } });
+await raft.openReplicated<number, number>({ ...adding, node: { ...node, peers: variable } });
+await raft.openReplicated({ ...adding, context: true, node: { ...node, peers: "a=h:1" } });
+await sqlite.openDatabase({ node: { ...node, peers: variable }, migrations: [""] });
+await sqlite.openDatabase({
+  node: { ...node, peers: "a=h:1" },
+  migrations: [],
+  transactions: { now: ({ now }) => now },
+});
+// @ts-expect-error -- an array is no list of peers
+await raft.openRaftNode({ ...node, stateMachine, peers: ["a=h:1"] });
+// @ts-expect-error -- there is no such setting
+await raft.openRaftNode({ ...node, stateMachine, peers: { a: { address: "h:1", prority: 1 } } });
 
 store.follow("sum", undefined, { timeoutMs: 100, consistency: "stale", user: "ann" });
 remote.follow("sum", undefined, { timeoutMs: 100 });

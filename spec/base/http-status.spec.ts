@@ -1,0 +1,38 @@
+import { inspect } from "node:util";
+import { AccessError, ActionRefusedError, RaftError, TimeoutError } from "../../lib/index.js";
+import { problemOf } from "../../lib/ops/http/exchange.js";
+import { fromWire, toWire } from "../../lib/remote/member/wire-errors.js";
+import { defined } from "../support/defined.js";
+
+describe("the HTTP status of an error", () => {
+  it("is neither serialized nor seen by frameworks", () => {
+    const error = new ActionRefusedError("sold out");
+    expect(error.httpStatus).toBe(409);
+    expect(JSON.stringify([error, Reflect.ownKeys(error), inspect(error)])).not.toContain("httpStatus");
+    expect(["status" in error, "statusCode" in error]).toEqual([false, false]);
+  });
+
+  it.each([
+    ["unauthorized", 401],
+    ["forbidden", 403],
+  ] as const)("is the same on a member, in a handler and on a client: %s", (reason, status) => {
+    const error = new AccessError(reason, "no");
+    expect([error.httpStatus, problemOf(error).status, fromWire(defined(toWire(error))).httpStatus]).toEqual([
+      status,
+      status,
+      status,
+    ]);
+  });
+
+  it("is 500 in a subclass, and may be assigned like any property", () => {
+    class OwnError extends RaftError {}
+    expect(JSON.stringify(Object.assign(new OwnError(), { httpStatus: 418 }))).toContain('"httpStatus":418');
+    expect(new OwnError().httpStatus).toBe(500);
+  });
+
+  it("is known to the handlers if the error comes from an older copy of rxraft", () => {
+    const error = Object.assign(new Error("late"), { [Symbol.for("rxraft.TimeoutError")]: true });
+    expect(error).toBeInstanceOf(TimeoutError);
+    expect(problemOf(error)).toMatchObject({ status: 504, code: "timeout" });
+  });
+});
