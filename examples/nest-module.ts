@@ -32,7 +32,7 @@ import { bearerTokens, opsHandler, storeHandler } from "rxraft/ops";
 type VisitStore = ReplicatedStore<number, "visit" | "reset">;
 
 function openStore(): Promise<VisitStore> {
-  const peers = { a: { address: "127.0.0.1:7501", metadata: { http: "http://127.0.0.1:8501/raft" } } };
+  const peers = "a=127.0.0.1:7501/8501/raft";
   return openReplicated({
     node: { id: "a", peers, clusterId: "visits", dataDir: "./data/visits" },
     reducer: (visits: number, action: "visit" | "reset") => (action === "visit" ? visits + 1 : 0),

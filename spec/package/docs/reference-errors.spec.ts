@@ -22,6 +22,16 @@ describe("the page of errors", () => {
     ).toEqual(classes.map(([name, type]) => [name, codeOf(type)]).toSorted());
   });
 
+  it("gives each error its HTTP statuses", () => {
+    const classes = { ...errors.ERROR_CLASSES, TransactionRefusedError };
+    for (const { thrown, status } of page.rows("thrown")) {
+      const { prototype } = classes[codeIn(thrown)[0] as keyof typeof classes];
+      const variants = [{}, { reason: "forbidden", outcome: "refused", operation: "propose" }];
+      const statuses = new Set(variants.map((fields) => Reflect.get(prototype, "httpStatus", fields)));
+      expect([thrown, status]).toEqual([thrown, [...statuses].toSorted().join(", ")]);
+    }
+  });
+
   it("lists every reason of a JobError", () => {
     const reasons = { stuck: 0, badResult: 0, skipped: 0, gaveUp: 0, unrecorded: 0, clock: 0, doubtful: 0 };
     expect(page.names("`reason`")).toEqual(
