@@ -27,10 +27,7 @@ export interface ApplicationEventBodies {
     /** The next slots of those changed schedules that this member has called `onSchedule` for. */
     readonly plans: readonly ScheduleSlot[];
   };
-  /**
-   * ⊞ The numbers of locks, claims, schedules, sessions, keys and timers after the entry at `index`. Comes when one of
-   * them has changed.
-   */
+  /** ⊞ The sizes of the cluster's tables after the entry at `index`. Comes when one of them has changed. */
   TablesCounted: TableSizes & {
     readonly index: LogIndex;
     /**
@@ -134,8 +131,8 @@ export interface ApplicationEventBodies {
     readonly count: number;
   };
   /**
-   * The member has emitted a process warning that has no kind of its own, such as `RXRAFT_SLOW_QUERY`. The message names
-   * the subject, and says what to do. A warning of the start follows `NodeStarted`.
+   * The member has emitted a process warning that has no kind of its own, such as `RXRAFT_SLOW_QUERY`. A warning of the
+   * start follows `NodeStarted`.
    */
   WarningRaised: { readonly code: string; readonly message: string };
   /**
@@ -145,7 +142,8 @@ export interface ApplicationEventBodies {
   ProblemsReported: { readonly code: string; readonly problems: readonly Problem[] };
 }
 
-/** One change of a lock, which has a holder and a queue. It has all that is needed to undo it. */
+// A change has all that is needed to undo it.
+/** One change of a lock, which has a holder and a queue. */
 export interface LockChange {
   /** The entry that has made the change. */
   readonly index: LogIndex;

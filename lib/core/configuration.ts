@@ -44,15 +44,9 @@ export function isVersions(value: unknown): value is Versions {
   return [machine, format].every((number) => Number.isSafeInteger(number) && (number as number) >= 0);
 }
 
-/**
- * Tells this cluster apart from other clusters, and reveals voters that have lost their data (see `identity.ts`). Each
- * server's stored data has an identifying number, its incarnation. A server that loses its data gets a new incarnation.
- */
+/** Tells this cluster apart from other clusters, and reveals voters that have lost their data (see `identity.ts`). */
 export interface ClusterIdentity {
-  /**
-   * Identifies the cluster. The value is the incarnation of the server that bootstrapped the cluster, or a new random
-   * number after `rxraft recover --lost-majority` or `rxraft restore`.
-   */
+  /** Identifies the cluster. It changes with `rxraft recover --lost-majority` or `rxraft restore`. */
   readonly history: Incarnation;
   /** The incarnation of every voter. Votes and acknowledgements from other incarnations don't count. */
   readonly incarnations: Readonly<Record<NodeId, Incarnation>>;

@@ -8,8 +8,8 @@ export type Term = number;
 export type LogIndex = number;
 
 /**
- * Identifies the data of one server. Storage chooses a random number, at least 1, when it creates the data. A server
- * that has lost its data therefore comes back with a different incarnation. 0 means unknown.
+ * Identifies the data of one server. Storage chooses a new random number, at least 1, whenever the server starts
+ * without data. 0 means unknown.
  */
 export type Incarnation = number;
 

@@ -23,7 +23,6 @@ export interface EventBodies extends ApplicationEventBodies {
   // — The node —
   /** The node has started with this state, which it read from storage. */
   NodeStarted: {
-    /** Identifies this node's data. The number changes when the node starts with an empty disk. */
     readonly incarnation: Incarnation;
     readonly role: Role;
     readonly votedFor: NodeId | null;
@@ -35,10 +34,7 @@ export interface EventBodies extends ApplicationEventBodies {
     /** The configuration in force: the last one in the log. */
     readonly configuration: Configuration;
     readonly configurationIndex: LogIndex;
-    /**
-     * The newest configuration that is known to be committed, from the snapshot or the stored commit index. If there is
-     * none, it is the empty configuration.
-     */
+    /** The newest configuration that is known to be committed. If there is none, it is the empty configuration. */
     readonly committedConfiguration: Configuration;
     readonly committedConfigurationIndex: LogIndex;
     /** The versions that this node reads. A recorded or remote event may lack them. */
@@ -46,28 +42,18 @@ export interface EventBodies extends ApplicationEventBodies {
   };
   /** This node has written the first configuration of a new cluster to its empty storage. */
   ClusterBootstrapped: { readonly configuration: Configuration };
-  /**
-   * This node has no data and can't yet bootstrap a cluster with the nodes in the option `peers`.
-   *
-   * - `silent`: peers that have not answered.
-   * - `members`: nodes that belong to a cluster already. If that cluster lists this node, this node rejoins by itself.
-   *   Otherwise it must be added to that cluster.
-   * - `disagreeing`: peers that have a different list of `peers`, or a different `founding`.
-   *
-   * The message also says if the node waits for `found()`, or has refused to join a cluster that none of its peers is
-   * known to belong to.
-   */
+  /** This node has no data and can't yet bootstrap a cluster with the nodes in the option `peers`. */
   FoundingDelayed: {
+    /** Peers that have not answered. */
     readonly silent: readonly NodeId[];
+    /** Nodes that belong to a cluster already. This node rejoins by itself if that cluster lists it. */
     readonly members: readonly NodeId[];
+    /** Peers that have a different list of `peers`, or a different `founding`. */
     readonly disagreeing: readonly NodeId[];
-    /** Says what to do. */
+    /** Names these and any other obstacles, and says what to do. */
     readonly message: string;
   };
-  /**
-   * The option `peers` differs from the configuration in this node's data, so the node keeps its stored members. It
-   * dials an address in `peers` only if the stored one fails. `message` lists the differences and says what to do.
-   */
+  /** The option `peers` differs from the configuration in this node's data, so the node keeps its stored members. */
   PeersIgnored: { readonly message: string };
   /**
    * This node was restored or recovered, and a majority of its peers answer from another history. So the old cluster
@@ -82,9 +68,8 @@ export interface EventBodies extends ApplicationEventBodies {
   /** The node has taken another role. */
   RoleChanged: { readonly from: Role; readonly to: Role; readonly reason: RoleChangeReason };
   /**
-   * The node can't serve well. It declines leadership, hands over if it leads and a fit voter can take over, refuses
-   * the calls that it can't answer, and is not ready. It still votes and stores entries. The event is repeated if the
-   * reason changes. A sole voter is unfit only if it has lost its files.
+   * The node can't serve well. It avoids leadership, may refuse calls, and is not ready. It still votes and stores
+   * entries. The event is repeated if the reason changes.
    */
   NodeUnfit: {
     readonly reason: UnfitReason;
@@ -108,7 +93,7 @@ export interface EventBodies extends ApplicationEventBodies {
   /**
    * This node's wall clock is `aheadMs` ahead of the time that a majority of the voters' clocks has reached, or behind
    * it if the number is negative. The event comes when the difference reaches a second, and for each further second.
-   * Once the clock is right again, it comes with 0. Only a cluster that uses the time compares its clocks.
+   * Once the clock is right again, it comes with 0.
    */
   ClockDiffers: { readonly aheadMs: number };
 
@@ -132,10 +117,7 @@ export interface EventBodies extends ApplicationEventBodies {
   ElectionsPaused: { readonly role: Role };
   /** The pause that `ElectionsPaused` reported has ended. */
   ElectionsResumed: { readonly role: Role };
-  /**
-   * This node asks the voters whether they would elect it (thesis §9.6). `lastLog` is its last durable entry. Voters
-   * compare their logs with this entry (§5.4.1).
-   */
+  /** This node asks the voters whether they would elect it (thesis §9.6). `lastLog` is its last durable entry. */
   PreVoteStarted: { readonly forTerm: Term; readonly lastLog: LogId };
   /** A pre-vote has ended. If it was `granted`, this node starts an election (thesis §9.6). */
   PreVoteConcluded: { readonly granted: boolean; readonly by: readonly NodeId[]; readonly against: readonly NodeId[] };
@@ -148,7 +130,7 @@ export interface EventBodies extends ApplicationEventBodies {
    *   has failed.
    */
   ElectionStarted: {
-    /** This node's last durable entry. Voters compare their logs with this entry (§5.4.1). */
+    /** This node's last durable entry. */
     readonly lastLog: LogId;
     readonly trigger: "timeout" | "requested" | "transfer";
   };
@@ -167,9 +149,9 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly reason: VoteRejection;
   };
   /**
-   * For three election timeouts, this node has refused to elect a candidate, or itself, because that log lacks the entry
-   * `committed`, which `member` has committed. The election waits for `member`, or for another voter with the entry. If
-   * none comes, a majority may have started from old copies of their data. `message` says what to do.
+   * For three election timeouts, this node has refused to elect a candidate, or itself, because that log lacks the
+   * entry `committed`, which `member` has committed. The election waits for `member`, or for another voter with the
+   * entry. `message` says what to do.
    */
   ElectionDelayed: { readonly member: NodeId; readonly committed: LogId; readonly message: string };
   /** A server answered this node's vote request or pre-vote request. */
@@ -192,10 +174,7 @@ export interface EventBodies extends ApplicationEventBodies {
   NewLeader: { readonly leaderId: NodeId; readonly previousLeaderId: NodeId | null };
   /** This node no longer knows a leader. */
   LeaderLost: { readonly previousLeaderId: NodeId };
-  /**
-   * This node has become the leader. `noopIndex` is the index of the first entry of its term. Exactly one
-   * `LeadershipLost` follows, unless the process ends first.
-   */
+  /** This node has become the leader. `noopIndex` is the index of the first entry of its term. */
   LeadershipAcquired: { readonly noopIndex: LogIndex };
   /**
    * A quorum has acknowledged this leader, and an entry of its term is committed. From now on this leader can serve
@@ -224,11 +203,11 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly first: LogIndex;
     readonly count: number;
     readonly bytes: number;
+    // An entry's checksum covers its index, its term, its size and up to 4 bytes spread over its payload. Storage and
+    // transport have checksums of every byte.
     /**
      * The sum of the entries' checksums, modulo 2³⁰. Adding up this field over a range of entries gives the same total
-     * on every node, no matter how the entries were batched. An entry's checksum covers its index, its term, its size
-     * and up to 4 bytes spread over its payload. The checksum serves only to compare logs. To detect damage, storage
-     * and transport have checksums of every byte.
+     * on every node, no matter how the entries were batched. It serves to compare logs, and can't detect damage.
      */
     readonly checksum: number;
     readonly origin: "proposal" | "leader" | "noop" | "membership";
@@ -268,8 +247,7 @@ export interface EventBodies extends ApplicationEventBodies {
   /** A learner has caught up, and becomes a voter. */
   LearnerPromoted: { readonly learner: NodeId; readonly index: LogIndex };
   /**
-   * The leader is postponing a learner's promotion. The event is repeated only if the reason changes. The learner is
-   * promoted once no reason applies.
+   * The leader is postponing a learner's promotion. The event is repeated only if the reason changes.
    *
    * - `slow`: the learner has made `rounds` attempts to catch up, and each took longer than the shortest election
    *   timeout (thesis §4.2.1).
@@ -292,9 +270,8 @@ export interface EventBodies extends ApplicationEventBodies {
   /**
    * A member has come back with data missing. `lost` says how much:
    *
-   * - `everything`: the disk was empty. If the member is a voter, its votes and acknowledgements no longer count. The
-   *   leader makes it a learner as soon as enough other voters answer to form a majority. Once the member has caught
-   *   up, the leader promotes it again.
+   * - `everything`: the disk was empty. A voter has no vote until it has caught up, and the leader has promoted it
+   *   again.
    * - `newestEntries`: the disk lacks entries that the member had acknowledged, so the disk may be an old copy.
    */
   MemberLostData: { readonly member: NodeId; readonly lost: "everything" | "newestEntries"; readonly message: string };
@@ -387,7 +364,7 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly refusal: string | null;
     readonly ms: number;
   };
-  /** ⊞ This node refused proposals. It has neither appended them to its log nor forwarded them to the leader. */
+  /** ⊞ This node refused proposals. It has neither appended nor forwarded them. */
   ProposalRejected: {
     readonly count: number;
     readonly reason: "notLeader" | "overloaded" | "transferring" | "stopping" | "storageFull";
@@ -440,10 +417,7 @@ export interface EventBodies extends ApplicationEventBodies {
     /** `metrics.sqliteConflict`, if there is one. It is the likely cause. */
     readonly sqliteConflict?: string;
   };
-  /**
-   * This member's state can't be compared, so a difference would go unnoticed. It reports this once in each run.
-   * `compare: false` turns the checks off.
-   */
+  /** This member's state can't be compared, so a difference would go unnoticed. It reports this once in each run. */
   StateNotCompared: { readonly reason: string };
   /** This member has begun a backup through the entry at `index`, although its state may be wrong. */
   BackupInDoubt: {
@@ -529,7 +503,10 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly freeBytes?: number;
     /** Only with SQLite: true while even the log has no space, so that the node refuses all commands. */
     readonly isLogFull?: boolean;
-    /** Only with SQLite: how much the disk may lose before it is low. If it is negative, that much more space ends `diskLow`. */
+    /**
+     * Only with SQLite: how much the disk may lose before it is low. If it is negative, that much more space ends
+     * `diskLow`.
+     */
     readonly marginBytes?: number;
     /** Only with `openDatabase`: true while no majority of the voters has room for more rows. */
     readonly isGrowthRefused?: boolean;
@@ -589,8 +566,8 @@ export interface EventBodies extends ApplicationEventBodies {
   ExposureChanged: { readonly exposedAddress: string | null };
   /**
    * The node has started with certificates for its Raft port, they were renewed, or one nears or passes its end.
-   * `expiryTime` is when the first certificate in `cert` and `ca` expires, in ms since 1970. `warning` names a certificate
-   * that has less than 30 days and less than a quarter of its lifetime left; it is null if there is none.
+   * `expiryTime` is when the first certificate in `cert` and `ca` expires, in ms since 1970. `warning` names a
+   * certificate that causes the problem `certificateExpiring`; it is null if there is none.
    */
   CertificateExpiryChanged: { readonly expiryTime: number; readonly warning: string | null };
   /** ⊞ A queue was full, so messages were dropped. */

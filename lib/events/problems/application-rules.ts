@@ -23,7 +23,7 @@ export const APPLICATION_PROBLEMS = {
     nextStep:
       "Find it in the warning RXRAFT_TIMER_DROPPED, remove the cause, and dispatch the action yourself, only once. This problem stays for an hour or until a restart, whether or not you have.",
     about:
-      "A reducer or a transaction has refused the action of a timer or will. A recurring timer ends with that, because the action has not set the next one. A member forgets the problem when it restarts. See [A timer has no effect](../operations/troubleshooting.md#an-action-fails-or-a-timer-has-no-effect).",
+      "A recurring timer ends for good, because its action has not set the next one. See [A timer has no effect](../operations/troubleshooting.md#an-action-fails-or-a-timer-has-no-effect).",
     lastsMs: 3_600_000,
   },
   timerWaits: {
@@ -33,7 +33,7 @@ export const APPLICATION_PROBLEMS = {
     message: "<node> can't run the transaction of a timer, so the timer waits for a member that can.",
     nextStep: "Deploy the transaction that the warning RXRAFT_TIMER_WAITS names, or cancel the timer.",
     about:
-      "The member lacks the transaction of [a pending timer](../guides/sqlite.md#timers-in-a-migration), or the transaction has thrown while the program did not fit the schema. Ends when the member can run all timers, or those that it can't run have fired elsewhere or were cancelled.",
+      "The member lacks the transaction of [a pending timer](../guides/sqlite.md#timers-in-a-migration), or the transaction has thrown while the program did not fit the schema.",
     afterMs: 60_000,
   },
   jobFailing: {
@@ -43,7 +43,7 @@ export const APPLICATION_PROBLEMS = {
     message: 'The job "<job>" keeps failing on <node>.',
     nextStep: "Read its error in the event JobEnded or in the log of <node>, and remove the cause.",
     about:
-      "Three runs in a row of [a job or a schedule](../guides/jobs-and-schedules.md) have failed on this member, even if it has run elsewhere in between. Ends when a run succeeds, or the job moves or is stopped. With `whileLeader` and `whileHolding`, a run that lasts a minute counts as a success. Errors that go to a job's subscriber don't count, nor do the jobs of clients.",
+      "Three runs in a row of [a job or a schedule](../guides/jobs-and-schedules.md) have failed on this member, even if it has run elsewhere in between. The problem ends when a run succeeds, or the job moves or is stopped. With `whileLeader` and `whileHolding`, a run that lasts a minute counts as a success. Errors that go to a job's subscriber don't count, nor do the jobs of clients.",
   },
   slotOverdue: {
     severity: "warning",
@@ -53,7 +53,7 @@ export const APPLICATION_PROBLEMS = {
     nextStep:
       "Find it in the event SlotsOverdue, and start or restart its process. If it is retired, run `rxraft reset-schedule`.",
     about:
-      "A slot has not started a minute after its time. Ends within 10 seconds after the schedule has caught up or was reset. See [A job doesn't run](../operations/troubleshooting.md#a-job-doesnt-run-or-a-lock-is-stuck).",
+      "A slot has not started a minute after its time. The problem ends within 10 seconds after the schedule has caught up or was reset. See [A job doesn't run](../operations/troubleshooting.md#a-job-doesnt-run-or-a-lock-is-stuck).",
     find: ({ application }) => (application?.overdueSlots ?? 0) > 0,
     on: { SlotsOverdue: ({ count }) => count > 0 },
   },
@@ -64,7 +64,7 @@ export const APPLICATION_PROBLEMS = {
     message: "The cluster is near its limit of lock claims, schedules, sessions, idempotency keys or timers.",
     nextStep: "See which in the event TablesCounted, and let the application keep fewer of them.",
     about:
-      "One of these tables is above 80 % of [its limit](limits.md#locks-and-schedules), at which calls are refused. Ends when all are at 75 % or less.",
+      "One of these tables is above 80 % of [its limit](limits.md#locks-and-schedules), at which calls are refused. The problem ends when all are at 75 % or less.",
     find: judgeTables,
     on: { TablesCounted: (_, metrics) => judgeTables(metrics) },
   },
@@ -77,7 +77,7 @@ export const APPLICATION_PROBLEMS = {
     nextStep:
       "Run `rxraft upgrade` if you haven't since the last release of rxraft, because it may raise the limit. Otherwise use shorter or fewer keys.",
     about:
-      "The keys have reached 50 % of [their limit](limits.md#sessions-and-idempotency-keys). The warning comes this early because nothing frees a key before its hour has passed. Ends below 47 %.",
+      "The warning comes this early because nothing frees a key before its hour has passed. The problem ends below 47 % of [the limit](limits.md#sessions-and-idempotency-keys).",
   },
   quotaNearLimit: {
     severity: "warning",
@@ -86,7 +86,7 @@ export const APPLICATION_PROBLEMS = {
     message: "The key-value store is near or at the quota of <node>, beyond which puts are refused.",
     nextStep: "Delete keys, or restart the members with more memory and a higher --quota-mib.",
     about:
-      "The store of `rxraft serve` is above 80 % of [its quota](../operations/key-value-service.md#the-quota). Ends at 75 % or less.",
+      "The store of `rxraft serve` is above 80 % of [its quota](../operations/key-value-service.md#the-quota). The problem ends at 75 % or less.",
   },
 } satisfies Record<string, Rule>;
 

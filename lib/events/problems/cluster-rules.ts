@@ -13,8 +13,7 @@ export const CLUSTER_PROBLEMS = {
     title: "A member has failed",
     message: "<node> was stopped by an error.",
     nextStep: "Read the last error in its log, or `fatalError` in its metrics. Remove the cause, and restart it.",
-    about:
-      "It is the only problem of a node that has failed. [Troubleshooting](../operations/troubleshooting.md#a-member-doesnt-start-or-stops) lists the errors.",
+    about: "It is the only problem of a node that has failed.",
     costsVote: true,
   },
   removed: {
@@ -23,7 +22,6 @@ export const CLUSTER_PROBLEMS = {
     title: "A removed node still runs",
     message: "The cluster has removed <node>.",
     nextStep: "Stop it, or add it as a member again.",
-    about: "It lasts until the node stops, or is [added again](../operations/membership.md#add-a-member).",
     find: (m) => m.isRemoved === true,
     unready: () => "the cluster has removed this node; stop it, or add it as a member again",
   },
@@ -34,7 +32,7 @@ export const CLUSTER_PROBLEMS = {
     message: "<node> is <unfit>.",
     nextStep: "If that lasts, lower the load, and find what blocks the event loop or slows the state machine.",
     about:
-      "The member is still replaying its log, its state machine is more than 5 s behind, or your code blocks the event loop. It ends when the member has caught up. Restart a member whose application hangs.",
+      "The member is still replaying its log, its state machine is more than 5 s behind, or your code blocks the event loop. Restart a member whose application hangs.",
     find: ({ unfitReason: reason }) =>
       reason && !EXPLAINED.includes(reason) ? [{ unfit: describeUnfit(reason) }] : false,
     unready: whileUnfit,
@@ -46,7 +44,6 @@ export const CLUSTER_PROBLEMS = {
     title: WEAKENED,
     message: "<node> leads although its elections are paused, because no other voter could win.",
     nextStep: "Bring the other voters back, or run `rxraft resume <node>`.",
-    about: "It lasts until another voter takes over, or the member's elections are resumed.",
     find: (m) => m.unfitReason === "electionsPaused",
     unready: whileUnfit,
   },
@@ -57,8 +54,7 @@ export const CLUSTER_PROBLEMS = {
     message: "<node> was restored or recovered, but the old cluster still runs on <peers>.",
     nextStep:
       "Back up both. To keep the old cluster, start <node> with an empty directory. To keep the new history, do that with the other nodes.",
-    about:
-      "The member refuses writes while those peers are a majority of all members. It ends once enough of them have joined it, or 5 s after they have stopped. See [There are two clusters](../operations/troubleshooting.md#there-are-two-clusters).",
+    about: "See [There are two clusters](../operations/troubleshooting.md#there-are-two-clusters).",
     find: (m) => (m.foreignPeers ? [{ peers: m.foreignPeers.join(", ") }] : false),
     unready: (m) => `the node ${describeHistoryConflict(m.foreignPeers ?? [])}`,
   },
@@ -69,7 +65,7 @@ export const CLUSTER_PROBLEMS = {
     message: "<node> can't reach <member>.",
     nextStep: "Start <member>, or check its address and the network.",
     about:
-      "It lasts until the connection is back, or the member is removed. `metrics.unreachable` has [the reason](../operations/troubleshooting.md#members-cant-connect). `rxraft status` and the dashboard also list it for a member that doesn't answer them.",
+      "`metrics.unreachable` has [the reason](../operations/troubleshooting.md#members-cant-connect). `rxraft status` and the dashboard also list this problem for a member that doesn't answer them.",
     find: (m) => {
       const members = Object.keys(m.unreachable).filter((id) => !m.foreignPeers?.includes(id));
       return members.length > 0 && m.isRemoved !== true && members.map((member) => ({ member }));
@@ -82,7 +78,7 @@ export const CLUSTER_PROBLEMS = {
     message: "<node> has no leader, so its writes fail.",
     nextStep: "Start the voters that are down, with their data, and check the network between them and <node>.",
     about:
-      "It takes the place of `leaderUnknown`, and lasts until the member knows a leader. The member waits at least three election timeouts before it lists it. See [There is no leader](../operations/troubleshooting.md#there-is-no-leader).",
+      "It takes the place of `leaderUnknown` after at least three election timeouts. See [There is no leader](../operations/troubleshooting.md#there-is-no-leader).",
     afterMs: 10_000,
     find: (m) => (lacksLeader(m) && isInCluster(m) ? undefined : false),
     unready: () => NO_LEADER,
@@ -132,7 +128,7 @@ export const CLUSTER_PROBLEMS = {
     message: "The option `peers` of <node> <difference>. Editing `peers` doesn't change the members.",
     nextStep: "Run `<command>`, or do the same with changeMembership(). Otherwise undo the edit, and restart <node>.",
     about:
-      "Somebody has added, dropped or moved a member in `peers`, but not [in the cluster](../operations/membership.md). It is listed once the node has caught up with a leader, and lasts until the edit is applied or undone. A list that is merely out of date is no problem.",
+      "It is listed once the node has caught up with a leader. A list that is merely out of date is no problem. See [Membership](../operations/membership.md).",
     afterMs: 5_000,
     warning: "RXRAFT_PEERS_DIFFER",
   },

@@ -13,7 +13,7 @@ export const DISK_PROBLEMS = {
     nextStep:
       "If the other members have a leader, restart <node> with an empty directory. Otherwise don't stop it yet, because it may have the last copy of the data: first run `rxraft backup <file> --consistency stale`, or saveBackup() with that consistency.",
     about:
-      "Its files were [deleted or replaced](../operations/disks.md#deleted-files). It lasts until the member stops.",
+      "Its files were [deleted or replaced](../operations/disks.md#deleted-files). The problem lasts until the member stops.",
     find: (m) => m.hasLostFiles === true,
     unready: whileUnfit,
     blocksCalls: true,
@@ -26,7 +26,7 @@ export const DISK_PROBLEMS = {
     message: "The database of <node> is damaged.",
     nextStep: "If the other members have a leader, restart <node> with an empty directory. Otherwise restore a backup.",
     about:
-      "The member has met a damaged page of its SQLite database. It lasts until the member stops, or receives the leader's database. [Replace its disk](../operations/membership.md#replace-a-lost-or-damaged-disk).",
+      "It lasts until the member stops, or receives the leader's database. See [Replace a lost or damaged disk](../operations/membership.md#replace-a-lost-or-damaged-disk).",
     // The member reports it. These two are for members of earlier releases.
     find: (m) => (m.unfitReason === "damaged" && m.hasLostFiles !== true) || undefined,
     on: { NodeFit: (_, m) => (isOnlyVoter(m.membership.effective, m.nodeId) ? undefined : false) },
@@ -41,7 +41,7 @@ export const DISK_PROBLEMS = {
     nextStep:
       "Enlarge the volumes that are low, and start any voter that is down. Or delete rows, a few MiB at a time, if deletes still work.",
     about:
-      "It begins when a majority has lacked room for about 2 s, and ends as soon as there is room. A voter that is down counts like the one with the least. See [A full database](../operations/disks.md#a-full-database).",
+      "It begins when a majority has lacked room for about 2 s. A voter that is down counts like the one with the least. See [A full database](../operations/disks.md#a-full-database).",
     find: (m) => m.storage?.isGrowthRefused === true,
   },
   diskFull: {
@@ -51,7 +51,7 @@ export const DISK_PROBLEMS = {
     message: "The disk of <node> is full.",
     nextStep: "Enlarge the volume, or delete other programs' files from it. Never delete files in the data directory.",
     about:
-      "The member has no space for its log, or for applying it to its SQLite database. Deleting rows doesn't help, because that is a write too. It goes on by itself once it has room. See [A full disk](../operations/disks.md#a-full-disk).",
+      "The member has no space for its log, or for applying it to its SQLite database. Deleting rows doesn't help, because that is a write too. See [A full disk](../operations/disks.md#a-full-disk).",
     find: (m) => m.unfitReason === "storageFull" || isLogFull(m) || m.storage?.isApplyBlocked === true,
     unready: whileUnfit,
     blocksCalls: true,
@@ -65,7 +65,7 @@ export const DISK_PROBLEMS = {
     message: "The disk of <node> is stalled.",
     nextStep: "Check the disk. Give the member a faster one, or a disk of its own.",
     about:
-      "A write has waited for longer than [`storageStallMs`](options.md#timeouts). It ends with that write. See [A disk that hangs](../operations/disks.md#a-disk-that-hangs-or-fails).",
+      "A write has waited for longer than [`storageStallMs`](options.md#timeouts). See [A disk that hangs](../operations/disks.md#a-disk-that-hangs-or-fails).",
     find: (m) => m.unfitReason === "storageStalled" || (isLogFull(m) ? false : undefined),
     on: { NodeFit: () => false, NodeUnfit: ({ reason }) => (GRAVER_THAN_STALL.includes(reason) ? undefined : false) },
     unready: whileUnfit,

@@ -14,7 +14,7 @@ export const PIPE_PROBLEMS = {
     nextStep:
       "Repair the receiver; `rxraft status` shows the consumer's error. If only this transition is at fault, run `rxraft skip-transition <name> <id>`.",
     about:
-      "A pipe with a backlog has delivered nothing for a minute while its consumer fails, or for five minutes without an error. `sinceTime` is the time of the oldest action that waits. It ends when the pipe moves on. See [When a consumer fails](../guides/following-changes.md#when-a-consumer-fails).",
+      "A pipe with a backlog has delivered nothing for a minute while its consumer fails, or for five minutes without an error. `sinceTime` is the time of the oldest action that waits. See [When a consumer fails](../guides/following-changes.md#when-a-consumer-fails).",
     warning: "RXRAFT_PIPE_STUCK",
   },
   pipeAbandoned: {
@@ -25,7 +25,7 @@ export const PIPE_PROBLEMS = {
     nextStep:
       "Run the pipe under this name until it is up to date; it repeats, with the same keys, what a successor has delivered. If it is retired, drop its backlog with `rxraft reset-pipe <name>`.",
     about:
-      "A pipe has had a backlog and no holder for a minute, usually because it was [renamed or retired](../guides/following-changes.md#add-change-or-retire-a-pipe). It ends when a member runs the pipe, or with a reset.",
+      "A pipe has had a backlog and no holder for a minute, usually because it was [renamed or retired](../guides/following-changes.md#add-change-or-retire-a-pipe).",
   },
   pipeOverflow: {
     severity: "critical",
@@ -34,7 +34,7 @@ export const PIPE_PROBLEMS = {
     message: 'The pipe "<pipe>" has lost transitions, because its backlog has exceeded its bound.',
     nextStep: "Repair the receiver or raise maxBacklogBytes. Then bring the receiver up to date from a query.",
     about:
-      "The cluster has dropped transitions that the pipe had not delivered, and the consumer gets [one value for the gap](../guides/following-changes.md#gaps). It ends once the pipe is no longer behind and has lost nothing for a minute, or with a reset.",
+      "The consumer gets [one value for the gap](../guides/following-changes.md#gaps). The problem ends once the pipe is no longer behind and has lost nothing for a minute, or with a reset.",
     warning: "RXRAFT_PIPE_OVERFLOW",
   },
   pipeBehind: {
@@ -62,7 +62,7 @@ export const PIPE_PROBLEMS = {
     nextStep:
       "Remove the obstacle that the pipe's line in `rxraft status` names. During an upgrade, finish the rollout.",
     about:
-      "The start of [a new pipe](../guides/following-changes.md#add-change-or-retire-a-pipe) has failed, or takes more than a few seconds. Only the members that run the pipe list it. It ends when the pipe starts or is stopped.",
+      "The start of [a new pipe](../guides/following-changes.md#add-change-or-retire-a-pipe) has failed, or takes more than a few seconds. Only the members that run the pipe list it.",
     // Without a leader, a member may only not know yet that the pipe has started.
     find: (metrics) => metrics.leaderId !== null && pipesWhere(metrics, ({ waitsFor }) => waitsFor !== null),
   },

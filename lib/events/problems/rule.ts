@@ -16,8 +16,8 @@ export interface Rule {
   /** In these two, `<node>` stands for the node's id, and `<peer>` for the finding's value `peer`. */
   readonly message: string;
   readonly nextStep: string;
-  /** For the reference: when the problem begins and ends, and where the manual says more. */
-  readonly about: string;
+  /** For the reference: what the two sentences don't say, such as thresholds, and where the manual says more. */
+  readonly about?: string;
 
   /** Judges the metrics, also those of a member of an earlier release. `JUDGED_AFTER` in `fold.ts` says when. */
   readonly find?: (metrics: Facts) => Verdict;

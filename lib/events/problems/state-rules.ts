@@ -36,7 +36,7 @@ export const STATE_PROBLEMS = {
     nextStep:
       "Run `rxraft compare` while all members are up, to see who is right. Restart a member that runs wrong code with the right code. If it still differs, back it up and replace its disk.",
     about:
-      "The message names the members that a majority has outvoted, if any. Clients may get wrong answers, and the majority may be the side that is wrong. It lasts until a comparison finds the members equal. See [The members' states differ](../operations/troubleshooting.md#the-members-states-differ).",
+      "Clients may get wrong answers, and the majority may be the side that is wrong. The problem lasts until a comparison finds the members equal. See [The members' states differ](../operations/troubleshooting.md#the-members-states-differ).",
     find: findDifference,
   },
   replayChanged: {
@@ -60,7 +60,7 @@ export const STATE_PROBLEMS = {
     nextStep:
       "Find the reason in the warning RXRAFT_MIGRATION_FAILED or RXRAFT_MIGRATION_EDITED of <node> or of the leader. Restart <node> with the corrected migration, or roll back.",
     about:
-      "It lasts until the migration succeeds, or the member restarts without it. The guides say what works meanwhile, [with a reducer](../guides/migrations.md#what-happens-in-the-rollout) and [with SQL](../guides/sqlite.md#if-a-migration-fails).",
+      "The guides say what works meanwhile, [with a reducer](../guides/migrations.md#what-happens-in-the-rollout) and [with SQL](../guides/sqlite.md#if-a-migration-fails).",
   },
   schemaStopsWrites: {
     severity: "warning",
@@ -69,7 +69,7 @@ export const STATE_PROBLEMS = {
     message: "A default or a trigger of the SQL schema makes the writes fail that use it.",
     nextStep: "Find it in the warning RXRAFT_SQL_HAZARD, and correct it with a new migration.",
     about:
-      "It asks for local time, or for `'now'` from a date function that [a check or an index also uses](../guides/sqlite.md#if-a-migration-fails). It lasts until a migration has corrected that.",
+      "It asks for local time, or for `'now'` from a date function that [a check or an index also uses](../guides/sqlite.md#if-a-migration-fails).",
   },
   migrationWaits: {
     severity: "warning",
@@ -101,7 +101,7 @@ export const STATE_PROBLEMS = {
     nextStep:
       "Run `rxraft compare`, which says why. If <node> gives no answer, or the leader keeps changing, lower the load. If it can't show its state, give it `comparable`, or `compare: false`.",
     about:
-      "Three [comparisons](../about/design.md#comparing-states) in a row have left this running member out, or were cut short by a change of leader. It ends with the next one that includes the member. A sole member doesn't list it.",
+      "Three [comparisons](../about/design.md#comparing-states) in a row have left this running member out, or were cut short by a change of leader. A sole member doesn't list it.",
     afterMs: 600_000,
     find: (m) => (m.isOutdated || m.isRemoved === true ? false : undefined),
   },

@@ -21,7 +21,7 @@ export function eventReference(root: string): string {
     `<!-- \`${WRITE_COMMAND}\` writes this page from ${SOURCE}. Make your changes there. -->`,
     "# Events",
     "Every kind of event, with its fields. [Events and metrics](../guides/events-and-metrics.md) shows how to subscribe.",
-    page.commentOf(bodies).replace(/^Maps /, "The type `EventBodies` maps "),
+    "An event comes after the change that it reports. If a kind is marked ⊞, one event can cover many entries, messages or calls.",
     "## Fields of every event",
     `- \`type\`: the name of the kind.\n${page.fieldsOf(envelope)}`,
     ...[...bodies.members, ...declared("ApplicationEventBodies").members].flatMap((kind) => page.kind(kind)),
@@ -36,6 +36,8 @@ type NamedType = ts.InterfaceDeclaration | ts.TypeAliasDeclaration;
 /** Turns declarations into paragraphs, and remembers the named types that they mention. */
 class Page {
   readonly #mentioned = new Set<NamedType>();
+  /** The heading under which each field was first listed. */
+  readonly #headings = new Map<ts.PropertySignature, string>();
 
   constructor(private readonly checker: ts.TypeChecker) {}
 
@@ -54,13 +56,14 @@ class Page {
   namedTypes(): string[] {
     const entries: string[] = [];
     for (const type of this.#mentioned) {
-      const body = ts.isInterfaceDeclaration(type) ? this.fieldsOf(type) : this.#codeOf(type.type);
+      const body = ts.isInterfaceDeclaration(type) ? this.fieldsOf(type) : this.#definitionOf(type);
       entries.push([`### ${type.name.text}`, this.commentOf(type), body].filter(Boolean).join("\n\n"));
     }
     return entries.sort();
   }
 
-  fieldsOf(owner: ts.Declaration): string {
+  /** A field that several kinds share is described only once. */
+  fieldsOf(owner: ts.NamedDeclaration): string {
     const fields = this.checker.getTypeAtLocation(owner).getProperties();
     return fields
       .map(({ name, valueDeclaration: field }) => {
@@ -68,7 +71,11 @@ class Page {
           throw new Error(`the field ${name} has no declared type; write it as \`readonly ${name}: Type\``);
         const head = `- \`${name}${field.questionToken === undefined ? "" : "?"}\`: ${this.#codeOf(field.type)}`;
         const comment = this.commentOf(field).replaceAll(/\n(?=.)/g, "\n  ");
-        return comment === "" ? head : `${head}. ${comment}`;
+        if (comment === "") return head;
+        const first = this.#headings.get(field);
+        if (first !== undefined) return `${head}. See [${first}](#${first.toLowerCase()}).`;
+        if (owner.name !== undefined) this.#headings.set(field, owner.name.getText());
+        return `${head}. ${comment}`;
       })
       .join("\n");
   }
@@ -78,6 +85,13 @@ class Page {
     const symbol = declaration.name && this.checker.getSymbolAtLocation(declaration.name);
     const text = ts.displayPartsToString(symbol?.getDocumentationComment(this.checker));
     return text.replaceAll(/(?<=.)\n(?!\n|- ) */g, " ").replaceAll(/ \((see )?`\S+\.ts`\)/g, "");
+  }
+
+  /** Empty for a union whose comment already lists every value. */
+  #definitionOf(alias: ts.TypeAliasDeclaration): string {
+    const comment = this.commentOf(alias);
+    const isListed = (value: ts.TypeNode): boolean => comment.includes(`- ${value.getText().replaceAll('"', "`")}:`);
+    return ts.isUnionTypeNode(alias.type) && alias.type.types.every(isListed) ? "" : this.#codeOf(alias.type);
   }
 
   #codeOf(type: ts.TypeNode): string {

@@ -22,6 +22,7 @@ export function problemReference(): string {
     "<!-- `npm run docs:events` writes this page from lib/events/problems. Make your changes there. -->",
     "# Problems",
     "These are the codes of `metrics.value.problems`, `rxraft status`, the dashboard and the gauge `rxraft_problems`. [Monitoring](../operations/monitoring.md#alert-on-problems) shows how to alert on them.",
+    "Unless its section says otherwise, a problem ends when its cause does, and its `subject` is the node that lists it.",
     ...Object.entries(GROUPS).flatMap(([heading, rules]) => [
       `## ${heading}`,
       ...Object.entries(rules).flatMap(sectionOf),
@@ -34,7 +35,7 @@ function sectionOf([code, rule]: [string, Rule]): string[] {
   const { severity, subject, message, nextStep, about, afterMs, lastsMs, warning } = rule;
   const facts = [
     `Next step: ${withPlaceholders(nextStep)}`,
-    `Subject: ${subject === "cluster" ? "`cluster`" : `the ${subject}`}.`,
+    subject !== "node" && `Subject: ${subject === "cluster" ? "`cluster`" : `the ${subject}`}.`,
     afterMs !== undefined && `It is listed once it has lasted for ${duration(afterMs)}.`,
     lastsMs !== undefined && `It ends ${duration(lastsMs)} after it has last occurred.`,
     warning !== undefined && `Process warning: \`${warning}\`.`,
@@ -42,7 +43,7 @@ function sectionOf([code, rule]: [string, Rule]): string[] {
   return [
     `### ${code}`,
     `**${severity === "critical" ? "Critical" : "Warning"}:** ${withPlaceholders(message)}`,
-    about,
+    ...(about === undefined ? [] : [about]),
     facts.flatMap((fact) => (fact === false ? [] : `- ${fact}`)).join("\n"),
   ];
 }
