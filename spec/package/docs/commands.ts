@@ -14,7 +14,7 @@ export interface Command {
 /** The commands of a document, in order. */
 export function shellCommandsOf({ blocks }: Document): Command[] {
   return blocks.flatMap((block, at) => {
-    if (block.language !== "sh" || block.note.startsWith("not run:")) return [];
+    if (block.language !== "sh" || /^(not run|step):/.test(block.note)) return [];
     const lines = commandsOf(block);
     const next = blocks[at + 1];
     const output = lines.length === 1 && next?.language === "text" ? next.code : null;
