@@ -113,11 +113,11 @@ describe("the commands for a running cluster", () => {
   });
 
   it("status tells once of an unfinished changeover", async () => {
-    const changeoverDelay = "the cluster has not changed over to openDatabase, because it waits for c";
-    const warnings = async () => (await run("status")).notes.filter((note) => note.includes("changed over"));
+    const changeoverDelay = "the cluster has not switched to openDatabase, because it waits for c";
+    const warnings = async () => (await run("status")).notes.filter((note) => note.includes("switched"));
     expect(await warnings()).toEqual([]);
     for (const { node } of [a, b]) node.set({ changeoverDelay });
-    expect(await warnings()).toEqual(["The cluster has not changed over to openDatabase, because it waits for c."]);
+    expect(await warnings()).toEqual(["The cluster has not switched to openDatabase, because it waits for c."]);
   });
 
   it("status names a running transfer, but none to a member that is down", async () => {

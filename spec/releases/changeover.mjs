@@ -63,7 +63,7 @@ describe("the changeover", { concurrency: true }, () => {
         await assert.rejects(
           start("b", old).then((db) => db.read(texts)),
           hasDatabase
-            ? { code: "RAFT_STORAGE", message: /has changed over to openDatabase/ }
+            ? { code: "RAFT_STORAGE", message: /to openDatabase, whose log openSqlite/ }
             : { code: "RAFT_OUTDATED" },
         );
         await start("b", openDatabase, { add });

@@ -45,7 +45,7 @@ export interface PlainSqlOptions<Q = NoQueries, Orm = never, Peers = PeersOption
    * queries that may read its rows. Default false.
    */
   readonly pureQueries?: boolean | undefined;
-  /** The option of `openSqlite`. It counts only until such a cluster has changed over. */
+  /** The option of `openSqlite`. It counts only until such a cluster has switched to `openDatabase`. */
   readonly since?: Readonly<Record<string, number | undefined>>;
 }
 

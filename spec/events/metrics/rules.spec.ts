@@ -82,7 +82,7 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
       unchecked: {},
     },
   },
-  ChangeoverDelayed: { changeoverDelay: "the cluster has not changed over to openDatabase, because it waits for b" },
+  ChangeoverDelayed: { changeoverDelay: "the cluster has not switched to openDatabase, because it waits for b" },
   SqliteVersionsChanged: { sqliteConflict: "the members run different versions of SQLite: 3.51.2 on a, 3.53.0 on b" },
   ChangedOver: { changeoverDelay: null },
   CertificateExpiryChanged: { certificateExpiryTime: 2_000_000_000_000 },

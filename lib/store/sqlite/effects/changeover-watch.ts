@@ -112,7 +112,7 @@ export class ChangeoverWatch {
 
   /** Only after a restore is a delay a surprise, and so a process warning. */
   private reportDelay(reason: string): void {
-    const message = `the cluster has not changed over to openDatabase, because ${reason}`;
+    const message = `the cluster has not switched to openDatabase, because ${reason}`;
     this.parts.host.node.comparer.report({ type: "ChangeoverDelayed", message });
     if (!this.isDelayReported && isRestoredIndex(this.internals.stream.fold.current.lastLog.index)) {
       const hazard =

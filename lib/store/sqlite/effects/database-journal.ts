@@ -43,7 +43,7 @@ export class DatabaseJournal implements Journaling {
   }
 
   obstacle(): string | null {
-    return this.context.hasChangedOver() ? null : "the cluster has not changed over to openDatabase yet";
+    return this.context.hasChangedOver() ? null : "the cluster has not switched to openDatabase yet";
   }
 
   /** Otherwise the reservation itself would stop the writes. */

@@ -157,7 +157,7 @@ export class LegacyMachine implements InnerMachine {
     if (this.parts.program.logsEffects === true) return;
     throw new StorageError(
       "open",
-      "the cluster has changed over to openDatabase, whose log openSqlite can't apply; call openDatabase with the same options",
+      "the cluster has switched to openDatabase, whose log openSqlite can't apply; call openDatabase with the same options",
     );
   }
 

@@ -63,7 +63,7 @@ describeWithSqlite("a cluster of openSqlite", () => {
     expect(await a.dispatch(["add", "0"], { key: "k" })).toEqual(first);
     const refused = members.open("c", PROGRAM);
     await expect(refused).rejects.toThrow(StorageError);
-    await expect(refused).rejects.toThrow("has changed over to openDatabase");
+    await expect(refused).rejects.toThrow("has switched to openDatabase");
   });
 
   long(it)("does not change over while its members differ", async () => {
