@@ -156,7 +156,7 @@ export function nearestName(name: string, knownNames: readonly string[]): string
 }
 
 /** Counts the insertions, deletions, replacements and swaps of adjacent characters that turn `a` into `b`. */
-function editDistance(a: string, b: string): number {
+export function editDistance(a: string, b: string): number {
   const distances: number[] = [];
   const at = (i: number, j: number): number =>
     i < 0 || j < 0 ? Math.max(i, j) + 1 : (distances[i * b.length + j] ?? 0);
