@@ -33,6 +33,7 @@ describe("data directories", () => {
     await first.printed(1);
     const second = await Child.node(scripts.file(HOLD), path).ended;
     expect(second.lines[0]).toContain(`is in use by process ${first.process.pid}`);
+    expect(second.lines[0]).toMatch(/stop that process first.*rxraft sql.*Only another member/);
     await expect(new FileStorage({ path }).open({ clusterId: "hold", nodeId: "a" })).rejects.toThrow(StorageError);
     await first.kill();
     const third = Child.node(scripts.file(HOLD), path);

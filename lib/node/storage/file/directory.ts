@@ -155,11 +155,15 @@ async function removeStaleSockets(directory: string, shortPath: string, own: str
     if (alive[i] === false) await files.rm(join(directory, name), { force: true });
 }
 
+/** A seed script that took another directory would fill another database. */
+const HOW_TO_REACH_DATA =
+  "To work on its data, stop that process first, or go through it with a client or, for SQLite, with `rxraft sql`. Only another member needs a directory of its own";
+
 /** An equal process id is no proof, because each container numbers its processes separately. */
 function describeHolder(id: string): string {
   return id === String(process.pid)
     ? `is in use by process ${id}, which is this process, unless another container shares the directory. Each node needs a directory of its own. ${STOP_BEFORE_RELOAD}`
-    : `is in use by process ${id}; stop it, or give this node a directory of its own`;
+    : `is in use by process ${id}. ${HOW_TO_REACH_DATA}`;
 }
 
 /**
@@ -187,7 +191,7 @@ async function listen(path: string, directory: string): Promise<Server> {
     server.on("error", (error: NodeJS.ErrnoException) => {
       const problem =
         error.code === "EADDRINUSE"
-          ? `is in use by a node of this process or of another; stop that node, or give this one a directory of its own. ${STOP_BEFORE_RELOAD}`
+          ? `is in use by a node of this process or of another. ${HOW_TO_REACH_DATA}. ${STOP_BEFORE_RELOAD}`
           : `can't be locked (${error.message}); it must be on a local file system that allows sockets`;
       reject(new StorageError("open", `${directory} ${problem}`, { cause: error }));
     });
