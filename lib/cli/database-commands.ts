@@ -25,14 +25,27 @@ export async function importFile(
       `give --migrations <count>: how many of your program's migrations ${database} has had. The cluster skips these, and runs all later ones`,
       EXIT.usage,
     );
-  const warnings = await importDatabase(pathOf("<database>", database), pathOf("<backup>", backup), migrations).catch(
-    notWritten(backup),
-  );
+  const { warnings, drizzleMigrations } = await importDatabase(
+    pathOf("<database>", database),
+    pathOf("<backup>", backup),
+    migrations,
+  ).catch(notWritten(backup));
   for (const warning of warnings)
     io.notes.line(`Warning: in a cluster, ${printable(warning)}. Replace it in a migration.`);
+  if (drizzleMigrations > 0 && drizzleMigrations !== migrations)
+    io.notes.line(describeMismatch(migrations, drizzleMigrations));
   io.terminal.line(`${printable(backup)} is written. Begin a cluster with it: rxraft help restore`);
   io.terminal.line(`The first migration that will run is number ${migrations + 1} of your program's list.`);
   return EXIT.ok;
+}
+
+/** A higher count is right for a file that a cluster has migrated, because a cluster doesn't write Drizzle's table. */
+function describeMismatch(given: number, listed: number): string {
+  const mismatch = `--migrations is ${given}, but __drizzle_migrations lists ${listed}`;
+  const remedy = `delete the backup, and import again with --migrations ${listed}`;
+  return given < listed
+    ? `Warning: ${mismatch}, so a migration may run a second time. If your program has Drizzle's list, ${remedy}.`
+    : `Note: ${mismatch}. That is right if the file has had other migrations too, as after rxraft export. Otherwise a migration would never run, so ${remedy}.`;
 }
 
 /** Resolves with the exit code. @throws {CliError} */

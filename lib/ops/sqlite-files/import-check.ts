@@ -42,6 +42,12 @@ export function warningsAbout(db: Database): string[] {
   });
 }
 
+/** How many migrations Drizzle's own migrator has applied to the database. */
+export function drizzleMigrationsIn(db: Database): number {
+  if (!definitionsOf(db).some(({ type, name }) => type === "table" && name === "__drizzle_migrations")) return 0;
+  return db.prepare("SELECT count(*) FROM __drizzle_migrations").pluck().get() as number;
+}
+
 function reservedNameIn(db: Database): string | null {
   const tables = new OwnTables(db);
   if (tables.areThere)

@@ -13,17 +13,23 @@ import { loadDriver } from "../../store/sqlite/driver.js";
 import { FIRST_HEAD } from "../../store/sqlite/effects/changeover.js";
 import { OwnTables } from "../../store/sqlite/own-tables.js";
 import { copyDatabase, editCopy, isDatabase } from "./database-copy.js";
-import { damageIn, obstacleIn, warningsAbout } from "./import-check.js";
+import { damageIn, drizzleMigrationsIn, obstacleIn, warningsAbout } from "./import-check.js";
 import { createFile } from "./new-file.js";
 
 const CHUNK_BYTES = 1 << 20;
 
+interface Imported {
+  /** What in the schema will fail in a cluster. */
+  readonly warnings: readonly string[];
+  readonly drizzleMigrations: number;
+}
+
 /**
- * Turns a SQLite file into a backup of a cluster of `openDatabase`. Resolves with warnings about its schema.
+ * Turns a SQLite file into a backup of a cluster of `openDatabase`.
  * @param migrations how many of the program's migrations the file has had.
  * @throws {StorageError} if no cluster can use the file, or `backup` exists. Also throws errors of the file system.
  */
-export async function importDatabase(source: string, backup: string, migrations: number): Promise<string[]> {
+export async function importDatabase(source: string, backup: string, migrations: number): Promise<Imported> {
   const refusal = (problem: string): Error => new StorageError("import", `${source} ${problem}`);
   const damaged = (problem: string): Error =>
     refusal(`is damaged (${problem}); use another copy, or repair it with the command .recover of sqlite3`);
@@ -32,16 +38,16 @@ export async function importDatabase(source: string, backup: string, migrations:
   return createFile(backup, async (draft) => {
     const copy = `${draft}.sqlite`;
     await copyDatabase(source, copy);
-    const warnings = await editCopy(driver, copy, damaged, async (db) => {
+    const imported = await editCopy(driver, copy, damaged, async (db) => {
       const damage = await damageIn(db, driver);
       if (damage !== null) throw damaged(damage);
       const obstacle = obstacleIn(db);
       if (obstacle !== null) throw refusal(`can't be imported: ${obstacle}`);
       new OwnTables(db).adopt(migrations);
-      return warningsAbout(db);
+      return { warnings: warningsAbout(db), drizzleMigrations: drizzleMigrationsIn(db) };
     });
     await writeBackup(draft, async () => encodeBackup(snapshotOf(copy)));
-    return warnings;
+    return imported;
   });
 }
 

@@ -165,6 +165,20 @@ describeWithSqlite("rxraft import and rxraft export", () => {
     await expectRefusal(() => importFile(source, backup, {}, io), /give --migrations/);
   });
 
+  it.each([
+    [1, 2, /^Warning: --migrations is 1, but __drizzle_migrations lists 2.* a second time.* --migrations 2/],
+    [3, 2, /^Note: --migrations is 3, but __drizzle_migrations lists 2.* never run/],
+    [2, 2, /^.* is written/],
+    [1, 0, /^.* is written/],
+  ])("keep the count %i, and say if Drizzle's %i rows contradict it", async (count, rows, firstLine) => {
+    const inserts = "INSERT INTO __drizzle_migrations DEFAULT VALUES;".repeat(rows);
+    create(`${SCHEMA}; CREATE TABLE __drizzle_migrations (hash); ${inserts}`).close();
+    expect(await runImport(count)).toBe(0);
+    expect(printed).toMatch(firstLine);
+    await runExport();
+    expect(printed).toContain(`To import it again, give --migrations ${count}.`);
+  });
+
   it("warn of defaults and triggers that fail in a cluster", async () => {
     create(`
       CREATE TABLE t (at DEFAULT (datetime('now', 'localtime')));
