@@ -130,7 +130,7 @@ export class SqliteMigrator {
     const limits = limitsOf("upgrade", {}, STEP_MS, internals.clock);
     if (!host.stamps.isReady) await host.stamps.whenReady(limits);
     requireTrusted();
-    let tried: { version: number; timers: number; hazard?: string | null; mustWait?: boolean } = {
+    let tried: { version: number; timers: number; hazards?: readonly string[]; mustWait?: boolean } = {
       version: 0,
       timers: 0,
     };
@@ -140,8 +140,8 @@ export class SqliteMigrator {
       const { text } = machine.pending;
       try {
         // Even one that must wait is tried, so that a mistake in it stops the rollout at this member.
-        const { entry, hazard } = trial.migrate(text, this.followsRestore);
-        tried = { ...tried, hazard, mustWait: machine.sqliteVersions.obstacleTo(text) !== null };
+        const { entry, hazards } = trial.migrate(text, this.followsRestore);
+        tried = { ...tried, hazards, mustWait: machine.sqliteVersions.obstacleTo(text) !== null };
         return tried.mustWait === true ? null : { entry };
       } catch (cause) {
         throw cause instanceof StorageFullError ? new ActionRefusedError(cause.message, { cause }) : cause;
@@ -157,7 +157,7 @@ export class SqliteMigrator {
       run,
     });
     const { ok, message } = fieldsOf(fieldsOf(applied?.value)["value"]);
-    const { version, timers, hazard, mustWait } = tried;
+    const { version, timers, hazards = [], mustWait } = tried;
     if (mustWait === true) this.postpone(version);
     if (ok === false)
       this.fail(
@@ -166,7 +166,8 @@ export class SqliteMigrator {
       );
     if (ok !== true) return;
     this.warnOfTimers(version, timers);
-    if (hazard) warnerOf(host.node.metrics)("RXRAFT_SQL_HAZARD", `after migration ${version}, ${hazard}`);
+    for (const hazard of hazards)
+      warnerOf(host.node.metrics)("RXRAFT_SQL_HAZARD", `after migration ${version}, ${hazard}`);
   }
 
   private get awaitsVersions(): boolean {
