@@ -4,6 +4,7 @@ import { warnInLines } from "../base/warning.js";
 import type { LogIndex } from "../core/entry.js";
 import type { ObservedNode } from "../events/operators.js";
 import { reportWarning } from "../events/warnings.js";
+import { frozenHintFor } from "./frozen-hint.js";
 
 const CODE = "RXRAFT_LIKELY_BUG";
 const MAX_PLACES = 100;
@@ -34,6 +35,8 @@ export class BugWarnings {
   node: Pick<ObservedNode, "metrics"> | null = null;
   private readonly places = new Set<string>();
 
+  constructor(private readonly isStateFrozen: () => boolean = () => false) {}
+
   /**
    * Takes any value. Call it once the outcome is settled, because it may run getters of the thrown value.
    * @param thrower such as "the reducer".
@@ -50,7 +53,7 @@ export class BugWarnings {
     const repeats = this.places.size < MAX_PLACES ? "each place once" : "no further bugs until it restarts";
     warnInLines(CODE, [
       `${summary}.${advice} This member reports ${repeats}.`,
-      `${bug.name}: ${bug.message}`,
+      `${bug.name}: ${bug.message}${this.isStateFrozen() ? frozenHintFor(bug.message) : ""}`,
       ...bug.frames,
     ]);
     if (node !== null) reportWarning(node.metrics, CODE, `${summary}; the member's standard error has the stack`);

@@ -18,9 +18,11 @@ import type { LiveValue, RaftMetrics } from "../events/metrics.js";
 import { warnerOf } from "../events/warnings.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { type Shown, supersedes } from "./reducer/shown-state.js";
+import { frozenHintFor } from "./frozen-hint.js";
 import type { Connection, Dispatched, DispatchOptions, Store, StoreMetrics } from "./interface.js";
 import { connectionOf, connectionsOf, reportConnection } from "./member-connection.js";
 import { MemberLocker } from "./member-locker.js";
+import { MisplacedUserWarnings } from "./misplaced-user.js";
 import type { AnswerOf, ArgumentOf, LiveAnswer, NoQueries, Queries, Querying } from "./queries/interface.js";
 import { MemberQueries } from "./queries/member-queries.js";
 import { QueryRunner } from "./queries/runner.js";
@@ -186,6 +188,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   private readonly environment: ClockAndRandom & { readonly requestTimeoutMs: number };
   private madeLocker: Locker | null = null;
   private readonly queries: MemberQueries;
+  private readonly queryWarnings: MisplacedUserWarnings;
   private readonly readState: ReplicatedNode<S, A>["read"];
   private readonly session: StoreSession<A, Reduced, Dispatched<R>>;
   private readonly machine: ReplicatedStoreParts<S, A>["machine"];
@@ -240,6 +243,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     const version = machine.versioning?.version ?? 0;
     const hasResult = (reduced.resultCodec ?? null) !== null;
     const warn = warnerOf(node.metrics);
+    this.queryWarnings = new MisplacedUserWarnings("query", queries, warn);
     const costs = tableVersions?.arePure === false ? new CostWatch(warn) : null;
     this.served = {
       shown,
@@ -337,6 +341,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     name: Name,
     ...[argument, options]: [...ArgumentOf<Q[Name]>, options?: ReadOptions & UserOptions]
   ): Promise<AnswerOf<Q[Name]>> {
+    this.queryWarnings.check(name, argument, 1, options);
     return this.queries.query(name, argument, options as ReadOptions | undefined) as Promise<AnswerOf<Q[Name]>>;
   }
 
@@ -348,6 +353,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     name: Name,
     ...[argument, options]: ArgumentAndOptions<Q[Name]>
   ): LiveAnswer<AnswerOf<Q[Name]>> {
+    this.queryWarnings.check(name, argument, 1, options);
     return this.queries.followed.follow(name, argument, options);
   }
 
@@ -484,16 +490,18 @@ function readabilityOf(
 /** Turns the outcome of an action into the value or the error of its `dispatch`. */
 function dispatched(
   { index, term, value: outcome }: Applied<Reduced>,
-  { resultCodec = null, exceptions }: Partial<LocalOutcomes>,
+  local: Partial<LocalOutcomes>,
   refuser: "store" | undefined,
 ): Dispatched | Dispatched<unknown> {
+  const { resultCodec = null, exceptions } = local;
   if (outcome.ok && resultCodec === null) return { index, term };
   if (outcome.ok && outcome.result !== undefined) return { index, term, value: resultCodec?.decode(outcome.result) };
   // This node has no exception if the action reached it in a snapshot.
   const origin = exceptions?.has(index) === true ? { cause: exceptions.get(index) } : {};
-  throw outcome.ok
-    ? new ResultLostError(index, term, origin)
-    : new ActionRefusedError(outcome.message, origin, refuser);
+  if (outcome.ok) throw new ResultLostError(index, term, origin);
+  const reason = outcome.message;
+  const hint = refuser === undefined && local.isFrozen === true ? frozenHintFor(reason) : "";
+  throw Object.assign(new ActionRefusedError(`${reason}${hint}`, origin, refuser), { reason });
 }
 
 /** The longest time that `stop` waits for the session to close. */

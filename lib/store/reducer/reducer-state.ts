@@ -36,7 +36,7 @@ export class ReducerState<S, A> {
   readonly recorder = new TransitionRecorder<S, A>(() => this.frozenState());
   readonly resultCodec = msgpackCodec<unknown>();
   readonly exceptions = new RecentExceptions();
-  readonly bugs = new BugWarnings();
+  readonly bugs = new BugWarnings(() => this.evolution.formOf().isFrozen);
 
   constructor(
     private readonly options: ReducerOptions<S, A>,

@@ -16,7 +16,9 @@ import { ConfigError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
 import { guardedLike } from "../../events/internals.js";
+import { warnerOf } from "../../events/warnings.js";
 import type { Dispatched, DispatchOptions } from "../interface.js";
+import { MisplacedUserWarnings } from "../misplaced-user.js";
 import type { NoQueries } from "../queries/interface.js";
 import { shortRefusal } from "../sessions/refusals.js";
 import { type ActionsOptions, type CommittedAction, ReplicatedStore, type ReplicatedStoreParts } from "../store.js";
@@ -92,6 +94,7 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
    * @internal
    */
   readonly plainSql?: PlainSql | null;
+  private readonly transactionWarnings: MisplacedUserWarnings;
 
   /** @internal */
   constructor(
@@ -99,6 +102,8 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
     private readonly sqlite: SqliteParts,
   ) {
     super({ ...parts, refuser: "store" });
+    const { transactions } = sqlite.program;
+    this.transactionWarnings = new MisplacedUserWarnings("transaction", transactions, warnerOf(this.metrics));
     this.plainSql = sqlite.plainSqlOf({
       read: (query, options) => this.read(query, options),
       dispatch: (batch, options) => super.dispatch(batch as never, options),
@@ -123,7 +128,8 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
     action: ActionOf<T>,
     options?: DispatchOptions & UserOptions,
   ): Promise<Dispatched<ResultOf<T>>> {
-    callOf(this.sqlite.program, action); // only an action may pass, never a ready-made entry
+    const { name, args } = callOf(this.sqlite.program, action); // only an action may pass, never a ready-made entry
+    this.transactionWarnings.check(name, args.at(-1), args.length, options);
     return super.dispatch(action, options);
   }
 
