@@ -1,4 +1,4 @@
-/** Runs `dispatchFor` of docs/guides/routes.md, as it is written there. */
+/** Runs `dispatchFor` of UPGRADE-NOTES.md, as it is written there. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { runInNewContext } from "node:vm";
@@ -13,8 +13,8 @@ import { describeWithSqlite } from "./sqlite/support.js";
 type Action = readonly ["order" | "nothing"];
 type DispatchFor = (user: string, action: Action, key: string) => Promise<{ readonly index: number }>;
 
-const guide = readFileSync(join(ROOT, "docs/guides/routes.md"), "utf8");
-const recipe = ts.transpile(defined(/^async function dispatchFor[^]*?^\}/m.exec(guide))[0]);
+const notes = readFileSync(join(ROOT, "UPGRADE-NOTES.md"), "utf8");
+const recipe = ts.transpile(defined(/^async function dispatchFor[^]*?^\}/m.exec(notes))[0]);
 
 const openReducer = () =>
   openTestStores({
@@ -53,7 +53,7 @@ function describeRollout(open: typeof openReducer): void {
   const after = (key: string) => cluster.member("c").dispatch(["order"], { key, user: "ann" });
   const buyers = () => cluster.member("a").query("buyers");
 
-  it("repeats a call without the guide's recipe", async () => {
+  it("repeats a call without the recipe", async () => {
     await before("k");
     await after("k");
     expect(await buyers()).toEqual(["", "ann"]);
