@@ -70,6 +70,8 @@ export class ProposalIndeterminateError extends RaftError {
 /**
  * A store refused an action: its reducer or transaction threw an exception, or the reducer returned no state. The action
  * is in the log, but did not change the state. `cause` is the exception.
+ *
+ * `cause` is missing if the member has caught up from a snapshot, and so never ran the reducer for that action.
  */
 export class ActionRefusedError extends RaftError {
   override readonly name = "ActionRefusedError";

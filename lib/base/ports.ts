@@ -147,6 +147,8 @@ export interface StateMachine<C, R, Q = never, A = never> {
    *
    * If a member lacks a row, the report may name the last row of that page instead. A restart compares the replayed
    * state with the previous one only if the whole state is one page.
+   *
+   * Key the rows of `data` by id, so that a report names the row.
    */
   comparable?(from?: unknown): { readonly data: unknown; readonly next?: unknown };
   /**

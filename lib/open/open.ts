@@ -110,6 +110,13 @@ export interface OpenNodeOptions<C, R, Q = never, A = never, Peers = PeersOption
 
 /**
  * Creates and starts a node that stores its data in files and communicates over TCP.
+ *
+ * It resolves after the replay of the log. If `apply` throws during the replay, or is pending for 2 s, it may need
+ * something that the program creates only after the start. So the call then resolves early, and the node finishes the
+ * replay afterwards. Until then, a stale read may see a state from the middle of the replay, and a second exception
+ * makes the node fail. There is no early start with `onDisk`, after `rxraft recover --lost-majority`, or when the
+ * snapshot is damaged.
+ *
  * @param onCreated receives the node before it starts. Subscribe in this callback to get every event.
  * @throws {ConfigError} if an option is wrong. Also throws the errors of `start()`. After an error, nothing stays open.
  */
@@ -209,6 +216,9 @@ export interface OpenReplicatedOptions<S, A, R = never, Q = NoQueries, Peers = P
    * Computes the `value` that `dispatch` resolves with, from the state right after the action, the action, and the
    * state before it. Runs on every node, unless the reducer has refused the action. Like the reducer, it must be
    * deterministic. Return a small piece of plain data, because the cluster stores it in case the action is retried.
+   *
+   * It doesn't run for timers and wills. Adding it needs no new `version`. During that rollout, a member that catches
+   * up from another's snapshot may reject a `dispatch` with a `ResultLostError`.
    */
   readonly result?: (state: S, action: A, previous: S) => R;
   /**
@@ -279,6 +289,11 @@ export function openReplicated<
  * it uses the given `storage` and `transport`. Resolves once the node runs, with the state that it had before a
  * restart. After a crash, this may take up to two election timeouts. The state lacks what the cluster has done
  * meanwhile, until the node has applied the newest entries.
+ *
+ * If the replay has led to another state and the member finds no leader, the store opens suspended. Its `state` and
+ * `transitions` then follow the edited reducer. Once a majority serves without it, it fails with a `FatalError` whose
+ * `cause` is the `DivergedError`.
+ *
  * @param onCreated an alternative to `options.onCreated`, for symmetry with `openRaftNode`.
  * @throws {EncodingError} if there is no `stateCodec` and `initial` is not plain data.
  * @throws {DivergedError} if the reducer was edited so that it decides past actions anew, and the other members serve.

@@ -22,7 +22,13 @@ export interface DispatchOptions extends CallOptions {
 
 export const DISPATCH_OPTIONS: readonly string[] = [...CALL_OPTIONS, "key", "lock"];
 
-/** Whether a store is in touch with the cluster. A `stale` state may be old. */
+/**
+ * Whether a store is in touch with the cluster. A `stale` state may be old.
+ *
+ * A client that follows the state or a query becomes stale after 5 s of silence, or soon after its member has lost its
+ * leader. A client that follows nothing becomes stale only when a call gets no answer. A member's own store is stale
+ * while it knows no leader.
+ */
 export type Connection = "live" | "stale";
 
 /**
@@ -33,16 +39,26 @@ export interface Store<S, A, R = never> extends AsyncDisposable {
   /**
    * Emits the current state at once, also after `stop()`, and then newer ones. It may skip states, but never goes back.
    * The exceptions of its handlers, and of those of `connection`, go to the option `onUnhandledError`.
+   *
+   * On a client, unchanged parts keep their references, even after a reconnection.
    */
   readonly state: LiveValue<S>;
   readonly connection: LiveValue<Connection>;
-  /** Replicates an action, which takes effect exactly once. Resolves once `state` includes it. */
+  /**
+   * Replicates an action, which takes effect exactly once. Resolves once `state` includes it.
+   *
+   * If a client's action was applied, but the new state doesn't arrive in time, the call resolves when its timeout is
+   * over. The concurrent actions of one user keep their order, unless one must be retried.
+   */
   dispatch(action: A, options?: DispatchOptions): Promise<Dispatched<R>>;
   /** Returns a state that includes every action whose `dispatch` has resolved before this call, in any process. */
   read(options?: CallOptions): Promise<S>;
   /**
    * Waits for a lock, and resolves once this call holds it. Callers get a lock in the order of the log. A lock is not
    * reentrant: a second call in the same process waits for the first.
+   *
+   * A lock that is acquired too late leaves no time to renew it. So if the cluster's answers keep taking more than half
+   * the TTL, the call times out, and the lock passes on.
    *
    * @param name 1 to 256 characters.
    * @throws {TimeoutError} that names the holder, or says why the cluster did not answer.
@@ -65,6 +81,19 @@ export interface Store<S, A, R = never> extends AsyncDisposable {
  * `dispatch`, `query` and `read` take the option `token`. For that call, it replaces the client's token, its cookies and
  * its Authorization header. It never changes whose `state` the client shows. If it is present but undefined or empty,
  * the call fails with a `ConfigError`, so that a missing login never acts as the client.
+ *
+ * - The client's other `headers` are still sent with such a call.
+ * - A token that is refused, or is too long for the server, gets an `AccessError`, and `connection` stays live.
+ * - If a token expires during a failover, its action can fail with a `ProposalIndeterminateError`. Repeat it with a new
+ *   token and the same `key`.
+ * - A `dispatch` with a `token` waits for the client's own `state` only while `connection` is live.
+ * - The actions of different users have no order.
+ *
+ * When the client's own login changes to another user (all roles count as one user):
+ * - `state` and `follow` emit only the new user's values, and `presence` is dispatched again.
+ * - A pending action fails with an `AccessError`, or with a `ProposalIndeterminateError` if it may have taken effect.
+ * - A wait for a lock fails with an `AccessError`. A held lock is lost at its next renewal, and passes on after its
+ *   TTL. A job under a lock queues again.
  */
 export interface RemoteStore<S = unknown, A = unknown, R = never, Q = UnknownQueries, Dispatch = unknown>
   extends Store<S, A, R>, Querying<Q> {

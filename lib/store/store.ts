@@ -433,6 +433,12 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   /**
    * Ends the locks. If a leader is known, first gives the running batches of pipes up to 1 s, and then releases the locks
    * and closes the client session. Then stops the node.
+   *
+   * A sole member with a reducer saves its state and its idempotency keys in the file `final-state`, which the next
+   * start deletes. If the reducer was edited meanwhile, that start makes it a snapshot, unless `compare.strict` is
+   * false. Saving gives up after about a second, or at a quarter of the free disk space, but can't interrupt the
+   * `encode` of a `stateCodec`. Nothing is saved in a storage of your own, or if the state can't be compared in one
+   * page.
    */
   async stop(): Promise<void> {
     const hasLeader = (): boolean =>

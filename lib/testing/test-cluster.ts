@@ -94,7 +94,12 @@ export interface TestCluster<M> extends AsyncDisposable {
   heal(): void;
   /** Disconnects a member as a crash would, and then stops it. Its data is kept for `restart()`. */
   stop(id: NodeId): Promise<void>;
-  /** Stops a member if it is running. Then starts and returns a new member with the same data. */
+  /**
+   * Stops a member if it is running. Then starts and returns a new member with the same data.
+   *
+   * To rehearse the start with an edited reducer, first call `advance(3000)`, so that the members have compared their
+   * states.
+   */
   restart(id: NodeId): Promise<M>;
   /** Stops all members and the clock. `await using` calls this method. A second call returns the same promise. */
   close(): Promise<void>;

@@ -24,6 +24,9 @@ export interface ConnectOptions extends CallOptions, Credentials {
   /**
    * An action that says that this client is there. `connect` dispatches it, and the store does so again whenever its wills
    * have fired, as soon as its page is visible. The members need `context: true`.
+   *
+   * If the members refuse that or a renewal of the wills, as after a logout, `onUnhandledError` gets the error once. An
+   * outage shows only in `connection`.
    */
   readonly presence?: unknown;
   /** Names this client in events, and in the lists of locks and clients. Default: the variable `HOSTNAME`, and the id of the process. */
@@ -44,6 +47,8 @@ export interface ConnectOptions extends CallOptions, Credentials {
  * member's store. It uses one of the URLs at a time, and moves on to the next when that member fails or is cut off.
  *
  * `S` is the type of this client's view of the state, `A` of an action, and `R` of an action's result.
+ *
+ * In Node.js, it uses the global agents of `node:http` and `node:https`.
  *
  * @param urls where the members serve their `storeHandler`, or the path `/store` of `rxraft serve`. One load balancer
  * will do. In a page, a URL may be relative.

@@ -18,11 +18,19 @@ export interface Credentials {
    * Sent as `Authorization: Bearer <token>`. Without it, a page sends its cookies. A function is called for each attempt
    * at a call, in the async context of its caller. While one answer is pending, other calls wait, so that an expired token is
    * refreshed once. To act for a visitor, pass `token` to `dispatch`, `query` or `read`.
+   *
+   * Reuse a token while it is valid. With a new token, an action takes two requests: one to learn its user, and one for
+   * itself. Up to 64 such actions are under way at once: 4 in a page with HTTP/1.1, and 1 if the members are too old to
+   * restore their order. If a balancer spreads them over the members, each waits for the commit of the one before it,
+   * and a refused one can delay the next by 0.8 s.
    */
   readonly token?: Current<string> | undefined;
   /**
    * Further headers of every request, such as a CSRF token. A function is called like that of `token`. A header whose value
    * is null or undefined is left out.
+   *
+   * Only calls with equal credentials share a request. The usual tracing headers don't count, such as `X-Request-Id`,
+   * `X-Correlation-Id` and `traceparent`: a shared request has those of its last call.
    */
   readonly headers?: Current<HeaderValues> | undefined;
 }

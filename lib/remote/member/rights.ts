@@ -11,6 +11,9 @@ export interface Grant<S = unknown, A = unknown, View = unknown> {
   /**
    * Returns the part of the state that the user sees, as plain data. It runs after each change, so it must be quick,
    * and not async. Return parts of the state rather than copies: a part that has not changed then costs nothing.
+   *
+   * Grants that have the very same function share one run of it. With a `stateCodec`, the member copies each view after
+   * each change.
    */
   readonly view?: (state: S) => View;
   /**

@@ -41,6 +41,12 @@ export interface ClusterWatch {
 /**
  * Watches a cluster from any process or page, while its members restart, join, move and leave.
  *
+ * A lost stream resumes after its last event. After a gap, the metrics are exact again. A late subscriber gets no
+ * replay.
+ *
+ * A page may give a path, such as `/raft`. The members answer only pages from the origin of a member's HTTP address. In
+ * Node.js, set `NODE_EXTRA_CA_CERTS` to trust your own CA.
+ *
  * @param urls the URL of the `opsHandler` of one member or several. The members tell the URLs of the others.
  * @throws {ConfigError} if a URL or an option is wrong.
  * @example

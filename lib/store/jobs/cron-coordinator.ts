@@ -20,6 +20,9 @@ const PREFIX = "node-cron/";
  * Lets each fire of a node-cron task run in only one of the processes. The cluster records the latest fire of each task,
  * so a process whose clock is behind can't repeat a fire, however late it comes. If the chosen process dies, its fire is
  * not repeated; `onSchedule` does repeat it.
+ *
+ * The record is the schedule `node-cron/<name>`. node-cron's `distributedLease` has no effect.
+ *
  * @example
  * cron.setRunCoordinator(cronCoordinator(store));
  * cron.schedule('0 3 * * *', sendReport, { name: 'report', distributed: true });

@@ -58,7 +58,12 @@ export interface HoldingSlotContext extends HoldingContext, Slot {}
 export interface ScheduleOptions extends JobOptions {
   /** The schedule's key in the replicated state, 1 to 200 characters. Default: the expression. */
   readonly name?: string;
-  /** The IANA time zone of the expression, such as `Europe/Berlin`. Default `UTC`, not the machine's zone. */
+  /**
+   * The IANA time zone of the expression, such as `Europe/Berlin`. Default `UTC`, not the machine's zone.
+   *
+   * Abbreviations are ambiguous: `BST` is Bangladesh, and `EST` has no summer time. At a change of daylight saving
+   * time, an expression with `*` or a step in its time fields follows the real time, so an hourly job runs every hour.
+   */
   readonly timeZone?: string;
   /**
    * A slot is given up after this many failed or interrupted attempts. With 1, no slot starts twice. Default 5, not

@@ -49,6 +49,8 @@ export interface JobContext extends ActiveLeadership {
  * - A readable stream counts as a generator, and an array as an Observable.
  * - Any other result, except nothing at all, ends the job for good with a `JobError`.
  *
+ * If the node fails, an async job ends, and `onError` gets that error too.
+ *
  * @returns the values of the job. An Observable job runs separately for each subscriber. A job that returns a promise
  * is shared by all subscribers, and ends when the last subscriber leaves. The stream completes when the node or the job
  * is stopped, and errors if the node fails.

@@ -52,6 +52,12 @@ const OPTIONS = {
  *
  * The first call raises the cluster to format 5 of rxraft, as soon as every member has that.
  *
+ * When the job or the store stops, a running batch gets up to a second. Then its signal aborts, as it does at once if
+ * the lock is lost. A batch that returns after the abort comes again. Without a leader, the job's `stop()` tries for 10
+ * s to release its lock.
+ *
+ * With SQLite, `onError` gets a `StorageFullError` if a majority lacks the disk space for the backlog.
+ *
  * @param name 1 to 200 characters. The cluster keeps the pipe's progress under this name.
  * @throws {ConfigError} if an argument is wrong.
  * @example

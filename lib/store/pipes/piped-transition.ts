@@ -11,6 +11,10 @@ import { attribute, type Draft, idOf } from "../transitions.js";
 /**
  * What a pipe delivers: a `Transition` without states and statements. A field that doesn't apply is missing. `A` is the
  * type of an action. With `openDatabase`, `Results` has the type of each transaction's result, by its name.
+ *
+ * To narrow the type in a `filter`, write `each.transaction === 'pay' && each.refusal === undefined`. TypeScript
+ * doesn't narrow through `!each.refusal` or a destructured parameter. With a reducer, drop the refusals, `map` to the
+ * `action`, and then test `action?.type`.
  */
 export type PipedTransition<A = unknown, Results = unknown> = {
   /** The same in every attempt and on every member. Other clusters have the same ids, so send `key` to a receiver. */
@@ -18,6 +22,10 @@ export type PipedTransition<A = unknown, Results = unknown> = {
   /**
    * An idempotency key, which no value of another cluster has. It is the same in every attempt and pipe, and on every
    * member, also after a restore. A pipe always sets it.
+   *
+   * The backlog in a backup keeps its keys through up to 16 restores or recoveries, so two clusters from one backup
+   * share those keys. If an overflow reaches beyond a restore, the gap `restored` comes first, and may repeat with
+   * another key.
    */
   readonly key?: string;
   readonly index: LogIndex;

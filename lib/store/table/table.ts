@@ -37,6 +37,9 @@ class Contents<V> {
  * A key is a finite number, a string, or a flat array of them. Numbers sort before strings, and strings before arrays.
  * A row is plain data without tables. `with` freezes it. For an index, keep a second table.
  *
+ * `structuredClone` and `{ ...table }` can't copy a table. Avoid paths inside a large table in `compare.ignore`: they
+ * make the members read its rows at each comparison.
+ *
  * @example
  * const reducer = (todos: Table<Todo>, todo: Todo) => todos.with([todo.user, todo.id], todo);
  * const store = await openReplicated({ node, reducer, initial: new Table<Todo>() });

@@ -16,6 +16,8 @@ const METHODS = ["open", "apply", "sync", "snapshot", "restore", "close"] as con
  *
  * Pass the result to a node or to `withSessions`, and don't call it yourself. To add behaviour, wrap `machine`.
  *
+ * If the database is missing or old, the node rebuilds it, provided that it has a full snapshot or the whole log.
+ *
  * @throws {ConfigError} if `machine` lacks a method.
  * @example
  * const stateMachine = withSessions(onDisk(new Ledger('./data/a/state')), { resultCodec: msgpackCodec() });
