@@ -321,6 +321,7 @@ export function openReplicated<
   R = never,
   Q = NoQueries,
   V extends number = number,
+  // eslint-disable-next-line @typescript-eslint/no-unnecessary-type-parameters -- see above
   _Peers extends AnyPeers = string,
 >(
   options: OpenReplicatedOptions<S, A, R, Q> & LastMigration<S, V>,
@@ -383,7 +384,7 @@ export async function assembleStore<S, A>(
   const given = withParsedPeers<OptionsOfStoreNode<S, A>>({
     ...options.node,
     stateMachine: machine,
-  } as OptionsOfStoreNode<S, A>);
+  });
   const { requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs, maxPendingReads = DEFAULT_LIMITS.maxPendingReads } =
     given;
   const hasAdapters = ("storage" in given || "transport" in given) && !("dataDir" in given);

@@ -155,7 +155,7 @@ describe("the command line", () => {
     [[...SERVE, "--peers", "a=h:1,a=h:2"], "the node a is given twice"],
     [[...SERVE, "--peers", "a=h:0"], '"h:0" has port 0'],
     [[...SERVE, "--peers", "a=h:1/0"], "has port 0"],
-    [[...SERVE, "--peers", "a=h:1/2/3"], "is not an address"],
+    [[...SERVE, "--peers", "a=h:1/x/3"], "is not an address"],
     [[...SERVE, "--join"], "option '--join' cannot be used with option '--peers"],
     [[...SERVE, "--listen", "h:0"], "has port 0"],
     [[...SERVE, "--snapshot-entries", "0"], "is not an integer from 1"],
