@@ -8,24 +8,24 @@ import type { RaftEventBody } from "../core/events.js";
  * of the node. Without this limit, a listener that always throws would cause an endless series of them.
  */
 export class ListenerFailures {
-  #count = 0;
-  #message = "";
-  #mayReport = false;
-  readonly #streamErrors = new WeakSet<RaftError>();
+  private count = 0;
+  private message = "";
+  private mayReport = false;
+  private readonly streamErrors = new WeakSet<RaftError>();
 
   /** @param report publishes the event that `take` returns. It is never called during a turn. */
   constructor(
     private readonly onUnhandledError: (error: unknown) => void = reportUnhandled,
     private readonly report: () => void,
-    private readonly hasNodeFailed: () => boolean,
+    private readonly hasFailed: () => boolean,
   ) {}
 
   /** Returns the function that takes the exceptions of one listener. Only its first goes to `onUnhandledError`. */
   ofListener(): (error: unknown) => void {
     let isFirst = true;
     return (error) => {
-      this.#message = messageOf(error);
-      if (++this.#count === 1) void Promise.resolve().then(() => this.#reportIfDue());
+      this.message = messageOf(error);
+      if (++this.count === 1) void Promise.resolve().then(() => this.reportIfDue());
       if (!isFirst) return;
       isFirst = false;
       try {
@@ -38,7 +38,7 @@ export class ListenerFailures {
 
   /** Called with the error that ends one of the node's streams, before its subscriber gets it. */
   noteStreamError(error: unknown): void {
-    if (error instanceof RaftError) this.#streamErrors.add(error);
+    if (error instanceof RaftError) this.streamErrors.add(error);
   }
 
   /**
@@ -47,25 +47,25 @@ export class ListenerFailures {
    */
   isFatal(error: unknown): boolean {
     if (!(error instanceof RaftError)) return false;
-    return this.#streamErrors.has(error) || error.code === "RAFT_FATAL" || this.hasNodeFailed();
+    return this.streamErrors.has(error) || error.code === "RAFT_FATAL" || this.hasFailed();
   }
 
   /** Called after each turn. */
   noteTurn(): void {
-    this.#mayReport = true;
-    this.#reportIfDue();
+    this.mayReport = true;
+    this.reportIfDue();
   }
 
   /** Returns an event that counts the exceptions since the last one. */
   take(term: Term): RaftEventBody {
-    const count = this.#count;
-    this.#count = 0;
-    return { type: "SubscriberFailed", term, error: this.#message, count };
+    const { count, message } = this;
+    this.count = 0;
+    return { type: "SubscriberFailed", term, error: message, count };
   }
 
-  #reportIfDue(): void {
-    if (this.#count === 0 || !this.#mayReport) return;
-    this.#mayReport = false;
+  private reportIfDue(): void {
+    if (this.count === 0 || !this.mayReport) return;
+    this.mayReport = false;
     this.report();
   }
 }

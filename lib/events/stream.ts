@@ -75,9 +75,9 @@ export class EventStream<F extends Fold = MetricsFold> {
   isPublishing = false;
 
   private readonly turns = new Broadcast<Turn>();
-  #lastAt = 0;
-  #isClosing = false;
-  #hasEnded = false;
+  private lastAt = 0;
+  private isClosing = false;
+  private hasEnded = false;
 
   constructor(
     fold: F,
@@ -92,13 +92,13 @@ export class EventStream<F extends Fold = MetricsFold> {
 
     this.fold = fold;
     this.folds = folds;
-    this.shown = defer(() => (this.#hasEnded ? concat(of(fold), folds) : folds.pipe(pace.latest())));
+    this.shown = defer(() => (this.hasEnded ? concat(of(fold), folds) : folds.pipe(pace.latest())));
     const hasFailed = (): boolean => fold.current.runningState === "failed";
-    this.failures = new ListenerFailures(onUnhandledError, () => this.#reportFailures(), hasFailed);
+    this.failures = new ListenerFailures(onUnhandledError, () => this.reportFailures(), hasFailed);
     this.outbox = new Outbox(options.clock, (reports) => this.tell(reports), this);
     const snapshot = (): ReturnType<F["snapshot"]> => fold.snapshot() as ReturnType<F["snapshot"]>;
     this.metrics = new CurrentValue(this.shown.pipe(map(snapshot)), snapshot, this.failures);
-    this.events = guarded(this.#listenTo(events, pace), this.failures);
+    this.events = guarded(this.listenTo(events, pace), this.failures);
 
     const observer = observerOf(reporter);
     if (observer !== null) withoutContext(() => this.events.subscribe(observer));
@@ -106,17 +106,17 @@ export class EventStream<F extends Fold = MetricsFold> {
 
   /** False before `NodeStarted`, and after the end. */
   get isOpen(): boolean {
-    return this.fold.current.runningState === "running" && !this.#hasEnded;
+    return this.fold.current.runningState === "running" && !this.hasEnded;
   }
 
   publish(turn: Turn): void {
     const { events } = turn;
     if (events.length === 0) return;
     // The other thread may have been in the midst of this turn when an own event took its time.
-    if (turn.at < this.#lastAt && this.options.lateTurnsSince !== undefined) turn = this.#turnAt(this.#lastAt, events);
-    this.#lastAt = turn.at;
-    if (events[events.length - 1]?.type === "NodeStopped") this.#close();
-    this.#next(turn);
+    if (turn.at < this.lastAt && this.options.lateTurnsSince !== undefined) turn = this.turnAt(this.lastAt, events);
+    this.lastAt = turn.at;
+    if (events[events.length - 1]?.type === "NodeStopped") this.close();
+    this.next(turn);
     this.published.next();
     this.failures.noteTurn();
   }
@@ -125,12 +125,12 @@ export class EventStream<F extends Fold = MetricsFold> {
   tell(reports: readonly Report[]): void {
     if (!this.isOpen) return;
     const { term } = this.fold.current;
-    withoutContext(() => this.publish(this.#ownTurn(reports.map((report) => ({ term, ...report })))));
+    withoutContext(() => this.publish(this.ownTurn(reports.map((report) => ({ term, ...report })))));
   }
 
   /** Ends all streams after the last turn. `fault` is null if the node has stopped, and its error if it has failed. */
   end(fault: Error | null): void {
-    this.#hasEnded = true;
+    this.hasEnded = true;
     if (fault === null) this.turns.complete();
     else this.turns.error(fault);
   }
@@ -139,7 +139,7 @@ export class EventStream<F extends Fold = MetricsFold> {
    * One more listener. If older listeners lag behind, the new one skips their backlog, so that its first event follows
    * `metrics.value`. A listener that is added inside a handler goes on from the event that is being handled.
    */
-  #listenTo(events: Broadcast<RaftEvent>, pace: Pace): Observable<RaftEvent> {
+  private listenTo(events: Broadcast<RaftEvent>, pace: Pace): Observable<RaftEvent> {
     return new Observable((subscriber) => {
       const known = pace.isLagging ? this.fold.current.seq : 0;
       const subscription = (known === 0 ? events : events.pipe(skipWhile(({ seq }) => seq <= known))).subscribe(
@@ -150,33 +150,33 @@ export class EventStream<F extends Fold = MetricsFold> {
     });
   }
 
-  #ownTurn(events: Turn["events"]): Turn {
+  private ownTurn(events: Turn["events"]): Turn {
     const { clock, lateTurnsSince } = this.options;
     // When the node closes, its last turn has its time already.
-    const at = this.#isClosing ? this.#lastAt : Math.min(clock.now(), lateTurnsSince?.() ?? Infinity);
-    return this.#turnAt((this.#lastAt = Math.max(this.#lastAt, at)), events);
+    const at = this.isClosing ? this.lastAt : Math.min(clock.now(), lateTurnsSince?.() ?? Infinity);
+    return this.turnAt((this.lastAt = Math.max(this.lastAt, at)), events);
   }
 
   /** Both times name the same moment. A dashboard would take any other pair for a jump of the clock. */
-  #turnAt(at: number, events: Turn["events"]): Turn {
+  private turnAt(at: number, events: Turn["events"]): Turn {
     const { clock } = this.options;
     return { events, at, wallTime: clock.wallTime() - Math.round(clock.now() - at) };
   }
 
-  #close(): void {
-    this.#isClosing = true;
+  private close(): void {
+    this.isClosing = true;
     this.outbox.flush();
     this.closing.next();
   }
 
-  #next(turn: Turn): void {
+  private next(turn: Turn): void {
     this.isPublishing = true;
     this.turns.next(turn);
     this.isPublishing = false;
   }
 
-  #reportFailures(): void {
-    if (this.isOpen) withoutContext(() => this.#next(this.#ownTurn([this.failures.take(this.fold.current.term)])));
+  private reportFailures(): void {
+    if (this.isOpen) withoutContext(() => this.next(this.ownTurn([this.failures.take(this.fold.current.term)])));
   }
 }
 

@@ -58,12 +58,15 @@ export class Decoder {
   /**
    * @param maxValues the most values and map keys of one input. It limits the memory that decoding uses.
    * @param mode `frozen` freezes all arrays and objects of the result. Each `Uint8Array` is a copy in both modes.
-   * @param newTable without it, a table is refused.
+   * @param ofState makes what only a stored state contains. Without it, that is refused, and a page's bundle lacks the code.
    */
   constructor(
     private readonly maxValues: number,
     private readonly mode: "copies" | "frozen",
-    private readonly newTable?: () => RowsBuilder,
+    private readonly ofState?: {
+      readonly newTable: (() => RowsBuilder) | undefined;
+      readonly bufferOf: typeof bufferOf;
+    },
     private readonly grammar = STRICT,
   ) {}
 
@@ -135,8 +138,8 @@ export class Decoder {
   #openTable(): void {
     const open = this.#open;
     const isFirst = open?.added === 0 && Array.isArray(open.container) && open.count % 2 === 1;
-    if (!isFirst || this.newTable === undefined) throw this.#malformed("table that is not allowed");
-    this.#open = { ...open, depth: 0, container: [], rows: this.newTable() };
+    if (!isFirst || this.ofState?.newTable === undefined) throw this.#malformed("table that is not allowed");
+    this.#open = { ...open, depth: 0, container: [], rows: this.ofState.newTable() };
     this.#add(null);
   }
 
@@ -256,7 +259,8 @@ export class Decoder {
     const start = body + 1;
     const size = end - start;
     if (type === EXTENSION.utf16 && size % 2 === 0) return readUtf16(view, start, end);
-    if (type === EXTENSION.buffer && this.mode === "frozen") return bufferOf(this.#bytes.subarray(start, end));
+    if (type === EXTENSION.buffer && this.ofState !== undefined)
+      return this.ofState.bufferOf(this.#bytes.subarray(start, end));
     if (token === 0xcf) return view.getBigUint64(this.#at + 1);
     if (token === 0xd3) return view.getBigInt64(this.#at + 1);
     if (type === EXTENSION.undefined && size === 1) return undefined;
@@ -308,7 +312,7 @@ function readAscii(bytes: Uint8Array, start: number, end: number): string | null
 }
 
 /** Copies the bytes into a `Buffer` with memory of its own, so that a small one does not keep a shared pool alive. */
-function bufferOf(bytes: Uint8Array): Uint8Array {
+export function bufferOf(bytes: Uint8Array): Uint8Array {
   const { Buffer } = globalThis as { readonly Buffer?: { from(memory: ArrayBuffer): Uint8Array } };
   if (Buffer === undefined)
     throw new EncodingError("the state contains a Buffer, which only Node.js has; let the reducer use a Uint8Array");

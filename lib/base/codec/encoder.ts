@@ -13,6 +13,9 @@ export const EXTENSION = Object.freeze({ undefined: 0, utf16: 1, buffer: 2, tabl
 const LONE_SURROGATE = /\p{Surrogate}/u;
 const UTF8 = new TextEncoder();
 
+/** What only a stored state needs. The caller passes it, so that a page's bundle lacks the code. */
+export const OF_STATE = { cellsOf, isBuffer };
+
 /** An array or object whose children are being written. */
 interface OpenContainer {
   readonly container: Readonly<Record<string | number, unknown>>;
@@ -34,7 +37,7 @@ export class Encoder {
   readonly #out = new Output();
   readonly #stack: OpenContainer[] = [];
   #values = 0;
-  #isState = false;
+  #ofState: typeof OF_STATE | undefined;
 
   /**
    * @param maxValues the limit on the total number of nested values and object keys in one input.
@@ -58,8 +61,8 @@ export class Encoder {
   }
 
   /** Like `encode`, but yields the result in slices. Each slice except the last has at least `sliceBytes` bytes. */
-  *slices(value: unknown, sliceBytes: number, isState = false): Generator<Uint8Array> {
-    this.#isState = isState;
+  *slices(value: unknown, sliceBytes: number, ofState?: typeof OF_STATE): Generator<Uint8Array> {
+    this.#ofState = ofState;
     this.#begin(value, 0, Infinity);
     do yield this.#nextSlice(sliceBytes);
     while (this.#stack.length > 0);
@@ -125,7 +128,8 @@ export class Encoder {
       case "date":
         return this.#writeDate(Number(value));
       case null:
-        if (this.#isState && value instanceof Rows) return this.#openTable(value);
+        if (this.#ofState && value instanceof Rows)
+          return this.#openTable(2 * value.size, this.#ofState.cellsOf(value));
         throw this.#refusal(problemOf(value));
     }
   }
@@ -143,11 +147,10 @@ export class Encoder {
     stack.push({ container: container as OpenContainer["container"], keys, cells: null, depth, count, written: 0 });
   }
 
-  #openTable(table: Rows): void {
-    const count = 2 * table.size;
+  #openTable(count: number, cells: Iterator<unknown>): void {
     this.#writeHeader(0xdd, 4, 1 + count);
     this.#writeHeader(0xd4, 2, EXTENSION.table << 8);
-    this.#stack.push({ container: {}, keys: null, cells: cellsOf(table), depth: 0, count, written: 0 });
+    this.#stack.push({ container: {}, keys: null, cells, depth: 0, count, written: 0 });
   }
 
   #writeNumber(value: number): void {
@@ -220,7 +223,7 @@ export class Encoder {
 
   #writeBytes(bytes: Uint8Array): void {
     const out = this.#out;
-    const isExtension = this.#isState && isBuffer(bytes);
+    const isExtension = this.#ofState?.isBuffer(bytes);
     out.reserve(6 + bytes.length, bytes.length);
     this.#writeShortest(isExtension ? 0xc7 : 0xc4, bytes.length);
     if (isExtension) out.byte(EXTENSION.buffer);

@@ -1,7 +1,7 @@
 import { CommandTooLargeError } from "../errors.js";
 import { bytesCodec, type Codec, encodeToBytes } from "../ports.js";
-import { Decoder } from "./decoder.js";
-import { Encoder } from "./encoder.js";
+import { bufferOf, Decoder } from "./decoder.js";
+import { Encoder, OF_STATE } from "./encoder.js";
 import { type Grammar, isSet, type kindOf, kindOfCopied, MAX_DEPTH, STRICT } from "./plain-data.js";
 import type { RowsBuilder } from "./rows.js";
 
@@ -129,7 +129,7 @@ function encodeAndCopy<T>(codec: Codec<T>, command: T, headBytes: number): Uint8
  * @param isState takes tables, and makes `decodeFrozen` return a `Buffer` as a `Buffer`.
  */
 export function encodeInSlices(value: unknown, isState = false): Iterable<Uint8Array> {
-  return new Encoder(Infinity).slices(value, SLICE_BYTES, isState);
+  return new Encoder(Infinity).slices(value, SLICE_BYTES, isState ? OF_STATE : undefined);
 }
 
 /** Like `viewCodec().decode`, but deeply freezes the value. */
@@ -140,12 +140,12 @@ export function frozenDecoder(): (bytes: Uint8Array) => unknown {
 
 /** Decodes one value from a stream, chunk by chunk, and deeply freezes the value. A chunk may end at any byte. */
 export async function decodeFrozen(chunks: AsyncIterable<Uint8Array>, newTable?: () => RowsBuilder): Promise<unknown> {
-  const decoder = new Decoder(Infinity, "frozen", newTable);
+  const decoder = new Decoder(Infinity, "frozen", { newTable, bufferOf });
   for await (const chunk of chunks) decoder.push(chunk);
   return decoder.end();
 }
 
 /** Like `decodeFrozen`, for bytes that are at hand. */
 export function decodeFrozenAtOnce(bytes: Uint8Array, newTable?: () => RowsBuilder): unknown {
-  return new Decoder(Infinity, "frozen", newTable).decode(bytes);
+  return new Decoder(Infinity, "frozen", { newTable, bufferOf }).decode(bytes);
 }

@@ -75,7 +75,7 @@ export function contacts(parts: ContactParts): Observable<Contact> {
     feed: defer(() => ofFeed(parts, shownAtStart)),
   };
   // A frame that shows another user brings that user's values along, so the store need not be stale in between.
-  const logins = links.logins.changes.pipe(debounce(() => from(Promise.resolve())));
+  const logins = links.logins.changes.pipe(debounce(() => Promise.resolve()));
   const changes = merge(replica.published, replica.queries.changes, logins).pipe(startWith(null));
   const current = combineLatest([isShown, changes]).pipe(
     map(([isVisible]) => (!replica.isWanted ? "calls" : isVisible || !replica.isComplete ? "feed" : "hidden")),

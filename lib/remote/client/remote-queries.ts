@@ -1,4 +1,4 @@
-import { debounce, from, type Observable, share } from "rxjs";
+import { debounce, type Observable, share } from "rxjs";
 import { ConfigError, OutdatedError, OverloadedError } from "../../base/errors.js";
 import type { ListenerFailures } from "../../events/failures.js";
 import type { QueryList } from "../member/protocol.js";
@@ -21,7 +21,7 @@ export class RemoteQueries {
     this.followed = new FollowedQueries({ ...parts, userOf: refuseCaller, admit: (question) => this.#admit(question) });
     this.followed.changed.subscribe(() => (this.#edition += 1));
     this.changes = this.followed.changed.pipe(
-      debounce(() => from(Promise.resolve())),
+      debounce(() => Promise.resolve()),
       share(),
     );
   }

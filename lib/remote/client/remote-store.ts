@@ -120,7 +120,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
   private readonly stopped = new AbortController();
   private stopping: Promise<void> | null = null;
   private readonly presence: Presence;
-  private readonly argumentCodec = defaultCommandCodec();
+  private readonly codec = defaultCommandCodec();
 
   constructor(
     private readonly links: Links,
@@ -151,7 +151,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     this.presence = new Presence(settings.presence, this.actions, parts);
     const leave = pageHides().subscribe(() => void this.actions.close(true));
     listen(this.stopped.signal, () => leave.unsubscribe());
-    this.warnOfSharing();
+    this.#warnOfSharing();
     const views = remoteState.replica.shown.pipe(
       filter((shown) => shown?.login === links.logins.current),
       map((shown) => shown?.view as S),
@@ -205,7 +205,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     const ask = (limits: CallLimits): Promise<unknown> => {
       const { consistency, maxStalenessMs } = options as ReadOptions;
       readTimeoutOf({ consistency, maxStalenessMs } as ReadOptions, 0);
-      const question = questionOf(name, argument, this.argumentCodec);
+      const question = questionOf(name, argument, this.codec);
       const request =
         consistency === "stale" ? { minIndex: this.actions.lastIndex, maxStalenessMs, ...question } : question;
       return this.remoteState.query(request, limits);
@@ -233,7 +233,7 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     return this.stop();
   }
 
-  private warnOfSharing(): void {
+  #warnOfSharing(): void {
     const { links, remoteState, settings, locker } = this;
     const needsOneUser = (): boolean =>
       remoteState.replica.isWanted || settings.presence !== undefined || locker.hasClaims;

@@ -11,7 +11,7 @@ export class StreamRetries {
 
   constructor(
     private readonly linkCount: number,
-    private readonly environment: ClockAndRandom,
+    private readonly surroundings: ClockAndRandom,
   ) {}
 
   noteSuccess(): void {
@@ -25,7 +25,7 @@ export class StreamRetries {
    * @param patienceMs for how long to bear refusals that may pass, such as those during the renewal of a login.
    */
   after(error: unknown, patienceMs: number): number | null {
-    const { clock, random } = this.environment;
+    const { clock, random } = this.surroundings;
     const failure = this.#failures++;
     // Each member gets a quick try before the pauses grow.
     const longestMs = Math.min(MAX_STREAM_PAUSE_MS, FIRST_STREAM_PAUSE_MS * 2 ** Math.floor(failure / this.linkCount));

@@ -22,14 +22,14 @@ export interface Renewable<T> {
 /** Renews all locks and wills of a store. */
 export class Renewer {
   constructor(
-    private readonly environment: ClockAndRandom,
+    private readonly surroundings: ClockAndRandom,
     private readonly beat: RenewalSchedule,
   ) {}
 
   /** Resolves when the signal has aborted. @param since when the first period has begun. */
   async keep<T>(kept: Renewable<T>, since: Moment): Promise<void> {
     const { periodMs, signal } = kept;
-    const { clock } = this.environment;
+    const { clock } = this.surroundings;
     const limits: Limits = { operation: "keepAlive", deadline: Infinity, timeoutMs: Infinity, signal };
     const retryPolicy = {
       attemptMs: attemptMsOf(kept.ttlMs),
@@ -41,7 +41,7 @@ export class Renewer {
       await this.beat.next(periodMs - ageMs, periodMs, clock, signal);
       await kept.whenReady();
       // `onFailure` has had the error.
-      const confirmation = await hedged(kept.request, limits, this.environment, retryPolicy).catch(() => null);
+      const confirmation = await hedged(kept.request, limits, this.surroundings, retryPolicy).catch(() => null);
       if (confirmation !== null) kept.onAnswer(confirmation);
       ageMs = confirmation === null ? 0 : msSince(confirmation.sent, clock);
     }

@@ -48,29 +48,27 @@ interface FollowedParts {
 export class FollowedQueries {
   /** Emits after a query was added or removed. */
   readonly changed = new Subject<void>();
-  readonly #entries = new Map<string, Entry>();
-  #lastId = 0;
-  #generation = 0;
+  private readonly entries = new Map<string, Entry>();
+  private lastId = 0;
+  private generation = 0;
 
   constructor(private readonly parts: FollowedParts) {}
 
   get size(): number {
-    return this.#entries.size;
+    return this.entries.size;
   }
 
   get all(): FollowedQuery[] {
-    return [...this.#entries.values()];
+    return [...this.entries.values()];
   }
 
   get hasHiddenAnswers(): boolean {
-    return [...this.#entries.values()].some(
-      (entry) => entry.answer !== undefined && entry.generation < this.#generation,
-    );
+    return [...this.entries.values()].some((entry) => entry.answer !== undefined && entry.generation < this.generation);
   }
 
   /** Hides all answers so far, because they are those of a former user. Each stream emits its next answer, even an equal one. */
   hideAnswers(): void {
-    this.#generation += 1;
+    this.generation += 1;
   }
 
   /**
@@ -89,7 +87,7 @@ export class FollowedQueries {
     } catch (error) {
       refusal = error;
     }
-    const followed = (): Entry | undefined => (key === null ? undefined : this.#entries.get(key));
+    const followed = (): Entry | undefined => (key === null ? undefined : this.entries.get(key));
     const shared = followed()?.stream;
     if (shared !== undefined) return shared;
     /** Keeps the value after the last subscriber has left, and until a new one has its answer. */
@@ -97,23 +95,23 @@ export class FollowedQueries {
     const answers = new Observable<unknown>((subscriber) => {
       if (key === null) throw refusal;
       subscriber.add(this.parts.ended.subscribe({ error: (error: unknown) => subscriber.error(error) }));
-      const entry = followed() ?? this.#add(key, question, stream);
+      const entry = followed() ?? this.add(key, question, stream);
       let last: unknown;
       let lastGeneration = 0;
       const emit = (): void => {
-        const answer = this.#answerOf(entry);
-        if (answer === undefined || (Object.is(answer, last) && lastGeneration === this.#generation)) return;
-        [latest, last, lastGeneration] = [entry, answer, this.#generation];
+        const answer = this.answerOf(entry);
+        if (answer === undefined || (Object.is(answer, last) && lastGeneration === this.generation)) return;
+        [latest, last, lastGeneration] = [entry, answer, this.generation];
         subscriber.next(answer);
       };
       entry.subscribers += 1;
-      subscriber.add(() => (entry.subscribers -= 1) === 0 && this.#remove(entry));
+      subscriber.add(() => (entry.subscribers -= 1) === 0 && this.remove(entry));
       subscriber.add(entry.answers.subscribe({ next: emit, error: (error: unknown) => subscriber.error(error) }));
       if (entry.subscribers === 1) this.changed.next();
       emit();
       subscriber.add(this.parts.ended.subscribe({ complete: () => subscriber.complete(), error: () => undefined }));
     });
-    const current = (): unknown => this.#answerOf(followed()?.answer === undefined ? latest : followed());
+    const current = (): unknown => this.answerOf(followed()?.answer === undefined ? latest : followed());
     const stream: AnswerStream = new AnswerStream(
       answers as Observable<never>,
       current as () => never,
@@ -135,26 +133,26 @@ export class FollowedQueries {
     for (const { entry, outcome } of news)
       if (outcome !== undefined && "answer" in outcome) {
         entry.answer = patched(entry.answer, diff(entry.answer, outcome.answer));
-        entry.generation = this.#generation;
+        entry.generation = this.generation;
       }
     between?.();
     for (const { entry, outcome } of news) {
       if (outcome === undefined) continue;
       if ("answer" in outcome) entry.answers.next();
       else {
-        this.#remove(entry); // a handler may follow it anew
+        this.remove(entry); // a handler may follow it anew
         entry.answers.error(outcome.error);
       }
     }
   }
 
-  #answerOf(entry: Entry | undefined): unknown {
-    return entry?.generation === this.#generation ? entry.answer : undefined;
+  private answerOf(entry: Entry | undefined): unknown {
+    return entry?.generation === this.generation ? entry.answer : undefined;
   }
 
-  #add(key: string, question: Omit<FollowedQuery, "id" | "answer">, stream: LiveAnswer<never>): Entry {
+  private add(key: string, question: Omit<FollowedQuery, "id" | "answer">, stream: LiveAnswer<never>): Entry {
     this.parts.admit(question);
-    const id = (this.#lastId += 1);
+    const id = (this.lastId += 1);
     const entry = {
       ...question,
       id,
@@ -165,13 +163,13 @@ export class FollowedQueries {
       stream,
       subscribers: 0,
     };
-    this.#entries.set(key, entry);
+    this.entries.set(key, entry);
     return entry;
   }
 
-  #remove(entry: Entry): void {
-    if (this.#entries.get(entry.key) !== entry) return;
-    this.#entries.delete(entry.key);
+  private remove(entry: Entry): void {
+    if (this.entries.get(entry.key) !== entry) return;
+    this.entries.delete(entry.key);
     this.parts.onRemoved?.(entry);
     this.changed.next();
   }
