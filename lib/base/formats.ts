@@ -58,6 +58,8 @@ export const PLAIN_SQL_FORMAT = 5;
  * key raises the format to this one. Otherwise, such a command is like one of `PROTOTYPE_FORMAT`.
  */
 export const KEY_BYTES_FORMAT = 6;
+/** A batch of plain SQL may defer its foreign keys. No batch raises the format to this one. */
+export const DEFERRAL_FORMAT = 6;
 
 /** True if the sessions treat a `command` of this format by the rules of format 3. */
 export function hasPrototypeRules(format: unknown): boolean {

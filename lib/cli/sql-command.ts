@@ -4,6 +4,7 @@ import { encodingOf } from "../base/text.js";
 import { count } from "../ops/dashboard/words.js";
 import { cut } from "../ops/http/inspect/excerpt.js";
 import { SQL_LIMITS, type SqlAnswer, type SqlRequest, type SqlResult, type SqlValue } from "../ops/http/sql-route.js";
+import { IMPORT_ADVICE } from "../store/sqlite/export-script.js";
 import { type Cell, type ClientCommand, type ClientContext, print, table } from "./client-command.js";
 import { jsonCall, jsonOf, LostAnswerError, refusalOf, REPLY_MARGIN_MS } from "./cluster-client.js";
 import { CliError, EXIT, type Style } from "./terminal.js";
@@ -105,7 +106,10 @@ function unknownOutcome(reason: string, key: string): CliError {
 }
 
 function tooLarge(): CliError {
-  return new CliError(`the SQL takes more than ${SQL_LIMITS.bodyBytes >> 20} MiB; split it`, EXIT.usage);
+  return new CliError(
+    `the SQL takes more than ${SQL_LIMITS.bodyBytes >> 20} MiB; split it. Or, ${IMPORT_ADVICE}`,
+    EXIT.usage,
+  );
 }
 
 function linesOf({ outcome, changes, results }: SqlAnswer, style: Style): string[] {

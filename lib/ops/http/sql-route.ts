@@ -2,6 +2,7 @@ import { TrialTimeoutError } from "../../base/caller-limit.js";
 import { ActionRefusedError, ConfigError, EncodingError, KeyReusedError, ResultLostError } from "../../base/errors.js";
 import { isCount } from "../../base/fields.js";
 import { isName } from "../../store/coordination/fields.js";
+import { IMPORT_ADVICE } from "../../store/sqlite/export-script.js";
 import { withoutOuterTransaction } from "../../store/sqlite/plain/parse.js";
 import type { PlainSql, StatementResult } from "../../store/sqlite/plain-sql.js";
 import { splitScript } from "../../store/sqlite/syntax.js";
@@ -91,7 +92,7 @@ function statementsIn(sql: string): readonly string[] {
   const statements = withoutOuterTransaction(splitScript(sql));
   if (statements.length === 0) throw new HttpProblem(400, "bad_request", "the SQL has no statement");
   if (statements.length <= SQL_LIMITS.statements) return statements;
-  const message = `the SQL has more than ${SQL_LIMITS.statements} statements; split it, or insert several rows with each`;
+  const message = `the SQL has more than ${SQL_LIMITS.statements} statements; split it, or insert several rows with each. Or, ${IMPORT_ADVICE}`;
   throw new HttpProblem(413, "too_large", message);
 }
 

@@ -48,7 +48,12 @@ const MAX_RANDOM_BYTES = 64 << 20;
 export class ImpureCallError extends Error {}
 
 /** What the functions of these names say of the writes of the running transaction. */
-export type Counters = Readonly<Record<"changes" | "total_changes" | "last_insert_rowid", number | bigint>>;
+export interface Counters {
+  readonly changes: number;
+  readonly total_changes: number;
+  /** Null where the caller can only mean the insert of an earlier call. */
+  readonly last_insert_rowid: number | bigint | null;
+}
 
 /** A statement that no other member repeats. It may use what differs between members. */
 export interface Reading {
@@ -104,9 +109,12 @@ export function replaceImpureFunctions(
   for (const [name, advice] of Object.entries(REFUSED))
     db.function(name, { varargs: true }, (...args: unknown[]) => {
       const counters = repeatable?.reading()?.counters;
-      if (counters !== undefined && name in counters) return BigInt(counters[name as keyof Counters]);
+      if (counters !== undefined && name in counters) return BigInt(counters[name as keyof Counters] ?? refuseRowid());
       if (counters !== undefined && OF_THE_BUILD.test(name)) return original(name, args);
-      const instead = repeatable !== undefined && advice === RETURNING ? `${advice}, or SELECT it first` : advice;
+      const instead =
+        repeatable !== undefined && advice === RETURNING
+          ? `${advice}, or SELECT it first in the same transaction`
+          : advice;
       throw new ImpureCallError(`${name}() differs between members; ${instead}`);
     });
   for (const [name, form] of Object.entries(CLOCKS)) {
@@ -131,6 +139,12 @@ export function replaceImpureFunctions(
 /** True if the function throws in the writing statements of `openDatabase`. */
 export function isRefusedInWrites(name: string): boolean {
   return Object.hasOwn(REFUSED, name) && !name.startsWith("random");
+}
+
+function refuseRowid(): never {
+  throw new Error(
+    "last_insert_rowid() knows only the inserts of its own call, and this call has made none; add RETURNING to the insert, or read `meta.last_row_id` from its result",
+  );
 }
 
 function replaceRandom(db: Database, repeatable: Repeatable): void {

@@ -28,7 +28,7 @@ export interface Plan {
  */
 export interface SqlBatch {
   readonly kind: "batch";
-  readonly statements: readonly (readonly [text: string, values: readonly unknown[]])[];
+  readonly statements: readonly (readonly [text: string, values: readonly unknown[], directive?: Directive])[];
   /** The most rows in the result of each statement, and about the most bytes in all results. Default: no bounds. */
   readonly bounds?: { readonly rows: number; readonly bytes: number };
   /** True if a statement that only reads ends at its first row. */
@@ -36,6 +36,18 @@ export interface SqlBatch {
   /** True if an error says which statement has failed. Otherwise it has just SQLite's text, which libraries parse. */
   readonly isScript?: boolean;
 }
+
+/** How a statement runs, unless SQLite simply gets it. */
+export type Directive =
+  /** It has no effect here. */
+  | "skip"
+  /** `PRAGMA defer_foreign_keys` */
+  | "beginDeferral"
+  | "endDeferral"
+  /** `CREATE … IF NOT EXISTS`, which is refused if it would create something. */
+  | "requireExisting"
+  /** An export's insert into `sqlite_sequence`. */
+  | "setSequence";
 
 /** A tuple, because the log has it. It ends after the rowid if the statement has no columns. */
 export type StatementResult = readonly [

@@ -57,6 +57,10 @@ export function beginningOf(statement: string): string {
   return words.join(" ");
 }
 
+export function createsIfMissing(statement: string): boolean {
+  return /^CREATE ((VIRTUAL )?TABLE|(UNIQUE )?INDEX|VIEW|TRIGGER) IF NOT EXISTS\b/.test(beginningOf(statement));
+}
+
 /** True if the definition of a table has a foreign key that SQLite checks only at the commit. */
 export function hasDeferredKey(definition: string): boolean {
   const words = [...wordsOf(definition)];

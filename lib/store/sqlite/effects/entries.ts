@@ -23,7 +23,7 @@ export interface Circumstances {
   readonly schema: number;
   /** The version of SQLite in the trial. */
   readonly sqlite: string;
-  /** `SCHEMA_RULES_FORMAT` if its rules hold. Missing where they make no difference to a declared transaction. */
+  /** At least `SCHEMA_RULES_FORMAT` if its rules hold. Missing where they make no difference to a declared transaction. */
   readonly format?: number;
 }
 
@@ -36,6 +36,11 @@ export interface Effect extends Circumstances {
   readonly timer?: string;
   readonly texts: readonly string[];
   readonly writes: readonly Write[];
+  /**
+   * Since `DEFERRAL_FORMAT`: ascending positions in `writes`. Foreign keys are deferred from the first to just before the
+   * second, from the third to just before the fourth, and so on.
+   */
+  readonly deferralSwitches?: readonly number[];
   readonly outcome: Reduced;
 }
 

@@ -1,11 +1,10 @@
 import type { Statement } from "better-sqlite3";
 import { CommandTooLargeError } from "../../../base/errors.js";
 import { codeOf } from "../driver.js";
-import { ImpureCallError } from "../functions.js";
+import { type Counters, ImpureCallError } from "../functions.js";
 import { wordsOf } from "../syntax.js";
 import { hasCutText } from "./cut-text.js";
 import type { Circumstances, Write } from "./entries.js";
-import { NO_WRITES } from "./reading.js";
 import { type Execute, type Executed, executeRead, narrowed, rewriting, type Shape } from "./statements.js";
 import { NO_ROWID, type Prepared, type Writer } from "./writer.js";
 import type { SlowStatements } from "../slow-statements.js";
@@ -25,13 +24,13 @@ export class Recording {
   /** The entry will have at least this size. */
   private bytes = 0;
   private hasEnded = false;
-  private counters = NO_WRITES;
 
   constructor(
     private readonly writer: Writer,
     readonly entry: Circumstances,
     private readonly maxBytes: number,
     private readonly slow: SlowStatements,
+    private counters: Counters,
   ) {}
 
   get texts(): string[] {
@@ -40,7 +39,7 @@ export class Recording {
 
   /** Of the latest row that the transaction has inserted; 0 before the first. */
   get lastRowid(): number | bigint {
-    return narrowed(BigInt(this.counters.last_insert_rowid));
+    return narrowed(BigInt(this.counters.last_insert_rowid ?? 0));
   }
 
   /** Also true after a write that has failed, which may have left some rows. */
@@ -142,11 +141,11 @@ export class Recording {
 
   /** The connection's own counters also count rxraft's writes, and those of other transactions. */
   private count({ statement, mayInsert }: Prepared, { changes, lastInsertRowid }: Executed): void {
-    const { total_changes: total, last_insert_rowid: previous } = this.counters;
+    const previous = this.counters.last_insert_rowid ?? 0;
     const rowid = !mayInsert || changes === 0 ? previous : statement.reader ? this.writer.lastRowid : lastInsertRowid;
     this.counters = {
       changes,
-      total_changes: Number(total) + changes,
+      total_changes: this.counters.total_changes + changes,
       last_insert_rowid: rowid === NO_ROWID ? previous : rowid,
     };
   }

@@ -3,6 +3,7 @@ import { RaftError } from "../../../base/errors.js";
 import { fieldsOf } from "../../../base/fields.js";
 import { estimateBytes } from "../../pending-bytes.js";
 import { codeOf, reasonOf } from "../driver.js";
+import { adviceOnExport, isExport, KEEP_HIGHEST_SEQUENCES, SchemaChangeError } from "../export-script.js";
 import type { SqlBatch, StatementResult } from "../plain-sql.js";
 import { HeapBudget } from "./heap-budget.js";
 import { OF_THE_DATA, type Recording } from "./recording.js";
@@ -11,6 +12,8 @@ import { copyText } from "../../../base/copy-text.js";
 
 /** SQLite's error may quote a value of any size, and the log gets the error of a write. */
 const MAX_ERROR_LENGTH = 64 << 10;
+/** A program that does nothing has about five steps. That of `CREATE TABLE … AS` may have enough to fill the heap. */
+const MAX_IDLE_STEPS = 100;
 
 export function isSqlBatch(command: unknown): command is SqlBatch {
   return fieldsOf(command)["kind"] === "batch";
@@ -22,10 +25,18 @@ export function sqlBatchIn(sessionCommand: unknown): SqlBatch | null {
   return isSqlBatch(command) ? command : null;
 }
 
+/** An export needs no pragma, because `.dump --data-only` and many browsers write none. */
+export function mayDefer(batch: SqlBatch): boolean {
+  return batch.statements.some(([, , directive]) => directive === "beginDeferral") || isExport(batch);
+}
+
+/** @param defer turns the deferral of foreign keys on or off. Without it, each statement checks them. */
 export function runStatements(
-  { statements, bounds, isFirstEnough = false, isScript }: SqlBatch,
+  batch: SqlBatch,
   target: Pick<Recording, "execute" | "lastRowid">,
+  defer?: (isOn: boolean) => void,
 ): StatementResult[] {
+  const { statements, bounds, isFirstEnough = false } = batch;
   let bytesLeft = bounds?.bytes ?? Infinity;
   let seen = 0;
   const fits = (row: unknown): boolean => (bytesLeft -= estimateBytes(row)) >= 0;
@@ -33,19 +44,33 @@ export function runStatements(
   const hasRoomFor = guard === undefined ? new HeapBudget().addRow : fits;
   const keeps = (row: unknown): boolean => (seen += 1) <= (bounds?.rows ?? Infinity) && hasRoomFor(row);
   const shape = { isRaw: true, needsColumns: true, isFirstEnough, keeps, guard };
-  return statements.map(([text, values], at) => {
+  defer?.(isExport(batch));
+  const results = statements.map(([text, values, directive], at): StatementResult => {
     const hadRoom = bytesLeft >= 0;
     seen = 0;
     try {
+      if (directive === "requireExisting") requireExisting(text, target.execute);
+      if (directive === "beginDeferral" || directive === "endDeferral") defer?.(directive === "beginDeferral");
+      if (directive !== undefined && directive !== "setSequence") return [0, target.lastRowid];
       const { changes, columns, rows } = target.execute(text, values, shape);
       if (columns === undefined) return [changes, target.lastRowid];
       if (bounds !== undefined) bytesLeft -= estimateBytes(columns);
       return [changes, target.lastRowid, hadRoom ? columns : [], rows as unknown[][], seen > rows.length];
     } catch (thrown) {
-      const error = shortened(thrown);
-      throw isScript === true ? inScript(error, at, statements.length) : error;
+      throw inBatch(shortened(thrown), at, batch);
     }
   });
+  if (statements.some(([, , directive]) => directive === "setSequence")) target.execute(KEEP_HIGHEST_SEQUENCES, []);
+  defer?.(false);
+  return results;
+}
+
+/** SQLite checks the syntax and looks for the name. Its program reloads the schema only if it has created something. */
+function requireExisting(text: string, execute: Recording["execute"]): void {
+  let steps = 0;
+  const { rows } = execute(`EXPLAIN ${text}`, [], { isRaw: true, keeps: () => (steps += 1) <= MAX_IDLE_STEPS });
+  if (steps > MAX_IDLE_STEPS || (rows as unknown[][]).some(([, opcode]) => opcode === "ParseSchema"))
+    throw new SchemaChangeError("CREATE");
 }
 
 function shortened(error: unknown): unknown {
@@ -55,11 +80,15 @@ function shortened(error: unknown): unknown {
   return Object.assign(new Error(`${copyText(reasonOf(error).slice(0, MAX_ERROR_LENGTH))}…`), { code });
 }
 
-/** Returns the error to throw for that of one of `count` statements. */
-export function inScript(cause: unknown, at: number, count: number): unknown {
-  if (count === 1 || !isOfStatement(cause)) return cause;
+/** Returns the error to throw for that of the statement at this position. */
+export function inBatch(cause: unknown, at: number, batch: Omit<SqlBatch, "kind">): unknown {
+  if (batch.isScript !== true || batch.statements.length === 1 || !isOfStatement(cause)) return cause;
+  const advice = isExport(batch) ? adviceOnExport(cause) : "";
   const code = codeOf(cause);
-  return Object.assign(new Error(`statement ${at + 1}: ${reasonOf(cause)}`, { cause }), code === "" ? {} : { code });
+  return Object.assign(
+    new Error(`statement ${at + 1}: ${reasonOf(cause)}${advice}`, { cause }),
+    code === "" ? {} : { code },
+  );
 }
 
 /** False for a failure of the member or its disk. */

@@ -3,7 +3,7 @@ import type { Statement } from "better-sqlite3";
 import type { Database } from "../driver.js";
 import type { Sql } from "../program.js";
 import { checkTemplate } from "../sql.js";
-import { checkBeginning, wordsOf } from "../syntax.js";
+import { checkBeginning, createsIfMissing, wordsOf } from "../syntax.js";
 import { hasCutText, matchingOldRows, wellFormed } from "./cut-text.js";
 import type { HasKey } from "./old-keys.js";
 
@@ -102,7 +102,8 @@ export function executeRead(statement: Statement, values: readonly unknown[], sh
 /** @throws for `EXPLAIN PRAGMA`, because merely preparing it may change a setting. */
 export function explains(text: string): boolean {
   const [first, second = "", , fourth = ""] = wordsOf(text);
-  if (first === "EXPLAIN") checkBeginning(second === "QUERY" ? fourth : second, "transaction");
+  if (first === "EXPLAIN" && !createsIfMissing(text.replace(/^EXPLAIN /, "")))
+    checkBeginning(second === "QUERY" ? fourth : second, "transaction");
   return first === "EXPLAIN";
 }
 

@@ -172,7 +172,7 @@ export class Writer {
   }
 
   private withoutNowFor(entry: Circumstances | undefined): Set<string> {
-    return this.ofSchema.withoutNow[entry?.format === SCHEMA_RULES_FORMAT ? "since" : "before"];
+    return this.ofSchema.withoutNow[(entry?.format ?? 0) >= SCHEMA_RULES_FORMAT ? "since" : "before"];
   }
 
   private readSchema(): OfSchema {

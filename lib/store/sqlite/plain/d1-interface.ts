@@ -1,6 +1,9 @@
 /** What `d1Of` returns. It fits wherever a library asks for Cloudflare's `D1Database`. */
 export interface D1Binding {
-  /** Takes one statement, with `?` or `?1` for each value. An error in it shows when it runs. */
+  /**
+   * Takes a statement, with `?`, `?1` or `$1` for each value. An error in it shows when it runs. Of several statements,
+   * the last one gets the values and gives the rows.
+   */
   prepare(text: string): D1Statement;
   /** Runs the statements in order, as one transaction. If one fails, none has an effect. */
   batch<Row = unknown>(statements: readonly D1Statement[]): Promise<D1Result<Row>[]>;

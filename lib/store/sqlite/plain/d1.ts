@@ -1,4 +1,5 @@
 import { refuseUnknownOptions } from "../../../base/check.js";
+import { copyText } from "../../../base/copy-text.js";
 import { ConfigError } from "../../../base/errors.js";
 import { userOf, type UserOptions } from "../../user-option.js";
 import { type PlainSql, plainSqlOf, type SqlBatch, type StatementResult } from "../plain-sql.js";
@@ -38,14 +39,16 @@ export function d1Of<T extends AnyTransactions, Q>(db: DatabaseStore<T, Q>, opti
   const caller = user === "" ? {} : { user };
   const send: Send = (statements, how) => plainSql.run(plainSql.plan(statements, how), caller);
 
-  const prepare: D1Binding["prepare"] = (text) => new Statement(send, [requireText(text), []]);
+  const prepare: D1Binding["prepare"] = (text) => new Statement(send, statementsIn(requireText(text)), []);
   const batch: D1Binding["batch"] = async (statements) => {
     if (!Array.isArray(statements) || !statements.every((each) => each instanceof Statement))
       throw new TypeError("batch() takes an array of statements from prepare() or bind(), which have not been run");
     const startedAt = performance.now();
-    const results = await send(statements.map(({ bound }) => bound));
+    const counts = statements.map(({ texts }) => texts.length);
+    const results = await send(statements.flatMap(({ bound }) => bound));
     const duration = performance.now() - startedAt;
-    return results.map((result) => d1ResultOf(result, duration, true));
+    let end = 0;
+    return counts.map((count) => d1ResultOf(merged(results.slice(end, (end += count))), duration, true));
   };
   return {
     prepare,
@@ -66,11 +69,17 @@ export function d1Of<T extends AnyTransactions, Q>(db: DatabaseStore<T, Q>, opti
 class Statement implements D1Statement {
   constructor(
     private readonly send: Send,
-    readonly bound: SqlBatch["statements"][number],
+    readonly texts: readonly string[],
+    private readonly values: readonly unknown[],
   ) {}
 
+  /** As in D1, the last of several statements gets the values. */
+  get bound(): SqlBatch["statements"] {
+    return this.texts.map((text, at, { length }) => [text, at === length - 1 ? this.values : []]);
+  }
+
   bind(...values: unknown[]): D1Statement {
-    return new Statement(this.send, [this.bound[0], values.map(toSqlite)]);
+    return new Statement(this.send, this.texts, values.map(toSqlite));
   }
 
   async first<T>(column?: string): Promise<T | null> {
@@ -97,8 +106,22 @@ class Statement implements D1Statement {
   }
 
   private async result(how?: Parameters<Send>[1]): Promise<StatementResult> {
-    return (await this.send([this.bound], how))[0] as StatementResult;
+    return merged(await this.send(this.bound, how));
   }
+}
+
+function statementsIn(text: string): readonly string[] {
+  const texts = /;\s*\S/.test(text) ? splitScript(text) : [];
+  // In the caches of statements, a slice would keep the whole text in memory.
+  return texts.length > 1 ? texts.map((each) => copyText(each)) : [text];
+}
+
+/** The rows of the last statement, with the changes of all. */
+function merged(results: readonly StatementResult[]): StatementResult {
+  const last = results.at(-1) as StatementResult;
+  if (results.length === 1) return last;
+  const [, ...rest] = last;
+  return [results.reduce((sum, [changes]) => sum + changes, 0), ...rest];
 }
 
 function d1ResultOf<Row>(

@@ -6,9 +6,10 @@ import type { UserOptions } from "../../user-option.js";
 import { reasonOf } from "../driver.js";
 import { HeapBudget } from "../effects/heap-budget.js";
 import type { DatabaseMember } from "../effects/member.js";
-import { inScript, isOfStatement, runStatements } from "../effects/sql-batch.js";
+import { inBatch, isOfStatement, runStatements } from "../effects/sql-batch.js";
 import { StatementCache } from "../effects/statements.js";
 import { valueCodec } from "../entries.js";
+import { isExport, isNeedlessInExport, setsSequence } from "../export-script.js";
 import type { SqliteMachine } from "../machine.js";
 import type { PlainSql, Plan, SqlBatch, StatementResult, StoreCalls } from "../plain-sql.js";
 import { asTransactionRefused, TransactionRefusedError } from "../refusal.js";
@@ -31,17 +32,21 @@ export class PlainSqlRunner implements PlainSql {
   plan(given: SqlBatch["statements"], options: Omit<SqlBatch, "kind" | "statements"> = {}): Plan {
     let writes = false;
     const budget = new HeapBudget();
-    const statements = given.map(([text, values], at) => {
+    const unchecked = { statements: given, ...options };
+    const isOfExport = isExport(unchecked);
+    const statements = given.map(([text, values], at): SqlBatch["statements"][number] => {
       try {
+        if (isOfExport && isNeedlessInExport(text)) return ["", [], "skip"];
         // In the caches of statements, a slice of a script would keep the whole script in memory.
         const parsed = this.parsed.get(options.isScript === true ? copyText(text) : text);
         writes ||= parsed.writes;
         if (parsed.writes) budget.addValues(values);
-        return [parsed.text, valuesFor(parsed, values)] as const;
+        const directive = isOfExport && setsSequence(text) ? "setSequence" : parsed.directive;
+        if (directive === undefined) return [parsed.text, valuesFor(parsed, values)];
+        if (values.length > 0) throw new Error("the statement takes no parameters; bind no values to it");
+        return [parsed.text, [], directive];
       } catch (error) {
-        throw new TransactionRefusedError(
-          reasonOf(options.isScript === true ? inScript(error, at, given.length) : error),
-        );
+        throw new TransactionRefusedError(reasonOf(inBatch(error, at, unchecked)));
       }
     });
     return { batch: { kind: "batch", statements, ...options }, writes };

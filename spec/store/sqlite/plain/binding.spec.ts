@@ -88,7 +88,7 @@ describeWithSqlite("a D1 binding", () => {
     const script =
       "-- a; comment\nINSERT INTO notes (text)\nVALUES ('a;b');; INSERT INTO notes (text) VALUES ('‘c’');\n";
     await expectRefusal(d1.exec(`${script} SELECT nope`), "statement 3: no such column: nope");
-    await expectRefusal(d1.exec(`PRAGMA foreign_keys = OFF; ${script}`), "statement 1: rxraft manages");
+    await expectRefusal(d1.exec(`PRAGMA synchronous = OFF; ${script}`), "statement 1: rxraft manages");
     await expect(d1.exec(script + script)).rejects.toMatchObject({ cause: { code: "SQLITE_CONSTRAINT_UNIQUE" } });
     expect(await d1.exec(script)).toMatchObject({ count: 2 });
     expect(await texts()).toEqual(["a;b", "‘c’"]);
@@ -131,6 +131,47 @@ describeWithSqlite("a D1 binding", () => {
             .run(),
           /parameter/,
         );
+  });
+
+  it("binds $1 by its number", async () => {
+    await d1.prepare("INSERT INTO notes VALUES ($2, $1 || '$2' || $1)").bind("x", 7).run();
+    expect(await texts()).toEqual(["x$2x"]);
+    expect(await d1.prepare("SELECT id FROM notes WHERE text = $1").bind("x$2x").first("id")).toBe(7);
+  });
+
+  it("runs several statements of one text, whose last gets the values and gives the rows", async () => {
+    const reset = d1.prepare("DELETE FROM notes; INSERT INTO notes (text) VALUES (? || ';') RETURNING text; -- end");
+    expect(await reset.bind("a").first()).toEqual({ text: "a;" });
+    expect(await d1.batch([add("b"), reset.bind("c"), add("d")])).toMatchObject([
+      { results: [{ text: "b" }] },
+      { results: [{ text: "c;" }], meta: { changes: 3 } },
+      { results: [{ text: "d" }] },
+    ]);
+    await expectRefusal(d1.prepare("DELETE FROM notes; SELECT ?; SELECT 1").bind(1).run(), /parameter/);
+    expect(await texts()).toEqual(["c;", "d"]);
+  });
+
+  it.each([
+    "PRAGMA foreign_keys = ON;",
+    "pragma main.foreign_keys('yes')",
+    "PRAGMA defer_foreign_keys = true",
+    '/* setup */ create table if not exists main."NOTES" (other);',
+    "CREATE VIRTUAL TABLE IF NOT EXISTS search USING fts4",
+    "CREATE VIEW IF NOT EXISTS files AS SELECT 1",
+  ])("takes %j, alone and in a batch", async (text) => {
+    const nothing = { results: [], meta: { changes: 0 } };
+    expect(await d1.prepare(text).run()).toMatchObject(nothing);
+    expect(await d1.batch([d1.prepare(text), add("x")])).toMatchObject([nothing, { meta: { changes: 1 } }]);
+    expect(await texts()).toEqual(["x"]);
+  });
+
+  it("gives last_insert_rowid() after a write of the same call, and otherwise says how to get the id", async () => {
+    const select = d1.prepare("SELECT last_insert_rowid() AS id");
+    const ignored = d1.prepare("INSERT OR IGNORE INTO notes (text) VALUES ('x')");
+    expect((await d1.batch([add("x"), select]))[1]?.results).toEqual([{ id: 1 }]);
+    expect((await d1.batch([ignored, select]))[1]?.results).toEqual([{ id: 0 }]);
+    await expectRefusal(select.first(), /RETURNING.*meta.last_row_id/);
+    await expectRefusal(d1.batch([select, add("y")]), /RETURNING.*meta.last_row_id/);
   });
 
   it("keeps the value of every column, whatever its name, and their order in a batch", async () => {
@@ -195,7 +236,18 @@ describeWithSqlite("a D1 binding", () => {
     ["EXPLAIN PRAGMA foreign_keys = OFF", /can't begin with PRAGMA/],
     ["SELECT * FROM 'pragma_optimize'(-1)", /only this member's file/],
     ["SELECT optimize(search) FROM search", /only this member's file/],
-    ["SELECT 1; DELETE FROM notes", /several statements/],
+    ["INSERT INTO notes (text) VALUES (1); DROP TABLE notes", /migration/],
+    ["CREATE TABLE notes (a)", /migration/],
+    ["CREATE TABLE IF NOT EXISTS missing (a)", /migration/],
+    ["CREATE TABLE IF NOT EXISTS temp.notes (a)", /migration/],
+    ["CREATE INDEX IF NOT EXISTS missing ON notes (text)", /migration/],
+    ["CREATE VIEW IF NOT EXISTS missing AS SELECT 1", /migration/],
+    ["CREATE VIRTUAL TABLE IF NOT EXISTS missing USING fts5(a)", /migration/],
+    ["CREATE TRIGGER IF NOT EXISTS missing AFTER INSERT ON notes BEGIN SELECT 1; END", /migration/],
+    ["CREATE TABLE IF NOT EXISTS notes (a) DELETE FROM notes", /syntax error/],
+    ["PRAGMA defer_foreign_keys = ON DELETE FROM notes", /manages the settings/],
+    ["SELECT $2, ?1", /both \? and \$/],
+    ["SELECT $name", /write \? or \?1/],
     ["DELETE FROM notes\0 WHERE 0", /a zero/],
     ["DELETE FROM raft_migrations", /can't use raft_migrations/],
     ["SELECT * FROM nope", /^no such table: nope$/],

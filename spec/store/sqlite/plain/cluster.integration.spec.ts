@@ -137,6 +137,17 @@ describeWithSqlite("plain SQL in a cluster", () => {
     await expect(insert(d1Of(c), "x")).rejects.toThrow(ConfigError);
   });
 
+  it("takes CREATE IF NOT EXISTS for as long as the migrations leave the table there", async () => {
+    await using test = await openTestDatabases({ migrations: [NOTES] });
+    const create = "CREATE TABLE IF NOT EXISTS tags (a); CREATE INDEX IF NOT EXISTS by_a ON tags (a)";
+    const b = d1Of(test.member("b"));
+    await expect(b.exec(create)).rejects.toThrow(TransactionRefusedError);
+    const a = d1Of(await test.restart("a", { migrations: [NOTES, create] }));
+    expect([await a.exec(create), await b.exec(create)]).toMatchObject([{ count: 2 }, { count: 2 }]);
+    await (await test.restart("a", { migrations: [NOTES, create, "DROP TABLE tags"] })).read();
+    await expect(b.exec(create)).rejects.toThrow(TransactionRefusedError);
+  });
+
   it("reads beside members of openSqlite, and writes once they have changed over", async () => {
     const members = await cluster("a", "b");
     const [, b] = await members.openAll(PROGRAM);

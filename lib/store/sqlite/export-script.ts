@@ -1,0 +1,65 @@
+/** Recognises the scripts that sqlite3, D1 and database browsers export. */
+import { messageOf } from "../../base/errors.js";
+import type { SqlBatch } from "./plain-sql.js";
+import { beginningOf, hasWord } from "./syntax.js";
+
+/** Matches the name of one of SQLite's own tables, with or without quotes. */
+const own = (name: string): string => `["'\`[]?SQLITE_(${name})["'\`\\]]?( |$)`;
+
+const CLEARS_SEQUENCES = new RegExp(`^DELETE FROM ${own("SEQUENCE")}`);
+const SETS_SEQUENCE = new RegExp(`^INSERT INTO ${own("SEQUENCE")}`);
+const NEEDLESS = [
+  /^PRAGMA (FOREIGN_KEYS|WRITABLE_SCHEMA) (= \S+|\( \S+ \))$/,
+  new RegExp(`^CREATE TABLE IF NOT EXISTS ${own("SEQUENCE")}`),
+  // Each member would load new statistics at another moment, and so choose other plans.
+  new RegExp(`^ANALYZE ${own("SCHEMA|MASTER")}$`),
+  new RegExp(`^INSERT INTO ${own("STAT[1-4]")}`),
+];
+
+/** Loading a table with AUTOINCREMENT has made a counter, and the export adds a second. SQLite would use the first. */
+export const KEEP_HIGHEST_SEQUENCES = `DELETE FROM sqlite_sequence AS lower WHERE EXISTS (SELECT 1 FROM sqlite_sequence WHERE name = lower.name AND (seq, rowid) > (lower.seq, lower.rowid))`;
+
+export const IMPORT_ADVICE =
+  "to start a cluster from a full dump, run `sqlite3 app.sqlite < dump.sql`, and then `rxraft import app.sqlite app.backup --migrations <count>`";
+
+/** Plain SQL would change the schema. In an export, that shows a full dump. */
+export class SchemaChangeError extends Error {
+  constructor(verb: string) {
+    super(
+      `${verb} is not allowed, because only a migration may change the schema; add the statement to the migrations of openDatabase`,
+    );
+  }
+}
+
+/**
+ * True if the script inserts rows, and has no statement that changes or deletes one. Only then may a check at its end
+ * stand in for `PRAGMA foreign_keys = OFF`, whose author expects that nothing cascades.
+ */
+export function isExport({ statements, isScript }: Pick<SqlBatch, "statements" | "isScript">): boolean {
+  const texts = isScript === true ? statements.map(([text]) => text) : [];
+  return texts.some((text) => beginningOf(text).startsWith("INSERT ")) && !texts.some(mayChangeOldRows);
+}
+
+export function isNeedlessInExport(text: string): boolean {
+  const beginning = beginningOf(text);
+  return NEEDLESS.some((pattern) => pattern.test(beginning));
+}
+
+export function setsSequence(text: string): boolean {
+  return SETS_SEQUENCE.test(beginningOf(text));
+}
+
+/** What to append to the error of one of its statements. */
+export function adviceOnExport(error: unknown): string {
+  if (error instanceof SchemaChangeError)
+    return `, and load only the rows (\`.dump --data-only\`). Or, ${IMPORT_ADVICE}`;
+  // SQLite has no code of its own for a write to a shadow table or to `sqlite_schema`.
+  if (!messageOf(error).endsWith(" may not be modified")) return "";
+  return `; leave virtual tables and their shadow tables out of the export. Or, ${IMPORT_ADVICE}`;
+}
+
+function mayChangeOldRows(text: string): boolean {
+  const beginning = beginningOf(text);
+  if (/^(UPDATE|DELETE|REPLACE|WITH|INSERT OR REPLACE) /.test(beginning)) return !CLEARS_SEQUENCES.test(beginning);
+  return beginning.startsWith("INSERT ") && /update/i.test(text) && hasWord(text, (word) => word === "UPDATE");
+}

@@ -1,0 +1,13 @@
+INSERT INTO posts VALUES(1,7,unistr('a\u000d\u000ab'),x'00ff',0.1);
+INSERT INTO "order" VALUES('k',1);
+INSERT INTO users VALUES(7,'Zoë ‘q’ O''Neil',8);
+INSERT INTO users VALUES(8,'update; 😀',NULL);
+INSERT INTO sqlite_stat1 VALUES('users',NULL,'2');
+INSERT INTO sqlite_stat1 VALUES('order','order','1 1');
+INSERT INTO sqlite_stat1 VALUES('posts','by_author','1 1');
+PRAGMA writable_schema=ON;
+CREATE TABLE IF NOT EXISTS sqlite_sequence(name,seq);
+DELETE FROM sqlite_sequence;
+INSERT INTO sqlite_sequence VALUES('users',20);
+INSERT INTO sqlite_sequence VALUES('posts',1);
+PRAGMA writable_schema=OFF;

@@ -1,0 +1,18 @@
+PRAGMA foreign_keys=OFF;
+BEGIN TRANSACTION;
+CREATE TABLE posts (id INTEGER PRIMARY KEY AUTOINCREMENT, author INTEGER REFERENCES users ON DELETE CASCADE, body TEXT, pic BLOB, score REAL);
+INSERT INTO posts VALUES(1,7,replace(replace('a\r\nb','\r',char(13)),'\n',char(10)),X'00ff',0.10000000000000000555);
+CREATE TABLE IF NOT EXISTS "order" (k TEXT PRIMARY KEY, post REFERENCES posts) WITHOUT ROWID;
+INSERT INTO "order" VALUES('k',1);
+CREATE TABLE users (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT, boss REFERENCES users);
+INSERT INTO users VALUES(7,'Zoë ‘q’ O''Neil',8);
+INSERT INTO users VALUES(8,'update; 😀',NULL);
+ANALYZE sqlite_schema;
+INSERT INTO sqlite_stat1 VALUES('users',NULL,'2');
+INSERT INTO sqlite_stat1 VALUES('order','order','1 1');
+INSERT INTO sqlite_stat1 VALUES('posts','by_author','1 1');
+DELETE FROM sqlite_sequence;
+INSERT INTO sqlite_sequence VALUES('users',20);
+INSERT INTO sqlite_sequence VALUES('posts',1);
+CREATE INDEX by_author ON posts (author);
+COMMIT;
