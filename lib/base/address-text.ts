@@ -75,6 +75,8 @@ export function parsePeers(text: string): Record<string, Peer> {
     if (part.trim() === "") throw new Error(text.includes(",") ? "the list has a comma too many" : "the list is empty");
     if (!part.includes("=") && part.includes(":"))
       throw new Error(`${JSON.stringify(part)} has no id; write id=host:port`);
+    // A path would swallow the other nodes, and the first would bootstrap a cluster of its own.
+    if (/=.*=.*:\d/s.test(part)) throw new Error("a comma is missing; separate the nodes with commas");
     const [, name = "", raft = "", http] = /^([^=]*)=?([^/]*)(?:\/(.*))?$/s.exec(part.trim()) ?? [];
     const id = parseId(name);
     if (Object.hasOwn(peers, id)) throw new Error(`the node ${id} is given twice`);

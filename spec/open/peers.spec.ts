@@ -39,6 +39,8 @@ describe("peers as one string", () => {
   it.each([
     ["", "the list is empty"],
     ["a=h:1,", "a comma too many"],
+    ["a=h:1/2/raft b=h:3/4/raft", "separate the nodes with commas"],
+    ["a=h:1/2/raft;b=h:3", "separate the nodes with commas"],
     ["h:1", "has no id"],
     ["a", "has no address"],
     ["a=h:1,a=h:2", "given twice"],
