@@ -1,9 +1,10 @@
 /** Plans `rxraft member add b c`, which takes the addresses from the option `peers` of a running member. */
 import { HTTP_LABEL } from "../base/address-text.js";
-import { isOnlyForListening, isSameAddress } from "../base/address.js";
+import { isOnlyForListening, isSameAddress, parseAddress } from "../base/address.js";
 import type { NodeInfo } from "../core/configuration.js";
 import { type NodeId, ofNode } from "../core/entry.js";
 import { infoOf } from "../core/membership.js";
+import { isLoopback } from "../node/transport/tcp/options.js";
 import { type ConfigurationReport, httpOf, type MembersReport } from "../ops/http/member-report.js";
 import { CliError, EXIT } from "./terminal.js";
 
@@ -29,6 +30,7 @@ export function peerOf({ node, peers }: MembersReport, id: NodeId): NodeInfo {
  * Returns the members whose addresses must be logged with the new ones. Nobody has had to reach a sole member, so the log
  * may still have its loopback address, or no HTTP address. In a larger cluster, `peers` may be older than the log, so
  * it only fills in missing HTTP addresses.
+ * @throws {CliError} if `peers` contradicts a usable address of a sole member, because either may be out of date.
  */
 export function readdressed({ peers = {} }: MembersReport, { members }: ConfigurationReport): Nodes {
   const nodes: Record<NodeId, NodeInfo> = {};
@@ -38,6 +40,10 @@ export function readdressed({ peers = {} }: MembersReport, { members }: Configur
     if (given === undefined) continue;
     const peer = infoOf(given);
     if (isOnlyForListening(peer.address) || !(isAlone || isAt(member, peer))) continue;
+    if (!isAt(member, peer) && !isOnlyLocal(member.address))
+      throw new CliError(
+        `the cluster has ${member.id} at ${member.address}, but \`peers\` has it at ${peer.address}; correct \`peers\` and restart it, or first run \`rxraft member set-address ${member.id} ${peer.address}\``,
+      );
     const address = isAlone ? peer.address : member.address;
     const http = isAlone ? (httpOf(peer) ?? member.http) : (member.http ?? httpOf(peer));
     if (address === member.address && http === member.http) continue;
@@ -72,4 +78,9 @@ export function withHttp(node: NodeInfo, http: string | null): NodeInfo {
 
 function isAt(member: NodeInfo, { address }: NodeInfo): boolean {
   return member.address === address || isSameAddress(member.address, address);
+}
+
+function isOnlyLocal(address: string): boolean {
+  const host = parseAddress(address)?.host ?? "";
+  return host === "localhost" || isLoopback(host) || isOnlyForListening(address);
 }

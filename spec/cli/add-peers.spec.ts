@@ -25,6 +25,18 @@ describe("member add without addresses", () => {
     expect(() => newcomers({ c: peers.c }, three)).toThrow("c is a member already, at c:1");
   });
 
+  it.each(["127.0.0.1:1", "localhost:1", "[::1]:1", "0.0.0.0:1"])("moves a sole member away from %s", (address) => {
+    const alone = configurationReport(1, configurationOf({ a: address }));
+    expect(readdressed({ ...report, peers: { a: "a:1" } }, alone)).toMatchObject({ a: { address: "a:1" } });
+  });
+
+  it("lets no stale list undo the move of a sole member", () => {
+    const alone = configurationReport(1, configurationOf({ a: "new:1" }));
+    expect(() => readdressed({ ...report, peers: { a: "old:1" } }, alone)).toThrow(
+      /has a at new:1.*member set-address a old:1/,
+    );
+  });
+
   it("keeps the address of a sole member that listens on all interfaces", () => {
     const alone = configurationReport(1, configurationOf({ a: "a:1" }));
     expect(readdressed({ ...report, peers: { a: "0.0.0.0:1" } }, alone)).toEqual({});
