@@ -367,6 +367,7 @@ export function defineHttpStatus<Type extends { readonly prototype: RaftError }>
       set(this: RaftError, value: unknown): void {
         Object.defineProperty(this, "httpStatus", { value, writable: true, enumerable: true, configurable: true });
       },
+      configurable: true,
     });
 }
 

@@ -30,6 +30,16 @@ describe("the HTTP status of an error", () => {
     expect(new OwnError().httpStatus).toBe(500);
   });
 
+  it("may be assigned for a whole class", () => {
+    const original = Object.getOwnPropertyDescriptors(TimeoutError.prototype);
+    try {
+      Object.assign(TimeoutError.prototype, { httpStatus: 408 });
+      expect(new TimeoutError("read", 1).httpStatus).toBe(408);
+    } finally {
+      Object.defineProperties(TimeoutError.prototype, original);
+    }
+  });
+
   it("is known to the handlers if the error comes from an older copy of rxraft", () => {
     const error = Object.assign(new Error("late"), { [Symbol.for("rxraft.TimeoutError")]: true });
     expect(error).toBeInstanceOf(TimeoutError);
