@@ -1,6 +1,6 @@
 /** Only the text tells these errors of V8 from other `TypeError`s. */
 const CHANGES_FROZEN_OBJECT =
-  /^Cannot ((add|define) property .*, object is not extensible|assign to read only property .* of object|delete property )/;
+  /^Cannot ((add|define) property .*, object is not extensible|assign to read only property .* of object|delete property '.*' of )/;
 
 /**
  * Returns what to append to the message of a reducer's exception; "" unless it has tried to change a frozen object.

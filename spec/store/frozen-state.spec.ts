@@ -37,3 +37,10 @@ it.each<[string, Change, object]>([
   const { error, warning } = await refusalOf(change, options);
   for (const text of [error.message, warning]) expect(text).not.toContain("the state is frozen");
 });
+
+it("a reducer's own refusal keeps its message, even if it begins like JavaScript's", async () => {
+  const { error } = await refusalOf(() => {
+    throw new Error("Cannot delete property 12: it has bookings");
+  });
+  expect(error.message).toMatch(/it has bookings$/);
+});
