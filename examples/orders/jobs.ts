@@ -1,7 +1,7 @@
 /** Every process starts these jobs, and one at a time runs each. */
 import { concatMap, from, groupBy, lastValueFrom, mergeMap } from "rxjs";
 import { onSchedule, pipeTransitions } from "rxraft";
-import { db } from "./database.js";
+import { db, migrations } from "./database.js";
 import type { Order } from "./schema.js";
 
 export const purging = onSchedule(db, "0 3 * * *", () => db.run("purge"), { name: "purge" });
@@ -16,7 +16,7 @@ export const delivering = pipeTransitions(
       const settles = transaction === "pay" || transaction === "cancel" || transaction === "expire";
       if (settles && value) settled.push(value); // a refused transaction has no value
       if (reason === "overflow") console.error(`the webhook has missed up to ${missed} orders; reconcile its receiver`);
-      if (reason === "start") await db.migrate(3); // in an older database, this drops the outbox that the pipe replaces
+      if (reason === "start") await db.migrate(migrations.length); // retries a migration that needs the pipe
     }
     await sendAll(settled);
   },

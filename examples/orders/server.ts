@@ -12,13 +12,13 @@ import { readFile } from "node:fs/promises";
 import { fileURLToPath } from "node:url";
 import { build } from "esbuild";
 import Fastify from "fastify";
-import { firstValueFrom, from, of, shareReplay, timeout } from "rxjs";
-import { AccessError, ActionRefusedError, KeyReusedError, ProposalIndeterminateError, RaftError } from "rxraft";
+import { AccessError, KeyReusedError, RaftError } from "rxraft";
 import { bearerTokens, opsHandler, storeHandler } from "rxraft/ops";
-import { db, ownUrl } from "./database.js";
+import { db } from "./database.js";
 import { delivering, purging } from "./jobs.js";
 import { loginOf } from "./login.js";
 import { GUEST } from "./schema.js";
+import { ownUrl } from "./settings.js";
 
 const MAX_TEXT = 200;
 const app = Fastify();
@@ -31,13 +31,6 @@ interface Route {
   Params: { id: string };
   Body: { item: string };
 }
-
-// The webhook would never hear of a payment from before the pipe's start.
-const pipeStart = from(delivering.started).pipe(shareReplay(1), timeout({ first: 5_000, with: () => of(null) }));
-app.addHook("onRequest", async ({ method, url }, reply) => {
-  if (method === "GET" || url.startsWith("/raft/") || (await firstValueFrom(pipeStart)) !== null) return;
-  await reply.code(503).send(new Error("the webhook's pipe has not started; rxraft status says what it waits for"));
-});
 
 app.get<Route>("/orders", ({ headers }) => db.query("newest", undefined, { user: userOf(headers) }));
 app.get<Route>("/orders/:id", async ({ headers, params }, reply) => {
@@ -54,8 +47,10 @@ app.post<Route>("/orders/:id/pay", { schema: { headers } }, async ({ headers, pa
 app.post<Route>("/orders/:id/cancel", { schema: { headers } }, async ({ headers, params }) => {
   return (await db.dispatch(["cancel", params.id], dispatchOptionsOf(headers))).value;
 });
+// After 500 or 504, the call may have taken effect: repeat it with the same key, on any member.
 app.setErrorHandler((error, _request, reply) => {
-  if (error instanceof RaftError) reply.code(statusOf(error));
+  if (error instanceof RaftError) reply.code(error.httpStatus ?? 500);
+  if (error instanceof KeyReusedError) reply.code(422); // so that callers can tell it from a refusal
   throw error;
 });
 
@@ -65,21 +60,10 @@ function userOf(headers: Route["Headers"]): string {
   return user;
 }
 
-/**
- * A key belongs to its user, but the guest uses the member's keys. Code without logins uses those too, so a retry that
- * crosses a rollout from such code takes effect once. Nor are all guests together limited to one user's share of keys.
- */
+/** A key belongs to its user. Guests use the member's keys, or they would all share the limit of one user. */
 function dispatchOptionsOf(headers: Route["Headers"]) {
   const [user, key] = [userOf(headers), headers["idempotency-key"]];
   return user === GUEST && key !== undefined ? { key } : { user, key };
-}
-
-/** After 504, the call may have taken effect: repeat it with the same key, on any member. */
-function statusOf(error: RaftError): number {
-  if (error instanceof AccessError) return error.reason === "unauthorized" ? 401 : 403;
-  if (error instanceof ActionRefusedError) return 409;
-  if (error instanceof KeyReusedError) return 422;
-  return error instanceof ProposalIndeterminateError ? 504 : 503;
 }
 
 export const handler = storeHandler(db, {

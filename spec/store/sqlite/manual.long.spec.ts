@@ -1,10 +1,10 @@
-import { readFileSync } from "node:fs";
+import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { blocksOf, commandsOf, ROOT } from "../../package/docs/markdown.js";
 import { lineOf, useCopyOf } from "../../package/examples/copy.js";
 import { Child } from "../../support/child.js";
 import { defined } from "../../support/defined.js";
-import { type Id, type Order, post, shutDown, URLS, whenReady } from "./orders.js";
+import { type Id, IDS, type Order, PEERS, post, shutDown, URLS, whenReady } from "./orders.js";
 import { describeWithSqlite } from "./support.js";
 
 const PAGE = "examples/README.md";
@@ -12,9 +12,12 @@ const RECOVERY_PAGE = "docs/operations/backup-and-recovery.md";
 
 describeWithSqlite(`a reader of ${PAGE}`, () => {
   const nodes = new Map<string, Child>();
-  afterAll(() => Promise.all([...nodes.values()].map((node) => node.kill())));
   const copy = useCopyOf("orders");
   let exported = "";
+  afterEach(async () => {
+    await loseAllDisks();
+    exported = "";
+  });
 
   it("starts the example, backs it up, replaces a node, recovers it and restores it", async () => {
     await follow("Run the orders service");
@@ -41,6 +44,33 @@ describeWithSqlite(`a reader of ${PAGE}`, () => {
     await allList("spoon", "teapot");
     await stop("a", "b", "c");
   });
+
+  it("bootstraps production by hand, and gets no second cluster after losing all disks", async () => {
+    await follow("Run the orders service in production");
+    await allVote();
+    await allList("teapot");
+
+    await loseAllDisks();
+    for (const id of IDS) await run(`NODE_ID=${id} npx tsx examples/orders/server.ts`);
+    expect([503, 504]).toContain(await add("a", "kettle"));
+    const readiness = await fetch(await copy.translate(`${URLS.a}/raft/readyz`));
+    expect(await readiness.json()).toMatchObject({ term: 0, problems: ["noCluster"] });
+  });
+
+  it.each([
+    [{ NODE_ENV: "production", RXRAFT_SECRET: undefined }, "Error: set RXRAFT_SECRET"],
+    [{ NODE_ENV: "production", RXRAFT_SECRET: "" }, "Error: set RXRAFT_SECRET"],
+    [{ NODE_ENV: "production", RXRAFT_SECRET: "short" }, "ConfigError"],
+    [{ NODE_ID: "d", PEERS }, "PEERS must have d=host:raftPort/httpPort"],
+    [{ NODE_ID: "a", PEERS: "a=127.0.0.1:7501" }, "PEERS must have a=host:raftPort/httpPort"],
+  ])("can't start a member with %j", async (env, message) => {
+    await expect(lineOf(copy.start("server.js", env), /the page is at/)).rejects.toThrow(message);
+  });
+
+  async function loseAllDisks(): Promise<void> {
+    await Promise.all([...nodes.values()].map((node) => node.kill()));
+    rmSync(join(copy.directory, "data"), { recursive: true, force: true });
+  }
 
   /** Runs the commands of a section, except those that set up the clone. */
   async function follow(heading: string): Promise<void> {

@@ -7,18 +7,19 @@ import { defined } from "../../support/defined.js";
 import { needing } from "../../support/skipping.js";
 import { Patience } from "../../system/life/patience.js";
 import { OrdersCluster } from "./orders-cluster.js";
-import { HAS_OLD_BUILD, writeOutboxReleases } from "./orders-outbox.js";
+import { HAS_OLD_BUILDS, writeAnHourLater, writeEarlierReleases } from "./orders-releases.js";
 import { everyTenth, keyOf, Webhook } from "./orders-webhook.js";
 import { type Id, IDS, type Order, post, whenReady } from "./orders.js";
 import { describeWithSqlite } from "./support.js";
 
 const ORDER_GAP_MS = 200;
-const describeWithOldBuild = needing("a build of 0.3.0 (see CONTRIBUTING.md)", HAS_OLD_BUILD, describe);
+const describeWithOldBuilds = needing("builds of 0.3.0 and 0.4.0 (see CONTRIBUTING.md)", HAS_OLD_BUILDS, describe);
 
 describeWithSqlite("the orders service", () => {
-  describeWithOldBuild("after rxraft 0.3.0, where it had an outbox", () => {
+  describeWithOldBuilds("after rxraft 0.3.0, where it had an outbox, and after 0.4.0", () => {
     const copy = useCopyOf("orders");
-    beforeAll(() => writeOutboxReleases(join(copy.directory, "..")));
+    beforeAll(() => writeEarlierReleases(join(copy.directory, "..")));
+    beforeAll(() => writeAnHourLater(copy.directory));
 
     it("changes over to a pipe in two deployments under payments, which all arrive in order", async () => {
       const patience = new Patience();
@@ -96,7 +97,7 @@ describeWithSqlite("the orders service", () => {
       await cluster.start("a", "orders");
       await new Patience().until(() => expect(cluster.stderrOf("a")).toContain("the pipe must start first"));
       expect((await fetch(`${cluster.originOf("a")}/raft/readyz`)).status).toBe(503);
-      expect(await payAt("a")).toMatchObject({ status: 503, order: { message: expect.stringContaining("pipe") } });
+      expect(await payAt("a")).toMatchObject({ status: 500, order: { message: expect.stringContaining("pipe") } });
       expect(await payAt("b")).toMatchObject({ status: 200 });
       await webhook.whenArrived([`${order.id}/paid`]);
 
@@ -124,7 +125,7 @@ describeWithSqlite("the orders service", () => {
 
       await cluster.start("a", "orders");
       await new Patience().until(() => expect(cluster.stderrOf("a")).toContain("the outbox must be empty"));
-      expect(await post(`${origin}/orders`, { item: "kettle" })).toMatchObject({ status: 503 });
+      expect(await post(`${origin}/orders`, { item: "kettle" })).toMatchObject({ status: 500 });
       await cluster.deploy("a", "changeover");
       keys.push(await buy());
       await webhook.whenArrived(keys);
@@ -132,6 +133,66 @@ describeWithSqlite("the orders service", () => {
       keys.push(await buy());
       await webhook.whenArrived(keys);
       expect([...webhook.arrivals.keys()]).toEqual(keys);
+    });
+
+    it.each([
+      ["0.3.0", "outbox"],
+      ["0.4.0", "0.4.0"],
+    ])("keeps the orders, keys, pending timers and undelivered webhooks of %s", async (_, release) => {
+      await using webhook = await Webhook.open(() => true);
+      await using cluster = await OrdersCluster.open(copy, ["a"], { WEBHOOK_URL: webhook.url });
+      const url = `${cluster.originOf("a")}/orders`;
+      await cluster.deploy("a", release);
+      const { order: unpaid } = await post(url, { item: "teapot" }, "k");
+      const { order } = await post(url, { item: "kettle" });
+      const { order: paid } = await post(`${url}/${order.id}/pay`, {});
+      await cluster.stop("a");
+      expect(webhook.arrivals.size).toBe(0);
+
+      webhook.fails = () => false;
+      if (release === "outbox") {
+        await cluster.deploy("a", "changeover");
+        await new Patience().until(async () =>
+          expect((await cluster.sql("a", "SELECT id FROM outbox")).lines).toContain("(0 rows)"),
+        );
+      }
+      await cluster.deploy("a", "orders");
+      expect(await post(url, { item: "teapot" }, "k")).toEqual({ status: 201, order: unpaid });
+      expect(await (await fetch(url)).json()).toMatchObject([paid, unpaid]);
+
+      await cluster.deploy("a", "an-hour-later");
+      const expired = { ...unpaid, status: "cancelled", user: "guest" };
+      await webhook.whenArrived([paid, expired].map(keyOf));
+      expect([...webhook.arrivals.values()]).toEqual([paid, expired]);
+    });
+
+    it("tells the webhook of a timer of 0.3.0 that is due before the pipe has started", async () => {
+      await using webhook = await Webhook.open();
+      await using cluster = await OrdersCluster.open(copy, ["a"], { WEBHOOK_URL: webhook.url });
+      await cluster.deploy("a", "outbox");
+      const { order } = await post(`${cluster.originOf("a")}/orders`, { item: "teapot" });
+
+      await cluster.deploy("a", "an-hour-later");
+      const expired = { ...order, status: "cancelled", user: "guest" };
+      await webhook.whenArrived([keyOf(expired)]);
+      expect([...webhook.arrivals.values()]).toEqual([expired]);
+    });
+
+    it("replaces the members of 0.4.0 one at a time under payments, which all arrive in order", async () => {
+      const patience = new Patience();
+      await using webhook = await Webhook.open();
+      await using cluster = await OrdersCluster.open(copy, IDS, { WEBHOOK_URL: webhook.url, NODE_ENV: "production" });
+      await Promise.all(IDS.map((id) => cluster.deploy(id, "0.4.0")));
+      await using customer = new Customer(cluster, patience);
+      for (const id of IDS) {
+        await cluster.deploy(id, "orders");
+        await customer.paysAtEachMember();
+      }
+      await customer.leave();
+      const paid = customer.paid.map(keyOf);
+      await webhook.whenArrived(paid);
+      expect([...webhook.arrivals.keys()]).toEqual(paid);
+      await cluster.compare(patience);
     });
 
     it("takes over stopped data with an empty outbox, and gives the guest its orders and keys", async () => {

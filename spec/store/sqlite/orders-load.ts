@@ -11,6 +11,7 @@ import { VirtualDatabases } from "./database/virtual-databases.js";
 export const PER_SECOND = 300;
 export const USERS = 1_000;
 const EXAMPLE = "../../../examples/orders";
+const MIGRATIONS = readMigrationFiles({ migrationsFolder: "examples/orders/drizzle" }).map(({ sql }) => sql.join(""));
 
 type Transactions = Record<"place" | "purge" | "execute", (context: TransactionContext, text?: string) => unknown>;
 type Jobs = Record<string, { stop(): Promise<void> }>;
@@ -22,7 +23,7 @@ export class OrdersLoad extends VirtualDatabases<Transactions> {
     jest.replaceProperty(process, "env", { ...process.env, ...env });
     const { transactions, queries } = loadAfresh("orders.js") as { transactions: Transactions; queries: object };
     const program = {
-      migrations: readMigrationFiles({ migrationsFolder: "examples/orders/drizzle" }).map(({ sql }) => sql.join("")),
+      migrations: MIGRATIONS,
       orm: drizzle,
       transactions: { ...transactions, execute } as Transactions,
       queries,
@@ -37,7 +38,7 @@ export class OrdersLoad extends VirtualDatabases<Transactions> {
   }
 
   async startJobs(): Promise<void> {
-    jest.doMock(`${EXAMPLE}/database.js`, () => ({ db: this.db }));
+    jest.doMock(`${EXAMPLE}/database.js`, () => ({ db: this.db, migrations: MIGRATIONS }));
     this.jobs = loadAfresh("jobs.js") as Jobs;
     await this.advance(1_000);
   }

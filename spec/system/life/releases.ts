@@ -52,17 +52,22 @@ function addOwnOrders(folder: string): void {
       const call = ["mine", undefined, { user: userOf(headers) }];
       return { queried: await db.query(...call), followed: await firstValueFrom(db.follow(...call)) };
     });`;
+  edit(folder, "server.js", /^/, 'import { firstValueFrom } from "rxjs";');
   edit(folder, "server.js", /app\.setErrorHandler/, `${route} $&`);
 }
 
 function useReducer(folder: string, version: number): void {
   const source = readFileSync(join(__dirname, "table-orders.ts"), "utf8").replace("../../../lib/index.js", "rxraft");
   writeFileSync(join(folder, "orders.js"), transformSync(source, { loader: "ts", target: "node20" }).code);
-  const imports = 'import { openReplicated } from "rxraft"; import { tableOrders } from "./orders.js";';
-  edit(folder, "database.js", /import \{ drizzle \}[^]*"\.\/schema\.js";/, imports);
   const isCareless = version === CARELESS_RELEASE;
-  const opening = `openReplicated({ $1, ...tableOrders(${isCareless ? 1 : version}, ${PAY_WITHIN_MS}, ${isCareless}) });`;
-  edit(folder, "database.js", /openDatabase\(\{\s*(node: \{[^]*?\}),\s*migrations[^]*?\n\}\);/, opening);
+  const database = `
+    import { openReplicated } from "rxraft";
+    import { tableOrders } from "./orders.js";
+    import { node } from "./settings.js";
+    const program = tableOrders(${isCareless ? 1 : version}, ${PAY_WITHIN_MS}, ${isCareless});
+    export const db = await openReplicated({ node, ...program });`;
+  writeFileSync(join(folder, "database.js"), database);
+  edit(folder, "jobs.js", /db, migrations/, "db");
   edit(folder, "server.js", /, sql: "write"/, "");
   edit(folder, "jobs.js", /^/, 'import { settledBy } from "./orders.js";');
   edit(folder, "jobs.js", /const settled = [^]*?sendAll\(settled\)/, "await sendAll(batch.flatMap(settledBy))");

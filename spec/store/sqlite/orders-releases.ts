@@ -1,11 +1,14 @@
-/** The releases of the orders service that have an outbox: that of rxraft 0.3.0, and the one that changes over to a pipe. */
-import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+/** The releases of the orders service that its upgrades pass through, each in a folder of a user's project. */
+import { appendFileSync, cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { transformSync } from "esbuild";
 
-/** spec/releases/build-release.mjs puts it there. */
-const BUILD = resolve(process.env["RXRAFT_BUILDS"] ?? "", "63e16fed");
-export const HAS_OLD_BUILD = existsSync(BUILD);
+/** spec/releases/build-release.mjs puts them there. */
+const BUILDS = {
+  "0.3.0": resolve(process.env["RXRAFT_BUILDS"] ?? "", "63e16fed"),
+  "0.4.0": resolve(process.env["RXRAFT_BUILDS"] ?? "", "2fe6aace"),
+};
+export const HAS_OLD_BUILDS = Object.values(BUILDS).every(existsSync);
 
 type Edit = readonly [file: string, old: string, replacement: string];
 
@@ -42,22 +45,37 @@ const CHANGEOVER: readonly Edit[] = [
   ["server.ts", "delivering.stop(), ", "$&piping.stop(), "],
 ];
 
+const WITH_SQL: Edit = ["server.ts", "inspect: true", '$&, sql: "write"'];
+
 /** The receiver fails often, and for long. */
 const SHORT_PAUSES = "{ retryDelayMs: 20, maxRetryDelayMs: 200 }";
 const HASTY_OUTBOX: Edit = ["jobs.ts", "{ lock });\n  }\n}", `$&, ${SHORT_PAUSES}`];
 const HASTY_PIPE: Edit = ["jobs.ts", "}),\n      ),", `$& ${SHORT_PAUSES}`];
 
-/** Writes the folders `outbox`, which has its own rxraft, and `changeover` and `with-sql`, which use the project's. */
-export function writeOutboxReleases(project: string): void {
-  writeRelease(join(project, "outbox"), [HASTY_OUTBOX]);
-  for (const name of ["package.json", "dist"])
-    cpSync(join(BUILD, name), join(project, "outbox/node_modules/rxraft", name), { recursive: true });
-  writeRelease(join(project, "changeover"), [...CHANGEOVER, HASTY_OUTBOX, HASTY_PIPE]);
-  writeRelease(join(project, "with-sql"), [["server.ts", "inspect: true", '$&, sql: "write"']]);
+/** Writes the folders `outbox` and `0.4.0`, which have their own rxraft. `changeover` and `with-sql` use the project's. */
+export function writeEarlierReleases(project: string): void {
+  writeWithOwnRxraft(BUILDS["0.3.0"], join(project, "outbox"), [HASTY_OUTBOX]);
+  writeWithOwnRxraft(BUILDS["0.4.0"], join(project, "0.4.0"), []);
+  writeRelease(BUILDS["0.3.0"], join(project, "changeover"), [...CHANGEOVER, HASTY_OUTBOX, HASTY_PIPE, WITH_SQL]);
+  writeRelease(BUILDS["0.3.0"], join(project, "with-sql"), [WITH_SQL]);
 }
 
-function writeRelease(folder: string, edits: readonly Edit[]): void {
-  cpSync(join(BUILD, "examples/orders"), folder, { recursive: true });
+/** Today's service with a date at which all orders have expired. A thread of the node would have the real date. */
+export function writeAnHourLater(example: string): void {
+  const folder = join(example, "../an-hour-later");
+  cpSync(example, folder, { recursive: true });
+  const code = "const { now } = Date; Date.now = () => now() + 3_600_000; node.isolate = false;";
+  appendFileSync(join(folder, "settings.js"), code);
+}
+
+function writeWithOwnRxraft(build: string, folder: string, edits: readonly Edit[]): void {
+  writeRelease(build, folder, edits);
+  for (const name of ["package.json", "dist"])
+    cpSync(join(build, name), join(folder, "node_modules/rxraft", name), { recursive: true });
+}
+
+function writeRelease(build: string, folder: string, edits: readonly Edit[]): void {
+  cpSync(join(build, "examples/orders"), folder, { recursive: true });
   for (const name of readdirSync(folder).filter((each) => each.endsWith(".ts"))) {
     const path = join(folder, name);
     let text = readFileSync(path, "utf8");
