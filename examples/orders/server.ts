@@ -12,7 +12,7 @@ import { readFile } from "node:fs/promises";
 import { fileURLToPath } from "node:url";
 import { build } from "esbuild";
 import Fastify from "fastify";
-import { AccessError, KeyReusedError, RaftError } from "rxraft";
+import { AccessError, KeyReusedError, ProposalIndeterminateError, RaftError } from "rxraft";
 import { bearerTokens, opsHandler, storeHandler } from "rxraft/ops";
 import { db } from "./database.js";
 import { delivering, purging } from "./jobs.js";
@@ -47,10 +47,8 @@ app.post<Route>("/orders/:id/pay", { schema: { headers } }, async ({ headers, pa
 app.post<Route>("/orders/:id/cancel", { schema: { headers } }, async ({ headers, params }) => {
   return (await db.dispatch(["cancel", params.id], dispatchOptionsOf(headers))).value;
 });
-// After 500 or 504, the call may have taken effect: repeat it with the same key, on any member.
 app.setErrorHandler((error, _request, reply) => {
-  if (error instanceof RaftError) reply.code(error.httpStatus ?? 500);
-  if (error instanceof KeyReusedError) reply.code(422); // so that callers can tell it from a refusal
+  if (error instanceof RaftError) reply.code(statusOf(error));
   throw error;
 });
 
@@ -64,6 +62,13 @@ function userOf(headers: Route["Headers"]): string {
 function dispatchOptionsOf(headers: Route["Headers"]) {
   const [user, key] = [userOf(headers), headers["idempotency-key"]];
   return user === GUEST && key !== undefined ? { key } : { user, key };
+}
+
+/** After 503 or 504, callers repeat the call with the same key, on any member. After 504, it may have taken effect. */
+function statusOf(error: RaftError): number {
+  if (error instanceof KeyReusedError) return 422; // so that callers can tell it from a refusal
+  const status = error.httpStatus ?? 500;
+  return status < 500 || error instanceof ProposalIndeterminateError ? status : 503;
 }
 
 export const handler = storeHandler(db, {

@@ -1,6 +1,6 @@
 /** Reads this member's settings from the environment. examples/README.md lists the variables. */
-const { NODE_ENV, NODE_ID: id = "solo", PEERS = `${id}=127.0.0.1:7501/8501`, RXRAFT_SECRET: secret } = process.env;
-const isProduction = NODE_ENV === "production";
+const { ORDERS_ENV, NODE_ID: id = "solo", PEERS = `${id}=127.0.0.1:7501/8501`, RXRAFT_SECRET: secret } = process.env;
+const isProduction = ORDERS_ENV === "production";
 if (isProduction && !secret)
   throw new Error("set RXRAFT_SECRET in production, or anybody who reaches the Raft port can read and change all data");
 

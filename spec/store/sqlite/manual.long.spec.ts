@@ -58,9 +58,9 @@ describeWithSqlite(`a reader of ${PAGE}`, () => {
   });
 
   it.each([
-    [{ NODE_ENV: "production", RXRAFT_SECRET: undefined }, "Error: set RXRAFT_SECRET"],
-    [{ NODE_ENV: "production", RXRAFT_SECRET: "" }, "Error: set RXRAFT_SECRET"],
-    [{ NODE_ENV: "production", RXRAFT_SECRET: "short" }, "ConfigError"],
+    [{ ORDERS_ENV: "production", RXRAFT_SECRET: undefined }, "Error: set RXRAFT_SECRET"],
+    [{ ORDERS_ENV: "production", RXRAFT_SECRET: "" }, "Error: set RXRAFT_SECRET"],
+    [{ ORDERS_ENV: "production", RXRAFT_SECRET: "short" }, "ConfigError"],
     [{ NODE_ID: "d", PEERS }, "PEERS must have d=host:raftPort/httpPort"],
     [{ NODE_ID: "a", PEERS: "a=127.0.0.1:7501" }, "PEERS must have a=host:raftPort/httpPort"],
   ])("can't start a member with %j", async (env, message) => {

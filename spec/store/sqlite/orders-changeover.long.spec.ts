@@ -97,7 +97,7 @@ describeWithSqlite("the orders service", () => {
       await cluster.start("a", "orders");
       await new Patience().until(() => expect(cluster.stderrOf("a")).toContain("the pipe must start first"));
       expect((await fetch(`${cluster.originOf("a")}/raft/readyz`)).status).toBe(503);
-      expect(await payAt("a")).toMatchObject({ status: 500, order: { message: expect.stringContaining("pipe") } });
+      expect(await payAt("a")).toMatchObject({ status: 503, order: { message: expect.stringContaining("pipe") } });
       expect(await payAt("b")).toMatchObject({ status: 200 });
       await webhook.whenArrived([`${order.id}/paid`]);
 
@@ -125,7 +125,7 @@ describeWithSqlite("the orders service", () => {
 
       await cluster.start("a", "orders");
       await new Patience().until(() => expect(cluster.stderrOf("a")).toContain("the outbox must be empty"));
-      expect(await post(`${origin}/orders`, { item: "kettle" })).toMatchObject({ status: 500 });
+      expect(await post(`${origin}/orders`, { item: "kettle" })).toMatchObject({ status: 503 });
       await cluster.deploy("a", "changeover");
       keys.push(await buy());
       await webhook.whenArrived(keys);
@@ -181,7 +181,7 @@ describeWithSqlite("the orders service", () => {
     it("replaces the members of 0.4.0 one at a time under payments, which all arrive in order", async () => {
       const patience = new Patience();
       await using webhook = await Webhook.open();
-      await using cluster = await OrdersCluster.open(copy, IDS, { WEBHOOK_URL: webhook.url, NODE_ENV: "production" });
+      await using cluster = await OrdersCluster.open(copy, IDS, { WEBHOOK_URL: webhook.url, ORDERS_ENV: "production" });
       await Promise.all(IDS.map((id) => cluster.deploy(id, "0.4.0")));
       await using customer = new Customer(cluster, patience);
       for (const id of IDS) {

@@ -4,8 +4,6 @@ import type { Service } from "./service.js";
 import type { Order } from "./table-orders.js";
 
 const USERS = ["cleo", "dan"] as const;
-/** Unavailable, timed out, and out of room. */
-const TRY_AGAIN = [503, 504, 507];
 
 /** Two users who have no page. They call the service's routes, where a member acts for them. Their keys are the same. */
 export class RouteUsers {
@@ -44,7 +42,7 @@ export class RouteUsers {
   #post(path: string, body: object, key: string | undefined, user: string): ReturnType<typeof post> {
     return this.patience.until(async () => {
       const answer = await post(this.service.url + path, body, key, user);
-      expect(TRY_AGAIN).not.toContain(answer.status);
+      expect([503, 504]).not.toContain(answer.status);
       return answer;
     });
   }
@@ -54,7 +52,7 @@ export class RouteUsers {
     const answers = await this.patience.until(async () => {
       const headers = { authorization: `Bearer ${user}` };
       const response = await fetch(`${this.service.originOf(member)}/mine`, { headers });
-      expect(TRY_AGAIN).not.toContain(response.status);
+      expect(response.status).not.toBe(503);
       return (await response.json()) as Record<"queried" | "followed", Order[]>;
     });
     for (const orders of [answers.queried, answers.followed]) {
