@@ -107,7 +107,7 @@ function unknownOutcome(reason: string, key: string): CliError {
 
 function tooLarge(): CliError {
   return new CliError(
-    `the SQL takes more than ${SQL_LIMITS.bodyBytes >> 20} MiB; split it. Or, ${IMPORT_ADVICE}`,
+    `the SQL takes more than ${SQL_LIMITS.bodyBytes >> 20} MiB; split it (parent tables first). Or, ${IMPORT_ADVICE}`,
     EXIT.usage,
   );
 }

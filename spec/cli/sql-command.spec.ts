@@ -73,7 +73,7 @@ describeWithSqlite("rxraft sql", () => {
       throw new TrialTimeoutError(4_200, 4_000);
     });
     expect(await sql("DELETE FROM notes", { write: true })).toMatchObject(
-      failed(/ran for 4200 ms.*nothing was changed.*--timeout-s/),
+      failed(/ran for 4200 ms.*nothing was changed.*--timeout-s.*parent tables first/),
     );
     expect(trials).toHaveBeenCalledTimes(1);
   });

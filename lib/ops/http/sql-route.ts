@@ -92,7 +92,7 @@ function statementsIn(sql: string): readonly string[] {
   const statements = withoutOuterTransaction(splitScript(sql));
   if (statements.length === 0) throw new HttpProblem(400, "bad_request", "the SQL has no statement");
   if (statements.length <= SQL_LIMITS.statements) return statements;
-  const message = `the SQL has more than ${SQL_LIMITS.statements} statements; split it, or insert several rows with each. Or, ${IMPORT_ADVICE}`;
+  const message = `the SQL has more than ${SQL_LIMITS.statements} statements; split it (parent tables first), or insert several rows with each. Or, ${IMPORT_ADVICE}`;
   throw new HttpProblem(413, "too_large", message);
 }
 
@@ -143,7 +143,7 @@ function asProblem(error: unknown): never {
     throw new HttpProblem(
       409,
       "sql_failed",
-      `the statements ran for ${error.trialMs} ms, longer than their time limit, so they were rolled back; nothing was changed. Split them, or allow more than twice that time with --timeout-s (timeoutMs in a request)`,
+      `the statements ran for ${error.trialMs} ms, longer than their time limit, so they were rolled back; nothing was changed. Allow more than twice that time with --timeout-s (timeoutMs in a request), or split them (parent tables first)`,
     );
   if (error instanceof KeyReusedError)
     throw new HttpProblem(

@@ -8,8 +8,9 @@ const own = (name: string): string => `["'\`[]?SQLITE_(${name})["'\`\\]]?( |$)`;
 
 const CLEARS_SEQUENCES = new RegExp(`^DELETE FROM ${own("SEQUENCE")}`);
 const SETS_SEQUENCE = new RegExp(`^INSERT INTO ${own("SEQUENCE")}`);
+const TURNS_KEYS_OFF = /^PRAGMA FOREIGN_KEYS [=(] ["']?(0|OFF|FALSE|NO)["']?( \))?$/;
 const NEEDLESS = [
-  /^PRAGMA (FOREIGN_KEYS|WRITABLE_SCHEMA) (= \S+|\( \S+ \))$/,
+  /^PRAGMA WRITABLE_SCHEMA (= \S+|\( \S+ \))$/,
   new RegExp(`^CREATE TABLE IF NOT EXISTS ${own("SEQUENCE")}`),
   // Each member would load new statistics at another moment, and so choose other plans.
   new RegExp(`^ANALYZE ${own("SCHEMA|MASTER")}$`),
@@ -43,6 +44,10 @@ export function isExport({ statements, isScript }: Pick<SqlBatch, "statements" |
 export function isNeedlessInExport(text: string): boolean {
   const beginning = beginningOf(text);
   return NEEDLESS.some((pattern) => pattern.test(beginning));
+}
+
+export function turnsKeysOff(text: string): boolean {
+  return TURNS_KEYS_OFF.test(beginningOf(text));
 }
 
 export function setsSequence(text: string): boolean {

@@ -46,6 +46,8 @@ export type Directive =
   | "endDeferral"
   /** `CREATE … IF NOT EXISTS`, which is refused if it would create something. */
   | "requireExisting"
+  /** An export's `PRAGMA foreign_keys = OFF`, which is refused if an insert could cascade. */
+  | "requireNoCascade"
   /** An export's insert into `sqlite_sequence`. */
   | "setSequence";
 

@@ -5,6 +5,7 @@ import { estimateBytes } from "../../pending-bytes.js";
 import { codeOf, reasonOf } from "../driver.js";
 import { adviceOnExport, isExport, KEEP_HIGHEST_SEQUENCES, SchemaChangeError } from "../export-script.js";
 import type { SqlBatch, StatementResult } from "../plain-sql.js";
+import { quoted, wordsOf } from "../syntax.js";
 import { HeapBudget } from "./heap-budget.js";
 import { OF_THE_DATA, type Recording } from "./recording.js";
 import { RowGuard } from "./row-guard.js";
@@ -14,6 +15,11 @@ import { copyText } from "../../../base/copy-text.js";
 const MAX_ERROR_LENGTH = 64 << 10;
 /** A program that does nothing has about five steps. That of `CREATE TABLE … AS` may have enough to fill the heap. */
 const MAX_IDLE_STEPS = 100;
+
+const CASCADING_PARENTS = `
+  SELECT name, sql FROM sqlite_schema WHERE type = 'table' AND name COLLATE NOCASE IN (
+    SELECT keys."table" FROM sqlite_schema AS child, pragma_foreign_key_list(child.name) AS keys
+    WHERE child.type = 'table' AND keys.on_delete NOT IN ('NO ACTION', 'RESTRICT'))`;
 
 export function isSqlBatch(command: unknown): command is SqlBatch {
   return fieldsOf(command)["kind"] === "batch";
@@ -50,6 +56,7 @@ export function runStatements(
     seen = 0;
     try {
       if (directive === "requireExisting") requireExisting(text, target.execute);
+      if (directive === "requireNoCascade") requireNoCascade(target.execute);
       if (directive === "beginDeferral" || directive === "endDeferral") defer?.(directive === "beginDeferral");
       if (directive !== undefined && directive !== "setSequence") return [0, target.lastRowid];
       const { changes, columns, rows } = target.execute(text, values, shape);
@@ -71,6 +78,17 @@ function requireExisting(text: string, execute: Recording["execute"]): void {
   const { rows } = execute(`EXPLAIN ${text}`, [], { isRaw: true, keeps: () => (steps += 1) <= MAX_IDLE_STEPS });
   if (steps > MAX_IDLE_STEPS || (rows as unknown[][]).some(([, opcode]) => opcode === "ParseSchema"))
     throw new SchemaChangeError("CREATE");
+}
+
+/** An insert that replaces an old row deletes it, which cascades unless foreign keys are really off. */
+function requireNoCascade(execute: Recording["execute"]): void {
+  for (const { name, sql } of execute(CASCADING_PARENTS, []).rows as { name: string; sql: string }[]) {
+    const replaces = [...wordsOf(sql)].join(" ").includes(" ON CONFLICT REPLACE ");
+    if (replaces && execute(`SELECT 1 FROM ${quoted(name)} LIMIT 1`, []).rows.length > 0)
+      throw new Error(
+        `foreign keys stay on, and ${name} has rows and ON CONFLICT REPLACE, so an insert into it could cascade to their children; remove the pragma if you accept that`,
+      );
+  }
 }
 
 function shortened(error: unknown): unknown {

@@ -9,7 +9,7 @@ import type { DatabaseMember } from "../effects/member.js";
 import { inBatch, isOfStatement, runStatements } from "../effects/sql-batch.js";
 import { StatementCache } from "../effects/statements.js";
 import { valueCodec } from "../entries.js";
-import { isExport, isNeedlessInExport, setsSequence } from "../export-script.js";
+import { isExport, isNeedlessInExport, setsSequence, turnsKeysOff } from "../export-script.js";
 import type { SqliteMachine } from "../machine.js";
 import type { PlainSql, Plan, SqlBatch, StatementResult, StoreCalls } from "../plain-sql.js";
 import { asTransactionRefused, TransactionRefusedError } from "../refusal.js";
@@ -37,6 +37,7 @@ export class PlainSqlRunner implements PlainSql {
     const statements = given.map(([text, values], at): SqlBatch["statements"][number] => {
       try {
         if (isOfExport && isNeedlessInExport(text)) return ["", [], "skip"];
+        if (isOfExport && turnsKeysOff(text)) return ["", [], "requireNoCascade"];
         // In the caches of statements, a slice of a script would keep the whole script in memory.
         const parsed = this.parsed.get(options.isScript === true ? copyText(text) : text);
         writes ||= parsed.writes;

@@ -9,13 +9,17 @@ import { describeWithSqlite } from "../support.js";
 const file = (name: string): string => readFileSync(join(__dirname, "exports", `${name}.sql`), "utf8");
 const [DATA, FULL] = [file("data-3.40"), file("full-3.40")];
 const IF_MISSING = file("schema").replace(/CREATE \w+/g, "$& IF NOT EXISTS");
+const OTHER_TABLES = `
+  CREATE VIRTUAL TABLE search USING fts5(a);
+  CREATE TABLE teams (id INTEGER PRIMARY KEY on conflict replace);
+  CREATE TABLE players (team REFERENCES Teams ON DELETE CASCADE)`;
 
 describeWithSqlite("an export that is sent to the SQL route", () => {
-  const open = () => openTestDatabases({ migrations: [file("schema"), "CREATE VIRTUAL TABLE search USING fts5(a)"] });
+  const open = () => openTestDatabases({ migrations: [file("schema"), OTHER_TABLES] });
   let cluster: Awaited<ReturnType<typeof open>>;
   const select = (text: string) => d1Of(cluster.member("b")).prepare(text).raw();
   beforeAll(async () => (cluster = await open()));
-  beforeEach(() => select('DELETE FROM "order"; DELETE FROM users; DELETE FROM sqlite_sequence'));
+  beforeEach(() => select('DELETE FROM "order"; DELETE FROM users; DELETE FROM teams; DELETE FROM sqlite_sequence'));
   afterAll(() => cluster.close());
 
   const load = async (sql: string, write = true): Promise<unknown> => {
@@ -37,11 +41,19 @@ describeWithSqlite("an export that is sent to the SQL route", () => {
     expect(await select("INSERT INTO users DEFAULT VALUES RETURNING id")).toEqual([[21]]);
   });
 
+  it("deletes no children through ON CONFLICT REPLACE if it has turned foreign keys off", async () => {
+    const sql = "PRAGMA foreign_keys=OFF; INSERT INTO players VALUES (1); INSERT INTO teams VALUES (1)";
+    expect(await load(sql)).toMatchObject({ outcome: "written" });
+    const again = await load(sql);
+    expect(await select("SELECT * FROM players")).toEqual([[1]]);
+    expect(again).toMatchObject({ error: { message: expect.stringMatching(/teams .*ON CONFLICT REPLACE/) } });
+  });
+
   it.each<readonly [string, string, RegExp]>([
     ["a full dump of sqlite3 3.40", FULL, /sqlite3 .*rxraft import/],
     ["a full dump of sqlite3 3.53", file("full-3.53"), /rxraft import/],
     ["a dump with a new table", `${DATA}CREATE TABLE IF NOT EXISTS tags (a)`, /rxraft import/],
-    ["a long dump", FULL.repeat(1_000), /10000 statements.*rxraft import/],
+    ["a long dump", FULL.repeat(1_000), /10000 statements.*parent tables first.*rxraft import/],
     ["a shadow table", `${DATA}INSERT INTO search_data VALUES (5, x'')`, /virtual tables.*rxraft import/],
     ["a file that ends before its COMMIT", `PRAGMA foreign_keys=OFF; BEGIN; ${DATA}`, /BEGIN is not allowed/],
     ["an orphan", `${DATA}INSERT INTO posts (id, author) VALUES (5, 99)`, /rowid 5 in posts has no parent in users/],
