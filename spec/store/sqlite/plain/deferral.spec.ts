@@ -1,5 +1,5 @@
 import { firstValueFrom } from "rxjs";
-import { d1Of, TransactionRefusedError } from "../../../../lib/open/sqlite/index.js";
+import { d1Of, type QueryContext, TransactionRefusedError } from "../../../../lib/open/sqlite/index.js";
 import { Member } from "../../../../lib/store/sqlite/member.js";
 import { openTestDatabases } from "../../../../lib/testing/index.js";
 import { describeWithSqlite } from "../support.js";
@@ -15,9 +15,10 @@ const [ON, OFF] = ["PRAGMA defer_foreign_keys = on", "PRAGMA defer_foreign_keys 
 const user = (id: number): string => `INSERT INTO users VALUES (${id})`;
 const post = (id: number): string => `INSERT INTO posts VALUES (${id}, ${id})`;
 const PIN = "INSERT INTO requests VALUES (1)";
+const postsOf = ({ sql }: QueryContext, author: number) => sql`SELECT id FROM posts WHERE author = ${author}`;
 
 describeWithSqlite("PRAGMA defer_foreign_keys", () => {
-  const open = () => openTestDatabases({ migrations: [SCHEMA] });
+  const open = () => openTestDatabases({ migrations: [SCHEMA], queries: { postsOf }, pureQueries: true });
   let cluster: Awaited<ReturnType<typeof open>>;
   const batch = (texts: readonly string[], id = "a") => {
     const d1 = d1Of(cluster.member(id));
@@ -52,6 +53,24 @@ describeWithSqlite("PRAGMA defer_foreign_keys", () => {
     await batch([user(1), post(1), PIN]);
     await batch([ON, "DELETE FROM users", "DELETE FROM pins"]);
     await expectPosts();
+  });
+
+  it("updates a followed query after a deferred insert and a deferred cascade", async () => {
+    const answers: unknown[] = [];
+    const followed = cluster
+      .member("b")
+      .follow("postsOf", 1)
+      .subscribe((answer) => answers.push(answer));
+    await cluster.advance(1_000);
+    for (const texts of [
+      [ON, PIN, post(1), user(1)],
+      [ON, "DELETE FROM users WHERE id = 1", "DELETE FROM pins"],
+    ]) {
+      await batch(texts);
+      await cluster.advance(1_000);
+    }
+    followed.unsubscribe();
+    expect(answers).toEqual([[], [{ id: 1 }], []]);
   });
 
   it.each([

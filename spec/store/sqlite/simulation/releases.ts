@@ -40,6 +40,7 @@ export interface Rows {
   readonly ledger: readonly (Row & { readonly balance: number; readonly at: number })[];
   readonly planned: readonly (Row & { readonly due: number })[];
   readonly audit: readonly Row[];
+  readonly payments: readonly Row[];
   readonly timers: readonly unknown[];
 }
 
@@ -49,7 +50,8 @@ type Write = (context: TransactionContext, booking: Booking, balance: number) =>
 export const MIGRATIONS = [
   `CREATE TABLE accounts (name TEXT PRIMARY KEY, balance INTEGER);
    CREATE TABLE ledger (id INTEGER, balance INTEGER, at INTEGER);
-   CREATE TABLE debts (balance INTEGER CONSTRAINT overdrawn CHECK (balance >= 0));
+   CREATE TABLE approvals (id INTEGER PRIMARY KEY);
+   CREATE TABLE payments (id INTEGER REFERENCES approvals);
    CREATE TABLE planned (id INTEGER, due INTEGER)`,
   // From here on, every fourth refusal rolls back SQLite's whole transaction, with the acknowledged bookings in it.
   `ALTER TABLE ledger ADD receipt TEXT; UPDATE ledger SET receipt = hex(randomblob(4));
@@ -110,9 +112,17 @@ export function tablesOf({ migrations }: Release): Table[] {
   return migrations.length < MIGRATIONS.length ? ["ledger", "planned"] : ["ledger", "planned", "audit"];
 }
 
-/** Means the same as the transaction `book`. If the last statement fails, the others must have no effect. */
-export async function bookInPlainSql(bank: Bank, { id, account, amount }: Booking): Promise<number> {
+/** Means the same as the transaction `book`. An overdraft gets no approval, so its payment violates a foreign key. */
+export async function bookInPlainSql(
+  bank: Bank,
+  { id, account, amount }: Booking,
+  defersKeys: boolean,
+): Promise<number> {
   const d1 = d1Of(bank);
+  const approve = d1
+    .prepare("INSERT OR IGNORE INTO approvals SELECT id FROM ledger WHERE id = $1 AND balance >= 0")
+    .bind(id);
+  const pay = d1.prepare("INSERT INTO payments VALUES (?)").bind(id);
   const [, booked] = await d1.batch<{ balance: number }>([
     d1
       .prepare("INSERT INTO accounts VALUES (?1, ?2) ON CONFLICT DO UPDATE SET balance = balance + ?2")
@@ -120,14 +130,16 @@ export async function bookInPlainSql(bank: Bank, { id, account, amount }: Bookin
     d1
       .prepare("INSERT INTO ledger (id, balance) SELECT ?, balance FROM accounts WHERE name = ? RETURNING balance")
       .bind(id, account),
-    d1.prepare("INSERT INTO debts SELECT balance FROM accounts WHERE balance < 0"),
+    ...(defersKeys ? [d1.prepare("PRAGMA defer_foreign_keys = ON"), pay, approve] : [approve, pay]),
   ]);
   return defined(booked?.results[0]).balance;
 }
 
 /** @throws the error, unless the bank has refused a booking. */
 export function refusalIn(error: unknown): Answer {
-  const refusal = error instanceof ActionRefusedError ? /overdrawn( to -\d+)?$/.exec(error.reason) : null;
+  if (!(error instanceof ActionRefusedError)) throw error;
+  if (/^FOREIGN KEY constraint failed(: .* in approvals)?$/.test(error.reason)) return "overdrawn";
+  const refusal = /overdrawn( to -\d+)?$/.exec(error.reason);
   if (refusal === null) throw error;
   return refusal[0] as Answer;
 }
@@ -139,6 +151,7 @@ export function rowsOf(sql: Sql): Rows {
     ledger: sql`SELECT rowid, * FROM ledger`,
     planned: sql`SELECT rowid, * FROM planned`,
     audit: sql`SELECT rowid, * FROM audit`,
+    payments: sql`SELECT rowid, * FROM payments`,
     timers: sql`SELECT name FROM raft_timers`,
   };
 }

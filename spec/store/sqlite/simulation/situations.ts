@@ -30,6 +30,8 @@ export const SITUATIONS = [
   "read in plain SQL",
   "write in plain SQL",
   "refusal of plain SQL",
+  "write with deferred keys",
+  "refusal by a deferred key",
   "write under a lock",
   "lock ended under a write",
   "lock expired",
