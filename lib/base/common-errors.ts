@@ -4,6 +4,8 @@ import type { LogIndex, Term } from "../core/entry.js";
 /**
  * The base class of all error classes that `rxraft` exports. `instanceof` also recognises the errors of another copy of
  * the package, such as the copy in another bundle of a Next.js application.
+ *
+ * Calls that fail together may reject with the same error object.
  */
 // eslint-disable-next-line @typescript-eslint/no-unsafe-declaration-merging -- `code` has a default on the prototype
 export abstract class RaftError extends Error {
@@ -213,6 +215,8 @@ export class OverloadedError extends RaftError {
 /**
  * The encoded command is longer than `maxCommandBytes`. The command has no effect. A retry of the same command fails
  * too.
+ *
+ * If the command is much longer, the error's `bytes` may be less than its real size.
  */
 export class CommandTooLargeError extends RaftError {
   override readonly name = "CommandTooLargeError";

@@ -35,6 +35,8 @@ export interface CoreOptions {
    * Followers usually learn of a commit from the next append. If the leader sends no append within this time, it
    * announces the commit in a heartbeat. An urgent commit skips this delay. A commit is urgent if, for example, a
    * caller on another server may be waiting for it. Default 2.
+   *
+   * It is also urgent if the entry releases a lock, or if several members of `openDatabase` are writing.
    */
   readonly commitNoticeDelayMs: number;
   /**
@@ -60,6 +62,8 @@ export interface CoreOptions {
   /**
    * The maximum size of one batch for the state machine. An entry that is larger is a batch of its own. Default 256
    * KiB.
+   *
+   * A slow state machine gets batches below `maxApplyBytes`, of about 4 ms each.
    */
   readonly maxApplyBytes: number;
   /**

@@ -127,6 +127,10 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * final configuration is committed. Works on any member. The change begins only after earlier changes have ended and
    * a majority of the new voters is ready. A voter is ready if it answers the leader and has all entries that were
    * committed at the time of the call. If the wait exceeds the time limit, the change is refused.
+   *
+   * A membership change checks only the addresses that it changes. So `setAddress` or `remove` can repair a wrong
+   * address in the log. A new member may have the address of a dead member.
+   *
    * @throws {MembershipChangeError} `outcome` tells whether the change was refused or may still take effect.
    * @throws {NotLeaderError | StoppedError} the change has no effect.
    * @throws the signal's reason. The change may still take effect if it has begun, or was forwarded to the leader.
@@ -223,6 +227,11 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * new one. A cold Observable. Errors with StorageError if the next entry was already compacted, and with StoppedError
    * if the node is not running at the time of the subscription. Completes when the node stops, and errors if the node
    * fails. Leaves out rxraft's own entries that expire sessions. Automatic compaction waits for a subscriber as for a follower that catches up (see `catchUpBytes`). Subscribers may share the bytes inside a command, so they must not change them.
+   *
+   * A subscription that meets damaged data in the log fails, even if the member repairs the damage.
+   *
+   * Nothing queues up for a slow subscriber of `committed()`. It reads the log in pieces of at most 512 KiB, or one
+   * entry.
    */
   committed(options?: CommittedOptions): Observable<Committed<C>>;
 }

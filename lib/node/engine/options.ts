@@ -40,17 +40,33 @@ export interface NodeOptions<C, R, Q = never, A = never, Peers = PeersOption> ex
    * labels and a priority. Every node of the new cluster must have the same `peers`. Once the node has data, the
    * configuration in the log takes over; with TCP, an address in `peers` is then dialed only if the logged one fails. A
    * node with empty storage and without `peers` waits until it is added to a cluster.
+   *
+   * If you write the type arguments of `openRaftNode` or of an options type, pass `string` as the last one, `Peers`.
+   *
+   * A node that has data doesn't check the hosts in `peers`.
    */
   readonly peers?: Peers;
   /**
    * When nodes with empty storage found a cluster of their `peers`. `auto`: as soon as all of them are up. `manual`:
    * only during a call of `found()`, so that nodes which have lost their data never found a second cluster. Every node
    * of the new cluster must have the same value. Default `auto`.
+   *
+   * Before empty nodes bootstrap by themselves, they listen for about one election timeout. If a member of an existing
+   * cluster calls them meanwhile, they wait for that cluster. A node with a `dataDir` whose `peers` lists only itself
+   * listens twice as long, unless its port is only on loopback. So its first start takes 2 s by default. If a member of
+   * an existing cluster calls after the node has bootstrapped a second cluster, the node stops with an error. A sole
+   * node doesn't listen if you give it a `clock` that stands still, as in a test. To find that out, its first start
+   * watches the clock for about 120 ms of real time.
    */
   readonly founding?: "auto" | "manual";
   /**
    * Decides when the node takes snapshots by itself. If the policy is null, only `takeSnapshot()` takes snapshots.
    * By default, the data directory holds at most three times the state plus 192 MiB.
+   *
+   * Before its database is full, a member of `openDatabase` takes snapshots early to free the space of its log. If you
+   * have set `entries` or `bytes` of `snapshotPolicy`, it does so only when its room for rows falls to 8 MiB plus about
+   * two seconds of growth, or when a transaction has been refused. So a larger transaction may fail once, and fit a few
+   * seconds later. A `keepEntries` that you have set always holds; `rxraft snapshot --compact` deletes those entries.
    */
   readonly snapshotPolicy?: Partial<SnapshotPolicy> | null;
   /**
@@ -94,6 +110,8 @@ export interface NodeOptions<C, R, Q = never, A = never, Peers = PeersOption> ex
   /**
    * The maximum total size of pending commands, in bytes. Beyond this limit, `propose` rejects with OverloadedError. A
    * single command may exceed the limit if nothing else is pending. Default 64 MiB.
+   *
+   * An action counts against `maxPendingBytes` from the call of `dispatch` on, also while it waits for a leader.
    */
   readonly maxPendingBytes?: number;
   /** The greatest number of pending proposals. A further proposal rejects with OverloadedError. Default 100 000. */
@@ -111,7 +129,14 @@ export interface NodeOptions<C, R, Q = never, A = never, Peers = PeersOption> ex
   readonly drainTimeoutMs?: number;
   /** If a timer runs this many ms late, the node reports `EventLoopStalled`. Default: `heartbeatIntervalMs`. */
   readonly stallThresholdMs?: number;
-  /** If a write to storage takes this many ms, the node reports `StorageStalled`. Default 1 000. */
+  /**
+   * If a write to storage takes this many ms, the node reports `StorageStalled`. Default 1 000.
+   *
+   * The node then becomes unfit. During a burst of writes, it waits longer: one more `storageStallMs` for each 128 KiB
+   * that was queued when the write began, up to 10 × `storageStallMs` in total.
+   * While a follower's write is stalled, reads that have waited `storageStallMs` for entries fail with a
+   * `NotLeaderError`. A store retries them until their timeout.
+   */
   readonly storageStallMs?: number;
   /** The seed of the random election timeouts. Each node needs a different seed. Default: random. */
   readonly seed?: number;

@@ -112,6 +112,8 @@ type State =
  * removes it (file/recovery.ts). If whole sectors of the last record turn into zeros, the record looks like
  * an interrupted write. So `close` appends a closing record, whose loss does no harm.
  *
+ * A `FileStorage` that you create yourself has no node yet, so its warning about a literal path has no event.
+ *
  * @example
  * const storage = new FileStorage({ path: './data/a' });
  * const { hardState, lastLog } = await storage.open({ clusterId: 'shop', nodeId: 'a' });

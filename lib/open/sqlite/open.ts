@@ -16,17 +16,32 @@ export interface DatabaseOptions<
   /**
    * Synchronous functions, by name. One that throws has no effect. Arguments and results are plain data. A transaction
    * may run several times, and one run counts, so it must have no effect outside the database.
+   *
+   * In a `SELECT`, `last_insert_rowid()` and `changes()` begin at 0 in each transaction. An upsert that updates a row
+   * leaves `last_insert_rowid()` unchanged.
    */
   readonly transactions: T & DatabaseTransactions<NoInfer<Orm>>;
 }
 
 /** All options but `transactions`, which a program may leave out if it writes only through `d1Of`. */
 export interface PlainSqlOptions<Q = NoQueries, Orm = never, Peers = PeersOption> extends CommonOptions<Peers> {
-  /** The SQL that leads to version 1, 2, 3 … Add to the end. The first member that has a migration applies it for all. */
+  /**
+   * The SQL that leads to version 1, 2, 3 … Add to the end. The first member that has a migration applies it for all.
+   *
+   * While the members' versions of SQLite differ, a migration waits if it has SQL that SQLite 3.49 lacks, or some rare
+   * older SQL. A minority whose version is unknown delays it by only 2.5 s. Meanwhile, a transaction that needs the new
+   * schema fails with a `ConfigError`, and nothing is stored under its idempotency key. Such timers, and the member's
+   * own `follow` and `live`, wait. Other queries fail with SQLite's error. If the migration fails after the wait, the
+   * members that have waited report `MigrationFailed` and keep serving.
+   */
   readonly migrations: readonly string[];
   /**
    * By the number of a migration: returns the new action of each timer and will that waits, or null to drop it. Only the
    * member that logs the migration runs it. Without it, the actions stay as they are, and that member warns if any wait.
+   *
+   * The migration is refused if the function throws, or if the changed actions together exceed `maxCommandBytes`.
+   * Writes wait while the function runs over all timers. With several hundred thousand timers, that takes seconds.
+   *
    * @example
    * timerMigrations: { 2: ([name, dollars]: [string, number]) => ['chargeCents', 100 * dollars] }
    */
@@ -34,6 +49,10 @@ export interface PlainSqlOptions<Q = NoQueries, Orm = never, Peers = PeersOption
   /**
    * Makes the `orm` of transactions and queries, once. `connection` has `prepare` and `transaction` of better-sqlite3.
    * Its type fits any parameter, so that rxraft needs none of the driver's types.
+   *
+   * `orm.transaction()` inside a transaction creates a savepoint. A statement has `run`, `get`, `all`, `raw` and
+   * `columns`. Calling any other method throws.
+   *
    * @example
    * orm: (connection) => drizzle(connection, { schema })
    */
@@ -43,6 +62,23 @@ export interface PlainSqlOptions<Q = NoQueries, Orm = never, Peers = PeersOption
   /**
    * Promises that the queries read only the database, their argument and their user. A write then runs only the followed
    * queries that may read its rows. Default false.
+   *
+   * Where rxraft can't be certain of a statement's rows, it falls back to the whole table:
+   * - A `SELECT` counts for its rows with `column = ?` or `column IN (?, ?)`, also with further conditions after `AND`.
+   *   It falls back if it has only ranges, `OR`, `IS NULL` or functions. So does any statement with a view, `WITH`,
+   *   `WINDOW`, `USING`, or a natural, right or full join.
+   * - In a join, a subquery or Drizzle's `with`, a table counts for its rows if it has such a condition, or is joined
+   *   on a column that has one. The other tables fall back, such as the items of a user's orders.
+   * - An `INSERT` counts for its rows if it has one row, or several whose rowids SQLite chooses. An upsert must pass
+   *   the values of its conflict target. `REPLACE` falls back, and so does an upsert into a table with `COLLATE`.
+   * - `UPDATE` and `DELETE` need a `WHERE` without functions and subqueries. `UPDATE … FROM` and `UPDATE OR …` fall
+   *   back.
+   * - Named parameters, tables `WITHOUT ROWID`, and the writes of triggers and cascades fall back.
+   *
+   * A statement counts for its whole table if it writes more than 256 rows, filters by more than 256 combinations of
+   * values, or has more than 50,000 characters. So does a write of a row that has more than 4,096 bytes in a filter
+   * column. Once a query has filtered by 1,024 values, its further statements count for their tables. A member tracks
+   * up to 16 sets of filter columns for each table.
    */
   readonly pureQueries?: boolean | undefined;
   /** The option of `openSqlite`. It counts only until such a cluster has switched to `openDatabase`. */

@@ -58,6 +58,10 @@ export interface OpsOptions<Request extends OpsRequest = OpsRequest> {
   /**
    * Lets the role `admin` run statements with `rxraft sql`: with `read` only those that read, with `write` also those
    * that change rows. Needs a store of `openDatabase`, and `authorize`. Default: no SQL.
+   *
+   * The size of a text is not measured in an error message of SQLite, as the argument of a date function, in a term of
+   * `RETURNING` that may use random values or a table of a `WITH`, or in a `RETURNING` with 2,000 columns. There, a
+   * text that is about as large as the heap can end the process.
    */
   readonly sql?: "read" | "write" | undefined;
   /** The registry that `/metrics` serves, such as a `Registry` of prom-client. Default: the metrics of this node. */

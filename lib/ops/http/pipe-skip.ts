@@ -31,7 +31,17 @@ export function isTransitionId(value: unknown): boolean {
   return typeof value === "string" && /^\d{1,16}:\d{1,16}$/.test(value);
 }
 
-/** Resolves once the skip is committed. @throws {HttpProblem} 404, 409 or 503, and then it has skipped nothing. */
+/**
+ * Resolves once the skip is committed.
+ *
+ * 1. If the stuck batch has several values, the holder aborts it, and gets 3 s to deliver them one at a time.
+ * 2. If the pipe then waits at the given id, that transition is skipped. Otherwise nothing is skipped: the answer names
+ * the transition that is next.
+ * The first value of a stuck batch may be a good one. So with a `maxBatch` above 1, it is skipped only after it has
+ * failed in a batch of its own, or has hung there for five minutes. The value for a gap is never skipped.
+ *
+ * @throws {HttpProblem} 404, 409 or 503, and then it has skipped nothing.
+ */
 export async function skipTransition(skip: PipeSkip, { node, limits }: OpsService, signal: CallSignal): Promise<void> {
   const pipes = pipesOf(node, skip.name);
   const { clock } = pipes.coordination;

@@ -56,6 +56,10 @@ interface Header {
  * applied. An existing file is replaced only by a complete backup. A symbolic link is followed, and stays.
  *
  * `timeoutMs` and `signal` apply to the whole call. Without `timeoutMs`, writing the file may take any time.
+ *
+ * A backup works on a full disk too. With your own state machine, that works only if two calls of `snapshot()` for the
+ * same state give equally long results.
+ *
  * @throws the errors of `node.exportSnapshot()`.
  * @throws {TimeoutError} after `timeoutMs`.
  * @throws the signal's reason if the signal aborts.

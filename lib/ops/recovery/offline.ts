@@ -128,6 +128,12 @@ function addressChange(before: NodeInfo | undefined, after: NodeInfo | undefined
  * The database of a state machine on disk stays in place, and the node goes on with it.
  *
  * The old data is kept in a folder inside `dataDir`. The switch to the new data is atomic, even if the process crashes.
+ *
+ * With `snapshotPolicy: null`, a survivor that has no snapshot keeps its whole log. It uses the indexes of lost entries
+ * again, so the ids of transitions repeat too. The keys of a pipe don't.
+ *
+ * The cluster keeps its agreed versions.
+ *
  * @throws {StorageError} if the node is running, or the directory has no data.
  * @throws {CorruptLogError} if data of this node is damaged, and neither its snapshot nor its log replaces it.
  */
@@ -248,6 +254,10 @@ export interface RestoreOptions<Peers = PeersOption> extends NewHistoryOptions {
 /**
  * Starts a new cluster from a backup. **Every write after the backup is lost.** Call it on one node only. The other
  * nodes join when they start with empty directories. The restore is atomic: a crash never leaves a partial state.
+ *
+ * The cluster keeps the format of the backup. After a restore, the agreed version `machine` shows 0 until all members
+ * have joined, but actions of any version that the cluster had already used work at once.
+ *
  * @throws {StorageError} if the backup is damaged, or the directory has data or is in use.
  * @throws {ConfigError} if an option is wrong.
  */

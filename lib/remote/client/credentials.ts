@@ -23,6 +23,14 @@ export interface Credentials {
    * itself. Up to 64 such actions are under way at once: 4 in a page with HTTP/1.1, and 1 if the members are too old to
    * restore their order. If a balancer spreads them over the members, each waits for the commit of the one before it,
    * and a refused one can delay the next by 0.8 s.
+   *
+   * There are two exceptions to the wait for a pending answer:
+   * - A call whose time runs short asks early. It keeps a fifth of its time, and at least 300 ms, plus three times as
+   *   long as the function's latest answer took. An action then waits for earlier ones for half of its remaining time,
+   *   and overtakes those that still have no credentials.
+   * - In a process, nobody waits once the functions' user has changed three times within a minute, and the calls of
+   *   different users overlap. That ends at most a minute after the last overlap. The option `token` of a call doesn't
+   *   count.
    */
   readonly token?: Current<string> | undefined;
   /**

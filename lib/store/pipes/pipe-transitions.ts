@@ -21,6 +21,11 @@ export interface PipeOptions extends HoldingOptions {
   /**
    * How much the cluster keeps for a consumer that is behind. Beyond that, the oldest transitions are dropped. The pipes
    * of a store share one journal, which has the largest of their bounds. From 4 KiB to 1 GiB. Default 64 MiB.
+   *
+   * If you lower the value, the old bound holds until the backlog is below half of the new one. A transition takes 48
+   * bytes, its encoded action and result, and 3 bytes for each character of its user and its timer's name. A refusal
+   * adds 1,000 bytes, and its message is cut to that size. Beyond the bound, the oldest transitions are dropped in
+   * steps of up to about 32 KiB. A transition that is larger than the bound is dropped at once.
    */
   readonly maxBacklogBytes?: number;
 }

@@ -45,6 +45,11 @@ const RETRY_MS = 250;
  * The queries of a member's own code. They run with each change, as the subscribers of `state` do. A database may skip those
  * whose tables it has not written. Without `pureQueries`, they run later in the background, because they may also read a
  * variable or the clock.
+ *
+ * A write skips a member's own queries if there are more than 100 of them. It skips those of clients if the member and
+ * its clients follow more than 100 together.
+ * A client's skipped query runs after about a second. A member's own queries run after 50 ms or more, and get a
+ * twentieth of the event loop. So if they take 100 ms together, they need about 2 s.
  */
 export class MemberQueries {
   readonly followed: FollowedQueries;

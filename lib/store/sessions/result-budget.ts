@@ -2,7 +2,12 @@ import { type Capacity, UserCounts } from "../coordination/user-counts.js";
 import { invariant } from "../../core/invariant.js";
 import type { CachedResult } from "./session-table.js";
 
-/** A result of this length is always kept, so that nobody can take the usual ones from others. */
+/**
+ * A result of this length is always kept, so that nobody can take the usual ones from others.
+ *
+ * The results of a member's own calls are always kept too, while there are at most 100,000 keys, and 5,000 of that
+ * user. Even at a limit, the cluster keeps 70 characters of a refusal.
+ */
 const SMALL_BYTES = 256;
 
 /**

@@ -11,7 +11,12 @@ type Kind = "statement" | "transaction";
 type Text = string | readonly string[];
 type TimedNode = Pick<Required<NodeInternals>, "clock" | "problems" | "stream">;
 
-/** Times the application's SQL, and names what has blocked the member. */
+/**
+ * Times the application's SQL, and names what has blocked the member.
+ *
+ * This covers transactions, reads, queries and plain SQL, but no migrations. The text has no values, literals or
+ * comments.
+ */
 export class SlowStatements {
   private audience: { readonly node: TimedNode; readonly warn: Warn } | null = null;
   private readonly named = new Set<string>();

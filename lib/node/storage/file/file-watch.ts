@@ -38,7 +38,16 @@ interface Finding {
   readonly fate: "deleted" | "replaced";
 }
 
-/** Notices when somebody deletes or replaces a file that the storage needs. The time is the machine's, like the disk. */
+/**
+ * Notices when somebody deletes or replaces a file that the storage needs. The time is the machine's, like the disk.
+ *
+ * The member needs the directory, `rxraft.json`, `snapshot` and the `log-…` files, and with SQLite also `db.sqlite` and
+ * `db.sqlite-wal`. It goes on without `commit`, `rxraft.peers` and `rxraft.reserve`. A copy in the place of an open
+ * file is a loss too, because later writes would not reach the copy.
+ * If the directory is renamed, or a symbolic link to it is removed, the member fails when it next opens a log file, or
+ * at once if it is saving a snapshot. If an empty directory takes the old path, the files are lost with the next log
+ * file or snapshot. While the application blocks the event loop, the loss of a single file may be noticed later.
+ */
 export class FileWatch implements LossWatch {
   /** Null until a file is lost. That is final. */
   loss: StorageError | null = null;

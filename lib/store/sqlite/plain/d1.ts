@@ -22,6 +22,10 @@ const SCRIPT = { bounds: { rows: 0, bytes: 0 }, isScript: true };
  * of `dispatch` and `read`. A binding holds no resources, so each request may make one for its `user`.
  * A batch has the user of the binding whose `batch` is called.
  *
+ * The bound values, or the rows, of one call must fit into an otherwise empty heap, by an estimate. With 160 MB, that
+ * is a string of 48 MiB (half as many characters if one is beyond Latin-1), 600,000 short rows, or 17 MiB of blobs in
+ * the result.
+ *
  * @throws {ConfigError} if `db` is not from `openDatabase`, or an option is wrong.
  * @example
  * const d1 = d1Of(db);
