@@ -51,7 +51,8 @@ export function turnsKeysOff(text: string): boolean {
 }
 
 export function setsSequence(text: string): boolean {
-  return SETS_SEQUENCE.test(beginningOf(text));
+  const beginning = beginningOf(text);
+  return SETS_SEQUENCE.test(beginning) || CLEARS_SEQUENCES.test(beginning);
 }
 
 /** What to append to the error of one of its statements. */

@@ -48,7 +48,7 @@ export type Directive =
   | "requireExisting"
   /** An export's `PRAGMA foreign_keys = OFF`, which is refused if an insert could cascade. */
   | "requireNoCascade"
-  /** An export's insert into `sqlite_sequence`. */
+  /** An export's write to `sqlite_sequence`, which is skipped if no table has AUTOINCREMENT. */
   | "setSequence";
 
 /** A tuple, because the log has it. It ends after the rowid if the statement has no columns. */

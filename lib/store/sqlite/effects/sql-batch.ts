@@ -16,6 +16,7 @@ const MAX_ERROR_LENGTH = 64 << 10;
 /** A program that does nothing has about five steps. That of `CREATE TABLE … AS` may have enough to fill the heap. */
 const MAX_IDLE_STEPS = 100;
 
+const SEQUENCE_TABLE = "SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_sequence'";
 const CASCADING_PARENTS = `
   SELECT name, sql FROM sqlite_schema WHERE type = 'table' AND name COLLATE NOCASE IN (
     SELECT keys."table" FROM sqlite_schema AS child, pragma_foreign_key_list(child.name) AS keys
@@ -50,6 +51,9 @@ export function runStatements(
   const hasRoomFor = guard === undefined ? new HeapBudget().addRow : fits;
   const keeps = (row: unknown): boolean => (seen += 1) <= (bounds?.rows ?? Infinity) && hasRoomFor(row);
   const shape = { isRaw: true, needsColumns: true, isFirstEnough, keeps, guard };
+  const setsSequences =
+    statements.some(([, , directive]) => directive === "setSequence") &&
+    target.execute(SEQUENCE_TABLE, []).rows.length > 0;
   defer?.(isExport(batch));
   const results = statements.map(([text, values, directive], at): StatementResult => {
     const hadRoom = bytesLeft >= 0;
@@ -58,7 +62,7 @@ export function runStatements(
       if (directive === "requireExisting") requireExisting(text, target.execute);
       if (directive === "requireNoCascade") requireNoCascade(target.execute);
       if (directive === "beginDeferral" || directive === "endDeferral") defer?.(directive === "beginDeferral");
-      if (directive !== undefined && directive !== "setSequence") return [0, target.lastRowid];
+      if (directive !== undefined && !(directive === "setSequence" && setsSequences)) return [0, target.lastRowid];
       const { changes, columns, rows } = target.execute(text, values, shape);
       if (columns === undefined) return [changes, target.lastRowid];
       if (bounds !== undefined) bytesLeft -= estimateBytes(columns);
@@ -67,7 +71,7 @@ export function runStatements(
       throw inBatch(shortened(thrown), at, batch);
     }
   });
-  if (statements.some(([, , directive]) => directive === "setSequence")) target.execute(KEEP_HIGHEST_SEQUENCES, []);
+  if (setsSequences) target.execute(KEEP_HIGHEST_SEQUENCES, []);
   defer?.(false);
   return results;
 }

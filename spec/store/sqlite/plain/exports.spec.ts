@@ -22,8 +22,8 @@ describeWithSqlite("an export that is sent to the SQL route", () => {
   beforeEach(() => select('DELETE FROM "order"; DELETE FROM users; DELETE FROM teams; DELETE FROM sqlite_sequence'));
   afterAll(() => cluster.close());
 
-  const load = async (sql: string, write = true): Promise<unknown> => {
-    const ops = opsHandler(cluster.member("a"), { authorize: () => "admin", sql: "write" });
+  const load = async (sql: string, write = true, db = cluster.member("a")): Promise<unknown> => {
+    const ops = opsHandler(db, { authorize: () => "admin", sql: "write" });
     const body = JSON.stringify({ sql, write });
     return (await ops.fetch(new Request("http://localhost/sql", { method: "POST", body }))).json();
   };
@@ -39,6 +39,13 @@ describeWithSqlite("an export that is sent to the SQL route", () => {
     expect(await load(sql)).toMatchObject({ outcome: "written" });
     expect(await select("SELECT * FROM posts")).toEqual([[1, 7, "a\r\nb", [0, 255], 0.1]]);
     expect(await select("INSERT INTO users DEFAULT VALUES RETURNING id")).toEqual([[21]]);
+  });
+
+  it("loads into a schema without the AUTOINCREMENT of its source", async () => {
+    await using plain = await openTestDatabases({ migrations: [file("schema").replaceAll("AUTOINCREMENT", "")] });
+    const sql = `DELETE FROM sqlite_sequence; ${DATA}`;
+    expect(await load(sql, true, plain.member("a"))).toMatchObject({ outcome: "written" });
+    expect(await d1Of(plain.member("b")).prepare("SELECT id FROM users").raw()).toContainEqual([7]);
   });
 
   it("deletes no children through ON CONFLICT REPLACE if it has turned foreign keys off", async () => {
