@@ -21,7 +21,7 @@ const jobs = [
   onSchedule(store, "* * * * * *", writeReport, { name: "report", anywhere: true, ttlMs }), // "0 3 * * *" is nightly
 ];
 
-for (const signal of ["SIGTERM", "SIGINT"]) process.once(signal, () => void shutDown());
+for (const signal of ["SIGTERM", "SIGINT"]) process.on(signal, () => void shutDown()); // tsx may send a signal twice
 
 /** Runs until `signal` aborts. Send the token with each write, so that your database can refuse a former holder. */
 async function workOffOutbox({ signal, fencingToken }: HoldingContext): Promise<void> {

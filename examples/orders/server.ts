@@ -113,5 +113,5 @@ db.state.subscribe({
   },
 });
 await app.listen({ host: process.env.HTTP_HOST ?? ownUrl.hostname, port: Number(ownUrl.port || 80) });
-for (const signal of ["SIGTERM", "SIGINT"]) process.once(signal, () => void shutDown());
+for (const signal of ["SIGTERM", "SIGINT"]) process.on(signal, () => void shutDown()); // tsx may send a signal twice
 console.log(`the page is at ${ownUrl.origin}/?user=ada`);
