@@ -461,7 +461,8 @@ export function refusalError(reply: HttpReply): CliError {
   const { code, message, problems = [message] } = refusalOf(reply);
   const text = problems.map(printable).join("\n  ");
   if (reply.status === 401 || reply.status === 403) return accessError(reply.status, text);
-  if (code === "unreadable") return new CliError(`${text}; check the port and the path in --endpoint`);
+  if (code === "unreadable")
+    return new CliError(`${text}; check the port and the path in --endpoint or RXRAFT_ENDPOINT`);
   if (reply.status === 400) return new CliError(text, EXIT.usage);
   if (code === "indeterminate") return new CliError(`${text}; check before you repeat it`, EXIT.indeterminate);
   return new CliError(text, reply.status === 503 || reply.status === 421 ? EXIT.unavailable : EXIT.failed);

@@ -246,7 +246,8 @@ describe("ClusterClient", () => {
       fixture.client([other]).json(fixture.client([other]).anyNode("GET", "/members")),
     ).rejects.toMatchObject({
       exitCode: 1,
-      message: "the answer has status 404 and does not come from rxraft; check the port and the path in --endpoint",
+      message:
+        "the answer has status 404 and does not come from rxraft; check the port and the path in --endpoint or RXRAFT_ENDPOINT",
     });
   });
 });

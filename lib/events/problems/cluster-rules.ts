@@ -98,7 +98,8 @@ export const CLUSTER_PROBLEMS = {
     subject: "node",
     title: "A node is in no cluster",
     message: "<node> is in no cluster yet.",
-    nextStep: "Start all peers of a new cluster, or add <node> to a running one with `rxraft member add`.",
+    nextStep:
+      "Start all peers of a new cluster, and run `rxraft init` if it is bootstrapped manually. Or add <node> to a running cluster with `rxraft member add`.",
     about:
       "It is normal for a moment at a first start. If it lasts, see [A new cluster doesn't start](../operations/troubleshooting.md#a-new-cluster-doesnt-start).",
     find: (m) => lacksLeader(m) && !isInCluster(m),
