@@ -213,6 +213,8 @@ export interface PipeStatus {
   readonly startIndex: LogIndex | null;
   /** Why it has not started; otherwise null. Only the members that have called `pipeTransitions` list such a pipe. */
   readonly waitsFor: string | null;
+  /** True if this member waits for its cluster, so the pipe may have started without its knowledge. */
+  readonly isCatchingUp?: boolean;
   /** The transitions that it has still to deliver, and their size. */
   readonly backlog: number;
   readonly backlogBytes: number;

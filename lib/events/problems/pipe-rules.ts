@@ -64,7 +64,9 @@ export const PIPE_PROBLEMS = {
     about:
       "The start of [a new pipe](../guides/following-changes.md#add-change-or-retire-a-pipe) has failed, or takes more than a few seconds. Only the members that run the pipe list it.",
     // Without a leader, a member may only not know yet that the pipe has started.
-    find: (metrics) => metrics.leaderId !== null && pipesWhere(metrics, ({ waitsFor }) => waitsFor !== null),
+    find: (metrics) =>
+      metrics.leaderId !== null &&
+      pipesWhere(metrics, ({ waitsFor, isCatchingUp }) => waitsFor !== null && isCatchingUp !== true),
   },
 } satisfies Record<string, Rule>;
 

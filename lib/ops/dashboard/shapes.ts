@@ -111,6 +111,7 @@ const pipe = fields({
   name: text,
   startIndex: orNull(number),
   waitsFor: orNull(text),
+  isCatchingUp: optional(like(false)),
   backlog: number,
   backlogBytes: number,
   maxBacklogBytes: number,

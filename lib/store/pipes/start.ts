@@ -66,7 +66,7 @@ async function startPipe(pipes: PipeService, settings: PipeSettings, signal: Cal
     const { waitsFor, hasFailed } = await outcomeOf(step, settings, signal);
     if (signal.aborted || waitsFor === null) continue;
     if (hasFailed || clock.now() >= lateAt) {
-      pipes.noteUnstarted(name, { waitsFor, hasFailed });
+      pipes.noteUnstarted(name, { waitsFor, hasFailed, isCatchingUp: warnAt === Infinity && !hasFailed });
       const message = `the pipe ${JSON.stringify(name)} has not started, and gets no transition from before its start: ${waitsFor}`;
       // Without a leader there are no transitions either.
       const isNews: boolean =

@@ -136,8 +136,12 @@ describeKinds("on files, a pipe", (kind) => {
     const { started } = new Receiver().pipe(first);
     await until(first, ({ application }) => typeof application?.pipes?.[0]?.waitsFor === "string");
     expect(first.metrics.value.application?.pipes?.[0]?.waitsFor).toMatch(/\bb\b/);
+    const problems: string[] = [];
+    first.metrics.subscribe((metrics) => problems.push(...(metrics.problems ?? []).map(({ code }) => code)));
     await open(members, "b");
     await started;
+    expect(problems).toContain("noCluster");
+    expect(problems).not.toContain("pipeWaits");
     expect(warnings).toHaveLength(0);
   });
 

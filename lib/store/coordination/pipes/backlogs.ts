@@ -43,7 +43,13 @@ function measure(service: PipeService): PipeStatus[] | null {
   if (internals.stream.fold.current.runningState !== "running" || !isInStep()) return null;
   const waiting = [...unstarted]
     .filter(([name, { waitsFor }]) => waitsFor !== null && journal.cursorOf(name) === undefined)
-    .map(([name, { waitsFor }]) => ({ name, startIndex: null, waitsFor, ...NO_BACKLOG }));
+    .map(([name, { waitsFor, isCatchingUp }]) => ({
+      name,
+      startIndex: null,
+      waitsFor,
+      ...(isCatchingUp === true && { isCatchingUp }),
+      ...NO_BACKLOG,
+    }));
   try {
     return [...journal.cursors.map((cursor) => statusOf(cursor, service)), ...waiting];
   } catch (error) {

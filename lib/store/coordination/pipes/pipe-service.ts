@@ -31,6 +31,7 @@ export interface Unstarted {
   readonly waitsFor: string | null;
   /** True after an error that does not pass by itself. */
   readonly hasFailed: boolean;
+  readonly isCatchingUp?: boolean;
 }
 
 /** The latest batch of a pipe that has failed in this process. */
