@@ -57,7 +57,7 @@ async function book(request: IncomingMessage): Promise<number> {
 /** With status 504, the seats may or may not be booked. With 409 and 503, they are not booked. */
 function statusOf(error: unknown): number {
   if (error instanceof RangeError) return 400;
-  return (error as RaftError).httpStatus ?? 500;
+  return (error as RaftError).suggestedStatus ?? 500;
 }
 
 function answer(response: ServerResponse, status: number, text: string): void {

@@ -46,7 +46,7 @@ app.put<{ Params: { name: string }; Body: { isOn: boolean } }>("/flags/:name", {
     await store.dispatch({ name: request.params.name, isOn: request.body.isOn });
     return store.state.value;
   } catch (error) {
-    if (error instanceof RaftError) reply.code(error.httpStatus ?? 500);
+    if (error instanceof RaftError) reply.code(error.suggestedStatus ?? 500);
     throw error;
   }
 });

@@ -67,7 +67,7 @@ function dispatchOptionsOf(headers: Route["Headers"]) {
 /** After 503 or 504, callers repeat the call with the same key, on any member. After 504, it may have taken effect. */
 function statusOf(error: RaftError): number {
   if (error instanceof KeyReusedError) return 422; // so that callers can tell it from a refusal
-  const status = error.httpStatus ?? 500;
+  const status = error.suggestedStatus ?? 500;
   return status < 500 || error instanceof ProposalIndeterminateError ? status : 503;
 }
 

@@ -28,11 +28,11 @@ export interface RaftError {
   readonly code: string;
   /**
    * The HTTP status that fits this error, such as 409 for a refused action. After 500 and 504, the call may have taken
-   * effect. It is not named `status`, because frameworks would act on that unasked.
+   * effect. It is not named `status` or `httpStatus`, because frameworks and programs use those names already.
    *
    * Every instance has it. It is optional for objects that only imitate this class, and errors of an older rxraft.
    */
-  readonly httpStatus?: number;
+  readonly suggestedStatus?: number;
 }
 Object.defineProperty(RaftError.prototype, "code", { value: "RAFT_ERROR", writable: true });
 
@@ -364,12 +364,12 @@ export function defineHttpStatus<Type extends { readonly prototype: RaftError }>
   statusOf: (error: Type["prototype"]) => number,
 ): void {
   for (const type of types)
-    Object.defineProperty(type.prototype, "httpStatus", {
+    Object.defineProperty(type.prototype, "suggestedStatus", {
       get(this: RaftError): number {
         return statusOf(this);
       },
       set(this: RaftError, value: unknown): void {
-        Object.defineProperty(this, "httpStatus", { value, writable: true, enumerable: true, configurable: true });
+        Object.defineProperty(this, "suggestedStatus", { value, writable: true, enumerable: true, configurable: true });
       },
       configurable: true,
     });

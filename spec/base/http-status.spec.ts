@@ -7,9 +7,9 @@ import { defined } from "../support/defined.js";
 describe("the HTTP status of an error", () => {
   it("is neither serialized nor seen by frameworks", () => {
     const error = new ActionRefusedError("sold out");
-    expect(error.httpStatus).toBe(409);
-    expect(JSON.stringify([error, Reflect.ownKeys(error), inspect(error)])).not.toContain("httpStatus");
-    expect(["status" in error, "statusCode" in error]).toEqual([false, false]);
+    expect(error.suggestedStatus).toBe(409);
+    expect(JSON.stringify([error, Reflect.ownKeys(error), inspect(error)])).not.toContain("suggestedStatus");
+    expect(["status", "statusCode", "httpStatus"].filter((name) => name in error)).toEqual([]);
   });
 
   it.each([
@@ -17,7 +17,7 @@ describe("the HTTP status of an error", () => {
     ["forbidden", 403],
   ] as const)("is the same on a member, in a handler and on a client: %s", (reason, status) => {
     const error = new AccessError(reason, "no");
-    expect([error.httpStatus, problemOf(error).status, fromWire(defined(toWire(error))).httpStatus]).toEqual([
+    expect([error.suggestedStatus, problemOf(error).status, fromWire(defined(toWire(error))).suggestedStatus]).toEqual([
       status,
       status,
       status,
@@ -26,15 +26,15 @@ describe("the HTTP status of an error", () => {
 
   it("is 500 in a subclass, and may be assigned like any property", () => {
     class OwnError extends RaftError {}
-    expect(JSON.stringify(Object.assign(new OwnError(), { httpStatus: 418 }))).toContain('"httpStatus":418');
-    expect(new OwnError().httpStatus).toBe(500);
+    expect(JSON.stringify(Object.assign(new OwnError(), { suggestedStatus: 418 }))).toContain('"suggestedStatus":418');
+    expect(new OwnError().suggestedStatus).toBe(500);
   });
 
   it("may be assigned for a whole class", () => {
     const original = Object.getOwnPropertyDescriptors(TimeoutError.prototype);
     try {
-      Object.assign(TimeoutError.prototype, { httpStatus: 408 });
-      expect(new TimeoutError("read", 1).httpStatus).toBe(408);
+      Object.assign(TimeoutError.prototype, { suggestedStatus: 408 });
+      expect(new TimeoutError("read", 1).suggestedStatus).toBe(408);
     } finally {
       Object.defineProperties(TimeoutError.prototype, original);
     }

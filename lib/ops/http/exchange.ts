@@ -415,7 +415,7 @@ export function problemOf(error: unknown): HttpProblem {
   return new HttpProblem(500, "internal", "the node failed to answer; its log has the reason");
 }
 
-/** The `httpStatus` that `type` gives to the error. An error from an older copy of rxraft has none itself. */
+/** The `suggestedStatus` that `type` gives to the error. An error from an older copy of rxraft has none itself. */
 export function statusAs(type: { readonly prototype: RaftError }, error: RaftError): HttpProblem["status"] {
-  return Reflect.get(type.prototype, "httpStatus", error) as HttpProblem["status"];
+  return Reflect.get(type.prototype, "suggestedStatus", error) as HttpProblem["status"];
 }

@@ -27,7 +27,7 @@ describe("the page of errors", () => {
     for (const { thrown, status } of page.rows("thrown")) {
       const { prototype } = classes[codeIn(thrown)[0] as keyof typeof classes];
       const variants = [{}, { reason: "forbidden", outcome: "refused", operation: "propose" }];
-      const statuses = new Set(variants.map((fields) => Reflect.get(prototype, "httpStatus", fields)));
+      const statuses = new Set(variants.map((fields) => Reflect.get(prototype, "suggestedStatus", fields)));
       expect([thrown, status]).toEqual([thrown, [...statuses].toSorted().join(", ")]);
     }
   });
