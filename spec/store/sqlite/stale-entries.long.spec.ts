@@ -1,3 +1,4 @@
+import { serialize } from "node:v8";
 import { JudgedBatch } from "../../../lib/store/sessions/judged-batch.js";
 import type { Basis } from "../../../lib/store/sessions/basis.js";
 import { LinearizabilityError } from "../../../lib/testing/index.js";
@@ -23,8 +24,9 @@ describeWithSqlite("simulated SQLite members with different code", () => {
       const { kind, schema } = logged.command;
       const isCall = kind === "effect" && logged.type === "command" && logged.basis?.after !== null;
       if (isCall) schemaAt.set(logged.basis?.head, schema);
-      // The members themselves would notice a call that was tried on another schema.
-      return isStale.call(this, logged, index) && !(isCall && schemaAt.get(this.table.head) === schema);
+      // The members themselves would notice a call that was tried on another schema, or whose SQL checks the balance.
+      const isNoticed = schemaAt.get(this.table.head) !== schema || serialize(logged.command).includes("approvals");
+      return isStale.call(this, logged, index) && (!isCall || isNoticed);
     });
     jest.spyOn(process, "emitWarning").mockReturnValue(); // of a timer that fires twice
     await expect(simulateDatabases(1, { hasPipes: false })).rejects.toHaveProperty(
