@@ -57,7 +57,6 @@ describeWithSqlite("Getting started", () => {
 
     it("grows to three members with the data kept", async () => {
       await reader.follow("Grow to three members");
-      await lineOf(reader.member("a"), /^problems: .*peers/);
       expect(await run("npx rxraft status")).toMatch(/^a +leader .* yes\nb +follower .* yes\nc +follower .* yes$/m);
     });
 

@@ -45,6 +45,7 @@ export class TutorialReader {
 
   async run({ line, output }: Command): Promise<string> {
     if (/^source \S+$/.test(line)) this.#prelude += `${line} && `;
+    if (line.includes("member add")) await lineOf(this.member("a"), /^problems: .*peers/); // the command ends it
     if (line.includes("npx tsx")) await this.#compile();
     if (/npx tsx (server|monitor)/.test(line)) {
       await this.#restartMember(line, output?.split("\n") ?? ["process \\d+ is listening"]);
