@@ -178,7 +178,16 @@ export async function databases(visitors: Visitors) {
   await visitors.each(async (name) => {
     for (let round = 0; round < 3; round += 1) await Promise.all(cluster.members.map((each) => each.run("add", name)));
   });
-  expect(visitors.count("a transaction")).toBeGreaterThan(9 * NAMES.length); // some have run again
+  // Those writers conflict only by chance. These calls lose their entries while b writes, so each must run again.
+  await cluster.advance(1_000);
+  const earlierRuns = visitors.count("a transaction");
+  cluster.partition("a");
+  const lost = visitors.each((name) => db.run("add", name));
+  await cluster.advance(3_000);
+  await visitors.as("ann", () => cluster.member("b").run("add", "ann"));
+  cluster.heal();
+  await Promise.all([lost, cluster.advance(3_000)]);
+  expect(visitors.count("a transaction") - earlierRuns).toBeGreaterThan(2 * NAMES.length);
   await visitors.each((name) => db.query("once", name));
   await visitors.each((name) => db.read(() => visitors.note("the function of db.read", name)));
   await cluster.advance(1_000);
