@@ -9,7 +9,7 @@
  *   open for bookings at http://…/book
  */
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
-import { type RaftError, openReplicated, waitFor } from "rxraft";
+import { ActionRefusedError, ProposalIndeterminateError, RaftError, openReplicated, waitFor } from "rxraft";
 
 const nodes = {
   a: { raft: "127.0.0.1:7201", http: "127.0.0.1:8201" },
@@ -57,7 +57,9 @@ async function book(request: IncomingMessage): Promise<number> {
 /** With status 504, the seats may or may not be booked. With 409 and 503, they are not booked. */
 function statusOf(error: unknown): number {
   if (error instanceof RangeError) return 400;
-  return (error as RaftError).suggestedStatus ?? 500;
+  if (error instanceof ActionRefusedError) return 409;
+  if (error instanceof ProposalIndeterminateError) return 504;
+  return error instanceof RaftError ? 503 : 500;
 }
 
 function answer(response: ServerResponse, status: number, text: string): void {

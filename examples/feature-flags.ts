@@ -13,7 +13,7 @@
  */
 import Fastify from "fastify";
 import { fromEvent, of, throttle } from "rxjs";
-import { openReplicated, RaftError } from "rxraft";
+import { openReplicated, ProposalIndeterminateError, RaftError } from "rxraft";
 import { bearerTokens, opsHandler } from "rxraft/ops";
 
 const peers = {
@@ -46,7 +46,7 @@ app.put<{ Params: { name: string }; Body: { isOn: boolean } }>("/flags/:name", {
     await store.dispatch({ name: request.params.name, isOn: request.body.isOn });
     return store.state.value;
   } catch (error) {
-    if (error instanceof RaftError) reply.code(error.suggestedStatus ?? 500);
+    if (error instanceof RaftError) reply.code(error instanceof ProposalIndeterminateError ? 504 : 503);
     throw error;
   }
 });

@@ -16,7 +16,7 @@
 import { once } from "node:events";
 import { createServer, type Server } from "node:http";
 import { defer, firstValueFrom, retry } from "rxjs";
-import { openReplicated, type RaftError } from "rxraft";
+import { openReplicated } from "rxraft";
 import { connect } from "rxraft/client";
 import { bearerTokens, storeHandler } from "rxraft/ops";
 
@@ -38,7 +38,7 @@ const app = createServer((request, response) => {
     response.writeHead(status, app.listening ? {} : { Connection: "close" }).end(`${text}\n`);
   store.dispatch("draw").then(
     ({ value }) => reply(200, String(value)),
-    (error: unknown) => reply((error as RaftError).suggestedStatus ?? 500, String(error)),
+    (error: unknown) => reply(503, String(error)),
   );
 });
 const { hostname, port } = new URL("http://127.0.0.1:8700");
