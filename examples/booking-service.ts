@@ -70,7 +70,7 @@ await waitFor(store, ({ leaderId }) => leaderId !== null);
 const [host, port] = nodes[id].http.split(":");
 server.listen(Number(port), host, () => console.log(`open for bookings at http://${nodes[id].http}/book`));
 
-process.once("SIGTERM", () => {
+process.on("SIGTERM", () => {
   setTimeout(() => server.closeAllConnections(), 5_000).unref(); // a silent connection would keep the server open
   server.close(() => void store.stop());
   server.closeIdleConnections();

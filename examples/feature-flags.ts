@@ -103,6 +103,6 @@ const page = `<!doctype html>
 </script>`;
 app.get("/", (_request, reply) => reply.type("text/html; charset=utf-8").send(page));
 
-process.once("SIGTERM", () => void app.close());
+process.on("SIGTERM", () => void app.close());
 const { hostname, port } = new URL(peers[id].metadata.http);
 console.log(`the flags are at ${await app.listen({ host: hostname, port: Number(port) })}`);

@@ -54,7 +54,7 @@ const server = createServer((request, response) => {
 const [host, port] = address.split(":");
 server.listen(Number(port), host, () => console.log(`metrics at http://${address}/metrics`));
 
-process.once("SIGTERM", () => {
+process.on("SIGTERM", () => {
   setTimeout(() => server.closeAllConnections(), 5_000).unref(); // a silent connection would keep the server open
   server.close(() => void store.stop());
 });

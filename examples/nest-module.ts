@@ -88,7 +88,7 @@ class VisitsModule implements NestModule, OnApplicationBootstrap, OnApplicationS
 }
 
 const app = await NestFactory.create(VisitsModule, { logger: ["error", "warn"] });
-process.once("SIGTERM", () => void app.close());
+process.on("SIGTERM", () => void app.close());
 const { hostname, port } = new URL("http://127.0.0.1:8501");
 await app.listen(port, hostname);
 console.log(`counting visits at ${await app.getUrl()}`);

@@ -17,7 +17,7 @@ const authorize = bearerTokens({ write: process.env.STORE_TOKEN });
 const server = createServer(storeHandler(store, { authorize, basePath: url.pathname }));
 server.listen(Number(url.port), url.hostname, () => console.log(`the store is at ${url.href}`));
 
-process.once("SIGTERM", () => {
+process.on("SIGTERM", () => {
   setTimeout(() => server.closeAllConnections(), 5_000).unref(); // a silent connection would keep the server open
   server.close(() => void store.stop());
 });

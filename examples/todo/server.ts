@@ -51,7 +51,7 @@ const server = express()
     console.log(`the page is at ${origins[id]}/?user=ada`);
   });
 
-process.once("SIGTERM", () => {
+process.on("SIGTERM", () => {
   setTimeout(() => server.closeAllConnections(), 5_000).unref(); // a silent connection would keep the server open
   server.close(() => void store.stop());
 });
