@@ -20,9 +20,8 @@ export function handleAppend(raft: RaftState, from: NodeId, message: Append): vo
   const entries = entriesOf(message);
   if (!hearLeader(raft, from, message.term, message.round)) return;
   if (raft.restoring !== null) return;
+  if (previous.index <= raft.commitIndex) checkCommittedPart(raft, from, previous, entries);
   const end = previous.index + entries.length;
-  const shared = Math.min(end, raft.commitIndex);
-  if (shared >= previous.index) checkLeaderCompleteness(raft, from, shared, entries.termAt(shared) ?? previous.term);
   if (end <= raft.commitIndex) {
     // This server has already committed all these entries. The leader's log holds every committed entry too, so both
     // logs match through the commit index.
@@ -93,20 +92,39 @@ export function hearLeader(raft: RaftState, from: NodeId, term: Term, round: num
 }
 
 /**
+ * Checks the part of an append that this server has committed. Among correct servers, its last entry would vouch for
+ * the others (Log Matching, §5.3). But servers that have lost data may have used a term for a second time, and then
+ * only the index at which that term begins can differ.
+ */
+function checkCommittedPart(raft: RaftState, leader: NodeId, previous: LogId, entries: Entries): void {
+  for (const { index, lastIndex, term } of entries.runs) {
+    if (index > raft.commitIndex) break;
+    checkLeaderCompleteness(raft, leader, Math.min(lastIndex, raft.commitIndex), term);
+    checkLeaderCompleteness(raft, leader, index, term);
+  }
+  checkLeaderCompleteness(raft, leader, previous.index, previous.term);
+}
+
+/**
  * Checks Leader Completeness (§5.4.3): a leader's log contains every committed entry. This server has committed its
- * entry at `index`. The leader's entry at `index` has the term `term`. Comparing these two entries is enough: if their
- * terms are equal, the logs are equal through `index` (Log Matching, §5.3). If their terms differ, one of the two
- * servers has lost data or belongs to another cluster.
+ * entry at `index`. The leader's entry at `index` has the term `term`, or the leader has no such entry and `term` is 0.
+ * If the terms differ, one of the two servers has lost data or belongs to another cluster.
  */
 export function checkLeaderCompleteness(raft: RaftState, leader: NodeId, index: LogIndex, term: Term): void {
   const committed = raft.log.termAt(index);
-  if (committed === undefined) return; // compacted away
-  invariant(
-    committed === term,
-    () =>
-      `${leader}, the leader of term ${raft.term}, has term ${term} at index ${index}, but this server has committed term ${committed} at this index: ` +
-      `one of the two servers has lost data or belongs to another cluster. Keep both data directories until you know which one is right`,
-  );
+  // Terms never decrease along a log, so a compacted entry had at most the term of the last compacted entry.
+  const highest = committed ?? raft.log.compacted.term;
+  invariant(committed === undefined ? term <= highest : term === committed, () => {
+    const theirs = term === 0 ? "no entry" : `term ${term}`;
+    const ours = committed === undefined ? `at most term ${highest}` : `term ${committed}`;
+    return (
+      `${leader}, the leader of term ${raft.term}, has ${theirs} at index ${index}, but this server has committed ${ours} at this index: ` +
+      "one of the two servers has lost data or belongs to another cluster. Members may have started from old copies of their directories. " +
+      "Don't start this server again, and keep all data directories until you know which writes you need. " +
+      `To keep those of ${raft.id}, stop all members and run \`rxraft recover --lost-majority\` on ${raft.id}. ` +
+      `To keep those of ${leader}, move the directory of ${raft.id} aside, and start it with an empty one`
+    );
+  });
 }
 
 function acknowledgeThrough(raft: RaftState, index: LogIndex): void {

@@ -101,7 +101,7 @@ export interface Append {
   readonly type: "append";
   readonly term: Term;
   readonly round: number;
-  /** The entry just before `entries`. */
+  /** The entry just before `entries`. Its term is 0 if the leader has no entry at this index. */
   readonly previous: LogId;
   readonly commit: LogIndex;
   readonly entries: readonly Entry[];

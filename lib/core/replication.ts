@@ -304,7 +304,7 @@ export function acceptReply(
 export function acknowledge(raft: RaftState, leadership: LeaderState, peer: PeerProgress, matched: LogIndex): void {
   if (matched > raft.log.last.index) {
     rejectMessage(raft, peer.id, `acknowledges entry ${matched}, but the leader's log ends at ${raft.log.last.index}`);
-    return;
+    return denyEntry(raft, leadership, peer, matched);
   }
   if (matched > peer.match) peer.matchRound = leadership.rounds.current;
   if (peer.acknowledge(matched)) leadership.isCommitDue = true;
@@ -312,6 +312,16 @@ export function acknowledge(raft: RaftState, leadership: LeaderState, peer: Peer
   if (state.type === "probe" && matched === peer.match) replicate(raft, peer, state.waitsFor);
   else if (state.type === "snapshot" && peer.match >= state.through && state.replacesState !== true)
     replicate(raft, peer, null);
+}
+
+/**
+ * Tells a peer that this log has no entry at `index`, with an append whose previous entry has term 0. If the peer has
+ * committed that entry, this leader has lost data, and the peer stops (see `checkLeaderCompleteness`). The peer can't
+ * tell by itself if both have used the same term. Any other peer just refuses the append.
+ */
+function denyEntry(raft: RaftState, leadership: LeaderState, peer: PeerProgress, index: LogIndex): void {
+  const append = { type: "append", term: raft.term, round: leadership.rounds.current, commit: 0 } as const;
+  raft.send(peer.id, { ...append, previous: { index, term: 0 }, entries: [] });
 }
 
 /** Sends a peer the old entries that storage has read for it. */

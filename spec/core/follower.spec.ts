@@ -46,10 +46,36 @@ describe("A follower whose committed entries contradict the leader’s log", () 
       append({ previous: { index: 7, term: 8 }, entries: entries(8, 9, 8) }),
       "b, the leader of term 9, has term 8 at index 7, but this server has committed term 2 at this index",
     ],
+    [
+      "entries whose term begins earlier than in its own log",
+      append({ previous: { index: 0, term: 0 }, entries: entries(1, 7, 2) }),
+      "b, the leader of term 9, has term 2 at index 1, but this server has committed term 1 at this index",
+    ],
+    [
+      "entries whose term begins later than in its own log",
+      append({ previous: { index: 2, term: 1 }, entries: entries(3, 7, 2) }),
+      "b, the leader of term 9, has term 1 at index 2, but this server has committed term 2 at this index",
+    ],
+    [
+      "the leader’s word that it has no entry at the commit index",
+      append({ previous: { index: 7, term: 0 } }),
+      "b, the leader of term 9, has no entry at index 7, but this server has committed term 2 at this index",
+    ],
   ])("stops when it receives %s", (_, message, reason) => {
     const cluster = committedThrough7();
     expect(cluster.status("c").committed).toEqual({ index: 7, term: 2 });
     expect(() => cluster.inject("b", "c", message)).toThrow(reason);
+    expect(cluster.wire).toEqual([]);
+  });
+
+  it.each(["entries", "a snapshot"])("stops when it receives %s of a later term than it has compacted", (kind) => {
+    const cluster = committedThrough7();
+    for (const id of ["b", "c"]) cluster.step(id, ...cluster.node(id).compact(7));
+    const chunk = snapshotFrom(cluster, "b");
+    const snapshot = { ...chunk, term: 9, snapshot: { ...chunk.snapshot, last: { index: 4, term: 8 } } };
+    expect(() => cluster.inject("b", "c", kind === "entries" ? append({ entries: entries(2, 4, 8) }) : snapshot)).toThrow(
+      "b, the leader of term 9, has term 8 at index 4, but this server has committed at most term 2 at this index",
+    );
     expect(cluster.wire).toEqual([]);
   });
 

@@ -151,11 +151,13 @@ export interface SimulationPlan {
   /** True if the founders have `founding: 'manual'`, and an operator calls `found()`. Default false. */
   readonly isFoundedManually?: boolean;
   /**
-   * A mistake of the operator after all faults have ended. `old disks`: a majority starts from old copies. `emptied
-   * founder`: the founder of a run with `nodes: 1` loses its disk; needs equal timeouts, and no paused elections.
-   * `restored node`: one member is restored beside the others. Skipped if a server has a database. Default: none.
+   * A mistake of the operator after all faults have ended. Skipped if a server has a database. Default: none.
+   * - `old disks`: a majority starts from old copies.
+   * - `old disks first`: they elect a leader before the intact members start.
+   * - `emptied founder`: the founder of a run with `nodes: 1` loses its disk; needs equal timeouts, and no paused elections.
+   * - `restored node`: one member is restored beside the others.
    */
-  readonly endsWithMistake?: "old disks" | "emptied founder" | "restored node";
+  readonly endsWithMistake?: "old disks" | "old disks first" | "emptied founder" | "restored node";
   readonly node: SimulatedNodeOptions;
 }
 

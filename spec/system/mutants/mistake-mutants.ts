@@ -55,6 +55,13 @@ export const MISTAKE_MUTANTS: readonly Mutant[] = [
     expectedFailure: /Leader Completeness/,
   },
   {
+    name: "lets a member follow it that has committed more than its log has",
+    file: "lib/core/replication.ts",
+    edits: [["return denyEntry(raft, leadership, peer, matched);", "return;"]],
+    circumstances: endingWith("old disks first"),
+    expectedFailure: /never serve different pasts/,
+  },
+  {
     name: "founds a cluster alone without listening first",
     file: "lib/core/founding.ts",
     edits: [["return mayBeCalled && !isManual ?", "return false ?"]],

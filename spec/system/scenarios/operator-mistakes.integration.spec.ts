@@ -148,6 +148,40 @@ describe("a majority that starts from old copies of its disks", () => {
     await start("a", "b");
     await cluster.until(() => metricsOf("a").leaderId !== null, "a leader", 3_000);
   });
+
+  describe.each(["whole", "compacted"])("and elects a leader before a member with a %s log returns", (log) => {
+    test.each([
+      ["an earlier term", 1],
+      ["the same term", 0],
+    ])("stops that member, whose writes are of %s, and leaves its data", async (_, termsAhead) => {
+      cluster = await withOldDisks([]);
+      const copies = ["a", "b"].map((id) => [id, copyOf(cluster.disk(id))] as const);
+      await start("a", "b", "c");
+      const { node } = await cluster.leader();
+      for (const word of ["third", "fourth", "fifth"]) await node.propose(word);
+      await cluster.advance(300);
+      const { committed } = metricsOf("c");
+      if (log === "compacted") cluster.node("c").compactLog((await cluster.node("c").takeSnapshot()).last.index);
+      await cluster.advance(300);
+      expect(cluster.disk("c").image.compacted.index).toBe(log === "compacted" ? committed.index : 0);
+      for (const id of "abc") cluster.crash(id);
+      for (const [id, copy] of copies) {
+        copy.image.hardState = { term: committed.term - 1 + termsAhead, votedFor: null };
+        cluster.disks.set(id, copy);
+      }
+
+      await start("a", "b");
+      const leader = await cluster.leader(["a", "b"]);
+      await leader.node.propose("other");
+      expect(metricsOf(leader.id).term).toBe(committed.term + termsAhead);
+      await start("c");
+      await cluster.advance(1_000);
+      expect(metricsOf("c").runningState).toBe("failed");
+      expect(metricsOf("c").fatalError).toMatch(/old copies.*`rxraft recover --lost-majority` on c\./);
+      expect(cluster.disk("c").image.lastLog).toMatchObject(committed);
+      await expect(leader.node.propose("more")).resolves.toMatchObject({ value: 4 });
+    });
+  });
 });
 
 describe("a hint of an entry that no log has", () => {
