@@ -73,7 +73,9 @@ describe("A follower whose committed entries contradict the leader’s log", () 
     for (const id of ["b", "c"]) cluster.step(id, ...cluster.node(id).compact(7));
     const chunk = snapshotFrom(cluster, "b");
     const snapshot = { ...chunk, term: 9, snapshot: { ...chunk.snapshot, last: { index: 4, term: 8 } } };
-    expect(() => cluster.inject("b", "c", kind === "entries" ? append({ entries: entries(2, 4, 8) }) : snapshot)).toThrow(
+    expect(() =>
+      cluster.inject("b", "c", kind === "entries" ? append({ entries: entries(2, 4, 8) }) : snapshot),
+    ).toThrow(
       "b, the leader of term 9, has term 8 at index 4, but this server has committed at most term 2 at this index",
     );
     expect(cluster.wire).toEqual([]);
