@@ -2,8 +2,9 @@ import {
   from,
   isObservable,
   lastValueFrom,
-  type Observable,
+  Observable,
   type ObservableInput,
+  type Subscribable,
   type Subscription,
   takeUntil,
 } from "rxjs";
@@ -28,9 +29,10 @@ export function classify<T>(result: unknown): JobResult<T> {
   const has = (method: PropertyKey): boolean => typeof (result as Record<PropertyKey, unknown>)[method] === "function";
   if (has("then")) return { kind: "promise", promise: result as PromiseLike<T> };
   // A Subject has `unsubscribe` too, so look for a stream first.
+  const pushed = observableOf<T>(result);
+  if (pushed !== null) return { kind: "observable", values: pushed };
   const values = streamOf<T>(result);
   if (values !== null) {
-    if (isObservable(result) || has("@@observable") || has(Symbol.observable)) return { kind: "observable", values };
     // Node.js's `pipe` returns its destination, which may be readable too. It is not ours to read.
     const isLazy = has(Symbol.asyncIterator) ? !has("write") : has("next");
     return isLazy ? { kind: "iterator", values, iterable: result as AsyncIterable<T> } : { kind: "values", values };
@@ -40,6 +42,29 @@ export function classify<T>(result: unknown): JobResult<T> {
   const subscription = result as { unsubscribe(): unknown; add(then: () => void): void };
   const onEnded = has("add") ? (then: () => void) => subscription.add(then) : null;
   return { kind: "teardown", end: () => subscription.unsubscribe(), onEnded };
+}
+
+/**
+ * Returns an Observable of any library, or of any copy of RxJS, as one of this RxJS; null for every other value. RxJS
+ * alone would miss some, because each library chooses its key when it is loaded: `Symbol.observable` if some package
+ * has defined that by then, and otherwise "@@observable".
+ */
+export function observableOf<T>(value: unknown): Observable<T> | null {
+  if (value === undefined || value === null) return null;
+  if (value instanceof Observable) return value as Observable<T>;
+  const members = value as Readonly<Record<PropertyKey, unknown>>;
+  const interop = [members[Symbol.observable], members["@@observable"]].find((each) => typeof each === "function");
+  if (interop === undefined && !isObservable(value)) return null;
+  return new Observable((subscriber) => ((interop?.call(value) ?? value) as Subscribable<T>).subscribe(subscriber));
+}
+
+/**
+ * Returns the teardown that a job's promise has resolved with; null if the value is none. The rule is narrower than for
+ * a direct result, because an async function often returns the value of its last call by accident.
+ */
+export function teardownOf(value: unknown): (() => unknown) | null {
+  if (isSubscription(value)) return () => value.unsubscribe();
+  return typeof value === "function" && value.length === 0 ? (value as () => unknown) : null;
 }
 
 /** True for a Subscription of any copy of RxJS. Not for a Subject. */

@@ -18,7 +18,7 @@ import {
 import { type AsyncContext, bindContext, currentContext } from "../../base/async-context.js";
 import { bindSubscriber, inSubscriberContext, subscribeIn } from "../../base/context-operators.js";
 import { JobError } from "../../base/errors.js";
-import { classify, isSubscription, iterate } from "./job-result.js";
+import { classify, completion, iterate, observableOf, teardownOf } from "./job-result.js";
 import type { JobReporting, JobSettings } from "./job-settings.js";
 import { isAbort, RunReport } from "./run-report.js";
 
@@ -103,7 +103,7 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
     this.context.runInAsyncScope(() => this.stopped.next());
     if (this.running !== null) {
       const warning = this.warnIfStuck("can't stop", new Subscription());
-      await this.running;
+      await this.whenIdle();
       warning.unsubscribe();
     }
     await this.right.ended();
@@ -144,7 +144,7 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
     subscriber.add(() => this.reporting.health?.endProblem());
     if (this.running === null) return this.run(owner, tenure, subscriber, 0);
     const warning = this.warnIfStuck("can't start", subscriber);
-    void this.running.then(() => {
+    void this.whenIdle().then(() => {
       warning.unsubscribe();
       this.run(owner, tenure, subscriber, 0);
     });
@@ -195,8 +195,12 @@ export class JobRunner<T, G extends { readonly fencingToken: number }> implement
       if (result.kind === "nothing") return abort.add(() => run.end()); // the job just watches its signal
       if (result.kind === "unknown") return this.refuseResult(subscriber, run);
       const finish = (value: T): void => {
-        if (isSubscription(value)) endOnAbort(() => value.unsubscribe());
-        else succeed();
+        const values = observableOf(value);
+        const teardown = values === null ? teardownOf(value) : null;
+        if (teardown !== null) endOnAbort(teardown);
+        // A subscriber gets the Observable as a value, and may run it itself. Then the work must not run twice.
+        else if (values === null || this.wasSubscribed) succeed();
+        else this.runAsync(owner, completion(values, controller.signal), succeed, retry);
         emit(value);
       };
       if (result.kind === "promise") return this.runAsync(owner, result.promise, finish, retry);

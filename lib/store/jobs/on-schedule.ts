@@ -120,8 +120,9 @@ const ATTEMPT_MS = 5_000;
  * when slots are skipped or given up, when a run has kept the next slot waiting for a minute, or when the time zone is
  * ambiguous or the expression has no time in the future.
  *
- * A run lasts until the promise, Observable, generator or Subscription that the job returns has ended. If the job returns
- * a function, the slot is finished at once, and the function is called before the next run or when the leadership ends.
+ * A run lasts until the promise, Observable, generator or Subscription that the job returns has ended. If the job or its
+ * promise returns a function without parameters, the slot is finished at once, and the function is called before the
+ * next run or when the leadership ends.
  *
  * @param expression five fields from minute to weekday, optionally preceded by a field for seconds.
  * @throws {ConfigError} if an argument is wrong, the state machine has no sessions, or the name is in use on this node.

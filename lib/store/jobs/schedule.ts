@@ -1,4 +1,4 @@
-import { concat, isObservable, Observable, Subscription } from "rxjs";
+import { concat, Observable, Subscription } from "rxjs";
 import { canJump } from "../../base/calendar.js";
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { JobError } from "../../base/errors.js";
@@ -11,7 +11,7 @@ import {
 import { aborted } from "../../events/operators.js";
 import type { Outbox } from "../../events/outbox.js";
 import { timeText } from "../../events/words.js";
-import { classify, completion, isSubscription, iterate } from "./job-result.js";
+import { classify, completion, iterate, observableOf, teardownOf } from "./job-result.js";
 import type { JobSettings } from "./job-settings.js";
 import { isAbort, RunReport } from "./run-report.js";
 import type { Slots } from "./slots.js";
@@ -257,7 +257,7 @@ export class Schedule<G extends Tenure> {
     const result = classify(returned);
     if (result.kind === "promise") {
       const value = await result.promise;
-      if (isObservable(value) || isSubscription(value)) await this.endOf(value, signal);
+      if (observableOf(value) !== null || teardownOf(value) !== null) await this.endOf(value, signal);
     } else if (result.kind === "observable") await completion(result.values, signal);
     else if (result.kind === "iterator") await iterate(result.iterable, signal);
     else if (result.kind === "teardown") {

@@ -38,8 +38,10 @@ export interface JobContext extends ActiveLeadership {
  * some virtual machines, an expired lease can look valid for up to an election timeout.
  *
  * - **A job that returns a promise** needs no subscriber. Its `signal` tells it to end. The next run on this node waits
- *   until the promise has settled. A rejection goes to `onError`, and the job starts again after a pause. If the promise
- *   resolves with a Subscription, the end of the run unsubscribes it.
+ *   until the promise has settled. A rejection goes to `onError`, and the job starts again after a pause.
+ * - **If that promise resolves** with a Subscription or a function without parameters, the end of the run unsubscribes
+ *   or calls it. If it resolves with an Observable, subscribers get that as a value; without a subscriber, the run
+ *   subscribes to it, and treats its error like a rejection.
  * - **A job that returns an Observable** needs a subscriber, and ends by unsubscription. If the job's Observable
  *   errors, so does the stream that `whileLeader` returns. Without a subscriber, `whileLeader` may still call `job`
  *   once, to see whether it returns a promise, but does not subscribe to the Observable.

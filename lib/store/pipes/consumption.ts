@@ -1,6 +1,5 @@
-import { isObservable } from "rxjs";
 import { JobError } from "../../base/errors.js";
-import { classify, completion, isSubscription } from "../jobs/job-result.js";
+import { classify, completion, isSubscription, observableOf } from "../jobs/job-result.js";
 
 const MAX_DEPTH = 4;
 
@@ -13,7 +12,7 @@ export async function whenConsumed(returned: unknown, signal: AbortSignal): Prom
   if (result.kind === "observable") return completion(result.values, signal);
   if (result.kind === "iterator") return whenIterated(result.iterable, signal);
   const value: unknown = await returned;
-  if (isObservable(value) || isGenerator(value)) return whenConsumed(value, signal);
+  if (isLazyWork(value)) return whenConsumed(value, signal);
   if (Array.isArray(value)) return whenAllConsumed(value, signal);
   if (!isSubscription(value)) return;
   value.unsubscribe();
@@ -30,16 +29,15 @@ async function whenIterated(parts: Iterable<unknown> | AsyncIterable<unknown>, s
   }
 }
 
-/** Unlike other iterables, such as the body of a response, it does its work only when it is read. */
-function isGenerator(value: unknown): boolean {
+/** An Observable or a generator. Unlike other iterables, such as the body of a response, it works only when it is read. */
+function isLazyWork(value: unknown): boolean {
+  if (observableOf(value) !== null) return true;
   return typeof value === "object" && /(Generator|Iterator Helper)]$/.test(Object.prototype.toString.call(value));
 }
 
 /** The next attempt must not overlap with this one, so an error waits for the other parts. */
 async function whenAllConsumed(parts: readonly unknown[], signal: AbortSignal): Promise<void> {
-  const works = parts
-    .flat(MAX_DEPTH)
-    .filter((part) => isObservable(part) || isGenerator(part) || classify(part).kind === "promise");
+  const works = parts.flat(MAX_DEPTH).filter((part) => isLazyWork(part) || classify(part).kind === "promise");
   const outcomes = await Promise.allSettled(works.map((work) => whenConsumed(work, signal)));
   for (const outcome of outcomes) if (outcome.status === "rejected") throw outcome.reason;
 }
