@@ -147,7 +147,7 @@ export class Upgrades {
         : `format ${needed.format} of rxraft`;
     const need = `the call needs ${what} on every member`;
     // A new cluster agrees on its versions too, so name them only if a member may lack them.
-    if (core.leaderId === null) return this.diagnoseCluster();
+    if (core.leaderId === null || !isMember(core.configuration, core.id)) return this.diagnoseCluster();
     const members = core.isLeader ? core.membersBelow(needed) : this.heldBackBy;
     if (members === null)
       return `${need}, but the leader ${core.leaderId} does not answer; upgrade its rxraft, or check the connection`;
