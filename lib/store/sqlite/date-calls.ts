@@ -14,37 +14,75 @@ export interface TimeWord extends Pick<Lexeme, "at" | "end"> {
 
 const CLOCK = /^(now|subsec|subsecond)$/i;
 const ZONE = /^(localtime|utc)$/i;
-/** A parenthesis after one of these gives a value from inside it unchanged. */
-const PASSING = /^(coalesce|ifnull|iif|if|then|else|[(,])$/;
+/** These functions give one of their arguments unchanged. */
+const CHOOSING = /^(coalesce|ifnull|iif|if)$/;
+/** An expression between two of these words is a whole value, and no operand. */
+const BEFORE_VALUE = /^([(,]|THEN|ELSE|SELECT|DISTINCT)$/;
+const AFTER_VALUE = /^([,)]|WHEN|ELSE|END|FROM|AS)$/;
 /** With one argument, `strftime` always reads the clock. The subquery makes SQLite ask only once. */
 const PRESENT = "(SELECT strftime('%Y-%m-%dT%H:%M:%fZ'))";
 
+/** A parenthesis, or a CASE, that has not ended yet. */
+interface Group {
+  /** The word before the parenthesis, or "case". */
+  readonly called: string;
+  /** True if it gives one of its values unchanged, and is no operand of what comes before it. */
+  readonly isPassing: boolean;
+  /** The argument that is being read. */
+  position: number;
+  readonly words: TimeWord[];
+}
+
+/** Finds only the words that can reach a date function unchanged. One that is compared or computed with is plain text. */
 export function timeWordsIn(text: string, values: readonly unknown[] = []): TimeWord[] {
   if (!/'(now|subsec|subsecond|localtime|utc)'/i.test(text) && !values.some(hasClockWord)) return [];
   const lexemes = lexemesOf(text, values);
+  const wordAt = (index: number): string => lexemes[index]?.word ?? "";
   const found: TimeWord[] = [];
-  /** For each open parenthesis: the word before it, the argument that is being read, and its words so far. */
-  const open: { readonly called: string; position: number; readonly words: TimeWord[] }[] = [];
+  const open: Group[] = [];
   for (const [index, { word, value, at, end }] of lexemes.entries()) {
-    const [previous, next, inner] = [lexemes[index - 1]?.word ?? "", lexemes[index + 1]?.word ?? "", open.at(-1)];
-    const isResult = /^([,)]|WHEN|ELSE|END)$/.test(next);
-    if (word === "(") open.push({ called: previous.replace(/["`[\]]/g, "").toLowerCase(), position: 0, words: [] });
+    const [previous, next, inner] = [wordAt(index - 1), wordAt(index + 1), open.at(-1)];
+    if (word === "(" || word === "CASE") open.push(groupOf(word, previous, wordAt(index - 2)));
     if (inner === undefined) continue;
     if (word === ",") inner.position += 1;
-    if (word === ")") {
+    if (word === ")" || (word === "END" && inner.called === "case")) {
       open.pop();
+      const outer = open.at(-1);
       if (DATE_FUNCTIONS.includes(inner.called)) found.push(...inner.words);
-      else if (isResult) open.at(-1)?.words.push(...inner.words);
+      else if (outer !== undefined && endsResult(outer, next)) outer.words.push(...inner.words);
     }
-    if (typeof value !== "string" || !isResult || !/^([(,]|THEN|ELSE)$/.test(previous)) continue;
-    const call = open.findLast(({ called }) => !PASSING.test(called));
+    if (typeof value !== "string" || !BEFORE_VALUE.test(previous) || !endsResult(inner, next)) continue;
+    const call = open.findLast(({ isPassing }) => !isPassing);
     if (call === undefined || !DATE_FUNCTIONS.includes(call.called)) continue;
     const isZone = !isTimeArgument(call.called, call.position);
-    const isWholeArgument = call === inner && /^[(,]$/.test(previous);
     if ((isZone ? ZONE : CLOCK).test(value))
-      inner.words.push({ word: value.toLowerCase(), called: call.called, isZone, isWholeArgument, at, end });
+      inner.words.push({
+        word: value.toLowerCase(),
+        called: call.called,
+        isZone,
+        isWholeArgument: call === inner,
+        at,
+        end,
+      });
   }
   return found.sort((a, b) => a.at - b.at);
+}
+
+function groupOf(opening: string, previous: string, beforePrevious: string): Group {
+  const called = opening === "CASE" ? "case" : previous.replace(/["`[\]]/g, "").toLowerCase();
+  return {
+    called,
+    isPassing: BEFORE_VALUE.test(CHOOSING.test(called) ? beforePrevious : previous),
+    position: 0,
+    words: [],
+  };
+}
+
+/** True if the expression before `next` may be what its group gives, or takes as a date function. */
+function endsResult({ called, isPassing, position }: Group, next: string): boolean {
+  if (!AFTER_VALUE.test(next)) return false;
+  if (called === "iif" || called === "if") return position % 2 === 1 || next === ")"; // the others are conditions
+  return !isPassing || CHOOSING.test(called) || position === 0; // in a subquery, a later one sorts or groups
 }
 
 /**

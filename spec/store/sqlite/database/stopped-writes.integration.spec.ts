@@ -122,6 +122,10 @@ describeWithSqlite("after a check has begun to use a date function", () => {
     ["datetime(?, '+1 day')", ["now"], "datetime(datetime(), '+1 day')"],
     ["datetime(coalesce(?, 'now'))", [null], "datetime()"],
     ["datetime(CASE WHEN 'now' = ? THEN 'now' END)", ["now"], "datetime()"],
+    ["datetime(CASE WHEN ? THEN CASE WHEN 0 THEN 1 ELSE (coalesce(NULL, 'now')) END END)", [1], "datetime()"],
+    ["datetime(iif(?, 'now', 'now'))", [0], "datetime()"],
+    ["datetime((SELECT coalesce(?, 'now')))", [null], "datetime()"],
+    ["datetime((SELECT CASE WHEN count(*) = 0 THEN ? END AS due FROM events))", ["now"], "datetime()"],
     ["datetime('subsec')", [], "strftime('%F %H:%M:%f')"],
   ])("a statement can still write %s", async (value, values, expected) => {
     await using test = await openTestDatabases({ migrations: [CHECK], transactions: {} });
@@ -130,6 +134,28 @@ describeWithSqlite("after a check has begun to use a date function", () => {
     );
     const { results } = await statement.bind(...values).all();
     for (const db of test.members) expect(await db.read((sql) => sql`SELECT at FROM events`)).toEqual(results);
+  });
+
+  // With the time in place of 'now', each of these would choose the other date.
+  it.each([
+    "CASE coalesce(NULL, ?) WHEN 'now' THEN :right ELSE :wrong END",
+    "CASE (?) WHEN 'now' THEN :right ELSE :wrong END",
+    "CASE CASE WHEN 1 THEN ? END WHEN 'now' THEN :right ELSE :wrong END",
+    "CASE WHEN CASE WHEN 0 THEN '' ELSE ? END = 'now' THEN :right ELSE :wrong END",
+    "iif('now' = coalesce(NULL, ?), :right, :wrong)",
+    "iif('now' IS iif(1, ?, NULL), :right, :wrong)",
+    "iif(?, :wrong, :right)",
+    "iif(coalesce(NULL, ?), :wrong, :right)",
+    "coalesce((SELECT :right WHERE 'now' = CASE WHEN 1 THEN ? END), :wrong)",
+    "(SELECT column1 FROM (VALUES (:right, 'a'), (:wrong, NULL)) ORDER BY 1 > 0, coalesce(column2, ?))",
+  ])("a statement that only compares 'now' stores the right date: %s", async (choice) => {
+    await using test = await open(CHECK);
+    const value = choice.replace(":right", "'2030-01-01'").replace(":wrong", "'2030-01-08'");
+    const insert = (text: string) => d1Of(test.member("a")).prepare(`INSERT INTO events VALUES (datetime(${text}))`);
+    await insert(value).bind("now").run();
+    await insert(value.replace("?", "'now'")).run();
+    const at = "2030-01-01 00:00:00";
+    expect(await test.member("a").read((sql) => sql`SELECT at FROM events`)).toEqual([{ at }, { at }]);
   });
 
   it("the check still can't read the clock", async () => {
