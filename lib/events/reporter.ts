@@ -1,5 +1,6 @@
 import type { Observer } from "rxjs";
 import { nullReporter, type RaftReporter } from "../base/ports.js";
+import type { Warn } from "../base/warning.js";
 import type { RaftEvent } from "../core/events.js";
 
 /**
@@ -12,6 +13,15 @@ export function isReporter(value: unknown): value is Reporter {
   const members = Object(value) as Readonly<Record<string, unknown>>;
   return [value, members["report"], members["next"], members["error"], members["complete"]].some(
     (each) => typeof each === "function",
+  );
+}
+
+/** A Subject ends with the first node or client that it reports for, even if that one only fails to open. */
+export function warnIfEnded(reporter: Reporter | undefined, warn: Warn): void {
+  if ((reporter as { readonly isStopped?: unknown } | undefined)?.isStopped !== true) return;
+  warn(
+    "RXRAFT_REPORTER_ENDED",
+    "the reporter is a Subject that has ended, as after a stop or a failed open, so it gets no events; to keep it open, pass `reporter: (event) => subject.next(event)` from the first open on",
   );
 }
 
