@@ -1,4 +1,4 @@
-import { type OperatorFunction, scan } from "rxjs";
+import { type OperatorFunction, pipe, scan, skipWhile } from "rxjs";
 import type { LogId, NodeId } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
 import { NO_APPLICATION_METRICS } from "./application-metrics.js";
@@ -318,6 +318,8 @@ export function reduceMetrics(metrics: RaftMetrics, event: RaftEvent): RaftMetri
 /**
  * Emits the metrics after each event of a live or recorded stream: `scan(reduceMetrics)`.
  *
+ * @param seed the metrics to begin with. Events that it already includes are skipped, because `metrics` emits a value
+ * before `events` emits the events that have led to it.
  * @example
  * recorded.pipe(toMetrics(), last()).subscribe({
  *   next: (metrics) => console.log(metrics.committed.index),
@@ -325,5 +327,7 @@ export function reduceMetrics(metrics: RaftMetrics, event: RaftEvent): RaftMetri
  * });
  */
 export function toMetrics(seed: RaftMetrics = initialMetrics()): OperatorFunction<RaftEvent, RaftMetrics> {
-  return scan(reduceMetrics, seed);
+  const isInSeed = ({ nodeId, runId, seq }: RaftEvent): boolean =>
+    nodeId === seed.nodeId && runId === seed.runId && seq <= seed.seq;
+  return pipe(skipWhile(isInSeed), scan(reduceMetrics, seed));
 }

@@ -1,7 +1,9 @@
+import { first, from, lastValueFrom, switchMap, toArray } from "rxjs";
 import { TestScheduler } from "rxjs/testing";
 import type { RaftEvent } from "../../../lib/core/events.js";
 import { reduceMetrics, toMetrics } from "../../../lib/events/metrics-fold.js";
 import { initialMetrics, type RaftMetrics } from "../../../lib/events/metrics.js";
+import { openTestStores } from "../../../lib/testing/index.js";
 import { event } from "../../support/events.js";
 
 const EVENTS: Record<string, RaftEvent> = {
@@ -38,6 +40,29 @@ describe("toMetrics", () => {
       .subscribe((metrics) => seen.push(metrics));
     source.flush();
     expect(seen).toEqual([N]);
+  });
+
+  test("skips the events that its seed includes, but not those of another run", async () => {
+    const restart = { ...event(1, "NodeStarted"), runId: "next" };
+    const folded = (...events: RaftEvent[]) => lastValueFrom(from(events).pipe(toMetrics(N), toArray()));
+    expect(await folded(...Object.values(EVENTS))).toEqual([L]);
+    expect(await folded(restart)).toEqual([reduceMetrics(initialMetrics(), restart)]);
+  });
+
+  test("equals the node's metrics if its seed is a value that they have emitted", async () => {
+    await using cluster = await openTestStores({ initial: 0, reducer: (sum: number, add: number) => sum + add });
+    const leader = await cluster.leader();
+    const { node } = cluster.member(leader.node.id === "a" ? "b" : "a");
+    let folded: RaftMetrics | undefined;
+    node.metrics
+      .pipe(
+        first(({ role }) => role === "leader"),
+        switchMap((seed) => node.events.pipe(toMetrics(seed))),
+      )
+      .subscribe((metrics) => (folded = metrics));
+    await Promise.all([leader.node.transferLeadership(node.id), cluster.advance(1_000)]);
+    expect(folded).toEqual(node.metrics.value);
+    expect(folded?.counters.electionsWon).toBe(1);
   });
 
   test("each subscriber has its own fold", () => {
