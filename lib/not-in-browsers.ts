@@ -14,7 +14,6 @@ export {
   refuse as createIsolatedNode,
   refuse as migrateDirectory,
   refuse as openIfOld,
-  refuse as realClock,
   refuse as TcpTransport,
   refuse as userPath,
   refuse as addressProblems,

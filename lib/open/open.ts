@@ -11,6 +11,7 @@ import { localStarter } from "../node/engine/starter.js";
 import { internalsOf, type NodeInternals } from "../events/internals.js";
 import type { ObservedNode } from "../events/operators.js";
 import { reportWarning } from "../events/warnings.js";
+import { realClock } from "../node/isolate/real-clock.js";
 import { createNode, type ReadWrapper } from "../node/node.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { checkCreateOptions, checkOnCreated, checkOpenOptions, checkStoreOptions } from "./checks.js";
@@ -177,10 +178,9 @@ async function nodeIn<C, R, Q, A>(
     const own = { commandCodec, dataDir, listen, wrapRead, mayReplayLater: mayReplayLater(options) };
     return createIsolatedNode({ ...options, ...migration, ...own });
   }
-  const [{ FileStorage }, { TcpTransport }, { realClock }] = await Promise.all([
+  const [{ FileStorage }, { TcpTransport }] = await Promise.all([
     import("../node/storage/file.js"),
     import("../node/transport/tcp.js"),
-    import("../node/isolate/real-clock.js"),
   ]);
   const storage = new FileStorage({ path: dataDir });
   const transport = new TcpTransport({ listen, secret: options.secret, ...(tls === undefined ? {} : { tls }) });

@@ -1,21 +1,26 @@
-import { performance } from "node:perf_hooks";
-import timers from "node:timers";
+import { builtinModule } from "../../base/builtin-module.js";
 import { MAX_TIMER_MS } from "../../base/call.js";
 import type { Clock } from "../../base/ports.js";
-
-const { setImmediate, setTimeout, clearTimeout } = timers;
-const now = performance.now.bind(performance);
 
 /**
  * The clock of a node with files and TCP. A test's fake timers don't reach it. Disks, peers and threads run in real
  * time anyway, and a callback that fake timers have dropped would leave the node stuck for good.
+ *
+ * Some fake timers replace the functions of `node:timers` too. So this file must be loaded together with rxraft, and
+ * not only when the first node opens. For that reason it must also load in a browser.
  */
-export const realClock: Clock = Object.freeze({
-  now,
-  wallTime: () => Date.now(),
-  schedule(delayMs: number, callback: () => void) {
-    const timer = setTimeout(callback, Math.min(Math.max(0, Math.ceil(delayMs)), MAX_TIMER_MS));
-    return () => clearTimeout(timer);
-  },
-  yield: (callback: () => void) => void setImmediate(callback),
-});
+export const realClock: Clock = /* @__PURE__ */ clockOfPresentTimers();
+
+function clockOfPresentTimers(): Clock {
+  const { setImmediate, setTimeout, clearTimeout } = (builtinModule("node:timers") ?? globalThis) as typeof globalThis;
+  const { performance } = (builtinModule("node:perf_hooks") ?? globalThis) as typeof globalThis;
+  return Object.freeze({
+    now: performance.now.bind(performance),
+    wallTime: () => Date.now(),
+    schedule(delayMs: number, callback: () => void) {
+      const timer = setTimeout(callback, Math.min(Math.max(0, Math.ceil(delayMs)), MAX_TIMER_MS));
+      return () => clearTimeout(timer);
+    },
+    yield: (callback: () => void) => void setImmediate(callback),
+  });
+}

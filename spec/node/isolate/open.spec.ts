@@ -145,3 +145,18 @@ long(describe)("a process with an isolated node", () => {
     );
   });
 });
+
+describe("a process that enables the mock timers of node:test before it opens a node with a dataDir", () => {
+  const SCRIPT = "spec/node/isolate/children/mock-timers.ts";
+
+  long(it.each([true, false]))("runs that node and later ones in real time (isolate: %s)", async (isolate) => {
+    const dataDir = temporaryDirectory();
+    try {
+      const args = [transpile([SCRIPT]).file(SCRIPT), dataDir, String(isolate)];
+      const { stdout } = await run(process.execPath, args, { timeout: 60_000 });
+      expect(stdout).toBe("sum 1\nsum 2\n");
+    } finally {
+      rmSync(dataDir, { recursive: true, force: true });
+    }
+  });
+});
