@@ -153,7 +153,10 @@ export function connect({ Database }: Driver, path: string): Database {
     return db;
   } catch (error) {
     db.close();
-    throw error;
+    const code = codeOf(error);
+    if (!code.startsWith("SQLITE_BUSY")) throw error;
+    const message = `database is locked: another program has ${path} open, such as a SQLite viewer; close that program, and start again`;
+    throw new Database.SqliteError(message, code);
   }
 }
 
