@@ -4,7 +4,7 @@ import { encodingOf } from "../base/text.js";
 import { count } from "../ops/dashboard/words.js";
 import { cut } from "../ops/http/inspect/excerpt.js";
 import { SQL_LIMITS, type SqlAnswer, type SqlRequest, type SqlResult, type SqlValue } from "../ops/http/sql-route.js";
-import { IMPORT_ADVICE } from "../store/sqlite/export-script.js";
+import { IMPORT_ADVICE, SLOW_EXPORT_ADVICE } from "../store/sqlite/export-script.js";
 import { type Cell, type ClientCommand, type ClientContext, print, table } from "./client-command.js";
 import { jsonCall, jsonOf, LostAnswerError, refusalOf, REPLY_MARGIN_MS } from "./cluster-client.js";
 import { CliError, EXIT, type Style } from "./terminal.js";
@@ -98,7 +98,7 @@ async function send({ cluster }: ClientContext, body: Required<Omit<SqlRequest, 
 
 /** A `SELECT` can't tell the outcome, because a slow write may commit after it. */
 function unknownOutcome(reason: string, key: string): CliError {
-  const advice = `To apply it exactly once, repeat the command within an hour, with --key ${shellWord(key)} and a longer --timeout-s`;
+  const advice = `To apply it exactly once, repeat the command within an hour, with --key ${shellWord(key)} and a longer --timeout-s. ${SLOW_EXPORT_ADVICE}`;
   return new CliError(
     `${printable(reason)}; the write may have taken effect, or may still do so. ${advice}`,
     EXIT.indeterminate,

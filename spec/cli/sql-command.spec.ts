@@ -73,7 +73,7 @@ describeWithSqlite("rxraft sql", () => {
       throw new TrialTimeoutError(4_200, 4_000);
     });
     expect(await sql("DELETE FROM notes", { write: true })).toMatchObject(
-      failed(/ran for 4200 ms.*nothing was changed.*--timeout-s.*parent tables first/),
+      failed(/ran for 4200 ms.*nothing was changed.*--timeout-s.*parent tables first.*has no index.*rxraft import/),
     );
     expect(trials).toHaveBeenCalledTimes(1);
   });

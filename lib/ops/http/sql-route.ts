@@ -2,7 +2,7 @@ import { TrialTimeoutError } from "../../base/caller-limit.js";
 import { ActionRefusedError, ConfigError, EncodingError, KeyReusedError, ResultLostError } from "../../base/errors.js";
 import { isCount } from "../../base/fields.js";
 import { isName } from "../../store/coordination/fields.js";
-import { IMPORT_ADVICE } from "../../store/sqlite/export-script.js";
+import { IMPORT_ADVICE, SLOW_EXPORT_ADVICE } from "../../store/sqlite/export-script.js";
 import { withoutOuterTransaction } from "../../store/sqlite/plain/parse.js";
 import type { PlainSql, StatementResult } from "../../store/sqlite/plain-sql.js";
 import { splitScript } from "../../store/sqlite/syntax.js";
@@ -143,7 +143,7 @@ function asProblem(error: unknown): never {
     throw new HttpProblem(
       409,
       "sql_failed",
-      `the statements ran for ${error.trialMs} ms, longer than their time limit, so they were rolled back; nothing was changed. Allow more than twice that time with --timeout-s (timeoutMs in a request), or split them (parent tables first)`,
+      `the statements ran for ${error.trialMs} ms, longer than their time limit, so they were rolled back; nothing was changed. Allow more than twice that time with --timeout-s (timeoutMs in a request), or split them (parent tables first). ${SLOW_EXPORT_ADVICE}`,
     );
   if (error instanceof KeyReusedError)
     throw new HttpProblem(

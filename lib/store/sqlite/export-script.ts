@@ -23,6 +23,10 @@ export const KEEP_HIGHEST_SEQUENCES = `DELETE FROM sqlite_sequence AS lower WHER
 export const IMPORT_ADVICE =
   "to start a cluster from a full dump, run `sqlite3 app.sqlite < dump.sql`, and then `rxraft import app.sqlite app.backup --migrations <count>`";
 
+/** While a child row lacks its parent, SQLite searches the child's table for each new parent. */
+export const SLOW_EXPORT_ADVICE =
+  "An export takes quadratic time if children come before their parents, and their foreign key has no index. In that case, add the index with a migration, or start a cluster from the database file with `rxraft import`";
+
 /** Plain SQL would change the schema. In an export, that shows a full dump. */
 export class SchemaChangeError extends Error {
   constructor(verb: string) {
@@ -57,8 +61,8 @@ export function setsSequence(text: string): boolean {
 
 /** What to append to the error of one of its statements. */
 export function adviceOnExport(error: unknown): string {
-  if (error instanceof SchemaChangeError)
-    return `, and load only the rows (\`.dump --data-only\`). Or, ${IMPORT_ADVICE}`;
+  // Loading only the rows of a dump would be wrong: the triggers of the migrations would run for them again.
+  if (error instanceof SchemaChangeError) return `. Or, ${IMPORT_ADVICE}`;
   // SQLite has no code of its own for a write to a shadow table or to `sqlite_schema`.
   if (!messageOf(error).endsWith(" may not be modified")) return "";
   return `; leave virtual tables and their shadow tables out of the export. Or, ${IMPORT_ADVICE}`;

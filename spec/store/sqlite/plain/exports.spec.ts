@@ -57,7 +57,7 @@ describeWithSqlite("an export that is sent to the SQL route", () => {
   });
 
   it.each<readonly [string, string, RegExp]>([
-    ["a full dump of sqlite3 3.40", FULL, /sqlite3 .*rxraft import/],
+    ["a full dump of sqlite3 3.40", FULL, /migrations of openDatabase\. Or, .*sqlite3 .*rxraft import/],
     ["a full dump of sqlite3 3.53", file("full-3.53"), /rxraft import/],
     ["a dump with a new table", `${DATA}CREATE TABLE IF NOT EXISTS tags (a)`, /rxraft import/],
     ["a long dump", FULL.repeat(1_000), /10000 statements.*parent tables first.*rxraft import/],
