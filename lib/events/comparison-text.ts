@@ -17,11 +17,15 @@ export function describeComparison(comparison: Comparison): string {
   return findings.length === 0 ? "the states are not compared yet" : findings.join("; ");
 }
 
+/** Causes of a changed replay that don't look like an edit. */
+const HIDDEN_CAUSES =
+  "Another version of Node.js can have this effect too, if the reducer uses `**` or a function such as `Math.pow`, and so can another order of the keys in a timer's action";
+
 export function describeDifference(event: EventBodies["StatesDiffer"], node: NodeId): string {
   const { index, equalIndex, isReplay } = event;
   if (isReplay)
     return (
-      `the log of ${node} has led to another state at entry ${index} than before the restart: the reducer, the state machine or \`initial\` was edited, or is not deterministic. ` +
+      `the log of ${node} has led to another state at entry ${index} than before the restart: the reducer, the state machine or \`initial\` was edited, or is not deterministic. ${HIDDEN_CAUSES}. ` +
       "Put the code back and restart, before a snapshot makes the new state last. That also decides all actions since the edit anew, so those that only the new code accepts are lost, and those that only it refuses take effect. " +
       "To accept the new state, call `takeSnapshot()`; automatic snapshots may be put off until then. To change a reducer, add a migration; while you develop, delete the data. With `compare: { strict: false }`, a member always serves its replayed state"
     );
@@ -42,17 +46,18 @@ export function describeRefusedReplay(
     `${node} does not serve, because its reducer decides past actions anew: its log has led to another state at entry ${index} than the members had agreed on. ` +
     `This start has changed no data, and the cluster goes on with ${listed(serving)}. Stop the rollout, and put the old code back on every member that has the edit, also on those that have started with it. ` +
     `Then ship the edit as a migration: \`version: ${next}, versionOf: () => ${version}, migrations: { ${next}: { before: oldReducer, up: (state) => state } }\`. ` +
-    "If nothing was edited, the reducer is not deterministic. To serve the replayed state anyway, as when you roll back an edit that has served, give the node `compare: { strict: false }`"
+    `If nothing was edited, the reducer is not deterministic. ${HIDDEN_CAUSES}. ` +
+    "To serve the replayed state anyway, as when you roll back an edit that has served, give the node `compare: { strict: false }`"
   );
 }
 
 export function describeSuspension(node: NodeId): string {
-  return `${node} serves nothing: it is suspended, because its log has led to another state than the members had agreed on; use another member. If the reducer was edited, start ${node} and the members that are down with the old code. Otherwise just start those members. To serve the replayed state anyway, give the node \`compare: { strict: false }\``;
+  return `${node} serves nothing: it is suspended, because its log has led to another state than the members had agreed on; use another member. If the reducer was edited, start ${node} and the members that are down with the old code. Otherwise just start those members. ${HIDDEN_CAUSES}. To serve the replayed state anyway, give the node \`compare: { strict: false }\``;
 }
 
 export function describeKeptState(node: NodeId, index: LogIndex): string {
   return (
-    `the reducer of ${node} was edited, or is not deterministic: its log now leads to another state at entry ${index}. ${node} goes on from the state that it had at its stop, so the edit changes only future actions. ` +
+    `the reducer of ${node} was edited, or is not deterministic: its log now leads to another state at entry ${index}. ${node} goes on from the state that it had at its stop, so the edit changes only future actions. ${HIDDEN_CAUSES}. ` +
     "To change the stored state, add a migration. To have later edits decide the past anew, give the node `compare: { strict: false }`"
   );
 }

@@ -58,6 +58,7 @@ describe("an edited reducer in a cluster", () => {
     const start = cluster.start("a", { ...limit(2), version: 1 });
     await expect(start).rejects.toThrow("version: 1, versionOf: () => 0, migrations: { 1: { before: oldReducer, up:");
     await expect(start).rejects.toThrow("strict: false");
+    await expect(start).rejects.toThrow(/version of Node\.js.*order of the keys in a timer's action/);
     const migrations = { 1: { before: booking(1), up: (state: unknown) => state } };
     await cluster.rollOut({ ...limit(2), version: 1, versionOf: () => 0, migrations });
     await cluster.settle();
