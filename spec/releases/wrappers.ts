@@ -155,3 +155,49 @@ const followLikeQuery = (...args: Parameters<typeof store.query<"plus">>) => sto
 const followLikeClientQuery = (...args: Parameters<typeof remote.query<"plus">>) => remote.follow(...args);
 // @ts-expect-error -- a client follows all its queries as one user
 remote.follow("plus", 1, { token: "secret" });
+
+// Doubles of `follow`, written for 0.5.0
+
+type Queries = NonNullable<(typeof store)["~queries"]>;
+type Answers<Name extends keyof Queries> = raft.LiveAnswer<raft.AnswerOf<Queries[Name]>>;
+class Double implements Pick<typeof store, "follow"> {
+  calls = 0;
+  follow<Name extends keyof Queries>(name: Name, ...argument: raft.ArgumentOf<Queries[Name]>): Answers<Name> {
+    return remote.follow(name, ...argument);
+  }
+}
+const callsByName = { plus: 0, sum: 0 };
+const counted: typeof remote.follow = (name, ...rest) => (callsByName[name]++, remote.follow(name, ...rest));
+remote.follow<"plus", "plus">("plus", 1, { timeoutMs: 100 });
+remote.follow.call(remote, "plus", 1, { timeoutMs: 100 });
+// A union is callable only if its signatures have the same type parameters. So a member's `follow` can't get a second one.
+(variable ? new Double() : store).follow("plus", 1);
+
+// What a program of 0.4.0 writes since 0.5.0
+
+// A union of a member and a client takes the type of the client.
+const memberOrClient: typeof remote = variable ? store : remote;
+const followed: number | undefined = memberOrClient.follow("plus", 1).value;
+
+// A double of a client takes the type of its `follow` from the client.
+class DoubleOfClient implements Pick<typeof remote, "follow"> {
+  follow: (typeof remote)["follow"] = (name, ...rest) => answer;
+}
+
+const database = await sqlite.openDatabase({
+  node,
+  migrations: [""],
+  transactions: { twice: (_, amount: number) => 2 * amount, name: () => "a" },
+  queries: { same: (_, amount: number) => amount },
+});
+const databaseHandler = ops.storeHandler(database, { authorize: () => "write" });
+declare const databaseClient: raft.StoreOf<typeof databaseHandler>;
+const databaseOrClient: raft.StoreOf<typeof databaseHandler> = variable ? database : databaseClient;
+const dispatched: number = (await databaseOrClient.dispatch(["twice", 1])).value;
+const followedInDatabase: number | undefined = databaseOrClient.follow("same", 1).value;
+
+// Code that reads a `grant` excludes the function, in the type or by a check.
+type PlainGrant = Exclude<testing.TestClientOptions<number, number>["grant"], Function>;
+const userOfGrant = (grant: PlainGrant) => (typeof grant === "string" ? grant : grant?.user);
+const userOfOptions = ({ grant }: testing.TestClientOptions<number, number>) =>
+  typeof grant === "object" ? grant.user : undefined;
