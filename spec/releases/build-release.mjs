@@ -35,14 +35,17 @@ export async function builtReleases() {
 /**
  * Locks came with the client. Wills, TTLs, watches and comparisons came with queries, as did `rxraft/sqlite`.
  * Commit hints and `rxraft/react` came with `openDatabase`. Plain SQL came with pipes, which have no entry point.
+ * A token for each call and `skip-transition` came with problems.
  */
 export function abilitiesOf(root) {
   const { exports, version } = manifestOf(root);
+  const isAtLeast = (first) => version.localeCompare(first, "en", { numeric: true }) >= 0;
   return {
     hasClient: "./client" in exports,
     hasQueries: "./sqlite" in exports,
     hasDatabase: "./react" in exports,
-    hasPipes: version.localeCompare("0.4.0", "en", { numeric: true }) >= 0,
+    hasPipes: isAtLeast("0.4.0"),
+    hasProblems: isAtLeast("0.5.0"),
   };
 }
 

@@ -11,13 +11,12 @@ import { cliOf, FinalError, finish, freePorts, PATIENCE_MS, ROOT, scratch, serve
 import { Lanes } from "./lanes.mjs";
 import { load } from "./load.mjs";
 import { OF_AN_UPGRADE_OF_ORDERS, OF_ORDERS, OF_ORDERS_FOR_NEWER_CLIENTS } from "./orders-cases.mjs";
-import { OF_AN_UPGRADE_OF_PIPES, OF_PIPES } from "./pipes-cases.mjs";
+import { OF_AN_UPGRADE_OF_PIPES, OF_PIPES, OF_PIPES_WITH_PROBLEMS } from "./pipes-cases.mjs";
 import { OF_AN_UPGRADE_OF_ROOMS, OF_ROOMS } from "./rooms-cases.mjs";
 
 const NEW = { release: "this build", root: ROOT, ...abilitiesOf(ROOT) };
 const SHOP = { script: "shop-member.mjs", cases: OF_A_STORE, upgrades: OF_AN_UPGRADE };
 const ROOMS = { script: "rooms-member.mjs", cases: OF_ROOMS, upgrades: OF_AN_UPGRADE_OF_ROOMS };
-const PIPES = { script: "pipes-member.mjs", cases: OF_PIPES, upgrades: OF_AN_UPGRADE_OF_PIPES };
 const LIMIT = { timeout: 5 * PATIENCE_MS };
 const IN_TURN = { concurrency: 1 };
 
@@ -54,7 +53,9 @@ function testDatabase(client, member) {
 }
 
 function testPipes(client, member) {
-  testStore(client, { ...member, root: withDriver(member.root) }, PIPES);
+  const cases = { ...OF_PIPES, ...(client.hasProblems && member.hasProblems && OF_PIPES_WITH_PROBLEMS) };
+  const program = { script: "pipes-member.mjs", cases, upgrades: OF_AN_UPGRADE_OF_PIPES };
+  testStore(client, { ...member, root: withDriver(member.root) }, program);
 }
 
 function testStore(client, member, { script, cases, upgrades }) {

@@ -31,6 +31,7 @@ import {
   checkStoreCoordination,
   withClient,
 } from "./data-coordination.mjs";
+import { checkDepot } from "./data-depot.mjs";
 import { restoreAnyBackup, stopAll, STRICT, watchInitial } from "./data-members.mjs";
 import { checkShop } from "./data-shop.mjs";
 import { checkDatabase } from "./data-sqlite.mjs";
@@ -43,6 +44,7 @@ const CHECKS = {
   sqlite: checkDatabase,
   shop: checkShop,
   till: checkTill,
+  depot: checkDepot,
   machine: checkMachine,
   kv: checkService,
   recording: checkRecording,
@@ -80,8 +82,8 @@ describe("the data", { concurrency: 8 }, () => {
 test("no fixture has raised a false alarm", () => assert.deepEqual(alarms, []));
 
 /** Waits until the ports of a fixture are free, and keeps them until `stopped`. */
-function takePorts({ peers, joined, nodes }, stopped) {
-  const ports = JSON.stringify([peers, joined, nodes]).match(/\d{5}/g) ?? [];
+function takePorts({ peers, addedPeers, joined, nodes }, stopped) {
+  const ports = JSON.stringify([peers, addedPeers, joined, nodes]).match(/\d{5}/g) ?? [];
   const earlier = ports.map((port) => portUsers.get(port));
   for (const port of ports) portUsers.set(port, stopped);
   return Promise.all(earlier);

@@ -52,6 +52,47 @@ export const OF_PIPES = {
   },
 };
 
+/** For clients and members from 0.5.0 on. The last case leaves the pipe `audit` failing, without a backlog. */
+export const OF_PIPES_WITH_PROBLEMS = {
+  async "a burst of actions with a token for each keeps its order and its users"({ own }) {
+    const store = await own.open({ state: false });
+    const users = Array.from({ length: 20 }, (_, i) => `visitor-${i}`);
+    const results = await Promise.all(users.map((token) => store.dispatch(["place", token], { token })));
+    assert.deepEqual(
+      results.toSorted((a, b) => a.index - b.index).map(({ value }) => value),
+      users,
+    );
+    assert.equal(await store.query("me", undefined, { token: "ann" }), "ann");
+    await assert.rejects(store.query("me", undefined, { token: "eve" }), { code: "RAFT_ACCESS", suggestedStatus: 403 });
+    await assert.rejects(store.dispatch(["refuse"]), { reason: "refused on purpose", suggestedStatus: 409 });
+  },
+  async "rxraft status lists a problem, and --check fails"({ own, port, cli, json }) {
+    const endpoint = ["--endpoint", `http://127.0.0.1:${port}/raft`];
+    await (await own.open({ state: false })).dispatch(["doom"]);
+    const { severity, subject } = await until("the problem", async () => {
+      const [{ problems }] = await json("status", ...endpoint);
+      return problems.find(({ code }) => code === "timerDropped");
+    });
+    const { code } = await cli("status", "--check", ...endpoint);
+    assert.deepEqual([severity, subject, code], ["warning", "cluster", 1]);
+  },
+  async "rxraft skip-transition skips the value at which a pipe fails"({ own, port, json }) {
+    const rxraft = (...args) => json(...args, "--endpoint", `http://127.0.0.1:${port}/raft`);
+    const audit = async () => (await rxraft("status"))[0].pipes.find(({ name }) => name === "audit");
+    const store = await own.open({ state: false });
+    const { index } = await store.dispatch(["place", "delivered"]);
+    await until("the pipe to catch up", async () => (await call(port, "GET", "/piped")).json.at(-1).index === index);
+    await call(port, "GET", "/hold");
+    const id = `${(await store.dispatch(["place", "skipped"])).index}:1`;
+    await until("the consumer's error", async () => {
+      const { nextId, error } = await audit();
+      return nextId === id && /the receiver is down/.test(error);
+    });
+    assert.equal((await rxraft("skip-transition", "audit", id)).id, id);
+    await until("an empty backlog", async () => (await audit()).backlog === 0);
+  },
+};
+
 /** Cases that leave the member at this build. */
 export const OF_AN_UPGRADE_OF_PIPES = {
   async "the member is upgraded while its pipe owes a client's action"({ other, port, shop }) {

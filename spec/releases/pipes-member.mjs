@@ -16,6 +16,10 @@ const db = await openDatabase({
   migrations: ["CREATE TABLE orders (who TEXT, item TEXT UNIQUE)"],
   transactions: {
     place: ({ sql, user }, item) => sql`INSERT INTO orders VALUES (${user}, ${item}) RETURNING who`[0].who,
+    doom: ({ at }) => at("doomed", 0, ["refuse"]),
+    refuse() {
+      throw new Error("refused on purpose");
+    },
   },
   queries: {
     me({ user }) {

@@ -7,7 +7,7 @@ import { join } from "node:path";
 export const CHECKSUMS = "SHA256SUMS";
 
 /** The names don't show their order, and a copy of the repository may lack its history. */
-const RELEASES = ["84c3197", "14a46ae", "9f8f2c74", "558c4bf2", "63e16fed", "2fe6aace"];
+const RELEASES = ["84c3197", "14a46ae", "9f8f2c74", "558c4bf2", "63e16fed", "2fe6aace", "f1d8fada"];
 
 /** The releases, the oldest first. */
 export function releases() {

@@ -1,13 +1,15 @@
 // Makes the fixtures of the library. Each function fills a folder, and returns what data.check.mjs must find there.
 // The expected values come from what was acknowledged, never from reading the data back.
 import assert from "node:assert/strict";
-import { cpSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ActionRefusedError, openRaftNode, systemClock, waitFor } from "rxraft";
-import { recoverAddresses, saveBackup } from "rxraft/recovery";
+import { recoverAddresses, restoreBackup, saveBackup } from "rxraft/recovery";
+import { d1Of } from "rxraft/sqlite";
 import { APPS, openStore, show, tickets } from "./apps.mjs";
 import { PATIENCE_MS, scratch, until } from "./common.mjs";
+import { openDepot, outcomeOf, runPipe } from "./depot.mjs";
 
 const CALM = { electionTimeoutMinMs: 1500, electionTimeoutMaxMs: 3000, requestTimeoutMs: PATIENCE_MS };
 const PATIENT = { timeoutMs: PATIENCE_MS };
@@ -147,6 +149,66 @@ export const STORE_FIXTURES = {
     await node.stop();
     return { kind: "machine", peers, retries, state };
   },
+
+  async "depot-keys-killed"(folder) {
+    const depot = await Depot.open(peersAt(25912, "a"));
+    await depot.fill("snapshot");
+    await depot.compact();
+    await depot.fill("log");
+    return depot.kill(folder);
+  },
+
+  async "sqlite-depot-deferred-database-behind"(folder) {
+    const depot = await Depot.open(peersAt(25913, "a"), { isSql: true });
+    await depot.fill("snapshot");
+    await depot.compact();
+    await depot.store.stop();
+    const checkpointed = readFileSync(join(depot.dataDir, "state/db.sqlite"));
+    await depot.start();
+    await depot.fill("log");
+    await depot.putBeforeShelf("early", 2);
+    await depot.fill("after the batch");
+    const expected = await depot.kill(folder);
+    // A power cut takes the database back to its last sync, so the next start must replay the batch.
+    writeFileSync(join(folder, "a/state/db.sqlite"), checkpointed);
+    for (const suffix of ["wal", "shm"]) rmSync(join(folder, `a/state/db.sqlite-${suffix}`), { force: true });
+    return expected;
+  },
+
+  async "depot-final-state"(folder) {
+    const depot = await Depot.open(peersAt(25914, "a"));
+    await depot.fill("log");
+    const expected = await depot.close(folder);
+    assert.ok(existsSync(join(folder, "a/final-state")), "the stop has saved no final state");
+    return { ...expected, isEdited: true };
+  },
+
+  async "depot-peers-out-of-date"(folder) {
+    const peers = peersAt(25915, "ab");
+    const [depot, b] = await Promise.all([
+      Depot.open(peers),
+      openDepot({ id: "b", peers, dataDir: scratch(), ...CALM }, {}),
+    ]);
+    await depot.fill("snapshot");
+    await (await leaderOf([depot.store, b])).node.changeMembership({ remove: ["b"] });
+    await hasVoters(depot.store, "a");
+    await b.stop();
+    await depot.fill("alone");
+    // Without the first configuration in the log, only `rxraft.peers` says what the option was.
+    await depot.compact();
+    return { ...(await depot.close(folder)), addedPeers: peersAt(25917, "c") };
+  },
+
+  async "sqlite-depot-restored"(folder) {
+    const { depot, piped } = await restoredDepot(peersAt(25918, "a"), { isSql: true });
+    return { ...(await depot.close(folder)), piped };
+  },
+
+  async "backup-of-depot-restored"(folder) {
+    const { depot, piped } = await restoredDepot(peersAt(25919, "a"));
+    await saveBackup(depot.store.node, join(folder, "backup"));
+    return { ...(await depot.close(scratch())), piped };
+  },
 };
 
 /** Opens a store for each peer, and follows the state that the acknowledged actions must give. */
@@ -169,15 +231,123 @@ async function openCluster(app, peers, options = {}) {
 
   /** Copies what `kill -9` would leave of the idle nodes, and stops them. */
   async function save(folder, ids = Object.keys(peers)) {
-    await sleep(500); // nothing reports that the writes in the background are over
-    const filter = (path) => !/lock-|\.tmp/.test(basename(path));
-    for (const id of ids) cpSync(join(live, id), join(folder, id), { recursive: true, filter });
+    await copyIdle(live, folder, ids);
     await Promise.all(Object.values(stores).map((store) => store.stop()));
     return { kind: "store", app, peers, ids, state: show(state) };
   }
 
   await Promise.all(Object.keys(peers).map((id) => open(id, { peers })));
   return { stores, open, put, save };
+}
+
+/** The member `a` of the depot. It follows the items and the outcomes that were acknowledged. */
+class Depot {
+  #live = scratch();
+  #items = [];
+  #keys = [];
+  #format;
+
+  static async open(peers, { isSql = false } = {}) {
+    const depot = Object.assign(new Depot(), { peers, isSql });
+    await depot.start();
+    return depot;
+  }
+
+  get dataDir() {
+    return join(this.#live, "a");
+  }
+
+  async start() {
+    this.store = await openDepot({ id: "a", peers: this.peers, dataDir: this.dataDir, ...CALM }, { isSql: this.isSql });
+  }
+
+  /** Uses one key as the member and as two users, and another for an action that is refused. */
+  async fill(place) {
+    const calls = [
+      [`${place} of the member`, { key: place }],
+      [`${place} of ann`, { key: place, user: "ann" }],
+      [`${place} of Jörg`, { key: place, user: "Jörg" }],
+      ["", { key: `${place}, refused 🙂` }],
+    ];
+    for (const [name, options] of calls) {
+      this.#keys.push({ name, options, outcome: await outcomeOf(this.store, name, options) });
+      if (name !== "") this.#items.push(name);
+    }
+    this.#format = this.store.metrics.value.versions.own.format;
+  }
+
+  async putBeforeShelf(name, shelf) {
+    const d1 = d1Of(this.store);
+    await d1.batch([
+      d1.prepare("PRAGMA defer_foreign_keys = ON"),
+      d1.prepare("INSERT INTO items (name, shelf) VALUES (?, ?)").bind(name, shelf),
+      d1.prepare("INSERT INTO shelves VALUES (?)").bind(shelf),
+    ]);
+    this.#items.push(name);
+  }
+
+  async compact() {
+    const { node } = this.store;
+    const { index } = (await node.takeSnapshot()).last;
+    await node.compactLog(index);
+    await waitFor(node, ({ compacted }) => compacted.index === index, PATIENT);
+  }
+
+  /** Goes on as a new cluster, from a backup of this one. */
+  async restore() {
+    const backup = join(scratch(), "backup");
+    await saveBackup(this.store.node, backup);
+    await this.store.stop();
+    this.#live = scratch();
+    await restoreBackup(backup, { id: "a", peers: this.peers, dataDir: this.dataDir, lockWaitMs: 0 });
+    await this.start();
+  }
+
+  async kill(folder) {
+    await copyIdle(this.#live, folder, ["a"]);
+    await this.store.stop();
+    return this.#expected();
+  }
+
+  async close(folder) {
+    await this.store.stop();
+    cpSync(this.dataDir, join(folder, "a"), { recursive: true });
+    return this.#expected();
+  }
+
+  #expected() {
+    const { peers, isSql } = this;
+    return { kind: "depot", peers, isSql, format: this.#format, items: this.#items, keys: this.#keys };
+  }
+}
+
+/** The pipe `behind` owes the actions from before and after a restore. `piped` is what the pipe `ahead` has delivered. */
+async function restoredDepot(peers, options) {
+  const depot = await Depot.open(peers, options);
+  await depot.store.query("items"); // waits for the migration, which only one of the pipes might get otherwise
+  const behind = runPipe(depot.store, "behind").pipe;
+  await behind.started;
+  await behind.stop();
+
+  async function fillAndDeliver(place) {
+    const { lines, pipe } = runPipe(depot.store, "ahead");
+    await depot.fill(place);
+    await until("the refused action in the pipe", () => lines.at(-1)?.startsWith(" "));
+    await pipe.stop();
+    return lines;
+  }
+
+  const before = await fillAndDeliver("old cluster");
+  await depot.restore();
+  const after = await fillAndDeliver("new cluster");
+  assert.match(after[0], /^restored /);
+  return { depot, piped: [...before, ...after] };
+}
+
+async function copyIdle(live, folder, ids) {
+  await sleep(500); // nothing reports that the writes in the background are over
+  const filter = (path) => !/lock-|\.tmp/.test(basename(path));
+  for (const id of ids) cpSync(join(live, id), join(folder, id), { recursive: true, filter });
 }
 
 function peersAt(firstPort, ids) {
