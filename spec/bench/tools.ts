@@ -45,7 +45,7 @@ const RECIPES = {
       cp ../target/release/bench-openraft program`,
   },
   "rxraft 0.3.0": releaseAt("63e16fed"),
-  "rxraft 0.4.0": releaseAt("2fe6aace"),
+  "rxraft 0.5.0": releaseAt("f1d8fada"),
   "slow disk": { sources: ["delays"], script: 'cc -O2 -shared -fPIC -o program "$BENCH/delays/slow-disk.c" -ldl' },
   "slow link": { sources: ["delays"], script: 'cc -O2 -pthread -o program "$BENCH/delays/slow-link.c"' },
 } satisfies Record<string, Recipe>;
