@@ -43,7 +43,7 @@ export class MemberLocker extends Locker {
   private noteMembership(): void {
     if (this.joined.aborted) return;
     const metrics = this.stream?.fold.current;
-    if (metrics === undefined || metrics.isRemoved === true || isMember(metrics.membership.effective, metrics.nodeId))
+    if (metrics === undefined || metrics.isRemoved || isMember(metrics.membership.effective, metrics.nodeId))
       this.joined.abort(null);
   }
 

@@ -163,7 +163,7 @@ interface UncheckedNode {
 /** Starts a node that has no state, in the place of a server that is off. The cluster's invariants don't see it. */
 function startUnchecked(cluster: SimulatedCluster, id: NodeId, disk: MemoryDisk, dice: Dice): UncheckedNode {
   const process = new Process(cluster.clock, 0, 1);
-  const node = createNode<Uint8Array, null, never, never>({
+  const node = createNode<Uint8Array, null>({
     ...cluster.plan.node,
     id,
     runId: `unchecked-${id}`,
@@ -173,8 +173,10 @@ function startUnchecked(cluster: SimulatedCluster, id: NodeId, disk: MemoryDisk,
     transport: cluster.network.transport(),
     stateMachine: {
       apply: (batch) => batch.map(() => null),
-      async *snapshot() {},
-      restore: async (chunks) => void (await collect(chunks)),
+      async *snapshot() {
+        yield await Promise.resolve(new Uint8Array(1));
+      },
+      restore: (chunks) => collect(chunks).then(() => undefined),
       reset: () => undefined,
     },
     commandCodec: bytesCodec,
