@@ -1,6 +1,6 @@
 import { advanceCommit } from "./commit.js";
 import type { LogId, LogIndex, NodeId } from "./entry.js";
-import { checkLeaderCompleteness, hearLeader } from "./follower.js";
+import { checkLaterEntry, checkLeaderCompleteness, hearLeader } from "./follower.js";
 import { invariant } from "./invariant.js";
 import type { InstallSnapshot, InstallSnapshotReply, SnapshotMeta } from "./messages.js";
 import { withMove } from "./move.js";
@@ -59,6 +59,7 @@ export function handleInstallSnapshot(raft: RaftState, from: NodeId, chunk: Inst
   if (!hearLeader(raft, from, chunk.term, chunk.round)) return;
   const { last } = chunk.snapshot;
   if (last.index <= raft.commitIndex) checkLeaderCompleteness(raft, from, last.index, last.term);
+  else checkLaterEntry(raft, from, last);
   if (raft.restoring === null && raft.log.termAt(last.index) === last.term) advanceCommit(raft, last.index);
   if (!lacksSnapshot(raft, last))
     replyInstalled(raft, from, chunk.snapshot, Math.min(raft.commitIndex, raft.durability.persistedIndex));

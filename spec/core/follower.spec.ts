@@ -81,6 +81,17 @@ describe("A follower whose committed entries contradict the leader’s log", () 
     expect(cluster.wire).toEqual([]);
   });
 
+  it("stops when it receives a snapshot that ends after the commit index, but in an earlier term", () => {
+    const cluster = committedThrough7();
+    cluster.step("b", ...cluster.node("b").compact(7, { snapshotOnly: true }));
+    const chunk = snapshotFrom(cluster, "b");
+    const foreign = { ...chunk, term: 9, snapshot: { ...chunk.snapshot, last: { index: 40, term: 1 } } };
+    expect(() => cluster.inject("b", "c", foreign)).toThrow(
+      "b, the leader of term 9, has term 1 at index 40, but this server has committed term 2 at index 7",
+    );
+    expect(cluster.wire).toEqual([]);
+  });
+
   it("stops when it receives a snapshot that ends before the commit index", () => {
     const cluster = committedThrough7();
     cluster.step("b", ...cluster.node("b").compact(7, { snapshotOnly: true }));

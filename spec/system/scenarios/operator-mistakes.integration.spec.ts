@@ -177,7 +177,7 @@ describe("a majority that starts from old copies of its disks", () => {
       await start("c");
       await cluster.advance(1_000);
       expect(metricsOf("c").runningState).toBe("failed");
-      expect(metricsOf("c").fatalError).toMatch(/old copies.*`rxraft recover --lost-majority` on c\./);
+      expect(metricsOf("c").fatalError).toMatch(/old copies.*`rxraft recover --lost-majority` on c,/);
       expect(cluster.disk("c").image.lastLog).toMatchObject(committed);
       await expect(leader.node.propose("more")).resolves.toMatchObject({ value: 4 });
     });
