@@ -17,8 +17,9 @@ const ZONE = /^(localtime|utc)$/i;
 /** These functions give one of their arguments unchanged. */
 const CHOOSING = /^(coalesce|ifnull|iif|if)$/;
 /** An expression between two of these words is a whole value, and no operand. */
-const BEFORE_VALUE = /^([(,]|THEN|ELSE|SELECT|DISTINCT)$/;
-const AFTER_VALUE = /^([,)]|WHEN|ELSE|END|FROM|AS)$/;
+const BEFORE_VALUE = /^([(,]|THEN|ELSE)$/;
+const AFTER_VALUE = /^([,)]|WHEN|ELSE|END)$/;
+const BEFORE_COLUMN = /^(SELECT|DISTINCT|ALL)$/;
 /** With one argument, `strftime` always reads the clock. The subquery makes SQLite ask only once. */
 const PRESENT = "(SELECT strftime('%Y-%m-%dT%H:%M:%fZ'))";
 
@@ -45,13 +46,17 @@ export function timeWordsIn(text: string, values: readonly unknown[] = []): Time
     if (word === "(" || word === "CASE") open.push(groupOf(word, previous, wordAt(index - 2)));
     if (inner === undefined) continue;
     if (word === ",") inner.position += 1;
-    if (word === ")" || (word === "END" && inner.called === "case")) {
+    if (word === "SELECT") inner.position = 0;
+    const endsCase = word === "END" && inner.called === "case" && previous !== ".";
+    if (word === ")" || endsCase) {
       open.pop();
       const outer = open.at(-1);
       if (DATE_FUNCTIONS.includes(inner.called)) found.push(...inner.words);
-      else if (outer !== undefined && endsResult(outer, next)) outer.words.push(...inner.words);
+      else if (outer !== undefined && (endsCase || AFTER_VALUE.test(next)) && isResultOf(outer, next))
+        outer.words.push(...inner.words);
     }
-    if (typeof value !== "string" || !BEFORE_VALUE.test(previous) || !endsResult(inner, next)) continue;
+    const isValue = BEFORE_VALUE.test(previous) && AFTER_VALUE.test(next);
+    if (typeof value !== "string" || !isValue || !isResultOf(inner, next)) continue;
     const call = open.findLast(({ isPassing }) => !isPassing);
     if (call === undefined || !DATE_FUNCTIONS.includes(call.called)) continue;
     const isZone = !isTimeArgument(call.called, call.position);
@@ -70,17 +75,14 @@ export function timeWordsIn(text: string, values: readonly unknown[] = []): Time
 
 function groupOf(opening: string, previous: string, beforePrevious: string): Group {
   const called = opening === "CASE" ? "case" : previous.replace(/["`[\]]/g, "").toLowerCase();
-  return {
-    called,
-    isPassing: BEFORE_VALUE.test(CHOOSING.test(called) ? beforePrevious : previous),
-    position: 0,
-    words: [],
-  };
+  const chooses = opening === "CASE" || CHOOSING.test(called);
+  const before = CHOOSING.test(called) ? beforePrevious : previous;
+  const isPassing = BEFORE_VALUE.test(before) || (chooses && BEFORE_COLUMN.test(before));
+  return { called, isPassing, position: 0, words: [] };
 }
 
-/** True if the expression before `next` may be what its group gives, or takes as a date function. */
-function endsResult({ called, isPassing, position }: Group, next: string): boolean {
-  if (!AFTER_VALUE.test(next)) return false;
+/** True if the value before `next` may be what its group gives, or takes as a date function. */
+function isResultOf({ called, isPassing, position }: Group, next: string): boolean {
   if (called === "iif" || called === "if") return position % 2 === 1 || next === ")"; // the others are conditions
   return !isPassing || CHOOSING.test(called) || position === 0; // in a subquery, a later one sorts or groups
 }

@@ -126,6 +126,11 @@ describeWithSqlite("after a check has begun to use a date function", () => {
     ["datetime(iif(?, 'now', 'now'))", [0], "datetime()"],
     ["datetime((SELECT coalesce(?, 'now')))", [null], "datetime()"],
     ["datetime((SELECT CASE WHEN count(*) = 0 THEN ? END AS due FROM events))", ["now"], "datetime()"],
+    [
+      "datetime((WITH a AS (SELECT 1), b AS (SELECT 2) SELECT CASE WHEN 1 THEN ? END due LIMIT 1))",
+      ["now"],
+      "datetime()",
+    ],
     ["datetime('subsec')", [], "strftime('%F %H:%M:%f')"],
   ])("a statement can still write %s", async (value, values, expected) => {
     await using test = await openTestDatabases({ migrations: [CHECK], transactions: {} });
@@ -144,6 +149,8 @@ describeWithSqlite("after a check has begun to use a date function", () => {
     "CASE WHEN CASE WHEN 0 THEN '' ELSE ? END = 'now' THEN :right ELSE :wrong END",
     "iif('now' = coalesce(NULL, ?), :right, :wrong)",
     "iif('now' IS iif(1, ?, NULL), :right, :wrong)",
+    "iif(CASE WHEN 1 THEN ? END = 'now', :right, :wrong)",
+    "(SELECT CASE CASE WHEN s.end THEN ? END WHEN 'now' THEN :right ELSE :wrong END FROM (SELECT 1 AS end) s)",
     "iif(?, :wrong, :right)",
     "iif(coalesce(NULL, ?), :wrong, :right)",
     "coalesce((SELECT :right WHERE 'now' = CASE WHEN 1 THEN ? END), :wrong)",
