@@ -4,7 +4,7 @@ import { encodingOf } from "../base/text.js";
 import { count } from "../ops/dashboard/words.js";
 import { cut } from "../ops/http/inspect/excerpt.js";
 import { SQL_LIMITS, type SqlAnswer, type SqlRequest, type SqlResult, type SqlValue } from "../ops/http/sql-route.js";
-import { IMPORT_ADVICE, SLOW_EXPORT_ADVICE } from "../store/sqlite/export-script.js";
+import { adviceOnSlowScript, IMPORT_ADVICE } from "../store/sqlite/export-script.js";
 import { type Cell, type ClientCommand, type ClientContext, print, table } from "./client-command.js";
 import { jsonCall, jsonOf, LostAnswerError, refusalOf, REPLY_MARGIN_MS } from "./cluster-client.js";
 import { CliError, EXIT, type Style } from "./terminal.js";
@@ -79,12 +79,12 @@ async function send({ cluster }: ClientContext, body: Required<Omit<SqlRequest, 
   if (Buffer.byteLength(call.body ?? "") > SQL_LIMITS.bodyBytes) throw tooLarge();
   const reply = await cluster.anyNode("POST", "/sql", call).catch((error: unknown) => {
     if (!(error instanceof LostAnswerError)) throw error;
-    if (body.write) throw unknownOutcome(error.reason, body.key);
+    if (body.write) throw unknownOutcome(error.reason, body);
     const advice = "nothing was changed. A slow statement blocks that member until it ends; --timeout-s waits longer";
     throw new CliError(`${printable(error.reason)}; ${advice}`);
   });
   if (reply.status === 504 && refusalOf(reply).code === "indeterminate")
-    throw unknownOutcome("the member has not learned the outcome in time", body.key);
+    throw unknownOutcome("the member has not learned the outcome in time", body);
   if (reply.status === 404 && refusalOf(reply).code === "no_such_resource")
     throw new CliError(
       "the node runs no SQL; give its opsHandler the option `sql: 'read'` or `sql: 'write'`, and check the path in --endpoint",
@@ -97,8 +97,8 @@ async function send({ cluster }: ClientContext, body: Required<Omit<SqlRequest, 
 }
 
 /** A `SELECT` can't tell the outcome, because a slow write may commit after it. */
-function unknownOutcome(reason: string, key: string): CliError {
-  const advice = `To apply it exactly once, repeat the command within an hour, with --key ${shellWord(key)} and a longer --timeout-s. ${SLOW_EXPORT_ADVICE}`;
+function unknownOutcome(reason: string, { key, sql }: { readonly key: string; readonly sql: string }): CliError {
+  const advice = `To apply it exactly once, repeat the command within an hour, with --key ${shellWord(key)} and a longer --timeout-s${adviceOnSlowScript(sql)}`;
   return new CliError(
     `${printable(reason)}; the write may have taken effect, or may still do so. ${advice}`,
     EXIT.indeterminate,

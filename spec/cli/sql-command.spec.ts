@@ -73,9 +73,19 @@ describeWithSqlite("rxraft sql", () => {
       throw new TrialTimeoutError(4_200, 4_000);
     });
     expect(await sql("DELETE FROM notes", { write: true })).toMatchObject(
-      failed(/ran for 4200 ms.*nothing was changed.*--timeout-s.*parent tables first.*has no index.*rxraft import/),
+      failed(/ran for 4200 ms.*nothing was changed.*--timeout-s.*parent tables first/),
     );
     expect(trials).toHaveBeenCalledTimes(1);
+  });
+
+  it("says why an export may be slow, and only an export", async () => {
+    jest.spyOn(Trial.prototype, "batch").mockImplementation(() => {
+      throw new TrialTimeoutError(4_200, 4_000);
+    });
+    expect(
+      await sql("INSERT INTO notes VALUES (8, 'a'); INSERT INTO notes VALUES (9, 'b')", { write: true }),
+    ).toMatchObject(failed(/ran for 4200 ms.*children come before their parents.*add the index.*rxraft import/));
+    expect(await sql("DELETE FROM notes", { write: true })).toMatchObject(failed(/parent tables first\)$/));
   });
 
   it.each([

@@ -2,7 +2,7 @@ import { TrialTimeoutError } from "../../base/caller-limit.js";
 import { ActionRefusedError, ConfigError, EncodingError, KeyReusedError, ResultLostError } from "../../base/errors.js";
 import { isCount } from "../../base/fields.js";
 import { isName } from "../../store/coordination/fields.js";
-import { IMPORT_ADVICE, SLOW_EXPORT_ADVICE } from "../../store/sqlite/export-script.js";
+import { adviceOnSlowScript, IMPORT_ADVICE } from "../../store/sqlite/export-script.js";
 import { withoutOuterTransaction } from "../../store/sqlite/plain/parse.js";
 import type { PlainSql, StatementResult } from "../../store/sqlite/plain-sql.js";
 import { splitScript } from "../../store/sqlite/syntax.js";
@@ -79,7 +79,10 @@ export function sqlRoutes(target: Target): Routes {
         service.admission.admit(exchange.declaredLength(SQL_LIMITS.bodyBytes), async (growTo) => {
           paramsOf(exchange.query, []);
           const body = await exchange.readBody(SQL_LIMITS.bodyBytes, service.limits.bodyTimeoutMs, growTo);
-          const answer = await answerTo(checked(parseBody(body), FIELDS), target, exchange, service).catch(asProblem);
+          const request = checked(parseBody(body), FIELDS);
+          const answer = await answerTo(request, target, exchange, service).catch((error: unknown) =>
+            asProblem(error, request),
+          );
           exchange.set("Cache-Control", "no-store");
           exchange.json(answer);
         }),
@@ -135,7 +138,7 @@ function valueOf(value: unknown): SqlValue {
   return isBeyondJson ? { number: String(value) } : (value as SqlValue);
 }
 
-function asProblem(error: unknown): never {
+function asProblem(error: unknown, { sql = "" }: SqlRequest): never {
   if (error instanceof ActionRefusedError || error instanceof EncodingError)
     throw new HttpProblem(409, "sql_failed", `${cut(error.message, SQL_LIMITS.messageLength)}; nothing was changed`);
   // The usual answer to a timeout asks for a retry, which would block the next member.
@@ -143,7 +146,7 @@ function asProblem(error: unknown): never {
     throw new HttpProblem(
       409,
       "sql_failed",
-      `the statements ran for ${error.trialMs} ms, longer than their time limit, so they were rolled back; nothing was changed. Allow more than twice that time with --timeout-s (timeoutMs in a request), or split them (parent tables first). ${SLOW_EXPORT_ADVICE}`,
+      `the statements ran for ${error.trialMs} ms, longer than their time limit, so they were rolled back; nothing was changed. Allow more than twice that time with --timeout-s (timeoutMs in a request), or split them (parent tables first)${adviceOnSlowScript(sql)}`,
     );
   if (error instanceof KeyReusedError)
     throw new HttpProblem(

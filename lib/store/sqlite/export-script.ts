@@ -1,7 +1,7 @@
 /** Recognises the scripts that sqlite3, D1 and database browsers export. */
 import { messageOf } from "../../base/errors.js";
 import type { SqlBatch } from "./plain-sql.js";
-import { beginningOf, hasWord } from "./syntax.js";
+import { beginningOf, hasWord, splitScript } from "./syntax.js";
 
 /** Matches the name of one of SQLite's own tables, with or without quotes. */
 const own = (name: string): string => `["'\`[]?SQLITE_(${name})["'\`\\]]?( |$)`;
@@ -22,10 +22,6 @@ export const KEEP_HIGHEST_SEQUENCES = `DELETE FROM sqlite_sequence AS lower WHER
 
 export const IMPORT_ADVICE =
   "to start a cluster from a full dump, run `sqlite3 app.sqlite < dump.sql`, and then `rxraft import app.sqlite app.backup --migrations <count>`";
-
-/** While a child row lacks its parent, SQLite searches the child's table for each new parent. */
-export const SLOW_EXPORT_ADVICE =
-  "An export takes quadratic time if children come before their parents, and their foreign key has no index. In that case, add the index with a migration, or start a cluster from the database file with `rxraft import`";
 
 /** Plain SQL would change the schema. In an export, that shows a full dump. */
 export class SchemaChangeError extends Error {
@@ -66,6 +62,12 @@ export function adviceOnExport(error: unknown): string {
   // SQLite has no code of its own for a write to a shadow table or to `sqlite_schema`.
   if (!messageOf(error).endsWith(" may not be modified")) return "";
   return `; leave virtual tables and their shadow tables out of the export. Or, ${IMPORT_ADVICE}`;
+}
+
+/** What to append to the timeout of a script. While a child lacks its parent, SQLite searches for it with each new parent. */
+export function adviceOnSlowScript(script: string): string {
+  if (!isExport({ statements: splitScript(script).map((text) => [text, []]), isScript: true })) return "";
+  return ". An export takes quadratic time if children come before their parents, and their foreign key has no index. In that case, add the index with a migration, or start a cluster from the database file with `rxraft import`";
 }
 
 function mayChangeOldRows(text: string): boolean {
