@@ -1,6 +1,6 @@
 import { builtinModule } from "../../base/builtin-module.js";
 import { MAX_TIMER_MS } from "../../base/call.js";
-import type { Clock } from "../../base/ports.js";
+import { type Clock, systemClock } from "../../base/ports.js";
 
 /**
  * The clock of a node with files and TCP. A test's fake timers don't reach it. Disks, peers and threads run in real
@@ -12,8 +12,10 @@ import type { Clock } from "../../base/ports.js";
 export const realClock: Clock = /* @__PURE__ */ clockOfPresentTimers();
 
 function clockOfPresentTimers(): Clock {
-  const { setImmediate, setTimeout, clearTimeout } = (builtinModule("node:timers") ?? globalThis) as typeof globalThis;
-  const { performance } = (builtinModule("node:perf_hooks") ?? globalThis) as typeof globalThis;
+  const timers = builtinModule("node:timers") as typeof import("node:timers") | undefined;
+  if (timers === undefined) return systemClock;
+  const { setImmediate, setTimeout, clearTimeout } = timers;
+  const { performance } = builtinModule("node:perf_hooks") as typeof import("node:perf_hooks");
   return Object.freeze({
     now: performance.now.bind(performance),
     wallTime: () => Date.now(),
