@@ -53,7 +53,8 @@ export function observableOf<T>(value: unknown): Observable<T> | null {
   if (value === undefined || value === null) return null;
   if (value instanceof Observable) return value as Observable<T>;
   const members = value as Readonly<Record<PropertyKey, unknown>>;
-  const interop = [members[Symbol.observable], members["@@observable"]].find((each) => typeof each === "function");
+  const { observable: key = "@@observable" } = Symbol as { readonly observable?: PropertyKey };
+  const interop = [members[key], members["@@observable"]].find((each) => typeof each === "function");
   if (interop === undefined && !isObservable(value)) return null;
   return new Observable((subscriber) => ((interop?.call(value) ?? value) as Subscribable<T>).subscribe(subscriber));
 }
