@@ -32,7 +32,7 @@ export function describeDifference(event: EventBodies["StatesDiffer"], node: Nod
   const since = equalIndex > 0 ? `; they were equal at entry ${equalIndex}` : "";
   if (event.sqliteConflict !== undefined)
     return `the members' states differ ${placeOf(event)} (entry ${index}${since}); ${event.sqliteConflict}`;
-  return `the members' states differ ${placeOf(event)} (entry ${index}${since}). They run different code, or code that is not deterministic; \`rxraft compare\` shows the values`;
+  return `the members' states differ ${placeOf(event)} (entry ${index}${since}). They run different code, or code that is not deterministic, or some have started from old copies of their directories; \`rxraft compare\` shows the values`;
 }
 
 export function describeRefusedReplay(

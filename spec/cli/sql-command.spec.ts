@@ -280,6 +280,9 @@ describeWithSqlite("rxraft sql", () => {
     expect(await sql("DELETE FROM notes", { write: true })).toMatchObject(
       failed("may still do so", EXIT.indeterminate),
     );
+    expect(await sql("INSERT INTO notes VALUES (8, 'a')", { write: true })).toMatchObject(
+      failed(/a longer --timeout-s\. An export takes quadratic time.*rxraft import/, EXIT.indeterminate),
+    );
     expect(await rows()).toEqual(["milk", "tea"]);
   });
 

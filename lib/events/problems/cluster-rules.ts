@@ -12,7 +12,8 @@ export const CLUSTER_PROBLEMS = {
     subject: "node",
     title: "A member has failed",
     message: "<node> was stopped by an error.",
-    nextStep: "Read the last error in its log, or `fatalError` in its metrics. Remove the cause, and restart it.",
+    nextStep:
+      "Read the last error in its log, or `fatalError` in its metrics. Remove the cause, and restart it, unless the error says not to.",
     about: "It is the only problem of a node that has failed.",
     costsVote: true,
   },

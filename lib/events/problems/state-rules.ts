@@ -34,7 +34,7 @@ export const STATE_PROBLEMS = {
     title: "The states differ",
     message: "The members' states differ<outvoted>.",
     nextStep:
-      "Run `rxraft compare` while all members are up, to see who is right. Restart a member that runs wrong code with the right code. If it still differs, back it up and replace its disk.",
+      "Run `rxraft compare` while all members are up, to see who is right. Restart a member that runs wrong code with the right code. If it still differs, back it up with its route `POST /backup`, because `rxraft backup` prefers another member, and replace its disk.",
     about:
       "Clients may get wrong answers, and the majority may be the side that is wrong. The problem lasts until a comparison finds the members equal. See [The members' states differ](../operations/troubleshooting.md#the-members-states-differ).",
     find: findDifference,

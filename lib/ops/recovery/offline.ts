@@ -155,6 +155,7 @@ export async function recoverLostMajority(dataDir: string, options: NewHistoryOp
       `MAY BE LOST: every acknowledged write that has not reached ${id}. Unacknowledged writes in its log take effect.`,
       `If a majority of ${old.voters.join(", ")} can start with their data, start them instead: that loses nothing.`,
       "Otherwise stop all nodes, and recover only the node whose last entry has the highest term. If several tie, choose the one with the highest entry number.",
+      "Neither rule holds if members have started from old copies of their directories: then recover the node whose writes you need.",
       ...howOthersJoin(membersOf(old).filter((member) => member !== id)),
       ...locks.statement,
       `The old data of ${id} is kept in ${join(dataDir, "before-recovery-…")}.`,
