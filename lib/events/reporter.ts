@@ -16,7 +16,7 @@ export function isReporter(value: unknown): value is Reporter {
   );
 }
 
-/** A Subject ends with the first node or client that it reports for, even if that one only fails to open. */
+/** A Subject ends with the first node that it reports for, even if that one only fails to open. */
 export function warnIfEnded(reporter: Reporter | undefined, warn: Warn): void {
   if ((reporter as { readonly isStopped?: unknown } | undefined)?.isStopped !== true) return;
   warn(

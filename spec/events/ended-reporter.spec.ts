@@ -28,16 +28,6 @@ describe("a reporter that is a Subject", () => {
     expect([[...warnings], notes]).toMatchObject([[WARNING], [{ code: "RXRAFT_REPORTER_ENDED" }, "complete"]]);
   });
 
-  it("is warned of by the next client", async () => {
-    using warnings = catchWarnings(/RXRAFT_REPORTER_ENDED/);
-    await using cluster = await openTestStores(SUM);
-    const reporter = new Subject<RaftEvent>();
-    await (await cluster.connect({ reporter })).stop();
-    expect([...warnings]).toEqual([]);
-    await cluster.connect({ reporter });
-    expect([...warnings]).toEqual([WARNING]);
-  });
-
   it("gets the events of every run through the function that the warning shows", async () => {
     const subject = new Subject<RaftEvent>();
     const { notes } = recorded(subject.pipe(ofType("NodeStarted")));

@@ -32,7 +32,7 @@ import { retryUntil } from "../../store/coordination/retrying.js";
 import { newSecret, secureRandom } from "../../store/coordination/clock-and-random.js";
 import type { RaftEvent } from "../../core/events.js";
 import type { LiveValue } from "../../events/metrics.js";
-import { isReporter, type Reporter, warnIfEnded } from "../../events/reporter.js";
+import { isReporter, type Reporter } from "../../events/reporter.js";
 import { EventStream } from "../../events/stream.js";
 import type { Link } from "../member/protocol.js";
 import { misconfigured } from "../member/wire-errors.js";
@@ -152,7 +152,6 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     const leave = pageHides().subscribe(() => void this.actions.close(true));
     listen(this.stopped.signal, () => leave.unsubscribe());
     this.#warnOfSharing();
-    warnIfEnded(settings.reporter, settings.warn ?? warn);
     const views = remoteState.replica.shown.pipe(
       filter((shown) => shown?.login === links.logins.current),
       map((shown) => shown?.view as S),
