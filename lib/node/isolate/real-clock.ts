@@ -1,3 +1,5 @@
+import type { Performance } from "node:perf_hooks";
+import type nodeTimers from "node:timers";
 import { builtinModule } from "../../base/builtin-module.js";
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { type Clock, systemClock } from "../../base/ports.js";
@@ -12,10 +14,10 @@ import { type Clock, systemClock } from "../../base/ports.js";
 export const realClock: Clock = /* @__PURE__ */ clockOfPresentTimers();
 
 function clockOfPresentTimers(): Clock {
-  const timers = builtinModule("node:timers") as typeof import("node:timers") | undefined;
+  const timers = builtinModule("node:timers") as typeof nodeTimers | undefined;
   if (timers === undefined) return systemClock;
   const { setImmediate, setTimeout, clearTimeout } = timers;
-  const { performance } = builtinModule("node:perf_hooks") as typeof import("node:perf_hooks");
+  const { performance } = builtinModule("node:perf_hooks") as { readonly performance: Performance };
   return Object.freeze({
     now: performance.now.bind(performance),
     wallTime: () => Date.now(),
