@@ -325,7 +325,7 @@ test("S86 a follower stops when a leader contradicts its committed entries", asy
   const send = await impersonate("c");
   send("b", { type: "append", term: 9, round: 1, previous: { index: 3, term: 8 }, commit: 0, entries: [] });
   await cluster.advance(10);
-  expect(String(cluster.run("b").ended)).toContain("Keep both data directories");
+  expect(String(cluster.run("b").ended)).toContain("keep all data directories");
 });
 
 test("S89 a removed server can't write, change the members, or replace the leader", async () => {
