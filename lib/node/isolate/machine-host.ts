@@ -27,6 +27,9 @@ interface MachineHostOptions {
   readonly streams: ByteStreams;
 }
 
+const MS_PER_ITERATION = 4;
+const MAX_OWED_MS = 256;
+
 /** Runs the application's state machine in the application's thread, on behalf of the node. */
 export class MachineHost {
   /** The last command that the state machine has applied. The node's thread learns of it later, or never if it stops. */
@@ -81,7 +84,7 @@ export class MachineHost {
   }
 
   private apply(named: readonly CommandRun<number>[]): void {
-    const { clock, commandCodec, machine, post } = this.options;
+    const { clock, commandCodec, machine } = this.options;
     try {
       const startedAt = clock.now();
       const runs = named.map((run) => this.withBatch(run));
@@ -89,7 +92,7 @@ export class MachineHost {
       const results = machine.apply(entries);
       const blockedMs = clock.now() - startedAt;
       const finish = (values: readonly unknown[]): void => {
-        post({ type: "applied", count: values.length, blockedMs });
+        this.postApplied(values.length, blockedMs);
         const last = entries.at(-1);
         if (last === undefined || values.length !== entries.length) return; // a wrong count makes the node fail
         this.appliedIndex = last.index;
@@ -103,6 +106,16 @@ export class MachineHost {
     } catch (error) {
       this.failed(0, error);
     }
+  }
+
+  /**
+   * Node.js accepts only one connection in each iteration of its event loop. So before a slow slice asks for the next,
+   * it makes up for the iterations that it has cost. Otherwise clients would wait for seconds to be accepted.
+   */
+  private postApplied(count: number, blockedMs: number, owedMs = Math.min(blockedMs, MAX_OWED_MS)): void {
+    const { clock, post } = this.options;
+    if (owedMs < 2 * MS_PER_ITERATION) post({ type: "applied", count, blockedMs });
+    else clock.yield(() => this.postApplied(count, blockedMs, owedMs - MS_PER_ITERATION));
   }
 
   private withBatch(run: CommandRun<number>): CommandRun<CommandBatch> {
