@@ -6,7 +6,10 @@ import { TimeoutError } from "./errors.js";
 export const CALLER_LIMIT_MS = Symbol("callerLimitMs");
 
 export interface AttemptOptions extends CallOptions {
-  /** The time limit that the caller has chosen. Clients up to 0.4.0 don't tell it. */
+  /**
+   * The time limit that the caller has chosen. Clients up to 0.4.0 don't tell it. Even if it is undefined, it marks
+   * the proposal as rxraft's own, which an overload never refuses.
+   */
   readonly [CALLER_LIMIT_MS]?: number | undefined;
 }
 

@@ -185,13 +185,13 @@ export class OutdatedError extends RaftError {
 }
 
 /**
- * A limit was reached, for example `maxPendingProposals` or the `capacity` of `bufferEvents`. A call that fails with
- * this error had no effect.
+ * A limit was reached, for example `maxPendingProposals` or the `capacity` of `bufferEvents`, or writes arrive faster
+ * than the cluster can answer them. A call that fails with this error had no effect.
  */
 export class OverloadedError extends RaftError {
   override readonly name = "OverloadedError";
   override readonly code = "RAFT_OVERLOADED";
-  /** When the call may be made again, if a limit of its rate has refused it. */
+  /** When the call may be made again, if an overload or a limit of its rate has refused it. */
   declare readonly retryAfterMs?: number;
 
   /**

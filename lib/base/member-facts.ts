@@ -18,6 +18,8 @@ export interface MemberFacts {
   readonly workBytes?: number;
   /** The room that work needs which it has just refused. Each member that has less frees the space of its log. */
   readonly refusedBytes?: number;
+  /** The time limit that its queue of writes has just exceeded. See `node/admission.ts`. */
+  readonly overloadMs?: number;
 }
 
 export type FactsByMember = ReadonlyMap<NodeId, MemberFacts>;
@@ -29,6 +31,7 @@ const CHECKS: Record<keyof MemberFacts, (value: unknown) => boolean> = {
   capacityBytes: isCount,
   workBytes: isCount,
   refusedBytes: isCount,
+  overloadMs: isCount,
 };
 
 const MAX_BYTES = 4 << 10;

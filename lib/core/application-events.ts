@@ -82,6 +82,8 @@ export interface ApplicationEventBodies {
   StreamsChanged: { readonly streams: number; readonly changes: readonly StreamChange[] };
   /** ⊞ The member's HTTP handlers have denied requests, or calls of remote stores. */
   RequestsDenied: { readonly reason: Denial; readonly count: number };
+  /** ⊞ The member has refused writes with an `OverloadedError`, because more arrive than it can answer in time. */
+  WritesShed: { readonly count: number };
   /**
    * This member has handed out a whole backup: `saveBackup` has stored it, or `POST /backup` has sent its last byte. It
    * has a state of `bytes` through the entry `last`, as of `time`, in ms since 1970.

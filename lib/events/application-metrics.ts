@@ -18,6 +18,8 @@ export interface ApplicationMetrics extends OwnMetrics, TableSizes {
   readonly streams: number;
   /** Counts `RequestsDenied` for each reason. */
   readonly requestsDenied: Readonly<Record<Denial, number>>;
+  /** The writes that this member has refused because of an overload. Missing for a member of an earlier release. */
+  readonly writesShed?: number;
   /** The `time` of the latest `BackupTaken`. Missing until this node's first backup since its start. */
   readonly lastBackupTime?: number;
 }
@@ -37,6 +39,7 @@ export const NO_APPLICATION_METRICS: ApplicationMetrics = Object.freeze({
   timersFailed: 0,
   actionsRefused: 0,
   overdueSlots: 0,
+  writesShed: 0,
   streams: 0,
   requestsDenied: Object.freeze({ unauthorized: 0, forbidden: 0, host_not_allowed: 0, cross_origin: 0 }),
 });
@@ -71,6 +74,7 @@ export const APPLICATION_RULES: Rules<ApplicationMetrics, Exclude<keyof Applicat
   RequestsDenied: ({ requestsDenied }, { reason, count }) => ({
     requestsDenied: Object.freeze({ ...requestsDenied, [reason]: (requestsDenied[reason] ?? 0) + count }),
   }),
+  WritesShed: ({ writesShed = 0 }, { count }) => ({ writesShed: writesShed + count }),
   BackupTaken: (_, { time }) => ({ lastBackupTime: time }),
 };
 

@@ -55,6 +55,7 @@ export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: 
   ],
   // Anybody can cause it, so it must not fill a log.
   RequestsDenied: ["debug", (e, node) => `${node} denied ${some(e.count, "request")} as ${e.reason}`],
+  WritesShed: ["debug", (e, node) => `${node} is overloaded, and has refused ${some(e.count, "write")}`],
   BackupTaken: ["info", (e, node) => `${node} gave out a backup of ${e.bytes} bytes, through entry ${e.last.index}`],
 
   // — Any store, of itself —

@@ -58,6 +58,8 @@ export interface NodeInternals {
   /** Emits nothing, and ends like the node's streams. A subscription costs next to nothing. */
   readonly ended?: Observable<never>;
   readonly encoded?: EncodedProposals;
+  /** Missing in a node of an older copy of rxraft. */
+  readonly admission?: WriteAdmission;
   /** Hold it while somebody waits for what other members write. See `Backend.deliverPromptly`. */
   readonly promptEntries?: Demand;
   /** Hold it while other members wait for what this one proposes. See `Backend.awaitEntries`. */
@@ -110,6 +112,17 @@ export interface EncodedProposals {
     listener: ProposalListener,
     commitTimeoutMs?: number,
   ): void;
+}
+
+/** Decides whether the node takes a caller's new write. See `node/admission.ts`. Times are those of the node's clock. */
+export interface WriteAdmission {
+  /**
+   * Returns the refusal, which rejects with an `OverloadedError`. With null, the write is admitted, and the caller must
+   * note its outcome.
+   */
+  admit(now: number, limitMs: number, mayRefuse?: boolean): Promise<never> | null;
+  noteAnswered(startedAt: number, count?: number): void;
+  noteFailed(error: unknown, limitMs: number): void;
 }
 
 /** Gets one call, which may come in the middle of a turn. It must neither throw nor call the node. */

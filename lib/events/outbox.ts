@@ -40,7 +40,9 @@ export class Outbox {
   }
 
   /** For a kind that may come often. Those of 50 ms become one event for each subject or reason. Takes over `event`. */
-  gather(event: Report<"OwnLocksChanged" | "StreamsChanged" | "RequestsDenied" | "ErrorReported">): void {
+  gather(
+    event: Report<"OwnLocksChanged" | "StreamsChanged" | "RequestsDenied" | "ErrorReported" | "WritesShed">,
+  ): void {
     if (!this.stream.isOpen) return;
     const next = event as Gathered;
     const key = event.type + (next.subject ?? next.reason ?? "");

@@ -2,6 +2,7 @@ import { currentContext } from "../base/async-context.js";
 import type { ReadOptions } from "../base/call.js";
 import { OverloadedError } from "../base/errors.js";
 import type { CallSignal, Clock } from "../base/ports.js";
+import type { WriteAdmission } from "../events/internals.js";
 import type { Backend } from "./engine/backend.js";
 import { type Caller, CommandBatch } from "./engine/calls/command-batch.js";
 import { PendingRead } from "./engine/calls/reads.js";
@@ -38,6 +39,7 @@ export class PendingCalls {
 
   /**
    * @param command the decoded payload.
+   * @param admission null unless the command is a caller's new write.
    * @throws {OverloadedError}
    */
   propose(
@@ -48,19 +50,26 @@ export class PendingCalls {
     signal: CallSignal | undefined,
     traceparent: string | null,
     commitTimeoutMs = 0,
+    admission: WriteAdmission | null = null,
   ): void {
     this.count(payload.length);
     const now = this.clock.now();
+    const refusal = admission && admission.admit(now, timeoutMs);
+    if (refusal !== null) {
+      this.release(payload.length);
+      return void refusal.catch((error: unknown) => caller.reject(error));
+    }
     let batch = this.open;
     const isAlike =
       batch?.timeoutMs === timeoutMs &&
       batch.traceparent === traceparent &&
+      batch.admission === admission &&
       commitTimeoutMs >= (1 - OPEN_SHARE) * this.firstCommitMs &&
       commitTimeoutMs <= (1 + OPEN_SHARE) * this.firstCommitMs;
     if (batch === null || !isAlike || now - this.openedAt > OPEN_SHARE * timeoutMs) {
       if (batch === null && !this.backend.beforeSending(this.flush)) void SETTLED.then(this.flush);
       this.flush();
-      batch = this.open = new CommandBatch(this, timeoutMs, traceparent);
+      batch = this.open = new CommandBatch(this, timeoutMs, traceparent, admission);
       this.openedAt = now;
       this.firstCommitMs = commitTimeoutMs;
     }
@@ -89,10 +98,12 @@ export class PendingCalls {
    */
   reserve(bytes: number): () => void {
     this.count(bytes);
-    return () => {
-      this.proposals -= 1;
-      this.bytes -= bytes;
-    };
+    return () => this.release(bytes);
+  }
+
+  private release(bytes: number): void {
+    this.proposals -= 1;
+    this.bytes -= bytes;
   }
 
   private count(bytes: number): void {

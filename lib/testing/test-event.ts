@@ -265,6 +265,7 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
   },
   StreamsChanged: { streams: 1, changes: [{ change: "opened", client: "5f0c2a9e41d7b386", owner: "r1", user: null }] },
   RequestsDenied: { reason: "unauthorized", count: 1 },
+  WritesShed: { count: 3 },
   BackupTaken: { last: { index: 9, term: 1 }, bytes: 100, time: 1_700_000_000_000 },
   ConnectionChanged: { connection: "live", member: "a", reason: null },
   OwnLocksChanged: { locksHeld: 1, changes: [{ change: "granted", name: "outbox", token: 9, waitedMs: 4 }] },

@@ -87,6 +87,7 @@ interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "
   readonly publish: (turn: Turn) => void;
   readonly turnObserver?: TurnObserver | undefined;
   readonly resolved: ResolvedOptions;
+  readonly onPeerOverload: (limitMs: number) => void;
   /** Called once after a fatal error, and never during a turn. */
   readonly onFault: (operation: string, error: unknown) => void;
 }
@@ -108,6 +109,7 @@ export class Engine {
   readonly exports: SnapshotExports;
   readonly comparison: ComparisonLink;
   readonly clocks: ClockPoll;
+  readonly facts: FactExchange;
   readonly files: LostFiles;
   /** Null unless the state is in a database. */
   readonly copies: Copies | null;
@@ -124,7 +126,6 @@ export class Engine {
   private readonly loop: TurnLoop;
   private readonly applier: Applier;
   private readonly hints: HintExchange;
-  private readonly facts: FactExchange;
   /** Null unless the state is in a database of rxraft itself. */
   private readonly disk: DiskWatch | null;
   private readonly writes: WriteWatch;
@@ -195,7 +196,7 @@ export class Engine {
     const checkpoints = database && new Checkpoints(node, database, options.base);
     this.snapshots = new SnapshotKeeper(node, this.applier, resolved.snapshotPolicy, checkpoints);
     this.copies = checkpoints && new Copies(node, this.snapshots, checkpoints, 2 * electionTimeoutMaxMs);
-    this.facts = new FactExchange(node, () => this.disk?.survey());
+    this.facts = new FactExchange(node, () => this.disk?.survey(), options.onPeerOverload);
     const onApplyBlocked = (isBlocked: boolean): void => {
       this.calls.setApplyBlocked(isBlocked);
       this.reportHealth();

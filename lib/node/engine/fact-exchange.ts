@@ -17,6 +17,7 @@ export class FactExchange {
   constructor(
     private readonly node: Pick<NodeContext, "clock" | "core" | "transport">,
     private readonly onNewcomer: () => void,
+    private readonly onOverload: (limitMs: number) => void,
   ) {}
 
   get ofPeers(): FactsByMember {
@@ -32,6 +33,11 @@ export class FactExchange {
     for (const id of membersOf(this.node.core.configuration)) this.tell(id);
   }
 
+  /** Unlike the other facts, it is not repeated. */
+  announceOverload(overloadMs: number): void {
+    for (const id of membersOf(this.node.core.configuration)) this.tell(id, { overloadMs, ...this.own });
+  }
+
   handleConnection({ peer, up }: ConnectionChange): void {
     if (up) this.tell(peer);
     else this.heard.delete(peer); // it may come back with another disk or driver
@@ -45,11 +51,12 @@ export class FactExchange {
     const isNewcomer = !this.heard.has(from);
     this.heard.set(from, { facts, at: clock.now() });
     if (isNewcomer) this.onNewcomer();
+    if (facts.overloadMs !== undefined) this.onOverload(facts.overloadMs);
   }
 
-  private tell(peer: NodeId): void {
+  private tell(peer: NodeId, facts = this.own): void {
     const { core, transport } = this.node;
-    if (this.own !== null && peer !== core.id && core.history !== 0 && isMember(core.configuration, peer))
-      transport.send(peer, replyOn("facts", ORIGIN, encodeFacts(this.own)));
+    if (facts !== null && peer !== core.id && core.history !== 0 && isMember(core.configuration, peer))
+      transport.send(peer, replyOn("facts", ORIGIN, encodeFacts(facts)));
   }
 }

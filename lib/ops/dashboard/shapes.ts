@@ -169,6 +169,7 @@ const metrics = like(initialMetrics(), {
   application: optional(
     like(NO_APPLICATION_METRICS, {
       actionsRefused: optional(number),
+      writesShed: optional(number),
       lastBackupTime: optional(number),
       pipes: optional(listOf(pipe)),
     }),

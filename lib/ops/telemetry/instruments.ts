@@ -200,6 +200,7 @@ export const READINGS: readonly Reading[] = [
   ofApplication("counter", "locks.granted", "{lock}", "Locks that callers have acquired.", "locksGranted"),
   ofApplication("counter", "locks.expired", "{lock}", "Locks whose holder has stopped renewing them.", "locksExpired"),
   ofApplication("counter", "actions.refused", "{action}", "Dispatched actions that were refused.", "actionsRefused"),
+  ofApplication("counter", "writes.shed", "{write}", "Writes that were refused because of an overload.", "writesShed"),
   ofApplication("counter", "timers.fired", "{timer}", "Timers and wills that have fired.", "timersFired"),
   ofApplication(
     "counter",

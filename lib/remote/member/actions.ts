@@ -1,3 +1,4 @@
+import { type AttemptOptions, CALLER_LIMIT_MS } from "../../base/caller-limit.js";
 import { AccessError, EncodingError, messageOf, OutdatedError, OverloadedError, RaftError } from "../../base/errors.js";
 import { COORDINATION_FORMAT, PROTOTYPE_FORMAT } from "../../base/formats.js";
 import type { Limits } from "../../base/limits.js";
@@ -12,6 +13,7 @@ import { explainKeyLimit, withKeyLimit } from "../../store/sessions/keys/key-lim
 import { hashed } from "../../store/sessions/command-meta.js";
 import type { Served } from "../../store/store.js";
 import type { ActionRate } from "./action-rate.js";
+import { PendingActions } from "./pending-actions.js";
 import type { Calls, DispatchRequest } from "./protocol.js";
 import { earlierOutcome } from "./repeats.js";
 import type { ReportError, Rights } from "./rights.js";
@@ -24,6 +26,7 @@ export class Actions {
   private readonly codec = msgpackCodec<unknown>();
   /** By the secret of a session: the verdict on its latest action, until that is known. */
   private readonly awaited = new Map<string, Promise<boolean>>();
+  private readonly pending: PendingActions<LoggedResult<Reduced>>;
 
   /** @param onError gets the exceptions of the application's code. */
   constructor(
@@ -31,7 +34,9 @@ export class Actions {
     private readonly served: Served<unknown, unknown>,
     private readonly rate: ActionRate | null,
     private readonly onError: ReportError,
-  ) {}
+  ) {
+    this.pending = new PendingActions(coordinationService);
+  }
 
   async open({ secret, isRepeat }: Calls["open"][0], rights: Rights, limits: Limits): Promise<LoggedResult<Reduced>> {
     allowOf(rights);
@@ -64,9 +69,15 @@ export class Actions {
     const verdict = this.inOrder(call.secret, this.ask(allow, action, limits));
     if (!(isPromise(verdict) ? await verdict : verdict))
       throw new AccessError("forbidden", "this client may not dispatch this action");
+    if (call.isRepeat === true) this.pending.noteRepeat(call);
     try {
       const earlier = call.isRepeat === true ? await this.recallInOrder(call, limits) : null;
-      const result = earlier ?? (await this.propose(this.commandOf(call, action, rights.user), limits, call.limitMs));
+      const propose = async (commitTimeoutMs: number): Promise<LoggedResult<Reduced>> =>
+        this.propose(this.commandOf(call, action, rights.user), limits, {
+          commitTimeoutMs,
+          [CALLER_LIMIT_MS]: call.limitMs,
+        });
+      const result = earlier ?? (await this.pending.resultOf(call, limits, propose));
       // The action had no effect, and will find room once its client has the answers to the earlier ones.
       if (result.type === "refused" && result.reason === "beyondWindow")
         throw new OverloadedError("the table of results", Infinity);
@@ -158,7 +169,7 @@ export class Actions {
   private async propose(
     command: Partial<SessionCommand<unknown>>,
     limits: Limits,
-    callerLimitMs?: number,
+    ofCall?: AttemptOptions,
   ): Promise<LoggedResult<Reduced>> {
     const agreed = this.coordinationService.node.metrics.value.versions?.agreed.format ?? 0;
     const isNewest = command.type === "command" && agreed >= PROTOTYPE_FORMAT;
@@ -166,7 +177,7 @@ export class Actions {
     // A spread before new fields would give each command a hidden class of its own.
     const stamped = Object.assign({}, command, { wallTime: this.coordinationService.clock.wallTime(), format });
     const logged = withKeyLimit(stamped as Stamped, agreed);
-    const { value } = await this.coordinationService.propose<LoggedResult<Reduced>>(logged, limits, callerLimitMs);
+    const { value } = await this.coordinationService.propose<LoggedResult<Reduced>>(logged, limits, ofCall);
     return explainKeyLimit(value, agreed);
   }
 }

@@ -1,6 +1,6 @@
 import { type Observable, Subscription } from "rxjs";
 import { type Applied, type CallOptions, listen } from "../../base/call.js";
-import { CALLER_LIMIT_MS } from "../../base/caller-limit.js";
+import { type AttemptOptions, CALLER_LIMIT_MS } from "../../base/caller-limit.js";
 import {
   ConfigError,
   EncodingError,
@@ -207,13 +207,16 @@ export class CoordinationService {
     return internalsOf(this.node.metrics)?.whenFormat?.(COORDINATION_FORMAT, limits) ?? null;
   }
 
-  /** Proposes a command of `COORDINATION_FORMAT`, once the cluster has agreed on that format. */
-  async propose<R>(command: object, limits: Limits, callerLimitMs?: number): Promise<Applied<R>> {
+  /**
+   * Proposes a command of `COORDINATION_FORMAT`, once the cluster has agreed on that format.
+   * @param ofCall the limits of a client's whole call, if this is only one attempt.
+   */
+  async propose<R>(command: object, limits: Limits, ofCall?: AttemptOptions): Promise<Applied<R>> {
     const agreeing = this.whenReady(limits);
     if (agreeing !== null) await agreeing;
     const { deadline, signal } = limits;
     const timeoutMs = Math.max(1, Math.round(deadline - this.clock.now()));
-    const options = { timeoutMs, traceparent: null, [CALLER_LIMIT_MS]: callerLimitMs };
+    const options = { timeoutMs, traceparent: null, [CALLER_LIMIT_MS]: undefined, ...ofCall };
     return this.node.propose(command as never, signal ? { signal, ...options } : options) as Promise<Applied<R>>;
   }
 

@@ -218,9 +218,19 @@ export class ClientSession<C, R> {
   async propose(command: C, options: CallOptions = {}): Promise<Applied<R>> {
     const limits = limitsOf("propose", options, this.parts.requestTimeoutMs, this.parts.clock);
     const release = this.pendingBytes.reserve(estimateBytes(command));
+    const { admission, clock } = internalsOf(this.parts.node.metrics) ?? {};
+    const startedAt = clock?.now() ?? 0;
+    const refusal = admission?.admit(startedAt, limits.timeoutMs);
+    if (refusal) return refusal.finally(release);
     try {
-      const sequence = this.nextSequence(command, limits);
-      return await this.deliver(typeof sequence === "number" ? sequence : await sequence, () => command, limits);
+      const numbering = this.nextSequence(command, limits);
+      const sequence = typeof numbering === "number" ? numbering : await numbering;
+      const applied = await this.deliver(sequence, () => command, limits);
+      admission?.noteAnswered(startedAt);
+      return applied;
+    } catch (error) {
+      admission?.noteFailed(error, limits.timeoutMs);
+      throw error;
     } finally {
       release();
     }

@@ -8,7 +8,12 @@ import { type CoordinationService, requireCoordinationService } from "../coordin
 import { isStamped } from "../coordination/stamps.js";
 import { invariant } from "../../core/invariant.js";
 import type { NodeLimits } from "../../node/engine/options.js";
-import { type EncodedProposals, internalsOf, type ProposalListener } from "../../events/internals.js";
+import {
+  type EncodedProposals,
+  internalsOf,
+  type ProposalListener,
+  type WriteAdmission,
+} from "../../events/internals.js";
 import { DISPATCH_OPTIONS, type DispatchOptions } from "../interface.js";
 import { PendingBytes } from "../pending-bytes.js";
 import { Retrier } from "../retry.js";
@@ -60,6 +65,7 @@ export class StoreSession<A, R, T> {
   private readonly settings: SessionSettings;
   /** Null if every attempt must use `node.propose`. */
   private readonly direct: EncodedProposals | null;
+  private readonly admission: WriteAdmission | undefined;
   private readonly headBytes: number;
   private readonly hasCustomCodec: boolean;
 
@@ -72,6 +78,7 @@ export class StoreSession<A, R, T> {
     this.waiting = new WaitingLine(parts.clock, () => this.opener?.diagnose());
     this.pendingBytes = new PendingBytes(parts.maxPendingBytes);
     this.direct = (parts.hasSessionCodec ? internalsOf(node.metrics)?.encoded : null) ?? null;
+    this.admission = internalsOf(node.metrics)?.admission;
     this.hasCustomCodec = !isOwnCodec(parts.actionCodec);
     this.headBytes = COMMAND_HEAD_BYTES + (parts.hasStamps === true ? STAMP_BYTES : 0);
   }
@@ -90,7 +97,13 @@ export class StoreSession<A, R, T> {
       const terms = this.termsOf(options, payload);
       const coordinationService = terms && requireCoordinationService(this.node.metrics);
       this.pendingBytes.add(payload.length - this.headBytes);
-      const call = { payload, copy, terms, limits, context: currentContext(), isHandedOver: false, resolve, reject };
+      const refusal = this.admission?.admit(now, limits.timeoutMs);
+      if (refusal) {
+        this.pendingBytes.remove(payload.length - this.headBytes);
+        return void refusal.catch(reject);
+      }
+      const context = currentContext();
+      const call = { payload, copy, terms, limits, startedAt: now, context, isHandedOver: false, resolve, reject };
       if (coordinationService === undefined) this.begin(call, now);
       else this.beginWhenReady(call, coordinationService);
     });
@@ -219,6 +232,7 @@ export class StoreSession<A, R, T> {
   }
 
   private finish(call: Dispatch<A, T>, applied: Applied<R>): void {
+    this.admission?.noteAnswered(call.startedAt);
     this.pendingBytes.remove(call.payload.length - this.headBytes);
     try {
       call.resolve(this.parts.resultOf(applied));
@@ -229,6 +243,7 @@ export class StoreSession<A, R, T> {
 
   private fail(call: Dispatch<A, T>, error: unknown): void {
     if (error instanceof SessionExpiredError) return this.begin(call);
+    this.admission?.noteFailed(error, call.limits.timeoutMs);
     this.pendingBytes.remove(call.payload.length - this.headBytes);
     call.reject(error);
   }
@@ -273,6 +288,7 @@ interface Dispatch<A, T> {
   readonly copy: A;
   readonly terms: CommandMeta | undefined;
   readonly limits: Limits;
+  readonly startedAt: number;
   readonly context: AsyncContext;
   /** True once the node has got `payload` and `copy`. The log may then keep the one, and the reducer change the other. */
   isHandedOver: boolean;

@@ -116,6 +116,7 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
   SlotsOverdue: { "application.overdueSlots": 1 },
   StreamsChanged: { "application.streams": 1 },
   RequestsDenied: { "application.requestsDenied.unauthorized": 1 },
+  WritesShed: { "application.writesShed": 3 },
   ConnectionChanged: { "application.connection": "live" },
   OwnLocksChanged: { "application.locksHeld": 1 },
   LockLost: { "application.locksLost": 1 },

@@ -10,6 +10,8 @@ import { add, execute, NOTES } from "../../store/sqlite/database/support.js";
 import { scratchDirectories } from "../../store/sqlite/support.js";
 import { RolloutCluster } from "../../support/rollout-cluster.js";
 import { catchWarnings } from "../../support/warnings.js";
+import { BusyCluster } from "../overload/busy-cluster.js";
+import { Load } from "../overload/load.js";
 import type { Cases } from "./case.js";
 
 const emptyDirectory = scratchDirectories();
@@ -34,6 +36,16 @@ export const APPLICATION_CASES: Cases<typeof APPLICATION_PROBLEMS> = {
     await cluster.advance(301_000);
     await seesHealth(cluster.members);
     await cluster.stop();
+  },
+
+  async overloaded({ sees, seesHealth }) {
+    await using cluster = await BusyCluster.open("a plain node", emptyDirectory);
+    const load = new Load(cluster);
+    const { id, write } = cluster.leader;
+    await cluster.drive(load.offer([write], 3, 8_000, { timeoutMs: 1_000 }));
+    await sees(cluster.members, id);
+    await cluster.drive(load.offer([write], 0.5, 12_000));
+    await seesHealth(cluster.members);
   },
 
   async timerDropped({ sees, seesHealth }) {

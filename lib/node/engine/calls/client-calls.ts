@@ -138,7 +138,8 @@ export class ClientCalls {
       return proposal.reject(
         new ProposalRejectedError(`${this.node.core.id} ${describeHistoryConflict(foreignMajority)}`),
       );
-    const refusal = proposal.isRemote ? null : (this.diverged ?? this.diskRefusal() ?? this.backlogRefusal(proposal));
+    const limitMs = Math.max(proposal.timeoutMs, proposal.commitTimeoutMs);
+    const refusal = proposal.isRemote ? null : (this.diverged ?? this.diskRefusal() ?? this.backlogRefusal(limitMs));
     if (refusal !== null) return proposal.reject(refusal);
     if (proposal.signal !== undefined) this.abortOn(proposal.signal, proposal);
     if (!this.hold.keep(proposal)) this.proposals.add(proposal);
@@ -181,7 +182,7 @@ export class ClientCalls {
       if (!isFinalState) return read.reject(new NotLeaderError(null, null, describeLostFiles(id)));
       read.consistency = "stale";
     }
-    const refusal = read.isRemote || read.consistency === "stale" ? null : this.backlogRefusal(read);
+    const refusal = read.isRemote || read.consistency === "stale" ? null : this.backlogRefusal(read.timeoutMs);
     if (read.consistency === "stale") this.reads.serveStale(read);
     else if (this.isInstalling) read.reject(this.installingError());
     else if (refusal !== null) read.reject(refusal);
@@ -416,7 +417,7 @@ export class ClientCalls {
   }
 
   /** The error for a local call that this node would answer too late; null if the call has a chance. */
-  private backlogRefusal({ timeoutMs }: ClientCall<unknown>): Error | null {
+  private backlogRefusal(timeoutMs: number): Error | null {
     const { core } = this.node;
     if (this.blocked !== null) return this.blocked;
     if (core.unfitReason === null) return null;

@@ -1,6 +1,7 @@
 import { type Applied, Interruption, listen, PendingCall } from "../../../base/call.js";
 import { ProposalIndeterminateError } from "../../../base/errors.js";
 import type { CallSignal } from "../../../base/ports.js";
+import type { WriteAdmission } from "../../../events/internals.js";
 import type { DecodedBatch } from "../command-runs.js";
 import type { BatchPart, Callers } from "./proposal.js";
 
@@ -44,6 +45,8 @@ export class CommandBatch extends PendingCall<never> implements Callers, Decoded
     private readonly totals: PendingTotals,
     timeoutMs: number,
     readonly traceparent: string | null,
+    /** Has admitted all its commands. Null if they are no new writes. */
+    readonly admission: WriteAdmission | null = null,
   ) {
     super(0, timeoutMs);
   }
@@ -84,23 +87,31 @@ export class CommandBatch extends PendingCall<never> implements Callers, Decoded
   }
 
   applied({ position, count, index, term }: BatchPart, results: readonly unknown[], offset: number): void {
+    const { proposals } = this.totals;
     for (let at = 0; at < count; at += 1)
       this.answer(position + at)?.resolve({ index: index + at, term, value: results[offset + at] });
+    this.admission?.noteAnswered(this.startedAt, proposals - this.totals.proposals);
   }
 
   failed(position: number, count: number, error: unknown): void {
-    for (let at = position; at < position + count; at += 1) this.answer(at)?.reject(error);
+    for (let at = position; at < position + count; at += 1) this.fail(this.answer(at), error);
   }
 
   /** Rejects all callers who still wait, without an answer of the backend. */
   override reject(error: unknown): void {
     if (this.isDone) return;
     this.finish();
-    for (let at = 0; at < this.callers.length; at += 1) this.takeCaller(at)?.reject(error);
+    for (let at = 0; at < this.callers.length; at += 1) this.fail(this.takeCaller(at), error);
+  }
+
+  private fail(caller: Caller | null, error: unknown): void {
+    if (caller === null) return;
+    this.admission?.noteFailed(error, this.timeoutMs);
+    caller.reject(error);
   }
 
   private drop(isKept: readonly boolean[], signals: readonly (CallSignal | undefined)[]): void {
-    for (const [at, signal] of signals.entries()) if (isKept[at] === false) this.answer(at)?.reject(signal?.reason);
+    for (const [at, signal] of signals.entries()) if (isKept[at] === false) this.fail(this.answer(at), signal?.reason);
     const kept = <T>(list: readonly T[]): T[] => list.filter((_, at) => isKept[at]);
     [this.payloads, this.lengths] = [kept(this.payloads), kept(this.lengths)];
     [this.commands, this.callers] = [kept(this.commands), kept(this.callers)];

@@ -48,7 +48,7 @@ interface QueueParts extends QueueBounds {
   readonly diagnose: () => string;
 }
 
-/** How long an item outlasts its caller's time limit, if it keeps its place. */
+/** How long an item outlasts its time limit, if it keeps its place. */
 const LINGER_MS = 10_000;
 
 interface Limit {
@@ -60,9 +60,8 @@ interface Limit {
 /**
  * The items that wait for a round, and the time limits of all items.
  *
- * A client gives each attempt only a part of its call's time. If an item that merely waits behind others ended with its
- * attempt, the next attempt would line up behind later calls. So such an item keeps its place, like a proposal that has
- * reached the log, and its caller hears that the outcome is unknown.
+ * A call waits for the time limit of its whole call, and is then dropped without an effect. A timer or a will that
+ * merely waits behind others keeps its place for longer, because its next attempt would line up behind later calls.
  */
 export class WorkQueue {
   private waiting = new Set<Pending>();
@@ -152,7 +151,8 @@ export class WorkQueue {
   private timeOut(pending: Pending, limit: Limit, now: number, diagnosis: string): void {
     const { operation, deadline, timeoutMs } = pending.item.limits;
     const isWaiting = this.waiting.has(pending);
-    if (limit.release !== null && (!isWaiting || this.parts.isBusySince(deadline - timeoutMs))) {
+    const mayLinger = pending.item.envelope.type === "plain" && this.parts.isBusySince(deadline - timeoutMs);
+    if (limit.release !== null && (!isWaiting || mayLinger)) {
       limit.release(new ProposalIndeterminateError("timeout", { diagnosis }));
       limit.release = null;
       limit.deadline = now + LINGER_MS;

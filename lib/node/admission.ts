@@ -1,0 +1,220 @@
+/**
+ * The rule that refuses writes under overload (load shedding).
+ *
+ * An overload begins when the queue has become as long as the time limit of its writes. From then on, a write is admitted
+ * only while the queue is short. Nothing is held back, so the admitted writes keep their order.
+ *
+ * Only a caller's new write comes here. Renewals, timers, the progress of pipes and rxraft's own repeats never do.
+ */
+import { withoutContext } from "../base/async-context.js";
+import { Interruption } from "../base/call.js";
+import { OverloadedError, ProposalIndeterminateError, TimeoutError } from "../base/errors.js";
+import type { Clock } from "../base/ports.js";
+import { pause } from "../base/waits.js";
+import type { WriteAdmission } from "../events/internals.js";
+import type { ProblemReporter } from "../events/problems/reporter.js";
+import type { EventStream } from "../events/stream.js";
+import type { Backend } from "./engine/backend.js";
+import { PaceMeter } from "./pace-meter.js";
+
+/** A write that has waited this long stands in a queue. The pace is then measured at this interval. */
+const SAMPLE_MS = 100;
+/** So many waiting writes are measured even if no further one arrives. With fewer, an answer reads no clock. */
+const BURST_WRITES = 100;
+/** The queue during an overload. A client's write may wait for it twice, and the client repeats a write after 2 s. */
+const SHORT_QUEUE_MS = 500;
+/** An overload ends after this time without a refusal that prolongs it, or after `IDLE_MS` without any queue. */
+const CALM_MS = 10_000;
+const IDLE_MS = 2_000;
+/** The growth of the waits is a noisy measure, so it need only lead to this share of the limit. */
+const TREND_SHARE = 0.8;
+/** Callers that compute their limits from a deadline never have exactly the same. */
+const SIMILAR_LIMIT = 1.25;
+/**
+ * Refusals leave after a pause, which grows with their number. Callers that retry at once would otherwise keep the event
+ * loop from the queue.
+ */
+const PAUSE_MS = { min: 2, each: 0.05, max: 50 };
+
+/** The time that an entry of the log takes, and the time between two answers to this member's writes. 0 is unknown. */
+interface Pace {
+  readonly entryMs: number;
+  readonly writeMs: number;
+}
+
+interface Overload {
+  /** The time limit that the queue has exceeded. Writes with a longer one are not affected. */
+  readonly limitMs: number;
+  /** The pace at its beginning. If commits are slow, a shorter queue lowers the pace, which would shorten the queue again. */
+  readonly pace: Pace;
+  endsAt: number;
+}
+
+export class Admission implements WriteAdmission {
+  /** The admitted writes that have no outcome yet. */
+  private waiting = 0;
+  private answered = 0;
+  /** The writes that began before this time have been answered. */
+  private answeredThrough = 0;
+  private sampledAt = -Infinity;
+  /** False while writes are answered quickly. Nothing is then measured, because the pace would be that of the callers. */
+  private isMeasuring = false;
+  private readonly meters = { entries: new PaceMeter(), writes: new PaceMeter(), arrivalTime: new PaceMeter() };
+  private sampledLogEnd = 0;
+  private queuedAt = -Infinity;
+  private overload: Overload | null = null;
+  private announcedAt = -Infinity;
+  private arrivals = 0;
+  private pauseMs = PAUSE_MS.min;
+  /** The writes that are refused in one pause share their error, because creating one takes long. */
+  private refusal: Promise<never> | null = null;
+  private refused = 0;
+  private readonly closed = new Interruption();
+
+  constructor(
+    private readonly clock: Clock,
+    private readonly stream: Pick<EventStream, "fold" | "closing" | "outbox">,
+    private readonly problems: Pick<ProblemReporter, "raise">,
+    private readonly backend: Pick<Backend, "announceOverload" | "onPeerOverload">,
+  ) {
+    stream.closing.subscribe(() => this.closed.abort(null));
+    // The queue may stop growing once one member refuses writes. The others would then keep it long, and never begin.
+    backend.onPeerOverload = (limitMs) => {
+      if (this.forecastMs(this.pace) > limitMs / 4) this.beginOverload(clock.now(), limitMs);
+    };
+  }
+
+  admit(now: number, limitMs: number, mayRefuse = true): Promise<never> | null {
+    if (this.waiting === 0) this.answeredThrough = now;
+    if (now >= this.sampledAt + SAMPLE_MS) this.sample(now);
+    if (this.isMeasuring && mayRefuse) {
+      this.arrivals += 1;
+      if (this.isHopeless(now, limitMs)) this.noteOverload(now, limitMs);
+      const refusal = this.overload && this.refusalIn(this.overload, limitMs);
+      if (refusal !== null) return refusal;
+    }
+    this.waiting += 1;
+    return null;
+  }
+
+  noteAnswered(startedAt: number, count = 1): void {
+    this.waiting -= count;
+    this.answered += count;
+    if (startedAt > this.answeredThrough) this.answeredThrough = startedAt;
+    if (!this.isMeasuring && this.waiting < BURST_WRITES) return;
+    const now = this.clock.now();
+    if (now >= this.sampledAt + SAMPLE_MS) this.sample(now);
+  }
+
+  noteFailed(error: unknown, limitMs: number): void {
+    const now = this.clock.now();
+    if (this.isMeasuring && this.isQueueAtFault(error, now, limitMs)) this.noteOverload(now, limitMs);
+    this.waiting -= 1;
+  }
+
+  private sample(now: number): void {
+    const { entries, writes, arrivalTime } = this.meters;
+    const { applied, lastLog } = this.stream.fold.current;
+    const hasOwnQueue = this.waiting > 0 && now - this.answeredThrough >= SAMPLE_MS;
+    const hasLogQueue = applied.index < this.sampledLogEnd;
+    this.sampledAt = now;
+    this.sampledLogEnd = lastLog.index;
+    if (hasOwnQueue || hasLogQueue) this.queuedAt = now;
+    if (this.overload !== null && now >= Math.min(this.overload.endsAt, this.queuedAt + IDLE_MS)) this.overload = null;
+    this.isMeasuring = hasOwnQueue || this.overload !== null;
+    if (!this.isMeasuring) return [entries, writes, arrivalTime].forEach((meter) => meter.reset());
+    if (!hasLogQueue && this.overload === null) entries.reset();
+    entries.note(now, applied.index);
+    writes.note(now, this.answered);
+    arrivalTime.note(now, this.answeredThrough);
+  }
+
+  private get pace(): Pace {
+    return { entryMs: this.meters.entries.msPerItem, writeMs: this.meters.writes.msPerItem };
+  }
+
+  /** How long a new write would wait: for the log, which all members fill, and for this member's writes that are not in it. */
+  private forecastMs({ entryMs, writeMs }: Pace): number {
+    const { applied, lastLog } = this.stream.fold.current;
+    const inLog = Math.max(0, lastLog.index - applied.index);
+    return inLog * entryMs + Math.max(0, this.waiting - inLog) * writeMs;
+  }
+
+  /**
+   * A forecast alone would refuse healthy loads, because it takes all writes to cost the same. So real writes must have
+   * waited for half the limit, and the growth of their waits must lead to the limit too. A single burst shows no such
+   * growth, so it begins an overload only if it does time out.
+   */
+  private isHopeless(now: number, limitMs: number): boolean {
+    const waitedMs = now - this.answeredThrough;
+    if (waitedMs < limitMs / 2 || waitedMs * this.meters.arrivalTime.msPerItem <= TREND_SHARE * limitMs) return false;
+    return this.forecastMs(this.pace) > limitMs;
+  }
+
+  /** A caller that leaves by its signal may have no patience at all, so that says less than a timeout. */
+  private isQueueAtFault(error: unknown, now: number, limitMs: number): boolean {
+    if (now - this.answeredThrough < limitMs / 2) return false;
+    const reason = error instanceof ProposalIndeterminateError ? error.reason : null;
+    if (error instanceof TimeoutError || reason === "timeout") return this.forecastMs(this.pace) > limitMs / 2;
+    return reason === "aborted" && this.forecastMs(this.pace) > limitMs;
+  }
+
+  private noteOverload(now: number, limitMs: number): void {
+    this.beginOverload(now, limitMs);
+    if (now < this.announcedAt + SAMPLE_MS) return;
+    this.announcedAt = now;
+    this.problems.raise("overloaded");
+    this.clock.yield(() => this.backend.announceOverload(Math.ceil(limitMs))); // this may be amid a turn
+  }
+
+  private beginOverload(now: number, limitMs: number): void {
+    if (limitMs < (this.overload?.limitMs ?? 0)) return;
+    const endsAt = now + limitMs + CALM_MS; // the queue must drain first
+    this.overload = { limitMs, pace: this.pace, endsAt };
+  }
+
+  private refusalIn(overload: Overload, limitMs: number): Promise<never> | null {
+    if (limitMs > SIMILAR_LIMIT * overload.limitMs) return null;
+    const { entryMs, writeMs } = this.pace;
+    const waitMs = this.forecastMs({
+      entryMs: faster(entryMs, overload.pace.entryMs),
+      writeMs: faster(writeMs, overload.pace.writeMs),
+    });
+    const allowedMs = shortQueueMs(Math.min(limitMs, overload.limitMs));
+    if (waitMs <= allowedMs) return null;
+    this.refused += 1;
+    return (this.refusal ??= withoutContext(() => this.refuse(overload, allowedMs, Math.ceil(waitMs))));
+  }
+
+  private async refuse(overload: Overload, allowedMs: number, retryAfterMs: number): Promise<never> {
+    await pause(this.pauseMs, this.clock, this.closed);
+    const { refused, arrivals } = this;
+    [this.refusal, this.refused] = [null, 0];
+    this.pauseMs = Math.min(PAUSE_MS.max, PAUSE_MS.min + PAUSE_MS.each * refused);
+    this.stream.outbox.gather({ type: "WritesShed", count: refused });
+    this.problems.raise("overloaded");
+    this.clock.yield(() => this.prolong(overload, retryAfterMs, refused, this.arrivals - arrivals));
+    const advice = `${this.stream.fold.current.nodeId} gets more writes than it can answer in time, so this call had no effect; retry in ${retryAfterMs} ms`;
+    throw Object.assign(new OverloadedError("ms of queued writes", allowedMs, advice), { retryAfterMs });
+  }
+
+  /**
+   * Refusals don't always show that the overload goes on. A queue that stays long is that of writes which nobody
+   * refuses. And callers that all retry at once are a fixed number, for which the queue may have room.
+   */
+  private prolong(overload: Overload, waitMs: number, refused: number, retried: number): void {
+    const { limitMs, pace } = overload;
+    const mayFit = retried >= refused && refused * (pace.entryMs || pace.writeMs) < limitMs;
+    if (mayFit || waitMs > 4 * shortQueueMs(limitMs)) return;
+    overload.endsAt = Math.max(overload.endsAt, this.clock.now() + CALM_MS);
+  }
+}
+
+function shortQueueMs(limitMs: number): number {
+  return Math.min(SHORT_QUEUE_MS, limitMs / 2);
+}
+
+/** The shorter of two times, of which one may be unknown. */
+function faster(aMs: number, bMs: number): number {
+  return Math.min(aMs || bMs, bMs || aMs);
+}

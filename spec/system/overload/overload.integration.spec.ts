@@ -1,0 +1,194 @@
+import { OverloadedError } from "../../../lib/index.js";
+import { median } from "../../bench/load.js";
+import { scratchDirectories } from "../../store/sqlite/support.js";
+import { defined } from "../../support/defined.js";
+import { long } from "../../support/long.js";
+import { BusyCluster, CAPACITY, type Kind, type Member } from "./busy-cluster.js";
+import { isShed, Load, longestMs, outcomesOf } from "./load.js";
+
+const emptyDirectory = scratchDirectories();
+
+type Row = [Kind, "members" | "clients", factor: number];
+
+/** From second 30 on, each member reads every second, and a store has a lock and a timer every second. */
+async function keepAlive(cluster: BusyCluster, reads: Load, { node, store, id }: Member): Promise<boolean> {
+  const times = Array.from({ length: 15 }, (_, at) => cluster.clock.wallTime() + 30_000 + 1_000 * at);
+  if (id === "a") for (const time of times) void store?.dispatch(["remind", time]);
+  await cluster.sleep(30_000);
+  const lock = await store?.lock(id);
+  for (const _ of times) await Promise.all([reads.call(() => node.read(undefined)), cluster.sleep(1_000)]);
+  return lock?.held ?? true;
+}
+
+async function goesOnAnswering(...[kind, through, factor]: Row): Promise<void> {
+  await using cluster = await BusyCluster.open(kind, emptyDirectory);
+  const writers = await cluster.writers(through);
+  const [load, reads] = [new Load(cluster), new Load(cluster)];
+  const holding = Promise.all(cluster.members.map((member) => keepAlive(cluster, reads, member)));
+  await cluster.drive(load.offer(writers, factor, 50_000));
+  expect(cluster.listing).not.toEqual([]);
+  await cluster.drive(load.offer(writers, 0.5, 15_000));
+
+  const steady = load.endedBetween(35_000, 50_000);
+  expect(Object.keys(outcomesOf(steady)).sort()).toEqual(["OverloadedError", "ok"]);
+  expect(outcomesOf(steady)["ok"]).toBeGreaterThan(0.8 * 15 * CAPACITY);
+  expect(longestMs(steady)).toBeLessThan(2_000);
+  expect(await cluster.drive(holding)).toEqual([true, true, true]);
+  expect(outcomesOf(reads.calls)).toEqual({ ok: 45 });
+  expect(cluster.lateMs.size).toBe(cluster.leader.store ? 15 : 0);
+  expect(Math.max(...cluster.lateMs.values())).toBeLessThan(5_000);
+
+  const refused = load.calls.filter(({ error }) => isShed(error));
+  expect(median(refused.map(({ startedAt, endedAt }) => endedAt - startedAt))).toBeLessThan(100);
+  expect(refused.filter(({ id }) => cluster.ran.has(id))).toEqual([]);
+  expect(cluster.shed).toBe(refused.length);
+
+  const afterwards = load.calls.filter(({ startedAt }) => startedAt > 52_000);
+  expect(Object.keys(outcomesOf(afterwards))).toEqual(["ok"]);
+  expect(longestMs(afterwards)).toBeLessThan(1_000);
+  expect(cluster.listing).toEqual([]);
+}
+
+describe("a cluster that gets more writes than it can take", () => {
+  const title = "goes on answering, keeps its locks and timers, and recovers: %s through %s at %d times the capacity";
+  test.each<Row>([
+    ["a plain node", "members", 1.5],
+    ["a reducer", "clients", 1.5],
+    ["transactions", "members", 1.5],
+  ])(title, goesOnAnswering);
+
+  long(
+    test.each<Row>([
+      ["a plain node", "members", 3],
+      ["a session", "members", 1.5],
+      ["a reducer", "members", 1.5],
+      ["a reducer", "members", 3],
+      ["a reducer", "clients", 3],
+      ["transactions", "members", 3],
+      ["transactions", "clients", 1.5],
+      ["transactions", "clients", 3],
+      ["plain SQL", "members", 3],
+    ]),
+  )(title, goesOnAnswering);
+
+  it("reorders nothing, and refuses with a time to retry and a free key", async () => {
+    await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
+    const { write } = defined(cluster.followers[0]);
+    const load = new Load(cluster);
+    const keyed = (id: number) => write(id, { key: `sale ${id}`, timeoutMs: 2_000 });
+    await cluster.drive(load.offer([keyed], 3, 10_000).then(() => cluster.sleep(2_000)));
+    expect([...cluster.ran]).toEqual([...cluster.ran].sort((a, b) => a - b));
+
+    const { id, error } = defined(load.calls.findLast(({ outcome }) => outcome === "OverloadedError"));
+    expect(error).toBeInstanceOf(OverloadedError);
+    expect(error).toMatchObject({ scope: "member", message: expect.stringContaining("this call had no effect") });
+    expect((error as OverloadedError).retryAfterMs).toBeGreaterThanOrEqual(500);
+    await cluster.drive(write(9_999, { key: `sale ${id}` }));
+    expect([cluster.ran.has(id), cluster.ran.has(9_999)]).toEqual([false, true]);
+  });
+
+  it("refuses sooner with a shorter time limit, and spares the writes with a longer one", async () => {
+    await using cluster = await BusyCluster.open("a plain node", emptyDirectory);
+    const { write } = cluster.leader;
+    const [hasty, patient] = [new Load(cluster), new Load(cluster)];
+    await cluster.drive(hasty.offer([write], 1.5, 8_000, { timeoutMs: 2_000 }));
+    expect(hasty.calls.find(({ outcome }) => outcome === "OverloadedError")?.startedAt).toBeLessThan(5_000);
+    expect(outcomesOf(await cluster.drive(patient.burst(write, 5 * CAPACITY)))).toEqual({ ok: 5 * CAPACITY });
+  });
+
+  it("keeps a lock from the start if the time limit of the writes is a fifth of its TTL", async () => {
+    await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
+    const locks = await cluster.drive(Promise.all(cluster.members.map(({ id, store }) => defined(store).lock(id))));
+    await cluster.drive(new Load(cluster).offer(await cluster.writers("members"), 3, 20_000, { timeoutMs: 2_000 }));
+    expect(cluster.shed).toBeGreaterThan(0);
+    expect(locks.map(({ held }) => held)).toEqual([true, true, true]);
+  });
+
+  it("refuses writes if their callers leave by a signal, long before their time limit", async () => {
+    await using cluster = await BusyCluster.open("a plain node", emptyDirectory);
+    const write = (id: number) => {
+      const controller = new AbortController();
+      cluster.clock.schedule(2_000, () => controller.abort());
+      return cluster.leader.write(id, { signal: controller.signal });
+    };
+    const load = new Load(cluster);
+    await cluster.drive(load.offer([write], 3, 30_000));
+    expect(outcomesOf(load.endedBetween(25_000, 30_000))["ok"]).toBeGreaterThan(0.8 * 5 * CAPACITY);
+  });
+
+  it("takes callers in a loop again after the overload, although they retry at once", async () => {
+    await using cluster = await BusyCluster.open("a plain node", emptyDirectory);
+    const writers = await cluster.writers("members");
+    const [loop, overload] = [new Load(cluster), new Load(cluster)];
+    await cluster.drive(Promise.all([loop.loop(writers, 3_000, 60_000), overload.offer(writers, 2, 20_000)]));
+    expect(outcomesOf(loop.endedBetween(0, 20_000))["OverloadedError"]).toBeGreaterThan(0);
+    expect(Object.keys(outcomesOf(loop.endedBetween(45_000, 60_000)))).toEqual(["ok"]);
+  });
+
+  it("takes bursts again after the overload, although they follow each other closely", async () => {
+    await using cluster = await BusyCluster.open("a plain node", emptyDirectory);
+    const { write } = cluster.leader;
+    const [overload, bursts] = [new Load(cluster), new Load(cluster)];
+    await cluster.drive(overload.offer([write], 3, 25_000));
+    for (let round = 0; round < 3; round += 1)
+      await cluster.drive(cluster.sleep(3_000).then(() => bursts.burst(write, 2 * CAPACITY)));
+    expect(cluster.shed).toBeGreaterThan(0);
+    expect(outcomesOf(bursts.calls)).toEqual({ ok: 6 * CAPACITY });
+  });
+
+  it("goes on answering when commits take longer than the short queue", async () => {
+    await using cluster = await BusyCluster.open("a plain node", emptyDirectory);
+    const load = new Load(cluster);
+    cluster.syncMs = 500;
+    await cluster.drive(load.offer([cluster.leader.write], 3, 60_000));
+    expect(outcomesOf(load.endedBetween(50_000, 60_000))["ok"]).toBeGreaterThan(0.5 * 10 * CAPACITY);
+  });
+
+  it("changes its members, and keeps the queue short across an election", async () => {
+    await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
+    const load = new Load(cluster);
+    const offering = load.offer(await cluster.writers("members"), 3, 40_000);
+    await cluster.drive(cluster.sleep(25_000));
+    expect(cluster.listing).toEqual(["a", "b", "c"]);
+    await cluster.drive(
+      cluster.leader.node.changeMembership({ voters: ["a", "b", "c"], learners: ["d"], nodes: { d: "d" } }),
+    );
+    await cluster.drive(cluster.leader.node.transferLeadership(defined(cluster.followers[0]).id));
+    await cluster.drive(offering);
+    expect(Object.keys(outcomesOf(load.endedBetween(25_000, 40_000))).sort()).toEqual(["OverloadedError", "ok"]);
+  });
+
+  it("lists the problem if a single burst times out in the queue", async () => {
+    await using cluster = await BusyCluster.open("a plain node", emptyDirectory);
+    const calls = await cluster.drive(new Load(cluster).burst(cluster.leader.write, 20 * CAPACITY));
+    expect(Object.keys(outcomesOf(calls))).toEqual(["ok", "ProposalIndeterminateError"]);
+    expect([cluster.listing, cluster.shed]).toEqual([[cluster.leader.id], 0]);
+  });
+
+  it("answers a refused write when its node stops", async () => {
+    await using cluster = await BusyCluster.open("a plain node", emptyDirectory);
+    const { write, node } = cluster.leader;
+    const load = new Load(cluster);
+    await cluster.drive(load.offer([write], 3, 10_000));
+    const [last] = await cluster.drive(Promise.all([load.call(write), node.stop()]));
+    expect(last.error).toBeInstanceOf(OverloadedError);
+  });
+});
+
+describe("the repeats of a client", () => {
+  it("are never refused, and a member runs each transaction once however often it comes", async () => {
+    await using cluster = await BusyCluster.open("transactions", emptyDirectory);
+    const { leader } = cluster;
+    const write = await cluster.connect([leader]);
+    const load = new Load(cluster);
+    const entriesBefore = leader.metrics.value.lastLog.index;
+    await cluster.drive(load.offer([write], 3, 20_000).then(() => cluster.sleep(10_000)));
+    const refused = load.calls.filter(({ outcome }) => outcome === "OverloadedError");
+    expect(
+      load.calls.filter(({ outcome, startedAt, endedAt }) => outcome === "ok" && endedAt - startedAt > 4_000),
+    ).not.toEqual([]);
+    expect(refused.length).toBeGreaterThan(0);
+    expect(cluster.shed).toBe(refused.length);
+    expect(leader.metrics.value.lastLog.index - entriesBefore).toBeLessThan(1.1 * cluster.ran.size);
+  });
+});
