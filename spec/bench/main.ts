@@ -20,6 +20,7 @@ import { hops } from "./parts/hops.js";
 import { largeCommands, library, manyKeys } from "./parts/library.js";
 import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
 import { headline, soak } from "./parts/orders-service.js";
+import { overload } from "./parts/overload.js";
 import { largeState, restart } from "./parts/recovery.js";
 import { rejoin } from "./parts/rejoin.js";
 import { requests } from "./parts/requests.js";
@@ -78,6 +79,7 @@ const PARTS = [
     measure: idempotency,
     title: "only on request: memory, pauses and recovery with a million idempotency keys",
   },
+  { name: "overload", measure: overload, title: "only on request: 1.5 and 3 times the writes that a cluster can take" },
   { name: "hours", measure: keyedHours, title: "only on request: 500 keyed writes a second for two virtual hours" },
   { name: "batch", measure: batch, title: "only on request: an order as a batch of d1Of, beside a transaction" },
   { name: "pipe", measure: pipe, title: "only on request: the cost of a pipe and of its backlog" },
@@ -86,7 +88,7 @@ const PARTS = [
   { name: "soak", measure: soak, title: "only on request: the service of the headline for 20 minutes" },
 ];
 const NAMES = PARTS.map(({ name }) => name);
-const ON_REQUEST = ["idempotency", "hours", "batch", "pipe", "sqlite", "rejoin", "soak"];
+const ON_REQUEST = ["idempotency", "overload", "hours", "batch", "pipe", "sqlite", "rejoin", "soak"];
 
 const USAGE = `npm run bench -- [part …] [options]
 
