@@ -3,6 +3,7 @@ import { COMPARISON_MUTANTS } from "./comparison-mutants.js";
 import { DISK_MUTANTS } from "./disk-mutants.js";
 import { EVENT_MUTANTS } from "./event-mutants.js";
 import { MISTAKE_MUTANTS } from "./mistake-mutants.js";
+import { OVERLOAD_MUTANTS } from "./overload-mutants.js";
 import { PIPE_MUTANTS } from "./pipe-mutants.js";
 import { READ_MUTANTS } from "./read-mutants.js";
 import { STORE_MUTANTS } from "./store-mutants.js";
@@ -566,5 +567,6 @@ export const MUTANTS: readonly Mutant[] = [
   ...EVENT_MUTANTS,
   ...COMPARISON_MUTANTS,
   ...PIPE_MUTANTS,
+  ...OVERLOAD_MUTANTS,
   ...READ_MUTANTS,
 ];

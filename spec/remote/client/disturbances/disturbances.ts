@@ -1,3 +1,4 @@
+import { flood } from "./flood.js";
 import type { World } from "./world.js";
 
 export interface Disturbance {
@@ -98,6 +99,19 @@ export const DISTURBANCES = {
       cluster.syncMs = 0;
     },
   },
+  // Its first seconds hold up the whole log.
+  "an overload": {
+    departures: expect.any(Number),
+    costs: {
+      query: ["TimeoutError"],
+      dispatch: ["OverloadedError", "ProposalIndeterminateError"],
+      locks: ["LockLostError", "TimeoutError"],
+      jobs: ["LockLostError", "TimeoutError"],
+      schedules: ["LockLostError", "TimeoutError"],
+    },
+    strike: (world) => flood(world, 10_000),
+  },
+  "an overload of writes with a short time limit": { staleMs: 0, strike: (world) => flood(world, 2_000) },
   "a rolling restart": {
     async strike({ cluster }) {
       for (const id of cluster.ids) {
