@@ -119,8 +119,9 @@ export interface WriteAdmission {
   /**
    * Returns the refusal, which rejects with an `OverloadedError`. With null, the write is admitted, and the caller must
    * note its outcome.
+   * @param canFailOver true if another member may serve the caller. It is then refused only if another is overloaded too.
    */
-  admit(now: number, limitMs: number, mayRefuse?: boolean): Promise<never> | null;
+  admit(now: number, limitMs: number, canFailOver?: boolean): Promise<never> | null;
   noteAnswered(startedAt: number, count?: number): void;
   noteFailed(error: unknown, limitMs: number): void;
 }

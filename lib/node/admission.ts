@@ -4,7 +4,7 @@
  * An overload begins when the queue has become as long as the time limit of its writes. From then on, a write is admitted
  * only while the queue is short. Nothing is held back, so the admitted writes keep their order.
  *
- * Only a caller's new write comes here. Renewals, timers, the progress of pipes and rxraft's own repeats never do.
+ * Only a caller's new write comes here. Renewals, timers, the progress of pipes and a session's repeats never do.
  */
 import { withoutContext } from "../base/async-context.js";
 import { Interruption } from "../base/call.js";
@@ -23,9 +23,11 @@ const SAMPLE_MS = 100;
 const BURST_WRITES = 100;
 /** The queue during an overload. A client's write may wait for it twice, and the client repeats a write after 2 s. */
 const SHORT_QUEUE_MS = 500;
-/** An overload ends after this time without a refusal that prolongs it, or after `IDLE_MS` without any queue. */
+/** An overload ends after this time without a refusal that prolongs it. */
 const CALM_MS = 10_000;
-const IDLE_MS = 2_000;
+/** It also ends if there was no queue for this share of the recent time. Otherwise regular bursts would never end it. */
+const IDLE = { share: 0.4, withinMs: 4_000 };
+const ANNOUNCE_MS = 500;
 /** The growth of the waits is a noisy measure, so it need only lead to this share of the limit. */
 const TREND_SHARE = 0.8;
 /** Callers that compute their limits from a deadline never have exactly the same. */
@@ -48,6 +50,7 @@ interface Overload {
   /** The pace at its beginning. If commits are slow, a shorter queue lowers the pace, which would shorten the queue again. */
   readonly pace: Pace;
   endsAt: number;
+  idleShare: number;
 }
 
 export class Admission implements WriteAdmission {
@@ -61,9 +64,15 @@ export class Admission implements WriteAdmission {
   private isMeasuring = false;
   private readonly meters = { entries: new PaceMeter(), writes: new PaceMeter(), arrivalTime: new PaceMeter() };
   private sampledLogEnd = 0;
-  private queuedAt = -Infinity;
+  private measuredSince = 0;
   private overload: Overload | null = null;
+  /**
+   * The latest overload of another member. The queue may stop growing once that member refuses writes, and its clients
+   * may move here at any time. So this member then begins sooner.
+   */
+  private ofPeer = { limitMs: 0, until: -Infinity };
   private announcedAt = -Infinity;
+  private isInAdmittedBatch = false;
   private arrivals = 0;
   private pauseMs = PAUSE_MS.min;
   /** The writes that are refused in one pause share their error, because creating one takes long. */
@@ -78,23 +87,24 @@ export class Admission implements WriteAdmission {
     private readonly backend: Pick<Backend, "announceOverload" | "onPeerOverload">,
   ) {
     stream.closing.subscribe(() => this.closed.abort(null));
-    // The queue may stop growing once one member refuses writes. The others would then keep it long, and never begin.
-    backend.onPeerOverload = (limitMs) => {
-      if (this.forecastMs(this.pace) > limitMs / 4) this.beginOverload(clock.now(), limitMs);
-    };
+    backend.onPeerOverload = (limitMs) => void (this.ofPeer = { limitMs, until: clock.now() + CALM_MS });
   }
 
-  admit(now: number, limitMs: number, mayRefuse = true): Promise<never> | null {
-    if (this.waiting === 0) this.answeredThrough = now;
-    if (now >= this.sampledAt + SAMPLE_MS) this.sample(now);
-    if (this.isMeasuring && mayRefuse) {
-      this.arrivals += 1;
-      if (this.isHopeless(now, limitMs)) this.noteOverload(now, limitMs);
-      const refusal = this.overload && this.refusalIn(this.overload, limitMs);
-      if (refusal !== null) return refusal;
+  admit(now: number, limitMs: number, canFailOver = false): Promise<never> | null {
+    const refusal = this.isInAdmittedBatch ? null : this.judge(now, limitMs, canFailOver);
+    if (refusal === null) this.waiting += 1;
+    return refusal;
+  }
+
+  /** Refuses all writes of `propose`, or none. A refusal must not hide that some have taken effect. */
+  admitBatch<T>(limitMs: number, propose: () => Promise<T>): Promise<T> {
+    const refusal = this.judge(this.clock.now(), limitMs, false);
+    this.isInAdmittedBatch = true;
+    try {
+      return refusal ?? propose();
+    } finally {
+      this.isInAdmittedBatch = false;
     }
-    this.waiting += 1;
-    return null;
   }
 
   noteAnswered(startedAt: number, count = 1): void {
@@ -112,21 +122,43 @@ export class Admission implements WriteAdmission {
     this.waiting -= 1;
   }
 
+  private judge(now: number, limitMs: number, canFailOver: boolean): Promise<never> | null {
+    if (this.waiting === 0) this.answeredThrough = now;
+    if (now >= this.sampledAt + SAMPLE_MS) this.sample(now);
+    if (!this.isMeasuring) return null;
+    const { ofPeer } = this;
+    const isPeerOverloaded = now < ofPeer.until && limitMs <= SIMILAR_LIMIT * ofPeer.limitMs;
+    if (canFailOver && !isPeerOverloaded) return null;
+    this.arrivals += 1;
+    if (this.isHopeless(now, limitMs)) this.noteOverload(now, limitMs);
+    else if (isPeerOverloaded && this.overload === null && this.forecastMs(this.pace) > ofPeer.limitMs / 4)
+      this.beginOverload(now, ofPeer.limitMs);
+    return this.overload && this.refusalIn(this.overload, limitMs);
+  }
+
   private sample(now: number): void {
     const { entries, writes, arrivalTime } = this.meters;
     const { applied, lastLog } = this.stream.fold.current;
     const hasOwnQueue = this.waiting > 0 && now - this.answeredThrough >= SAMPLE_MS;
-    const hasLogQueue = applied.index < this.sampledLogEnd;
+    if (this.overload !== null) this.review(this.overload, now, hasOwnQueue);
+    if (this.overload === null && applied.index >= this.sampledLogEnd) entries.reset(); // the log has no queue
     this.sampledAt = now;
     this.sampledLogEnd = lastLog.index;
-    if (hasOwnQueue || hasLogQueue) this.queuedAt = now;
-    if (this.overload !== null && now >= Math.min(this.overload.endsAt, this.queuedAt + IDLE_MS)) this.overload = null;
     this.isMeasuring = hasOwnQueue || this.overload !== null;
-    if (!this.isMeasuring) return [entries, writes, arrivalTime].forEach((meter) => meter.reset());
-    if (!hasLogQueue && this.overload === null) entries.reset();
+    if (!this.isMeasuring) {
+      this.measuredSince = now;
+      return [entries, writes, arrivalTime].forEach((meter) => meter.reset());
+    }
     entries.note(now, applied.index);
     writes.note(now, this.answered);
     arrivalTime.note(now, this.answeredThrough);
+  }
+
+  private review(overload: Overload, now: number, hasOwnQueue: boolean): void {
+    const isIdle = !hasOwnQueue && this.forecastMs(overload.pace) < shortQueueMs(overload.limitMs) / 5;
+    const weight = Math.min(1, (now - this.sampledAt) / IDLE.withinMs);
+    overload.idleShare += weight * (Number(isIdle) - overload.idleShare);
+    if (now >= overload.endsAt || overload.idleShare > IDLE.share) this.overload = null;
   }
 
   private get pace(): Pace {
@@ -142,12 +174,13 @@ export class Admission implements WriteAdmission {
 
   /**
    * A forecast alone would refuse healthy loads, because it takes all writes to cost the same. So real writes must have
-   * waited for half the limit, and the growth of their waits must lead to the limit too. A single burst shows no such
-   * growth, so it begins an overload only if it does time out.
+   * waited for half the limit, and the growth of their waits must lead to the limit too. They must also have arrived
+   * over some time: a single burst begins an overload only if it does time out.
    */
   private isHopeless(now: number, limitMs: number): boolean {
     const waitedMs = now - this.answeredThrough;
-    if (waitedMs < limitMs / 2 || waitedMs * this.meters.arrivalTime.msPerItem <= TREND_SHARE * limitMs) return false;
+    if (waitedMs < limitMs / 2 || this.answeredThrough - this.measuredSince < limitMs / 5) return false;
+    if (waitedMs * this.meters.arrivalTime.msPerItem <= TREND_SHARE * limitMs) return false;
     return this.forecastMs(this.pace) > limitMs;
   }
 
@@ -161,7 +194,11 @@ export class Admission implements WriteAdmission {
 
   private noteOverload(now: number, limitMs: number): void {
     this.beginOverload(now, limitMs);
-    if (now < this.announcedAt + SAMPLE_MS) return;
+    this.announce(now, limitMs);
+  }
+
+  private announce(now: number, limitMs: number): void {
+    if (now < this.announcedAt + ANNOUNCE_MS) return;
     this.announcedAt = now;
     this.problems.raise("overloaded");
     this.clock.yield(() => this.backend.announceOverload(Math.ceil(limitMs))); // this may be amid a turn
@@ -170,7 +207,7 @@ export class Admission implements WriteAdmission {
   private beginOverload(now: number, limitMs: number): void {
     if (limitMs < (this.overload?.limitMs ?? 0)) return;
     const endsAt = now + limitMs + CALM_MS; // the queue must drain first
-    this.overload = { limitMs, pace: this.pace, endsAt };
+    this.overload = { limitMs, pace: this.pace, endsAt, idleShare: 0 };
   }
 
   private refusalIn(overload: Overload, limitMs: number): Promise<never> | null {
@@ -180,22 +217,22 @@ export class Admission implements WriteAdmission {
       entryMs: faster(entryMs, overload.pace.entryMs),
       writeMs: faster(writeMs, overload.pace.writeMs),
     });
-    const allowedMs = shortQueueMs(Math.min(limitMs, overload.limitMs));
-    if (waitMs <= allowedMs) return null;
+    if (waitMs <= shortQueueMs(Math.min(limitMs, overload.limitMs))) return null;
     this.refused += 1;
-    return (this.refusal ??= withoutContext(() => this.refuse(overload, allowedMs, Math.ceil(waitMs))));
+    return (this.refusal ??= withoutContext(() => this.refuse(overload, waitMs)));
   }
 
-  private async refuse(overload: Overload, allowedMs: number, retryAfterMs: number): Promise<never> {
+  private async refuse(overload: Overload, waitMs: number): Promise<never> {
     await pause(this.pauseMs, this.clock, this.closed);
     const { refused, arrivals } = this;
     [this.refusal, this.refused] = [null, 0];
     this.pauseMs = Math.min(PAUSE_MS.max, PAUSE_MS.min + PAUSE_MS.each * refused);
     this.stream.outbox.gather({ type: "WritesShed", count: refused });
     this.problems.raise("overloaded");
-    this.clock.yield(() => this.prolong(overload, retryAfterMs, refused, this.arrivals - arrivals));
-    const advice = `${this.stream.fold.current.nodeId} gets more writes than it can answer in time, so this call had no effect; retry in ${retryAfterMs} ms`;
-    throw Object.assign(new OverloadedError("ms of queued writes", allowedMs, advice), { retryAfterMs });
+    this.clock.yield(() => this.prolong(overload, waitMs, refused, this.arrivals - arrivals));
+    const retryAfterMs = Math.ceil(Math.min(waitMs, overload.limitMs));
+    const message = `${this.stream.fold.current.nodeId} gets more writes than it can answer in time, and has refused this one; retry in ${retryAfterMs} ms`;
+    throw Object.assign(new OverloadedError("the queue of writes", Infinity), { message, retryAfterMs });
   }
 
   /**
@@ -206,7 +243,9 @@ export class Admission implements WriteAdmission {
     const { limitMs, pace } = overload;
     const mayFit = retried >= refused && refused * (pace.entryMs || pace.writeMs) < limitMs;
     if (mayFit || waitMs > 4 * shortQueueMs(limitMs)) return;
-    overload.endsAt = Math.max(overload.endsAt, this.clock.now() + CALM_MS);
+    const now = this.clock.now();
+    overload.endsAt = Math.max(overload.endsAt, now + CALM_MS);
+    this.announce(now, limitMs);
   }
 }
 

@@ -22,7 +22,7 @@ export const APPLICATION_PROBLEMS = {
     message: "<node> gets more writes than it can answer in time, so they are refused or time out.",
     nextStep: "Send fewer writes, or make them cheaper. More members don't help, because each applies every write.",
     about:
-      "The member [sheds load](../operations/overload.md). It stays ready, and the problem ends 10 seconds after the last write that was refused or has timed out in the queue.",
+      "The member [sheds load](../operations/overload.md). This problem doesn't make it unready. It ends 10 seconds after the last write that was refused or has timed out in the queue.",
     lastsMs: 10_000,
   },
   timerDropped: {

@@ -25,8 +25,9 @@ export class PendingActions<R> {
   /**
    * A client gives up at a refusal, although another member might have served it. So this member refuses clients only
    * after one has come back with an old action, which no member has answered. If only this member is slow, none does.
+   * That says nothing of actions with a longer time limit.
    */
-  private allSlowUntil = -Infinity;
+  private allSlow = { limitMs: 0, until: -Infinity };
 
   constructor(private readonly service: Pick<CoordinationService, "clock" | "node" | "results">) {
     this.admission = internalsOf(service.node.metrics)?.admission;
@@ -36,7 +37,7 @@ export class PendingActions<R> {
     const { limitMs = Infinity } = call;
     const now = this.service.clock.now();
     const ageMs = now - (this.pending.get(keyOf(call))?.startedAt ?? now);
-    if (limitMs <= ROUND_MS || ageMs >= Math.max(ROUND_MS, limitMs / 3)) this.allSlowUntil = now + ALL_SLOW_MS;
+    if (limitMs <= ROUND_MS || ageMs >= Math.max(ROUND_MS, limitMs / 3)) this.noteAllSlow(limitMs);
   }
 
   /**
@@ -53,22 +54,33 @@ export class PendingActions<R> {
     const { clock } = this.service;
     const { limitMs = Infinity } = call;
     const startedAt = clock.now();
-    // A repeat may have taken effect already, and its first attempt has been counted.
+    // A repeat may have taken effect already, and its first attempt has been counted. After a lost connection, a client
+    // doesn't mark its repeat, but takes a refusal for an unknown outcome.
     const admission = call.isRepeat === true || this.isSettled(call) ? undefined : this.admission;
-    const refusal = admission?.admit(startedAt, limitMs, startedAt < this.allSlowUntil);
-    if (refusal) return refusal.catch((error: unknown) => this.refuse(error as OverloadedError));
+    const refusal = admission?.admit(startedAt, limitMs, !this.areAllSlowFor(limitMs));
+    if (refusal) return refusal.catch((error: unknown) => this.refuse(error as OverloadedError, limitMs));
     const key = keyOf(call);
     const pendingMs = Math.min(call.limitMs ?? attempt.timeoutMs + UNTOLD_PENDING_MS, MAX_PENDING_MS);
     const result = propose(pendingMs).finally(() => this.pending.delete(key));
     this.pending.set(key, { startedAt, result });
     const noteFailed = (error: unknown): void => {
-      const now = clock.now();
-      const hasCallerFailed = now - startedAt >= 0.9 * limitMs && now < this.allSlowUntil;
+      // Otherwise only an attempt has failed, or another member may have answered the caller.
+      const hasCallerFailed = clock.now() - startedAt >= limitMs / 2 && this.areAllSlowFor(limitMs);
       if (this.isSettled(call)) admission?.noteAnswered(startedAt);
-      else admission?.noteFailed(error, hasCallerFailed ? limitMs : Infinity);
+      else admission?.noteFailed(hasCallerFailed ? error : null, limitMs);
     };
     result.then(() => admission?.noteAnswered(startedAt), noteFailed);
     return result;
+  }
+
+  private areAllSlowFor(limitMs: number): boolean {
+    return this.service.clock.now() < this.allSlow.until && limitMs <= Math.max(ROUND_MS, this.allSlow.limitMs);
+  }
+
+  private noteAllSlow(limitMs: number): void {
+    const now = this.service.clock.now();
+    if (now >= this.allSlow.until || limitMs >= this.allSlow.limitMs)
+      this.allSlow = { limitMs, until: now + ALL_SLOW_MS };
   }
 
   private isSettled({ session, secret, sequence }: DispatchRequest): boolean {
@@ -76,8 +88,9 @@ export class PendingActions<R> {
   }
 
   /** Clients of every release pass a refusal on to their caller only at the scope `cluster`. */
-  private refuse({ resource, limit, message, retryAfterMs }: OverloadedError): never {
-    this.allSlowUntil = this.service.clock.now() + ALL_SLOW_MS;
+  private refuse({ resource, limit, message, retryAfterMs = 0 }: OverloadedError, limitMs: number): never {
+    // If the queue stays long in spite of the refusals, this member may be the only slow one by now.
+    if (retryAfterMs < ROUND_MS) this.noteAllSlow(limitMs);
     throw Object.assign(new OverloadedError(resource, limit, "", "cluster"), { message, retryAfterMs });
   }
 }

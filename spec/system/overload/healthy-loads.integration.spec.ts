@@ -59,7 +59,8 @@ describe("no write is refused", () => {
       const setCost = (ms: number) => cluster.members.forEach(({ id }) => (cluster.costMs[id] = ms));
       setCost(0.5);
       cluster.clock.schedule(5_500, () => setCost(0.02));
-      const { write } = cluster.leader;
+      const { thread, write: dispatch } = cluster.leader;
+      const write: Write = (id) => (thread.block(0.003), dispatch(id)); // so the calls begin at different times
       await cluster.drive(Promise.all([load.burst(write, 99_000), load.offer(writersOf(cluster), 1, 10_000)]));
     }),
   );
@@ -146,4 +147,16 @@ describe("no write is refused", () => {
       for (const writer of writers) await cluster.drive(load.offer([writer], 0.5, 2_000));
     }),
   );
+
+  test("by one slow member that an impatient client has once come to", () =>
+    serves("a reducer", 1_600, async (cluster, load) => {
+      const [stalled, slow] = [defined(cluster.followers[0]), defined(cluster.followers[1])];
+      const impatient = await cluster.connect([stalled, slow, cluster.leader]);
+      const writers: Write[] = [];
+      for (let count = 0; count < 12; count += 1) writers.push(await cluster.connect([slow, cluster.leader, stalled]));
+      stalled.thread.block(2_200);
+      await cluster.drive(load.call(impatient, { timeoutMs: 3_000 }));
+      cluster.costMs[slow.id] = 400;
+      for (const writer of writers) await cluster.drive(load.offer([writer], 0.5, 2_000));
+    }));
 });

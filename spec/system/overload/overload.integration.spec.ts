@@ -39,7 +39,8 @@ async function goesOnAnswering(...[kind, through, factor]: Row): Promise<void> {
   expect(Math.max(...cluster.lateMs.values())).toBeLessThan(5_000);
 
   const refused = load.calls.filter(({ error }) => isShed(error));
-  expect(median(refused.map(({ startedAt, endedAt }) => endedAt - startedAt))).toBeLessThan(100);
+  if (through === "members")
+    expect(median(refused.map(({ startedAt, endedAt }) => endedAt - startedAt))).toBeLessThan(100);
   expect(refused.filter(({ id }) => cluster.ran.has(id))).toEqual([]);
   expect(cluster.shed).toBe(refused.length);
 
@@ -81,7 +82,10 @@ describe("a cluster that gets more writes than it can take", () => {
 
     const { id, error } = defined(load.calls.findLast(({ outcome }) => outcome === "OverloadedError"));
     expect(error).toBeInstanceOf(OverloadedError);
-    expect(error).toMatchObject({ scope: "member", message: expect.stringContaining("this call had no effect") });
+    expect(error).toMatchObject({
+      scope: "member",
+      message: expect.stringContaining("has refused this one; retry in"),
+    });
     expect((error as OverloadedError).retryAfterMs).toBeGreaterThanOrEqual(500);
     await cluster.drive(write(9_999, { key: `sale ${id}` }));
     expect([cluster.ran.has(id), cluster.ran.has(9_999)]).toEqual([false, true]);
@@ -130,10 +134,23 @@ describe("a cluster that gets more writes than it can take", () => {
     const { write } = cluster.leader;
     const [overload, bursts] = [new Load(cluster), new Load(cluster)];
     await cluster.drive(overload.offer([write], 3, 25_000));
-    for (let round = 0; round < 3; round += 1)
-      await cluster.drive(cluster.sleep(3_000).then(() => bursts.burst(write, 2 * CAPACITY)));
+    for (let round = 0; round < 10; round += 1)
+      await cluster.drive(Promise.all([cluster.sleep(2_000), bursts.burst(write, CAPACITY)]));
     expect(cluster.shed).toBeGreaterThan(0);
-    expect(outcomesOf(bursts.calls)).toEqual({ ok: 6 * CAPACITY });
+    expect(outcomesOf(bursts.calls.filter(({ startedAt }) => startedAt > 30_000))).toEqual({ ok: 7 * CAPACITY });
+  });
+
+  it("refuses a batch whole, or not at all", async () => {
+    await using cluster = await BusyCluster.open("a plain node", emptyDirectory);
+    const { node } = cluster.leader;
+    const idsOf = (batch: number) => Array.from({ length: 15 }, (_, at) => 15 * batch + at);
+    const load = new Load(cluster);
+    await cluster.drive(
+      load.offer([(id) => node.proposeBatch(idsOf(id))], 0.2, 30_000).then(() => cluster.sleep(5_000)),
+    );
+    const refused = load.calls.filter(({ error }) => isShed(error));
+    expect(refused.length).toBeGreaterThan(0);
+    expect(refused.flatMap(({ id }) => idsOf(id)).filter((id) => cluster.ran.has(id))).toEqual([]);
   });
 
   it("goes on answering when commits take longer than the short queue", async () => {
@@ -156,6 +173,15 @@ describe("a cluster that gets more writes than it can take", () => {
     await cluster.drive(cluster.leader.node.transferLeadership(defined(cluster.followers[0]).id));
     await cluster.drive(offering);
     expect(Object.keys(outcomesOf(load.endedBetween(25_000, 40_000))).sort()).toEqual(["OverloadedError", "ok"]);
+  });
+
+  it("keeps the queue short when the load moves to a member that has had none", async () => {
+    await using cluster = await BusyCluster.open("transactions", emptyDirectory);
+    const [before, after] = [new Load(cluster), new Load(cluster)];
+    await cluster.drive(before.offer([cluster.leader.write], 3, 20_000, { timeoutMs: 6_000 }));
+    await cluster.drive(after.offer([defined(cluster.followers[0]).write], 3, 8_000, { timeoutMs: 6_000 }));
+    expect(Object.keys(outcomesOf(after.calls)).sort()).toEqual(["OverloadedError", "ok"]);
+    expect(longestMs(after.calls)).toBeLessThan(4_000);
   });
 
   it("lists the problem if a single burst times out in the queue", async () => {

@@ -107,11 +107,11 @@ export const DISTURBANCES = {
       dispatch: ["OverloadedError", "ProposalIndeterminateError"],
       locks: ["LockLostError", "TimeoutError"],
       jobs: ["LockLostError", "TimeoutError"],
-      schedules: ["LockLostError", "TimeoutError"],
+      schedules: ["LockLostError", "TimeoutError", "JobError"],
     },
     strike: (world) => flood(world, 10_000),
   },
-  "an overload of writes with a short time limit": { staleMs: 0, strike: (world) => flood(world, 2_000) },
+  "an overload of writes with a short time limit": { strike: (world) => flood(world, 2_000) },
   "a rolling restart": {
     async strike({ cluster }) {
       for (const id of cluster.ids) {

@@ -19,7 +19,8 @@ export async function flood({ cluster }: World, timeoutMs: number): Promise<void
   const spies = [
     jest.spyOn(steps, "sliceLengthAt").mockReturnValue(1),
     jest.spyOn(steps, "applyRuns").mockImplementation(function (this: ApplierSteps, runs) {
-      return pause(ENTRY_MS, clock).then(() => applyRuns.call(this, runs));
+      const results = applyRuns.call(this, runs);
+      return pause(ENTRY_MS, clock).then(() => results);
     }),
   ];
   for (const end = clock.now() + 45_000; clock.now() < end; await clock.advance(2 * ENTRY_MS))
