@@ -124,6 +124,8 @@ export interface WriteAdmission {
   admit(now: number, limitMs: number, canFailOver?: boolean): Promise<never> | null;
   noteAnswered(startedAt: number, count?: number): void;
   noteFailed(error: unknown, limitMs: number): void;
+  /** Measures the pace, as each write and each answer does. */
+  sample(now: number): void;
 }
 
 /** Gets one call, which may come in the middle of a turn. It must neither throw nor call the node. */

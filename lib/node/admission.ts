@@ -111,9 +111,7 @@ export class Admission implements WriteAdmission {
     this.waiting -= count;
     this.answered += count;
     if (startedAt > this.answeredThrough) this.answeredThrough = startedAt;
-    if (!this.isMeasuring && this.waiting < BURST_WRITES) return;
-    const now = this.clock.now();
-    if (now >= this.sampledAt + SAMPLE_MS) this.sample(now);
+    if (this.isMeasuring || this.waiting >= BURST_WRITES) this.sample(this.clock.now());
   }
 
   noteFailed(error: unknown, limitMs: number): void {
@@ -122,9 +120,29 @@ export class Admission implements WriteAdmission {
     this.waiting -= 1;
   }
 
+  sample(now: number): void {
+    if (now < this.sampledAt + SAMPLE_MS) return;
+    const { entries, writes, arrivalTime } = this.meters;
+    const { applied, lastLog } = this.stream.fold.current;
+    const hasOwnQueue = this.waiting > 0 && now - this.answeredThrough >= SAMPLE_MS;
+    if (this.overload !== null) this.review(this.overload, now, hasOwnQueue);
+    const hasLogQueue = applied.index < this.sampledLogEnd;
+    if (this.overload === null && !hasLogQueue) entries.reset();
+    this.sampledAt = now;
+    this.sampledLogEnd = lastLog.index;
+    this.isMeasuring = hasOwnQueue || hasLogQueue || this.overload !== null;
+    if (!this.isMeasuring) {
+      this.measuredSince = now;
+      return [entries, writes, arrivalTime].forEach((meter) => meter.reset());
+    }
+    entries.note(now, applied.index);
+    writes.note(now, this.answered);
+    arrivalTime.note(now, this.answeredThrough);
+  }
+
   private judge(now: number, limitMs: number, canFailOver: boolean): Promise<never> | null {
     if (this.waiting === 0) this.answeredThrough = now;
-    if (now >= this.sampledAt + SAMPLE_MS) this.sample(now);
+    this.sample(now);
     if (!this.isMeasuring) return null;
     const { ofPeer } = this;
     const isPeerOverloaded = now < ofPeer.until && limitMs <= SIMILAR_LIMIT * ofPeer.limitMs;
@@ -134,24 +152,6 @@ export class Admission implements WriteAdmission {
     else if (isPeerOverloaded && this.overload === null && this.forecastMs(this.pace) > ofPeer.limitMs / 4)
       this.beginOverload(now, ofPeer.limitMs);
     return this.overload && this.refusalIn(this.overload, limitMs);
-  }
-
-  private sample(now: number): void {
-    const { entries, writes, arrivalTime } = this.meters;
-    const { applied, lastLog } = this.stream.fold.current;
-    const hasOwnQueue = this.waiting > 0 && now - this.answeredThrough >= SAMPLE_MS;
-    if (this.overload !== null) this.review(this.overload, now, hasOwnQueue);
-    if (this.overload === null && applied.index >= this.sampledLogEnd) entries.reset(); // the log has no queue
-    this.sampledAt = now;
-    this.sampledLogEnd = lastLog.index;
-    this.isMeasuring = hasOwnQueue || this.overload !== null;
-    if (!this.isMeasuring) {
-      this.measuredSince = now;
-      return [entries, writes, arrivalTime].forEach((meter) => meter.reset());
-    }
-    entries.note(now, applied.index);
-    writes.note(now, this.answered);
-    arrivalTime.note(now, this.answeredThrough);
   }
 
   private review(overload: Overload, now: number, hasOwnQueue: boolean): void {

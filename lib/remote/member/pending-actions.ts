@@ -36,6 +36,7 @@ export class PendingActions<R> {
   noteRepeat(call: DispatchRequest): void {
     const { limitMs = Infinity } = call;
     const now = this.service.clock.now();
+    this.admission?.sample(now); // new actions may come only in rare batches
     const ageMs = now - (this.pending.get(keyOf(call))?.startedAt ?? now);
     if (limitMs <= ROUND_MS || ageMs >= Math.max(ROUND_MS, limitMs / 3)) this.noteAllSlow(limitMs);
   }

@@ -23,6 +23,7 @@ const FACTORS = [1.5, 3];
 const COST_MS = 20;
 /** So many callers in a loop measure the capacity. Each waits for about a second. */
 const CALLERS = 45;
+const SPIKE = { perSecond: 75, seconds: 2 };
 /** The overload ends at `end`, and half the capacity follows for `rest`. The budgets count from `judgedFrom` to `end`. */
 const SECONDS = { judgedFrom: 30, end: 60, rest: 15 };
 
@@ -39,10 +40,7 @@ export async function overload(stage: Stage): Promise<void> {
 export async function run(stage: Stage, { kind, through }: Scenario, factor: number, costMs = COST_MS) {
   const { members, client } = await start(stage, { kind, through }, costMs);
   const writers = client === null ? (members as readonly Writer[]) : [client];
-  const measure = (seconds: number): Promise<number[]> =>
-    Promise.all(writers.map((each) => each.ask("capacity", { callers: CALLERS / writers.length, seconds })));
-  await measure(stage.setting.warmUpSeconds);
-  const capacity = (await measure(5)).reduce((a, b) => a + b);
+  const capacity = await capacityOf(writers, stage.setting.warmUpSeconds);
   const times = Array.from({ length: SECONDS.end / 2 }, (_, at) => Date.now() + 3_000 + 2_000 * at);
   await members[0]?.ask("remind", { times });
   for (const member of members) await member.ask("watch");
@@ -83,6 +81,18 @@ export async function run(stage: Stage, { kind, through }: Scenario, factor: num
     earlyLostLocks: losses.filter((time) => time < from).length,
     listing: seen.filter(({ problems }) => problems.includes("overloaded")).length,
   };
+}
+
+/** The higher of two rates: that of callers in a loop, and that at which a short spike is worked off. */
+async function capacityOf(writers: readonly Writer[], warmUpSeconds: number): Promise<number> {
+  const loop = (seconds: number): Promise<number[]> =>
+    Promise.all(writers.map((each) => each.ask("capacity", { callers: CALLERS / writers.length, seconds })));
+  await loop(warmUpSeconds);
+  const inLoop = (await loop(5)).reduce((a, b) => a + b);
+  const phases = [{ perSecond: SPIKE.perSecond / writers.length, seconds: SPIKE.seconds }];
+  const startedAt = performance.now();
+  const calls = (await Promise.all(writers.map((each) => each.ask("offer", { phases })))).flat();
+  return Math.max(inLoop, (1_000 * calls.length) / (performance.now() - startedAt));
 }
 
 function withOutcome(outcome: Outcome, calls: readonly Call[]): Call[] {

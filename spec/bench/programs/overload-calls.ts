@@ -23,6 +23,7 @@ function outcomeOf(error: unknown): Outcome {
 
 /** The orders of a program that writes. */
 export function writerOrders(name: string, write: (id: string, caller: number) => Promise<unknown>) {
+  let begun = 0;
   return {
     /** The writes in a second, while each caller awaits one after the other. */
     async capacity({ callers, seconds }: { callers: number; seconds: number }): Promise<number> {
@@ -39,7 +40,7 @@ export function writerOrders(name: string, write: (id: string, caller: number) =
     async offer({ phases }: { phases: readonly Phase[] }): Promise<Call[]> {
       const calls: Promise<Call>[] = [];
       const begin = (arrivedAt: number): void => {
-        const [id, caller] = [`${name}${calls.length}`, calls.length];
+        const [id, caller] = [`${name}${(begun += 1)}`, calls.length];
         calls.push(timed(id, () => write(id, caller), performance.now() - arrivedAt));
       };
       for (const phase of phases) await atRandomMoments(phase, begin);
