@@ -54,8 +54,8 @@ export class PendingCalls {
   ): void {
     this.count(payload.length);
     const now = this.clock.now();
-    const refusal = admission && admission.admit(now, timeoutMs);
-    if (refusal !== null) {
+    const refusal = admission?.admit(now, timeoutMs);
+    if (refusal) {
       this.release(payload.length);
       return void refusal.catch((error: unknown) => caller.reject(error));
     }

@@ -7,7 +7,7 @@ export type OverloadClientOrders = typeof ORDERS;
 
 const urls = JSON.parse(process.argv[2] ?? "") as string[];
 const clients = await Promise.all(
-  Array.from({ length: 5 }, (_, at) => connect<unknown, unknown>(urls, { state: false, token: `user${at}` })),
+  Array.from({ length: 5 }, (_, at) => connect(urls, { state: false, token: `user${at}` })),
 );
 const ORDERS = writerOrders("client", async (id, caller) => clients[caller % clients.length]?.dispatch(["sell", id]));
 

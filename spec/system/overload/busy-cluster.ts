@@ -153,7 +153,7 @@ export class BusyCluster {
     const wireTo = (id: string) => ({ service: () => this.services.get(id) ?? null, isUp: () => true });
     const links = members.map(({ id }) => new MemoryLink(id, wireTo(id), caller, rightsOf("write")));
     const settings = { clock: this.clock, random, firstLink: 0, hasState: false, version: 0, requestTimeoutMs: 10_000 };
-    const client = await this.drive(openRemoteStore<never, Action, never>(links, settings));
+    const client = await this.drive(openRemoteStore<never, Action>(links, settings));
     this.clients.push(client);
     await this.drive(client.dispatch(["sell", -1]));
     return (id, options) => client.dispatch(["sell", id], options);
@@ -211,7 +211,7 @@ export class BusyCluster {
     const isPlain = this.kind === "a plain node" || this.kind === "a session";
     const options = { ...wiring, ...TIMEOUTS };
     const parts = await (isPlain ? this.startNode(options, id) : this.startStore(options as never, id));
-    return { id, thread, metrics: parts.node.metrics, ...parts } as Member;
+    return { id, thread, metrics: parts.node.metrics, ...parts };
   }
 
   private async startNode(options: { clock: Clock }, id: string) {
