@@ -25,7 +25,7 @@ export class PendingActions<R> {
   /**
    * A client gives up at a refusal, although another member might have served it. So this member refuses clients only
    * after one has come back with an old action, which no member has answered. If only this member is slow, none does.
-   * That says nothing of actions with a longer time limit.
+   * That says nothing of actions with a longer time limit. The overload of another member is a sign too.
    */
   private allSlow = { limitMs: 0, until: -Infinity };
 
