@@ -84,6 +84,7 @@ export {
   type EventsMissed,
   type StreamItem,
 } from "./events/buffer.js";
+export { toAsyncIterable } from "./events/iteration.js";
 export { recent, type RecentEvents, type RecentOptions } from "./events/recent.js";
 export type { Reporter } from "./events/reporter.js";
 export { nullReporter, type RaftReporter } from "./base/ports.js";

@@ -1,10 +1,11 @@
 import { Observable } from "rxjs";
 import { withoutContext } from "../base/async-context.js";
-import { checkSignal, type CommittedOptions } from "../base/call.js";
+import { checkSignal } from "../base/call.js";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError } from "../base/errors.js";
 import type { Codec, Committed } from "../base/ports.js";
 import type { Entry, LogIndex } from "../core/entry.js";
+import { type PacedOptions, WHEN_WANTED } from "./iteration.js";
 import type { LogReader } from "./log-readers.js";
 
 /** The applied part of a node's log. */
@@ -35,14 +36,10 @@ const MAX_CHUNK = { bytes: 4 << 20, entries: 1_000 };
  * Emits each applied command once, in log order, beginning at index `from`: first the existing commands, then each new
  * one. Reads one chunk at a time, so memory use stays small even if the log grows fast.
  */
-export function committedEntries<C>(
-  log: AppliedLog,
-  codec: Codec<C>,
-  options: CommittedOptions,
-): Observable<Committed<C>> {
+export function committedEntries<C>(log: AppliedLog, codec: Codec<C>, options: PacedOptions): Observable<Committed<C>> {
   return new Observable((subscriber) => {
     refuseUnknownOptions(options, ["from", "signal"]);
-    const { from = 1, signal } = options;
+    const { from = 1, signal, [WHEN_WANTED]: whenWanted } = options;
     checkSignal(signal);
     if (!Number.isInteger(from) || from < 1)
       throw new ConfigError([{ option: "from", value: from, allowed: "the index of an entry, at least 1" }]);
@@ -56,9 +53,11 @@ export function committedEntries<C>(
         bytes = entries.length < MAX_CHUNK.entries ? Math.min(2 * bytes, MAX_CHUNK.bytes) : CHUNK_BYTES;
         for (const { index, term, kind, payload } of entries) {
           if (isClosed(subscriber)) return;
-          reader.next = index + 1;
           if (kind === "command")
             subscriber.next({ index, term, command: withoutContext(() => codec.decode(payload)) });
+          // The log keeps the entry while a loop works on it, because the loop needs it again after a crash.
+          if (whenWanted !== undefined) await whenWanted();
+          reader.next = index + 1;
           const pause = log.pause?.();
           if (pause !== undefined) await pause;
         }

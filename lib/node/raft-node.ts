@@ -230,8 +230,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
    *
    * A subscription that meets damaged data in the log fails, even if the member repairs the damage.
    *
-   * Nothing queues up for a slow subscriber of `committed()`. It reads the log in pieces of at most 512 KiB, or one
-   * entry.
+   * It reads the log in pieces of at most 4 MiB, or one entry. It can't wait for an `async` subscriber, and `concatMap`
+   * would queue the whole log. To await something for each command, use `toAsyncIterable`.
    */
   committed(options?: CommittedOptions): Observable<Committed<C>>;
 }

@@ -14,6 +14,7 @@ import type { LogIndex, Term } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
 import { DEFAULT_LIMITS } from "../node/engine/options.js";
 import { guardedLike, internalsOf, promptEntriesOf } from "../events/internals.js";
+import { iterable } from "../events/iteration.js";
 import type { LiveValue, RaftMetrics } from "../events/metrics.js";
 import { warnerOf } from "../events/warnings.js";
 import type { RaftNode } from "../node/raft-node.js";
@@ -391,7 +392,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
    * Emits each action once, in log order: first the existing actions from index `from` on, then every new action.
    * Without `from`, emits only actions that this node has not applied yet. The observable is cold. It completes when
    * the node stops, and errors when the node fails. At a clean stop, it first emits the last applied actions, unless
-   * its subscriber is far behind.
+   * its subscriber is far behind. To await something for each action, use `toAsyncIterable`.
    *
    * A refused action has a `refusal`. The log has no outcomes, so the member marks only what it has applied or replayed
    * since it was opened, and remembers the latest 8 MiB of refusals. With `openDatabase`, it marks all.
@@ -403,6 +404,10 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
    *   several times, and the node skips the duplicates. It remembers at least the last 4,096 skipped commands.
    */
   actions(options: ActionsOptions = {}): Observable<CommittedAction<A>> {
+    return iterable((given) => this.readActions(given), options);
+  }
+
+  private readActions(options: ActionsOptions): Observable<CommittedAction<A>> {
     const { machine, node, hosting } = this;
     const { shown } = this.served;
     const actions = defer(() => {

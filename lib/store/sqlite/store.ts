@@ -21,6 +21,7 @@ import type { Dispatched, DispatchOptions } from "../interface.js";
 import { MisplacedUserWarnings } from "../misplaced-user.js";
 import type { NoQueries } from "../queries/interface.js";
 import { shortRefusal } from "../sessions/refusals.js";
+import { iterable } from "../../events/iteration.js";
 import { type ActionsOptions, type CommittedAction, ReplicatedStore, type ReplicatedStoreParts } from "../store.js";
 import type { UserOptions } from "../user-option.js";
 import { codeOf } from "./driver.js";
@@ -177,11 +178,13 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
       .catch(asTransactionRefused);
   }
 
-  override actions(options?: ActionsOptions): Observable<CommittedAction<ActionOf<T>>> {
-    return super.actions(options).pipe(
-      map((each) => ({ ...each, ...loggedRefusalIn(each.action), action: actionIn(each.action) })),
-      filter((each): each is CommittedAction<ActionOf<T>> & typeof each => each.action !== null),
-    );
+  override actions(options: ActionsOptions = {}): Observable<CommittedAction<ActionOf<T>>> {
+    const read = (given: ActionsOptions): Observable<CommittedAction<ActionOf<T>>> =>
+      super.actions(given).pipe(
+        map((each) => ({ ...each, ...loggedRefusalIn(each.action), action: actionIn(each.action) })),
+        filter((each): each is CommittedAction<ActionOf<T>> & typeof each => each.action !== null),
+      );
+    return iterable(read, options);
   }
 
   /** Returns no answer before the migrations. With `openSqlite`, a query that works on the earlier schema has one. */
