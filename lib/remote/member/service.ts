@@ -19,6 +19,7 @@ import { Actions, tooOld } from "./actions.js";
 import { type AnswersParts, requireQuery } from "./answers.js";
 import { USER_SHARE } from "./backlog.js";
 import { isCall } from "./calls.js";
+import { LagProbe } from "./lag-probe.js";
 import { ReorderBuffer } from "./reorder-buffer.js";
 import { SentState } from "./sent-state.js";
 import {
@@ -221,6 +222,7 @@ export class StoreService {
     const { queries: runner, tableVersions } = store.served;
     const answering = { runner, tableVersions, views, kept, limits, onError, clock: coordinationService.clock };
     const scheduler = new FairScheduler(coordinationService.clock);
+    const lag = new LagProbe(coordinationService, (options) => store.read(options));
     const streams = new Streams({
       runId: coordinationService.node.metrics.value.runId,
       clock: coordinationService.clock,
@@ -230,7 +232,7 @@ export class StoreService {
       scheduler,
       list: coordinationService.streams,
       limits,
-      problem: () => this.problem(),
+      problem: () => this.problem() ?? (lag.isBehind() ? "the member has fallen behind its leader" : null),
       failureOf: (error) => this.viewFailure(error),
     });
     const { maxActionsPerMinute } = limits;

@@ -148,15 +148,20 @@ export class BusyCluster {
 
   /** A client with default options, which begins with the first of its members. */
   async connect(members: readonly Member[]): Promise<Write> {
+    const client = await this.openClient(members, false);
+    await this.drive(client.dispatch(["sell", -1]));
+    return (id, options) => client.dispatch(["sell", id], options);
+  }
+
+  async openClient(members: readonly Member[], hasState: boolean) {
     const random = (): number => this.random.next();
     const caller = { id: newSecret(random), owner: `client ${this.clients.length}` };
     const wireTo = (id: string) => ({ service: () => this.services.get(id) ?? null, isUp: () => true });
     const links = members.map(({ id }) => new MemoryLink(id, wireTo(id), caller, rightsOf("write")));
-    const settings = { clock: this.clock, random, firstLink: 0, hasState: false, version: 0, requestTimeoutMs: 10_000 };
+    const settings = { clock: this.clock, random, firstLink: 0, hasState, version: 0, requestTimeoutMs: 10_000 };
     const client = await this.drive(openRemoteStore<never, Action>(links, settings));
     this.clients.push(client);
-    await this.drive(client.dispatch(["sell", -1]));
-    return (id, options) => client.dispatch(["sell", id], options);
+    return client;
   }
 
   /** One writer for each member: its own, or a client that begins there. */

@@ -72,6 +72,21 @@ describe("a cluster that gets more writes than it can take", () => {
     ]),
   )(title, goesOnAnswering);
 
+  long(test.each([10_000, 300_000]))(
+    "makes no client stale, and lists no member as behind, with a time limit of %d ms",
+    async (timeoutMs) => {
+      await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
+      const [connections, codes] = [new Set<string>(), new Set<string>()];
+      for (const member of cluster.members) {
+        (await cluster.openClient([member], true)).connection.subscribe((each) => connections.add(each));
+        member.metrics.subscribe(({ problems = [] }) => problems.forEach(({ code }) => codes.add(code)));
+      }
+      await cluster.drive(new Load(cluster).offer(await cluster.writers("members"), 3, 60_000, { timeoutMs }));
+      await cluster.drive(cluster.sleep(130_000));
+      expect([[...connections], codes.has("unfit"), codes.has("memberBehind")]).toEqual([["live"], true, false]);
+    },
+  );
+
   it("reorders nothing, and refuses with a time to retry and a free key", async () => {
     await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
     const { write } = defined(cluster.followers[0]);
