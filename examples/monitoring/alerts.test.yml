@@ -20,6 +20,24 @@ tests:
               description: All members are down, or Prometheus can't reach them.
       - { eval_time: 21m, alertname: RxraftClusterDown }
 
+  - name: a member that can't be scraped alerts, but neither a short restart nor a target of another job
+    interval: 1m
+    input_series:
+      - { series: 'rxraft_running{job="shop",node_id="a"}', values: 1x10 }
+      - { series: 'up{job="shop",instance="b:8101"}', values: 1 1 0 0 1x6 }
+      - { series: 'up{job="shop",instance="c:8101"}', values: 1 0x5 1x3 }
+      - { series: 'up{job="mail",instance="m:9100"}', values: 0x10 }
+    alert_rule_test:
+      - { eval_time: 2m, alertname: RxraftMemberNotScraped }
+      - eval_time: 4m
+        alertname: RxraftMemberNotScraped
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop, instance: "c:8101" }
+            exp_annotations:
+              summary: Prometheus can't scrape c:8101
+              description: Restart it if it is down or hangs. Otherwise check its HTTP address and the token.
+      - { eval_time: 8m, alertname: RxraftMemberNotScraped }
+
   - name: a certificate alerts until its renewal, and a node without one never does
     interval: 1m
     input_series:
@@ -150,8 +168,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: shop, node_id: a }
             exp_annotations:
-              summary: The disk of a is getting too small for its database
-              description: Enlarge the volume. Unless it is full, you can also delete rows and run rxraft snapshot --shrink.
+              summary: The disk of a is getting too small for its state
+              description: Enlarge the volume. With SQLite, unless it is full, you can also delete rows and run rxraft snapshot --shrink.
       - { eval_time: 19m, alertname: RxraftDiskLow }
 
   - name: a pipe alerts once for all members, from half of its bound until it is retired

@@ -29,6 +29,14 @@ groups:
         annotations:
           summary: "No member of {{ $labels.job }} reports its metrics"
           description: All members are down, or Prometheus can't reach them.
+      # A member whose application hangs can't serve its metrics, although the other members may still reach its node.
+      - alert: RxraftMemberNotScraped
+        expr: up == 0 and on (job) rxraft_running
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Prometheus can't scrape {{ $labels.instance }}"
+          description: Restart it if it is down or hangs. Otherwise check its HTTP address and the token.
       - alert: RxraftNoLeader
         expr: max without (code, severity) (rxraft_problems{code=~"noLeader|leaderUnknown|noCluster"}) > 0
         for: 1m
@@ -116,8 +124,8 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The disk of {{ $labels.node_id }} is getting too small for its database"
-          description: Enlarge the volume. Unless it is full, you can also delete rows and run rxraft snapshot --shrink.
+          summary: "The disk of {{ $labels.node_id }} is getting too small for its state"
+          description: Enlarge the volume. With SQLite, unless it is full, you can also delete rows and run rxraft snapshot --shrink.
       - alert: RxraftDiskFull
         expr: max without (code, severity) (rxraft_problems{code="diskFull"}) > 0
         labels: { severity: critical }

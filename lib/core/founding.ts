@@ -130,6 +130,11 @@ function reportDifferences(raft: RaftState, peers: Configuration): void {
   const moved = peers.voters
     .filter((id) => isMember(stored, id) && stored.nodes[id]?.address !== peers.nodes[id]?.address)
     .map((id) => `${id} is stored at ${stored.nodes[id]?.address ?? ""}`);
+  const relabelled = peers.voters.filter((id) =>
+    Object.entries(peers.nodes[id]?.metadata ?? {}).some(
+      ([key, value]) => isMember(stored, id) && stored.nodes[id]?.metadata?.[key] !== value,
+    ),
+  );
   const differences =
     sentence("Not in the cluster", added, "to add a member, use `rxraft member add` or changeMembership()") +
     sentence("Not in `peers`", missing, "to remove a member, use `rxraft member remove` or changeMembership()") +
@@ -137,7 +142,8 @@ function reportDifferences(raft: RaftState, peers: Configuration): void {
       "Different addresses",
       moved,
       "if a stored address fails, this node dials the one in `peers`. Store each new address with `rxraft member set-address`. Only if no leader is elected, run `rxraft recover --addresses` on every node",
-    );
+    ) +
+    sentence("Different metadata", relabelled, "use `rxraft member set-address --http` or changeMembership()");
   if (differences === "") return;
   const message = `\`peers\` sets the members only at the first start, so this node uses its stored members.${differences}`;
   raft.emit({ type: "PeersIgnored", term: raft.term, message });

@@ -325,6 +325,12 @@ export class RaftCore {
     return membersBelow(this.#raft, needed);
   }
 
+  /** The peers of this leader that have answered since `sinceAt`, and would refuse to lead. */
+  decliningPeers(sinceAt: number): NodeId[] {
+    const peers = [...(this.#raft.leadership?.peers.values() ?? [])];
+    return peers.filter((peer) => !peer.acceptsLeadership && (peer.lastContactAt ?? 0) > sinceAt).map(({ id }) => id);
+  }
+
   /** True if the sender of a message belongs to another cluster. */
   isForeign({ history = 0 }: MessageHeader): boolean {
     return isForeign(this.#raft, history);
@@ -335,7 +341,7 @@ export class RaftCore {
     return address(this.#raft, to, message);
   }
 
-  /** The core's state as plain data, for tests and diagnosis. Too slow to be called in every turn. */
+  /** The core's state as plain data, for tests and rare looks. Too slow to be called in every turn. */
   status(): CoreStatus {
     return statusOf(this.#raft);
   }

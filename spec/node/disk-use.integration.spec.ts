@@ -1,6 +1,6 @@
 import { existsSync, promises, readdirSync, rmSync, statfsSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { createRaftNode, MemoryNetwork, MemoryStorage, waitFor } from "../../lib/index.js";
+import { createRaftNode, MemoryNetwork, MemoryStorage, type RaftMetrics, waitFor } from "../../lib/index.js";
 import { FileStorage } from "../../lib/node/storage/file.js";
 import { prometheusName, prometheusSeries, READINGS } from "../../lib/ops/telemetry/instruments.js";
 import { metaOf } from "../../lib/testing/storage-fixture.js";
@@ -147,4 +147,18 @@ it("a follower whose appends wait for space takes a snapshot ahead of its log, a
   const machine = new ListMachine();
   await startFollower(machine);
   expect([machine.words.length, machine.words.at(-1)]).toEqual([2, "not in the log"]);
+});
+
+it("a member without SQLite lists a disk that another program has filled, until it has room again", async () => {
+  const leave = (share: number) =>
+    jest
+      .spyOn(promises, "statfs")
+      .mockResolvedValue({ ...statfsSync(path), bsize: 1 << 20, blocks: 100_000, bavail: share * 100_000 });
+  const isListed = ({ problems }: RaftMetrics) => problems?.some(({ code }) => code === "diskLow") === true;
+  leave(0.02);
+  const { storage: low } = await waitFor(node, isListed, { timeoutMs: 20_000 });
+  expect(low).toMatchObject({ freeBytes: 2_000 * 2 ** 20, marginBytes: -1_000 * 2 ** 20 });
+  leave(0.04);
+  const { storage: roomy } = await waitFor(node, (metrics) => !isListed(metrics), { timeoutMs: 20_000 });
+  expect(roomy).not.toHaveProperty("marginBytes");
 });

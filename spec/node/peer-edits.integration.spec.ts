@@ -66,6 +66,21 @@ describe.each(["this release", "an earlier release"])("on the data of %s,", (rel
     expect([await commandsOf(cluster), cluster.warnings]).toEqual([[], []]);
   });
 
+  it("an added HTTP address is an edit, and one that differs from the stored one is only an event", async () => {
+    const cluster = await RolloutCluster.started(SUM);
+    const b = (http: string) => ({ address: "b", metadata: { http } });
+    await compact(cluster);
+    age(cluster);
+    await cluster.start("a", withPeers({ a: "a", b: b("b:80"), c: "c" }));
+    expect(await commandsOf(cluster)).toEqual(["rxraft member set-address b b --http b:80"]);
+    await cluster.run(cluster.store("a").node.changeMembership({ voters: ["a", "b", "c"], nodes: { b: b("b:81") } }));
+    expect(await commandsOf(cluster)).toEqual([]);
+    cluster.events.length = 0;
+    await cluster.start("a", withPeers({ a: "a", b: b("b:80"), c: "c" }));
+    expect(await commandsOf(cluster)).toEqual([]);
+    expect(cluster.eventsOf("PeersIgnored")).toMatchObject([{ message: expect.stringContaining("metadata: b;") }]);
+  });
+
   it("a member may have addresses of its own for the others", async () => {
     const proxied = withPeers({ a: "a", b: "b", c: "proxy" });
     const cluster = await RolloutCluster.started(SUM, { b: proxied });

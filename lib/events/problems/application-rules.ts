@@ -50,10 +50,10 @@ export const APPLICATION_PROBLEMS = {
     severity: "warning",
     subject: "job",
     title: "A job keeps failing",
-    message: 'The job "<job>" keeps failing on <node>.',
+    message: 'The job "<job>" keeps failing on <node>, or has given up a slot.',
     nextStep: "Read its error in the event JobEnded or in the log of <node>, and remove the cause.",
     about:
-      "Three runs in a row of [a job or a schedule](../guides/jobs-and-schedules.md) have failed on this member, even if it has run elsewhere in between. The problem ends when a run succeeds, or the job moves or is stopped. With `whileLeader` and `whileHolding`, a run that lasts a minute counts as a success. Errors that go to a job's subscriber don't count, nor do the jobs of clients.",
+      "Three runs in a row of [a job or a schedule](../guides/jobs-and-schedules.md) have failed on this member, even if it has run elsewhere in between. A slot that is given up counts at once. The problem ends when a run succeeds, or the job moves or is stopped. With `whileLeader` and `whileHolding`, a run that lasts a minute counts as a success. Errors that go to a job's subscriber don't count, nor do the jobs of clients.",
   },
   slotOverdue: {
     severity: "warning",

@@ -59,6 +59,25 @@ export const CLUSTER_PROBLEMS = {
     find: (m) => (m.foreignPeers ? [{ peers: m.foreignPeers.join(", ") }] : false),
     unready: (m) => `the node ${describeHistoryConflict(m.foreignPeers ?? [])}`,
   },
+  memberHung: {
+    severity: "warning",
+    subject: "member",
+    title: "A member hangs",
+    message: "The application of <member> hangs, although its node still answers <node>.",
+    nextStep: "Restart <member>, and find what has blocked its event loop.",
+    about:
+      "The leader lists a member that declines to lead, and has answered no [comparison](../about/design.md#comparing-states) for 25 seconds. That is about a minute at most after it began to hang. If the state machine has no `comparable`, only [watchers from outside](../operations/monitoring.md#alert-on-problems) notice.",
+  },
+  memberBehind: {
+    severity: "warning",
+    subject: "member",
+    title: "A member falls behind",
+    message: "<member> <trouble> its leader <node>, so its state is old and its calls may fail.",
+    nextStep: "Check that <member> runs and doesn't hang. Then check its disk, and the network between it and <node>.",
+    about:
+      "The leader lists a member that has been silent for 30 seconds, or has been over 5 seconds behind for that long. See [A member falls behind](../operations/troubleshooting.md#a-member-falls-behind).",
+    costsVote: true,
+  },
   memberUnreachable: {
     severity: "warning",
     subject: "member",

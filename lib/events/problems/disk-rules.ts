@@ -75,11 +75,11 @@ export const DISK_PROBLEMS = {
     severity: "warning",
     subject: "node",
     title: "A disk is running out of space",
-    message: "The disk of <node> has too little space for its database and its reserves.",
+    message: "The disk of <node> has too little space for its state and its reserves.",
     nextStep:
-      "Enlarge the volume, or delete other programs' files from it. Unless it is full, you can also delete rows and run `rxraft snapshot --shrink`.",
+      "Enlarge the volume, or delete other programs' files from it. With SQLite, unless it is full, you can also delete rows and run `rxraft snapshot --shrink`.",
     about:
-      "Only with SQLite. It lasts while [the disk's margin](../operations/disks.md#with-sqlite) is negative, and begins with the warning `RXRAFT_DISK_LOW`.",
+      "It lasts while [the disk's margin](../operations/disks.md#how-much-space-a-member-needs) is negative. With SQLite, it begins with the warning `RXRAFT_DISK_LOW`.",
     find: (m) => (m.storage?.marginBytes === undefined ? m.isStorageFull && !isLogFull(m) : m.storage.marginBytes < 0),
   },
   snapshotFailed: {

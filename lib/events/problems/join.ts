@@ -6,7 +6,7 @@ import { hasEnded, isListed, problemsOf } from "./fold.js";
 import { byUrgency, problemOf } from "./rules.js";
 
 /**
- * The problems of a whole cluster, for `rxraft status` and the dashboard. A problem that several members have is listed
+ * The problems of a whole cluster, for `rxraft status`, the dashboard and `watchCluster`. A problem that several members have is listed
  * once, with its earliest time.
  * @param answers the metrics of the nodes that have answered, of any release.
  * @param silent the members that were asked, and have not answered.
@@ -24,7 +24,8 @@ export function joinProblems(answers: readonly RaftMetrics[], silent: readonly N
     ...reported.sort((a, b) => (a.sinceTime || Number.MAX_VALUE) - (b.sinceTime || Number.MAX_VALUE)),
     ...silent
       .filter((id) => !answers.some(({ foreignPeers }) => foreignPeers?.includes(id)))
-      .map((id) => missing(id, `${id} doesn't answer at its HTTP address, so its problems are unknown.`)),
+      .filter((id) => !reported.some(({ code, subject }) => code === "memberHung" && subject === id))
+      .map(unanswered),
   ];
   const joined = new Map<string, Problem>();
   for (const problem of all) {
@@ -52,4 +53,9 @@ function unnoticedSplit(answers: readonly RaftMetrics[]): Problem[] {
 
 function missing(member: NodeId, message: string): Problem {
   return { ...problemOf("memberUnreachable", member, { member }), message };
+}
+
+function unanswered(id: NodeId): Problem {
+  const nextStep = `Restart ${id} if it is down or hangs. Otherwise check its HTTP address and the network.`;
+  return { ...missing(id, `${id} doesn't answer at its HTTP address, so its problems are unknown.`), nextStep };
 }

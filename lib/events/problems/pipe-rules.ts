@@ -4,6 +4,8 @@ import type { Facts, Finding, Rule } from "./rule.js";
 
 /** These are no `afterMs` or `lastsMs`, because a member counts only the time in which it is up to date. */
 export const PIPE_MS = { failing: 60_000, hanging: 300_000, abandoned: 60_000, afterLoss: 60_000 } as const;
+/** The age of the oldest transition that waits. The gap keeps `pipeDelayed` from coming and going with each batch. */
+export const PIPE_DELAY_MS = { begins: 900_000, ends: 600_000 } as const;
 
 export const PIPE_PROBLEMS = {
   pipeStuck: {
@@ -53,6 +55,16 @@ export const PIPE_PROBLEMS = {
           metrics.problems?.some(({ code, subject }) => code === "pipeBehind" && subject === pipe.name),
         ),
       ),
+  },
+  pipeDelayed: {
+    severity: "warning",
+    subject: "pipe",
+    title: "A pipe is late",
+    message: 'The pipe "<pipe>" is late: its transitions wait for many minutes.',
+    nextStep:
+      "If the receiver is slow, speed it up or raise maxBatch. If one transition keeps crashing the process, find its id in `rxraft status`, and run `rxraft skip-transition`.",
+    about:
+      "The oldest transition of [the backlog](../guides/following-changes.md#the-backlog) has waited for 15 minutes, whatever the cause. Restarts don't reset that time. The problem ends below 10 minutes.",
   },
   pipeWaits: {
     severity: "warning",

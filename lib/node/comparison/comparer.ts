@@ -58,6 +58,7 @@ export class Comparer implements Inspector {
   /** The index at which the latest pass with this member has begun. */
   private checkedAt: LogIndex = -1;
   private leaderId: NodeId | null = null;
+  private declining: readonly NodeId[] = [];
   private askMs = FIRST_ASK_MS;
   private cancelAsk: (() => void) | null = null;
   private isOutvoted = false;
@@ -205,6 +206,10 @@ export class Comparer implements Inspector {
     this.takeAsNewcomer(from, message.verdict);
   }
 
+  noteDeclining(members: readonly NodeId[]): void {
+    this.declining = members;
+  }
+
   async resume({ digest, isOutvoted, keptAt }: Resumption): Promise<ReplayFinding> {
     this.isOutvoted = isOutvoted && this.context.resolved.compare !== null;
     if (keptAt !== undefined) this.replay.noteKept(keptAt);
@@ -235,7 +240,7 @@ export class Comparer implements Inspector {
       this.comparisonLeader = term === undefined ? null : new ComparisonLeader(this.context, term, this.known);
       if (this.callers.size > 0) this.ask();
     }
-    this.comparisonLeader?.noteTurn();
+    this.comparisonLeader?.noteTurn(this.declining);
     // A snapshot from the leader corrects the state of a suspended member, but not its reducer.
     if (this.replay.isCovered && !this.replay.isSuspended) this.acceptReplay();
     if (counters.snapshotsReceived > (this.installsBefore ?? Infinity)) this.checkAnew();

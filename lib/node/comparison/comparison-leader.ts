@@ -3,6 +3,7 @@ import { digestOf } from "../../base/codec/digest.js";
 import type { LogIndex, NodeId, Term } from "../../core/entry.js";
 import { placeOf } from "../../events/comparison-text.js";
 import type { Context, Lead, TrialFailure } from "./context.js";
+import { HangWatch } from "./hang-watch.js";
 import { type Check, Inquiry } from "./inquiry.js";
 import type { CheckAnswer, Delay, Verdict } from "./messages.js";
 import { Pass } from "./pass.js";
@@ -33,6 +34,7 @@ const ENDED = new Error("the leadership has ended");
  */
 export class ComparisonLeader {
   readonly inquiry: Inquiry;
+  private readonly hangs: HangWatch;
   private readonly waits: Waits;
   /** The index at which the latest pass has begun. */
   private checkedAt: LogIndex = 0;
@@ -60,17 +62,20 @@ export class ComparisonLeader {
   ) {
     this.waits = new Waits(context.clock);
     this.inquiry = new Inquiry(context, term, this.waits);
+    this.hangs = new HangWatch(context, this.inquiry);
     this.run().catch((error: unknown) => error !== ENDED && context.onError(error));
   }
 
   /** Called after each turn. */
-  noteTurn(): void {
+  noteTurn(declining: readonly NodeId[]): void {
     this.inquiry.dropUnreachable();
+    this.hangs.watch(declining);
     if (this.phase === "idle" && this.isDue) this.wake();
   }
 
   /** A member that has just started, or that has a ticket, needn't wait for the end of a rest. */
   noteAsk(from: NodeId, runId: string, ticket: number): void {
+    this.inquiry.silentSince.delete(from);
     if (ticket > 0 && this.serving.get(from) === ticket) return;
     this.isAsked = true;
     if (ticket > 0) this.waiting.set(from, ticket);
@@ -87,6 +92,7 @@ export class ComparisonLeader {
   }
 
   end(): void {
+    this.hangs.watch([]);
     this.waits.end(ENDED);
   }
 

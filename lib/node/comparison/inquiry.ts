@@ -44,6 +44,8 @@ interface OpenRequest {
 
 /** Puts a leader's requests to the members, one at a time, and collects the answers. */
 export class Inquiry {
+  /** For each member whose application has said nothing since a request, the time of that request. */
+  readonly silentSince = new Map<NodeId, number>();
   /** For each request since the last `takeWorkMs`, the work of its slowest member. */
   private workMs = 0;
   private slowestMs = 0;
@@ -102,8 +104,22 @@ export class Inquiry {
     order({ type: "send", to: members, payload });
   }
 
+  /** Sends a request that changes nothing. Returns false while the member owes an answer: the probe could overtake that request. */
+  probe(member: NodeId): boolean {
+    if (this.open?.awaited.has(member) === true) return false;
+    const { codec, order } = this.context;
+    this.noteAsked(member);
+    order({
+      type: "send",
+      to: [member],
+      payload: codec.encode({ type: "show", term: this.term, id: (this.lastId += 1) }),
+    });
+    return true;
+  }
+
   handle(from: NodeId, message: Extract<Message, { type: "answer" | "busy" }>): void {
     const { open } = this;
+    this.silentSince.delete(from);
     if (message.term !== this.term || message.id !== open?.id || !open.awaited.has(from)) return;
     if (message.type === "busy") return open.extend();
     open.answers.set(from, message.answer);
@@ -115,16 +131,21 @@ export class Inquiry {
   /** Called after each turn. A member that has lost its connection won't answer, and commands may be waiting. */
   dropUnreachable(): void {
     const { open } = this;
-    if (open === null) return;
-    for (const id of open.awaited)
-      if (Object.hasOwn(this.context.fold.current.unreachable, id)) open.awaited.delete(id);
-    if (open.awaited.size === 0) open.end();
+    for (const id in this.context.fold.current.unreachable) {
+      this.silentSince.delete(id);
+      open?.awaited.delete(id);
+    }
+    if (open?.awaited.size === 0) open.end();
   }
 
   takeWorkMs(): number {
     const { workMs } = this;
     this.workMs = 0;
     return workMs;
+  }
+
+  private noteAsked(member: NodeId): void {
+    if (!this.silentSince.has(member)) this.silentSince.set(member, this.context.clock.now());
   }
 
   /** Resolves with the answers in the order of `members`, without those of members that have missed the request. */
@@ -174,6 +195,7 @@ export class Inquiry {
       const id = (this.lastId += 1);
       const payload = codec.encode({ ...request, term: this.term, id });
       const awaited = new Set(to);
+      for (const member of to) this.noteAsked(member);
       const send = (holdMs: number, resendMs: number): void => {
         const to = [...awaited];
         if (isTrial(request)) cancelResend = clock.schedule(resendMs, () => send(0, 2 * resendMs));

@@ -38,6 +38,7 @@ import type { Base } from "./databases/start.js";
 import { FactExchange } from "./fact-exchange.js";
 import { HintExchange } from "./hint-exchange.js";
 import { LostFiles } from "./lost-files.js";
+import { MemberWatch } from "./member-watch.js";
 import type { ResolvedOptions } from "./options.js";
 import { PeerAddresses } from "./peer-addresses.js";
 import type { Addresses } from "./peer-edits.js";
@@ -131,6 +132,7 @@ export class Engine {
   private readonly writes: WriteWatch;
   private readonly snapshots: SnapshotKeeper;
   private readonly sender: SnapshotSender;
+  private readonly members: MemberWatch;
   private readonly sources: SnapshotSources;
   private readonly receiver: SnapshotReceiver;
   private readonly peers: PeerAddresses;
@@ -211,6 +213,7 @@ export class Engine {
     this.repairs = new Repairs(node, this.snapshots);
     this.exports = new SnapshotExports(node, this.snapshots, this.repairs, copies, () => this.sources.isInDoubt);
     this.sender = new SnapshotSender(node, this.repairs, electionTimeoutMaxMs, copies);
+    this.members = new MemberWatch(node, this.sender, options.inspector ?? null, electionTimeoutMaxMs);
     this.receiver = new SnapshotReceiver(node, this.applier, this.snapshots, (snapshot, isCopy) => {
       this.copies?.noteReceived(snapshot, isCopy);
       this.comparison.endNewness();
@@ -277,12 +280,13 @@ export class Engine {
     this.snapshots.isSnapshotDamaged = damage !== null;
     this.applier.inherited = unfinished;
     this.subscriptions.add(fullOf(storage)?.subscribe((error) => this.handleSpace(error)));
+    const space = spaceOf(storage);
     this.subscriptions.add(
-      spaceOf(storage)?.usage.subscribe((usage) =>
-        this.disk === null
-          ? report({ type: "StorageMeasured", term: core.term, ...usage })
-          : this.disk.noteLogUsage(usage),
-      ),
+      this.disk === null
+        ? (space?.usageAndMargin ?? space?.usage)?.subscribe((usage) =>
+            report({ type: "StorageMeasured", term: core.term, ...usage }),
+          )
+        : space?.usage.subscribe((usage) => this.disk?.noteLogUsage(usage)),
     );
     if (stateMachine.notices !== undefined)
       this.subscriptions.add(stateMachine.notices.subscribe((notice) => report({ ...notice, term: core.term })));
@@ -449,6 +453,7 @@ export class Engine {
     this.comparison.settle();
     this.clocks.settle();
     this.peersWatch?.settle();
+    this.members.settle(now);
     this.admin.settle(output);
     this.foundCalls.settle(output);
     for (const read of output.logReads) this.readLog(read);

@@ -58,7 +58,7 @@ export function pendingEdits(
   const flag = (name: string, value?: string): string[] => (value ? [name, value] : []);
   const endpoint = flag("--endpoint", peers.nodes[ownId]?.metadata?.["http"]);
   const isAlone = peers.voters.length === 1 && membersOf(members).length === 1;
-  return editedIds(baseline, peers).flatMap((member) => {
+  return [...new Set([...peers.voters, ...baseline.keys()])].flatMap((member) => {
     const edit = (difference: string, verb: string, ...words: string[]): Finding[] => {
       const command = ["rxraft", "member", verb, member, ...words, ...endpoint].map(shellWord).join(" ");
       return [{ member, difference, command }];
@@ -67,9 +67,16 @@ export function pendingEdits(
     if (wanted === undefined) return edit(`omits ${member}, which is still a member`, "remove");
     if (before === undefined) return edit(`lists ${member}, which is not a member`, "add");
     const { address, metadata } = wanted;
-    const place = [address, ...flag("--http", metadata?.["http"])];
-    if (isAlone || isOnlyForListening(address) || isSameAddress(address, before)) return [];
-    return edit(`has ${member} at ${address}, but the cluster has it at ${before}`, "set-address", ...place);
+    const http = flag("--http", metadata?.["http"]);
+    const isAt = (place: string): boolean =>
+      isAlone || isOnlyForListening(address) || place === address || isSameAddress(address, place);
+    if (!isAt(before))
+      return edit(`has ${member} at ${address}, but the cluster has it at ${before}`, "set-address", address, ...http);
+    // The baseline has no HTTP addresses, so only one that the cluster lacks is surely no leftover.
+    const stored = ofNode(members.nodes, member);
+    if (http.length === 0 || stored === undefined || stored.metadata?.["http"] !== undefined || !isAt(stored.address))
+      return [];
+    return edit(`has an HTTP address for ${member}, but the cluster has none`, "set-address", stored.address, ...http);
   });
 }
 

@@ -5,14 +5,13 @@ import type { RecoveredState } from "../../base/ports.js";
 import { warn } from "../../base/warning.js";
 import { type Configuration, isMember } from "../../core/configuration.js";
 import type { NodeId } from "../../core/entry.js";
-import { NO_PROBLEMS } from "../../core/problem.js";
 import { CLUSTER_PROBLEMS } from "../../events/problems/cluster-rules.js";
-import { withProblems } from "../../events/problems/fold.js";
 import type { Finding } from "../../events/problems/rule.js";
-import { describeProblem, problemOf } from "../../events/problems/rules.js";
+import { describeProblem } from "../../events/problems/rules.js";
 import { NO_QUERY, PendingRead } from "./calls/reads.js";
 import type { NodeContext } from "./context.js";
 import { type Addresses, addressesOf, baselineAfter, baselineFromLog, pendingEdits } from "./peer-edits.js";
+import { ProblemList } from "./problem-list.js";
 
 const CODE = "peersDiffer";
 
@@ -24,7 +23,7 @@ export class PeersWatch {
   private judged: Configuration | null = null;
   private state: "unconfirmed" | "confirming" | "confirmed" | "closed" = "unconfirmed";
   private cancelTimer = (): void => undefined;
-  private problems = NO_PROBLEMS;
+  private readonly problems: ProblemList;
 
   constructor(
     private readonly node: Pick<NodeContext, "core" | "clock" | "storage" | "loop">,
@@ -33,6 +32,7 @@ export class PeersWatch {
     private saved: Addresses | null,
     stored: RecoveredState,
   ) {
+    this.problems = new ProblemList(node, CODE);
     const known = saved ?? baselineFromLog(stored, peers, node.core);
     this.baseline = known ?? addressesOf(peers);
     this.isGuess = known === null && stored.lastLog.index > 0 && peersSlotOf(node.storage) !== undefined;
@@ -101,16 +101,10 @@ export class PeersWatch {
     });
   }
 
-  /** The `ProblemReporter` may be in another thread. */
   private report(edits: readonly Finding[]): void {
-    const { clock, core, loop } = this.node;
+    const { core, loop } = this.node;
     const { warning } = CLUSTER_PROBLEMS[CODE];
-    const before = this.problems;
-    const found = edits.map((edit) => problemOf(CODE, core.id, edit, clock.wallTime()));
-    const problems = (this.problems = withProblems(before, CODE, found));
-    if (problems === before) return;
-    loop.report({ type: "ProblemsReported", term: core.term, code: CODE, problems });
-    for (const message of problems.filter((each) => !before.includes(each)).map(describeProblem)) {
+    for (const message of this.problems.replace(edits).map(describeProblem)) {
       warn(warning, message);
       loop.report({ type: "WarningRaised", term: core.term, code: warning, message });
     }

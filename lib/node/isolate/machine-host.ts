@@ -48,7 +48,7 @@ export class MachineHost {
   handle(
     message: Extract<
       ToApplication,
-      { type: "apply" | "machine" | "database" | "files" | "deliver" | "resume" | "finalDigest" }
+      { type: "apply" | "machine" | "database" | "files" | "deliver" | "declining" | "resume" | "finalDigest" }
     >,
   ): void {
     switch (message.type) {
@@ -60,6 +60,8 @@ export class MachineHost {
         return this.callDatabase(message);
       case "files":
         return this.callFiles(message);
+      case "declining":
+        return this.options.inspector?.noteDeclining(message.members);
       case "deliver":
         return this.options.inspector?.deliver(message.delivery);
       case "resume":

@@ -80,6 +80,10 @@ export class MachineProxy implements RemoteMachine, Inspector {
     return this.#ask("reset", () => undefined);
   }
 
+  noteDeclining(members: readonly string[]): void {
+    this.options.post({ type: "declining", members });
+  }
+
   deliver(delivery: Delivery): void {
     this.options.post({ type: "deliver", delivery });
   }

@@ -128,12 +128,8 @@ export const READINGS: readonly Reading[] = [
   size("snapshot.size", "The latest snapshot, and a new one while it is saved.", "snapshotBytes"),
   size("state.size", "The encoded state, as of the latest snapshot.", "stateBytes"),
   size("database.size", "The SQLite database.", "databaseBytes"),
-  size("disk.free", "The free space beside the SQLite database.", "freeBytes"),
-  size(
-    "disk.margin",
-    "The space that the disk of the SQLite database can spare; negative while it is low.",
-    "marginBytes",
-  ),
+  size("disk.free", "The free space of the disk. Without SQLite, only while it is low.", "freeBytes"),
+  size("disk.margin", "The space that the disk can spare; negative while it is low.", "marginBytes"),
   gauge(
     "backup.last_timestamp",
     "s",

@@ -31,10 +31,14 @@ export class JobHealth {
   }
 
   noteFailure(): void {
-    if (this.problems === undefined) return;
     this.cancelProbation?.();
     this.failures += 1;
-    if (this.failures < FAILURES_IN_A_ROW) return;
+    if (this.failures >= FAILURES_IN_A_ROW) this.raiseProblem();
+  }
+
+  /** Call it directly when a slot is given up, because the next run may be a day away. */
+  raiseProblem(): void {
+    if (this.problems === undefined) return;
     FAILING.set(this.problems, (FAILING.get(this.problems) ?? new Set<JobHealth>()).add(this));
     this.problems.raise("jobFailing", { job: this.job });
   }

@@ -128,6 +128,7 @@ export class Schedule<G extends Tenure> {
       else if (this.countedAttempts(progress) < this.settings.maxAttempts)
         progress = await this.run(slot, attempt + 1, context);
       else {
+        this.settings.health.raiseProblem();
         this.report(
           "gaveUp",
           `gives up the slot ${timeText(slot)}: attempt ${attempt} has failed or was interrupted; check whether its work is done`,

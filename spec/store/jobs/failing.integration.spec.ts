@@ -81,3 +81,16 @@ describe("the problem of a job that has failed three times", () => {
     expect(problems()).toEqual([]);
   });
 });
+
+it("a slot that is given up raises the problem at once, and the next success ends it", async () => {
+  const cluster = await RolloutCluster.started({ initial: 0, reducer: () => 0 });
+  const store = await cluster.leader();
+  const work = jest.fn<Promise<unknown>, []>().mockRejectedValueOnce(new Error("no route")).mockResolvedValue(null);
+  const options = { name: "report", maxAttempts: 1, clock: cluster.clock, onError: () => undefined };
+  onSchedule(store, "*/10 * * * * *", work, options);
+  await cluster.until(() => work.mock.calls.length === 1);
+  await cluster.settle(1_000);
+  expect(store.metrics.value.problems).toMatchObject([{ code: "jobFailing", subject: "report" }]);
+  await cluster.settle(10_000);
+  expect([work.mock.calls.length, store.metrics.value.problems]).toEqual([2, []]);
+});

@@ -1,5 +1,6 @@
 import { rmSync } from "node:fs";
 import type { CLUSTER_PROBLEMS } from "../../../lib/events/problems/cluster-rules.js";
+import { joinProblems } from "../../../lib/events/problems/join.js";
 import {
   type Committed,
   MemoryDisk,
@@ -19,6 +20,7 @@ import type { Cases } from "./case.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { ListMachine } from "../../support/list-machine.js";
 import { MemoryCluster } from "../../support/memory-cluster.js";
+import { ThreadedCluster } from "../../support/threaded-cluster.js";
 import { peersDiffer } from "./peers-case.js";
 
 const DAY_MS = 86_400_000;
@@ -212,6 +214,31 @@ export const CLUSTER_CASES: Cases<typeof CLUSTER_PROBLEMS> = {
     await cluster.start("c", NOTES);
     await cluster.settle();
     await seesHealth(cluster.running);
+  },
+
+  async memberBehind({ sees, seesHealth }) {
+    const cluster = await ledByA();
+    cluster.network.intercept((_from, to, { type }) => (to === "c" && type === "append" ? "drop" : "deliver"));
+    await cluster.dispatch(["bob", "hi"]);
+    await cluster.settle(40_000);
+    await sees(cluster.running, "c");
+    cluster.network.intercept(null);
+    await cluster.settle();
+    await seesHealth(cluster.running);
+  },
+
+  async memberHung({ sees, seesHealth }) {
+    const stateMachine = () => Object.assign(new ListMachine(), { comparable: () => ({ data: 0 }) });
+    const cluster = new ThreadedCluster({ settings: () => ({ stateMachine: stateMachine() }) });
+    const [leader, other, hung] = await cluster.start();
+    hung.application.freeze();
+    await cluster.clock.advance(62_000);
+    expect((await sees([leader.node, other.node], hung.node.id)).nextStep).toMatch(/^Restart/);
+    const joined = joinProblems([leader.node.metrics.value], [hung.node.id]);
+    expect(joined.map(({ code }) => code)).toEqual(["memberHung"]);
+    hung.application.thaw();
+    await cluster.clock.advance(8_000);
+    await seesHealth(cluster.members.map(({ node }) => node));
   },
 
   async noLeader({ sees, seesHealth }) {

@@ -9,7 +9,9 @@ import {
 import { openTestDatabases, openTestStores } from "../../../lib/testing/index.js";
 import { itWithSqlite } from "../../store/sqlite/support.js";
 import { defined } from "../../support/defined.js";
+import { long } from "../../support/long.js";
 import type { AnyStore } from "../../support/rollout-cluster.js";
+import { throttle } from "../../support/slow-link.js";
 
 const TABLE = "CREATE TABLE notes (text)";
 const reducer = (count: number) => count + 1;
@@ -63,7 +65,7 @@ describe.each(Object.entries(STORES))("with %s", (kind, open) => {
     for (const member of cluster.members) await serve(member);
     for (const id of "abc") await serve(await opened.release(id));
     expect(raised).toContain("warning leaderUnknown");
-    expect([...raised].filter((each) => each.startsWith("critical"))).toEqual([]);
+    expect([...raised].filter((each) => /^critical|memberBehind|memberHung|pipeDelayed/.test(each))).toEqual([]);
 
     raised.clear();
     await cluster.advance(86_400_000);
@@ -71,4 +73,32 @@ describe.each(Object.entries(STORES))("with %s", (kind, open) => {
     expect(done.mails).toBeGreaterThanOrEqual(6);
     expect(done.reports).toBeGreaterThanOrEqual(4);
   });
+});
+
+long(test)("a burst of 100,000 writes raises nothing on the leader", async () => {
+  await using cluster = await openTestStores({ reducer, initial: 0 });
+  const leader = await cluster.leader();
+  await cluster.advance(10_000);
+  const lists = new Set<unknown>();
+  leader.metrics.subscribe(({ problems }) => lists.add(problems));
+  await Promise.all(Array.from({ length: 100_000 }, () => leader.dispatch(null)));
+  await cluster.advance(60_000);
+  expect([leader.state.value, [...lists]]).toEqual([100_000, [[]]]);
+});
+
+test("a member that catches up with an old backlog doesn't list its pipe", async () => {
+  await using cluster = await openTestStores({ reducer, initial: 0, node: { maxAppendBytes: 1_024 } });
+  const [store, late] = [cluster.member("a"), "c"];
+  await pipeTransitions(store, "mail", () => undefined).started;
+  await cluster.stop(late);
+  await Promise.all(Array.from({ length: 100 }, () => store.dispatch("x".repeat(200))));
+  await cluster.advance(1_200_000);
+  throttle(cluster, late, 2_000);
+  const [codes, ages] = [new Set<string>(), [0]];
+  (await cluster.restart(late)).metrics.subscribe(({ problems = [], application }) => {
+    for (const { code } of problems) codes.add(code);
+    ages.push(application?.pipes?.[0]?.ageMs ?? 0);
+  });
+  await cluster.advance(30_000);
+  expect([Math.max(...ages) > 900_000, ages.at(-1), codes.has("pipeDelayed")]).toEqual([true, 0, false]);
 });

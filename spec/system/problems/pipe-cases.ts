@@ -1,5 +1,6 @@
 import type { PIPE_PROBLEMS } from "../../../lib/events/problems/pipe-rules.js";
-import type { Problem } from "../../../lib/index.js";
+import { pipeTransitions, type Problem } from "../../../lib/index.js";
+import { openTestStores } from "../../../lib/testing/index.js";
 import { NOTES, ServedCluster } from "../../ops/http/served-cluster.js";
 import { type Member, numbers, Receiver } from "../../store/pipes/support.js";
 import { ClientFixture } from "../../support/client-fixture.js";
@@ -30,6 +31,21 @@ export const PIPE_CASES: Cases<typeof PIPE_PROBLEMS> = {
     await stores.settle(65_000);
     await world.runCommandOf(await sees(stores.running, "hook"));
     await seesHealth(stores.running);
+  },
+
+  async pipeDelayed({ sees, seesHealth }) {
+    await using cluster = await openTestStores({ reducer: (count: number, _: string) => count + 1, initial: 0 });
+    let deliveryMs = 240_000;
+    const deliver = () => new Promise<void>((resolve) => cluster.clock.schedule(deliveryMs, resolve));
+    for (const member of cluster.members) await pipeTransitions(member, "hook", deliver, { maxBatch: 1 }).started;
+    for (const text of numbers(6)) await cluster.member("a").dispatch(text);
+    await cluster.advance(890_000);
+    await seesHealth(cluster.members);
+    await cluster.advance(20_000);
+    await sees(cluster.members, "hook");
+    deliveryMs = 0;
+    await cluster.advance(240_000);
+    await seesHealth(cluster.members);
   },
 
   pipeOverflow: outage(12, 65_000),

@@ -10,6 +10,8 @@ import type { Note, SharedDigest } from "./note.js";
 /** The comparison, as the engine sees it. */
 export interface Inspector {
   deliver(delivery: Delivery): void;
+  /** Called when the members change that answer this leader, but decline to lead. */
+  noteDeclining(members: readonly NodeId[]): void;
   /**
    * Called during the start, if an earlier run has left a note: with its digest while the state machine stands at that
    * index, and without a digest after the replay. A rejection refuses the start.

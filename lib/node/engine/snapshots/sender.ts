@@ -79,6 +79,12 @@ export class SnapshotSender {
     transfer.wake();
   }
 
+  /** The part of the snapshot that the peer has acknowledged, from 0 to 1; 0 without a transfer. */
+  shareSentTo(peer: NodeId): number {
+    const { meta, acknowledged = 0 } = this.transfers.get(peer) ?? {};
+    return acknowledged / Math.max(1, meta?.bytes ?? 0);
+  }
+
   /** Ends the transfers to peers that are no longer members. */
   retain(members: readonly NodeId[]): void {
     for (const peer of [...this.transfers.keys()]) if (!members.includes(peer)) this.cancel(peer, "removed");

@@ -1,10 +1,10 @@
-import { statfs } from "node:fs/promises";
-import { BehaviorSubject, type Observable } from "rxjs";
+import { BehaviorSubject, combineLatest, map, type Observable } from "rxjs";
 import type { StorageSpace, StorageUsage } from "../../../base/ports.js";
 import type { LogIndex } from "../../../core/entry.js";
 import type { Disk } from "./disk.js";
 import type { OpenedStore } from "./recovery.js";
 import { MAX_RESERVE_BYTES, Reserve } from "./reserve.js";
+import { shortagesOf, volumeOf } from "./volume.js";
 
 /** An unfinished snapshot is counted in steps of this size, because each step is an event. The reserve grows likewise. */
 const STEP_BYTES = 4 << 20;
@@ -16,6 +16,7 @@ const STEP_BYTES = 4 << 20;
 export class Space implements StorageSpace {
   readonly #usage = new BehaviorSubject<StorageUsage>({ logBytes: 0, snapshotBytes: 0, stateBytes: 0 });
   readonly usage: Observable<StorageUsage> = this.#usage.asObservable();
+  readonly usageAndMargin: Observable<StorageUsage>;
   readonly #reserve: Reserve;
   /** Null unless the storage is open. */
   #store: OpenedStore | null = null;
@@ -30,6 +31,10 @@ export class Space implements StorageSpace {
     private readonly disk: Pick<Disk, "thread" | "shortages">,
   ) {
     this.#reserve = new Reserve(directory, disk.thread("background"));
+    const shortages = shortagesOf(directory, () => this.#usage.value.stateBytes);
+    this.usageAndMargin = combineLatest([this.usage, shortages]).pipe(
+      map(([usage, shortage]) => ({ ...usage, ...shortage })),
+    );
   }
 
   get freeBytes(): number {
@@ -125,13 +130,7 @@ export class Space implements StorageSpace {
     return this.disk.shortages.isFull || availableBytes < this.#usage.value.stateBytes + MAX_RESERVE_BYTES;
   }
 
-  /** No append waits for this call, so it may use Node's thread pool. */
   async #measure(): Promise<number> {
-    try {
-      const { blocks, bavail, bsize } = await statfs(this.directory);
-      return blocks > 0 ? bavail * bsize : Infinity;
-    } catch {
-      return Infinity; // the runtime, its permissions or the file system don't tell; the node acts once the disk is full
-    }
+    return (await volumeOf(this.directory))?.freeBytes ?? Infinity;
   }
 }

@@ -1,8 +1,9 @@
 import { calendarOf } from "../../../base/calendar.js";
 import type { PipeStatus } from "../../../core/application-events.js";
-import { findingOf, isBehind, PIPE_MS } from "../../../events/problems/pipe-rules.js";
+import { findingOf, isBehind, PIPE_DELAY_MS, PIPE_MS } from "../../../events/problems/pipe-rules.js";
 import { describeProblem, problemOf } from "../../../events/problems/rules.js";
 import { warnerOf } from "../../../events/warnings.js";
+import { NO_QUERY } from "../../../node/engine/calls/reads.js";
 import { STAND_IN } from "../history-wait.js";
 import { lockOfPipe } from "./commands.js";
 import type { Cursor } from "./journal.js";
@@ -21,6 +22,7 @@ interface Watched {
   readonly startIndex: number;
   missed: number;
   isBehind: boolean;
+  isDelayed: boolean;
   /** Null unless `pipeOverflow` is raised. */
   sinceLossMs: number | null;
   stall: Stall | null;
@@ -33,6 +35,8 @@ interface Watched {
 export class PipeProblems {
   private readonly watched = new Map<string, Watched>();
   private reviewed = { at: 0, committed: 0 };
+  /** The wall time at which this member was last proven to be up to date. */
+  private upToDateTime = -Infinity;
 
   constructor(private readonly service: PipeService) {}
 
@@ -45,7 +49,14 @@ export class PipeProblems {
   meet(): void {
     for (const { name, startIndex, missed } of this.service.journal.cursors)
       if (!this.watched.has(name))
-        this.watched.set(name, { startIndex, missed, isBehind: false, sinceLossMs: null, stall: null });
+        this.watched.set(name, {
+          startIndex,
+          missed,
+          isBehind: false,
+          isDelayed: false,
+          sinceLossMs: null,
+          stall: null,
+        });
   }
 
   review(pipes: readonly PipeStatus[]): void {
@@ -61,12 +72,13 @@ export class PipeProblems {
       if (watched === undefined) continue;
       this.reviewBacklog(pipe, watched, elapsedMs);
       this.reviewProgress(pipe, watched, elapsedMs);
+      this.reviewAge(pipe, watched);
     }
   }
 
   private forget(name: string): void {
     this.watched.delete(name);
-    for (const code of ["pipeStuck", "pipeAbandoned", "pipeOverflow"] as const)
+    for (const code of ["pipeStuck", "pipeAbandoned", "pipeOverflow", "pipeDelayed"] as const)
       this.service.internals.problems.clear(code, name);
   }
 
@@ -108,6 +120,22 @@ export class PipeProblems {
     if (code === before) return;
     if (code !== null) internals.problems.raise(code, findingOf(pipe), coordination.clock.wallTime() - pipe.ageMs);
     if (before !== null) internals.problems.clear(before, pipe.name);
+  }
+
+  /** A member that catches up sees old backlogs, which are long delivered. So a linearizable read must confirm the age. */
+  private reviewAge(pipe: PipeStatus, watched: Watched): void {
+    const { internals, coordination } = this.service;
+    const time = coordination.clock.wallTime();
+    const oldestTime = time - pipe.ageMs;
+    if (pipe.ageMs < (watched.isDelayed ? PIPE_DELAY_MS.ends : PIPE_DELAY_MS.begins)) watched.isDelayed = false;
+    else if (this.upToDateTime - oldestTime >= PIPE_DELAY_MS.begins) watched.isDelayed = true;
+    else if (!watched.isDelayed)
+      coordination.node.read(NO_QUERY).then(
+        () => (this.upToDateTime = time),
+        () => undefined, // the next review reads again, and other problems say why reads fail
+      );
+    if (watched.isDelayed) internals.problems.raise("pipeDelayed", findingOf(pipe), oldestTime);
+    else internals.problems.clear("pipeDelayed", pipe.name);
   }
 
   private prolong(stall: Stall, { name, error }: PipeStatus, elapsedMs: number): void {

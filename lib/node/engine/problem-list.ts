@@ -1,0 +1,25 @@
+import { NO_PROBLEMS, type Problem } from "../../core/problem.js";
+import { withProblems } from "../../events/problems/fold.js";
+import type { Finding } from "../../events/problems/rule.js";
+import { type ProblemCode, problemOf } from "../../events/problems/rules.js";
+import type { NodeContext } from "./context.js";
+
+/** The problems of one code that the engine finds. It reports them itself, because the `ProblemReporter` may be in another thread. */
+export class ProblemList {
+  private problems = NO_PROBLEMS;
+
+  constructor(
+    private readonly node: Pick<NodeContext, "core" | "clock" | "loop">,
+    private readonly code: ProblemCode,
+  ) {}
+
+  /** Reports the list if it has changed. Returns the problems that are new. */
+  replace(findings: readonly Finding[]): Problem[] {
+    const { code, problems: before } = this;
+    const { clock, core, loop } = this.node;
+    const found = findings.map((finding) => problemOf(code, core.id, finding, clock.wallTime()));
+    const problems = (this.problems = withProblems(before, code, found));
+    if (problems !== before) loop.report({ type: "ProblemsReported", term: core.term, code, problems });
+    return problems.filter((each) => !before.includes(each));
+  }
+}
