@@ -1,8 +1,11 @@
 import { type NodeId, ofNode } from "../../core/entry.js";
 import type { RaftEvent } from "../../core/events.js";
+import type { Problem } from "../../core/problem.js";
 import type { StreamItem } from "../../events/buffer.js";
 import { MetricsFold } from "../../events/metrics-fold.js";
 import type { RaftMetrics } from "../../events/metrics.js";
+import { hasEnded } from "../../events/problems/fold.js";
+import { joinProblems } from "../../events/problems/join.js";
 import type { Answer, Report, View } from "./follow-cluster.js";
 
 /** The metrics of a whole cluster, as a watch sees it. */
@@ -13,6 +16,12 @@ export interface ClusterMetrics {
   readonly leaderId: NodeId | null;
   /** Every member. A node that is not a member, such as a removed one, is listed while its events arrive. */
   readonly members: Readonly<Record<NodeId, WatchedMember>>;
+  /**
+   * What is wrong in the whole cluster, the most urgent first, as `rxraft status` lists it. That includes members that
+   * are down or don't answer. It stays the same array until a problem begins, changes or ends. Undefined until each member
+   * has answered or timed out.
+   */
+  readonly problems?: readonly Problem[];
 }
 
 export interface WatchedMember {
@@ -80,11 +89,13 @@ export class ClusterFold {
     const ids = [...new Set([...Object.keys(view.members), ...others])].sort();
     const members = ids.map((id) => [id, this.#memberOf(id, view, ofNode(before, id))] as const);
     const changed = members.filter(([id, member]) => member !== ofNode(before, id));
-    if (changed.length === 0 && ids.length === Object.keys(before).length) return [];
+    const problems = this.#problemsOf(members, view);
+    if (changed.length === 0 && ids.length === Object.keys(before).length && problems === this.metrics.problems)
+      return [];
     const live = members.flatMap(([, { connection, metrics }]) => (connection === "live" ? (metrics ?? []) : []));
     const term = Math.max(0, ...live.map((each) => each.term));
     const leaderId = live.find((each) => each.term === term && each.leaderId !== null)?.leaderId ?? null;
-    this.metrics = { term, leaderId, members: Object.fromEntries(members) };
+    this.metrics = { term, leaderId, members: Object.fromEntries(members), ...(problems && { problems }) };
     return changed.flatMap(([nodeId, { connection, problem }]): WatchNotice[] => {
       const old = ofNode(before, nodeId);
       if (connection === "live") return old?.connection === "live" ? [] : [{ type: "MemberConnected", nodeId }];
@@ -92,6 +103,26 @@ export class ClusterFold {
         ? []
         : [{ type: "MemberUnreachable", nodeId, problem }];
     });
+  }
+
+  /** A member without an HTTP address was not asked, so it is listed only if the others miss it. */
+  #problemsOf(
+    members: readonly (readonly [NodeId, WatchedMember])[],
+    { links }: View<Answer>,
+  ): ClusterMetrics["problems"] {
+    const before = this.metrics.problems;
+    const answers: RaftMetrics[] = [];
+    const silent: NodeId[] = [];
+    for (const [id, { connection, problem, metrics }] of members) {
+      if (metrics !== null && (connection === "live" || hasEnded(metrics))) answers.push(metrics);
+      else if (problem === null && before === undefined) return undefined;
+      else if (problem !== null && links.has(id)) silent.push(id);
+    }
+    if (members.length === 0)
+      silent.push(...[...links.values()].flatMap(({ node, state }) => (state instanceof Error ? node : [])));
+    if (answers.length + silent.length === 0) return before; // an empty list would say that all is well
+    const joined = joinProblems(answers, silent);
+    return JSON.stringify(joined) === JSON.stringify(before) ? before : Object.freeze(joined);
   }
 
   /** Returns `old` if nothing has changed. */

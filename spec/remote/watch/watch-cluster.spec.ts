@@ -1,11 +1,16 @@
 import { once } from "node:events";
+import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import { filter, firstValueFrom, repeat, retry, Subscription, take, tap } from "rxjs";
+import { runInNewContext } from "node:vm";
+import * as rxjs from "rxjs";
+import { filter, firstValueFrom, repeat, retry, Subject, Subscription, take, takeUntil, tap } from "rxjs";
+import { transpileModule } from "typescript";
 import { initialMetrics, MemoryNetwork, MemoryStorage, ofType, openReplicated } from "../../../lib/index.js";
 import { bearerTokens, opsHandler } from "../../../lib/ops/http/index.js";
 import type { WatchNotice } from "../../../lib/remote/watch/cluster-fold.js";
 import { type ClusterWatch, watchCluster, type WatchOptions } from "../../../lib/remote/watch/watch-cluster.js";
+import { blocksOf } from "../../package/docs/markdown.js";
 import { long } from "../../support/long.js";
 
 long(test)(
@@ -73,6 +78,8 @@ class FakeMember {
   seq = 0;
   keptAfter = 0;
   isDown = false;
+  /** Its connections stay open, and it answers nothing. */
+  isHung = false;
   readonly streams = new Set<ReadableStreamDefaultController>();
 
   constructor(
@@ -128,6 +135,7 @@ describe("on a virtual clock", () => {
       const header = (name: string): string | null => new Headers(headers).get(name);
       const host = hosts[url.host];
       if (host === undefined || host.isDown) throw new TypeError("fetch failed", { cause: new Error("ECONNREFUSED") });
+      if (host.isHung) return new Promise(() => undefined);
       if (validToken !== null && header("Authorization") !== `Bearer ${validToken}`)
         return Response.json({ error: { message: "check the token" } }, { status: 401 });
       if (url.pathname === "/events")
@@ -331,6 +339,103 @@ describe("on a virtual clock", () => {
     expect(await after(5000)).toEqual([]);
     validToken = "third";
     expect((await after(2000)).at(-1)).toMatchObject({ code: "RAFT_CONFIG", message: expect.stringContaining("401") });
+  });
+
+  describe("the problems of the cluster", () => {
+    const namesIn = ({ metrics }: ClusterWatch) =>
+      metrics.value.problems?.map(({ code, subject }) => `${code} ${subject}`);
+
+    test("are undefined until each member has answered or timed out", async () => {
+      hosts.b.isHung = true;
+      const cluster = watch();
+      expect(namesIn(cluster)).toBeUndefined();
+      await after(4_000);
+      expect(namesIn(cluster)).toBeUndefined();
+      await after(2_000);
+      expect(namesIn(cluster)).toEqual(["memberUnreachable b"]);
+    });
+
+    test("name a member that hangs behind an open connection, and advise a restart", async () => {
+      const cluster = watch();
+      await after(1);
+      expect(namesIn(cluster)).toEqual([]);
+      hosts.b.isHung = true;
+      await after(10_000);
+      expect(cluster.metrics.value.problems).toMatchObject([
+        { subject: "b", nextStep: expect.stringMatching(/^Restart b/) },
+      ]);
+      hosts.b.isHung = false;
+      await after(10_000);
+      expect(namesIn(cluster)).toEqual([]);
+    });
+
+    test("list once what several members have, and stay the same array while nothing changes", async () => {
+      const cluster = watch();
+      await after(1);
+      for (const host of [hosts.a, hosts.b]) host.emit("SlotsOverdue", { count: 1, slots: [], wallTime: 5 });
+      await after(1);
+      hosts.b.cut();
+      await after(2_000);
+      const { problems } = cluster.metrics.value;
+      expect(namesIn(cluster)).toEqual(["memberUnreachable b", "slotOverdue cluster"]);
+      hosts.a.emit();
+      await after(20_000);
+      expect(cluster.metrics.value.problems).toBe(problems);
+    });
+
+    test("leave out a member without an HTTP address, which nobody has asked", async () => {
+      members = { a: "http://a", b: null };
+      const cluster = watch();
+      await after(1);
+      expect(namesIn(cluster)).toEqual([]);
+    });
+
+    test("name the only node that was followed, although it is in no cluster, once it is gone", async () => {
+      members = {};
+      const cluster = watch();
+      await after(1);
+      hosts.a.cut();
+      await after(2_000);
+      expect(namesIn(cluster)).toEqual(["memberUnreachable a"]);
+    });
+
+    test("let the manual's program say nothing of a rolling restart, and never say that an outage is well", async () => {
+      members = { a: "http://a", b: "http://b", c: "http://c" };
+      const [{ code } = { code: "" }] = blocksOf(readFileSync("docs/operations/monitoring.md", "utf8"));
+      const { outputText } = transpileModule(code.replaceAll(":8101", ""), {});
+      const said: string[] = [];
+      const ended = new Subject<void>();
+      const watchUntilEnd = (urls: string[]) => ({ metrics: watchCluster(urls).metrics.pipe(takeUntil(ended)) });
+      const require = (name: string) => (name === "rxjs" ? rxjs : { watchCluster: watchUntilEnd });
+      const log = (text: string) => said.push(text);
+      runInNewContext(
+        outputText.replace(/^import (.*) from (.*);$/gm, "const $1 = require($2);").replace("export {};", ""),
+        {
+          ...{ require, exports: {}, process, console: { log } },
+        },
+      );
+      const stop = async (id: string, ms: number) => {
+        hosts[id]?.emit("NodeStopped", { reason: "requested" });
+        await after(1);
+        hosts[id]?.cut();
+        await after(ms);
+      };
+      await after(31_000);
+      for (const id of "abc") {
+        await stop(id, 15_000);
+        hosts[id] = new FakeMember(id, "r2");
+        await after(2_000);
+      }
+      await after(60_000);
+      expect(said).toEqual(["All is well."]);
+      for (const id of "bc") hosts[id]?.cut();
+      await after(40_000);
+      await stop("a", 60_000);
+      expect(said.slice(1).join("\n")).not.toContain("All is well");
+      expect(said.at(-1)).toBe("memberUnreachable (a), memberUnreachable (b), memberUnreachable (c)");
+      ended.next();
+      await after(30_000);
+    });
   });
 
   test("a token that was given for HTTPS never travels over HTTP", async () => {
