@@ -2,7 +2,8 @@ import { withoutContext } from "../../base/async-context.js";
 import { OverloadedError } from "../../base/errors.js";
 import type { CoordinationService } from "../../store/coordination/coordination-service.js";
 
-const PAUSE_MS = 5_000;
+/** The pause after a read that has succeeded, and the time limit of a read. */
+const READ_MS = 5_000;
 const BEHIND_MS = 30_000;
 
 /**
@@ -13,8 +14,7 @@ export class LagProbe {
   private calledAt = -Infinity;
   /** When the member was last known to have all entries. */
   private inStepAt = 0;
-  /** When the latest read has ended; Infinity during a read. */
-  private readAt = -Infinity;
+  private isReading = false;
 
   constructor(
     private readonly service: Pick<CoordinationService, "clock" | "node">,
@@ -27,19 +27,19 @@ export class LagProbe {
     const { role, unfitReason } = node.metrics.value;
     const now = clock.now();
     const lags = unfitReason === "lagging" || unfitReason === "applicationBehind";
-    if (role === "leader" || lags || now - this.calledAt > PAUSE_MS) this.inStepAt = now;
+    if (role === "leader" || lags || now - this.calledAt > READ_MS) this.inStepAt = now;
     this.calledAt = now;
-    if (now - Math.max(this.readAt, this.inStepAt) >= PAUSE_MS) void withoutContext(() => this.probe());
+    if (!this.isReading && now - this.inStepAt >= READ_MS) void withoutContext(() => this.probe());
     return now - this.inStepAt >= BEHIND_MS;
   }
 
   private async probe(): Promise<void> {
-    this.readAt = Infinity;
-    const isInStep = await this.read({ timeoutMs: BEHIND_MS }).then(
+    this.isReading = true;
+    const isInStep = await this.read({ timeoutMs: READ_MS }).then(
       () => true,
       (error: unknown) => error instanceof OverloadedError,
     );
-    this.readAt = this.service.clock.now();
-    if (isInStep) this.inStepAt = this.readAt;
+    this.isReading = false;
+    if (isInStep) this.inStepAt = this.service.clock.now();
   }
 }

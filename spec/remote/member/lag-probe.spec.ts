@@ -33,6 +33,16 @@ test("a client leaves a member that has been behind for 30 s", async () => {
   cluster.network.intercept(null);
 });
 
+test("a client leaves a member that is always 10 s behind", async () => {
+  const world = await open();
+  await using cluster = world.cluster;
+  cluster.network.intercept((_from, to, { type }) =>
+    to === world.member.node.id && type === "append" ? { delayMs: 10_000 } : "deliver",
+  );
+  await world.write(45);
+  expect([world.client.state.value, world.isThere()]).toEqual([45, false]);
+});
+
 test("a client stays with a member that is behind for 15 s at a time, and is never stale", async () => {
   const world = await open();
   await using cluster = world.cluster;
