@@ -7,6 +7,7 @@ import type { RaftMetrics } from "../../events/metrics.js";
 import { hasEnded } from "../../events/problems/fold.js";
 import { joinProblems } from "../../events/problems/join.js";
 import type { Answer, Report, View } from "./follow-cluster.js";
+import { historyIn } from "./identity.js";
 
 /** The metrics of a whole cluster, as a watch sees it. */
 export interface ClusterMetrics {
@@ -114,7 +115,9 @@ export class ClusterFold {
     const answers: RaftMetrics[] = [];
     const silent: NodeId[] = [];
     for (const [id, { connection, problem, metrics }] of members) {
-      if (metrics !== null && (connection === "live" || hasEnded(metrics))) answers.push(metrics);
+      // A stream opens a moment before its first metrics arrive. After a restore, the old ones would show two clusters.
+      const isCurrent = connection === "live" && !isOfOtherHistory(metrics, links.get(id)?.state);
+      if (metrics !== null && (isCurrent || hasEnded(metrics))) answers.push(metrics);
       else if (problem === null && before === undefined) return undefined;
       else if (problem !== null && links.has(id)) silent.push(id);
     }
@@ -137,6 +140,11 @@ export class ClusterFold {
     const isSame = old?.connection === connection && old.problem === problem && old.metrics === metrics;
     return isSame ? old : { connection, problem, metrics };
   }
+}
+
+function isOfOtherHistory(metrics: RaftMetrics | null, answer: Answer | Error | null | undefined): boolean {
+  const history = answer instanceof Error ? 0 : (answer?.history ?? 0);
+  return history !== 0 && historyIn(metrics) !== 0 && history !== historyIn(metrics);
 }
 
 /** The events that lie between two states of a node. */

@@ -77,6 +77,7 @@ test.each<[unknown, unknown, RegExp]>([
 class FakeMember {
   seq = 0;
   keptAfter = 0;
+  history = 0;
   isDown = false;
   /** Its connections stay open, and it answers nothing. */
   isHung = false;
@@ -105,7 +106,9 @@ class FakeMember {
       let after = runId === this.runId ? Number(seq) : -1;
       if (after < this.keptAfter) {
         after = runId === undefined && searchParams.get("since") === "now" ? this.seq : this.keptAfter;
-        const metrics = { ...initialMetrics(this.id, this.runId), seq: after };
+        const initial = initialMetrics(this.id, this.runId);
+        const effective = { ...initial.membership.effective, identity: { history: this.history, incarnations: {} } };
+        const metrics = { ...initial, seq: after, membership: { ...initial.membership, effective } };
         this.#send(stream, after, { type: "CurrentState", metrics });
       }
       while (after < this.seq) this.#send(stream, (after += 1), { type: "LeaseChanged" });
@@ -140,7 +143,16 @@ describe("on a virtual clock", () => {
         return Response.json({ error: { message: "check the token" } }, { status: 401 });
       if (url.pathname === "/events")
         return host.open(url, header("Last-Event-ID"), signal ?? new AbortController().signal);
-      return Response.json({ node: host.id, wallTime: 0, seq: host.seq, term: 1, membershipIndex: 1, members });
+      const history = host.history === 0 ? {} : { history: host.history };
+      return Response.json({
+        node: host.id,
+        ...history,
+        wallTime: 0,
+        seq: host.seq,
+        term: 1,
+        membershipIndex: 1,
+        members,
+      });
     });
     hosts = { a: new FakeMember("a"), b: new FakeMember("b"), c: new FakeMember("c") };
     members = { a: "http://a", b: "http://b" };
@@ -383,6 +395,21 @@ describe("on a virtual clock", () => {
       expect(cluster.metrics.value.problems).toBe(problems);
     });
 
+    test("never show two clusters when all members are killed and restored", async () => {
+      hosts.a.history = hosts.b.history = 1;
+      const cluster = watch(["http://a", "http://b"]);
+      const names = new Set<string>();
+      subscription.add(cluster.metrics.subscribe(() => namesIn(cluster)?.forEach((name) => names.add(name))));
+      await after(1);
+      for (const id of "ab") hosts[id]?.cut();
+      for (const id of "ab") {
+        await after(3_000);
+        hosts[id] = Object.assign(new FakeMember(id, "r2"), { history: 2 });
+      }
+      await after(3_000);
+      expect([[...names], namesIn(cluster)]).toEqual([["memberUnreachable a", "memberUnreachable b"], []]);
+    });
+
     test("leave out a member without an HTTP address, which nobody has asked", async () => {
       members = { a: "http://a", b: null };
       const cluster = watch();
@@ -406,12 +433,13 @@ describe("on a virtual clock", () => {
       const said: string[] = [];
       const ended = new Subject<void>();
       const watchUntilEnd = (urls: string[]) => ({ metrics: watchCluster(urls).metrics.pipe(takeUntil(ended)) });
-      const require = (name: string) => (name === "rxjs" ? rxjs : { watchCluster: watchUntilEnd });
+      const interval = (ms: number) => rxjs.interval(ms).pipe(takeUntil(ended));
+      const require = (name: string) => (name === "rxjs" ? { ...rxjs, interval } : { watchCluster: watchUntilEnd });
       const log = (text: string) => said.push(text);
       runInNewContext(
         outputText.replace(/^import (.*) from (.*);$/gm, "const $1 = require($2);").replace("export {};", ""),
         {
-          ...{ require, exports: {}, process, console: { log } },
+          ...{ require, exports: {}, process, Date, console: { log } },
         },
       );
       const stop = async (id: string, ms: number) => {
@@ -420,11 +448,11 @@ describe("on a virtual clock", () => {
         hosts[id]?.cut();
         await after(ms);
       };
-      await after(31_000);
-      for (const id of "abc") {
+      await after(6_000);
+      for (const id of "aabc") {
         await stop(id, 15_000);
-        hosts[id] = new FakeMember(id, "r2");
-        await after(2_000);
+        hosts[id] = new FakeMember(id, `run at ${Date.now()}`);
+        await after(15_000);
       }
       await after(60_000);
       expect(said).toEqual(["All is well."]);
@@ -434,7 +462,6 @@ describe("on a virtual clock", () => {
       expect(said.slice(1).join("\n")).not.toContain("All is well");
       expect(said.at(-1)).toBe("memberUnreachable (a), memberUnreachable (b), memberUnreachable (c)");
       ended.next();
-      await after(30_000);
     });
   });
 
