@@ -143,7 +143,7 @@ function reportDifferences(raft: RaftState, peers: Configuration): void {
       moved,
       "if a stored address fails, this node dials the one in `peers`. Store each new address with `rxraft member set-address`. Only if no leader is elected, run `rxraft recover --addresses` on every node",
     ) +
-    sentence("Different metadata", relabelled, "use `rxraft member set-address --http` or changeMembership()");
+    sentence("Different metadata", relabelled, "use changeMembership(), or for `http`, `rxraft member set-address`");
   if (differences === "") return;
   const message = `\`peers\` sets the members only at the first start, so this node uses its stored members.${differences}`;
   raft.emit({ type: "PeersIgnored", term: raft.term, message });

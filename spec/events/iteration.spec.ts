@@ -116,7 +116,7 @@ describe.each([false, true])("a loop over committed() (isolate: %p)", (isolate) 
 
   test("refuses a stream that could not wait for it", async () => {
     const { node } = await open();
-    for (const source of [node.committed().pipe(map(String)), node.events, node, undefined])
+    for (const source of [node.committed().pipe(map(({ index }) => index)), node.events, node, undefined])
       expect(() => toAsyncIterable(source as Observable<unknown>)).toThrow(ConfigError);
   });
 });

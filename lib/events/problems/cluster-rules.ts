@@ -39,6 +39,15 @@ export const CLUSTER_PROBLEMS = {
     unready: whileUnfit,
     blocksCalls: true,
   },
+  applyStalled: {
+    severity: "warning",
+    subject: "node",
+    title: "A state machine hangs",
+    message: "The state machine of <node> doesn't finish applying its entries.",
+    nextStep: "Find what its `apply` waits for, and restart <node>.",
+    about: "One call of `apply` has lasted for 45 seconds. The problem ends when that call does.",
+    blocksCalls: true,
+  },
   pausedLeader: {
     severity: "warning",
     subject: "node",
@@ -63,10 +72,10 @@ export const CLUSTER_PROBLEMS = {
     severity: "warning",
     subject: "member",
     title: "A member hangs",
-    message: "The application of <member> hangs, although its node still answers <node>.",
+    message: "The application of <member> hangs, although its node still answers the leader <node>.",
     nextStep: "Restart <member>, and find what has blocked its event loop.",
     about:
-      "The leader lists a member that declines to lead, and has answered no [comparison](../about/design.md#comparing-states) for 25 seconds. That is about a minute at most after it began to hang. If the state machine has no `comparable`, only [watchers from outside](../operations/monitoring.md#alert-on-problems) notice.",
+      "The leader lists a member that declines to lead, and has answered no [comparison](../about/design.md#comparing-states) for 25 seconds. That is about a minute at most after it began to hang. If the state machine has no `comparable`, only [watchers from outside](../operations/monitoring.md#alert-on-problems) notice. If only the leader's has one, a paused member is listed too.",
   },
   memberBehind: {
     severity: "warning",

@@ -37,7 +37,8 @@ export class HangWatch {
     const last = this.probes.get(member) ?? { at: -Infinity, unanswered: 0 };
     if (now - last.at < (silentMs > 0 ? PROBE_MS.whileSilent : PROBE_MS.afterAnswer)) return;
     if (!this.inquiry.probe(member)) return;
-    const unanswered = silentMs >= now - last.at ? last.unanswered + 1 : 0;
+    const isLastUnanswered = silentMs >= now - last.at;
+    const unanswered = isLastUnanswered ? last.unanswered + 1 : 0;
     this.probes.set(member, { at: clock.now(), unanswered });
     const limitMs = fold.current.peers.get(member)?.state === "snapshot" ? SILENCE_MS.withSnapshot : SILENCE_MS.usual;
     if (unanswered >= MIN_PROBES && silentMs >= limitMs) problems.raise("memberHung", { member });

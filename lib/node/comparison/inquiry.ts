@@ -104,7 +104,10 @@ export class Inquiry {
     order({ type: "send", to: members, payload });
   }
 
-  /** Sends a request that changes nothing. Returns false while the member owes an answer: the probe could overtake that request. */
+  /**
+   * Sends `show`, which every release answers at once, and which changes nothing. Returns false while the member owes an
+   * answer, because it would ignore a request that the probe has overtaken.
+   */
   probe(member: NodeId): boolean {
     if (this.open?.awaited.has(member) === true) return false;
     const { codec, order } = this.context;

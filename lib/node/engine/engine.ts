@@ -19,6 +19,7 @@ import { problemOf } from "../../events/problems/rules.js";
 import type { Turn } from "../../events/stream.js";
 import { addressedTransport } from "./addressed-transport.js";
 import { Applier, readEntries } from "./applier.js";
+import { ApplyWatch } from "./apply-watch.js";
 import type { AdminCalls } from "./calls/admin-calls.js";
 import { ClientCalls } from "./calls/client-calls.js";
 import { FoundCalls } from "./calls/found-calls.js";
@@ -126,6 +127,7 @@ export class Engine {
   private readonly progressed = new Subject<void>();
   private readonly loop: TurnLoop;
   private readonly applier: Applier;
+  private readonly applyWatch: ApplyWatch;
   private readonly hints: HintExchange;
   /** Null unless the state is in a database of rxraft itself. */
   private readonly disk: DiskWatch | null;
@@ -192,6 +194,7 @@ export class Engine {
       (range, applyMs) => this.onApplied(range, applyMs),
       (entries) => this.calls.runsOf(entries),
     );
+    this.applyWatch = new ApplyWatch(node, this.applier);
     const { electionTimeoutMaxMs } = resolved.core;
     this.peers = new PeerAddresses(core.id, options.transport, clock, 2 * electionTimeoutMaxMs);
     const database = databaseOf(stateMachine);
@@ -454,6 +457,7 @@ export class Engine {
     this.clocks.settle();
     this.peersWatch?.settle();
     this.members.settle(now);
+    this.applyWatch.settle(now, this.trouble !== null && this.trouble !== "applicationBehind");
     this.admin.settle(output);
     this.foundCalls.settle(output);
     for (const read of output.logReads) this.readLog(read);

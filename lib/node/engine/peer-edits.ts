@@ -1,7 +1,8 @@
 /**
  * Tells an edit of the option `peers` from a list that is merely out of date. A node keeps a baseline: its `peers` without
  * the edits that are still to be applied. An edit is pending while the member is as the baseline has it. Whatever an
- * operator does to that member ends the edit. So a list that nobody has edited is never a problem.
+ * operator does to that member ends the edit. So a list that nobody has edited is no problem, unless it has an HTTP
+ * address that the cluster lacks.
  */
 import { isOnlyForListening, isSameAddress } from "../../base/address.js";
 import type { RecoveredState } from "../../base/ports.js";

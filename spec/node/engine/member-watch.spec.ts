@@ -42,6 +42,18 @@ describe("the leader lists a member within a minute", () => {
     expect([lag(), listed(), reports().length]).toEqual([0, [], 2]);
   });
 
+  test("whose slow link also breaks for 3 s in every 15 s", async () => {
+    const { cluster, slow, write, listed, reports, behind } = await open();
+    throttle(cluster, slow, KB);
+    for (let round = 0; round < 6; round += 1) {
+      cluster.network.isolate(slow);
+      await write(3);
+      cluster.network.heal();
+      await write(12);
+      if (round >= 3) expect([listed(), reports().length]).toEqual([behind, 1]);
+    }
+  });
+
   test("that needs minutes for one burst", async () => {
     const { cluster, slow, write, listed, behind } = await open();
     throttle(cluster, slow, 10 * KB);
@@ -113,7 +125,7 @@ describe("the leader never lists a member", () => {
     expect([lag() <= 1, reports()]).toEqual([true, []]);
   });
 
-  test("that replaces a lost disk, and receives a snapshot for minutes", async () => {
+  test("that replaces a lost disk, and receives snapshots for minutes", async () => {
     const { cluster, leader, slow, write, compact, reports, lag } = await open();
     await write(10, 300 * KB);
     await compact();
@@ -123,7 +135,9 @@ describe("the leader never lists a member", () => {
     await cluster.join(slow);
     await write(120, KB);
     expect(leader.node.metrics.value.replication[slow]?.state).toBe("snapshot");
-    await write(80, KB);
+    await compact(); // so the member needs a second snapshot
+    await write(240, KB);
+    expect(leader.node.metrics.value.counters.snapshotsSent).toBe(2);
     expect([lag() <= 1, reports()]).toEqual([true, []]);
   });
 

@@ -12,6 +12,7 @@ import {
 import { restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
 import { NOTES } from "../../ops/http/served-cluster.js";
 import { Authority } from "../../support/certificates.js";
+import { defined } from "../../support/defined.js";
 import { KvCluster } from "../../support/kv-cluster.js";
 import { reservePorts } from "../../support/ports.js";
 import { RolloutCluster } from "../../support/rollout-cluster.js";
@@ -97,6 +98,23 @@ export const CLUSTER_CASES: Cases<typeof CLUSTER_PROBLEMS> = {
     await sees(nodes, "c");
     await cluster.advance(15_000);
     await burst;
+    await seesHealth(nodes);
+    await cluster.stop();
+  },
+
+  async applyStalled({ sees, seesHealth }) {
+    const cluster = await MemoryCluster.started();
+    const nodes = cluster.runs.map(({ node }) => node);
+    const leader = await cluster.leader();
+    const { id, machine } = defined(cluster.others(leader)[0]);
+    let finish = (): void => undefined;
+    jest.spyOn(machine, "apply").mockReturnValueOnce(new Promise((resolve) => (finish = () => resolve([1]))));
+    await Promise.all([leader.node.propose("x"), cluster.advance(40_000)]);
+    await seesHealth(nodes);
+    await cluster.advance(10_000);
+    await sees(nodes, id);
+    finish();
+    await cluster.advance(1_000);
     await seesHealth(nodes);
     await cluster.stop();
   },

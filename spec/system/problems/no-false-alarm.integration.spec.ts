@@ -65,7 +65,9 @@ describe.each(Object.entries(STORES))("with %s", (kind, open) => {
     for (const member of cluster.members) await serve(member);
     for (const id of "abc") await serve(await opened.release(id));
     expect(raised).toContain("warning leaderUnknown");
-    expect([...raised].filter((each) => /^critical|memberBehind|memberHung|pipeDelayed/.test(each))).toEqual([]);
+    expect(
+      [...raised].filter((each) => /^critical|memberBehind|memberHung|applyStalled|pipeDelayed/.test(each)),
+    ).toEqual([]);
 
     raised.clear();
     await cluster.advance(86_400_000);
