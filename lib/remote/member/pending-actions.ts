@@ -28,6 +28,8 @@ export class PendingActions<R> {
    * That says nothing of actions with a longer time limit. The overload of another member is a sign too.
    */
   private allSlow = { limitMs: 0, until: -Infinity };
+  /** False until this member has answered an action quickly. Before that, its queue may be only its own catching up. */
+  private hasKeptUp = false;
 
   constructor(private readonly service: Pick<CoordinationService, "clock" | "node" | "results">) {
     this.admission = internalsOf(service.node.metrics)?.admission;
@@ -70,12 +72,17 @@ export class PendingActions<R> {
       if (this.isSettled(call)) admission?.noteAnswered(startedAt);
       else admission?.noteFailed(hasCallerFailed ? error : null, limitMs);
     };
-    result.then(() => admission?.noteAnswered(startedAt), noteFailed);
+    const noteAnswered = (): void => {
+      this.hasKeptUp ||= clock.now() - startedAt < ROUND_MS;
+      admission?.noteAnswered(startedAt);
+    };
+    result.then(noteAnswered, noteFailed);
     return result;
   }
 
   private areAllSlowFor(limitMs: number): boolean {
-    return this.service.clock.now() < this.allSlow.until && limitMs <= Math.max(ROUND_MS, this.allSlow.limitMs);
+    const { allSlow, hasKeptUp } = this;
+    return hasKeptUp && this.service.clock.now() < allSlow.until && limitMs <= Math.max(ROUND_MS, allSlow.limitMs);
   }
 
   private noteAllSlow(limitMs: number): void {

@@ -146,6 +146,13 @@ export class BusyCluster {
     return (this.members[IDS.indexOf(id)] = member);
   }
 
+  /** Stops a member during `work`, so that it must catch up afterwards. */
+  async restartAfter({ id, store }: Member, work: () => Promise<unknown>): Promise<void> {
+    await this.drive(defined(store).stop());
+    await this.drive(work());
+    this.members[IDS.indexOf(id)] = await this.drive(this.start(id));
+  }
+
   /** A client with default options, which begins with the first of its members. */
   async connect(members: readonly Member[]): Promise<Write> {
     const client = await this.openClient(members, false);

@@ -160,3 +160,19 @@ describe("no write is refused", () => {
       for (const writer of writers) await cluster.drive(load.offer([writer], 0.5, 2_000));
     }));
 });
+
+it("a member that catches up refuses no client, although one that reaches only this member keeps coming back", async () => {
+  await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
+  const { leader } = cluster;
+  const late = defined(cluster.followers[0]);
+  const cornered = await cluster.connect([late]);
+  const writers: Write[] = [];
+  for (let count = 0; count < 12; count += 1) writers.push(await cluster.connect([late, leader]));
+  await cluster.restartAfter(late, () => new Load(cluster).offer([leader.write], 0.9, 50_000));
+  const [load, ofCornered] = [new Load(cluster), new Load(cluster)];
+  void ofCornered.offer([cornered], 0.05, 24_000);
+  for (const writer of writers) await cluster.drive(load.offer([writer], 0.05, 2_000));
+  await cluster.drive(cluster.sleep(30_000));
+  expect(outcomesOf(ofCornered.calls)).toHaveProperty("ProposalIndeterminateError");
+  expect([outcomesOf(load.calls), cluster.shed]).toEqual([{ ok: 24 }, 0]);
+});
