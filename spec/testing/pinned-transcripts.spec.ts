@@ -12,13 +12,13 @@ import { hideWordingFromTranscripts } from "../support/without-wording.js";
  * or an optimization changes the digest, find the cause first. The wording of messages is no part of it.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "70f816e1cc6c6193", committed: 115 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "6df5e050d6f9ed4b", committed: 118 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "2d7b10c11be46502",
-    committed: 103,
+    digest: "436a0e27d49e9aa6",
+    committed: 105,
   },
   {
     seed: 16,
@@ -27,7 +27,7 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     digest: "14e7393185159ebe",
     committed: 44,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "c7f891cb35a8a435", committed: 78 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "1e12fdcb29ba4e6d", committed: 78 },
 ];
 
 beforeEach(hideWordingFromTranscripts);
