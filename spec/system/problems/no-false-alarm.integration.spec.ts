@@ -10,7 +10,7 @@ import { openTestDatabases, openTestStores } from "../../../lib/testing/index.js
 import { itWithSqlite } from "../../store/sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { long } from "../../support/long.js";
-import type { AnyStore } from "../../support/rollout-cluster.js";
+import { type AnyStore, RolloutCluster } from "../../support/rollout-cluster.js";
 import { throttle } from "../../support/slow-link.js";
 
 const TABLE = "CREATE TABLE notes (text)";
@@ -77,15 +77,20 @@ describe.each(Object.entries(STORES))("with %s", (kind, open) => {
   });
 });
 
-long(test)("a burst of 100,000 writes raises nothing on the leader", async () => {
-  await using cluster = await openTestStores({ reducer, initial: 0 });
-  const leader = await cluster.leader();
-  await cluster.advance(10_000);
-  const lists = new Set<unknown>();
-  leader.metrics.subscribe(({ problems }) => lists.add(problems));
-  await Promise.all(Array.from({ length: 100_000 }, () => leader.dispatch(null)));
-  await cluster.advance(60_000);
-  expect([leader.state.value, [...lists]]).toEqual([100_000, [[]]]);
+// On a virtual clock, because in real time the burst blocks the thread that all members share, which causes an election.
+long(test)("a burst of 100,000 writes raises nothing, although one follower needs seconds for it", async () => {
+  const cluster = await RolloutCluster.started({ reducer, initial: 0 });
+  await cluster.lead("a");
+  await cluster.settle(10_000);
+  throttle(cluster, "c", 200_000);
+  const codes = new Set<string>();
+  for (const { metrics } of cluster.running)
+    metrics.subscribe(({ problems = [] }) => problems.forEach(({ code }) => codes.add(code)));
+  await cluster.run(Promise.all(Array.from({ length: 100_000 }, () => cluster.store("a").dispatch(null))));
+  expect(await cluster.until(() => cluster.store("c").state.value === 100_000)).toBeGreaterThan(3_000);
+  await cluster.settle(60_000);
+  expect([...codes]).toEqual([]);
+  jest.restoreAllMocks();
 });
 
 test("a member that catches up with an old backlog doesn't list its pipe", async () => {
