@@ -11,7 +11,7 @@ import { HISTORY_LOCK, isStandIn } from "./history-wait.js";
 import type { Claim } from "./lock-table.js";
 import { MAX_SCHEDULES, type ScheduleRow } from "./schedule-table.js";
 import type { CoordinationTables } from "./tables.js";
-import type { FireStep, TimerTable } from "./timer-table.js";
+import type { FireStep, Timers } from "./timer-table.js";
 
 /** The sizes of the tables that a machine has beside its locks and schedules. */
 export type OtherSizes = Pick<TableSizes, "sessions" | "keys" | "fullness">;
@@ -46,7 +46,7 @@ export class CoordinationEvents {
   /** Tables whose index is not known yet. The node tells it once it has more than `snapshotsReceived`. */
   private restored: { readonly sizes: TableSizes; readonly snapshotsReceived: number } | null = null;
   private counted: TableSizes | null = null;
-  private timers: TimerTable | null = null;
+  private timers: Timers | null = null;
   // These three belong to the current batch.
   private readonly lockChanges: LockChange[] = [];
   private readonly slotChanges: SlotChange[] = [];
@@ -98,7 +98,7 @@ export class CoordinationEvents {
   }
 
   /** A machine with timers calls it once. */
-  watchTimers(timers: TimerTable): void {
+  watchTimers(timers: Timers): void {
     this.timers = timers;
     timers.fires.subscribe((step) => this.noteFire(step));
   }

@@ -6,7 +6,7 @@ import type { LogIndex } from "../../core/entry.js";
 import { TAKE_OVER_MS } from "./countdown.js";
 import type { CoordinationService } from "./coordination-service.js";
 import type { Stamps } from "./stamps.js";
-import { type FireCommand, type FireStep, MAX_FIRED, type TimerTable } from "./timer-table.js";
+import { type FireCommand, type FireStep, MAX_FIRED, type Timers } from "./timer-table.js";
 
 /** The time between two entries, unless the first was full. */
 const GAP_MS = 50;
@@ -39,7 +39,7 @@ export class Firing {
 
   constructor(
     private readonly coordinationService: CoordinationService,
-    private readonly timers: TimerTable,
+    private readonly timers: Timers,
     private readonly stamps: Stamps,
     private readonly fireDue: FireDue = (limit, limits) => this.proposeCommand(limit, limits),
   ) {

@@ -1,4 +1,4 @@
-import { Subject } from "rxjs";
+import { type Observable, Subject } from "rxjs";
 import { digestOf } from "../../base/codec/digest.js";
 import type { Hash } from "../../base/codec/rows.js";
 import { fieldsOf, isCount } from "../../base/fields.js";
@@ -82,12 +82,28 @@ export type FireStep =
       readonly isFull: boolean;
     };
 
+/** What a member needs to know of its timers and wills, to fire them in time. */
+export interface Timers {
+  /** Emits after a batch or a restore that has changed them. */
+  readonly changes: Observable<void>;
+  readonly fires: Observable<FireStep>;
+  readonly size: number;
+  /** From 0 to 1. */
+  readonly fullness: number;
+  readonly hasWills: boolean;
+  /** When the next timer is due; Infinity if none ever is. */
+  readonly nextTime: number;
+  /** Each client that has wills. */
+  willOwners(): Iterable<WillOwner>;
+  /** Undefined if this client has no wills. */
+  willOwner(id: LogIndex): WillOwner | undefined;
+}
+
 /**
  * Timers by name, as part of the replicated state. The table knows no clock: a timer fires only when an entry says so.
  * A state machine keeps one table for its whole life, and calls `publish` after each batch.
  */
-export class TimerTable {
-  /** Emits after a batch or a `restore` that has changed the table. */
+export class TimerTable implements Timers {
   readonly changes = new Subject<void>();
   readonly fires = new Subject<FireStep>();
   private readonly rows = new Map<string, Row>();
@@ -97,7 +113,6 @@ export class TimerTable {
   private readonly bytes: UserCounts;
   private readonly sum = { high: 0, low: 0 };
   private nextOrder = 0;
-  private parked = 0;
   /** What the running `attempt` has replaced; null outside of one. */
   private replaced: Replaced[] | null = null;
   private hasChanged = false;
@@ -111,7 +126,6 @@ export class TimerTable {
     return this.rows.size;
   }
 
-  /** From 0 to 1. */
   get fullness(): number {
     return this.bytes.size / this.capacity.all;
   }
@@ -120,12 +134,6 @@ export class TimerTable {
     return this.wills.size > 0;
   }
 
-  /** True if a timer that is no will is never due. So a member of `openDatabase` marks those that it can't run. */
-  get hasParked(): boolean {
-    return this.parked > 0;
-  }
-
-  /** When the next timer is due; Infinity if none ever is. */
   get nextTime(): number {
     return this.queue.first?.time ?? Infinity;
   }
@@ -142,25 +150,10 @@ export class TimerTable {
   /** Sets or replaces a timer, or names the limit that it would exceed. */
   set(timer: Timer): keyof Capacity | null {
     const old = this.rows.get(timer.name);
-    this.load(timer);
+    this.put(timer.name, this.rowOf(timer));
     const exceeded = this.bytes.exceeded(timer.user, 0);
     if (exceeded !== null) this.put(timer.name, old);
     return exceeded;
-  }
-
-  /** Names the limit that so many more bytes of this user would exceed. */
-  exceededBy(user: string, bytes: number): keyof Capacity | null {
-    return this.bytes.exceeded(user, bytes);
-  }
-
-  /** Like `set`, for a timer that has been admitted already. */
-  load(timer: Timer): void {
-    this.put(timer.name, this.rowOf(timer));
-  }
-
-  /** The names of the first timers that are due at `now`. */
-  dueNames(now: number, limit: number): string[] {
-    return this.dueRows(now, limit).map(({ timer }) => timer.name);
   }
 
   cancel(name: string): void {
@@ -220,12 +213,10 @@ export class TimerTable {
     this.fires.next({ type: "ended", index, gone, count, failures, isFull: due.length === limit });
   }
 
-  /** Each client that has wills. */
   *willOwners(): IterableIterator<WillOwner> {
     for (const id of this.wills.keys()) yield this.willOwner(id) as WillOwner;
   }
 
-  /** Undefined if this client has no wills. */
   willOwner(id: LogIndex): WillOwner | undefined {
     return this.wills.get(id)?.values().next().value?.timer.client;
   }
@@ -237,7 +228,7 @@ export class TimerTable {
 
   restore(timers: readonly Timer[]): void {
     for (const name of this.rows.keys()) this.put(name, undefined);
-    for (const timer of timers) this.load(timer);
+    for (const timer of timers) this.put(timer.name, this.rowOf(timer));
     this.publish();
   }
 
@@ -285,7 +276,6 @@ export class TimerTable {
     this.bytes.add(user, bytesOf(row.timer));
     this.addToSum(row, 1);
     if (client !== undefined) this.wills.set(client.id, (this.wills.get(client.id) ?? new Set<Row>()).add(row));
-    else if (row.time === Infinity) this.parked += 1;
   }
 
   /** Leaves the row's name in `rows`, because a replacement is faster than a deletion and an insertion. */
@@ -294,7 +284,6 @@ export class TimerTable {
     invariant(this.queue.delete(row), () => `the timer ${JSON.stringify(name)} is not in the queue`);
     this.bytes.remove(user, bytesOf(row.timer));
     this.addToSum(row, -1);
-    if (client === undefined && row.time === Infinity) this.parked -= 1;
     if (client === undefined) return;
     const wills = this.wills.get(client.id);
     if (wills?.delete(row) === true && wills.size === 0) this.wills.delete(client.id);

@@ -14,7 +14,7 @@ export type RewriteTimer = (action: never, name: string) => unknown;
  * @throws what `rewrite` throws; also if an action is not plain data, or the timers no longer fit.
  */
 export function timerEdits(
-  timers: readonly Timer[],
+  timers: Iterable<Timer>,
   capacity: Capacity,
   rewrite: RewriteTimer,
   codec: Codec<unknown>,

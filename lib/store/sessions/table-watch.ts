@@ -12,7 +12,7 @@ import { type FireDue, Firing } from "../coordination/firing.js";
 import type { Stamps } from "../coordination/stamps.js";
 import { CoordinationEvents } from "../coordination/coordination-events.js";
 import type { CoordinationTables } from "../coordination/tables.js";
-import type { TimerTable } from "../coordination/timer-table.js";
+import type { Timers } from "../coordination/timer-table.js";
 import type { ExpiryCommand, SessionCommand } from "./session-command.js";
 import type { ExpirableSession, SessionTable } from "./session-table.js";
 import { Wills } from "./wills.js";
@@ -55,7 +55,7 @@ export class TableWatch implements CoordinatedMachine {
   openCoordinationService(
     node: CoordinatedNode,
     isWrapped: boolean,
-    timed: { timers: TimerTable; stamps: Stamps; fireDue?: FireDue } | null,
+    timed: { timers: Timers; stamps: Stamps; fireDue?: FireDue } | null,
   ): CoordinationService {
     this.isWrapped = isWrapped;
     const coordinationService = new CoordinationService(node, this, isWrapped);

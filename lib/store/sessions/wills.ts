@@ -9,7 +9,7 @@ import type { CoordinationService } from "../coordination/coordination-service.j
 import { FIRST_LIMIT } from "../coordination/firing.js";
 import { type EntryBatcher, MERGE_MS } from "../coordination/entry-batcher.js";
 import type { Stamps } from "../coordination/stamps.js";
-import type { TimerTable } from "../coordination/timer-table.js";
+import type { Timers } from "../coordination/timer-table.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
 import type { FiringCommand, SessionId, StayCommand } from "./session-command.js";
 import type { SessionTable } from "./session-table.js";
@@ -32,7 +32,7 @@ interface ExpirableWills extends Expirable {
 
 interface WillsParts {
   readonly table: () => SessionTable;
-  readonly timers: TimerTable;
+  readonly timers: Timers;
   readonly stamps: Stamps;
   /** Emits when a session may have ended. */
   readonly sessionsChanged: Observable<void>;

@@ -4,7 +4,6 @@ import type { DiskMachine } from "../../base/disk-machine.js";
 import { messageOf, StoppedError, StorageError } from "../../base/errors.js";
 import type { Clock, Committed } from "../../base/ports.js";
 import { isPipeCommand } from "../coordination/pipes/commands.js";
-import { TimerTable } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
 import { invariant, InvariantError } from "../../core/invariant.js";
 import type { OwnDatabase } from "../../node/engine/databases/own-database.js";
@@ -26,7 +25,8 @@ import { EffectsMachine } from "./effects/machine.js";
 import type { OpenTransaction } from "./effects/open-transaction.js";
 import { type Execute, readerOf } from "./effects/statements.js";
 import { TableTracker } from "./effects/table-tracker.js";
-import { DATABASE_TIMER_BYTES } from "./effects/timer-rows.js";
+import { type StoredTimer, TimerIndex } from "./effects/timer-index.js";
+import { TimerRows } from "./effects/timer-rows.js";
 import type { Trial } from "./effects/trial.js";
 import { type Entry, entryOf, isCall, isMigration, type Migration } from "./entries.js";
 import { DatabaseFile } from "./file.js";
@@ -40,7 +40,7 @@ import type { MemberProgram, Sql, SqliteState } from "./program.js";
 import { SlowStatements } from "./slow-statements.js";
 import { isTransition, transitionOf } from "./transitions.js";
 import { VersionWatch } from "./versions.js";
-import { commitFailed, type Warning } from "./warnings.js";
+import { commitFailed, timerWaits, type Warning } from "./warnings.js";
 import { TableVersions } from "../queries/table-versions.js";
 
 /** Without a function, the answer is the `SqliteState`. */
@@ -50,7 +50,7 @@ interface MachineParts {
   readonly driver: Driver;
   readonly directory: string;
   readonly program: MemberProgram;
-  readonly clock: Pick<Clock, "wallTime" | "schedule">;
+  readonly clock: Pick<Clock, "wallTime" | "schedule" | "yield">;
   /** False if no comparison could end a doubt. */
   readonly compares?: boolean;
   /** What the member knows of its cluster. No applied entry may depend on it. */
@@ -97,7 +97,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   readonly warnings = new Subject<Warning>();
   /** Warnings about the disk and the driver. Each is news, even if its text is not. */
   readonly alerts = new Subject<Warning>();
-  readonly timers = new TimerTable(DATABASE_TIMER_BYTES);
+  readonly timers = new TimerIndex();
   readonly journaling = new DatabaseJournal({
     hasChangedOver: () => this.logsEffects,
     upkeep: () => this.disk.upkeep,
@@ -189,7 +189,9 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     const calendar = new driver.Database(":memory:");
     try {
       new OwnTables(file.db).open();
+      const timers = await this.timersIn(file.db);
       const { tables } = this.attach(this.filesOf(file, calendar));
+      this.timers.replaceWith(timers);
       this.showAll(tables.index);
       return tables.mark;
     } catch (error) {
@@ -210,6 +212,11 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     const { effects } = this.opened;
     invariant(effects !== null, () => "a trial would begin before the changeover");
     return effects.rehearse(now, maxEntryBytes, work);
+  }
+
+  /** @param rowids some of those in `timers`. */
+  timersAt(rowids: readonly number[]): StoredTimer[] {
+    return this.opened.effects?.timersAt(rowids) ?? [];
   }
 
   isAlone(command: Logged): boolean {
@@ -349,7 +356,11 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       keyBytes: () => this.keyBytes(),
       commit: () => this.commit(),
       reopen: () => this.reopen(),
-      onReplaced: (rows) => (rows === "same" ? this.reattach() : this.takeNewRows()),
+      onShrunk: () => this.reattach(),
+      prepareFor: async (db) => {
+        const timers = await this.timersIn(db);
+        return () => this.takeNewRows(timers);
+      },
       onApplyBlocked: () => this.applyBlocked.next(),
       damaged: (problem) => this.damaged(problem),
       noted: (error) => this.noted(error),
@@ -357,9 +368,20 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     return { file, calendar, disk, versions };
   }
 
-  private takeNewRows(): void {
+  /** Reads a database that is not in use yet. Many timers take seconds, so this doesn't block the thread. */
+  private async timersIn(db: Database): Promise<TimerIndex> {
+    const { program, clock } = this.parts;
+    const timers = new TimerIndex();
+    if (!new OwnTables(db).logsEffects) return timers;
+    const rows = new TimerRows(db, timers, program.transactions, (reason) => this.warnings.next(timerWaits(reason)));
+    await rows.load(() => new Promise((resolve) => clock.yield(resolve)));
+    return timers;
+  }
+
+  private takeNewRows(timers: TimerIndex): void {
     this.damage.next(null);
     const { index } = this.attach(this.opened).tables;
+    this.timers.replaceWith(timers);
     this.transitions.latest = index;
     if (index > 0 && this.transitions.isObserved) this.transitions.note({ id: idOf(index), index, origin: "snapshot" });
     this.showAll(index, { hasNewRows: true });

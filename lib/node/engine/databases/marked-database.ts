@@ -133,7 +133,7 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
     if (last === null) return;
     await this.change(async () => {
       await this.closeCopy();
-      if (isReceived) this.disk.adopt(last);
+      if (isReceived) await this.disk.adopt(last);
       else await this.machine.restore(this.untilClosing(chunks), this.markAt(last));
       this.reached = last;
     });

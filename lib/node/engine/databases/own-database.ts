@@ -19,7 +19,7 @@ export interface OwnDisk extends Pick<DatabaseFiles, "beginCopy" | "readCopy"> {
   receive(chunks: AsyncIterable<Uint8Array>, last: LogId, bytes: number, mark: string): AsyncIterable<Uint8Array>;
   keepReceived(last: LogId | null): boolean;
   /** Takes the place of `restore`, for a database that `receive` has stored. */
-  adopt(last: LogId): void;
+  adopt(last: LogId): Promise<void>;
   survey(cluster: ClusterFacts): DiskSurvey;
   /** Resolves once no copy needs the file to stand still. */
   whenThawed(signal: CallSignal): Promise<void>;

@@ -9,8 +9,8 @@ import type { LogId } from "../../../core/entry.js";
 import { describeBytes } from "../../../events/words.js";
 import type { OwnDisk } from "../../../node/engine/databases/own-database.js";
 import { findDamage } from "../damage.js";
-import { isOutOfRoom, reasonOf } from "../driver.js";
-import { syncDirectory } from "../file.js";
+import { type Database, isOutOfRoom, reasonOf } from "../driver.js";
+import { connect, syncDirectory } from "../file.js";
 import { SMALL_BYTES } from "../other-process.js";
 import type { VersionWatch } from "../versions.js";
 import { describeBalance, MIB, roomForFile } from "./account.js";
@@ -37,7 +37,9 @@ interface DiskContext
   /** Leaves no transaction open. */
   readonly commit: () => void;
   /** Is called before anything else can use the new file. */
-  readonly onReplaced: (rows: "same" | "new") => void;
+  readonly onShrunk: () => void;
+  /** Reads a database that is about to replace this one. Resolves with the function that takes it into use. */
+  readonly prepareFor: (incoming: Database) => Promise<() => void>;
   readonly onApplyBlocked: () => void;
   /** Returns the error to throw for one of SQLite. */
   readonly noted: (error: unknown) => unknown;
@@ -146,15 +148,15 @@ export class DatabaseDisk implements OwnDisk {
     return keepReceived(this.context.file.directory, last);
   }
 
-  adopt(last: LogId): void {
-    this.replaceWith(receivedPath(this.context.file.directory, last), "new");
+  adopt(last: LogId): Promise<void> {
+    return this.takeIncoming(receivedPath(this.context.file.directory, last));
   }
 
   /** For a copy that the storage holds, as after `rxraft restore`. */
   restore(chunks: AsyncIterable<Uint8Array>, mark: string): Promise<void> {
     return this.withDraft(0, async (draft) => {
       await writeIncoming(this.context.file.driver, draft, chunks, mark, this.closing.signal);
-      this.replaceWith(draft, "new");
+      await this.takeIncoming(draft);
     });
   }
 
@@ -184,7 +186,7 @@ export class DatabaseDisk implements OwnDisk {
       this.upkeep.isShrinking = true;
       await this.withDraft(usedBytes, async (draft) => {
         await this.compactInto(draft, ended.signal);
-        this.replaceWith(draft, "same");
+        this.replaceWith(draft, this.context.onShrunk);
       });
       return { beforeBytes, afterBytes: file.size.bytes };
     } catch (error) {
@@ -245,12 +247,17 @@ export class DatabaseDisk implements OwnDisk {
     signal.throwIfAborted();
   }
 
-  private replaceWith(path: string, rows: "same" | "new"): void {
-    const { file, commit, onReplaced } = this.context;
+  private async takeIncoming(path: string): Promise<void> {
+    const db = connect(this.context.file.driver, path);
+    this.replaceWith(path, await this.context.prepareFor(db).finally(() => db.close()));
+  }
+
+  private replaceWith(path: string, onReplaced: () => void): void {
+    const { file, commit } = this.context;
     this.copies.giveUp("frozen");
     commit();
     file.replaceWith(path);
-    onReplaced(rows);
+    onReplaced();
   }
 
   private requireRoom(bytes: number, what: string, advice: string): void {

@@ -6,6 +6,8 @@ import type { LogId } from "../../../core/entry.js";
 
 /** Earlier releases called their one draft `incoming.sqlite`. */
 const DRAFT = /^(incoming|draft-[\da-f-]{36})\.sqlite(-wal|-journal)?$/;
+/** A crash may leave this empty file, because a received database is read once more before it is adopted. */
+const RECEIVED_WAL = /^received-\d+-\d+\.sqlite-wal$/;
 const RECEIVED = /^received-\d+-\d+\.sqlite$/;
 
 /** Creates an empty file, which the next start deletes. */
@@ -20,7 +22,8 @@ export function removeDraft(path: string): void {
 }
 
 export function removeDrafts(directory: string): void {
-  for (const name of readdirSync(directory)) if (DRAFT.test(name)) rmSync(join(directory, name), { force: true });
+  for (const name of readdirSync(directory))
+    if (DRAFT.test(name) || RECEIVED_WAL.test(name)) rmSync(join(directory, name), { force: true });
 }
 
 /** Where the leader's database waits, checked and durable, until it replaces this member's. */

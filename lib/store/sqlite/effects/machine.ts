@@ -4,7 +4,6 @@ import type { Clock } from "../../../base/ports.js";
 import type { LogIndex } from "../../../core/entry.js";
 import { invariant } from "../../../core/invariant.js";
 import { withLongStacks } from "../../bug-warnings.js";
-import type { TimerTable } from "../../coordination/timer-table.js";
 import type { StoreEntry } from "../../reducer/replicated-machine.js";
 import type { BatchReport, Connected, InnerMachine } from "../inner-machine.js";
 import { definitionsOf, refusedTimesIn } from "../schema.js";
@@ -14,6 +13,7 @@ import { type ApplyContext, applyEffects } from "./apply.js";
 import { isEffectEntry } from "./entries.js";
 import { OpenTransaction } from "./open-transaction.js";
 import type { Executed } from "./statements.js";
+import type { StoredTimer, TimerIndex } from "./timer-index.js";
 import { TimerRows } from "./timer-rows.js";
 import { Trial } from "./trial.js";
 import { Writer } from "./writer.js";
@@ -23,7 +23,7 @@ interface EffectsParts extends Pick<
   "program" | "access" | "slow" | "tracker" | "journal" | "onDiverged"
 > {
   readonly clock: Pick<Clock, "schedule">;
-  readonly timers: TimerTable;
+  readonly timers: TimerIndex;
   readonly onSchemaChecked: (stopsWrites: boolean) => void;
   /** 0 until the member knows it. No applied entry may depend on it. */
   readonly agreedFormat: () => number;
@@ -51,7 +51,6 @@ export class EffectsMachine implements InnerMachine {
   ) {
     this.transaction = new OpenTransaction(connected.file.db, parts.clock, parts.onCommitFailed);
     this.place = this.placeOf(connected);
-    this.place.timers.refreshAll();
   }
 
   /** `place` stays the same object, because the batches that wait for their commit hold it. */
@@ -105,6 +104,10 @@ export class EffectsMachine implements InnerMachine {
 
   statementOf(text: string): Statement {
     return this.place.writer.prepare(text).statement;
+  }
+
+  timersAt(rowids: readonly number[]): StoredTimer[] {
+    return this.parts.reading(() => rowids.map((rowid) => this.place.timers.at(rowid)));
   }
 
   warnOfSchema(isMigrating: boolean): void {

@@ -1,28 +1,33 @@
 import type { Statement } from "better-sqlite3";
-import type { Timer, TimerEdit, TimerTable } from "../../coordination/timer-table.js";
-import type { Capacity } from "../../coordination/user-counts.js";
+import { bytesOf, type Timer, type TimerEdit } from "../../coordination/timer-table.js";
 import type { LogIndex } from "../../../core/entry.js";
+import { invariant } from "../../../core/invariant.js";
 import type { Database } from "../driver.js";
 import { valueCodec } from "../entries.js";
 import type { LoggedMigration } from "../own-tables.js";
 import type { Sql } from "../program.js";
 import { ownSql } from "../sql.js";
-import { TIMER_WRITES, type TriedMigration } from "./entries.js";
+import { type Effect, TIMER_WRITES, type TriedMigration } from "./entries.js";
+import { type StoredTimer, TimerIndex } from "./timer-index.js";
 
-/**
- * The bytes of a database's timers and wills. Only a trial checks them, and every member applies what it has logged. So
- * members may differ in this capacity, and a change needs no new format.
- */
-export const DATABASE_TIMER_BYTES: Capacity = { all: 256 << 20, ofUser: 16 << 20 };
+/** All timers are read in pages of this size, by `bytesOf`. One takes a few milliseconds. */
+const PAGE_BYTES = 512 << 10;
 
-interface Row extends Omit<Timer, "client"> {
+interface Row extends Omit<StoredTimer, "client"> {
   readonly client: LogIndex | null;
   readonly is_renewing: number;
 }
 
+/** What an entry has done to the rows. A row that has changed is in both lists. */
+export interface TimerChange {
+  readonly removed: readonly StoredTimer[];
+  /** In the order in which they were set. */
+  readonly added: readonly StoredTimer[];
+}
+
 /**
  * Timers and wills are rows, so that they commit together with the transaction that sets them. The member's
- * `TimerTable` mirrors them, and tells the store when to fire.
+ * `TimerIndex` follows the applied rows, and tells the store when to fire.
  */
 export class TimerRows {
   private readonly sql: Sql;
@@ -32,8 +37,8 @@ export class TimerRows {
 
   /** @param onWaiting hears why this member leaves a timer to the others. */
   constructor(
-    db: Database,
-    readonly mirror: TimerTable,
+    private readonly db: Database,
+    readonly index: TimerIndex,
     private readonly transactions: object,
     private readonly onWaiting: (reason: string) => void,
   ) {
@@ -48,15 +53,27 @@ export class TimerRows {
     return write === TIMER_WRITES.set ? this.setting : this.removal;
   }
 
-  /** Unlike the mirror, this sees what the running trial has written. */
-  get(name: string): Timer | undefined {
-    const [row] = this.sql<Row>`SELECT * FROM raft_timers WHERE name = ${name}`;
-    return row && this.timerOf(row);
+  /** Unlike the index, this sees what the running trial has written. */
+  get(name: string): StoredTimer | undefined {
+    const [row] = this.sql<Row>`SELECT rowid, * FROM raft_timers WHERE name = ${name}`;
+    return row && timerOf(row);
   }
 
-  /** All timers and wills, to be rewritten. A transaction that this member lacks is no problem yet. */
-  all(): Timer[] {
-    return this.sql<Timer>`SELECT name, time, user, payload FROM raft_timers ORDER BY rowid`;
+  /** Those of these timers that exist, in the order in which they were set. */
+  named(names: readonly string[]): StoredTimer[] {
+    return names.flatMap((name) => this.get(name) ?? []).sort((a, b) => a.rowid - b.rowid);
+  }
+
+  /** @param rowid one of the index. */
+  at(rowid: number): StoredTimer {
+    const [row] = this.sql<Row>`SELECT rowid, * FROM raft_timers WHERE rowid = ${rowid}`;
+    invariant(row !== undefined, () => `the timer in row ${rowid} is in the index, but not in the database`);
+    return timerOf(row);
+  }
+
+  /** All timers and wills, in the order of their rows. */
+  *all(): Generator<StoredTimer> {
+    for (const page of this.pages()) yield* page;
   }
 
   /** Each timer keeps its place in the order of firing. */
@@ -71,51 +88,95 @@ export class TimerRows {
     return this.sql`SELECT 1 FROM raft_timers WHERE name = ${name} AND is_renewing = 1`.length > 0;
   }
 
-  /** Turns the wills of a client into due timers, and returns their names. `is_renewing` tells them from other timers. */
-  makeDue(client: LogIndex, now: number): string[] {
-    const rows = this
-      .sql<Row>`UPDATE raft_timers SET time = ${now}, client = NULL, is_renewing = 1 WHERE client = ${client} RETURNING name`;
-    return rows.map(({ name }) => name);
+  /** Turns the wills of a client into due timers. `is_renewing` tells them from other timers. */
+  makeDue(client: LogIndex, now: number): TimerChange {
+    const removed = this.sql<Row>`SELECT rowid, * FROM raft_timers WHERE client = ${client} ORDER BY rowid`.map(
+      timerOf,
+    );
+    this.sql`UPDATE raft_timers SET time = ${now}, client = NULL, is_renewing = 1 WHERE client = ${client}`;
+    return {
+      removed,
+      added: removed.map(({ rowid, name, user, payload }) => ({ rowid, name, time: now, user, payload })),
+    };
   }
 
-  /** Call it after the commit that may have changed this row. */
-  refresh(name: string): void {
-    const timer = this.get(name);
-    if (timer === undefined) this.mirror.cancel(name);
-    else this.mirror.load(timer);
+  /** Call it once the batch of this change has been applied. */
+  note({ removed, added }: TimerChange): void {
+    for (const timer of removed) this.index.remove(timer);
+    for (const timer of added) this.index.add(timer, this.canRun(timer));
   }
 
-  refreshAll(): void {
-    this.mirror.restore(this.sql<Row>`SELECT * FROM raft_timers ORDER BY rowid`.map((row) => this.timerOf(row)));
+  /** Fills an empty index, and lets the event loop turn between two pages. Nothing may write to the database meanwhile. */
+  async load(pause: () => Promise<void>): Promise<void> {
+    let isFirst = true;
+    for (const added of this.pages()) {
+      if (!isFirst) await pause();
+      isFirst = false;
+      this.note({ removed: [], added });
+    }
   }
 
   /**
-   * Reading all timers may block the member for seconds. That is needed only if the migration may have changed some, if
-   * only through a trigger, or to bring back those that were left to others.
+   * Reading all timers at once blocks the member. That is needed only if the migration may have changed some, if only
+   * through a trigger, or to bring back those that were left to others.
    */
-  refreshAfter(migration: TriedMigration, logged: readonly LoggedMigration[]): void {
+  reloadAfter(migration: TriedMigration, logged: readonly LoggedMigration[]): void {
     const mayHaveChanged = migration.timers !== undefined || logged.some(({ text }) => /raft_timers/i.test(text));
-    if (mayHaveChanged || this.mirror.hasParked) this.refreshAll();
+    if (!mayHaveChanged && !this.index.hasParked) return;
+    const index = new TimerIndex();
+    for (const timer of this.all()) index.add(timer, this.canRun(timer));
+    this.index.replaceWith(index);
   }
 
-  /** Until its next start or migration, this member no longer tries to fire the timer. */
-  leaveToOthers(timer: Timer): void {
-    this.mirror.load({ ...timer, time: Infinity });
+  /**
+   * Until its next start or migration, this member no longer tries to fire the timer.
+   * @param applied its row, unless only an entry that is not applied yet has set it.
+   */
+  leaveToOthers(timer: Timer, applied: StoredTimer | undefined): void {
+    if (applied !== undefined) {
+      this.index.remove(applied);
+      this.index.add(applied, false);
+    }
     this.onWaiting(
       `${JSON.stringify(actionOf(timer)[0])}, which has failed on this member while a member's program was newer or older than the schema`,
     );
   }
 
-  private canRun(transaction: string): boolean {
+  /** Warns if this member lacks the timer's transaction. */
+  canRun(timer: Timer): boolean {
+    const [transaction] = actionOf(timer);
     if (Object.hasOwn(this.transactions, transaction)) return true;
     this.onWaiting(`${JSON.stringify(transaction)}, which this member lacks`);
     return false;
   }
 
-  private timerOf({ name, time, user, payload, client, is_renewing }: Row): Timer {
-    const timer = { name, time: this.canRun(actionOf({ payload })[0]) ? time : Infinity, user, payload };
-    return client === null ? timer : { ...timer, client: { id: client, isRenewing: is_renewing === 1 } };
+  /** The connection is free between two pages. */
+  private *pages(): Generator<StoredTimer[]> {
+    const rowsAfter = this.db.prepare<[number], Row>("SELECT rowid, * FROM raft_timers WHERE rowid > ? ORDER BY rowid");
+    for (let after: number | undefined = -Infinity; after !== undefined;) {
+      const page: StoredTimer[] = [];
+      let bytes = 0;
+      for (const row of rowsAfter.iterate(after)) {
+        const timer = timerOf(row);
+        page.push(timer);
+        bytes += bytesOf(timer);
+        if (bytes >= PAGE_BYTES) break;
+      }
+      yield page;
+      after = bytes >= PAGE_BYTES ? page.at(-1)?.rowid : undefined;
+    }
   }
+}
+
+function timerOf({ rowid, name, time, user, payload, client, is_renewing }: Row): StoredTimer {
+  return client === null
+    ? { rowid, name, time, user, payload }
+    : { rowid, name, time, user, payload, client: { id: client, isRenewing: is_renewing === 1 } };
+}
+
+/** The names of the timers that an effect sets or removes. */
+export function timerNamesIn({ writes }: Effect): string[] {
+  return [...new Set(writes.flatMap(([text, [name]]) => (text < 0 ? [name as string] : [])))];
 }
 
 /** The values of `TIMER_WRITES.set`. */
@@ -126,11 +187,6 @@ export function valuesOf({ name, time, user, payload, client }: Timer): unknown[
 /** Reverses `valuesOf`, but leaves out the client. */
 export function timerIn([name, time, user, payload]: readonly unknown[]): Timer {
   return { name, time, user, payload } as Timer;
-}
-
-/** A timer is as slow as its transaction. See `WorkItem.name`. */
-export function workNameOf(timer: Timer | undefined): string {
-  return timer === undefined ? "(timer)" : actionOf(timer)[0];
 }
 
 export function actionOf({ payload }: Pick<Timer, "payload">): [name: string, ...args: unknown[]] {

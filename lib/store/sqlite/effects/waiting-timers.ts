@@ -18,7 +18,8 @@ interface Refusal {
  * They are a part of the table of timers, so its bound is theirs.
  */
 export class WaitingTimers {
-  private readonly refusals = new Map<string, Refusal>();
+  /** By the rowid of the timer. */
+  private readonly refusals = new Map<number, Refusal>();
   private latestError: StorageFullError | null = null;
 
   constructor(
@@ -29,39 +30,43 @@ export class WaitingTimers {
   /**
    * The first due timers that don't wait: `limit` of them, or more if many wait. Those that will probably be refused
    * again come last.
-   * @param due returns the names of the first so many due timers.
+   * @param due returns the rowids of the first so many due timers.
    * @throws {StorageFullError} if all wait.
    */
-  next(due: (count: number) => string[], limit: number): string[] {
+  next(due: (count: number) => number[], limit: number): number[] {
     const { refusals } = this;
     if (refusals.size === 0) return due(limit);
     const count = Math.max(limit, Math.floor(BATCH_SHARE * refusals.size));
-    const names = new Set(due(count + refusals.size));
-    for (const name of refusals.keys()) if (!names.has(name)) refusals.delete(name);
+    const rowids = new Set(due(count + refusals.size));
+    for (const rowid of refusals.keys()) if (!rowids.has(rowid)) refusals.delete(rowid);
     const [now, leeway] = [this.clock.now(), this.leeway()];
-    const ready: string[] = [];
-    const retries: string[] = [];
-    for (const name of names) {
-      const refusal = refusals.get(name);
-      if (refusal === undefined || isRoomier(leeway, refusal.leeway)) ready.push(name);
-      else if (now >= refusal.at + refusal.pauseMs) retries.push(name);
+    const ready: number[] = [];
+    const retries: number[] = [];
+    for (const rowid of rowids) {
+      const refusal = refusals.get(rowid);
+      if (refusal === undefined || isRoomier(leeway, refusal.leeway)) ready.push(rowid);
+      else if (now >= refusal.at + refusal.pauseMs) retries.push(rowid);
     }
     const batch = ready.concat(retries).slice(0, count);
-    if (batch.length === 0 && names.size > 0 && this.latestError !== null) throw this.latestError;
+    if (batch.length === 0 && rowids.size > 0 && this.latestError !== null) throw this.latestError;
     return batch;
   }
 
+  forget(rowid: number): void {
+    this.refusals.delete(rowid);
+  }
+
   /** Runs the trial of a timer. Returns null if the timer must wait. */
-  attempt<T>(name: string, trial: () => T): T | null {
-    const earlier = this.refusals.get(name);
-    this.refusals.delete(name);
+  attempt<T>(rowid: number, trial: () => T): T | null {
+    const earlier = this.refusals.get(rowid);
+    this.refusals.delete(rowid);
     try {
       return trial();
     } catch (error) {
       if (!(error instanceof StorageFullError)) throw error;
       const pauseMs = earlier === undefined ? PAUSE_MS.first : Math.min(2 * earlier.pauseMs, PAUSE_MS.max);
       this.latestError = error;
-      this.refusals.set(name, { leeway: this.leeway(), at: this.clock.now(), pauseMs });
+      this.refusals.set(rowid, { leeway: this.leeway(), at: this.clock.now(), pauseMs });
       return null;
     }
   }

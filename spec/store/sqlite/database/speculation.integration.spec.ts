@@ -8,8 +8,8 @@ import {
 import { LocalBackend } from "../../../../lib/node/engine/local-backend.js";
 import type { TransactionContext } from "../../../../lib/open/sqlite/index.js";
 import { Stamps } from "../../../../lib/store/coordination/stamps.js";
-import { TimerTable } from "../../../../lib/store/coordination/timer-table.js";
 import { Upkeep } from "../../../../lib/store/sqlite/disk/upkeep.js";
+import { TimerIndex } from "../../../../lib/store/sqlite/effects/timer-index.js";
 import { Trial } from "../../../../lib/store/sqlite/effects/trial.js";
 import { SqliteMachine } from "../../../../lib/store/sqlite/machine.js";
 import { defined } from "../../../support/defined.js";
@@ -327,8 +327,8 @@ describeWithSqlite("a trial that builds on the end of the log", () => {
   });
 
   it("counts the timers of those entries against the limit", async () => {
-    jest.spyOn(TimerTable.prototype, "exceededBy").mockImplementation(function (this: TimerTable, _, bytes) {
-      return bytes > 1_000 || this.get("x".repeat(150)) !== undefined ? "all" : null;
+    jest.spyOn(TimerIndex.prototype, "exceededBy").mockImplementation(function (this: TimerIndex, _, bytes) {
+      return bytes > 1_000 || this.size === 3 ? "all" : null;
     });
     const plan = (db: typeof one, letter: string) => () => db.run("plan", letter.repeat(150), 60_000);
     // The limit has room for these two, although the sum in one trial says otherwise.

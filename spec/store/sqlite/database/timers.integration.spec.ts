@@ -1,8 +1,7 @@
 import { ofType } from "../../../../lib/index.js";
 import { type TransactionContext, TransactionRefusedError } from "../../../../lib/open/sqlite/index.js";
 import { TIMER_BYTES } from "../../../../lib/store/context.js";
-import { TimerTable } from "../../../../lib/store/coordination/timer-table.js";
-import { DATABASE_TIMER_BYTES } from "../../../../lib/store/sqlite/effects/timer-rows.js";
+import { DATABASE_TIMER_BYTES, TimerIndex } from "../../../../lib/store/sqlite/effects/timer-index.js";
 import { openTestDatabases } from "../../../../lib/testing/index.js";
 import { long } from "../../../support/long.js";
 import { recorded } from "../../../support/recorded.js";
@@ -193,7 +192,7 @@ describeWithSqlite("the timers of openDatabase", () => {
   it("are not read again after a migration that leaves them alone", async () => {
     await using test = await openTestDatabases({ ...PROGRAM, ids: ["a"] });
     await test.member("a").run("plan", "t", 60_000, ["add", "kept"]);
-    const load = jest.spyOn(TimerTable.prototype, "load");
+    const load = jest.spyOn(TimerIndex.prototype, "add");
     const db = await test.restart("a", { migrations: [NOTES, "ALTER TABLE notes ADD title"] });
     await db.migrate(2);
     expect(load).toHaveBeenCalledTimes(1); // for the start

@@ -136,8 +136,8 @@ export class Server {
       yield* receive(...args);
       note();
     };
-    disk.adopt = (last) => {
-      adopt(last);
+    disk.adopt = async (last) => {
+      await adopt(last);
       note();
     };
     machine.sync = (...args) => {
