@@ -237,7 +237,10 @@ export class Comparer implements Inspector {
     const term = leadership?.established === true ? leadership.term : undefined;
     if (term !== this.comparisonLeader?.term) {
       this.comparisonLeader?.end();
-      this.comparisonLeader = term === undefined ? null : new ComparisonLeader(this.context, term, this.known);
+      this.comparisonLeader =
+        term === undefined
+          ? null
+          : new ComparisonLeader(this.context, term, this.known, () => this.sampler.dropSample());
       if (this.callers.size > 0) this.ask();
     }
     this.comparisonLeader?.noteTurn(this.declining);

@@ -54,11 +54,15 @@ export class ComparisonLeader {
   /** How many trials have timed out in a row. */
   private timeouts = 0;
 
-  /** @param known what this member has last heard of an earlier leader. */
+  /**
+   * @param known what this member has last heard of an earlier leader.
+   * @param onPageDone is called when no further request will be about the latest page, and another page follows.
+   */
   constructor(
     private readonly context: Context,
     readonly term: Term,
     private known: Pick<Verdict, "comparison" | "delay">,
+    private readonly onPageDone: () => void,
   ) {
     this.waits = new Waits(context.clock);
     this.inquiry = new Inquiry(context, term, this.waits);
@@ -137,6 +141,7 @@ export class ComparisonLeader {
       const actsEarly = migrator?.actsEarly === true && migrator.hasWork;
       if (actsEarly && from === undefined) await this.letMigratorAct(pass, pass.verdict(check.next === undefined));
       if (check.next === undefined) break;
+      this.onPageDone();
       const lacksMember = pass.heard.length < pass.members.length && clock.now() - startedAt > RESTART_MS;
       if (actsEarly && this.serving.size === 0 && (this.hasNewRun || lacksMember)) {
         this.isAsked = true;
