@@ -4,6 +4,7 @@ import { drizzle } from "drizzle-orm/better-sqlite3";
 import { readMigrationFiles } from "drizzle-orm/migrator";
 import { openDatabase } from "rxraft/sqlite";
 import { queries, transactions } from "./orders.js";
+import { withPrepared } from "./prepared.js";
 import * as schema from "./schema.js";
 import { node } from "./settings.js";
 
@@ -13,7 +14,7 @@ export const migrations = readMigrationFiles({ migrationsFolder }).map(({ sql })
 export const db = await openDatabase({
   node,
   migrations,
-  orm: (connection) => drizzle(connection, { schema }),
+  orm: (connection) => withPrepared(drizzle(connection, { schema })),
   transactions,
   queries,
   pureQueries: true, // they read only the database, their argument and their user

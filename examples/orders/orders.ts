@@ -1,11 +1,10 @@
 /** Everything that the service writes and reads. A transaction may run twice, so it touches only the database. */
-import { and, desc, eq, gt, lt, lte } from "drizzle-orm";
-import type { BetterSQLite3Database } from "drizzle-orm/better-sqlite3";
+import { randomUUID } from "node:crypto";
+import { and, eq, gt, lt, lte } from "drizzle-orm";
 import type { QueryContext, TransactionContext } from "rxraft/sqlite";
-import type * as schema from "./schema.js";
+import type { Orm } from "./prepared.js";
 import { GUEST, type Order, orders, tabs } from "./schema.js";
 
-type Orm = BetterSQLite3Database<typeof schema>;
 type Writing = TransactionContext<Orm>;
 type Reading = QueryContext<Orm>;
 
@@ -15,9 +14,8 @@ const PURGE_STEP = 500;
 
 export const transactions = {
   place({ orm, now, user, at }: Writing, item: string): Order {
-    const number = (orm.select().from(orders).orderBy(desc(orders.number)).limit(1).get()?.number ?? 0) + 1;
-    const row = { number, item, status: "unpaid", placedAt: now, user: customerOf(user) } as const;
-    const order = orm.insert(orders).values(row).returning().get();
+    const number = (orm.prepared.lastNumber.get()?.number ?? 0) + 1;
+    const order = orm.prepared.insert.get({ id: randomUUID(), number, item, placedAt: now, user: customerOf(user) });
     at(`expire/${order.id}`, now + PAY_WITHIN_MS, ["expire", order.id]);
     return order;
   },
@@ -55,8 +53,8 @@ export const transactions = {
 };
 
 export const queries = {
-  newest: ({ orm }: Reading) => orm.select().from(orders).orderBy(desc(orders.placedAt)).limit(20).all(),
-  order: ({ orm }: Reading, id: string) => orm.select().from(orders).where(eq(orders.id, id)).get(),
+  newest: ({ orm }: Reading) => orm.prepared.newest.all(),
+  order: ({ orm }: Reading, id: string) => orm.prepared.order.get({ id }),
   online: ({ orm }: Reading) => orm.selectDistinct({ user: tabs.user }).from(tabs).orderBy(tabs.user).limit(100).all(),
 };
 
@@ -67,14 +65,13 @@ function customerOf(user: string): string {
 
 /** The transaction checks this, so it holds for routes and pages alike. */
 function requireOwner(orm: Orm, id: string, user: string): void {
-  const order = orm.select().from(orders).where(eq(orders.id, id)).get();
+  const order = orm.prepared.order.get({ id });
   if (order !== undefined && order.user !== customerOf(user)) throw new Error(`order ${id} belongs to another user`);
 }
 
 /** A transaction returns this order, so that the pipe in jobs.ts can send it to the webhook. */
 function settle(orm: Orm, id: string, status: "paid" | "cancelled"): Order {
-  const isUnpaid = and(eq(orders.id, id), eq(orders.status, "unpaid"));
-  const [order] = orm.update(orders).set({ status }).where(isUnpaid).returning().all();
+  const [order] = orm.prepared.settle.all({ id, status });
   if (order === undefined) throw new Error(`there is no unpaid order ${id}`);
   return order;
 }

@@ -1,5 +1,4 @@
 /** After a change, run this here: npx drizzle-kit generate --dialect sqlite --schema schema.ts */
-import { randomUUID } from "node:crypto";
 import { index, integer, sqliteTable, text } from "drizzle-orm/sqlite-core";
 
 /** The one user of all requests without a login. */
@@ -8,7 +7,7 @@ export const GUEST = "guest";
 export const orders = sqliteTable(
   "orders",
   {
-    id: text().primaryKey().$defaultFn(randomUUID),
+    id: text().primaryKey(),
     number: integer().notNull(),
     item: text().notNull(),
     status: text({ enum: ["unpaid", "paid", "cancelled"] }).notNull(),

@@ -22,9 +22,10 @@ export class OrdersLoad extends VirtualDatabases<Transactions> {
   static async start(emptyDirectory: () => string, env: NodeJS.ProcessEnv = {}): Promise<OrdersLoad> {
     jest.replaceProperty(process, "env", { ...process.env, ...env });
     const { transactions, queries } = loadAfresh("orders.js") as { transactions: Transactions; queries: object };
+    const { withPrepared } = loadAfresh("prepared.js") as { withPrepared: (orm: unknown) => unknown };
     const program = {
       migrations: MIGRATIONS,
-      orm: drizzle,
+      orm: (connection: never) => withPrepared(drizzle(connection)),
       transactions: { ...transactions, execute } as Transactions,
       queries,
     };

@@ -13,6 +13,9 @@ import { describeWithSqlite } from "../support.js";
 const { transactions } = jest.requireActual<{
   transactions: Record<"place" | "pay" | "purge", (context: unknown, argument?: string) => shop.Order>;
 }>("../../../../examples/orders/orders.js");
+const { withPrepared } = jest.requireActual<{ withPrepared: <T>(orm: T) => T }>(
+  "../../../../examples/orders/prepared.js",
+);
 
 const users = sqliteTable("users", { name: text().primaryKey() });
 const posts = sqliteTable("posts", { id: integer().primaryKey(), author: text(), likes: integer().default(0) });
@@ -154,7 +157,7 @@ describeWithSqlite("with pureQueries, a write runs only the followed queries of 
     await using test = await openTestDatabases({
       ids: ["a"],
       migrations: readMigrationFiles({ migrationsFolder: "examples/orders/drizzle" }).map(({ sql }) => sql.join("")),
-      orm: (connection) => drizzle(connection, { schema: shop }),
+      orm: (connection) => withPrepared(drizzle(connection, { schema: shop })),
       transactions,
       queries: {
         mine({ orm, user }: QueryContext<BetterSQLite3Database<typeof shop>>) {
