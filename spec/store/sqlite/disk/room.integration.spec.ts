@@ -19,6 +19,10 @@ const PROGRAM = {
       void sql`/* old rows */ delete FROM docs WHERE name = ${name}`,
     plan: ({ at, now }: TransactionContext, name: string, ms: number, action: [string, ...unknown[]]) =>
       at(name, now + ms, action),
+    replace({ at, cancel, now }: TransactionContext, name: string, action: [string, ...unknown[]]) {
+      cancel(name);
+      at(`instead of ${name}`, now, action);
+    },
   },
 };
 
@@ -104,6 +108,16 @@ describeWithSqlite("a database on a small disk", () => {
     expect(await a.read(names)).not.toContain("new");
     await members.advance(10_000);
     expect(await a.read(names)).toEqual(["new", "new", "new", "new", "new"]);
+  });
+
+  it("doesn't let a new timer wait because it has got the row of one that has waited", async () => {
+    await using members = await nearlyFull();
+    const a = members.member("a");
+    await a.run("plan", "grow", 1_000, ["add", "new", MIB]);
+    await members.advance(5_000);
+    await a.run("replace", "grow", ["remove", "old"]);
+    await members.advance(2_000);
+    expect(await a.read(names)).toEqual([]);
   });
 
   it.each([
