@@ -15,16 +15,18 @@ import { counted, LAST_RELEASE } from "./parts/counted.js";
 import { data } from "./parts/data.js";
 import { delays, stalls } from "./parts/delays.js";
 import { followed } from "./parts/followed.js";
+import { footprint } from "./parts/footprint.js";
 import { idempotency, keyedHours } from "./parts/idempotency.js";
 import { hops } from "./parts/hops.js";
 import { largeCommands, library, manyKeys } from "./parts/library.js";
 import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
-import { headline, soak } from "./parts/orders-service.js";
+import { headline, orderCost, soak } from "./parts/orders-service.js";
 import { overload } from "./parts/overload.js";
 import { largeState, restart } from "./parts/recovery.js";
 import { rejoin } from "./parts/rejoin.js";
 import { requests } from "./parts/requests.js";
 import { service } from "./parts/service.js";
+import { sqlTimers } from "./parts/sql-timers.js";
 import { sqlite } from "./parts/sqlite.js";
 import { presence, stamps, testDay, timers } from "./parts/time.js";
 import { batch } from "./parts/batch.js";
@@ -86,17 +88,19 @@ const PARTS = [
   { name: "sqlite", measure: sqlite, title: "only on request: rxraft/sqlite with a small and a large database" },
   { name: "rejoin", measure: rejoin, title: "only on request: the disk space and the time to replace a SQLite member" },
   { name: "soak", measure: soak, title: "only on request: the service of the headline for 20 minutes" },
+  { name: "footprint", measure: footprint, title: "only on request: its memory with an hour's keys and timers" },
+  { name: "cost", measure: orderCost, title: `only on request: its CPU time for an order, beside ${LAST_RELEASE}` },
+  { name: "sqltimers", measure: sqlTimers, title: "only on request: memory, pauses and recovery with 270,000 timers" },
 ];
 const NAMES = PARTS.map(({ name }) => name);
-const ON_REQUEST = ["idempotency", "overload", "hours", "batch", "pipe", "sqlite", "rejoin", "soak"];
+const ON_REQUEST = PARTS.flatMap(({ name, title }) => (title.startsWith("only on request") ? [name] : []));
 
 const USAGE = `npm run bench -- [part …] [options]
 
 Measures this library beside its peers, and prints its figures and budgets. The first run builds the peers in
 .build/peers, with Go, Rust, npm and apt. It names a peer that it can't build, and leaves it out.
 The parts orders and zones start PostgreSQL, and limiter starts Redis: apt install postgresql redis-server.
-The parts counted, orders, headline, zones, hops, followed, data, batch, pipe, sqlite, rejoin and soak need
-npm run build:sqlite.
+The parts counted, orders, headline, zones, hops, followed, data and all those on request need npm run build:sqlite.
 
 Parts (default: all but those on request):
 ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
@@ -109,7 +113,7 @@ ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
   --state-mb <size>     the size of the state in the part "state" (default: 1, then 10, then 100)
   --rows-mb <size>      the size of the database in the part "rejoin", and of the large one in "sqlite" (default 2000)
   --minutes <count>     how long the part "soak" lasts (default 20)
-  --rate <count>        the writes a second in the parts "headline" and "soak" (default 300)
+  --rate <count>        the writes a second in the parts headline, soak, footprint and cost (default 300)
   --expiry <seconds>    in the same parts, when the timer of an order fires (default 900)
   --only <words>        in the parts orders and limiter, measure only the rows with all these words, such as
                         read,remote,64. May be given more than once. The words are write, read or stale; follower,
@@ -119,7 +123,7 @@ ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
   --build <directory>   the build to measure (default: dist)
   --against <build>     another build, such as ../other-clone/dist, which takes turns with this one in the parts
                         spread, light, orders, limiter, dispatch, propose, memory, service, handover, live, remote,
-                        held, large, rejoin and zones. In counted and hops, it replaces the release.
+                        held, large, rejoin and zones. In counted, hops and cost, it replaces the release.
                         May be given more than once. "--against dist" shows how much the ratios vary by chance.
   --help                this text
 `;

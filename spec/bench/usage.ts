@@ -1,5 +1,5 @@
 import { execFileSync } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import type { Program } from "./orders.js";
 
 export type Process = Pick<Program, "pid">;
@@ -17,4 +17,11 @@ export function residentMiB(programs: readonly Process[]): number {
   const pids = programs.map(({ pid }) => pid).join(",");
   const kibibytes = execFileSync("ps", ["-o", "rss=", "-p", pids], { encoding: "utf8" }).trim().split("\n").map(Number);
   return kibibytes.reduce((sum, each) => sum + each, 0) / 1024;
+}
+
+/** The most resident memory that a program has had since its start, or since the last call. Needs Linux. */
+export function takePeakMiB({ pid }: Process): number {
+  const kibibytes = /^VmHWM:\s*(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1];
+  writeFileSync(`/proc/${pid}/clear_refs`, "5");
+  return Number(kibibytes) / 1024;
 }

@@ -1,12 +1,16 @@
-import { desc, eq } from "drizzle-orm";
-import { type BetterSQLite3Database, drizzle } from "drizzle-orm/better-sqlite3";
+import { desc, eq, sql } from "drizzle-orm";
+import { drizzle } from "drizzle-orm/better-sqlite3";
 import { readMigrationFiles } from "drizzle-orm/migrator";
 import { openDatabase, type QueryContext } from "rxraft/sqlite";
 import { transactions } from "../../../examples/orders/orders.js";
+import { withPrepared } from "../../../examples/orders/prepared.js";
 import * as schema from "../../../examples/orders/schema.js";
 import type { NodeOptions } from "../programs/applications.js";
+import { FILLING } from "./filling.js";
 
 const { orders } = schema;
+
+export type OrdersDatabase = Awaited<ReturnType<typeof openOrders>>;
 
 /** The database of `examples/orders`, with a list of each user's newest orders. */
 export async function openOrders(node: NodeOptions) {
@@ -14,12 +18,16 @@ export async function openOrders(node: NodeOptions) {
   return await openDatabase({
     node,
     migrations: [...migrations, "CREATE INDEX own_orders ON orders (user, number)"],
-    orm: (connection) => drizzle(connection, { schema }),
-    transactions,
-    queries: {
-      own: ({ orm, user }: QueryContext<BetterSQLite3Database<typeof schema>>) =>
-        orm.select().from(orders).where(eq(orders.user, user)).orderBy(desc(orders.number)).limit(20).all(),
-    },
+    orm: ormOf,
+    transactions: { ...transactions, ...FILLING },
+    queries: { own: ({ orm, user }: QueryContext<ReturnType<typeof ormOf>>) => orm.own.all({ user }) },
     pureQueries: true,
   });
+}
+
+function ormOf(connection: never) {
+  const orm = withPrepared(drizzle(connection, { schema }));
+  const isOwn = eq(orders.user, sql.placeholder("user"));
+  const own = orm.select().from(orders).where(isOwn).orderBy(desc(orders.number)).limit(20).prepare();
+  return Object.assign(orm, { own });
 }

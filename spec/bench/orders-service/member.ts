@@ -9,6 +9,7 @@ import { type Arrivals, atRandomMoments } from "../open-loop.js";
 import { obey } from "../orders.js";
 import type { NodeOptions } from "../programs/applications.js";
 import { openOrders } from "./database.js";
+import { fillKeys, fillTimers, type Unpaid } from "./filling.js";
 import { noObservations, type StoredOrder } from "./ledger.js";
 
 export interface ServiceTask {
@@ -16,6 +17,8 @@ export interface ServiceTask {
   readonly users: readonly string[];
   /** The users whose lists this member follows. */
   readonly followed: readonly string[];
+  /** True leaves out the pipe. */
+  readonly isFilling: boolean;
 }
 
 export type ServiceOrders = typeof ORDERS;
@@ -23,7 +26,7 @@ export type ServiceOrders = typeof ORDERS;
 const KEEP_RESULT_EVERY = 100;
 const PAGE_ROWS = 2000;
 
-const { node, users, followed } = JSON.parse(process.argv[2] ?? "") as ServiceTask;
+const { node, users, followed, isFilling } = JSON.parse(process.argv[2] ?? "") as ServiceTask;
 const lists = new Map<string, readonly Order[]>();
 const calls = new Set<Promise<void>>();
 let arriving = Promise.resolve();
@@ -32,13 +35,14 @@ let seen = noObservations();
 process.on("warning", ({ code, name }: NodeJS.ErrnoException) => noteProblem(code ?? name));
 const db = await openOrders(node);
 await db.read({ timeoutMs: 60_000 });
-await pipeTransitions(db, "webhook", async (batch) => {
-  for (const { transaction, value, reason } of batch) {
-    if (transaction === "place" && value) seen.pipedOrders.push(value.id);
-    if (transaction === "expire" && value) seen.pipedExpiries.push(value.id);
-    if (reason !== undefined && reason !== "start") seen.pipeGaps.push(reason);
-  }
-}).started;
+if (!isFilling)
+  await pipeTransitions(db, "webhook", async (batch) => {
+    for (const { transaction, value, reason } of batch) {
+      if (transaction === "place" && value) seen.pipedOrders.push(value.id);
+      if (transaction === "expire" && value) seen.pipedExpiries.push(value.id);
+      if (reason !== undefined && reason !== "start") seen.pipeGaps.push(reason);
+    }
+  }).started;
 await Promise.all(followed.map(follow));
 setInterval(() => db.metrics.value.problems?.forEach(({ code }) => noteProblem(code)), 1000);
 
@@ -94,6 +98,11 @@ const ORDERS = {
     seen = noObservations();
     return sample;
   },
+
+  fillKeys: ({ count }: { count: number }) => fillKeys(db, users, count),
+  fillTimers: (unpaid: Unpaid) => fillTimers(db, users, unpaid),
+  compact: async () => db.node.compactLog((await db.node.takeSnapshot()).last.index),
+  snapshotsReceived: () => db.metrics.value.counters.snapshotsReceived,
 
   /** Resolves with the result, or with the text of the error. */
   repeat: ({ user, item }: Order): Promise<Order | string> => place(user, item).catch(String),

@@ -1,3 +1,5 @@
+import { rmSync } from "node:fs";
+import { join } from "node:path";
 import type { Order } from "../../../examples/orders/schema.js";
 import { bundle } from "../../store/sqlite/bundle.js";
 import { Cluster, IDS, peersAt } from "../cluster.js";
@@ -21,30 +23,61 @@ export interface Sample {
   readonly members: readonly ReturnType<ServiceOrders["sample"]>[];
 }
 
+interface ServiceOptions {
+  readonly build?: string;
+  /** The clone whose example and whose member's program run. Default: this one. */
+  readonly clone?: string;
+  /** For Node.js. */
+  readonly flags?: readonly string[];
+  /** Until `endFilling`, there is no pipe, and nobody follows a list. */
+  readonly isFilling?: boolean;
+}
+
 /** Three processes with the orders service, and the records of what they have answered. */
 export class OrdersService {
   /** Some first results, roughly by age, each with the place of the member that gave it. */
   readonly results: { readonly order: Order; readonly at: number }[] = [];
 
   private constructor(
-    readonly members: readonly Member[],
+    readonly cluster: Cluster<ServiceOrders>,
     readonly ledger: Ledger,
     private readonly directories: readonly string[],
+    private readonly mode: { isFilling: boolean },
   ) {}
 
-  static async start(stage: Stage): Promise<OrdersService> {
+  static async start(stage: Stage, options: ServiceOptions = {}): Promise<OrdersService> {
+    const { build = stage.setting.build, clone = ".", flags = [], isFilling = false } = options;
     requireOptimizedDriver();
-    const script = await bundle("spec/bench/orders-service/member.ts", stage.setting.build, stage.emptyDirectory());
+    const script = await bundle(join(clone, "spec/bench/orders-service/member.ts"), build, stage.emptyDirectory());
     const peers = peersAt(await stage.ports(IDS.length));
     const directories = IDS.map(() => stage.emptyDirectory());
     const expiryMs = 1000 * stage.setting.expirySeconds;
     const env = { PAY_WITHIN_MS: String(expiryMs) };
-    const { members } = await Cluster.start<ServiceOrders>("the orders service", IDS.length, (at) => {
+    const mode = { isFilling };
+    const cluster = await Cluster.start<ServiceOrders>("the orders service", IDS.length, (at) => {
       const node = { id: IDS[at] ?? "", peers, dataDir: directories[at] ?? "" };
-      const task: ServiceTask = { node, users: USERS, followed: USERS.filter((_, user) => user % IDS.length === at) };
-      return stage.start<ServiceOrders>(process.execPath, [script, JSON.stringify(task)], env).ready();
+      const followed = mode.isFilling ? [] : USERS.filter((_, user) => user % IDS.length === at);
+      const task: ServiceTask = { node, users: USERS, followed, ...mode };
+      return stage.start<ServiceOrders>(process.execPath, [...flags, script, JSON.stringify(task)], env).ready();
     });
-    return new OrdersService(members, new Ledger(expiryMs), directories);
+    return new OrdersService(cluster, new Ledger(expiryMs), directories, mode);
+  }
+
+  get members(): readonly Member[] {
+    return this.cluster.members;
+  }
+
+  /** Kills all members, and starts them with the pipe and the lists. */
+  async endFilling(): Promise<void> {
+    await Promise.all(this.members.map((member) => member.ask("compact")));
+    await Promise.all(this.members.map((member) => member.kill()));
+    this.mode.isFilling = false;
+    await Promise.all(this.members.map((member) => this.cluster.restart(member)));
+  }
+
+  async kill(member: Member, disk: "kept" | "lost"): Promise<void> {
+    await member.kill();
+    if (disk === "lost") rmSync(this.directories[this.members.indexOf(member)] ?? "", { recursive: true });
   }
 
   /** Each member gets so many callers, which write without a pause. */
@@ -54,9 +87,9 @@ export class OrdersService {
   }
 
   /** Orders keep arriving while samples are taken. */
-  async startArrivals(perSecond: number, seconds: number): Promise<void> {
-    const share = { perSecond: perSecond / this.members.length, seconds };
-    await Promise.all(this.members.map((member) => member.ask("startArrivals", share)));
+  async startArrivals(perSecond: number, seconds: number, members = this.members): Promise<void> {
+    const share = { perSecond: perSecond / members.length, seconds };
+    await Promise.all(members.map((member) => member.ask("startArrivals", share)));
   }
 
   /** Waits for the last arrival, and for all answers. */

@@ -1,15 +1,20 @@
+import { dirname } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { loadOf } from "../load.js";
+import { loadOf, median } from "../load.js";
 import { pooled } from "../open-loop.js";
 import { checkService } from "../orders-service/checks.js";
 import { countRefusals, mergeRefusals } from "../orders-service/ledger.js";
 import { OrdersService, type Sample } from "../orders-service/service.js";
 import { numbers } from "../report.js";
 import type { Stage } from "../stage.js";
+import { rotated } from "../turns.js";
+import { LAST_RELEASE } from "./counted.js";
 
 /** The headline's loads last so many times as long as all rounds: by default, a minute and 10 s. */
 const STEADY_FACTOR = 12;
 const PEAK_FACTOR = 2;
+/** A turn of `orderCost` lasts so many times as long as a usual one. */
+const COST_FACTOR = 10;
 const PEAK_CALLERS = 21;
 const WARM_UP_CALLERS = 4;
 
@@ -41,6 +46,29 @@ export async function soak(stage: Stage): Promise<void> {
     await endPeriod(`minute ${minute}`);
   }
   await checkService(stage, service);
+}
+
+/** The CPU time of an order at the headline's steady rate. Each release runs the example that it has shipped. */
+export async function orderCost(stage: Stage): Promise<void> {
+  const { rate, rounds, seconds, warmUpSeconds } = stage.setting;
+  const start = async (name: string, build?: string) => {
+    const service = await OrdersService.start(stage, build === undefined ? {} : { build, clone: dirname(build) });
+    await service.runCallers(WARM_UP_CALLERS, warmUpSeconds);
+    return { name, service, costsMs: [] as number[] };
+  };
+  const [own, others] = [await start("rxraft"), await stage.baselines(LAST_RELEASE, start)];
+  for (let round = 0; round < rounds; round += 1)
+    for (const { service, costsMs } of rotated([own, ...others], round)) {
+      const before = await service.sample();
+      await service.startArrivals(rate, COST_FACTOR * seconds);
+      await service.finishArrivals();
+      const { cpuMs, members } = await service.sample();
+      costsMs.push((cpuMs - before.cpuMs) / members.flatMap(({ acknowledged }) => acknowledged).length);
+    }
+  for (const { name, costsMs } of [own, ...others])
+    stage.report.figure(`CPU time of all members for an order, ${name}`, [median(costsMs)], "ms");
+  for (const { name, costsMs } of others)
+    stage.report.budget(`CPU time of an order / ${name}`, [median(own.costsMs) / median(costsMs)], { atMost: [0.85] });
 }
 
 /** An interrupted run doesn't wait for this. */
