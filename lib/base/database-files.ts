@@ -7,12 +7,13 @@ import type { LogId, NodeId } from "../core/entry.js";
 import type { FactsByMember, MemberFacts } from "./member-facts.js";
 
 export interface DatabaseFiles {
-  /** Holds the database as it is after the batches so far, until `endCopy`. Resolves with the length of the copy. */
+  /**
+   * Holds the snapshot of the whole state machine as it is after the batches so far, until `endCopy`. Resolves with the
+   * length of that copy.
+   */
   beginCopy(id: number, purpose: CopyPurpose): Promise<number>;
   /** Always the same bytes. Throws before the last of them if the database is damaged, or has given the copy up. */
   readCopy(id: number, offset: number): AsyncIterable<Uint8Array>;
-  /** Counts as progress of a reader that is still busy with the bytes before the copy. Rejects if it was given up. */
-  renewCopy(id: number): Promise<void>;
   endCopy(id: number): Promise<void>;
   /**
    * Turns the leader's snapshot into a checkpoint, which ends once the database in it is checked and durable, beside the

@@ -3,7 +3,7 @@ import type { Incarnation, LogId, LogIndex } from "../core/entry.js";
 import { MACHINE_PACE_BYTES, PACE_BYTES } from "./chunks.js";
 import type { DatabaseFiles, Shrunk } from "./database-files.js";
 import { ConfigError } from "./errors.js";
-import type { CallSignal, StorageIdentity } from "./ports.js";
+import type { CallSignal, StateMachine, StorageIdentity } from "./ports.js";
 
 export const DATABASE = Symbol.for("rxraft.database");
 
@@ -45,11 +45,13 @@ export interface Database {
   close(): Promise<void>;
 }
 
+export type Wrapper = Pick<StateMachine<never, unknown>, "snapshot">;
+
 /** A database in the thread of its state machine. */
 export interface LocalDatabase extends Database {
   readonly hasResults: boolean;
-  /** True if a wrapper sees each batch first. */
-  isWrapped: boolean;
+  /** The outermost wrapper, which sees each batch first; null if there is none. */
+  wrapper: Wrapper | null;
   /** Gives the free pages of the file back to the disk. Only for a database with `files`. */
   shrink(signal: CallSignal): Promise<Shrunk>;
 }
@@ -68,14 +70,14 @@ export function hasFiles<D extends Database>(database: D | null): database is D 
  * state from the log, and needs the results of the commands for that.
  * @throws {ConfigError} if the database keeps no results.
  */
-export function passDatabase(machine: object, wrapper: object): void {
+export function passDatabase(machine: object, wrapper: Wrapper): void {
   const database = databaseOf(machine) as LocalDatabase | null;
   if (database === null) return;
   if (!database.hasResults) {
     const allowed = "a method that returns stored results, because sessions answer retries with them after a restart";
     throw new ConfigError([{ option: "machine.results", value: undefined, allowed }]);
   }
-  database.isWrapped = true;
+  database.wrapper = wrapper;
   Object.assign(wrapper, { [DATABASE]: database });
 }
 

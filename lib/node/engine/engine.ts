@@ -211,7 +211,7 @@ export class Engine {
       : null;
     const copies =
       checkpoints !== null && hasFiles(database)
-        ? new FileCopies(node, this.snapshots, checkpoints, database, 2 * electionTimeoutMaxMs)
+        ? new FileCopies(node, this.snapshots, checkpoints, database.files, 2 * electionTimeoutMaxMs)
         : this.copies;
     this.repairs = new Repairs(node, this.snapshots);
     this.exports = new SnapshotExports(node, this.snapshots, this.repairs, copies, () => this.sources.isInDoubt);

@@ -159,7 +159,6 @@ export class MachineProxy implements RemoteMachine, Inspector {
     };
     return {
       beginCopy: (id, purpose) => this.#whenDone(ask("beginCopy", id, purpose)),
-      renewCopy: (id) => this.#whenDone(ask("renewCopy", id)),
       endCopy: (id) => this.#whenDone(ask("endCopy", id)),
       keepReceived: (last) => this.#whenDone(ask("keepReceived", last)),
       survey: (cluster) => this.#whenDone(ask("survey", cluster)),

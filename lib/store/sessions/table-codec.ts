@@ -168,6 +168,18 @@ function* encodeSchedules(schedules: TableView["schedules"]): IterableIterator<U
  * @throws {Error} if the bytes are not a table of a known version.
  */
 export async function decodeTable(reader: ByteReader, packedKeys?: PackedKeys): Promise<TableView> {
+  const table = await decodeUpToPages(reader, packedKeys);
+  if (hasPages(table)) await decodePages(reader, packedKeys);
+  return table;
+}
+
+/** True if the keys follow the rest of the table, as pages. */
+export function hasPages({ keys }: TableView): boolean {
+  return keys?.maxBytes !== undefined;
+}
+
+/** Like `decodeTable`, but the pages of the keys stay in `reader` too. */
+export async function decodeUpToPages(reader: ByteReader, packedKeys?: PackedKeys): Promise<TableView> {
   await reader.need(8);
   if (reader.u32() !== MAGIC)
     throw new EncodingError("the snapshot has no session table: it was taken by a state machine without sessions");
@@ -213,7 +225,7 @@ async function readSection(
   });
   return {
     ...coordination,
-    keys: await readKeys(keys, reader, packedKeys),
+    keys: readKeys(keys, packedKeys),
     format,
     now,
     ...(head !== undefined && { head }),
@@ -222,15 +234,12 @@ async function readSection(
   };
 }
 
-async function readKeys(ofSection: unknown, reader: ByteReader, into: PackedKeys | undefined): Promise<KeysHead> {
+function readKeys(ofSection: unknown, into: PackedKeys | undefined): KeysHead {
   const { minute, maxBytes, keys } = fieldsOf(ofSection);
   if (!isCount(minute)) throw malformedKeys();
-  if (!isCount(maxBytes)) {
-    packList(keys, into);
-    return { minute };
-  }
-  await decodePages(reader, into);
-  return { minute, maxBytes };
+  if (isCount(maxBytes)) return { minute, maxBytes };
+  packList(keys, into);
+  return { minute };
 }
 
 async function decodeSchedules(reader: ByteReader): Promise<TableView["schedules"]> {

@@ -50,7 +50,7 @@ interface MachineParts {
   readonly driver: Driver;
   readonly directory: string;
   readonly program: MemberProgram;
-  readonly clock: Pick<Clock, "wallTime" | "schedule" | "yield">;
+  readonly clock: Pick<Clock, "now" | "wallTime" | "schedule" | "yield">;
   /** False if no comparison could end a doubt. */
   readonly compares?: boolean;
   /** What the member knows of its cluster. No applied entry may depend on it. */
@@ -147,6 +147,10 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   get isOpen(): boolean {
     return this.place !== null;
+  }
+
+  get clock(): MachineParts["clock"] {
+    return this.parts.clock;
   }
 
   get disk(): DatabaseDisk {

@@ -28,7 +28,7 @@ describeWithSqlite("the prepared statements of the orders service", () => {
   const cluster = clusters();
 
   it("keep working after a migration, a snapshot from the leader and a restore, without being prepared again", async () => {
-    const orm = jest.fn((connection: never) => withPrepared(drizzle(connection)));
+    const orm = jest.fn((connection: never) => withPrepared(drizzle(connection)) as never);
     const program = { orm, transactions, queries, pureQueries: true };
     const open = (members: Members, id: string, ...later: string[]) =>
       members.database(id, { ...program, migrations: [...MIGRATIONS, ...later] });

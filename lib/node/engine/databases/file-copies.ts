@@ -1,23 +1,16 @@
 import type { CopyPurpose, DatabaseFiles } from "../../../base/database-files.js";
-import type { Database } from "../../../base/database.js";
 import { messageOf } from "../../../base/errors.js";
 import type { ExportedSnapshot } from "../../../base/ports.js";
 import type { SnapshotMeta } from "../../../core/messages.js";
 import type { NodeContext } from "../context.js";
 import type { SnapshotKeeper } from "../snapshots/keeper.js";
-import { type Checkpoints, snapshotOf } from "./checkpoints.js";
+import type { Checkpoints } from "./checkpoints.js";
 import type { BorrowedCopy } from "./copies.js";
 
-/** A database gives up a copy that nobody reads, but a head with many idempotency keys may take minutes to send. */
-const RENEWAL_BYTES = 1 << 20;
-
-/** A snapshot that is stored nowhere: `head` is that of the wrappers, and the database has the rest under `id`. */
+/** A snapshot that is stored nowhere. The database has its bytes under `id`. */
 interface FileCopy {
   readonly id: number;
   readonly meta: SnapshotMeta;
-  readonly head: readonly Uint8Array[];
-  /** How far into `head` a reader had got at the latest renewal. Reading the same bytes again is no progress. */
-  renewedAtBytes: number;
   users: number;
   hasFailed: boolean;
 }
@@ -30,10 +23,10 @@ export class FileCopies {
 
   /** @param pauseMs how long a copy outlasts a transfer, and how long the next transfer waits after a failure. */
   constructor(
-    private readonly node: Pick<NodeContext, "clock" | "core" | "fail" | "loop" | "stateMachine">,
+    private readonly node: Pick<NodeContext, "core" | "fail" | "loop">,
     private readonly keeper: SnapshotKeeper,
     private readonly checkpoints: Checkpoints,
-    private readonly database: Database & { readonly files: DatabaseFiles },
+    private readonly files: DatabaseFiles,
     private readonly pauseMs: number,
   ) {}
 
@@ -86,29 +79,14 @@ export class FileCopies {
   private begin(purpose: CopyPurpose): Promise<FileCopy> {
     return this.keeper.whenStill(async (meta) => {
       const id = (this.lastId += 1);
-      const [file, head] = await Promise.allSettled([
-        this.database.files.beginCopy(id, purpose),
-        this.snapshotOfWrappers(),
-      ]);
-      if (file.status === "rejected") throw file.reason;
-      if (head.status === "rejected") {
-        this.end(id);
-        throw head.reason;
-      }
-      const bytes = head.value.reduce((sum, { length }) => sum + length, file.value);
-      return { id, meta: { ...meta, bytes }, head: head.value, renewedAtBytes: 0, users: 0, hasFailed: false };
+      const bytes = await this.files.beginCopy(id, purpose);
+      return { id, meta: { ...meta, bytes }, users: 0, hasFailed: false };
     });
-  }
-
-  private async snapshotOfWrappers(): Promise<Uint8Array[]> {
-    const chunks: Uint8Array[] = [];
-    for await (const chunk of snapshotOf(this.node, this.database, "checkpoint")) chunks.push(new Uint8Array(chunk));
-    return chunks;
   }
 
   private async *forTransfer(copy: FileCopy, offset: number): AsyncGenerator<Uint8Array> {
     try {
-      yield* this.read(copy, offset);
+      yield* this.files.readCopy(copy.id, offset);
     } catch (error) {
       copy.hasFailed = true;
       await this.backOff(error);
@@ -117,23 +95,11 @@ export class FileCopies {
 
   private async *forBackup(copy: FileCopy): AsyncGenerator<Uint8Array> {
     try {
-      yield* this.read(copy, 0);
+      // The application may change or transfer its chunks, and these may be the state itself.
+      for await (const chunk of this.files.readCopy(copy.id, 0)) yield new Uint8Array(chunk);
     } finally {
       this.end(copy.id);
     }
-  }
-
-  private async *read(copy: FileCopy, offset: number): AsyncGenerator<Uint8Array> {
-    const { files } = this.database;
-    let position = 0;
-    for (const chunk of copy.head) {
-      if (offset < position + chunk.length) yield chunk.subarray(Math.max(0, offset - position));
-      position += chunk.length;
-      if (position < copy.renewedAtBytes + RENEWAL_BYTES) continue;
-      copy.renewedAtBytes = position;
-      await files.renewCopy(copy.id);
-    }
-    yield* files.readCopy(copy.id, Math.max(0, offset - position));
   }
 
   /** The core begins the next transfer as soon as this one has failed. */
@@ -153,6 +119,6 @@ export class FileCopies {
   }
 
   private end(id: number): void {
-    this.database.files.endCopy(id).catch((error: unknown) => this.node.fail("snapshot", error));
+    this.files.endCopy(id).catch((error: unknown) => this.node.fail("snapshot", error));
   }
 }

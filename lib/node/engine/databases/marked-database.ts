@@ -1,17 +1,18 @@
-import type { DatabaseFiles, Shrunk } from "../../../base/database-files.js";
-import type { LocalDatabase, Mark, Owner, SnapshotKind } from "../../../base/database.js";
+import type { CopyPurpose, DatabaseFiles, Shrunk } from "../../../base/database-files.js";
+import type { LocalDatabase, Mark, Owner, SnapshotKind, Wrapper } from "../../../base/database.js";
 import type { DiskMachine } from "../../../base/disk-machine.js";
 import { messageOf, OutdatedError, StoppedError, StorageError, StorageFullError } from "../../../base/errors.js";
 import { type CallSignal, type Committed, isPromise } from "../../../base/ports.js";
 import { type LogId, type LogIndex, ORIGIN } from "../../../core/entry.js";
 import { Copy, readCopy } from "./machine-copy.js";
+import { WholeCopies } from "./whole-copies.js";
 import { decodeMark, encodeMark } from "./mark.js";
 import type { OwnDatabase, OwnDisk } from "./own-database.js";
 import { REJOIN } from "./start.js";
 
 /** Keeps the node's side of the contract of `DiskMachine`: one call at a time, and a mark that never moves back. */
 export class MarkedDatabase<C, R> implements LocalDatabase {
-  isWrapped = false;
+  wrapper: Wrapper | null = null;
   readonly files: DatabaseFiles | undefined;
   /** Null while the database is closed. */
   private owner: Owner | null = null;
@@ -23,6 +24,7 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
   private nextSnapshot: SnapshotKind | null = null;
   private nextRestore: { readonly last: LogId | null; readonly isReceived: boolean } | null = null;
   private copy: Copy | null = null;
+  private readonly wholeCopies: WholeCopies | null;
   /** Lets the calls go on that wait for a `still copy`. */
   private resume = (): void => undefined;
 
@@ -30,7 +32,8 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
     private readonly machine: DiskMachine<C, R, never, unknown>,
     private readonly own: OwnDatabase<C, R> | null,
   ) {
-    this.files = own === null ? undefined : this.ownFiles();
+    this.wholeCopies = own && new WholeCopies(() => this.disk, own.clock);
+    this.files = this.wholeCopies === null ? undefined : this.ownFiles(this.wholeCopies);
   }
 
   get hasResults(): boolean {
@@ -148,6 +151,7 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
     await this.inTurn(async () => {
       if (this.owner === null) return;
       this.owner = null;
+      this.wholeCopies?.forget();
       await this.closeCopy().finally(async () => this.machine.close());
     });
   }
@@ -195,13 +199,20 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
     }
   }
 
-  private ownFiles(): DatabaseFiles {
+  private ownFiles(copies: WholeCopies): DatabaseFiles {
+    // The array keeps later batches from waiting for more than the beginning.
+    const beginFile = async (id: number, purpose: CopyPurpose): Promise<number> =>
+      (await this.inTurn(() => [this.disk.beginCopy(id, purpose)] as const))[0];
     return {
-      // The array keeps later batches from waiting for more than the beginning.
-      beginCopy: async (id, purpose) => (await this.inTurn(() => [this.disk.beginCopy(id, purpose)] as const))[0],
-      readCopy: (id, offset) => this.disk.readCopy(id, offset),
-      renewCopy: async (id) => this.disk.renewCopy(id),
-      endCopy: async (id) => (this.owner === null ? undefined : this.own?.disk.endCopy(id)),
+      beginCopy: async (id, purpose) => {
+        this.nextSnapshot = "checkpoint";
+        return await copies.begin(id, (this.wrapper ?? this).snapshot(), beginFile(id, purpose));
+      },
+      readCopy: (id, offset) => copies.read(id, offset),
+      endCopy: async (id) => {
+        copies.forget(id);
+        if (this.owner !== null) this.own?.disk.endCopy(id);
+      },
       receive: (chunks, last, bytes) => this.disk.receive(chunks, last, bytes, this.markAt(last)),
       keepReceived: async (last) => this.disk.keepReceived(last),
       survey: async (cluster) => this.disk.survey(cluster),
@@ -256,7 +267,7 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
     const refuseFromNowOn = (error: unknown): never => {
       // A machine that is too old for an entry has applied nothing of the batch, and gets the entries before it again.
       // But a wrapper has seen them by then, and would leave them out as retries: the mark must not pass them.
-      const mayGoOn = error instanceof OutdatedError && error.index !== null && !this.isWrapped;
+      const mayGoOn = error instanceof OutdatedError && error.index !== null && this.wrapper === null;
       if (!mayGoOn) this.refusal ??= { error };
       throw error;
     };

@@ -1,6 +1,6 @@
 /** What a database of rxraft itself adds to the contract of `DiskMachine`. */
 import type { ClusterFacts, DatabaseFiles, DiskSurvey, Shrunk } from "../../../base/database-files.js";
-import type { CallSignal, Committed } from "../../../base/ports.js";
+import type { CallSignal, Clock, Committed } from "../../../base/ports.js";
 import type { LogId } from "../../../core/entry.js";
 
 export interface OwnDatabase<C, R> {
@@ -8,12 +8,17 @@ export interface OwnDatabase<C, R> {
   isAlone(command: C): boolean;
   /** Takes the place of `results`, for a database that stores no result which the entry itself holds. */
   resultOf(entry: Committed<C>): R;
+  readonly clock: Pick<Clock, "now" | "yield">;
   /** Only while the database is open. */
   readonly disk: OwnDisk;
 }
 
-/** See `DatabaseFiles`. `beginCopy`, `adopt` and `shrink` never overlap with `apply` or `sync`. */
+/**
+ * See `DatabaseFiles`, but here a copy has only the file. `beginCopy`, `adopt` and `shrink` never overlap with `apply` or
+ * `sync`.
+ */
 export interface OwnDisk extends Pick<DatabaseFiles, "beginCopy" | "readCopy"> {
+  /** Counts as progress of a reader that is still busy with the bytes before the copy. Throws if it was given up. */
   renewCopy(id: number): void;
   endCopy(id: number): void;
   receive(chunks: AsyncIterable<Uint8Array>, last: LogId, bytes: number, mark: string): AsyncIterable<Uint8Array>;

@@ -8,29 +8,41 @@ import type { KeyPage, PackedKeys } from "./packed-keys.js";
 
 const HEAD_BYTES = 12;
 
-/** Each page is `length u32  minute f64  records`, big-endian. A head with the length 0 ends them. */
+/**
+ * Each page is `length u32  minute f64  records`, big-endian. A head with the length 0 ends them. The chunks are the
+ * pages themselves, so nobody may change them.
+ */
 export function* encodePages(pages: readonly KeyPage[]): IterableIterator<Uint8Array> {
-  for (const { minute, records } of pages) {
-    const bytes = new Uint8Array(HEAD_BYTES + records.length);
-    const view = new DataView(bytes.buffer);
-    view.setUint32(0, records.length);
-    view.setFloat64(4, minute);
-    bytes.set(records, HEAD_BYTES);
-    yield bytes;
-  }
+  for (const page of pages) yield* [headOf(page), page.records];
   yield new Uint8Array(HEAD_BYTES);
 }
 
 /** Indexes each page as it arrives, so that the thread is never blocked for long. */
 export async function decodePages(reader: ByteReader, into: PackedKeys | undefined): Promise<void> {
+  for await (const page of pagesIn(reader)) into?.load(page);
+}
+
+/** Yields the bytes that `decodePages` would read. */
+export async function* passPages(reader: ByteReader): AsyncGenerator<Uint8Array> {
+  for await (const page of pagesIn(reader)) yield* [headOf(page), page.records];
+  yield new Uint8Array(HEAD_BYTES);
+}
+
+function headOf({ minute, records }: KeyPage): Uint8Array {
+  const view = new DataView(new ArrayBuffer(HEAD_BYTES));
+  view.setUint32(0, records.length);
+  view.setFloat64(4, minute);
+  return new Uint8Array(view.buffer);
+}
+
+async function* pagesIn(reader: ByteReader): AsyncGenerator<KeyPage> {
   for (;;) {
     await reader.need(HEAD_BYTES);
     const [length, minute] = [reader.u32(), reader.count()];
     if (length === 0) return;
     if (length > PAGE_BYTES) throw malformedKeys();
     await reader.need(length);
-    const records = reader.bytes(length);
-    into?.load({ minute, records });
+    yield { minute, records: reader.bytes(length) };
   }
 }
 

@@ -81,7 +81,7 @@ export class Copy {
     }
   }
 
-  /** See `DatabaseFiles.renewCopy`. */
+  /** See `OwnDisk.renewCopy`. */
   renew(): void {
     this.ended.signal.throwIfAborted();
     this.watchProgress();

@@ -133,10 +133,10 @@ export class DatabaseDisk implements OwnDisk {
   receive(chunks: AsyncIterable<Uint8Array>, last: LogId, bytes: number, mark: string): AsyncIterable<Uint8Array> {
     const { driver, directory } = this.context.file;
     const advice = "this member keeps its own until then, so it needs less if it starts with an empty directory";
-    const requireRoom = (): void => this.requireRoom(bytes, "the leader's database", advice);
-    return checkpointFrom(chunks, requireRoom, (database) => {
-      requireRoom(); // the table may have taken minutes
-      return this.withDraft(bytes, async (draft) => {
+    const requireRoom = (missingBytes = bytes): void => this.requireRoom(missingBytes, "the leader's database", advice);
+    return checkpointFrom(chunks, requireRoom, (database, tableBytes) => {
+      requireRoom(bytes - tableBytes); // the table may have taken minutes
+      return this.withDraft(bytes - tableBytes, async (draft) => {
         await writeIncoming(driver, draft, database, mark, this.closing.signal);
         renameSync(draft, receivedPath(directory, last));
         syncDirectory(directory);

@@ -5,7 +5,9 @@ import { CHECKPOINT_HEADER } from "../../../base/checkpoint.js";
 import { ByteReader } from "../../../base/chunks.js";
 import { OutdatedError, StorageError } from "../../../base/errors.js";
 import { fieldsOf } from "../../../base/fields.js";
-import { decodeTable } from "../../sessions/table-codec.js";
+import { passPages } from "../../sessions/keys/key-codec.js";
+import type { TableView } from "../../sessions/session-table.js";
+import { decodeUpToPages, hasPages } from "../../sessions/table-codec.js";
 import { findDamage } from "../damage.js";
 import type { Driver } from "../driver.js";
 import { connect } from "../file.js";
@@ -17,29 +19,33 @@ const SYNC_BYTES = 32 << 20;
 /**
  * See `DatabaseFiles.receive`.
  * @param requireRoom is called at the first chunk, so that the leader doesn't send a large table in vain, again and again.
- * @param store takes the bytes of the database, which follow the table of sessions.
+ * @param store takes the bytes of the database, which follow the `tableBytes` of the table of sessions.
  */
 export async function* checkpointFrom(
   snapshot: AsyncIterable<Uint8Array>,
   requireRoom: () => void,
-  store: (database: AsyncIterable<Uint8Array>) => Promise<void>,
+  store: (database: AsyncIterable<Uint8Array>, tableBytes: number) => Promise<void>,
 ): AsyncGenerator<Uint8Array> {
   let seen: Uint8Array[] | null = [];
+  let seenBytes = 0;
   async function* watched(): AsyncGenerator<Uint8Array> {
     for await (const chunk of snapshot) {
       if (seen?.length === 0) requireRoom();
       seen?.push(chunk);
+      seenBytes += chunk.length;
       yield chunk;
     }
   }
   const reader = new ByteReader(watched());
   try {
-    const isKnown = await skipTable(reader);
+    const table = await knownTable(reader);
     const head = withoutEnd(seen, reader.bufferedBytes);
     seen = null;
-    if (isKnown) await store(reader.rest());
-    yield* isKnown ? [CHECKPOINT_HEADER, ...head] : head;
-    if (!isKnown) yield* reader.rest();
+    yield* table === null ? head : [CHECKPOINT_HEADER, ...head];
+    if (table === null) return yield* reader.rest();
+    // The keys go to the storage as they arrive, because this member may still have its own in memory.
+    if (hasPages(table)) yield* passPages(reader);
+    await store(reader.rest(), seenBytes - reader.bufferedBytes);
   } finally {
     await reader.close();
   }
@@ -82,18 +88,17 @@ function connectToDraft(driver: Driver, draft: string): ReturnType<typeof connec
   }
 }
 
-/** Resolves with false if the table has a newer layout, whose end this build can't find. */
-async function skipTable(reader: ByteReader): Promise<boolean> {
+/** Resolves with null if the table has a newer layout, whose end this build can't find. */
+async function knownTable(reader: ByteReader): Promise<TableView | null> {
   try {
-    await decodeTable(reader);
-    return true;
+    return await decodeUpToPages(reader);
   } catch (error) {
-    if (error instanceof OutdatedError) return false;
+    if (error instanceof OutdatedError) return null;
     throw error;
   }
 }
 
-/** Joining the chunks would block the thread, because the table may have millions of keys. */
+/** Joining the chunks would block the thread, because the table may be large. */
 function withoutEnd(chunks: readonly Uint8Array[], endBytes: number): Uint8Array[] {
   const kept = [...chunks];
   for (let left = endBytes; left > 0;) {
