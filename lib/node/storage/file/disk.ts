@@ -143,7 +143,7 @@ class DiskThread implements Files {
 
 /**
  * Memory shared between a worker and the thread that created it. Calls normally reach the worker through `postMessage`.
- * As a shortcut, a write uses this memory instead, if its bytes fit into `data` and no other call is pending. The
+ * As a shortcut, a write uses only this memory, if its bytes fit into `data` and no other call is pending. The
  * shortcut saves about a fifth of the CPU time of a small append.
  */
 class SharedMemory {
@@ -204,6 +204,8 @@ class DiskWorker {
   readonly #shared = new SharedMemory();
   /** The calls without an answer, oldest first. */
   readonly #pending: { resolve(value: unknown): void; reject(error: Error): void }[] = [];
+  /** So many of the pending calls must end before a write may use the shared `data` again. */
+  #callsUntilDataIsFree = 0;
   #openFiles = 0;
   #idleTimer: NodeJS.Timeout | undefined;
   /** Once the worker has ended, calls reject with this error; null while the worker runs. */
@@ -297,9 +299,12 @@ class DiskWorker {
 
   #write(fd: number, bytes: Uint8Array, position: number): Promise<number> {
     const { write, data } = this.#shared;
-    if (this.#pending.length > 0 || bytes.length === 0 || bytes.length > data.length)
+    if (fd === CLOSED || this.#callsUntilDataIsFree > 0 || bytes.length === 0 || bytes.length > data.length)
       return this.call("writeSync", [fd, bytes, 0, bytes.length, position]);
     data.set(bytes);
+    this.#callsUntilDataIsFree = this.#pending.length + 1;
+    // A message would clone the bytes. The worker hardly ever collects garbage, so a snapshot would leave 32 MiB there.
+    if (this.#pending.length > 0) return this.call("writeSync", [fd, data, 0, bytes.length, position]);
     write[0] = fd;
     write[1] = bytes.length;
     write[2] = position;
@@ -318,6 +323,7 @@ class DiskWorker {
 
   #settle(answer: Answer): void {
     const call = this.#pending.shift();
+    if (this.#callsUntilDataIsFree > 0) this.#callsUntilDataIsFree -= 1;
     if (typeof answer === "number") call?.resolve(answer);
     else if ("value" in answer) call?.resolve(answer.value);
     else call?.reject(Object.assign(new Error(answer.error.message), answer.error));
