@@ -13,7 +13,7 @@ const KEY_SECONDS = 61 * 60;
 /** The length of the first step, and of each later one. */
 const SECONDS = { steady: 120, recovery: 45 };
 /** Setting the timers and starting again take less. */
-const FIRST_TIMER_MS = 60_000;
+const FIRST_TIMER_MS = 120_000;
 
 /** The peak memory of each member of the orders service, with the keys and the timers that it has after an hour. */
 export async function footprint(stage: Stage): Promise<void> {

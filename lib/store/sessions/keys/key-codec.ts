@@ -41,8 +41,7 @@ async function* pagesIn(reader: ByteReader): AsyncGenerator<KeyPage> {
     const [length, minute] = [reader.u32(), reader.count()];
     if (length === 0) return;
     if (length > PAGE_BYTES) throw malformedKeys();
-    await reader.need(length);
-    yield { minute, records: reader.bytes(length) };
+    yield { minute, records: await reader.read(length) };
   }
 }
 

@@ -52,7 +52,8 @@ export class KeySegment {
 
   /** Takes one of the pages of `view`. @throws {EncodingError} if it doesn't consist of records. */
   load(records: Uint8Array, ids: KeyIds): void {
-    this.addPage().set(records);
+    if (records.length + MAX_RECORD_BYTES > PAGE_BYTES) this.addPage(records);
+    else this.addPage().set(records); // later keys join this page, as on the member that has made it
     for (const reader = new RecordReader(records); reader.at < records.length;) {
       const id = ids.ofRecord(records, reader.at);
       reader.skipText().skipText().usage();
@@ -66,16 +67,15 @@ export class KeySegment {
 
   /** Gives back the free bytes of the last page. */
   trim(): void {
-    const last = this.pages.pop();
-    if (last !== undefined) this.pages.push(last.slice(0, this.usedBytes));
+    const last = this.pages.at(-1);
+    if (last !== undefined && last.length > this.usedBytes) this.pages.splice(-1, 1, last.slice(0, this.usedBytes));
   }
 
   private get needsPage(): boolean {
     return this.usedBytes + MAX_RECORD_BYTES > (this.pages.at(-1)?.length ?? 0);
   }
 
-  private addPage(): Uint8Array {
-    const page = new Uint8Array(PAGE_BYTES);
+  private addPage(page: Uint8Array = new Uint8Array(PAGE_BYTES)): Uint8Array {
     this.trim();
     this.pages.push(page);
     this.usedBytes = 0;
