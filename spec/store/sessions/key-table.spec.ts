@@ -132,6 +132,14 @@ describe("the idempotency keys of a state machine", () => {
     expect([await snapshotOf(machine, begun), before.readUInt32BE(4)]).toEqual([before, version]);
   });
 
+  it("stay as they are if a storage changes the chunks of a snapshot in place", async () => {
+    const machine = newMachine();
+    await machine.apply(logOf([{ user: "ann", name: "k", hash: 1, length: 3, maxBytes: 10_000 }]));
+    const before = await snapshotOf(machine);
+    for await (const chunk of machine.snapshot()) chunk.fill(0);
+    expect(await snapshotOf(machine)).toEqual(before);
+  });
+
   it("need no global `crypto`", async () => {
     const own = Object.getOwnPropertyDescriptor(globalThis, "crypto") as PropertyDescriptor;
     const write = { user: "ann", name: "k", hash: 1, length: 3 };

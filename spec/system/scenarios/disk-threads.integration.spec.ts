@@ -1,6 +1,6 @@
 import { execFileSync } from "node:child_process";
 import { closeSync, existsSync, openSync, readdirSync, rmSync } from "node:fs";
-import { access, open, readFile } from "node:fs/promises";
+import { access, mkdir, open, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import threads, { Worker } from "node:worker_threads";
@@ -173,4 +173,25 @@ it("S107 appends reject when the disk thread dies, and the storage can be opened
   await (ref.mock.contexts.at(-1) as Worker).terminate();
   await expect(append(2, 2)).rejects.toThrow("the disk thread has ended");
   expect((await store.reopen()).lastLog.index).toBe(1);
+});
+
+it("S105 writes that wait behind other calls share the thread's memory, one at a time", async () => {
+  const disk = new Disk();
+  const files = disk.thread("background");
+  await mkdir(fixture.path, { recursive: true });
+  const file = await files.open(join(fixture.path, "file"), "w");
+  const posted = jest.spyOn(Worker.prototype, "postMessage");
+  const write = (byte: number) => file.write(new Uint8Array(1_000).fill(byte), 0, 1_000, 1_000 * byte);
+  await Promise.all([file.sync(), write(0), write(1)]);
+  await Promise.all([file.sync(), write(2)]);
+  const writes = posted.mock.calls.flatMap(([message]) => {
+    const [name, args] = message as [string, [number, Uint8Array]];
+    return name === "writeSync" ? [args[1].length > 1_000 ? "shared" : "cloned"] : [];
+  });
+  await file.close();
+  disk.close();
+  expect(writes).toEqual(["shared", "cloned", "shared"]);
+  expect([...(await readFile(join(fixture.path, "file")))]).toEqual(
+    [0, 1, 2].flatMap((byte) => Array(1_000).fill(byte)),
+  );
 });

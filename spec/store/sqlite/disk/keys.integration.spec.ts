@@ -1,6 +1,8 @@
 import fs from "node:fs";
 import { basename } from "node:path";
+import { CHECKPOINT_HEADER } from "../../../../lib/base/checkpoint.js";
 import { ofType, StorageError, StorageFullError } from "../../../../lib/index.js";
+import { checkpointFrom } from "../../../../lib/store/sqlite/disk/incoming.js";
 import { openTestDatabases } from "../../../../lib/testing/test-databases.js";
 import { clusters, dropLog } from "../members.js";
 import { describeWithSqlite } from "../support.js";
@@ -66,6 +68,39 @@ describeWithSqlite("a database with 6 MiB of idempotency keys and results", () =
     it("gives up on a reader that pauses for over a minute among the keys", async () => {
       await expect(readWithPauses(61_000)).rejects.toThrow(StorageError);
     });
+  });
+
+  it("keeps them if the reader of a backup changes its chunks", async () => {
+    await using members = await open(["a"]);
+    await addKeys(members);
+    const a = members.member("a");
+    for await (const chunk of (await a.node.exportSnapshot()).chunks) chunk.fill(0);
+    expect((await a.dispatch(["answer"], { key: "7" })).value).toBe("x".repeat(4_000));
+    expect(a.metrics.value.application?.keys).toBe(1_540);
+  });
+
+  it("is stored by its receiver while the keys arrive, and not collected in memory", async () => {
+    await using members = await open(["a"]);
+    await addKeys(members);
+    const { meta, chunks } = await members.member("a").node.exportSnapshot();
+    let [received, stored, mostHeld, databaseBytes] = [0, 0, 0, 0];
+    async function* arriving() {
+      for await (const chunk of chunks) {
+        received += chunk.length;
+        yield chunk;
+      }
+    }
+    const store = async (database: AsyncIterable<Uint8Array>, tableBytes: number) => {
+      expect(stored).toBe(CHECKPOINT_HEADER.length + tableBytes);
+      for await (const { length } of database) databaseBytes += length;
+    };
+    for await (const { length } of checkpointFrom(arriving(), () => undefined, store)) {
+      if (stored > meta.bytes - 5 * MIB) mostHeld = Math.max(mostHeld, received - stored); // the session comes first
+      stored += length;
+    }
+    expect(stored - CHECKPOINT_HEADER.length + databaseBytes).toBe(meta.bytes);
+    expect(mostHeld).toBeGreaterThan(0);
+    expect(mostHeld).toBeLessThan(MIB / 2);
   });
 
   it("is refused by a member without room before the keys are sent, and taken once it has room", async () => {
