@@ -220,7 +220,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   /** @param rowids some of those in `timers`. */
   timersAt(rowids: readonly number[]): StoredTimer[] {
-    return this.opened.effects?.timersAt(rowids) ?? [];
+    return this.opened.effects?.timersAt(rowids) ?? []; // before the changeover, there are none
   }
 
   isAlone(command: Logged): boolean {
@@ -361,7 +361,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       commit: () => this.commit(),
       reopen: () => this.reopen(),
       onShrunk: () => this.reattach(),
-      prepareFor: async (db) => {
+      prepareAdoption: async (db) => {
         const timers = await this.timersIn(db);
         return () => this.takeNewRows(timers);
       },

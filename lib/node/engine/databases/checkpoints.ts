@@ -139,7 +139,7 @@ export function checkpointOf(
   })();
 }
 
-export function snapshotOf(
+function snapshotOf(
   { clock, stateMachine }: Pick<NodeContext, "clock" | "stateMachine">,
   database: Database,
   kind: SnapshotKind,

@@ -5,7 +5,7 @@ import { messageOf, OutdatedError, StoppedError, StorageError, StorageFullError 
 import { type CallSignal, type Committed, isPromise } from "../../../base/ports.js";
 import { type LogId, type LogIndex, ORIGIN } from "../../../core/entry.js";
 import { Copy, readCopy } from "./machine-copy.js";
-import { WholeCopies } from "./whole-copies.js";
+import { CopiesWithHead } from "./copies-with-head.js";
 import { decodeMark, encodeMark } from "./mark.js";
 import type { OwnDatabase, OwnDisk } from "./own-database.js";
 import { REJOIN } from "./start.js";
@@ -24,7 +24,7 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
   private nextSnapshot: SnapshotKind | null = null;
   private nextRestore: { readonly last: LogId | null; readonly isReceived: boolean } | null = null;
   private copy: Copy | null = null;
-  private readonly wholeCopies: WholeCopies | null;
+  private readonly fileCopies: CopiesWithHead | null;
   /** Lets the calls go on that wait for a `still copy`. */
   private resume = (): void => undefined;
 
@@ -32,8 +32,8 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
     private readonly machine: DiskMachine<C, R, never, unknown>,
     private readonly own: OwnDatabase<C, R> | null,
   ) {
-    this.wholeCopies = own && new WholeCopies(() => this.disk, own.clock);
-    this.files = this.wholeCopies === null ? undefined : this.ownFiles(this.wholeCopies);
+    this.fileCopies = own && new CopiesWithHead(() => this.disk, own.clock);
+    this.files = this.fileCopies === null ? undefined : this.ownFiles(this.fileCopies);
   }
 
   get hasResults(): boolean {
@@ -151,7 +151,7 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
     await this.inTurn(async () => {
       if (this.owner === null) return;
       this.owner = null;
-      this.wholeCopies?.forget();
+      this.fileCopies?.forget();
       await this.closeCopy().finally(async () => this.machine.close());
     });
   }
@@ -199,7 +199,7 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
     }
   }
 
-  private ownFiles(copies: WholeCopies): DatabaseFiles {
+  private ownFiles(copies: CopiesWithHead): DatabaseFiles {
     // The array keeps later batches from waiting for more than the beginning.
     const beginFile = async (id: number, purpose: CopyPurpose): Promise<number> =>
       (await this.inTurn(() => [this.disk.beginCopy(id, purpose)] as const))[0];

@@ -1,4 +1,4 @@
-import { renameSync, truncateSync } from "node:fs";
+import { renameSync, statSync, truncateSync } from "node:fs";
 import { open } from "node:fs/promises";
 import { listen } from "../../../base/call.js";
 import type { ClusterFacts, CopyPurpose, DiskSurvey, Shrunk } from "../../../base/database-files.js";
@@ -39,7 +39,7 @@ interface DiskContext
   /** Is called before anything else can use the new file. */
   readonly onShrunk: () => void;
   /** Reads a database that is about to replace this one. Resolves with the function that takes it into use. */
-  readonly prepareFor: (incoming: Database) => Promise<() => void>;
+  readonly prepareAdoption: (incoming: Database) => Promise<() => void>;
   readonly onApplyBlocked: () => void;
   /** Returns the error to throw for one of SQLite. */
   readonly noted: (error: unknown) => unknown;
@@ -133,7 +133,7 @@ export class DatabaseDisk implements OwnDisk {
   receive(chunks: AsyncIterable<Uint8Array>, last: LogId, bytes: number, mark: string): AsyncIterable<Uint8Array> {
     const { driver, directory } = this.context.file;
     const advice = "this member keeps its own until then, so it needs less if it starts with an empty directory";
-    const requireRoom = (missingBytes = bytes): void => this.requireRoom(missingBytes, "the leader's database", advice);
+    const requireRoom = (leftBytes = bytes): void => this.requireRoom(leftBytes, "the leader's database", advice);
     return checkpointFrom(chunks, requireRoom, (database, tableBytes) => {
       requireRoom(bytes - tableBytes); // the table may have taken minutes
       return this.withDraft(bytes - tableBytes, async (draft) => {
@@ -248,8 +248,9 @@ export class DatabaseDisk implements OwnDisk {
   }
 
   private async takeIncoming(path: string): Promise<void> {
+    statSync(path); // throws if the file is gone, where SQLite would create an empty one
     const db = connect(this.context.file.driver, path);
-    this.replaceWith(path, await this.context.prepareFor(db).finally(() => db.close()));
+    this.replaceWith(path, await this.context.prepareAdoption(db).finally(() => db.close()));
   }
 
   private replaceWith(path: string, onReplaced: () => void): void {

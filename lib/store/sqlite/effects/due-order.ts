@@ -1,73 +1,73 @@
 /** Bounds the numbers that an insertion or a removal moves. */
-const PAGE_LENGTH = 512;
+const BLOCK_LENGTH = 512;
 
 /** The rowids of a database's timers in the order of firing: by time, and then in the order of `add`. */
 export class DueOrder {
-  /** No page is empty. */
-  private readonly pages: Page[] = [];
+  /** No block is empty. */
+  private readonly blocks: Block[] = [];
 
   /** Infinity if there is no timer. */
   get firstTime(): number {
-    return this.pages[0]?.timeAt(0) ?? Infinity;
+    return this.blocks[0]?.timeAt(0) ?? Infinity;
   }
 
   /** The first rowids whose time has come at `now`. */
   due(now: number, limit: number): number[] {
     const due: number[] = [];
-    for (const page of this.pages)
-      for (let at = 0; at < page.length; at += 1) {
-        if (page.timeAt(at) > now || due.length === limit) return due;
-        due.push(page.rowidAt(at));
+    for (const block of this.blocks)
+      for (let at = 0; at < block.length; at += 1) {
+        if (block.timeAt(at) > now || due.length === limit) return due;
+        due.push(block.rowidAt(at));
       }
     return due;
   }
 
   add(time: number, rowid: number): void {
-    const number = this.pageFor(time, Infinity);
-    const page = (this.pages[number] ??= new Page());
-    const at = countWhile(page.length, (each) => page.timeAt(each) <= time);
-    page.insert(at, time, rowid);
-    if (page.length < PAGE_LENGTH) return;
-    // Most timers are set to `now` plus a constant, and so come last. They leave full pages behind.
-    const isLast = at === PAGE_LENGTH - 1 && number === this.pages.length - 1;
-    this.pages.splice(number + 1, 0, new Page().take(page, isLast ? at : PAGE_LENGTH / 2));
+    const number = this.blockFor(time, Infinity);
+    const block = (this.blocks[number] ??= new Block());
+    const at = countWhile(block.length, (each) => block.timeAt(each) <= time);
+    block.insert(at, time, rowid);
+    if (block.length < BLOCK_LENGTH) return;
+    // Most timers are set to `now` plus a constant, and so come last. They leave full blocks behind.
+    const isLast = at === BLOCK_LENGTH - 1 && number === this.blocks.length - 1;
+    this.blocks.splice(number + 1, 0, new Block().take(block, isLast ? at : BLOCK_LENGTH / 2));
   }
 
   /** Returns false if the timer is not here. */
   delete(time: number, rowid: number): boolean {
     // A new row gets the highest rowid, so the search finds it even among equal times. But a due will keeps its old one.
-    let number = this.pageFor(time, rowid);
-    if (this.pages[number]?.remove(rowid) !== true) number = this.pages.findIndex((page) => page.remove(rowid));
+    let number = this.blockFor(time, rowid);
+    if (this.blocks[number]?.remove(rowid) !== true) number = this.blocks.findIndex((block) => block.remove(rowid));
     if (number < 0) return false;
-    if (this.pages[number]?.length === 0) this.pages.splice(number, 1);
+    if (this.blocks[number]?.length === 0) this.blocks.splice(number, 1);
     this.joinWithPrevious(number + 1);
     this.joinWithPrevious(number);
     return true;
   }
 
-  /** The last page that doesn't begin after this timer, or else the first page. */
-  private pageFor(time: number, rowid: number): number {
-    const count = countWhile(this.pages.length, (number) => {
-      const page = this.pages[number] as Page;
-      return page.timeAt(0) < time || (page.timeAt(0) === time && page.rowidAt(0) <= rowid);
+  /** The last block that doesn't begin after this timer, or else the first block. */
+  private blockFor(time: number, rowid: number): number {
+    const count = countWhile(this.blocks.length, (number) => {
+      const block = this.blocks[number] as Block;
+      return block.timeAt(0) < time || (block.timeAt(0) === time && block.rowidAt(0) <= rowid);
     });
     return Math.max(0, count - 1);
   }
 
-  /** Otherwise, after most timers have been cancelled, each of the others could have a page of its own. */
+  /** Otherwise, after most timers have been cancelled, each of the others could have a block of its own. */
   private joinWithPrevious(number: number): void {
-    const [previous, page] = [this.pages[number - 1], this.pages[number]];
-    if (previous === undefined || page === undefined || previous.length + page.length >= PAGE_LENGTH / 2) return;
-    previous.take(page, 0);
-    this.pages.splice(number, 1);
+    const [previous, block] = [this.blocks[number - 1], this.blocks[number]];
+    if (previous === undefined || block === undefined || previous.length + block.length >= BLOCK_LENGTH / 2) return;
+    previous.take(block, 0);
+    this.blocks.splice(number, 1);
   }
 }
 
 /** A timer takes 16 bytes here, outside the heap. */
-class Page {
+class Block {
   length = 0;
-  private readonly times = new Float64Array(PAGE_LENGTH);
-  private readonly rowids = new Float64Array(PAGE_LENGTH);
+  private readonly times = new Float64Array(BLOCK_LENGTH);
+  private readonly rowids = new Float64Array(BLOCK_LENGTH);
 
   timeAt(at: number): number {
     return this.times[at] as number;
@@ -95,8 +95,8 @@ class Page {
     return true;
   }
 
-  /** Moves the timers of `other`, from `start` on, to the end of this page. */
-  take(other: Page, start: number): this {
+  /** Moves the timers of `other`, from `start` on, to the end of this block. */
+  take(other: Block, start: number): this {
     for (let at = start; at < other.length; at += 1) this.insert(this.length, other.timeAt(at), other.rowidAt(at));
     other.length = start;
     return this;

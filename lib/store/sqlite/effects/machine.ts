@@ -107,7 +107,7 @@ export class EffectsMachine implements InnerMachine {
   }
 
   timersAt(rowids: readonly number[]): StoredTimer[] {
-    return this.parts.reading(() => rowids.map((rowid) => this.place.timers.at(rowid)));
+    return this.parts.reading(() => rowids.map((rowid) => this.place.timers.byRowid(rowid)));
   }
 
   warnOfSchema(isMigrating: boolean): void {

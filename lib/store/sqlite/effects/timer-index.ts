@@ -67,11 +67,10 @@ export class TimerIndex implements Timers {
     return this.wills.get(id)?.owner;
   }
 
-  /** @param canRun false parks the timer. */
-  add(timer: StoredTimer, canRun: boolean): void {
+  add(timer: StoredTimer, state: "runnable" | "parked"): void {
     const { rowid, time, user, client } = timer;
     if (client !== undefined) this.countWills(client, 1);
-    else if (canRun) this.order.add(time, rowid);
+    else if (state === "runnable") this.order.add(time, rowid);
     else this.parked.add(rowid);
     this.bytes.add(user, bytesOf(timer));
     this.size += 1;

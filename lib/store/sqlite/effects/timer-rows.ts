@@ -10,8 +10,8 @@ import { ownSql } from "../sql.js";
 import { type Effect, TIMER_WRITES, type TriedMigration } from "./entries.js";
 import { type StoredTimer, TimerIndex } from "./timer-index.js";
 
-/** All timers are read in pages of this size, by `bytesOf`. One takes a few milliseconds. */
-const PAGE_BYTES = 512 << 10;
+/** All timers are read in slices of this size, by `bytesOf`. One takes a few milliseconds. */
+const SLICE_BYTES = 512 << 10;
 
 interface Row extends Omit<StoredTimer, "client"> {
   readonly client: LogIndex | null;
@@ -60,12 +60,12 @@ export class TimerRows {
   }
 
   /** Those of these timers that exist, in the order in which they were set. */
-  named(names: readonly string[]): StoredTimer[] {
+  byNames(names: readonly string[]): StoredTimer[] {
     return names.flatMap((name) => this.get(name) ?? []).sort((a, b) => a.rowid - b.rowid);
   }
 
   /** @param rowid one of the index. */
-  at(rowid: number): StoredTimer {
+  byRowid(rowid: number): StoredTimer {
     const [row] = this.sql<Row>`SELECT rowid, * FROM raft_timers WHERE rowid = ${rowid}`;
     invariant(row !== undefined, () => `the timer in row ${rowid} is in the index, but not in the database`);
     return timerOf(row);
@@ -73,7 +73,7 @@ export class TimerRows {
 
   /** All timers and wills, in the order of their rows. */
   *all(): Generator<StoredTimer> {
-    for (const page of this.pages()) yield* page;
+    for (const slice of this.slices()) yield* slice;
   }
 
   /** Each timer keeps its place in the order of firing. */
@@ -101,18 +101,18 @@ export class TimerRows {
   }
 
   /** Call it once the batch of this change has been applied. */
-  note({ removed, added }: TimerChange): void {
+  updateIndex({ removed, added }: TimerChange): void {
     for (const timer of removed) this.index.remove(timer);
-    for (const timer of added) this.index.add(timer, this.canRun(timer));
+    for (const timer of added) this.addTo(this.index, timer);
   }
 
-  /** Fills an empty index, and lets the event loop turn between two pages. Nothing may write to the database meanwhile. */
+  /** Fills an empty index, and lets the event loop turn between two slices. Nothing may write to the database meanwhile. */
   async load(pause: () => Promise<void>): Promise<void> {
     let isFirst = true;
-    for (const added of this.pages()) {
+    for (const added of this.slices()) {
       if (!isFirst) await pause();
       isFirst = false;
-      this.note({ removed: [], added });
+      this.updateIndex({ removed: [], added });
     }
   }
 
@@ -124,7 +124,7 @@ export class TimerRows {
     const mayHaveChanged = migration.timers !== undefined || logged.some(({ text }) => /raft_timers/i.test(text));
     if (!mayHaveChanged && !this.index.hasParked) return;
     const index = new TimerIndex();
-    for (const timer of this.all()) index.add(timer, this.canRun(timer));
+    for (const timer of this.all()) this.addTo(index, timer);
     this.index.replaceWith(index);
   }
 
@@ -135,35 +135,39 @@ export class TimerRows {
   leaveToOthers(timer: Timer, applied: StoredTimer | undefined): void {
     if (applied !== undefined) {
       this.index.remove(applied);
-      this.index.add(applied, false);
+      this.index.add(applied, "parked");
     }
     this.onWaiting(
       `${JSON.stringify(actionOf(timer)[0])}, which has failed on this member while a member's program was newer or older than the schema`,
     );
   }
 
-  /** Warns if this member lacks the timer's transaction. */
-  canRun(timer: Timer): boolean {
+  /** Returns false, and warns, if this member lacks the timer's transaction. */
+  checkRunnable(timer: Timer): boolean {
     const [transaction] = actionOf(timer);
     if (Object.hasOwn(this.transactions, transaction)) return true;
     this.onWaiting(`${JSON.stringify(transaction)}, which this member lacks`);
     return false;
   }
 
-  /** The connection is free between two pages. */
-  private *pages(): Generator<StoredTimer[]> {
+  private addTo(index: TimerIndex, timer: StoredTimer): void {
+    index.add(timer, this.checkRunnable(timer) ? "runnable" : "parked");
+  }
+
+  /** The connection is free between two slices. */
+  private *slices(): Generator<StoredTimer[]> {
     const rowsAfter = this.db.prepare<[number], Row>("SELECT rowid, * FROM raft_timers WHERE rowid > ? ORDER BY rowid");
     for (let after: number | undefined = -Infinity; after !== undefined;) {
-      const page: StoredTimer[] = [];
+      const slice: StoredTimer[] = [];
       let bytes = 0;
       for (const row of rowsAfter.iterate(after)) {
         const timer = timerOf(row);
-        page.push(timer);
+        slice.push(timer);
         bytes += bytesOf(timer);
-        if (bytes >= PAGE_BYTES) break;
+        if (bytes >= SLICE_BYTES) break;
       }
-      yield page;
-      after = bytes >= PAGE_BYTES ? page.at(-1)?.rowid : undefined;
+      yield slice;
+      after = bytes >= SLICE_BYTES ? slice.at(-1)?.rowid : undefined;
     }
   }
 }

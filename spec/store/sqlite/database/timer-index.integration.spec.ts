@@ -3,6 +3,7 @@ import { dirname, join } from "node:path";
 import { ActionRefusedError, type ReducerContext, systemClock } from "../../../../lib/index.js";
 import type { TransactionContext } from "../../../../lib/open/sqlite/index.js";
 import { restoreBackup, saveBackup } from "../../../../lib/ops/recovery/index.js";
+import { DatabaseDisk } from "../../../../lib/store/sqlite/disk/disk.js";
 import { DATABASE_TIMER_BYTES, TimerIndex } from "../../../../lib/store/sqlite/effects/timer-index.js";
 import { openTestDatabases, openTestStores } from "../../../../lib/testing/index.js";
 import { Dice } from "../../../../lib/testing/simulation/plan.js";
@@ -140,6 +141,15 @@ describeWithSqlite("what a database remembers of its timers", () => {
     await until(later, ({ application }) => application?.timers === 0 && application.timersFired > 0);
     const expected = steps.toSorted(([, one = 0], [, other = 0]) => one - other).map(([, , text]) => text);
     expect(await later.read(texts)).toEqual(expected);
+  });
+
+  it("is not read from a snapshot whose file has gone, and no empty file takes its place", async () => {
+    const members = await cluster("a");
+    const begin = jest.spyOn(DatabaseDisk.prototype, "beginCopy");
+    await saveBackup((await members.databases(PROGRAM))[0], `${members.nodeOf("a").dataDir}.backup`);
+    const disk = begin.mock.contexts[0] as DatabaseDisk;
+    await expect(disk.adopt({ index: 9, term: 2 })).rejects.toMatchObject({ code: "ENOENT" });
+    expect(readdirSync(dirname(members.fileOf("a"))).filter((name) => name.startsWith("received"))).toEqual([]);
   });
 
   it("leaves no file behind if a crash has interrupted the reading of a snapshot", async () => {

@@ -16,7 +16,7 @@ interface Head {
  * Puts the snapshot of a database's wrappers in front of each copy of its file. That head stays in the thread of the
  * state machine, because there it shares the pages of the idempotency keys. The node's thread would need them twice.
  */
-export class WholeCopies {
+export class CopiesWithHead {
   private readonly heads = new Map<number, Head>();
 
   constructor(
