@@ -14,7 +14,7 @@ import { LAST_RELEASE } from "./counted.js";
 const STEADY_FACTOR = 12;
 const PEAK_FACTOR = 2;
 /** A turn of `orderCost` lasts so many times as long as a usual one. */
-const COST_FACTOR = 10;
+const COST_FACTOR = 6;
 const PEAK_CALLERS = 21;
 const WARM_UP_CALLERS = 4;
 
@@ -48,27 +48,35 @@ export async function soak(stage: Stage): Promise<void> {
   await checkService(stage, service);
 }
 
-/** The CPU time of an order at the headline's steady rate. Each release runs the example that it has shipped. */
+/** The CPU time of an order under both loads of the headline. Each release runs the example that it has shipped. */
 export async function orderCost(stage: Stage): Promise<void> {
   const { rate, rounds, seconds, warmUpSeconds } = stage.setting;
   const start = async (name: string, build?: string) => {
     const service = await OrdersService.start(stage, build === undefined ? {} : { build, clone: dirname(build) });
     await service.runCallers(WARM_UP_CALLERS, warmUpSeconds);
-    return { name, service, costsMs: [] as number[] };
+    return { name, service };
   };
-  const [own, others] = [await start("rxraft"), await stage.baselines(LAST_RELEASE, start)];
-  for (let round = 0; round < rounds; round += 1)
-    for (const { service, costsMs } of rotated([own, ...others], round)) {
-      const before = await service.sample();
-      await service.startArrivals(rate, COST_FACTOR * seconds);
-      await service.finishArrivals();
-      const { cpuMs, members } = await service.sample();
-      costsMs.push((cpuMs - before.cpuMs) / members.flatMap(({ acknowledged }) => acknowledged).length);
-    }
-  for (const { name, costsMs } of [own, ...others])
-    stage.report.figure(`CPU time of all members for an order, ${name}`, [median(costsMs)], "ms");
-  for (const { name, costsMs } of others)
-    stage.report.budget(`CPU time of an order / ${name}`, [median(own.costsMs) / median(costsMs)], { atMost: [0.85] });
+  const all = [await start("rxraft"), ...(await stage.baselines(LAST_RELEASE, start))];
+  const loads: Record<string, (service: OrdersService) => Promise<void>> = {
+    [`3 × ${PEAK_CALLERS} callers`]: (service) => service.runCallers(PEAK_CALLERS, COST_FACTOR * seconds),
+    [`${rate} a second`]: (service) =>
+      service.startArrivals(rate, COST_FACTOR * seconds).then(() => service.finishArrivals()),
+  };
+  for (const [load, run] of Object.entries(loads)) {
+    const costsMs = new Map(all.map(({ service }) => [service, [] as number[]]));
+    for (let round = 0; round < rounds; round += 1)
+      for (const { service } of rotated(all, round)) {
+        const before = await service.sample();
+        await run(service);
+        const { cpuMs, members } = await service.sample();
+        costsMs.get(service)?.push((cpuMs - before.cpuMs) / members.flatMap((each) => each.acknowledged).length);
+      }
+    const [own = NaN, ...others] = [...costsMs.values()].map(median);
+    const title = `CPU time of an order with ${load}`;
+    stage.report.figure(`${title}: ${all.map(({ name }) => name).join(" / ")}`, [own, ...others], "ms");
+    const ratios = others.map((other) => own / other);
+    stage.report.budget(`${title}, relative to the other build`, ratios, { atMost: ratios.map(() => 0.85) });
+  }
 }
 
 /** An interrupted run doesn't wait for this. */
