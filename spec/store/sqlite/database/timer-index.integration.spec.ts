@@ -3,8 +3,8 @@ import { dirname, join } from "node:path";
 import { ActionRefusedError, type ReducerContext, systemClock } from "../../../../lib/index.js";
 import type { TransactionContext } from "../../../../lib/open/sqlite/index.js";
 import { restoreBackup, saveBackup } from "../../../../lib/ops/recovery/index.js";
-import { DatabaseDisk } from "../../../../lib/store/sqlite/disk/disk.js";
 import { DATABASE_TIMER_BYTES, TimerIndex } from "../../../../lib/store/sqlite/effects/timer-index.js";
+import { SqliteMachine } from "../../../../lib/store/sqlite/machine.js";
 import { openTestDatabases, openTestStores } from "../../../../lib/testing/index.js";
 import { Dice } from "../../../../lib/testing/simulation/plan.js";
 import { clockAhead, clusters, dropLog, until } from "../members.js";
@@ -145,9 +145,9 @@ describeWithSqlite("what a database remembers of its timers", () => {
 
   it("is not read from a snapshot whose file has gone, and no empty file takes its place", async () => {
     const members = await cluster("a");
-    const begin = jest.spyOn(DatabaseDisk.prototype, "beginCopy");
-    await saveBackup((await members.databases(PROGRAM))[0], `${members.nodeOf("a").dataDir}.backup`);
-    const disk = begin.mock.contexts[0] as DatabaseDisk;
+    const open = jest.spyOn(SqliteMachine.prototype, "open");
+    await members.databases(PROGRAM);
+    const { disk } = open.mock.contexts[0] as SqliteMachine;
     await expect(disk.adopt({ index: 9, term: 2 })).rejects.toMatchObject({ code: "ENOENT" });
     expect(readdirSync(dirname(members.fileOf("a"))).filter((name) => name.startsWith("received"))).toEqual([]);
   });
