@@ -76,22 +76,24 @@ interface Section {
 /**
  * Encodes a `TableView` in chunks of at most 64 KiB. If a result does not fit into such a chunk, it gets a larger chunk
  * of its own.
+ * @param sharesPages see `encodePages`.
  */
-export function* encodeTable({
-  neededVersion,
-  format = 0,
-  time,
-  sessions,
-  skippedFrom,
-  entriesWithoutEffect: skipped,
-  schedules,
-  claims = [],
-  released,
-  now = 0,
-  head,
-  hasJournal,
-  keys: { minute, maxBytes, count, pages } = { minute: 0, count: 0, pages: [] },
-}: TableView<KeysView>): IterableIterator<Uint8Array> {
+export function* encodeTable(view: TableView<KeysView>, sharesPages = false): IterableIterator<Uint8Array> {
+  const {
+    neededVersion,
+    format = 0,
+    time,
+    sessions,
+    skippedFrom,
+    entriesWithoutEffect: skipped,
+    schedules,
+    claims = [],
+    released,
+    now = 0,
+    head,
+    hasJournal,
+    keys: { minute, maxBytes, count, pages } = { minute: 0, count: 0, pages: [] },
+  } = view;
   const chunk = new Chunk();
   const version = maxBytes === undefined ? versionFor(format, schedules, head, hasJournal) : VERSION;
   chunk.u32(MAGIC).u32(version).f64(neededVersion).f64(time).f64(skippedFrom).u32(skipped.length).u32(sessions.length);
@@ -133,7 +135,7 @@ export function* encodeTable({
     };
     const keys = maxBytes === undefined ? { minute, keys: lazyListOf(pages, count) } : { minute, maxBytes };
     yield* encodeSection({ coordination, keys, sessions: activities, ...optional } satisfies Section);
-    if (maxBytes !== undefined) yield* encodePages(pages);
+    if (maxBytes !== undefined) yield* encodePages(pages, sharesPages);
   } else if (version > VERSION_WITHOUT_SCHEDULES) yield* encodeSchedules(schedules);
 }
 

@@ -192,6 +192,6 @@ it("S105 writes that wait behind other calls share the thread's memory, one at a
   disk.close();
   expect(writes).toEqual(["shared", "cloned", "shared"]);
   expect([...(await readFile(join(fixture.path, "file")))]).toEqual(
-    [0, 1, 2].flatMap((byte) => Array(1_000).fill(byte)),
+    [0, 1, 2].flatMap((byte) => Array<number>(1_000).fill(byte)),
   );
 });

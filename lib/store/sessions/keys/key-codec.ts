@@ -1,5 +1,5 @@
 /** The keys in a snapshot: as pages from version 9 of the session table on, and as a list in its section before that. */
-import type { ByteReader } from "../../../base/chunks.js";
+import { type ByteReader, concatBytes } from "../../../base/chunks.js";
 import { fieldsOf, isCount } from "../../../base/fields.js";
 import { isName, isUser } from "../../coordination/fields.js";
 import { type Key, malformedKeys, MAX_RESULT_BYTES, RecordReader } from "./key-record.js";
@@ -9,11 +9,14 @@ import type { KeyPage, PackedKeys } from "./packed-keys.js";
 const HEAD_BYTES = 12;
 
 /**
- * Each page is `length u32  minute f64  records`, big-endian. A head with the length 0 ends them. The chunks are the
- * pages themselves, so nobody may change them.
+ * Each page is `length u32  minute f64  records`, big-endian. A head with the length 0 ends them.
+ * @param sharesPages true yields the records themselves instead of copies, so nobody may change the chunks.
  */
-export function* encodePages(pages: readonly KeyPage[]): IterableIterator<Uint8Array> {
-  for (const page of pages) yield* [headOf(page), page.records];
+export function* encodePages(pages: readonly KeyPage[], sharesPages: boolean): IterableIterator<Uint8Array> {
+  for (const page of pages) {
+    const parts = [headOf(page), page.records];
+    yield* sharesPages ? parts : [concatBytes(parts)];
+  }
   yield new Uint8Array(HEAD_BYTES);
 }
 

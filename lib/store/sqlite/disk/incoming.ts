@@ -41,8 +41,12 @@ export async function* checkpointFrom(
     const table = await knownTable(reader);
     const head = withoutEnd(seen, reader.bufferedBytes);
     seen = null;
-    yield* table === null ? head : [CHECKPOINT_HEADER, ...head];
-    if (table === null) return yield* reader.rest();
+    if (table === null) {
+      yield* head;
+      yield* reader.rest();
+      return;
+    }
+    yield* [CHECKPOINT_HEADER, ...head];
     // The keys go to the storage as they arrive, because this member may still have its own in memory.
     if (hasPages(table)) yield* passPages(reader);
     await store(reader.rest(), seenBytes - reader.bufferedBytes);

@@ -7,6 +7,7 @@ import { DATABASE_TIMER_BYTES, TimerIndex } from "../../../../lib/store/sqlite/e
 import { SqliteMachine } from "../../../../lib/store/sqlite/machine.js";
 import { openTestDatabases, openTestStores } from "../../../../lib/testing/index.js";
 import { Dice } from "../../../../lib/testing/simulation/plan.js";
+import { shrink } from "../disk/support.js";
 import { clockAhead, clusters, dropLog, until } from "../members.js";
 import { describeWithSqlite } from "../support.js";
 import { add, NOTES, texts } from "./support.js";
@@ -47,7 +48,7 @@ describeWithSqlite("what a database remembers of its timers", () => {
       context: true,
       reducer(fired: string[], action: Action, context: ReducerContext<Action>) {
         if (action[0] === "add") return [...fired, action[1]];
-        take(context as never, action[1]);
+        take(context, action[1]);
         return fired;
       },
     });
@@ -108,9 +109,23 @@ describeWithSqlite("what a database remembers of its timers", () => {
     expect(db.metrics.value.application?.timers).toBe(0);
   });
 
+  it("still fits the rows after the file is shrunk", async () => {
+    await using test = await openTestDatabases({ ...PROGRAM, ids: ["a"] });
+    const [db, time] = [test.member("a"), test.clock.wallTime() + 60_000];
+    await db.run("take", [["a", time], ["b", time + 1], ["c", time], ["d", time], ["a"]]);
+    await shrink(db);
+    await db.run("take", [["c"]]);
+    await test.advance(70_000);
+    expect(await db.read(texts)).toEqual(["d", "b"]);
+  });
+
   it("is read in slices at a start, from the leader's snapshot and from a backup, and each timer fires once", async () => {
     const [count, dueAt] = [600, Date.now() + HOUR_MS];
-    const steps = Array.from({ length: count }, (_, at): Step => ["x".repeat(1_000) + at, dueAt + (at % 7), `${at}`]);
+    const steps = Array.from({ length: count }, (_, at): Step => [
+      `${"x".repeat(1_000)}${at}`,
+      dueAt + (at % 7),
+      `${at}`,
+    ]);
     const members = await cluster("a", "b", "c");
     const [a, b] = await members.databases(PROGRAM);
     await a.run("take", steps);
