@@ -3,7 +3,7 @@ import { drizzle } from "drizzle-orm/better-sqlite3";
 import { readMigrationFiles } from "drizzle-orm/migrator";
 import { openDatabase, type QueryContext } from "rxraft/sqlite";
 import { transactions } from "../../../examples/orders/orders.js";
-import { withPrepared } from "../../../examples/orders/prepared.js";
+import { type Orm, withPrepared } from "../../../examples/orders/prepared.js";
 import * as schema from "../../../examples/orders/schema.js";
 import type { NodeOptions } from "../programs/applications.js";
 import { FILLING } from "./filling.js";
@@ -18,15 +18,14 @@ export async function openOrders(node: NodeOptions) {
   return await openDatabase({
     node,
     migrations: [...migrations, "CREATE INDEX own_orders ON orders (user, number)"],
-    orm: ormOf,
+    orm: (connection) => withOwn(withPrepared(drizzle(connection, { schema }))),
     transactions: { ...transactions, ...FILLING },
-    queries: { own: ({ orm, user }: QueryContext<ReturnType<typeof ormOf>>) => orm.own.all({ user }) },
+    queries: { own: ({ orm, user }: QueryContext<ReturnType<typeof withOwn>>) => orm.own.all({ user }) },
     pureQueries: true,
   });
 }
 
-function ormOf(connection: never) {
-  const orm = withPrepared(drizzle(connection, { schema }));
+function withOwn(orm: Orm) {
   const isOwn = eq(orders.user, sql.placeholder("user"));
   const own = orm.select().from(orders).where(isOwn).orderBy(desc(orders.number)).limit(20).prepare();
   return Object.assign(orm, { own });
