@@ -29,7 +29,7 @@ export function withPrepared(orm: BetterSQLite3Database<typeof schema>) {
       .prepare(),
     settle: orm
       .update(orders)
-      .set({ status: sql`${placeholder("status")}` })
+      .set({ status: sql`${placeholder("status")}` }) // the type of `set` takes no bare placeholder
       .where(and(hasId, eq(orders.status, "unpaid")))
       .returning()
       .prepare(),

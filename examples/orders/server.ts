@@ -10,7 +10,7 @@
  */
 import { readFile } from "node:fs/promises";
 import { fileURLToPath } from "node:url";
-import { build } from "esbuild";
+import { build, stop as stopBundler } from "esbuild";
 import Fastify from "fastify";
 import { AccessError, KeyReusedError, ProposalIndeterminateError, RaftError } from "rxraft";
 import { bearerTokens, opsHandler, storeHandler } from "rxraft/ops";
@@ -95,6 +95,7 @@ app.all("/store/*", handler).all("/raft", ops).all("/raft/*", ops);
 const fileOf = (name: string): string => fileURLToPath(new URL(name, import.meta.url));
 const html = await readFile(fileOf("index.html"));
 const script = await build({ entryPoints: [fileOf("page")], bundle: true, format: "esm", write: false });
+await stopBundler(); // its process would keep 40 MiB
 app.get("/", (_request, reply) => reply.type("text/html").send(html));
 app.get("/page.js", (_request, reply) => reply.type("text/javascript").send(script.outputFiles[0]?.text));
 

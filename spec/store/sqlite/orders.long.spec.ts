@@ -182,6 +182,7 @@ describeWithSqlite("the orders service", () => {
     writeFileSync(pathOf("drizzle/0003_note.sql"), "ALTER TABLE `orders` ADD `note` text;");
     begin("edited-place");
     edit("orders.js", /placedAt: now/, "placedAt: Date.now(), note: String(Math.random())");
+    edit("prepared.js", /item: placeholder/, 'note: placeholder("note"), $&');
     begin("deleted-pay");
     edit("orders.js", /^ {2}pay\([^]*?^ {2}\},/m, "");
   }
