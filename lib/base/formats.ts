@@ -6,7 +6,7 @@
  * - protocols: node/transport/tcp/greeting.ts, remote/member/protocol.ts;
  * - the data directory and its files: node/storage/file/;
  * - snapshots: store/sessions/table-codec.ts, cli/kv-service/kv-snapshot.ts;
- * - databases: store/sqlite/own-tables.ts, node/engine/databases/mark.ts. A checkpoint and its mark never leave their
+ * - databases: sqlite/file/own-tables.ts, node/engine/databases/mark.ts. A checkpoint and its mark never leave their
  *   node, so they don't wait for the format;
  * - backups and recordings: ops/recovery/backup.ts, ops/dashboard/recording.ts.
  */

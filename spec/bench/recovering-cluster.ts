@@ -2,7 +2,7 @@ import { execFile } from "node:child_process";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import { bundle } from "../store/sqlite/bundle.js";
+import { bundle } from "../sqlite/bundle.js";
 import { addressOf, Cluster, IDS, peersAt } from "./cluster.js";
 import type { Program } from "./orders.js";
 import type { RecoveringOrders, RecoveringSettings } from "./programs/recovering-member.js";

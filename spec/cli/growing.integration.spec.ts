@@ -8,7 +8,7 @@ import type { ClientFlags } from "../../lib/cli/client-command.js";
 import { waitFor } from "../../lib/index.js";
 import { openDatabase } from "../../lib/open/sqlite/index.js";
 import { opsHandler } from "../../lib/ops/http/index.js";
-import { describeWithSqlite } from "../store/sqlite/support.js";
+import { describeWithSqlite } from "../sqlite/support.js";
 import { ClientFixture, type CommandResult } from "../support/client-fixture.js";
 import { defined } from "../support/defined.js";
 import { releasePorts, reservePorts } from "../support/ports.js";

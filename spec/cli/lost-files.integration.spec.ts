@@ -1,5 +1,5 @@
 import { rmSync } from "node:fs";
-import { until } from "../store/sqlite/members.js";
+import { until } from "../sqlite/members.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { eventually } from "../support/eventually.js";
 import { KvCluster } from "../support/kv-cluster.js";

@@ -11,10 +11,10 @@ import { ConfigError } from "../../lib/index.js";
 import { d1Of } from "../../lib/open/sqlite/index.js";
 import { opsHandler, type OpsOptions } from "../../lib/ops/http/index.js";
 import type { SqlAnswer } from "../../lib/ops/http/sql-route.js";
-import { Trial } from "../../lib/store/sqlite/effects/trial.js";
+import { Trial } from "../../lib/sqlite/writing/trial/trial.js";
 import { openTestDatabases } from "../../lib/testing/index.js";
-import { NOTES, texts } from "../store/sqlite/database/support.js";
-import { describeWithSqlite, scratchDirectories } from "../store/sqlite/support.js";
+import { NOTES, texts } from "../sqlite/databases.js";
+import { describeWithSqlite, scratchDirectories } from "../sqlite/support.js";
 import { ClientFixture } from "../support/client-fixture.js";
 
 const ENDLESS = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)";

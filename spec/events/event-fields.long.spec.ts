@@ -20,7 +20,7 @@ function isReal(value: unknown): boolean {
   return typeof value === "object" && value !== null ? Object.values(value).some(isReal) : Boolean(value);
 }
 
-/** These need the compiled driver, so the tests in spec/store/sqlite check each of their fields. */
+/** These need the compiled driver, so the tests in spec/sqlite check each of their fields. */
 const OF_SQLITE = [
   "StatesDiffer.sqliteConflict",
   "ChangeoverDelayed.message",

@@ -9,7 +9,7 @@ type OnFiles = "DataMigrated" | "StorageMeasured";
 type OnTcp = "ExposureChanged" | "CertificateExpiryChanged";
 /** Needs a wrong clock, so spec/store/time/context.spec.ts checks it. */
 type OfClocks = "ClockDiffers";
-/** These need SQLite, so the tests in spec/store/sqlite check them. */
+/** These need SQLite, so the tests in spec/sqlite check them. */
 type OfSqlite = "ChangeoverDelayed" | "ChangedOver" | "TransactionDiverged" | "SqliteVersionsChanged";
 
 /** The scenario in which a real node publishes each kind of event. The compiler asks for an entry for each new kind. */

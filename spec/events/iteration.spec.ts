@@ -9,7 +9,7 @@ import {
   toAsyncIterable,
 } from "../../lib/index.js";
 import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
-import { itWithSqlite } from "../store/sqlite/support.js";
+import { itWithSqlite } from "../sqlite/support.js";
 import { defined } from "../support/defined.js";
 import { outcomeOf } from "../support/memory-cluster.js";
 import { ThreadedCluster } from "../support/threaded-cluster.js";

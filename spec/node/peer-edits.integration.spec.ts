@@ -2,7 +2,7 @@ import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { openReplicated } from "../../lib/index.js";
 import { FileStorage } from "../../lib/node/storage/file.js";
-import { scratchDirectories } from "../store/sqlite/support.js";
+import { scratchDirectories } from "../sqlite/support.js";
 import { defined } from "../support/defined.js";
 import { RolloutCluster } from "../support/rollout-cluster.js";
 

@@ -8,7 +8,7 @@ import type { QueryContext, TransactionContext } from "../../lib/open/sqlite/ind
 import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
 import { ROOT } from "../package/docs/markdown.js";
 import { defined } from "../support/defined.js";
-import { describeWithSqlite } from "./sqlite/support.js";
+import { describeWithSqlite } from "../sqlite/support.js";
 
 type Action = readonly ["order" | "nothing"];
 type DispatchFor = (user: string, action: Action, key: string) => Promise<{ readonly index: number }>;

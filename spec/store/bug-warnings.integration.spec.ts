@@ -4,9 +4,9 @@ import { type BetterSQLite3Database, drizzle } from "drizzle-orm/better-sqlite3"
 import { ActionRefusedError, type RaftEvent, type ReducerContext, ResultLostError } from "../../lib/index.js";
 import type { TransactionContext } from "../../lib/open/sqlite/index.js";
 import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
-import { add, NOTES, PROGRAM, texts } from "./sqlite/database/support.js";
-import { clusters, describeBoth } from "./sqlite/members.js";
-import { describeWithSqlite } from "./sqlite/support.js";
+import { add, NOTES, PROGRAM, texts } from "../sqlite/databases.js";
+import { clusters, describeBoth } from "../sqlite/members.js";
+import { describeWithSqlite } from "../sqlite/support.js";
 import { catchWarnings } from "../support/warnings.js";
 
 type Action = readonly ["act"];

@@ -9,9 +9,9 @@ import {
   StorageError,
   TransportError,
 } from "../../lib/index.js";
-import { failureOf, NOTES, PROGRAM } from "./sqlite/database/support.js";
-import { clusters, type Members } from "./sqlite/members.js";
-import { describeWithSqlite } from "./sqlite/support.js";
+import { failureOf, NOTES, PROGRAM } from "../sqlite/databases.js";
+import { clusters, type Members } from "../sqlite/members.js";
+import { describeWithSqlite } from "../sqlite/support.js";
 
 const AFRESH = /development machine.*move the data directory aside/;
 const reducer = (sum: number, by: number): number => sum + by;

@@ -1,7 +1,7 @@
 import { firstValueFrom } from "rxjs";
 import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
 import { catchWarnings } from "../support/warnings.js";
-import { describeWithSqlite } from "./sqlite/support.js";
+import { describeWithSqlite } from "../sqlite/support.js";
 
 interface Context {
   readonly user: string;

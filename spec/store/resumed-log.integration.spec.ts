@@ -3,7 +3,7 @@ import { pipeTransitions, type ReducerContext, StorageError, waitFor } from "../
 import type { TransactionContext } from "../../lib/open/sqlite/index.js";
 import { ActionGaps } from "../../lib/store/sessions/action-gaps.js";
 import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
-import { describeWithSqlite } from "./sqlite/support.js";
+import { describeWithSqlite } from "../sqlite/support.js";
 
 type Action = ["note"] | ["plan"];
 

@@ -4,8 +4,8 @@ import { ConfigError, ofType, type RaftNode } from "../../lib/index.js";
 import { StartupGap } from "../../lib/store/startup-gap.js";
 import { recorded } from "../support/recorded.js";
 import { StoreCluster } from "../support/store-cluster.js";
-import { clusters, type Context, describeBoth } from "./sqlite/members.js";
-import { describeWithSqlite } from "./sqlite/support.js";
+import { clusters, type Context, describeBoth } from "../sqlite/members.js";
+import { describeWithSqlite } from "../sqlite/support.js";
 
 describe("the transitions of a restarted reducer", () => {
   /** A follower has applied a word, and has stored its commit index. */

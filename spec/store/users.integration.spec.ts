@@ -4,7 +4,7 @@ import type { QueryContext, TransactionContext } from "../../lib/open/sqlite/ind
 import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
 import { recorded } from "../support/recorded.js";
 import { StoreCluster } from "../support/store-cluster.js";
-import { describeWithSqlite } from "./sqlite/support.js";
+import { describeWithSqlite } from "../sqlite/support.js";
 
 type Notes = readonly { readonly user: string; readonly text: string }[];
 type Action = readonly ["add" | "later", string];

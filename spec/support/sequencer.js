@@ -2,12 +2,12 @@ import Sequencer from "@jest/test-sequencer";
 
 /** The test files that take longest, mostly because they wait for other processes and real timers. */
 const SLOWEST = [
-  ...["store/sqlite/contract", "node/contract", "store/contract/stores", "testing/simulation"],
-  ...["store/sqlite/disk/room", "system/scenarios/ways-back", "cli/cluster", "store/pipes/delivery"],
+  ...["sqlite/contract", "node/contract", "store/contract/stores", "testing/simulation"],
+  ...["sqlite/disk/room", "system/scenarios/ways-back", "cli/cluster", "store/pipes/delivery"],
   ...["system/mutants/mutants.long", "system/tla/mistakes.long", "testing/simulation.long", "testing/faults.long"],
-  ...["system/life/life.long", "system/chaos/chaos.long", "store/sqlite/orders.long", "store/sqlite/simulation.long"],
-  ...["store/sqlite/simulation", "system/simulate/sqlite-mutants.long"],
-  ...["cli/check/main.long", "remote/client/disturbances/table.long", "store/sqlite/kills.long"],
+  ...["system/life/life.long", "system/chaos/chaos.long", "sqlite/orders.long", "sqlite/simulation.long"],
+  ...["sqlite/simulation", "system/simulate/sqlite-mutants.long"],
+  ...["cli/check/main.long", "remote/client/disturbances/table.long", "sqlite/kills.long"],
 ];
 
 /**

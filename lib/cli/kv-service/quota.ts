@@ -5,7 +5,7 @@ import { NEAR_LIMIT } from "../../events/problems/application-rules.js";
 import { HttpProblem } from "../../ops/http/exchange.js";
 import { overloaded } from "../../ops/http/limits.js";
 import type { Reading } from "../../ops/telemetry/instruments.js";
-import { maxHeapBytes } from "../../store/sqlite/heap-limit.js";
+import { maxHeapBytes } from "../../sqlite/base/heap-limit.js";
 import { footprintOf, type KvMachine } from "./kv-machine.js";
 
 /**

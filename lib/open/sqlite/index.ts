@@ -6,13 +6,13 @@
 /// <reference path="../../index.ts" preserve="true" />
 export { openSqlite, type SqliteOptions } from "./open-legacy.js";
 export { type DatabaseOptions, openDatabase } from "./open.js";
-export type { Context, QueryContext, Sql, TransactionContext, Transactions } from "../../store/sqlite/program.js";
-export type { DatabaseStore, SqliteStore } from "../../store/sqlite/store.js";
-export { TransactionRefusedError } from "../../store/sqlite/refusal.js";
-export { d1Of } from "../../store/sqlite/plain/d1.js";
+export type { Context, QueryContext, Sql, TransactionContext, Transactions } from "../../sqlite/base/program.js";
+export type { DatabaseStore, SqliteStore } from "../../sqlite/store.js";
+export { TransactionRefusedError } from "../../sqlite/base/refusal.js";
+export { d1Of } from "../../sqlite/plain/d1.js";
 
 // Types that the signatures above name
-export type { D1Binding, D1Result, D1Statement } from "../../store/sqlite/plain/d1-interface.js";
+export type { D1Binding, D1Result, D1Statement } from "../../sqlite/plain/d1-interface.js";
 export type { NoTransactions, PlainSqlOptions } from "./open.js";
 export type { OnCreated } from "./options.js";
 export type {
@@ -21,5 +21,5 @@ export type {
   ArgumentsOf,
   DatabaseTransactions,
   SqliteState,
-} from "../../store/sqlite/program.js";
-export type { TypedDispatch } from "../../store/sqlite/store.js";
+} from "../../sqlite/base/program.js";
+export type { TypedDispatch } from "../../sqlite/store.js";

@@ -2,9 +2,9 @@ import type { AnyPeers, PeersOption } from "../../base/peers-option.js";
 import type { NoQueries, Queries } from "../../store/queries/interface.js";
 import { openMember } from "./assemble.js";
 import { checkOptions, type CommonOptions, type OnCreated } from "./options.js";
-import type { Program, Sql, Transactions } from "../../store/sqlite/program.js";
-import type { SqliteStore } from "../../store/sqlite/store.js";
-import { LegacyMember } from "../../store/sqlite/legacy/member.js";
+import type { Program, Sql, Transactions } from "../../sqlite/base/program.js";
+import type { SqliteStore } from "../../sqlite/store.js";
+import { LegacyMember } from "../../sqlite/legacy/member.js";
 
 export interface SqliteOptions<T extends Transactions, Q = NoQueries, Peers = PeersOption>
   extends Program<T>, CommonOptions<Peers> {

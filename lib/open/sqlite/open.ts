@@ -1,10 +1,10 @@
 import type { AnyPeers, PeersOption } from "../../base/peers-option.js";
 import type { NoQueries, Queries } from "../../store/queries/interface.js";
 import { openMember } from "./assemble.js";
-import { DatabaseMember } from "../../store/sqlite/effects/member.js";
+import { DatabaseMember } from "../../sqlite/database-member.js";
 import { checkOptions, type CommonOptions, type OnCreated } from "./options.js";
-import type { DatabaseTransactions, QueryContext } from "../../store/sqlite/program.js";
-import type { DatabaseStore } from "../../store/sqlite/store.js";
+import type { DatabaseTransactions, QueryContext } from "../../sqlite/base/program.js";
+import type { DatabaseStore } from "../../sqlite/store.js";
 
 /** `T` is the type of the transactions, `Q` of the queries, and `Orm` of what the option `orm` returns. */
 export interface DatabaseOptions<

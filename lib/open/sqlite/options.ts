@@ -10,8 +10,8 @@ import type { Reduced } from "../../store/reducer/replicated-machine.js";
 import type { SessionCommand, SessionResult } from "../../store/sessions/session-command.js";
 import { DEFAULT_SESSION_LIMITS, type SessionLimits } from "../../store/sessions/session-limits.js";
 import type { ReplicatedNode } from "../../store/store.js";
-import type { Entry } from "../../store/sqlite/entries.js";
-import type { SqliteState } from "../../store/sqlite/program.js";
+import type { Entry } from "../../sqlite/entries/calls.js";
+import type { SqliteState } from "../../sqlite/base/program.js";
 
 export type OnCreated = (node: ReplicatedNode<SqliteState, unknown>) => void;
 

@@ -5,7 +5,7 @@ import { internalsOf } from "../../events/internals.js";
 import type { ObservedNode } from "../../events/operators.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import type { ReportError } from "../../remote/member/rights.js";
-import { plainSqlOf } from "../../store/sqlite/plain-sql.js";
+import { plainSqlOf } from "../../sqlite/base/plain-sql.js";
 import type { Reading } from "../telemetry/instruments.js";
 import { METRICS_CONTENT_TYPE, metricsText } from "../telemetry/metrics-text.js";
 import { Access, type AccessRole, type Authorize, isHostPattern } from "./access.js";

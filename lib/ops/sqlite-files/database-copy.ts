@@ -3,8 +3,8 @@ import { constants, createReadStream, statSync } from "node:fs";
 import { chmod, copyFile, realpath } from "node:fs/promises";
 import { text } from "node:stream/consumers";
 import { StorageError } from "../../base/errors.js";
-import { isDamage } from "../../store/sqlite/damage.js";
-import { type Database, type Driver, reasonOf } from "../../store/sqlite/driver.js";
+import { isDamage } from "../../sqlite/file/damage.js";
+import { type Database, type Driver, reasonOf } from "../../sqlite/base/driver.js";
 import { JOURNALS } from "./new-file.js";
 
 const SIGNATURE = "SQLite format 3\0";

@@ -3,9 +3,9 @@ import { ByteReader } from "../../base/chunks.js";
 import { EncodingError, StorageError } from "../../base/errors.js";
 import { openBackup } from "../recovery/backup.js";
 import { decodeTable } from "../../store/sessions/table-codec.js";
-import { findDamage } from "../../store/sqlite/damage.js";
-import { loadDriver } from "../../store/sqlite/driver.js";
-import { OwnTables } from "../../store/sqlite/own-tables.js";
+import { findDamage } from "../../sqlite/file/damage.js";
+import { loadDriver } from "../../sqlite/base/driver.js";
+import { OwnTables } from "../../sqlite/file/own-tables.js";
 import { editCopy, isDatabase } from "./database-copy.js";
 import { createFile, JOURNALS, refuseExisting } from "./new-file.js";
 

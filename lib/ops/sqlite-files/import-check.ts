@@ -1,12 +1,12 @@
 /** Checks a database that has grown up outside a cluster. */
 import { SCHEMA_RULES_FORMAT } from "../../base/formats.js";
-import { findDamage } from "../../store/sqlite/damage.js";
-import { codeOf, type Database, type Driver, reasonOf } from "../../store/sqlite/driver.js";
-import { WriteGuard } from "../../store/sqlite/effects/write-guard.js";
-import { problemIn } from "../../store/sqlite/migration-check.js";
-import { OwnTables, RESERVED_NAMES } from "../../store/sqlite/own-tables.js";
-import { definitionsOf, functionsWithoutNow, refusedTimeIn } from "../../store/sqlite/schema.js";
-import { quoted, wordsOf } from "../../store/sqlite/syntax.js";
+import { findDamage } from "../../sqlite/file/damage.js";
+import { codeOf, type Database, type Driver, reasonOf } from "../../sqlite/base/driver.js";
+import { WriteGuard } from "../../sqlite/statements/write-guard.js";
+import { problemIn } from "../../sqlite/migrations/checks/leftovers.js";
+import { OwnTables, RESERVED_NAMES } from "../../sqlite/file/own-tables.js";
+import { definitionsOf, functionsWithoutNow, refusedTimeIn } from "../../sqlite/text/schema.js";
+import { quoted, wordsOf } from "../../sqlite/text/syntax.js";
 
 /** Unlike a member's quick check, this one also holds each index against its table. */
 export async function damageIn(db: Database, driver: Driver): Promise<string | null> {

@@ -1,6 +1,6 @@
 import { appendFileSync, mkdtempSync, rmSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { describeWithSqlite } from "../../store/sqlite/support.js";
+import { describeWithSqlite } from "../../sqlite/support.js";
 import { copyBuildTo } from "../../support/built-once.js";
 import { Child } from "../../support/child.js";
 import { long } from "../../support/long.js";

@@ -1,7 +1,7 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import type { Order } from "../../../examples/orders/schema.js";
-import { bundle } from "../../store/sqlite/bundle.js";
+import { bundle } from "../../sqlite/bundle.js";
 import { Cluster, IDS, peersAt } from "../cluster.js";
 import { bytesOnDisk } from "../disk-usage.js";
 import type { Program } from "../orders.js";

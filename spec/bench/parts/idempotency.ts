@@ -1,6 +1,6 @@
 import { msgpackCodec } from "../../../lib/base/codec/index.js";
-import { accepted, outcomeCodec } from "../../../lib/store/sqlite/entries.js";
-import { bundle } from "../../store/sqlite/bundle.js";
+import { accepted, outcomeCodec } from "../../../lib/sqlite/entries/calls.js";
+import { bundle } from "../../sqlite/bundle.js";
 import type { Program } from "../orders.js";
 import type { HoursOrders } from "../programs/keyed-hours.js";
 import type { KeyedOrders } from "../programs/keyed-member.js";

@@ -1,4 +1,4 @@
-import { bundle } from "../../store/sqlite/bundle.js";
+import { bundle } from "../../sqlite/bundle.js";
 import { addressOf, Cluster, IDS, peersAt } from "../cluster.js";
 import { median } from "../load.js";
 import type { Program } from "../orders.js";

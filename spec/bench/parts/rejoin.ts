@@ -1,6 +1,6 @@
 import { rmSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { bundle } from "../../store/sqlite/bundle.js";
+import { bundle } from "../../sqlite/bundle.js";
 import { Cluster, IDS, peersAt } from "../cluster.js";
 import { bytesBesideLog } from "../disk-usage.js";
 import { median, timeOf } from "../load.js";

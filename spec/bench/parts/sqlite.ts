@@ -1,6 +1,6 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
-import { bundle } from "../../store/sqlite/bundle.js";
+import { bundle } from "../../sqlite/bundle.js";
 import { addressOf, Cluster, IDS } from "../cluster.js";
 import { median, timeOf } from "../load.js";
 import type { Program } from "../orders.js";

@@ -1,8 +1,8 @@
 // Prints the CPU time of reports with date functions, over that in plain SQLite. Both take turns in this process.
 import Database from "better-sqlite3";
-import { FOLLOWED } from "../../../lib/store/sqlite/effects/reading.js";
-import { execute } from "../../../lib/store/sqlite/effects/statements.js";
-import { Writer } from "../../../lib/store/sqlite/effects/writer.js";
+import { FOLLOWED } from "../../../lib/sqlite/statements/reading.js";
+import { execute } from "../../../lib/sqlite/statements/execute.js";
+import { Writer } from "../../../lib/sqlite/statements/runner.js";
 
 const ROUNDS = 7;
 const ORDERS = `

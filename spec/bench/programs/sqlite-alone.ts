@@ -1,5 +1,5 @@
 // SQLite without rxraft. It has a node's settings, and each transaction is as large as a node's largest batch.
-import { DatabaseFile } from "../../store/sqlite/example-0.1.0/file.js";
+import { DatabaseFile } from "../../sqlite/example-0.1.0/file.js";
 import { obey } from "../orders.js";
 import { CALLERS, ROW_BYTES, ROWS_PER_COMMAND, rowsOfCommand, TABLE, usage } from "./sqlite-rows.js";
 

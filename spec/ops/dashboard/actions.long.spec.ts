@@ -2,8 +2,8 @@ import { readFileSync } from "node:fs";
 import type { Page } from "playwright-core";
 import { lineOf, useCopyOf } from "../../package/examples/copy.js";
 import { NOTES, ServedCluster } from "../http/served-cluster.js";
-import { IDS, PEERS, post, shutDown, URLS, whenReady } from "../../store/sqlite/orders.js";
-import { describeWithSqlite } from "../../store/sqlite/support.js";
+import { IDS, PEERS, post, shutDown, URLS, whenReady } from "../../sqlite/orders.js";
+import { describeWithSqlite } from "../../sqlite/support.js";
 import { bundlePage, describeInBrowser } from "../../support/browser.js";
 
 jest.mock("../../../lib/ops/dashboard/html.js", () => {

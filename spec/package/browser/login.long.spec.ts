@@ -2,7 +2,7 @@ import { cpSync } from "node:fs";
 import { join } from "node:path";
 import type { Page } from "playwright-core";
 import { AccessError, connect } from "../../../lib/remote/client/index.js";
-import { describeWithSqlite } from "../../store/sqlite/support.js";
+import { describeWithSqlite } from "../../sqlite/support.js";
 import { describeInBrowser, type OpenTab } from "../../support/browser.js";
 import { defined } from "../../support/defined.js";
 import { needing } from "../../support/skipping.js";

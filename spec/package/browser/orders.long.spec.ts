@@ -1,6 +1,6 @@
 import { lineOf, useCopyOf } from "../examples/copy.js";
-import { shutDown, URLS, whenReady } from "../../store/sqlite/orders.js";
-import { describeWithSqlite } from "../../store/sqlite/support.js";
+import { shutDown, URLS, whenReady } from "../../sqlite/orders.js";
+import { describeWithSqlite } from "../../sqlite/support.js";
 import { describeInBrowser } from "../../support/browser.js";
 
 describeWithSqlite("the orders service", () => {

@@ -1,5 +1,5 @@
 import { rmSync } from "node:fs";
-import { describeWithSqlite } from "../../store/sqlite/support.js";
+import { describeWithSqlite } from "../../sqlite/support.js";
 import { describeInBrowser } from "../../support/browser.js";
 import { TutorialReader } from "../docs/tutorial-reader.js";
 import { emptyProject } from "../docs/user-project.js";

@@ -1,7 +1,7 @@
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { transformSync } from "esbuild";
-import { describeWithSqlite } from "../../store/sqlite/support.js";
+import { describeWithSqlite } from "../../sqlite/support.js";
 import { Child } from "../../support/child.js";
 import { defined } from "../../support/defined.js";
 import { Addresses } from "./addresses.js";

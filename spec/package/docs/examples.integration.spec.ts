@@ -1,6 +1,6 @@
 import { readFileSync, readdirSync } from "node:fs";
 import { join } from "node:path";
-import { describeWithSqlite, skipsSqlite } from "../../store/sqlite/support.js";
+import { describeWithSqlite, skipsSqlite } from "../../sqlite/support.js";
 import { long } from "../../support/long.js";
 import { describeOnPosix } from "../../support/platform.js";
 import { needing } from "../../support/skipping.js";

@@ -1,7 +1,7 @@
 /** docs/reference/errors.md has every error and every warning of the code, and no other. */
 import { EVENT_TYPES } from "../../../lib/events/text.js";
 import * as errors from "../../../lib/base/errors.js";
-import { TransactionRefusedError } from "../../../lib/store/sqlite/refusal.js";
+import { TransactionRefusedError } from "../../../lib/sqlite/base/refusal.js";
 import { codeIn, ReferencePage } from "./reference-page.js";
 import { sourcesIn } from "./sources.js";
 

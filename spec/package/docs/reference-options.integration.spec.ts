@@ -9,7 +9,7 @@ import { DEFAULT_TCP_OPTIONS } from "../../../lib/node/transport/tcp/options.js"
 import { DEFAULT_OPS_LIMITS } from "../../../lib/ops/http/limits.js";
 import { resolveStoreLimits } from "../../../lib/ops/http/store/routes.js";
 import { TIMER_BYTES } from "../../../lib/store/context.js";
-import { DATABASE_TIMER_BYTES } from "../../../lib/store/sqlite/effects/timer-index.js";
+import { DATABASE_TIMER_BYTES } from "../../../lib/sqlite/timers/timer-index.js";
 import { MAX_CLAIMS } from "../../../lib/store/coordination/claim.js";
 import { MAX_SCHEDULES } from "../../../lib/store/coordination/schedule-table.js";
 import { JOB_OPTIONS, jobSettings } from "../../../lib/store/jobs/job-settings.js";

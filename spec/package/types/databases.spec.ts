@@ -14,7 +14,7 @@ import {
   type TransactionContext,
 } from "../../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
-import * as schema from "../../store/sqlite/library/schema.js";
+import * as schema from "../../sqlite/library/schema.js";
 
 type Orm = BetterSQLite3Database<typeof schema>;
 type Author = typeof schema.authors.$inferSelect;

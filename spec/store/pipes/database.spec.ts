@@ -4,12 +4,12 @@ import { ConfigError, pipeTransitions, StorageFullError } from "../../../lib/ind
 import { type Sql, type TransactionContext, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
 import { saveBackup } from "../../../lib/ops/recovery/index.js";
 import { exportDatabase } from "../../../lib/ops/sqlite-files/export.js";
-import { JournalTable } from "../../../lib/store/sqlite/effects/journal-table.js";
-import { SqliteMachine } from "../../../lib/store/sqlite/machine.js";
+import { JournalTable } from "../../../lib/sqlite/applying/journal-table.js";
+import { SqliteMachine } from "../../../lib/sqlite/machine.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
-import { DOCS, MIB, smallDisks } from "../sqlite/disk/support.js";
-import { clusters } from "../sqlite/members.js";
-import { describeWithSqlite } from "../sqlite/support.js";
+import { DOCS, MIB, smallDisks } from "../../sqlite/disk/support.js";
+import { clusters } from "../../sqlite/members.js";
+import { describeWithSqlite } from "../../sqlite/support.js";
 
 const PROGRAM = {
   migrations: [`${DOCS.migrations[0]}; CREATE TABLE raft_journal (name UNIQUE); INSERT INTO raft_journal VALUES (1)`],

@@ -7,7 +7,7 @@ import { coordinationServiceOf } from "../../../lib/store/coordination/coordinat
 import { defined } from "../../support/defined.js";
 import { long } from "../../support/long.js";
 import { catchWarnings } from "../../support/warnings.js";
-import { clusters, dropLog, type Members, PATIENT, until } from "../sqlite/members.js";
+import { clusters, dropLog, type Members, PATIENT, until } from "../../sqlite/members.js";
 import { add, DATABASE, describeKinds, type Member, numbers, Receiver, REDUCER } from "./support.js";
 
 describeKinds("on files, a pipe", (kind) => {

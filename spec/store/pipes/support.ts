@@ -3,7 +3,7 @@ import { type PipeOptions, type PipedTransition, pipeTransitions, type ReducerCo
 import type { TransactionContext } from "../../../lib/open/sqlite/index.js";
 import type { ReplicatedStore } from "../../../lib/store/store.js";
 import { openTestDatabases, openTestStores, type TestStores } from "../../../lib/testing/index.js";
-import { describeWithSqlite } from "../sqlite/support.js";
+import { describeWithSqlite } from "../../sqlite/support.js";
 
 export type Action = readonly ["add" | "refuse" | "later" | "bequeath", string];
 export type Kind = "reducer" | "database";

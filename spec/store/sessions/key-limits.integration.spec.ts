@@ -3,7 +3,7 @@ import type { QueryContext, TransactionContext } from "../../../lib/open/sqlite/
 import { MAX_KEYS } from "../../../lib/store/sessions/command-meta.js";
 import { KEY_LIMIT } from "../../../lib/store/sessions/keys/key-limits.js";
 import { openTestDatabases, openTestStores } from "../../../lib/testing/index.js";
-import { describeWithSqlite } from "../sqlite/support.js";
+import { describeWithSqlite } from "../../sqlite/support.js";
 
 const openReducer = () =>
   openTestStores({

@@ -6,7 +6,7 @@ import { RunningCommand } from "../../support/rxraft-command.js";
 import { SEED } from "../../support/seed.js";
 import { transpile, type Transpiled } from "../../support/transpile.js";
 import type { ChaosReport } from "./report.js";
-import { describeWithSqlite } from "../../store/sqlite/support.js";
+import { describeWithSqlite } from "../../sqlite/support.js";
 
 /** Long enough for the slowest machine. The tests assert no durations. */
 const BOUND_MS = 400_000;

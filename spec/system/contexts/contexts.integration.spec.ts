@@ -2,7 +2,7 @@
 import { clients, operators } from "./http-stories.js";
 import { databases, jobs, plainNodes, reducers } from "./member-stories.js";
 import { NOBODY, Visitors } from "./visitors.js";
-import { describeWithSqlite } from "../../store/sqlite/support.js";
+import { describeWithSqlite } from "../../sqlite/support.js";
 
 const STREAMS = [
   "events",

@@ -1,4 +1,4 @@
-import { post } from "../../store/sqlite/orders.js";
+import { post } from "../../sqlite/orders.js";
 import type { Service } from "./service.js";
 
 /** A row fills a page of SQLite. Its label is a number as a text, which depends on the version of SQLite. */

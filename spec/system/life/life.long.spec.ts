@@ -4,8 +4,8 @@
  */
 import type { MembersReport } from "../../../lib/ops/http/member-report.js";
 import { useCopyOf } from "../../package/examples/copy.js";
-import { everyTenth, Webhook } from "../../store/sqlite/orders-webhook.js";
-import { describeWithSqlite } from "../../store/sqlite/support.js";
+import { everyTenth, Webhook } from "../../sqlite/orders-webhook.js";
+import { describeWithSqlite } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { describeWith } from "../../support/programs.js";
 import { needing } from "../../support/skipping.js";

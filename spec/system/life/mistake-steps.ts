@@ -1,4 +1,4 @@
-import { post } from "../../store/sqlite/orders.js";
+import { post } from "../../sqlite/orders.js";
 import { defined } from "../../support/defined.js";
 import { removeInUse } from "../../support/file-fixture.js";
 import { ask } from "../../support/http-request.js";

@@ -1,4 +1,4 @@
-import { post } from "../../store/sqlite/orders.js";
+import { post } from "../../sqlite/orders.js";
 import type { Patience } from "./patience.js";
 import type { Service } from "./service.js";
 import type { Order } from "./table-orders.js";

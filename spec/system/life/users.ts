@@ -2,7 +2,7 @@ import { setTimeout } from "node:timers/promises";
 import { StorageFullError } from "../../../lib/index.js";
 import { connect, type Lock, type RemoteStore } from "../../../lib/remote/client/index.js";
 import { TTL_MS } from "../../../lib/store/coordination/claim.js";
-import { keyOf, type Webhook } from "../../store/sqlite/orders-webhook.js";
+import { keyOf, type Webhook } from "../../sqlite/orders-webhook.js";
 import { defined } from "../../support/defined.js";
 import { contradictions, Customers } from "./customers.js";
 import type { Patience } from "./patience.js";

@@ -24,7 +24,7 @@ import { newSecret } from "../../../lib/store/coordination/clock-and-random.js";
 import { requireCoordinationService } from "../../../lib/store/coordination/coordination-service.js";
 import { settled, VirtualClock } from "../../../lib/testing/index.js";
 import { MemoryLink } from "../../../lib/testing/memory-link.js";
-import { addSlowFunction } from "../../store/sqlite/database/slow-databases.js";
+import { addSlowFunction } from "../../sqlite/slow-databases.js";
 import { defined } from "../../support/defined.js";
 
 export type Kind = "a plain node" | "a session" | "a reducer" | "transactions" | "plain SQL";

@@ -1,7 +1,7 @@
 /** Loads that are served without an error if nothing is refused. None of them may get a refusal. */
 import { lastValueFrom, range, toArray } from "rxjs";
 import { proposeTo } from "../../../lib/index.js";
-import { scratchDirectories } from "../../store/sqlite/support.js";
+import { scratchDirectories } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { long } from "../../support/long.js";
 import { BusyCluster, CAPACITY, type Kind, type Write } from "./busy-cluster.js";

@@ -1,6 +1,6 @@
 import { OverloadedError } from "../../../lib/index.js";
 import { median } from "../../bench/load.js";
-import { scratchDirectories } from "../../store/sqlite/support.js";
+import { scratchDirectories } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { long } from "../../support/long.js";
 import { BusyCluster, CAPACITY, type Kind, type Member } from "./busy-cluster.js";

@@ -3,11 +3,11 @@ import type { APPLICATION_PROBLEMS } from "../../../lib/events/problems/applicat
 import { onSchedule, waitFor, whileLeader } from "../../../lib/index.js";
 import type { TransactionContext } from "../../../lib/open/sqlite/index.js";
 import { KEY_LIMIT } from "../../../lib/store/sessions/keys/key-limits.js";
-import { DATABASE_TIMER_BYTES } from "../../../lib/store/sqlite/effects/timer-index.js";
+import { DATABASE_TIMER_BYTES } from "../../../lib/sqlite/timers/timer-index.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
-import { slowDatabases } from "../../store/sqlite/database/slow-databases.js";
-import { add, execute, NOTES } from "../../store/sqlite/database/support.js";
-import { scratchDirectories } from "../../store/sqlite/support.js";
+import { slowDatabases } from "../../sqlite/slow-databases.js";
+import { add, execute, NOTES } from "../../sqlite/databases.js";
+import { scratchDirectories } from "../../sqlite/support.js";
 import { RolloutCluster } from "../../support/rollout-cluster.js";
 import { catchWarnings } from "../../support/warnings.js";
 import { BusyCluster } from "../overload/busy-cluster.js";

@@ -7,7 +7,7 @@ import {
   reduceMetrics,
 } from "../../../lib/index.js";
 import { openTestDatabases, openTestStores } from "../../../lib/testing/index.js";
-import { itWithSqlite } from "../../store/sqlite/support.js";
+import { itWithSqlite } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { long } from "../../support/long.js";
 import { type AnyStore, RolloutCluster } from "../../support/rollout-cluster.js";

@@ -1,5 +1,5 @@
 import { CODES, type ProblemCode, RULES } from "../../../lib/events/problems/rules.js";
-import { itWithSqlite } from "../../store/sqlite/support.js";
+import { itWithSqlite } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { APPLICATION_CASES } from "./application-cases.js";
 import type { Cases, Member } from "./case.js";

@@ -4,7 +4,7 @@ import type { STATE_PROBLEMS } from "../../../lib/events/problems/state-rules.js
 import { DivergedError } from "../../../lib/index.js";
 import { openTestDatabases } from "../../../lib/testing/test-databases.js";
 import { NOTES, SHOUTED_NOTES } from "../../ops/http/served-cluster.js";
-import { PROGRAM } from "../../store/sqlite/database/support.js";
+import { PROGRAM } from "../../sqlite/databases.js";
 import { type Program, RolloutCluster } from "../../support/rollout-cluster.js";
 import type { Cases } from "./case.js";
 import { catchWarnings } from "../../support/warnings.js";

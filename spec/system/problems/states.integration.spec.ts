@@ -1,5 +1,5 @@
 import { channelOf } from "../../../lib/base/side-channels.js";
-import { clusters, until } from "../../store/sqlite/members.js";
+import { clusters, until } from "../../sqlite/members.js";
 import { defined } from "../../support/defined.js";
 import { RolloutCluster } from "../../support/rollout-cluster.js";
 

@@ -12,8 +12,8 @@ import {
 } from "../../../lib/index.js";
 import { openDatabase } from "../../../lib/open/sqlite/index.js";
 import { restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
-import { clusters, dropLog, lead, type Members, PATIENT, until } from "../../store/sqlite/members.js";
-import { describeWithSqlite } from "../../store/sqlite/support.js";
+import { clusters, dropLog, lead, type Members, PATIENT, until } from "../../sqlite/members.js";
+import { describeWithSqlite } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { eventually } from "../../support/eventually.js";
 import { removeInUse as remove } from "../../support/file-fixture.js";

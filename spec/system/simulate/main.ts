@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { Worker } from "node:worker_threads";
 import { createTerminal, EXIT } from "../../../lib/cli/terminal.js";
 import { addCounts, count, emptyCounts, type SimulationCounts } from "../../../lib/testing/simulation/transcript.js";
-import { type SituationCounts, sumOf } from "../../store/sqlite/simulation/situations.js";
+import { type SituationCounts, sumOf } from "../../sqlite/simulation/situations.js";
 import { Progress, runTool } from "../../support/tool.js";
 import { needsSqlite, parseFlags, type SimulateFlags, simulationOf, USAGE } from "./options.js";
 import { hasPassed, headOf, reportLines } from "./report.js";

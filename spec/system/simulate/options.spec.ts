@@ -1,7 +1,7 @@
 import { FAULT_NAMES } from "../../../lib/testing/simulation/faults.js";
 import { OPERATION_NAMES } from "../../../lib/testing/simulation/operators.js";
 import { emptyCounts } from "../../../lib/testing/simulation/transcript.js";
-import { sumOf, SITUATIONS } from "../../store/sqlite/simulation/situations.js";
+import { sumOf, SITUATIONS } from "../../sqlite/simulation/situations.js";
 import { defined } from "../../support/defined.js";
 import { commandFor, needsSqlite, parseFlags, simulationOf } from "./options.js";
 import { coverageOf, hasPassed, reportLines } from "./report.js";

@@ -3,7 +3,7 @@ import { EVENT_TYPES } from "../../../lib/events/text.js";
 import { FAULT_NAMES } from "../../../lib/testing/simulation/faults.js";
 import { OPERATION_NAMES } from "../../../lib/testing/simulation/operators.js";
 import { type CountFamily, countsText, type SimulationCounts } from "../../../lib/testing/simulation/transcript.js";
-import { missingIn, type Situation, SITUATIONS } from "../../store/sqlite/simulation/situations.js";
+import { missingIn, type Situation, SITUATIONS } from "../../sqlite/simulation/situations.js";
 import type { Tally } from "./main.js";
 import { commandFor, type SimulateFlags } from "./options.js";
 import type { SimulationFailure } from "./worker.js";

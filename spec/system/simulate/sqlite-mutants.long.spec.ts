@@ -1,6 +1,6 @@
 import { spawnSync, type SpawnSyncReturns } from "node:child_process";
 import { readFileSync } from "node:fs";
-import { describeWithSqlite } from "../../store/sqlite/support.js";
+import { describeWithSqlite } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { SEED } from "../../support/seed.js";
 import { transpile, type Transpiled } from "../../support/transpile.js";

@@ -8,9 +8,9 @@ export interface SqliteMutant {
   readonly verdict: RegExp;
 }
 
-const ROUNDS = "lib/store/sqlite/effects/rounds.ts";
+const ROUNDS = "lib/sqlite/writing/rounds.ts";
 const SETTLE = {
-  file: "lib/store/sqlite/effects/round.ts",
+  file: "lib/sqlite/writing/round.ts",
   anchor: "if (isStale(outcome.applied.value)) return pending;",
 };
 
@@ -66,7 +66,7 @@ export const SQLITE_MUTANTS: readonly SqliteMutant[] = [
   },
   {
     name: "a write doesn't wake the followed queries of its tables",
-    file: "lib/store/sqlite/effects/table-tracker.ts",
+    file: "lib/sqlite/queries/table-tracker.ts",
     anchor: "this.versions.noteWritten(unionOf(written));",
     code: "written.clear();",
     verdict: /a followed answer includes earlier writes/,

@@ -7,8 +7,8 @@ import { simulate, SimulationError, type SimulationResult } from "../../../lib/t
 import type { FaultName } from "../../../lib/testing/simulation/faults.js";
 import { PIPE_WARNINGS } from "../../../lib/testing/simulation/pipes/pipes.js";
 import { planOf } from "../../../lib/testing/simulation/plan.js";
-import { DatabaseRunError, simulateDatabases } from "../../store/sqlite/simulation/simulate.js";
-import type { SituationCounts } from "../../store/sqlite/simulation/situations.js";
+import { DatabaseRunError, simulateDatabases } from "../../sqlite/simulation/simulate.js";
+import type { SituationCounts } from "../../sqlite/simulation/situations.js";
 import { catchWarnings } from "../../support/warnings.js";
 import { simulateLife } from "../life/simulation/simulate.js";
 import { SEEDS_PER_LIFE, type SimulationName } from "./options.js";

@@ -1,7 +1,7 @@
 import { type PeerMessage, TimeoutError } from "../../../../lib/index.js";
 import { openTestDatabases, openTestStores } from "../../../../lib/testing/index.js";
 import type { Interception, MemoryNetwork } from "../../../../lib/node/transport/memory.js";
-import { describeWithSqlite } from "../../../store/sqlite/support.js";
+import { describeWithSqlite } from "../../../sqlite/support.js";
 import { defined } from "../../../support/defined.js";
 import { outcomeOf } from "../../../support/memory-cluster.js";
 import { ThreadedCluster } from "../../../support/threaded-cluster.js";

@@ -1,6 +1,6 @@
 import type { Lock, RaftEvent, RaftMetrics } from "../../../../lib/index.js";
 import { must } from "../../../../lib/testing/invariants.js";
-import { everyTenth, keyOf } from "../../../store/sqlite/orders-webhook.js";
+import { everyTenth, keyOf } from "../../../sqlite/orders-webhook.js";
 import type { Action, Order, Shop } from "../table-orders.js";
 import type { World } from "./world.js";
 

@@ -1,0 +1,353 @@
+import { distinctUntilChanged, exhaustMap, map, merge, startWith, type Subscription } from "rxjs";
+import { bindContext } from "../base/async-context.js";
+import type { Applied, CallOptions } from "../base/call.js";
+import { type AttemptOptions, CALLER_LIMIT_MS } from "../base/caller-limit.js";
+import { encodeCommand } from "../base/codec/index.js";
+import {
+  ActionRefusedError,
+  CommandTooLargeError,
+  ConfigError,
+  DivergedError,
+  EncodingError,
+  StoppedError,
+} from "../base/errors.js";
+import { fieldsOf } from "../base/fields.js";
+import { PLAIN_SQL_FORMAT } from "../base/formats.js";
+import { type Limits, limitsOf } from "../base/limits.js";
+import { warn } from "../base/warning.js";
+import type { Lead } from "../node/comparison/context.js";
+import type { Delay } from "../node/comparison/messages.js";
+import { requireCoordinationService } from "../store/coordination/coordination-service.js";
+import type { LogId, LogIndex } from "../core/entry.js";
+import { InvariantError } from "../core/invariant.js";
+import { applyBlockedError, diagnoseMetrics } from "../events/diagnosis.js";
+import { isOutvoted } from "../events/verdict.js";
+import { estimateBytes } from "../store/pending-bytes.js";
+import { type Basis, isStale } from "../store/sessions/basis.js";
+import { codeOf, reasonOf } from "./base/driver.js";
+import { actionCodec, type Call, transactionIn } from "./entries/calls.js";
+import { Member, type MemberParts } from "./member.js";
+import type { SqlBatch } from "./base/plain-sql.js";
+import type { Divergence } from "./applying/apply.js";
+import { awaitedMembers, logChangeover, obstacleToChangeover } from "./migrations/changeover.js";
+import { ChangeoverWatch } from "./migrations/changeover-watch.js";
+import type { WorkItem } from "./writing/work-queue.js";
+import { SqliteMigrator } from "./migrations/migrator.js";
+import { Rounds } from "./writing/rounds.js";
+import { isSqlBatch, sqlBatchIn } from "./writing/trial/sql-batch.js";
+import type { StoredTimer } from "./timers/timer-index.js";
+import { actionOf } from "./timers/timer-rows.js";
+import type { Caller, Trial, Tried } from "./writing/trial/trial.js";
+import { WaitingTimers } from "./timers/waiting-timers.js";
+
+/** Calls wait behind the timers that fire at once. */
+const MAX_FIRED = 128;
+const COMPARE_MS = 60_000;
+
+/** A member of `openDatabase`: it runs its own calls, its migrations and the due timers, and logs what they write. */
+export class DatabaseMember extends Member {
+  readonly logsEffects = true;
+  private readonly rounds: Rounds;
+  private readonly migrator: SqliteMigrator;
+  private readonly changeover: ChangeoverWatch;
+  private readonly waitingTimers = new WaitingTimers(this.internals.clock, () => this.parts.machine.disk.upkeep.leeway);
+
+  constructor(parts: MemberParts) {
+    super(parts);
+    const { host, machine, program, maxPendingBytes } = parts;
+    const { internals, lifetime } = this;
+    const { clock, maxPendingProposals } = internals;
+    const bounds = { maxPendingBytes, maxPendingProposals, maxCommandBytes: internals.encoded.maxCommandBytes };
+    const hasLeader = (): boolean => internals.stream.fold.current.leaderId !== null;
+    const rounds = (this.rounds = new Rounds(host, machine, clock, hasLeader, bounds));
+    this.changeover = new ChangeoverWatch(parts, internals, lifetime);
+    const hooks = {
+      changesOverAtOnce: () => this.changeover.isImmediate,
+      requireTrusted: () => this.requireTrusted(),
+      onChange: () => this.review(),
+    };
+    this.migrator = new SqliteMigrator({ host, machine, program, internals, lifetime, rounds, ...hooks });
+    lifetime.add(() => rounds.end(new StoppedError(host.node.metrics.value.runningState)));
+    lifetime.add(machine.applyBlocked.subscribe(() => rounds.rejectAll(applyBlockedError(host.node.id))));
+    lifetime.add(machine.timers.removals.subscribe((rowid) => this.waitingTimers.forget(rowid)));
+    lifetime.add(machine.broken.subscribe((error) => rounds.fail(error)));
+    lifetime.add(machine.diverged.subscribe((divergence) => this.reportDivergence(divergence)));
+    lifetime.add(machine.diverged.pipe(exhaustMap((divergence) => this.compareAfter(divergence))).subscribe());
+    requireCoordinationService(host.node.metrics).unreadyReason = () => this.unreadyReason;
+  }
+
+  /** Until the changeover, no leader may begin a migration. */
+  get newestMigration(): number {
+    return this.parts.machine.version;
+  }
+
+  get hasWork(): boolean {
+    return this.changeover.needsAllMembers;
+  }
+
+  get defersLearners(): boolean {
+    return this.changeover.followsRestore;
+  }
+
+  /** Until the changeover, only the calls that need a migration wait for it, as with `openSqlite`. */
+  get isWaiting(): boolean {
+    return this.isMigrating && !this.hasWork;
+  }
+
+  override start(): void {
+    const { machine } = this.parts;
+    this.requireFittingMigrations();
+    this.rounds.start();
+    this.lifetime.add(this.watchParkedTimers());
+    const wake = (): void => {
+      this.migrator.wake();
+      this.rounds.wake();
+    };
+    this.lifetime.add(machine.current.subscribe(wake));
+    this.lifetime.add(machine.sqliteVersions.compared.subscribe(() => this.migrator.wake()));
+    this.watchMigrations(() => this.migrator.failure !== null);
+    this.changeover.start(() => {
+      this.migrator.wake();
+      this.review();
+    });
+  }
+
+  override check(): void {
+    super.check();
+    this.requireFittingMigrations();
+  }
+
+  override needsMigration(error: unknown): boolean {
+    if (!this.migrator.servesOldSchema) return false;
+    // An ORM may wrap the error. SQLite has no code of its own for a missing table or column.
+    return [error, fieldsOf(error)["cause"]].some((each) => codeOf(each) === "SQLITE_ERROR");
+  }
+
+  act(lead: Lead): Promise<Delay | null> {
+    this.changeover.awaited = awaitedMembers(lead);
+    const obstacle = obstacleToChangeover(lead, this.parts.machine);
+    return this.delayOf(
+      lead,
+      obstacle === null ? logChangeover(this.parts.host, this.internals).then(() => null) : Promise.resolve(obstacle),
+    );
+  }
+
+  holds(command: unknown): boolean {
+    if (sqlBatchIn(command) !== null) return this.holdsBatches || this.agreedFormat < PLAIN_SQL_FORMAT;
+    const call = this.isMigrating ? transactionIn(this.parts.program, command) : null;
+    return call !== null && (this.isWaiting || call.version > this.parts.machine.version);
+  }
+
+  async whenOpen(command: unknown, limits: Limits): Promise<void> {
+    if (sqlBatchIn(command) === null) return this.waitWhile(() => this.holds(command), limits);
+    await this.whenTakingBatches(limits);
+    await this.internals.whenFormat(PLAIN_SQL_FORMAT, limits);
+  }
+
+  intercept(command: unknown, options: CallOptions, timeoutMs: number): Promise<Applied<unknown>> | null {
+    const call = sqlBatchIn(command) ?? transactionIn(this.parts.program, command);
+    if (call === null) return null;
+    const limits = limitsOf("propose", options, timeoutMs, this.internals.clock);
+    return this.take(command as WorkItem["envelope"], call, limits, options);
+  }
+
+  /** Waits for the changeover, and for this member's migrations. Throws like `Gate.pass` and `check`. */
+  async whenTakingBatches(limits: Limits): Promise<void> {
+    await this.waitWhile(() => this.holdsBatches, limits);
+    this.check();
+  }
+
+  /** Runs a batch, and rolls it back. Call it in a read, after `whenTakingBatches`. */
+  tryBatch(batch: SqlBatch): ReturnType<Trial["batch"]> {
+    const { machine } = this.parts;
+    try {
+      const { maxCommandBytes } = this.internals.encoded;
+      const tried = machine.rehearse(this.now, maxCommandBytes, (trial) => trial.batch(batch));
+      encodeCommand(actionCodec, tried.entry, maxCommandBytes); // throws if the log would refuse it
+      return tried;
+    } catch (error) {
+      throw error instanceof InvariantError ? this.rounds.fail(error) : machine.noted(error);
+    }
+  }
+
+  async migrate(version: number, limits: Limits): Promise<void> {
+    const { machine } = this.parts;
+    const { migrator } = this;
+    if (machine.version < version) migrator.tryAgain();
+    const isComing = (): boolean => this.isMigrating || (migrator.servesOldSchema && migrator.failure === null);
+    await this.waitWhile(() => machine.version < version && isComing(), limits);
+    if (machine.version < version)
+      throw new ActionRefusedError(this.problem ?? migrator.failure ?? machine.refusal ?? "", {}, "store");
+  }
+
+  override noteBasis(basis: Basis, wasStale: boolean, entry: LogId): void {
+    // A replayed line is long gone.
+    if (this.parts.host.node.comparer.isRunning) this.rounds.noteBasis(basis, wasStale, entry);
+  }
+
+  override async fireDue(limit: number, limits: Limits): Promise<LogIndex | null> {
+    const { host, machine } = this.parts;
+    await this.whenMigrated(limits);
+    this.check();
+    this.requireTrusted();
+    const fire = (timer: StoredTimer, failure?: Error): Promise<Applied<unknown> | null> =>
+      this.rounds.add({
+        name: actionOf(timer)[0], // a timer is as slow as its transaction
+        envelope: { type: "plain" },
+        limits,
+        traceparent: null,
+        bytes: 0,
+        run: (trial) => this.waitingTimers.attempt(timer.rowid, () => trial.fire(timer.name, failure)),
+      });
+    const fireOrDrop = (timer: StoredTimer): Promise<Applied<unknown> | null> =>
+      fire(timer).catch((error: unknown) => {
+        if (error instanceof CommandTooLargeError || error instanceof EncodingError) return fire(timer, error);
+        throw error;
+      });
+    const due = (count: number): number[] => machine.timers.due(host.stamps.next().clusterTime, count);
+    const rowids = this.waitingTimers.next(due, Math.min(limit, MAX_FIRED)).slice(0, MAX_FIRED);
+    const fired = await Promise.all(machine.timersAt(rowids).map(fireOrDrop));
+    return fired.findLast((applied) => applied !== null)?.index ?? null;
+  }
+
+  protected diagnose(): string {
+    const { host, machine } = this.parts;
+    const metrics = host.node.metrics.value;
+    const needsMigration = machine.pending !== null && !this.changeover.followsRestore;
+    const need = `the call needs ${needsMigration ? `migration ${machine.version + 1}` : "the switch to openDatabase"}`;
+    if (metrics.leaderId === null) return diagnoseMetrics(metrics);
+    const delay = this.changeover.delay ?? "that is under way";
+    if (this.hasWork)
+      return `${need}${needsMigration ? ", which begins once the cluster has switched to openDatabase" : ""}; ${delay}`;
+    return `${need}; ${this.migrator.delay ?? this.migrator.obstacle ?? "it is under way, so allow more time"}`;
+  }
+
+  /** A trial that parks a timer publishes no change of the table, but it warns. */
+  private watchParkedTimers(): Subscription {
+    const { timers, warnings } = this.parts.machine;
+    const { problems } = this.internals;
+    return merge(timers.changes, warnings)
+      .pipe(
+        startWith(null),
+        map(() => timers.hasParked),
+        distinctUntilChanged(),
+      )
+      .subscribe((hasParked) => (hasParked ? problems.raise("timerWaits") : problems.clear("timerWaits")));
+  }
+
+  private async take(
+    envelope: WorkItem["envelope"],
+    call: Call | SqlBatch,
+    limits: Limits,
+    options: AttemptOptions,
+  ): Promise<Applied<unknown>> {
+    const { host, machine } = this.parts;
+    if (machine.isOpen && machine.disk.isApplyBlocked) throw applyBlockedError(host.node.id);
+    if (this.holds(envelope)) await this.whenOpen(envelope, limits);
+    this.check();
+    if (!machine.logsEffects && !isSqlBatch(call)) {
+      if (call.version > machine.version) throw new ActionRefusedError(machine.refusal ?? "", {}, "store");
+      const timeoutMs = Math.max(1, Math.ceil(limits.deadline - this.internals.clock.now()));
+      const applied = await this.doubts.propose(envelope, { ...options, timeoutMs }, timeoutMs);
+      return isStale(applied.value) ? this.take(envelope, call, limits, options) : applied;
+    }
+    if (!host.stamps.isReady) await host.stamps.whenReady(limits);
+    const input = isSqlBatch(call) ? call.statements : [call.name, ...call.args];
+    const run = (trial: Trial, kept?: Tried): Tried => {
+      this.requireTrusted();
+      if (kept !== undefined) return kept;
+      return this.unlessTooEarly(isSqlBatch(call) ? trial.batch(call) : trial.call(input, callerOf(envelope, call)));
+    };
+    // A call that waits in this member can't be lost, so it gets its whole time, like one in the leader's log.
+    const { timeoutMs: attemptMs, operation, deadline, signal } = limits;
+    const timeoutMs = Math.max(attemptMs, options.commitTimeoutMs ?? 0);
+    const whole = { operation, deadline: deadline + timeoutMs - attemptMs, timeoutMs, signal };
+    const item = {
+      name: isSqlBatch(call) ? "" : (call.name as string),
+      envelope,
+      limits: whole,
+      attemptMs,
+      callerLimitMs: options[CALLER_LIMIT_MS],
+      traceparent: options.traceparent ?? null,
+      bytes: estimateBytes(input),
+      run: bindContext(run),
+    };
+    return (await this.rounds.add(item)) as Applied<unknown>; // a call always has an entry
+  }
+
+  /** A refusal would be logged, and an idempotency key would repeat it after the migration. */
+  private unlessTooEarly(tried: Tried): Tried {
+    if (!this.needsMigration(tried.error)) return tried;
+    const reason = this.migrator.delay ?? this.migrator.failure ?? "a migration is under way";
+    throw this.unfittingMigrations(`the call has failed (${reasonOf(tried.error)}), and ${reason}`);
+  }
+
+  private get holdsBatches(): boolean {
+    return this.isMigrating || (!this.parts.machine.logsEffects && this.problem === null);
+  }
+
+  private get isMigrating(): boolean {
+    if (this.migrator.servesOldSchema) return false;
+    return (this.parts.machine.pending !== null || this.changeover.isImmediate) && this.problem === null;
+  }
+
+  /** Why this member's code doesn't fit the database; null if it does, or will. */
+  private get problem(): string | null {
+    return this.parts.machine.conflict?.message ?? (this.migrator.servesOldSchema ? null : this.migrator.failure);
+  }
+
+  /** A migration that waits for other members must not hold up their rollout. One that has failed should. */
+  private get unreadyReason(): string | null {
+    if (this.problem !== null) return "a migration of this node has failed, or is not the cluster's; see its log";
+    return this.isWaiting ? "the node has not applied its migrations yet" : null;
+  }
+
+  private requireFittingMigrations(): void {
+    const { problem } = this;
+    if (problem !== null) throw this.unfittingMigrations(problem);
+  }
+
+  /** A client tries another member after this error, which may still run the previous release. */
+  private unfittingMigrations(problem: string): ConfigError {
+    const allowed = `a list that the database can follow, but ${problem}`;
+    const wrong = { option: "migrations", value: this.parts.program.migrations, allowed };
+    // Node.js would print all the SQL below the message.
+    return new ConfigError([Object.defineProperty(wrong, "value", { enumerable: false })]);
+  }
+
+  /** A member with wrong rows would log wrong values. */
+  private requireTrusted(): void {
+    const { id } = this.parts.host.node;
+    if (!isOutvoted(this.internals.stream.fold.current)) return;
+    const advice = this.parts.machine.sqliteVersions.conflict ?? "use another member, and replace this one";
+    throw new DivergedError(`a majority has other rows than ${id}, so it runs no transaction; ${advice}`);
+  }
+
+  private reportDivergence(divergence: Divergence): void {
+    const { node } = this.parts.host;
+    node.comparer.report({
+      type: "TransactionDiverged",
+      index: divergence.index,
+      message: this.describe(divergence),
+    });
+  }
+
+  private describe({ index, difference, sqlite }: Divergence): string {
+    const { host, machine } = this.parts;
+    const advice = machine.sqliteVersions.explainRollback(sqlite) ?? "So the members differ; run `rxraft compare`";
+    return `${host.node.id} has rolled back entry ${index}, which may have been acknowledged: ${difference}. ${advice}`;
+  }
+
+  private async compareAfter(divergence: Divergence): Promise<void> {
+    const { compareNow, clock } = this.internals;
+    warn("RXRAFT_STATES_DIFFER", this.describe(divergence));
+    // The verdict comes as an event. Without a leader, the next one compares by itself.
+    await compareNow?.(limitsOf("compare", {}, COMPARE_MS, clock)).catch(() => undefined);
+  }
+}
+
+function callerOf(envelope: WorkItem["envelope"], { user = "" }: Call): Caller {
+  if (envelope.type !== "command") return { user, payer: user, client: null };
+  const isRenewing = envelope.terms?.secret === undefined || envelope.terms.isRenewing === true;
+  return { user, payer: user, client: { id: envelope.session, isRenewing } };
+}

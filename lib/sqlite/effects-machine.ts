@@ -1,0 +1,142 @@
+import type { Statement } from "better-sqlite3";
+import { SCHEMA_RULES_FORMAT } from "../base/formats.js";
+import type { Clock } from "../base/ports.js";
+import type { LogIndex } from "../core/entry.js";
+import { invariant } from "../core/invariant.js";
+import { withLongStacks } from "../store/bug-warnings.js";
+import type { StoreEntry } from "../store/reducer/replicated-machine.js";
+import type { BatchReport, Connected, InnerMachine } from "./applying/inner-machine.js";
+import { definitionsOf, refusedTimesIn } from "./text/schema.js";
+import { ownSql } from "./base/sql-tag.js";
+import { migrationSkipped, timerWaits, type Warning } from "./base/warnings.js";
+import { type ApplyContext, applyEffects } from "./applying/apply.js";
+import { isEffectEntry } from "./entries/effects.js";
+import { OpenTransaction } from "./applying/open-transaction.js";
+import type { Executed } from "./statements/execute.js";
+import type { StoredTimer, TimerIndex } from "./timers/timer-index.js";
+import { TimerRows } from "./timers/timer-rows.js";
+import { Trial } from "./writing/trial/trial.js";
+import { Writer } from "./statements/runner.js";
+
+interface EffectsParts extends Pick<
+  ApplyContext,
+  "program" | "access" | "slow" | "tracker" | "journal" | "onDiverged"
+> {
+  readonly clock: Pick<Clock, "schedule">;
+  readonly timers: TimerIndex;
+  readonly onSchemaChecked: (stopsWrites: boolean) => void;
+  /** 0 until the member knows it. No applied entry may depend on it. */
+  readonly agreedFormat: () => number;
+  /** Runs a use of the connection. */
+  readonly reading: <T>(read: () => T) => T;
+  readonly warn: (warning: Warning) => void;
+  readonly onCommitFailed: (error: unknown) => void;
+}
+
+/**
+ * The rules of `openDatabase`: one member tries a transaction, and all repeat what it has written. When a snapshot
+ * replaces the rows, a new machine takes over.
+ */
+export class EffectsMachine implements InnerMachine {
+  readonly transaction: OpenTransaction;
+  private readonly place: ApplyContext & Connected;
+  /** See `Trial`. */
+  private readonly needingSavepoint = new Set<string>();
+  /** The last entry that this machine has applied. */
+  private appliedIndex: LogIndex = 0;
+
+  constructor(
+    private readonly parts: EffectsParts,
+    connected: Connected,
+  ) {
+    this.transaction = new OpenTransaction(connected.file.db, parts.clock, parts.onCommitFailed);
+    this.place = this.placeOf(connected);
+  }
+
+  /** `place` stays the same object, because the batches that wait for their commit hold it. */
+  connect(connected: Connected): void {
+    this.transaction.moveTo(connected.file.db);
+    Object.assign(this.place, this.placeOf(connected));
+  }
+
+  /** Lets `work` try transactions, and rolls them back. */
+  rehearse<T>(now: number, maxEntryBytes: number, work: (trial: Trial) => T): T {
+    const { reading, agreedFormat } = this.parts;
+    const { upkeep } = this.place.disk;
+    const room = reading(() => upkeep.makeRoom());
+    const admission = reading(() => upkeep.beginTrial(room));
+    const trial = reading(
+      () => new Trial(this.place, now, maxEntryBytes, admission, agreedFormat(), this.needingSavepoint),
+    );
+    try {
+      return withLongStacks(() => work(trial));
+    } finally {
+      try {
+        trial.end();
+      } finally {
+        upkeep.endTrial(admission, trial.hasFilledDisk);
+      }
+    }
+  }
+
+  apply(
+    batch: readonly StoreEntry<unknown>[],
+    mark: string,
+    changedAt: LogIndex,
+    wills: Set<LogIndex> | null,
+  ): BatchReport {
+    const { index: first } = batch[0] as StoreEntry<unknown>;
+    const { index, command } = batch.at(-1) as StoreEntry<unknown>;
+    invariant(first > this.appliedIndex, () => `entry ${first} would be applied after entry ${this.appliedIndex}`);
+    const outcomes = applyEffects(this.place, batch, mark, changedAt, wills);
+    this.appliedIndex = index;
+    const kind = isEffectEntry(command) ? command.kind : null;
+    return {
+      outcomes,
+      changesOnlyRows: kind === "effect" || kind === null,
+      hasLoggedMigration: kind === "migration" && outcomes.every(({ ok }) => ok),
+    };
+  }
+
+  read(run: () => Executed): Executed {
+    return this.place.writer.read(this.parts.access.reading, run);
+  }
+
+  statementOf(text: string): Statement {
+    return this.place.writer.prepare(text).statement;
+  }
+
+  timersAt(rowids: readonly number[]): StoredTimer[] {
+    return this.parts.reading(() => rowids.map((rowid) => this.place.timers.byRowid(rowid)));
+  }
+
+  warnOfSchema(isMigrating: boolean): void {
+    if (isMigrating) return;
+    const { program, agreedFormat, warn } = this.parts;
+    const { file, tables } = this.place;
+    const [refused] = refusedTimesIn(definitionsOf(file.db), agreedFormat() || SCHEMA_RULES_FORMAT);
+    if (refused !== undefined) warn({ code: "RXRAFT_SQL_HAZARD", message: refused.message });
+    this.parts.onSchemaChecked(refused !== undefined);
+    const [declared, { inherited }] = [program.migrations.length, tables];
+    if (declared < inherited && tables.migrations.length === 0) warn(migrationSkipped(inherited, declared));
+  }
+
+  /** Makes all that belongs to one connection, such as its statements and what is known of its root pages. */
+  private placeOf(connected: Connected): ApplyContext & Connected {
+    const { program, access, slow, tracker, journal, onDiverged, timers, warn } = this.parts;
+    const { db } = connected.file;
+    return {
+      program,
+      access,
+      slow,
+      tracker,
+      journal,
+      onDiverged,
+      transaction: this.transaction,
+      sql: ownSql(db),
+      writer: new Writer(db, connected.calendar),
+      timers: new TimerRows(db, timers, program.transactions, (reason) => warn(timerWaits(reason))),
+      ...connected,
+    };
+  }
+}

@@ -1,0 +1,172 @@
+import { randomUUID } from "node:crypto";
+import type { Statement } from "better-sqlite3";
+import { StorageError } from "../../base/errors.js";
+import type { Clock, Committed } from "../../base/ports.js";
+import type { LogIndex } from "../../core/entry.js";
+import { invariant } from "../../core/invariant.js";
+import { loggedOutcomeOf } from "../applying/apply.js";
+import { isKind } from "../entries/effects.js";
+import type { Executed } from "../statements/execute.js";
+import { prepared } from "../statements/runner.js";
+import { type Call, isCall, isMigration, type Migration } from "../entries/calls.js";
+import type { BatchReport, Connected, InnerMachine } from "../applying/inner-machine.js";
+import type { OwnTables } from "../file/own-tables.js";
+import type { Sql } from "../base/program.js";
+import { definitionsOf } from "../text/schema.js";
+import { legacyHazard, type Warning } from "../base/warnings.js";
+import { applyCalls, type ApplyContext, applyMigration } from "./apply.js";
+import { Connection, type Rules } from "./connection.js";
+import { doubtAbout } from "./doubt.js";
+import { hazardsIn } from "./hazards.js";
+import type { SlowStatements } from "../statements/slow-statements.js";
+
+interface LegacyParts extends Pick<ApplyContext, "program" | "exceptions" | "bugs"> {
+  readonly clock: Pick<Clock, "wallTime">;
+  readonly slow: SlowStatements;
+  /** False if no comparison could end a doubt. */
+  readonly compares: boolean;
+  /** The number of migrations before the batch. */
+  readonly version: () => number;
+  readonly warn: (warning: Warning) => void;
+  /** Runs a query, unless the member is in doubt. */
+  readonly answering: <T>(read: () => T) => T;
+  /** Gives the file a new connection. One of the next two must follow. */
+  readonly reconnect: () => void;
+  /** Takes the connection into use, with the same machine. */
+  readonly reattach: () => void;
+  /** Takes the connection into use, with the machine that the rows call for. */
+  readonly attach: () => void;
+}
+
+/**
+ * The rules of `openSqlite`: every member runs each transaction. They hold up to the entry of the changeover, also on a
+ * member of `openDatabase`. Only a doubt outlasts that entry.
+ */
+export class LegacyMachine implements InnerMachine {
+  /** Means nothing after the changeover. */
+  rules: Rules = "example";
+  /** See `doubt.ts`. */
+  doubtedAt: LogIndex | null = null;
+  /** The size of the results that were stored since `boundResults` has last dropped some. */
+  newResultBytes = 0;
+  private context: (ApplyContext & Connected) | null = null;
+
+  constructor(private readonly parts: LegacyParts) {}
+
+  /** The tag for the queries of `openSqlite`. */
+  readonly sql: Sql = (text, ...values) => this.parts.answering(() => this.place.connection.querySql(text, ...values));
+
+  /**
+   * Reads what new rows say, also after the changeover.
+   * @throws {StorageError} if they have changed over, and the program has not.
+   */
+  load(tables: OwnTables): void {
+    this.doubtedAt = this.parts.compares ? tables.doubtedAt : null;
+    if (tables.logsEffects) this.requireOpenDatabase();
+    else this.rules = tables.migrations.some(({ refusal }) => refusal === null) ? "strict" : "example";
+  }
+
+  connect(connected: Connected): void {
+    const { program, exceptions, bugs, slow } = this.parts;
+    const { file, calendar } = connected;
+    const connection = new Connection(file.db, this.rules, calendar, slow, (hazard) => this.warnOfHazard(hazard));
+    this.context = { program, exceptions, bugs, connection, ...connected };
+  }
+
+  prepare(call: Call): Call {
+    return { ...call, now: this.parts.clock.wallTime(), seed: randomUUID() };
+  }
+
+  apply(batch: readonly Committed<unknown>[], mark: string): BatchReport {
+    const last = batch.at(-1) as Committed<unknown>;
+    const { index, command } = last;
+    if (isKind("changeover", command)) return this.changeOver(index, mark);
+    const isNextMigration = isMigration(command) && command.migration === this.parts.version() + 1;
+    return isNextMigration ? this.migrate({ ...last, command }, mark) : this.runCalls(batch, mark);
+  }
+
+  read(run: () => Executed): Executed {
+    return run();
+  }
+
+  statementOf(text: string): Statement {
+    return prepared(this.place.file.db, text).statement;
+  }
+
+  warnOfSchema(): void {
+    if (this.rules !== "strict") return;
+    for (const hazard of hazardsIn(definitionsOf(this.place.file.db))) this.warnOfHazard(hazard);
+  }
+
+  /** @throws {DivergedError} while this member may lack acknowledged writes. */
+  requireNoDoubt(): void {
+    if (this.doubtedAt !== null) throw doubtAbout(this.doubtedAt);
+  }
+
+  /** The next checkpoint stores this. After a crash before it, the next comparison ends the doubt again. */
+  endDoubt(): void {
+    this.doubtedAt = null;
+  }
+
+  storeEndOfDoubt(tables: OwnTables): void {
+    if (this.doubtedAt === null && tables.doubtedAt !== null) tables.doubtedAt = null;
+  }
+
+  /** Is durable at once, because the code that the earlier entries need may now be deleted. */
+  private changeOver(index: LogIndex, mark: string): BatchReport {
+    const { file, tables } = this.place;
+    this.requireOpenDatabase();
+    file.commitDurably(() => {
+      tables.changeOver();
+      tables.advance(mark, index);
+    });
+    if (this.rules === "example") this.parts.reconnect();
+    this.parts.attach();
+    return { outcomes: [loggedOutcomeOf(null)], changesOnlyRows: false, hasLoggedMigration: false };
+  }
+
+  /** The first migration already follows the strict rules. */
+  private migrate(entry: Committed<Migration>, mark: string): BatchReport {
+    const { rules } = this;
+    this.switchTo("strict");
+    const outcomes = applyMigration(this.place, entry, mark);
+    if (outcomes.some(({ ok }) => !ok)) this.switchTo(rules);
+    return { outcomes, changesOnlyRows: false, hasLoggedMigration: true };
+  }
+
+  /** A replaced function stays so as long as its connection. */
+  private switchTo(rules: Rules): void {
+    if (rules === this.rules) return;
+    this.parts.reconnect();
+    this.rules = rules;
+    this.parts.reattach();
+  }
+
+  private runCalls(batch: readonly Committed<unknown>[], mark: string): BatchReport {
+    const { program, version, compares } = this.parts;
+    const mayDoubt = version() < program.migrations.length && this.rules === "strict" && compares;
+    const outcomes = applyCalls(this.place, batch, mark, mayDoubt);
+    const doubtedAt = mayDoubt ? this.place.tables.doubtedAt : null;
+    if (batch.some(({ index }) => index === doubtedAt)) this.doubtedAt = doubtedAt;
+    for (const outcome of outcomes) this.newResultBytes += (outcome.ok ? outcome.result : outcome.message)?.length ?? 0;
+    const changesOnlyRows = batch.every(({ command }) => isCall(command) && command.name !== null);
+    return { outcomes, changesOnlyRows, hasLoggedMigration: false };
+  }
+
+  private requireOpenDatabase(): void {
+    if (this.parts.program.logsEffects === true) return;
+    throw new StorageError(
+      "open",
+      "the cluster has switched to openDatabase, whose log openSqlite can't apply; call openDatabase with the same options",
+    );
+  }
+
+  private warnOfHazard(hazard: string): void {
+    if (this.parts.program.logsEffects !== true) this.parts.warn(legacyHazard(hazard));
+  }
+
+  private get place(): ApplyContext & Connected {
+    invariant(this.context !== null, () => "the rules of openSqlite are used without a connection");
+    return this.context;
+  }
+}

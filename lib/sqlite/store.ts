@@ -1,0 +1,213 @@
+import { isDeepStrictEqual } from "node:util";
+import {
+  concatMap,
+  distinctUntilChanged,
+  endWith,
+  filter,
+  ignoreElements,
+  map,
+  merge,
+  type Observable,
+  takeUntil,
+} from "rxjs";
+import { inSubscriberContext } from "../base/context-operators.js";
+import { type Applied, type CallOptions, READ_OPTIONS, type ReadOptions } from "../base/call.js";
+import { ConfigError } from "../base/errors.js";
+import { type Limits, limitsOf } from "../base/limits.js";
+import type { Clock } from "../base/ports.js";
+import { guardedLike } from "../events/internals.js";
+import { warnerOf } from "../events/warnings.js";
+import type { Dispatched, DispatchOptions } from "../store/interface.js";
+import { MisplacedUserWarnings } from "../store/misplaced-user.js";
+import type { NoQueries } from "../store/queries/interface.js";
+import { shortRefusal } from "../store/sessions/refusals.js";
+import { iterable } from "../events/iteration.js";
+import {
+  type ActionsOptions,
+  type CommittedAction,
+  ReplicatedStore,
+  type ReplicatedStoreParts,
+} from "../store/store.js";
+import type { UserOptions } from "../store/user-option.js";
+import { codeOf } from "./base/driver.js";
+import { isKind } from "./entries/effects.js";
+import { callOf } from "./entries/calls.js";
+import type { PlainSql, StoreCalls } from "./base/plain-sql.js";
+import type {
+  ActionOf,
+  AnyTransactions,
+  ArgumentsOf,
+  DatabaseTransactions,
+  MemberProgram,
+  Sql,
+  SqliteState,
+  Transactions,
+} from "./base/program.js";
+import { asTransactionRefused } from "./base/refusal.js";
+import { actionIn } from "./entries/transitions.js";
+
+type ResultOf<T extends AnyTransactions> = ReturnType<T[keyof T]>;
+
+/** A `dispatch` whose `value` has the type that the named transaction returns. */
+export interface TypedDispatch<T extends AnyTransactions, Options = DispatchOptions & { readonly token?: string }> {
+  dispatch<const Action extends ActionOf<T>>(
+    action: Action,
+    options?: Options,
+  ): Promise<Applied<ReturnType<T[Action[0]]>>>;
+}
+
+/** What `openDatabase` resolves with. `T` is the type of the transactions, and `Q` of the queries. */
+export type DatabaseStore<T extends AnyTransactions = DatabaseTransactions, Q = NoQueries> = TypedDispatch<
+  T,
+  DispatchOptions & UserOptions
+> &
+  SqliteStore<T, Q> & {
+    /** @hidden Only the compiler knows this field. `storeHandler` adds it to the type of its clients. */
+    readonly "~calls"?: TypedDispatch<T>;
+    /** @hidden Only the compiler knows this field. `pipeTransitions` takes the types of the results from it. */
+    readonly "~results"?: { readonly [Name in keyof T]: ReturnType<T[Name]> };
+  };
+
+/** What the store needs of the database. */
+interface SqliteParts {
+  readonly program: MemberProgram;
+  readonly machine: { readonly sql: Sql; readonly isOpen: boolean; readonly current: Observable<unknown> };
+  readonly member: {
+    readonly isWaiting: boolean;
+    readonly changes: Observable<void>;
+    check(): void;
+    needsMigration?(error: unknown): boolean;
+    whenMigrated(limits: Limits): Promise<void>;
+    migrate(version: number, limits: Limits): Promise<void>;
+  };
+  readonly clock: Clock;
+  readonly requestTimeoutMs: number;
+  readonly plainSqlOf: (store: StoreCalls) => PlainSql | null;
+}
+
+/**
+ * A SQLite database as a store. An action is the name of a transaction and its arguments, and `state` has only the
+ * version of the schema. Everything in rxraft that takes a store or a node takes it too.
+ */
+export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries> extends ReplicatedStore<
+  SqliteState,
+  ActionOf<T>,
+  ResultOf<T>,
+  Q
+> {
+  /**
+   * Null for `openSqlite`.
+   * @internal
+   */
+  readonly plainSql?: PlainSql | null;
+  private readonly transactionWarnings: MisplacedUserWarnings;
+
+  /** @internal */
+  constructor(
+    parts: ReplicatedStoreParts<SqliteState, ActionOf<T>>,
+    private readonly sqlite: SqliteParts,
+  ) {
+    super({ ...parts, refuser: "store" });
+    const { transactions } = sqlite.program;
+    this.transactionWarnings = new MisplacedUserWarnings("transaction", transactions, warnerOf(this.metrics));
+    this.plainSql = sqlite.plainSqlOf({
+      read: (query, options) => this.read(query, options),
+      dispatch: (batch, options) => super.dispatch(batch as never, options),
+    });
+  }
+
+  /**
+   * Runs a transaction, which takes effect exactly once, and resolves with its result. First waits for the migrations
+   * that it needs. For a user, a time limit, a key or a lock, use `dispatch([name, ...args], options)`.
+   * @throws {TransactionRefusedError} in place of an `ActionRefusedError`. Also throws the other errors of `dispatch`.
+   */
+  async run<Name extends keyof T & string>(name: Name, ...args: ArgumentsOf<T[Name]>): Promise<ReturnType<T[Name]>> {
+    const dispatched = await this.dispatch([name, ...args] as unknown as ActionOf<T>).catch(asTransactionRefused);
+    return (dispatched as { readonly value?: unknown }).value as ReturnType<T[Name]>;
+  }
+
+  /**
+   * Runs a transaction like `run`, with the options and errors of every store's `dispatch`.
+   * @throws {ConfigError} if this member has no transaction of that name.
+   */
+  override async dispatch(
+    action: ActionOf<T>,
+    options?: DispatchOptions & UserOptions,
+  ): Promise<Dispatched<ResultOf<T>>> {
+    const { name, args } = callOf(this.sqlite.program, action); // only an action may pass, never a ready-made entry
+    this.transactionWarnings.check(name, args.at(-1), args.length, options);
+    return super.dispatch(action, options);
+  }
+
+  /** Calls `query` on this member. By default, it sees every transaction that was acknowledged before. */
+  override read<A>(query: (sql: Sql) => A, options?: ReadOptions): Promise<Awaited<A>>;
+  /** Returns `{ version }`, like the `read` of every store. */
+  override read(options?: ReadOptions): Promise<SqliteState>;
+  override async read(first?: ((sql: Sql) => unknown) | ReadOptions, second?: ReadOptions): Promise<unknown> {
+    const [query, given = {}] = typeof first === "function" ? [first, second] : [undefined, first];
+    const { member, machine, program, clock, requestTimeoutMs } = this.sqlite;
+    const checked = (sql: Sql): unknown => {
+      member.check();
+      return query === undefined ? this.state.value : query(sql);
+    };
+    // Every query begins with a read, so it waits here. A stale read of `openSqlite` never waits.
+    const mayWait = machine.isOpen && (given?.consistency !== "stale" || program.logsEffects === true);
+    if (!member.isWaiting || !mayWait) return this.node.read(checked as never, given);
+    const limits = limitsOf("read", given, requestTimeoutMs, clock, READ_OPTIONS);
+    await member.whenMigrated(limits);
+    return this.node.read(checked as never, { ...given, timeoutMs: Math.max(1, limits.deadline - clock.now()) });
+  }
+
+  /** Emits the answer of this member's database, and again whenever it changes. Is guarded and ends like `state`. */
+  live<A>(query: (sql: Sql) => A): Observable<A> {
+    const answers = merge(this.sqlite.machine.current, this.sqlite.member.changes).pipe(
+      inSubscriberContext,
+      concatMap(() => this.answerNow(query)),
+      distinctUntilChanged<A>(isDeepStrictEqual),
+      takeUntil(this.state.pipe(ignoreElements(), endWith(null))),
+    );
+    return guardedLike(this.metrics, answers);
+  }
+
+  /**
+   * Resolves once this member's database has had this many migrations. The members log them by themselves, but only this
+   * call makes them try a refused text again. Without a `timeoutMs`, it waits as long as the node runs.
+   * @throws {TransactionRefusedError} if a migration is refused.
+   */
+  async migrate(version: number, options: CallOptions = {}): Promise<void> {
+    const { length } = this.sqlite.program.migrations;
+    if (!Number.isInteger(version) || version < 0 || version > length)
+      throw new ConfigError([{ option: "version", value: version, allowed: `a whole number from 0 to ${length}` }]);
+    await this.sqlite.member
+      .migrate(version, limitsOf("upgrade", options, Infinity, this.sqlite.clock))
+      .catch(asTransactionRefused);
+  }
+
+  override actions(options: ActionsOptions = {}): Observable<CommittedAction<ActionOf<T>>> {
+    const read = (given: ActionsOptions): Observable<CommittedAction<ActionOf<T>>> =>
+      super.actions(given).pipe(
+        map((each) => ({ ...each, ...loggedRefusalIn(each.action), action: actionIn(each.action) })),
+        filter((each): each is CommittedAction<ActionOf<T>> & typeof each => each.action !== null),
+      );
+    return iterable(read, options);
+  }
+
+  /** Returns no answer before the migrations. With `openSqlite`, a query that works on the earlier schema has one. */
+  private answerNow<A>(query: (sql: Sql) => A): A[] {
+    const { machine, member, program } = this.sqlite;
+    if (!machine.isOpen || (member.isWaiting && program.logsEffects === true)) return [];
+    member.check();
+    try {
+      return [query(machine.sql)];
+    } catch (error) {
+      if (member.isWaiting && codeOf(error) === "SQLITE_ERROR") return [];
+      if (member.needsMigration?.(error) === true) return [];
+      throw error;
+    }
+  }
+}
+
+/** An entry of `openDatabase` has its outcome, however old it is. */
+function loggedRefusalIn(entry: unknown): Pick<CommittedAction<never>, "refusal"> {
+  return isKind("effect", entry) && !entry.outcome.ok ? { refusal: shortRefusal(entry.outcome.message) } : {};
+}

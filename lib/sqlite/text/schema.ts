@@ -1,0 +1,97 @@
+/** What rxraft reads from the schema of a database. */
+import { SCHEMA_RULES_FORMAT } from "../../base/formats.js";
+import { DATE_FUNCTIONS, timeWordsIn } from "./date-calls.js";
+import type { Database } from "../base/driver.js";
+import { wordsOf } from "./syntax.js";
+
+export interface Definition {
+  readonly type: "table" | "index" | "view" | "trigger";
+  readonly name: string;
+  readonly table: string;
+  readonly sql: string;
+}
+
+export function definitionsOf(db: Database): Definition[] {
+  const query = `SELECT type, name, tbl_name AS "table", sql FROM sqlite_schema WHERE sql IS NOT NULL`;
+  return db.prepare<[], Definition>(query).all();
+}
+
+/**
+ * The date functions that a statement puts into an index, a check or a generated column. These must never give the
+ * time for 'now', which may also be a user's text: an index would then no longer find its own rows.
+ * @param format that of the entry. An older one also takes the name of a table for a keyword or a function.
+ */
+export function storedDateFunctions(statement: string, format = 0): string[] {
+  const words = [...wordsOf(statement)];
+  const [, kind] = /^(?:CREATE|ALTER) (?:UNIQUE )?(INDEX|TABLE)\b/.exec(words.slice(0, 3).join(" ")) ?? [];
+  if (kind === undefined) return [];
+  const knowsNames = format >= SCHEMA_RULES_FORMAT;
+  const found: string[] = [];
+  /** For each open parenthesis: whether its expression is stored. */
+  const open = [kind === "INDEX"];
+  for (const [at, word] of words.entries()) {
+    if (word === ")") open.pop();
+    if (word !== "(") continue;
+    const previous = words[at - 1] ?? "";
+    const before = unquoted(previous).toLowerCase();
+    const isTable = knowsNames && open.length === 1 && words[at - 2] === "ON";
+    if (open.at(-1) === true && !isTable && DATE_FUNCTIONS.includes(before)) found.push(before);
+    const keyword = knowsNames ? previous.toLowerCase() : before;
+    open.push(open.at(-1) === true || keyword === "as" || keyword === "check");
+  }
+  return found;
+}
+
+/** The date functions that refuse 'now' in the writes of an entry of this format. */
+export function functionsWithoutNow(definitions: readonly Definition[], format = 0): string[] {
+  return [...new Set(definitions.flatMap(({ sql }) => storedDateFunctions(sql, format)))];
+}
+
+/** The tables and triggers whose writes `openDatabase` refuses for their time, each with the cause and the cure. */
+export function refusedTimesIn(
+  definitions: readonly Definition[],
+  format: number,
+): { definition: Definition; message: string }[] {
+  const withoutNow = functionsWithoutNow(definitions, format);
+  return definitions.flatMap((definition) => {
+    const problem = definition.type === "view" ? null : refusedTimeIn([definition], withoutNow);
+    return problem === null ? [] : { definition, message: `${problem}; ${adviceOn(definition, definitions)}` };
+  });
+}
+
+/** Says how to mend a definition that `refusedTimeIn` has named. */
+export function adviceOn(broken: Definition, definitions: readonly Definition[]): string {
+  if (refusedTimeIn([broken], []) !== null) return "use CURRENT_TIMESTAMP, and stay in UTC";
+  const cause = definitions.find(
+    ({ sql }) => refusedTimeIn([broken], storedDateFunctions(sql, SCHEMA_RULES_FORMAT)) !== null,
+  );
+  if (cause === undefined)
+    return `the name of a table is mistaken for SQL before format ${SCHEMA_RULES_FORMAT}, so upgrade all members, and run \`rxraft upgrade\``;
+  return `that function can't read the clock while the ${cause.type} ${cause.name} depends on it, so use another function there, such as substr(), or write CURRENT_TIMESTAMP in place of 'now'`;
+}
+
+/**
+ * Says which default or trigger asks for a time that it can't get, and so refuses every write; null if none does.
+ * @param withoutNow the date functions that refuse 'now'.
+ */
+export function refusedTimeIn(definitions: readonly Definition[], withoutNow: readonly string[]): string | null {
+  for (const { type, name, sql } of definitions) {
+    const refused = timeWordsIn(sql).find(({ called, isZone }) => isZone || withoutNow.includes(called));
+    if (refused !== undefined)
+      return `the ${type} ${name} has '${refused.word}' in ${refused.called}(), so each statement that needs it fails`;
+  }
+  return null;
+}
+
+export function unquoted(word: string): string {
+  return /^["'`[]/.test(word) ? word.slice(1, -1) : word;
+}
+
+/**
+ * With the samples of `ANALYZE`, SQLite calls `datetime('now')` while it plans a statement. Members do that at different
+ * moments, so they could choose different plans. The other statistics stay.
+ */
+export function dropSamples(db: Database): void {
+  if (db.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_stat4'").get() === undefined) return;
+  db.exec("DELETE FROM sqlite_stat4; ANALYZE sqlite_schema"); // the second statement reloads the statistics
+}
