@@ -50,7 +50,7 @@ const LAYERS = [
   ["open/directory-v2", "ops/recovery", "remote/member"],
   ["open", "not-in-browsers"],
   ["index"],
-  ["remote/watch"],
+  ["remote/watch", "ops/status"],
   ["open/sqlite", "ops/sqlite-files"],
   ["remote/client", "remote/react"],
   ["ops/dashboard", "testing"],

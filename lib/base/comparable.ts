@@ -1,5 +1,5 @@
 /** How a state machine shows its state, so that the members can compare it (`lib/node/comparison`). */
-import { hasMethod } from "./abilities.js";
+import { hasMethod } from "./optional-members.js";
 
 /** What `StateMachine.comparable` returns. */
 export interface Page {

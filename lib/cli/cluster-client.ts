@@ -1,7 +1,7 @@
 import { systemClock } from "../base/ports.js";
 import { printable, shellWord } from "../base/printable.js";
 import { pause } from "../base/waits.js";
-import { isOwnMachine } from "../ops/dashboard/origins.js";
+import { isOwnMachine } from "../remote/watch/origins.js";
 import { FORWARD_HEADER, type LeaderReport, type MembersReport } from "../ops/http/member-report.js";
 import { endpointUrl } from "./addresses.js";
 import { type HttpCall, type HttpClient, type HttpReply, UnsentError } from "./http-client.js";

@@ -1,5 +1,5 @@
 import type { RaftMetrics } from "../events/metrics.js";
-import { GivenIdentities, historyIn, type Identity, StrangerError } from "../remote/watch/identity.js";
+import { GivenIdentities, historyIn, type Identity, StrangerError } from "../remote/watch/trusted-addresses.js";
 import { jsonOf } from "./cluster-client.js";
 import type { HttpReply } from "./http-client.js";
 

@@ -1,6 +1,6 @@
 import { filter, firstValueFrom, fromEvent, map, merge, type Observable, of, share, Subscription } from "rxjs";
 import { AccessError, RaftError } from "../base/errors.js";
-import { judge } from "../base/judgement.js";
+import { judge } from "../base/retry-rules.js";
 import { printable } from "../base/printable.js";
 import { TTL_MS } from "../store/coordination/claim.js";
 import { claimantText } from "../events/words.js";

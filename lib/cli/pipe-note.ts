@@ -1,5 +1,5 @@
 import type { PipeStatus } from "../core/application-events.js";
-import { describeFullness } from "../ops/dashboard/pipes.js";
+import { describeFullness } from "../ops/status/pipes.js";
 import { count, duration } from "../ops/dashboard/words.js";
 import type { Style } from "./terminal.js";
 

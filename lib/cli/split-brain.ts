@@ -4,7 +4,7 @@ import { majorityOf } from "../core/configuration.js";
 import { ofNode } from "../core/entry.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { describeHistoryConflict } from "../events/text.js";
-import { historyIn } from "../remote/watch/identity.js";
+import { historyIn } from "../remote/watch/trusted-addresses.js";
 import type { ClientCommand, ClientContext } from "./client-command.js";
 import { type ClusterClient, jsonOf } from "./cluster-client.js";
 import type { Terminal } from "./terminal.js";

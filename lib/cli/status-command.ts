@@ -3,14 +3,14 @@ import type { PipeStatus } from "../core/application-events.js";
 import type { Problem } from "../core/problem.js";
 import { ofNode } from "../core/entry.js";
 import type { Comparison, UnfitReason } from "../core/events.js";
-import { pipesAmong } from "../ops/dashboard/pipes.js";
-import { verdictAmong, verdictLine } from "../ops/dashboard/verdict.js";
+import { pipesAmong } from "../ops/status/pipes.js";
+import { verdictAmong, verdictLine } from "../ops/status/verdict.js";
 import { capitalized } from "../ops/dashboard/words.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { describeUnfit } from "../events/text.js";
 import { describeBytes, timeText } from "../events/words.js";
 import { httpOf } from "../ops/http/member-report.js";
-import { historyIn } from "../remote/watch/identity.js";
+import { historyIn } from "../remote/watch/trusted-addresses.js";
 import {
   type Cell,
   type ClientCommand,

@@ -4,7 +4,7 @@ import { ofNode } from "../core/entry.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { isProblemList } from "../ops/dashboard/shapes.js";
 import { httpOf } from "../ops/http/member-report.js";
-import { historyIn } from "../remote/watch/identity.js";
+import { historyIn } from "../remote/watch/trusted-addresses.js";
 import { AccessError, type ClusterClient, jsonOf, refusalError } from "./cluster-client.js";
 import type { NodeAnswer } from "./split-brain.js";
 import { CliError, messageOf } from "./terminal.js";

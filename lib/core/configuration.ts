@@ -63,7 +63,7 @@ export interface ClusterIdentity {
 
 /**
  * The time after a recovery or a restore in which nobody can acquire a lock. The core only carries it (see
- * `coordination/history-wait.ts`).
+ * `coordination/wait-after-recovery.ts`).
  */
 export interface LockWait {
   /** The last entry that the new history has taken over from the old one. */

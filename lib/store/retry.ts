@@ -10,7 +10,7 @@ import {
   StorageFullError,
   TimeoutError,
 } from "../base/errors.js";
-import { judge } from "../base/judgement.js";
+import { judge } from "../base/retry-rules.js";
 import type { Limits } from "../base/limits.js";
 import type { Clock } from "../base/ports.js";
 import { pause } from "../base/waits.js";

@@ -15,7 +15,7 @@ import type { RemoteStore, Store } from "../store/interface.js";
 import type { NoQueries } from "../store/queries/interface.js";
 import type { ReplicatedStore } from "../store/store.js";
 import { MemoryNetwork, type MemoryTransport } from "../node/transport/memory.js";
-import { holdEnd, Jumps } from "./jumps.js";
+import { holdEnd, Jumps } from "./time-jumps.js";
 import { CheckedMembers } from "./purity/checked-members.js";
 import { RealWork } from "./real-work.js";
 import { SnapshotWork } from "./snapshot-work.js";

@@ -6,7 +6,7 @@ import { type Exchange, HttpProblem, problemOf } from "../../ops/http/exchange.j
 import type { Outgoing } from "../../ops/http/messages.js";
 import { endEvent } from "../../ops/http/server-sent-events.js";
 import { badLastEventId, endNow, isWritable, StreamPool } from "../../ops/http/stream-pool.js";
-import { historyIn } from "../../remote/watch/identity.js";
+import { historyIn } from "../../remote/watch/trusted-addresses.js";
 import type { ChangeHistory } from "./change-history.js";
 import type { HttpService } from "./http.js";
 import { type KvMachine, listedOf } from "./kv-machine.js";

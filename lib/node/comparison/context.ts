@@ -2,7 +2,7 @@ import type { Comparable } from "../../base/comparable.js";
 import type { Clock } from "../../base/ports.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import type { Comparison } from "../../core/events.js";
-import type { CommandPattern } from "../engine/calls/hold.js";
+import type { CommandPattern } from "../engine/calls/migration-hold.js";
 import type { ComparisonOrder } from "../engine/comparison/port.js";
 import type { ResolvedOptions } from "../engine/options.js";
 import type { MetricsFold } from "../../events/metrics-fold.js";

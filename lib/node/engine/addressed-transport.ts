@@ -1,4 +1,4 @@
-import { hasInbound, hasOnlyInbound, maxPayloadBytesOf, socketAddressesOf } from "../../base/abilities.js";
+import { hasInbound, hasOnlyInbound, maxPayloadBytesOf, socketAddressesOf } from "../../base/optional-members.js";
 import type { Transport } from "../../base/ports.js";
 import type { RaftCore } from "../../core/raft.js";
 import type { NodeContext } from "./context.js";

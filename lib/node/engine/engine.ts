@@ -1,6 +1,6 @@
 import { type Observable, Subject, Subscription } from "rxjs";
 import { withoutContext } from "../../base/async-context.js";
-import { fullOf, savesCommit, spaceOf } from "../../base/abilities.js";
+import { fullOf, savesCommit, spaceOf } from "../../base/optional-members.js";
 import { hintedCommit, isAnsweringHint } from "../../base/commit-hint.js";
 import { databaseOf, hasFiles } from "../../base/database.js";
 import { CorruptLogError, OutdatedError, StorageError } from "../../base/errors.js";

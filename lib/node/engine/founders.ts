@@ -1,4 +1,4 @@
-import { socketAddressesOf } from "../../base/abilities.js";
+import { socketAddressesOf } from "../../base/optional-members.js";
 import { ConfigError } from "../../base/errors.js";
 import type { Transport } from "../../base/ports.js";
 import { type Configuration, NO_CONFIGURATION } from "../../core/configuration.js";

@@ -1,4 +1,4 @@
-import { lossWatchOf } from "../../base/abilities.js";
+import { lossWatchOf } from "../../base/optional-members.js";
 import { StorageError } from "../../base/errors.js";
 import { warn } from "../../base/warning.js";
 import { describeLostFiles } from "../../events/diagnosis.js";

@@ -3,7 +3,7 @@ import { type LogIndex, type NodeId, ofNode } from "../../core/entry.js";
 import type { Finding } from "../../events/problems/rule.js";
 import type { Inspector } from "./comparison/port.js";
 import type { NodeContext } from "./context.js";
-import { LOOK_MS, MemberHistory } from "./member-history.js";
+import { LOOK_MS, MemberHistory } from "./lagging-member.js";
 import { ProblemList } from "./problem-list.js";
 import type { SnapshotSender } from "./snapshots/sender.js";
 

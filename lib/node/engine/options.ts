@@ -1,5 +1,5 @@
 import type { PeersOption } from "../../base/peers-option.js";
-import { maxPayloadBytesOf, versioningOf } from "../../base/abilities.js";
+import { maxPayloadBytesOf, versioningOf } from "../../base/optional-members.js";
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { nearestName, unknownOptions } from "../../base/check.js";
 import { databaseOf, hasFiles } from "../../base/database.js";

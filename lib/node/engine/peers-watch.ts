@@ -1,4 +1,4 @@
-import { peersSlotOf } from "../../base/abilities.js";
+import { peersSlotOf } from "../../base/optional-members.js";
 import { withoutContext } from "../../base/async-context.js";
 import { messageOf } from "../../base/errors.js";
 import type { RecoveredState } from "../../base/ports.js";

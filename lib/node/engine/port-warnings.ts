@@ -1,6 +1,6 @@
 /** What is wrong with the Raft port is an event, and also a process warning, because a program may not log its events. */
 import { skipWhile, type Subscription } from "rxjs";
-import { certificateExpiryOf, exposureOf } from "../../base/abilities.js";
+import { certificateExpiryOf, exposureOf } from "../../base/optional-members.js";
 import type { Transport } from "../../base/ports.js";
 import { warn } from "../../base/warning.js";
 import type { RaftCore } from "../../core/raft.js";

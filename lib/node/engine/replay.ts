@@ -1,4 +1,4 @@
-import { finalStateOf, savesCommit } from "../../base/abilities.js";
+import { finalStateOf, savesCommit } from "../../base/optional-members.js";
 import { isCheckpoint, watchForCheckpoint } from "../../base/checkpoint.js";
 import { closeChunks, MACHINE_PACE_BYTES, paced } from "../../base/chunks.js";
 import { type Database, databaseOf } from "../../base/database.js";

@@ -9,7 +9,7 @@ import {
 } from "../../store/coordination/overview.js";
 import { type Application, applicationAt, type PipeOverview, type Scene } from "./application.js";
 import { Sentence, ToneSign } from "./badges.js";
-import { describeFullness, fullnessOf } from "./pipes.js";
+import { describeFullness, fullnessOf } from "../status/pipes.js";
 import { clock, count, duration, GLOSSARY, list, named } from "./words.js";
 
 const MAX_MATCH = 256;

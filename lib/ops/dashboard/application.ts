@@ -8,7 +8,7 @@ import type { ClusterView } from "./cluster.js";
 import type { Moment } from "./facts.js";
 import { healthOf } from "./health.js";
 import type { History } from "./history.js";
-import { pipesAmong } from "./pipes.js";
+import { pipesAmong } from "../status/pipes.js";
 
 /** What the page shows at one moment. */
 export interface Scene {

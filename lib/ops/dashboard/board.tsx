@@ -16,7 +16,7 @@ import { type Recording, saveRecording } from "./recording.js";
 import type { Inspect } from "./source.js";
 import { type Filter, search, Timeline } from "./timeline.js";
 import { TransitionsSection } from "./transitions-section.js";
-import { verdictLine, withNamedMembers } from "./verdict.js";
+import { verdictLine, withNamedMembers } from "../status/verdict.js";
 import { clock, count, duration, exactClock, list, named } from "./words.js";
 
 export interface StageProps {

@@ -5,7 +5,7 @@ import { type Configuration, configurationOf, type NodeId, type RaftMetrics } fr
 import { countThrough, type Fact, isLink, type Link, type Moment } from "./facts.js";
 import type { History } from "./history.js";
 import { MAX_NODES } from "./shapes.js";
-import { verdictAmong } from "./verdict.js";
+import { verdictAmong } from "../status/verdict.js";
 import { plainError } from "./words.js";
 
 /**

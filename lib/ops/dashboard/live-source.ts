@@ -7,7 +7,7 @@ import { Refusal } from "../../remote/watch/refusal.js";
 import { fetchTables } from "./fetch-tables.js";
 import { fetchTransitions } from "./fetch-transitions.js";
 import { breaksTables } from "./ledger.js";
-import { isOwnMachine, isSameServer } from "./origins.js";
+import { isOwnMachine, isSameServer } from "../../remote/watch/origins.js";
 import type { Action, Inspect, Source, Update } from "./source.js";
 
 export interface LiveSourceOptions {

@@ -1,6 +1,6 @@
 /** The incidents in which the holder of a lock has stopped renewing it, and what has become of the lock. */
 import { printable } from "../../base/printable.js";
-import { STAND_IN } from "../../store/coordination/history-wait.js";
+import { STAND_IN } from "../../store/coordination/wait-after-recovery.js";
 import type { LockChange } from "../../core/application-events.js";
 import type { Frame } from "./cluster.js";
 import type { Incident } from "./incidents.js";

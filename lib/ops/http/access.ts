@@ -2,7 +2,7 @@ import { hash } from "node:crypto";
 import { isIP } from "node:net";
 import { refuseUnknownOptions } from "../../base/check.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
-import { isOwnMachine, isSameServer } from "../dashboard/origins.js";
+import { isOwnMachine, isSameServer } from "../../remote/watch/origins.js";
 import { type Exchange, HttpProblem, type OpsRequest } from "./exchange.js";
 import type { ServedNode } from "./handler.js";
 import { httpOf, httpUrlOf } from "./member-report.js";

@@ -1,6 +1,6 @@
 import type { CallSignal } from "../../base/ports.js";
 import { coordinationServiceOf } from "../../store/coordination/coordination-service.js";
-import { STAND_IN } from "../../store/coordination/history-wait.js";
+import { STAND_IN } from "../../store/coordination/wait-after-recovery.js";
 import { lockOfPipe } from "../../store/coordination/pipes/commands.js";
 import type { PipeService } from "../../store/coordination/pipes/pipe-service.js";
 import { catchUp } from "./catch-up.js";

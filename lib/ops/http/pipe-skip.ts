@@ -5,7 +5,7 @@
 import { filter, firstValueFrom, map, takeUntil } from "rxjs";
 import type { CallSignal } from "../../base/ports.js";
 import { after, pause } from "../../base/waits.js";
-import { STAND_IN } from "../../store/coordination/history-wait.js";
+import { STAND_IN } from "../../store/coordination/wait-after-recovery.js";
 import { lockOfPipe, type Progress } from "../../store/coordination/pipes/commands.js";
 import type { Cursor } from "../../store/coordination/pipes/journal.js";
 import type { PipeService } from "../../store/coordination/pipes/pipe-service.js";

@@ -1,4 +1,4 @@
-/** How long a new history grants no lock. `coordination/history-wait.ts` does the waiting. */
+/** How long a new history grants no lock. `coordination/wait-after-recovery.ts` does the waiting. */
 import { whole } from "../../base/check.js";
 import { ConfigError, EncodingError } from "../../base/errors.js";
 import { msgpackCodec } from "../../base/codec/index.js";

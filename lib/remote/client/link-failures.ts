@@ -1,6 +1,6 @@
 /** What a failed request means for its call, for its link, and for the other callers of the client. */
 import { AccessError, ConfigError, TimeoutError, TransportError } from "../../base/errors.js";
-import { judge, type Judgement } from "../../base/judgement.js";
+import { judge, type Judgement } from "../../base/retry-rules.js";
 import type { Calls, Identity, Link } from "../member/protocol.js";
 import { mayBeOfCaller, NoStoreError } from "./link-errors.js";
 

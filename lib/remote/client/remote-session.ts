@@ -1,5 +1,5 @@
 import { AccessError, ProposalIndeterminateError } from "../../base/errors.js";
-import { judge } from "../../base/judgement.js";
+import { judge } from "../../base/retry-rules.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { isPromise } from "../../base/ports.js";
 import type { Attempt } from "../../store/coordination/coordinator.js";

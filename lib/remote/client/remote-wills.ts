@@ -1,7 +1,7 @@
 import { filter, firstValueFrom, type Observable, of } from "rxjs";
 import { Interruption, listen } from "../../base/call.js";
 import { AccessError, EncodingError, TransportError } from "../../base/errors.js";
-import { judge } from "../../base/judgement.js";
+import { judge } from "../../base/retry-rules.js";
 import type { Limits } from "../../base/limits.js";
 import type { CallSignal } from "../../base/ports.js";
 import { WILL_MS, type WillStanding } from "../../store/coordination/coordinator.js";

@@ -1,5 +1,5 @@
 import { AccessError } from "../../base/errors.js";
-import { judge } from "../../base/judgement.js";
+import { judge } from "../../base/retry-rules.js";
 import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
 import { FIRST_STREAM_PAUSE_MS, MAX_STREAM_PAUSE_MS } from "./tuning.js";
 

@@ -19,7 +19,7 @@ import {
   tap,
 } from "rxjs";
 import { EncodingError, TransportError } from "../../base/errors.js";
-import { judge } from "../../base/judgement.js";
+import { judge } from "../../base/retry-rules.js";
 import type { Clock } from "../../base/ports.js";
 import { after } from "../../base/waits.js";
 import { type Call, type Link, RENEWAL_MS } from "../member/protocol.js";

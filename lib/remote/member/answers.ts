@@ -1,5 +1,5 @@
 import { AccessError, EncodingError, OverloadedError } from "../../base/errors.js";
-import { judge } from "../../base/judgement.js";
+import { judge } from "../../base/retry-rules.js";
 import type { Clock } from "../../base/ports.js";
 import { unsharedBytes } from "../../base/codec/weight.js";
 import type { UserCounts } from "../../store/coordination/user-counts.js";

@@ -1,4 +1,4 @@
-import { judge } from "../../base/judgement.js";
+import { judge } from "../../base/retry-rules.js";
 import type { Served } from "../../store/store.js";
 import { type AnswersParts, failureOf } from "./answers.js";
 import type { QueryCall } from "./protocol.js";

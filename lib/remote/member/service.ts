@@ -2,7 +2,7 @@ import { withoutContext } from "../../base/async-context.js";
 import { AccessError, EncodingError, OverloadedError, StoppedError, TransportError } from "../../base/errors.js";
 import { fieldsOf } from "../../base/fields.js";
 import { COORDINATION_FORMAT } from "../../base/formats.js";
-import { judge } from "../../base/judgement.js";
+import { judge } from "../../base/retry-rules.js";
 import type { CallSignal } from "../../base/ports.js";
 import { type ClaimId, MAX_CLAIMS } from "../../store/coordination/claim.js";
 import type { Attempt, Coordinator, WaitRequest } from "../../store/coordination/coordinator.js";

@@ -12,7 +12,7 @@ import {
   TimeoutError,
   TransportError,
 } from "../../base/errors.js";
-import { judge } from "../../base/judgement.js";
+import { judge } from "../../base/retry-rules.js";
 import { diagnosisOf } from "../../store/coordination/retrying.js";
 
 /** An error as plain data: its message, and its fields. */

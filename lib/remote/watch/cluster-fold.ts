@@ -7,7 +7,7 @@ import type { RaftMetrics } from "../../events/metrics.js";
 import { hasEnded } from "../../events/problems/fold.js";
 import { joinProblems } from "../../events/problems/join.js";
 import type { Answer, Report, View } from "./follow-cluster.js";
-import { historyIn } from "./identity.js";
+import { historyIn } from "./trusted-addresses.js";
 
 /** The metrics of a whole cluster, as a watch sees it. */
 export interface ClusterMetrics {

@@ -21,7 +21,7 @@ import {
 import { type NodeId, ofNode } from "../../core/entry.js";
 import type { StreamItem } from "../../events/buffer.js";
 import type { Balancers } from "./balancers.js";
-import { GivenIdentities, type Identity, StrangerError } from "./identity.js";
+import { GivenIdentities, type Identity, StrangerError } from "./trusted-addresses.js";
 import { type Batch, type Discovery, SILENCE_MS } from "./node-client.js";
 
 /**

@@ -3,7 +3,7 @@ import type { NodeId } from "../../core/entry.js";
 import type { StreamItem } from "../../events/buffer.js";
 import type { RaftMetrics } from "../../events/metrics.js";
 import { addressedTo, Balancers, olderNodeBehind, WrongNodeError } from "./balancers.js";
-import { historyIn, type Identity } from "./identity.js";
+import { historyIn, type Identity } from "./trusted-addresses.js";
 import { Refusal } from "./refusal.js";
 import { MAX_MESSAGE_CHARACTERS, SseParser } from "./sse-parser.js";
 

@@ -3,7 +3,7 @@ import type { Applied, CallOptions } from "../../base/call.js";
 import { ActionRefusedError } from "../../base/errors.js";
 import { fieldsOf } from "../../base/fields.js";
 import { EVOLUTION_FORMAT } from "../../base/formats.js";
-import { judge } from "../../base/judgement.js";
+import { judge } from "../../base/retry-rules.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { after, pause } from "../../base/waits.js";
 import type { Lead } from "../../node/comparison/context.js";

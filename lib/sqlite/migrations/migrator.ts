@@ -1,7 +1,7 @@
 import type { Subscription } from "rxjs";
 import { ActionRefusedError, messageOf, StorageError, StorageFullError } from "../../base/errors.js";
 import { fieldsOf } from "../../base/fields.js";
-import { judge } from "../../base/judgement.js";
+import { judge } from "../../base/retry-rules.js";
 import { limitsOf } from "../../base/limits.js";
 import { pause } from "../../base/waits.js";
 import { warn } from "../../base/warning.js";

@@ -7,7 +7,7 @@ import { MAX_CHANGES, type Report } from "../../events/outbox.js";
 import { CatchUpWatch } from "./catch-up-watch.js";
 import { MAX_CLAIMS } from "./claim.js";
 import type { DroppedTimers } from "./dropped-timers.js";
-import { HISTORY_LOCK, isStandIn } from "./history-wait.js";
+import { HISTORY_LOCK, isStandIn } from "./wait-after-recovery.js";
 import type { Claim } from "./lock-table.js";
 import { MAX_SCHEDULES, type ScheduleRow } from "./schedule-table.js";
 import type { CoordinationTables } from "./tables.js";

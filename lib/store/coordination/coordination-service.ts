@@ -22,7 +22,7 @@ import type { Attempt, ClientWills, Coordinator, SessionResults, WaitRequest } f
 import { Countdown, type CountdownRule, type Expirable } from "./countdown.js";
 import type { CoordinationFormat } from "./fields.js";
 import { EntryBatcher, type EntryBatcherParts, MERGE_MS } from "./entry-batcher.js";
-import { HistoryWait } from "./history-wait.js";
+import { HistoryWait } from "./wait-after-recovery.js";
 import type { CoordinationEvents } from "./coordination-events.js";
 import type { Claim, Claimant, LockStep } from "./lock-table.js";
 import { OpenStreams } from "./open-streams.js";

@@ -1,6 +1,6 @@
 import { Interruption, listen } from "../../base/call.js";
 import { TimeoutError } from "../../base/errors.js";
-import { judge } from "../../base/judgement.js";
+import { judge } from "../../base/retry-rules.js";
 import type { Limits } from "../../base/limits.js";
 import type { Attempt, PatientAttempt } from "./coordinator.js";
 import { type Moment, momentOf } from "./lock.js";

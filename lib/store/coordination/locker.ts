@@ -3,7 +3,7 @@ import { holdJumps } from "../../base/calendar.js";
 import { Interruption, listen, timeoutOf } from "../../base/call.js";
 import { anything, checked, whole } from "../../base/check.js";
 import { ConfigError, type ConfigProblem, OverloadedError } from "../../base/errors.js";
-import { judge } from "../../base/judgement.js";
+import { judge } from "../../base/retry-rules.js";
 import type { Limits } from "../../base/limits.js";
 import type { CallSignal } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";

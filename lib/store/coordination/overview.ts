@@ -1,7 +1,7 @@
 import type { NodeId } from "../../core/entry.js";
 import { claimantText } from "../../events/words.js";
 import type { CoordinationService } from "./coordination-service.js";
-import { HISTORY_LOCK, STAND_IN } from "./history-wait.js";
+import { HISTORY_LOCK, STAND_IN } from "./wait-after-recovery.js";
 import { progressOf } from "./coordination-events.js";
 import { type ClaimRow, isTableEvent, Mirror, type Rows } from "./mirror.js";
 import type { OpenStream } from "./open-streams.js";

@@ -1,5 +1,5 @@
 import { messageOf, ProposalIndeterminateError, TimeoutError } from "../../base/errors.js";
-import { judge } from "../../base/judgement.js";
+import { judge } from "../../base/retry-rules.js";
 import type { Limits } from "../../base/limits.js";
 import { pause } from "../../base/waits.js";
 import type { Attempt } from "./coordinator.js";

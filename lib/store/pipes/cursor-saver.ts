@@ -1,5 +1,5 @@
 import { LockLostError } from "../../base/errors.js";
-import { judge } from "../../base/judgement.js";
+import { judge } from "../../base/retry-rules.js";
 import type { Clock } from "../../base/ports.js";
 import type { Progress } from "../coordination/pipes/commands.js";
 

@@ -1,6 +1,6 @@
 import { exhaustMap, filter, takeUntil } from "rxjs";
 import { messageOf } from "../../base/errors.js";
-import { judge } from "../../base/judgement.js";
+import { judge } from "../../base/retry-rules.js";
 import type { CallSignal } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";
 import type { LogIndex } from "../../core/entry.js";

@@ -2,7 +2,7 @@ import { filter, firstValueFrom, merge, type Observable } from "rxjs";
 import { READ_OPTIONS, type ReadOptions, readTimeoutOf, timeoutOf } from "../../base/call.js";
 import { refuseUnknownOptions } from "../../base/check.js";
 import { StoppedError, StorageFullError, TimeoutError } from "../../base/errors.js";
-import { judge } from "../../base/judgement.js";
+import { judge } from "../../base/retry-rules.js";
 import type { Clock } from "../../base/ports.js";
 import { defaultCommandCodec, frozenDecoder, viewCodec } from "../../base/codec/index.js";
 import { memberPatchBetween } from "../../base/codec/member-patch.js";

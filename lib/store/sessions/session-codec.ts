@@ -4,7 +4,7 @@ import type { Codec } from "../../base/ports.js";
 import { boundedEncode, encodeCommand, isOwnCodec, msgpackCodec, ownCodec } from "../../base/codec/index.js";
 import { isStamped } from "../coordination/stamps.js";
 import { FORMAT } from "../../core/versions.js";
-import type { CommandPattern } from "../../node/engine/calls/hold.js";
+import type { CommandPattern } from "../../node/engine/calls/migration-hold.js";
 import { isCoordinated, isSessionCommand, type LoggedCommand, type SessionCommand } from "./session-command.js";
 import { LIMITS } from "./session-limits.js";
 

@@ -1,4 +1,4 @@
-import { versioningOf } from "../../base/abilities.js";
+import { versioningOf } from "../../base/optional-members.js";
 import { comparableOf } from "../../base/comparable.js";
 import { DATABASE, databaseOf } from "../../base/database.js";
 import type { DivergedError } from "../../base/errors.js";

@@ -2,7 +2,7 @@ import { comparisonOf, framesOf } from "../../../lib/ops/dashboard/cluster.js";
 import { endOf, stateItem } from "../../../lib/ops/dashboard/facts.js";
 import { History } from "../../../lib/ops/dashboard/history.js";
 import { incidentsOf } from "../../../lib/ops/dashboard/incidents.js";
-import { verdictLine } from "../../../lib/ops/dashboard/verdict.js";
+import { verdictLine } from "../../../lib/ops/status/verdict.js";
 import { partsOf } from "../../../lib/ops/dashboard/words.js";
 import { initialMetrics, type RaftEvent } from "../../../lib/index.js";
 import { NOTES, SHOUTED_NOTES } from "../http/served-cluster.js";

@@ -25,7 +25,7 @@ import type { WriteWatch } from "../write-watch.js";
 import { AdminCalls } from "./admin-calls.js";
 import { RemoteProposal } from "./forwarded-requests.js";
 import { type ForwardedAdminCall, Forwarder, notLeaderError } from "./forwarding.js";
-import { Hold } from "./hold.js";
+import { Hold } from "./migration-hold.js";
 import { Intake } from "./intake.js";
 import { Proposal } from "./proposal.js";
 import { type AppliedRange, ProposalTable } from "./proposals.js";

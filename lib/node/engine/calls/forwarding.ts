@@ -26,7 +26,7 @@ import type { RaftCore } from "../../../core/raft.js";
 import { versionsOf } from "../../../core/versions.js";
 import { diagnose, REMOVED } from "../../../events/diagnosis.js";
 import type { NodeContext } from "../context.js";
-import type { Hold } from "./hold.js";
+import type { Hold } from "./migration-hold.js";
 import { decodeLeftOut, joinCommands, joinedBytes, MAX_JOINED } from "./joined-commands.js";
 import { Proposal } from "./proposal.js";
 import { encodeReadOrigin } from "./read-origin.js";

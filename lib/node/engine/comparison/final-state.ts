@@ -1,4 +1,4 @@
-import { finalStateOf, spaceOf } from "../../../base/abilities.js";
+import { finalStateOf, spaceOf } from "../../../base/optional-members.js";
 import { closeChunks, MACHINE_PACE_BYTES, paced } from "../../../base/chunks.js";
 import { CorruptLogError, StorageError } from "../../../base/errors.js";
 import type { FinalStateSlot } from "../../../base/final-state.js";

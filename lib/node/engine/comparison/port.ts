@@ -4,7 +4,7 @@
  */
 import type { LogIndex, NodeId } from "../../../core/entry.js";
 import type { EventBodies } from "../../../core/events.js";
-import type { CommandPattern } from "../calls/hold.js";
+import type { CommandPattern } from "../calls/migration-hold.js";
 import type { Note, SharedDigest } from "./note.js";
 
 /** The comparison, as the engine sees it. */

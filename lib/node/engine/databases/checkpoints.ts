@@ -1,4 +1,4 @@
-import { spaceOf } from "../../../base/abilities.js";
+import { spaceOf } from "../../../base/optional-members.js";
 import { CHECKPOINT_HEADER } from "../../../base/checkpoint.js";
 import { closeChunks, pacedSnapshot } from "../../../base/chunks.js";
 import type { Database, SnapshotKind } from "../../../base/database.js";

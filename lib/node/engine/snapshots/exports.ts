@@ -1,4 +1,4 @@
-import { lossWatchOf } from "../../../base/abilities.js";
+import { lossWatchOf } from "../../../base/optional-members.js";
 import { closeChunks, pacedSnapshot } from "../../../base/chunks.js";
 import { CorruptLogError, StoppedError, StorageError, StorageFullError } from "../../../base/errors.js";
 import type { Clock, ExportedSnapshot } from "../../../base/ports.js";

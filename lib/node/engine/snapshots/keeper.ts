@@ -1,4 +1,4 @@
-import { spaceOf } from "../../../base/abilities.js";
+import { spaceOf } from "../../../base/optional-members.js";
 import { closeChunks, pacedSnapshot } from "../../../base/chunks.js";
 import type { LogPressure } from "../../../base/database-files.js";
 import { messageOf, type OutdatedError, StoppedError, StorageError, StorageFullError } from "../../../base/errors.js";

@@ -1,6 +1,6 @@
 import { fromBase64 } from "../../../base/base64.js";
 import { fieldsOf } from "../../../base/fields.js";
-import { judge } from "../../../base/judgement.js";
+import { judge } from "../../../base/retry-rules.js";
 import { msgpackCodec } from "../../../base/codec/index.js";
 import { kindOf } from "../../../base/codec/plain-data.js";
 import { decodedBytes } from "../../../base/codec/weight.js";

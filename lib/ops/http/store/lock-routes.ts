@@ -1,5 +1,5 @@
 /** The routes of locks for curl and for other languages. */
-import { judge } from "../../../base/judgement.js";
+import { judge } from "../../../base/retry-rules.js";
 import { limitsOf } from "../../../base/limits.js";
 import type { CallSignal } from "../../../base/ports.js";
 import {

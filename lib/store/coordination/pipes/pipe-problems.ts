@@ -4,7 +4,7 @@ import { findingOf, isBehind, PIPE_DELAY_MS, PIPE_MS } from "../../../events/pro
 import { describeProblem, problemOf } from "../../../events/problems/rules.js";
 import { warnerOf } from "../../../events/warnings.js";
 import { NO_QUERY } from "../../../node/engine/calls/reads.js";
-import { STAND_IN } from "../history-wait.js";
+import { STAND_IN } from "../wait-after-recovery.js";
 import { lockOfPipe } from "./commands.js";
 import type { Cursor } from "./journal.js";
 import type { PipeService } from "./pipe-service.js";

@@ -1,5 +1,5 @@
 import * as errors from "../../lib/base/errors.js";
-import { judge, type Judgement } from "../../lib/base/judgement.js";
+import { judge, type Judgement } from "../../lib/base/retry-rules.js";
 
 const TABLE: Record<Judgement, Error[]> = {
   again: [
