@@ -16,7 +16,7 @@ import type { Executed } from "./statements/execute.js";
 import type { StoredTimer, TimerIndex } from "./timers/timer-index.js";
 import { TimerRows } from "./timers/timer-rows.js";
 import { Trial } from "./writing/trial/trial.js";
-import { Writer } from "./statements/runner.js";
+import { StatementRunner } from "./statements/runner.js";
 
 interface EffectsParts extends Pick<
   ApplyContext,
@@ -99,11 +99,11 @@ export class EffectsMachine implements InnerMachine {
   }
 
   read(run: () => Executed): Executed {
-    return this.place.writer.read(this.parts.access.reading, run);
+    return this.place.runner.read(this.parts.access.reading, run);
   }
 
   statementOf(text: string): Statement {
-    return this.place.writer.prepare(text).statement;
+    return this.place.runner.prepare(text).statement;
   }
 
   timersAt(rowids: readonly number[]): StoredTimer[] {
@@ -134,7 +134,7 @@ export class EffectsMachine implements InnerMachine {
       onDiverged,
       transaction: this.transaction,
       sql: ownSql(db),
-      writer: new Writer(db, connected.calendar),
+      runner: new StatementRunner(db, connected.calendar),
       timers: new TimerRows(db, timers, program.transactions, (reason) => warn(timerWaits(reason))),
       ...connected,
     };

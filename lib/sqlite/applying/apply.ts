@@ -28,7 +28,7 @@ import type { OpenTransaction } from "./open-transaction.js";
 import { changesOf, failureOf, OF_THE_DATA } from "../statements/recording.js";
 import type { RowTracker } from "../queries/row-tracker.js";
 import { type TimerChange, timerNamesIn, type TimerRows } from "../timers/timer-rows.js";
-import type { Writer } from "../statements/runner.js";
+import type { StatementRunner } from "../statements/runner.js";
 import type { SlowStatements } from "../statements/slow-statements.js";
 
 /** A new connection replaces the parts, so what outlasts a batch must keep the whole. */
@@ -38,7 +38,7 @@ export interface ApplyContext {
   readonly program: MemberProgram;
   readonly access: Access;
   readonly slow: SlowStatements;
-  readonly writer: Writer;
+  readonly runner: StatementRunner;
   readonly transaction: OpenTransaction;
   readonly tables: OwnTables;
   readonly timers: TimerRows;
@@ -76,7 +76,7 @@ export function applyEffects(
   changedAt: LogIndex,
   wills: Set<LogIndex> | null,
 ): Reduced[] {
-  const { writer, tables, timers, transaction } = place;
+  const { runner, tables, timers, transaction } = place;
   const schema = tables.version;
   const differences = new Map<LogIndex, Divergence>();
   const timerChanges = new Map<LogIndex, readonly TimerChange[]>();
@@ -95,17 +95,17 @@ export function applyEffects(
     timerChanges.delete(index);
     // The proposer may be the wrong one, and must not stop a healthy majority.
     differences.set(index, { index, difference, sqlite: (command as Circumstances).sqlite });
-    rollBack(writer.db);
+    rollBack(runner.db);
     return DIVERGED;
   };
   const apply = (): Reduced[] =>
-    runBatch(writer.db, batch, () => transaction.begin(), {
+    runBatch(runner.db, batch, () => transaction.begin(), {
       run,
       record({ index }, outcome) {
         if (outcome !== DIVERGED) return;
         tables.addResult(index, outcome);
         const { sqlite } = differences.get(index) as Divergence;
-        if (sqlite !== writer.sqliteVersion) tables.lacksWritesOf = sqlite;
+        if (sqlite !== runner.sqliteVersion) tables.lacksWritesOf = sqlite;
       },
       finish: () =>
         place.journal.record(batch, wills, (journal) =>
@@ -121,9 +121,9 @@ export function applyEffects(
   if (isMigration) {
     invariant(batch.length === 1, () => "a migration shares its batch, whose other entries would ignore foreign keys");
     transaction.commit();
-    invariant(!writer.db.inTransaction, () => "a migration would run inside a transaction, and so with foreign keys");
+    invariant(!runner.db.inTransaction, () => "a migration would run inside a transaction, and so with foreign keys");
   }
-  const outcomes = isMigration ? writer.migrating(apply) : apply();
+  const outcomes = isMigration ? runner.migrating(apply) : apply();
   for (const entry of batch) indexTimers(place, entry, timerChanges.get(entry.index) ?? []);
   timers.index.publish();
   if (differences.size > 0) place.versions.lacksWritesOf = tables.lacksWritesOf;
@@ -135,11 +135,11 @@ export function applyEffects(
  * A migration is committed at once. So is a savepoint, because one that stays open would be visible to the next trial.
  * So is any write on a tight disk, because a batch that doesn't fit can only be split while it is applied.
  */
-function bytesToKeep({ writer, disk }: ApplyContext, { command }: StoreEntry<unknown>): number {
+function bytesToKeep({ runner, disk }: ApplyContext, { command }: StoreEntry<unknown>): number {
   const mustCommit = isKind("effect", command)
     ? command.writes.some(
         ([text]) =>
-          disk.upkeep.isTight || (text >= 0 && writer.prepare(command.texts[text] as string).kind === "savepoint"),
+          disk.upkeep.isTight || (text >= 0 && runner.prepare(command.texts[text] as string).kind === "savepoint"),
       )
     : isKind("migration", command);
   return mustCommit ? Infinity : estimateBytes(command);
@@ -169,7 +169,7 @@ function repeat(place: ApplyContext, { index, command: entry }: StoreEntry<unkno
   } catch (cause) {
     if (!OF_THE_DATA.test(codeOf(cause))) throw cause;
     throw new Error(
-      `entry ${index} has worked with SQLite ${entry.sqlite}, but fails with this member's SQLite ${place.writer.sqliteVersion} (${reasonOf(cause)}); install the same better-sqlite3 as on the other members, or replace this member`,
+      `entry ${index} has worked with SQLite ${entry.sqlite}, but fails with this member's SQLite ${place.runner.sqliteVersion} (${reasonOf(cause)}); install the same better-sqlite3 as on the other members, or replace this member`,
       { cause },
     );
   }
@@ -181,18 +181,18 @@ export function repeatWrites(place: ApplyContext, effect: Effect, rows?: RowTrac
   if (deferralSwitches === undefined) return repeatRange(place, effect, 0, writes.length, rows);
   try {
     for (const [at, start] of [0, ...deferralSwitches].entries()) {
-      deferForeignKeys(place.writer.db, at % 2 === 1);
+      deferForeignKeys(place.runner.db, at % 2 === 1);
       const difference = repeatRange(place, effect, start, deferralSwitches[at] ?? writes.length, rows);
       if (difference !== null) return difference;
     }
     return null;
   } finally {
-    deferForeignKeys(place.writer.db, false);
+    deferForeignKeys(place.runner.db, false);
   }
 }
 
 function repeatRange(
-  { writer, timers, slow }: ApplyContext,
+  { runner, timers, slow }: ApplyContext,
   effect: Effect,
   start: number,
   end: number,
@@ -201,20 +201,20 @@ function repeatRange(
   for (let position = start; position < end; position += 1) {
     const write = effect.writes[position] as Write;
     const [text, values, logged] = write;
-    const statement = text < 0 ? timers.statementOf(text) : writer.prepare(effect.texts[text] as string).statement;
+    const statement = text < 0 ? timers.statementOf(text) : runner.prepare(effect.texts[text] as string).statement;
     const startedAt = slow.now;
     const afterWrite = text < 0 ? null : rows?.beforeWrite(effect.texts[text] as string, write);
-    const outcome = outcomeOf(writer, statement, values, effect, position);
+    const outcome = outcomeOf(runner, statement, values, effect, position);
     afterWrite?.(outcome);
     slow.noteEnd("statement", statement.source, startedAt);
-    if (outcome !== logged || !writer.db.inTransaction)
+    if (outcome !== logged || !runner.db.inTransaction)
       return `its write ${position + 1} ${described(outcome)} here, but ${described(logged)} in its trial`;
   }
   return null;
 }
 
 function outcomeOf(
-  writer: Writer,
+  runner: StatementRunner,
   statement: Statement,
   values: readonly unknown[],
   entry: Effect,
@@ -222,8 +222,8 @@ function outcomeOf(
 ): WriteOutcome {
   const logged = entry.writes[position]?.[2];
   try {
-    const toRun = logged === 1 ? writer.plainInserts.withoutReturning(statement, values) : statement;
-    return changesOf(toRun, writer.run(toRun, values, entry, position, isOfSqlBatch(entry) ? NO_ROWS : RAW));
+    const toRun = logged === 1 ? runner.plainInserts.withoutReturning(statement, values) : statement;
+    return changesOf(toRun, runner.run(toRun, values, entry, position, isOfSqlBatch(entry) ? NO_ROWS : RAW));
   } catch (error) {
     const failure = failureOf(error);
     if (failure === null) throw error;
@@ -231,9 +231,9 @@ function outcomeOf(
   }
 }
 
-function repeatMigration({ writer, tables, timers }: ApplyContext, entry: TriedMigration): string | null {
+function repeatMigration({ runner, tables, timers }: ApplyContext, entry: TriedMigration): string | null {
   try {
-    writer.runScript(entry.text, entry);
+    runner.runScript(entry.text, entry);
   } catch (error) {
     if (/^(SQLITE_CONSTRAINT|REFUSED)/.test(failureOf(error) ?? ""))
       return `its migration fails here (${reasonOf(error)})`;

@@ -104,7 +104,7 @@ export class OpenTransaction {
     }
   }
 
-  /** Throws like `recover`. No transaction of the application may name this savepoint; see `Writer`. */
+  /** Throws like `recover`. No transaction of the application may name this savepoint; see `StatementRunner`. */
   beginTrial(): void {
     invariant(this.trial === "none", () => "a trial would begin inside another, and see its writes");
     this.recover();

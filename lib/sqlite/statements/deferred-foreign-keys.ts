@@ -5,7 +5,7 @@
 import { DEFERRAL_FORMAT } from "../../base/formats.js";
 import { codeOf, type Database, reasonOf } from "../base/driver.js";
 import type { Recording } from "./recording.js";
-import type { Writer } from "./runner.js";
+import type { StatementRunner } from "./runner.js";
 
 const FOREIGN_KEY_FAILED = "SQLITE_CONSTRAINT_FOREIGNKEY";
 
@@ -18,15 +18,15 @@ export class Deferral {
   /** See `Effect.deferralSwitches`. */
   readonly switches: number[] = [];
 
-  constructor(private readonly writer: Writer) {}
+  constructor(private readonly runner: StatementRunner) {}
 
   /** @throws if the deferral ends while a row lacks its parent. */
   set(isOn: boolean, recording: Recording): void {
-    const { switches, writer } = this;
+    const { switches, runner } = this;
     if (isOn === (switches.length % 2 === 1)) return;
     recording.watched(() => {
-      if (!isOn) requireParents(writer.db, this.tablesWrittenSince(switches.at(-1) as number, recording));
-      deferForeignKeys(writer.db, isOn);
+      if (!isOn) requireParents(runner.db, this.tablesWrittenSince(switches.at(-1) as number, recording));
+      deferForeignKeys(runner.db, isOn);
     });
     if (switches.at(-1) === recording.writes.length) switches.pop();
     else switches.push(recording.writes.length);
@@ -36,7 +36,7 @@ export class Deferral {
   private tablesWrittenSince(start: number, { texts, writes }: Recording): Set<string> {
     const names = new Set<string>();
     for (const [text, values] of new Map(writes.slice(start).map(([text, values]) => [text, values]))) {
-      const { written, cleared } = this.writer.guard.explainer.useOf(texts[text] as string, values);
+      const { written, cleared } = this.runner.guard.explainer.useOf(texts[text] as string, values);
       for (const { name } of [...written, ...cleared]) names.add(name.toUpperCase());
     }
     return names;

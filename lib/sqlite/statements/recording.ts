@@ -6,7 +6,7 @@ import { wordsOf } from "../text/syntax.js";
 import { hasCutText } from "./cut-text.js";
 import type { Circumstances, Write } from "../entries/effects.js";
 import { type Execute, type Executed, executeRead, narrowed, rewriting, type Shape } from "./execute.js";
-import { NO_ROWID, type Prepared, type Writer } from "./runner.js";
+import { NO_ROWID, type Prepared, type StatementRunner } from "./runner.js";
 import type { SlowStatements } from "./slow-statements.js";
 
 /** SQLite's errors that follow from the statement and the rows. Every member gets them alike. */
@@ -26,7 +26,7 @@ export class Recording {
   private hasEnded = false;
 
   constructor(
-    private readonly writer: Writer,
+    private readonly runner: StatementRunner,
     readonly entry: Circumstances,
     private readonly maxBytes: number,
     private readonly slow: SlowStatements,
@@ -84,36 +84,36 @@ export class Recording {
       return step();
     } catch (error) {
       const code = codeOf(error);
-      if (!this.writer.db.inTransaction || (code !== "" && !OF_THE_DATA.test(code))) this.fatal = error as Error;
+      if (!this.runner.db.inTransaction || (code !== "" && !OF_THE_DATA.test(code))) this.fatal = error as Error;
       throw error;
     }
   }
 
   private run(text: string, values: readonly unknown[], shape?: Shape): Executed {
-    const { writer } = this;
-    const prepared = writer.prepare(text);
-    const timed = writer.withClockForNow(prepared, text, values);
+    const { runner } = this;
+    const prepared = runner.prepare(text);
+    const timed = runner.withClockForNow(prepared, text, values);
     if (timed === text && !hasCutText(text) && !values.some(hasCutText))
       return this.runPrepared(prepared, text, values, shape);
-    const run: Execute = (other, ...rest) => this.runPrepared(writer.prepare(other), other, ...rest);
+    const run: Execute = (other, ...rest) => this.runPrepared(runner.prepare(other), other, ...rest);
     const hasOldKey = (hex: string): boolean =>
-      prepared.kind === "write" && (prepared.hasOldKey ??= writer.oldKeysFor(text, values))(hex);
+      prepared.kind === "write" && (prepared.hasOldKey ??= runner.oldKeysFor(text, values))(hex);
     return rewriting(run, prepared.statement, hasOldKey)(timed, values, shape);
   }
 
   private runPrepared(prepared: Prepared, text: string, values: readonly unknown[], shape?: Shape): Executed {
-    const { writer } = this;
+    const { runner } = this;
     if (prepared.kind === "read")
-      return writer.read({ now: this.entry.now, counters: this.counters }, () =>
+      return runner.read({ now: this.entry.now, counters: this.counters }, () =>
         executeRead(prepared.statement, values, shape),
       );
     if (!this.positions.has(text)) this.positions.set(text, this.positions.size);
     const position = this.positions.get(text) as number;
     this.hasSavepoints ||= prepared.kind === "savepoint";
     if (prepared.kind === "savepoint") return this.write(position, prepared.statement, values);
-    const check = (prepared.check ??= writer.guard.admit(text, values));
+    const check = (prepared.check ??= runner.guard.admit(text, values));
     // Comparing with the rowid before would not do, because a new row may get the same one.
-    if (prepared.mayInsert && (prepared.mayKeepRowid ??= writer.mayKeepRowid(text))) writer.clearRowid();
+    if (prepared.mayInsert && (prepared.mayKeepRowid ??= runner.mayKeepRowid(text))) runner.clearRowid();
     try {
       const executed = this.write(position, prepared.statement, values, shape);
       this.count(prepared, executed);
@@ -134,7 +134,7 @@ export class Recording {
       this.bytes += typeof value === "string" || value instanceof Uint8Array ? value.length : 1;
     this.bytes += MIN_WRITE_BYTES;
     if (this.bytes > this.maxBytes) throw (this.fatal = new CommandTooLargeError(this.bytes, this.maxBytes));
-    const executed = this.writer.run(statement, values, this.entry, this.writes.length, shape);
+    const executed = this.runner.run(statement, values, this.entry, this.writes.length, shape);
     this.writes.push([text, values, changesOf(statement, executed)]);
     return executed;
   }
@@ -142,7 +142,7 @@ export class Recording {
   /** The connection's own counters also count rxraft's writes, and those of other transactions. */
   private count({ statement, mayInsert }: Prepared, { changes, lastInsertRowid }: Executed): void {
     const previous = this.counters.last_insert_rowid ?? 0;
-    const rowid = !mayInsert || changes === 0 ? previous : statement.reader ? this.writer.lastRowid : lastInsertRowid;
+    const rowid = !mayInsert || changes === 0 ? previous : statement.reader ? this.runner.lastRowid : lastInsertRowid;
     this.counters = {
       changes,
       total_changes: this.counters.total_changes + changes,

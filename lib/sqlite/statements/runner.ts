@@ -24,11 +24,11 @@ export interface Prepared {
   readonly mayInsert: boolean;
   /** What `WriteGuard.admit` has returned, once a trial has asked. */
   check?: () => void;
-  /** What `Writer.mayKeepRowid` has returned, once a trial has asked. */
+  /** What `StatementRunner.mayKeepRowid` has returned, once a trial has asked. */
   mayKeepRowid?: boolean;
-  /** What `Writer.withClockForNow` returns for ordinary values, once a trial has asked. */
+  /** What `StatementRunner.withClockForNow` returns for ordinary values, once a trial has asked. */
   withClock?: string;
-  /** What `Writer.oldKeysFor` has returned, once a trial has asked. */
+  /** What `StatementRunner.oldKeysFor` has returned, once a trial has asked. */
   hasOldKey?: HasKey;
 }
 
@@ -46,7 +46,7 @@ interface OfSchema {
 }
 
 /** Runs statements so that they write the same rows in a trial and on every member. */
-export class Writer {
+export class StatementRunner {
   readonly sqliteVersion: string;
   private ofSchema: OfSchema;
   /** Null unless a statement of an entry is running. */

@@ -2,7 +2,7 @@
 import Database from "better-sqlite3";
 import { FOLLOWED } from "../../../lib/sqlite/statements/reading.js";
 import { execute } from "../../../lib/sqlite/statements/execute.js";
-import { Writer } from "../../../lib/sqlite/statements/runner.js";
+import { StatementRunner } from "../../../lib/sqlite/statements/runner.js";
 
 const ROUNDS = 7;
 const ORDERS = `
@@ -27,16 +27,16 @@ const CALLS = [
 ];
 
 const plain = new Database(":memory:").exec(ORDERS);
-const writer = new Writer(new Database(":memory:").exec(ORDERS), plain);
+const runner = new StatementRunner(new Database(":memory:").exec(ORDERS), plain);
 
 function cpuTimeOf(db: Database.Database, call: string): number {
   const before = process.cpuUsage();
-  writer.read(FOLLOWED, () => execute(db.prepare(`SELECT count(*) FROM orders WHERE ${call} = '2024-03-03'`), []));
+  runner.read(FOLLOWED, () => execute(db.prepare(`SELECT count(*) FROM orders WHERE ${call} = '2024-03-03'`), []));
   const { user, system } = process.cpuUsage(before);
   return user + system;
 }
 
 for (const call of CALLS) {
-  const ratios = Array.from({ length: ROUNDS }, () => cpuTimeOf(writer.db, call) / cpuTimeOf(plain, call));
+  const ratios = Array.from({ length: ROUNDS }, () => cpuTimeOf(runner.db, call) / cpuTimeOf(plain, call));
   console.log(`${ratios.sort((a, b) => a - b)[ROUNDS >> 1]?.toFixed(1)}\t${call}`);
 }

@@ -4,7 +4,7 @@ import { decodeFacts } from "../../../lib/base/member-facts.js";
 import { ConfigError, DivergedError, TimeoutError } from "../../../lib/index.js";
 import { type Sql, type TransactionContext, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
 import { requireCoordinationService } from "../../../lib/store/coordination/coordination-service.js";
-import { Writer } from "../../../lib/sqlite/statements/runner.js";
+import { StatementRunner } from "../../../lib/sqlite/statements/runner.js";
 import { VersionWatch } from "../../../lib/sqlite/file/version-watch.js";
 import { openTestDatabases } from "../../../lib/testing/test-databases.js";
 import { clusters, until } from "../members.js";
@@ -65,9 +65,14 @@ describeWithSqlite("members with different versions of SQLite", () => {
   it("don't say that a migration has changed nothing if the others have applied it", async () => {
     await using members = await openTestDatabases(PROGRAM);
     await members.member("a").migrate(1);
-    const { runScript } = Writer.prototype;
+    const { runScript } = StatementRunner.prototype;
     let proposer: unknown;
-    jest.spyOn(Writer.prototype, "runScript").mockImplementation(function (this: Writer, text, entry, beforeEach) {
+    jest.spyOn(StatementRunner.prototype, "runScript").mockImplementation(function (
+      this: StatementRunner,
+      text,
+      entry,
+      beforeEach,
+    ) {
       if (beforeEach !== undefined) proposer = this.db;
       else if (this.db === proposer) this.db.exec("INSERT INTO notes (id) VALUES (1)");
       runScript.call(this, text, entry, beforeEach);

@@ -5,7 +5,7 @@ import { reservedTablesOf } from "../../file/own-tables.js";
 import { quoted } from "../../text/syntax.js";
 import type { Circumstances } from "../../entries/effects.js";
 import { failureOf } from "../../statements/recording.js";
-import { Writer } from "../../statements/runner.js";
+import { StatementRunner } from "../../statements/runner.js";
 
 /** Changes every part of a date and a time. */
 const LATER_MS = Date.UTC(1971, 6, 20, 13, 31, 31, 500);
@@ -17,23 +17,27 @@ type Contents = ReadonlyMap<string, unknown>;
  * True if the migrations alone give the tables their rows. They run twice, to leave out the columns that depend on time
  * and chance. `random() % 2` may be equal in both runs, so with that function only the numbers of rows count.
  */
-export function hasOnlySeeds(writer: Writer, entry: Circumstances, migrations: readonly string[]): boolean {
-  const seeds = seedsOf(writer, entry, migrations);
-  const counts = countsOf(writer.db);
+export function hasOnlySeeds(runner: StatementRunner, entry: Circumstances, migrations: readonly string[]): boolean {
+  const seeds = seedsOf(runner, entry, migrations);
+  const counts = countsOf(runner.db);
   if (seeds === null || [...counts].some(([table, count]) => seeds.get(table) !== count)) return false;
   if (migrations.some((text) => /\brandom\s*\(/i.test(text))) return true;
-  const others = seedsOf(writer, { ...entry, now: entry.now + LATER_MS, seed: `${entry.seed}+` }, migrations);
-  return [...digestsOf(writer.db)].every(
+  const others = seedsOf(runner, { ...entry, now: entry.now + LATER_MS, seed: `${entry.seed}+` }, migrations);
+  return [...digestsOf(runner.db)].every(
     ([name, digest]) => seeds.get(name) === digest || seeds.get(name) !== others?.get(name),
   );
 }
 
 /** Null if the migrations need tables or rows that they don't make. */
-function seedsOf({ db, calendar }: Writer, entry: Circumstances, migrations: readonly string[]): Contents | null {
+function seedsOf(
+  { db, calendar }: StatementRunner,
+  entry: Circumstances,
+  migrations: readonly string[],
+): Contents | null {
   const scratch = new (db.constructor as Driver["Database"])(""); // a temporary database
   try {
-    const writer = new Writer(scratch, calendar);
-    for (const text of migrations) writer.migrating(() => writer.runScript(text, entry));
+    const runner = new StatementRunner(scratch, calendar);
+    for (const text of migrations) runner.migrating(() => runner.runScript(text, entry));
     return new Map([...countsOf(scratch), ...digestsOf(scratch)]);
   } catch (error) {
     if (failureOf(error) === null) throw error;

@@ -5,7 +5,7 @@ import type { TriedMigration } from "../../entries/effects.js";
 import { failureOf } from "../../statements/recording.js";
 import { type SchemaFault, schemaFaultsIn } from "./schema-faults.js";
 import { hasOnlySeeds } from "./seeds.js";
-import type { Writer } from "../../statements/runner.js";
+import type { StatementRunner } from "../../statements/runner.js";
 
 /** Make it before the migration runs. */
 export class StoppedWrites {
@@ -16,17 +16,17 @@ export class StoppedWrites {
 
   /** @param migrations all those of the program. */
   constructor(
-    private readonly writer: Writer,
+    private readonly runner: StatementRunner,
     private readonly entry: TriedMigration,
     private readonly migrations: readonly string[],
   ) {
-    const definitions = definitionsOf(writer.db);
+    const definitions = definitionsOf(runner.db);
     const text = entry.text.toLowerCase();
     this.affected = definitions
       .filter(({ type, name }) => type === "view" || text.includes(name.toLowerCase()))
       .map(({ table }) => table.toLowerCase());
     this.oldNames = new Set(definitions.map(({ name }) => name.toLowerCase()));
-    this.oldFaults = new Set(schemaFaultsIn(writer.db, this.affected, entry.format).map(({ key }) => key));
+    this.oldFaults = new Set(schemaFaultsIn(runner.db, this.affected, entry.format).map(({ key }) => key));
   }
 
   /**
@@ -35,13 +35,13 @@ export class StoppedWrites {
    * @throws if the migration takes the time from a default or a trigger of a database that is in use.
    */
   check(followsRestore: boolean): string | null {
-    const { writer, entry, migrations } = this;
+    const { runner, entry, migrations } = this;
     const found = this.newFaults();
     if (found.length === 0) return null;
     const mayRefuse =
       !followsRestore &&
       found.some(({ isRefused }) => isRefused) &&
-      !hasOnlySeeds(writer, entry, migrations.slice(0, entry.schema + 1));
+      !hasOnlySeeds(runner, entry, migrations.slice(0, entry.schema + 1));
     const lasting = this.neverMended(found);
     const refused = lasting.find(({ isRefused }) => isRefused);
     if (mayRefuse && refused !== undefined) throw new Error(`afterwards, ${refused.message}`);
@@ -49,7 +49,7 @@ export class StoppedWrites {
   }
 
   private newFaults(): SchemaFault[] {
-    return schemaFaultsIn(this.writer.db, this.affected, this.entry.format).filter(
+    return schemaFaultsIn(this.runner.db, this.affected, this.entry.format).filter(
       ({ key, table }) => this.oldNames.has(table.toLowerCase()) && !this.oldFaults.has(key),
     );
   }
@@ -59,7 +59,7 @@ export class StoppedWrites {
     let left = found;
     for (const text of this.migrations.slice(this.entry.schema + 1)) {
       try {
-        this.writer.runScript(text, this.entry);
+        this.runner.runScript(text, this.entry);
       } catch (error) {
         if (failureOf(error) === null && codeOf(error) !== "") throw error;
         break;

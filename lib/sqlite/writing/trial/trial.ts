@@ -92,7 +92,7 @@ export class Trial {
 
   /** False once the transaction is gone, as after `OR ROLLBACK`, or is dirty. The entries so far stay valid. */
   get isOpen(): boolean {
-    return this.place.writer.db.inTransaction && !this.isDirty;
+    return this.place.runner.db.inTransaction && !this.isDirty;
   }
 
   /** False if the next work item needs a trial of its own. */
@@ -110,19 +110,19 @@ export class Trial {
    */
   assume(effect: Effect): boolean {
     this.checkOpen();
-    const { writer, disk } = this.place;
+    const { runner, disk } = this.place;
     if (disk.upkeep.isTight) return false; // rows that never commit must not take the last room
-    if (effect.schema !== this.schema || effect.sqlite !== writer.sqliteVersion) return false;
+    if (effect.schema !== this.schema || effect.sqlite !== runner.sqliteVersion) return false;
     try {
       // The entry may leave its savepoint open, and the next transaction could roll back to it.
-      if (effect.texts.some((text) => writer.prepare(text).kind === "savepoint")) return false;
+      if (effect.texts.some((text) => runner.prepare(text).kind === "savepoint")) return false;
       for (const name of timerNamesIn(effect)) this.appliedTimer(name);
       for (const [text, values] of effect.writes)
         if (text === TIMER_WRITES.set) this.timerBytes += this.growthBy(timerIn(values));
       this.hasAssumedTimers ||= effect.writes.some(([text]) => text < 0);
       return repeatWrites(this.place, effect) === null;
     } catch {
-      rollBack(writer.db); // if the entry is committed, applying it meets the cause and reports it
+      rollBack(runner.db); // if the entry is committed, applying it meets the cause and reports it
       return false;
     }
   }
@@ -176,15 +176,15 @@ export class Trial {
    * @throws {ActionRefusedError} if the migration fails. Also throws like `call`.
    */
   migrate(text: string, followsRestore = false): Tried & { readonly hazards: readonly string[] } {
-    const { writer, transaction } = this.place;
+    const { runner, transaction } = this.place;
     const entry = { kind: "migration", text, ...this.circumstances(true) } as const;
     this.end();
     transaction.flush();
-    return writer.migrating(() => {
+    return runner.migrating(() => {
       try {
         transaction.beginTrial();
-        const stopped = new StoppedWrites(writer, entry, this.place.program.migrations);
-        const losses = new RebuildLosses(writer.db, text, this.place.program.migrations.slice(this.schema + 1));
+        const stopped = new StoppedWrites(runner, entry, this.place.program.migrations);
+        const losses = new RebuildLosses(runner.db, text, this.place.program.migrations.slice(this.schema + 1));
         this.runMigration(entry);
         this.admission.admit();
         const timers = this.timerEdits();
@@ -200,8 +200,8 @@ export class Trial {
   }
 
   private deferredBatch(batch: SqlBatch): Tried & { entry: Effect } {
-    const { writer } = this.place;
-    const deferral = new Deferral(writer);
+    const { runner } = this.place;
+    const deferral = new Deferral(runner);
     try {
       const tried = this.record(
         [],
@@ -210,7 +210,7 @@ export class Trial {
       );
       return tried.entry.outcome.ok ? { entry: { deferralSwitches: deferral.switches, ...tried.entry } } : tried;
     } finally {
-      deferForeignKeys(writer.db, false);
+      deferForeignKeys(runner.db, false);
     }
   }
 
@@ -235,13 +235,13 @@ export class Trial {
   private record(
     action: readonly unknown[],
     code: (recording: Recording) => unknown,
-    circumstances = this.circumstances(this.place.writer.dependsOnFormat),
+    circumstances = this.circumstances(this.place.runner.dependsOnFormat),
   ): Tried & { entry: Effect } {
     this.checkOpen();
-    const { writer, sql, slow } = this.place;
+    const { runner, sql, slow } = this.place;
     const { timerBytes } = this;
     const counters = action.length === 0 ? NO_LAST_INSERT : NO_WRITES;
-    const recording = new Recording(writer, circumstances, this.maxEntryBytes, slow, counters);
+    const recording = new Recording(runner, circumstances, this.maxEntryBytes, slow, counters);
     const { now, seed, schema, sqlite, format } = recording.entry;
     const effect = ({ texts, writes }: Pick<Effect, "texts" | "writes">, outcome: Reduced): Effect => {
       const entry = { kind: "effect", action, now, seed, schema, sqlite, texts, writes, outcome } as const;
@@ -261,8 +261,8 @@ export class Trial {
     } catch (thrown) {
       const error = recording.fatal ?? thrown;
       this.timerBytes = timerBytes;
-      if (recording.fatal !== null) rollBack(writer.db);
-      else if (hasSavepoint) writer.db.exec("ROLLBACK TO raft_call; RELEASE raft_call");
+      if (recording.fatal !== null) rollBack(runner.db);
+      else if (hasSavepoint) runner.db.exec("ROLLBACK TO raft_call; RELEASE raft_call");
       else if (recording.mayHaveWritten) this.markDirty(name);
       this.throwIfLocal(recording.fatal);
       return { entry: effect({ texts: [], writes: [] }, { ok: false, message: reasonOf(error) }), error };
@@ -350,10 +350,10 @@ export class Trial {
   }
 
   private runMigration(entry: TriedMigration): void {
-    const { writer, tables } = this.place;
-    const { db } = writer;
+    const { runner, tables } = this.place;
+    const { db } = runner;
     const [before, ownDefinitions] = [definitionsOf(db), tables.definitions];
-    writer.runScript(entry.text, entry, (statement) => {
+    runner.runScript(entry.text, entry, (statement) => {
       if (/\b(raft|dbstat)/i.test(statement)) new WriteGuard(db).admitInMigration(statement);
     });
     if (tables.definitions !== ownDefinitions) throw new Error("it changes a table of rxraft");
@@ -375,7 +375,7 @@ export class Trial {
   }
 
   private circumstances(dependsOnFormat: boolean): Circumstances {
-    const always = { now: this.now, seed: randomUUID(), schema: this.schema, sqlite: this.place.writer.sqliteVersion };
+    const always = { now: this.now, seed: randomUUID(), schema: this.schema, sqlite: this.place.runner.sqliteVersion };
     return dependsOnFormat && this.agreedFormat >= SCHEMA_RULES_FORMAT
       ? { format: SCHEMA_RULES_FORMAT, ...always }
       : always;
@@ -400,7 +400,7 @@ export class Trial {
   /** A table with AUTOINCREMENT says "full" after the largest id. */
   private hasRunOutOfIds(): boolean {
     return (
-      this.admission.isDiskAmple && definitionsOf(this.place.writer.db).some(({ name }) => name === "sqlite_sequence")
+      this.admission.isDiskAmple && definitionsOf(this.place.runner.db).some(({ name }) => name === "sqlite_sequence")
     );
   }
 }
