@@ -1,5 +1,12 @@
 /** Checks of decoded values. They are deterministic, so all nodes refuse the same values. */
 
+export { isRecord } from "../core/membership.js";
+
+/** Unlike `isRecord`, this accepts arrays too. */
+export function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
+  return typeof value === "object" && value !== null;
+}
+
 /** Returns no fields for a value that is not an object, so that the caller's checks fail. */
 export function fieldsOf(value: unknown): Readonly<Record<string, unknown>> {
   return typeof value === "object" && value !== null ? (value as Readonly<Record<string, unknown>>) : {};
@@ -7,4 +14,9 @@ export function fieldsOf(value: unknown): Readonly<Record<string, unknown>> {
 
 export function isCount(value: unknown): value is number {
   return Number.isSafeInteger(value) && (value as number) >= 0;
+}
+
+/** True for a timestamp, in ms since 1970, that a `Date` can represent. */
+export function isTime(value: unknown): value is number {
+  return typeof value === "number" && value >= 0 && value < 1e14;
 }

@@ -11,7 +11,7 @@ import { unknownAddress } from "./cluster-client.js";
 import { tailEvents } from "./event-tail.js";
 import { joinObstacle } from "./join-obstacle.js";
 import { PROBE_TIMEOUT_MS } from "./survey.js";
-import { CliError, EXIT, messageOf, unlessInterrupted } from "./terminal.js";
+import { CliError, EXIT, shortMessageOf, unlessInterrupted } from "./terminal.js";
 
 export const initCommand: ClientCommand = {
   name: "init",
@@ -235,7 +235,7 @@ function parsed(parse: (text: string) => string, text: string): string {
   try {
     return parse(text);
   } catch (error) {
-    throw new CliError(messageOf(error), EXIT.usage);
+    throw new CliError(shortMessageOf(error), EXIT.usage);
   }
 }
 
@@ -345,7 +345,7 @@ async function obstacleOf(
     return obstacle === null ? null : printable(obstacle);
   } catch (error) {
     if (interrupt.aborted) interrupted(id);
-    notes.line(`can't ask ${node} what holds ${id} up: ${messageOf(error)}`);
+    notes.line(`can't ask ${node} what holds ${id} up: ${shortMessageOf(error)}`);
     return null;
   }
 }

@@ -7,7 +7,7 @@ import { endpointUrl } from "./addresses.js";
 import { type HttpCall, type HttpClient, type HttpReply, UnsentError } from "./http-client.js";
 import { LearnedAddresses } from "./learned-addresses.js";
 import { type NamedCall, NamedRequests } from "./named-requests.js";
-import { CliError, EXIT, messageOf } from "./terminal.js";
+import { CliError, EXIT, shortMessageOf } from "./terminal.js";
 
 const MAX_PAUSE_MS = 200;
 /**
@@ -239,7 +239,7 @@ export class ClusterClient {
       });
       return await this.named.send(endpoint, method, path, call);
     } catch (error) {
-      const named = new Error(`${endpoint}: ${messageOf(error)}`, { cause: error });
+      const named = new Error(`${endpoint}: ${shortMessageOf(error)}`, { cause: error });
       throw error instanceof UnsentError ? new UnsentError(named) : named;
     }
   }
@@ -327,8 +327,8 @@ export class ClusterClient {
         } catch (error) {
           if (error instanceof AccessError) throw error;
           if (isWrite && !(error instanceof UnsentError))
-            throw new LostAnswerError(`no answer from ${messageOf(error)}`);
-          outcomes.set(endpoint, { ...outcomes.get(endpoint), failure: messageOf(error) });
+            throw new LostAnswerError(`no answer from ${shortMessageOf(error)}`);
+          outcomes.set(endpoint, { ...outcomes.get(endpoint), failure: shortMessageOf(error) });
           continue;
         }
         if (isWrite && hidesOutcome(reply)) throw new LostAnswerError(refusalOf(reply).message);

@@ -7,7 +7,7 @@ import { pause } from "../base/waits.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { addressText } from "./addresses.js";
 import type { HttpClient } from "./http-client.js";
-import { CliError, EXIT, messageOf } from "./terminal.js";
+import { CliError, EXIT, shortMessageOf } from "./terminal.js";
 
 const LOOPBACK = "127.0.0.1";
 
@@ -224,7 +224,7 @@ export async function findFree(count: number): Promise<number[]> {
 export function tryListen(port: number): Promise<string | null> {
   return new Promise((resolve) => {
     const server = createServer();
-    server.once("error", (error) => resolve(messageOf(error)));
+    server.once("error", (error) => resolve(shortMessageOf(error)));
     server.listen(port, LOOPBACK, () => server.close(() => resolve(null)));
   });
 }
@@ -363,6 +363,6 @@ export function makeFolder(folder: string): void {
     mkdirSync(folder, { mode: 0o700 });
   } catch (error) {
     if (existsSync(folder)) return; // another process has created it meanwhile
-    throw new CliError(`can't create ${folder} (${messageOf(error)}); choose another directory with --data`);
+    throw new CliError(`can't create ${folder} (${shortMessageOf(error)}); choose another directory with --data`);
   }
 }

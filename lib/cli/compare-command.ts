@@ -13,7 +13,7 @@ import {
 import { type ClusterClient, jsonOf, refusalOf, REPLY_MARGIN_MS } from "./cluster-client.js";
 import { NO_ANSWER_ADVICE } from "./status-command.js";
 import { type Survey, survey } from "./survey.js";
-import { CliError, EXIT, messageOf, type Style } from "./terminal.js";
+import { CliError, EXIT, shortMessageOf, type Style } from "./terminal.js";
 
 const VERDICT_EXIT = { equal: EXIT.ok, differ: EXIT.differ, unchecked: EXIT.unchecked } as const;
 const VERDICT_TONE = { equal: "good", differ: "bad", unchecked: "notice" } as const;
@@ -84,7 +84,7 @@ async function compareAt({ node, endpoint }: Member, cluster: ClusterClient, tim
   const reply = await cluster.named
     .send(endpoint, "POST", "/compare", { ...call, node, timeoutMs: timeoutMs + REPLY_MARGIN_MS })
     .catch((error: unknown) => {
-      throw new CliError(printable(`no answer from ${endpoint}: ${messageOf(error)}`), EXIT.unavailable);
+      throw new CliError(printable(`no answer from ${endpoint}: ${shortMessageOf(error)}`), EXIT.unavailable);
     });
   // An error that comes late has the status 200.
   const { code, message } = refusalOf(reply);

@@ -3,7 +3,7 @@ import { printable } from "../base/printable.js";
 import { exportDatabase } from "../ops/sqlite-files/export.js";
 import { importDatabase } from "../ops/sqlite-files/import.js";
 import type { ProcessContext } from "./client-command.js";
-import { CliError, EXIT, messageOf } from "./terminal.js";
+import { CliError, EXIT, shortMessageOf } from "./terminal.js";
 import { pathOf } from "./text-file.js";
 
 /** The options of `rxraft import`. */
@@ -62,6 +62,6 @@ export async function exportFile(backup: string, database: string, io: Output): 
 function notWritten(file: string): (error: unknown) => never {
   return (error) => {
     const advice = "syscall" in Object(error) ? "; check the paths, the permissions and the free space" : "";
-    throw new CliError(`${file} was not written: ${messageOf(error)}${advice}`);
+    throw new CliError(`${file} was not written: ${shortMessageOf(error)}${advice}`);
   };
 }

@@ -4,7 +4,7 @@ import { type SseMessage, SseParser } from "../remote/watch/sse-parser.js";
 import type { ClientContext } from "./client-command.js";
 import { SILENCE_MS } from "./event-tail.js";
 import type { HttpCall } from "./http-client.js";
-import { CliError, EXIT, messageOf } from "./terminal.js";
+import { CliError, EXIT, shortMessageOf } from "./terminal.js";
 
 const RETRY_MS = 500;
 /** A node that misses this many pulses counts as frozen. */
@@ -36,7 +36,7 @@ export async function followStream(
   let stream: ByteStream | null = await connect();
   while (stream !== null) {
     const parser = new SseParser(lastEventId);
-    const reason = await readAll(context, stream, parser, following).catch(messageOf);
+    const reason = await readAll(context, stream, parser, following).catch(shortMessageOf);
     if (reason === null || interrupt.aborted) return;
     lastEventId = parser.lastEventId;
     context.notes.line(`the ${following.noun} was cut off: ${printable(reason)}; trying again`);

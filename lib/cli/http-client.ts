@@ -9,7 +9,7 @@ import https from "node:https";
 import { Readable } from "node:stream";
 import { TLSSocket } from "node:tls";
 import { mayCarryToken } from "../remote/watch/privacy.js";
-import { messageOf } from "./terminal.js";
+import { shortMessageOf } from "./terminal.js";
 
 /** The limit for a response that is read into memory. rxraft's own responses are shorter. */
 const MAX_BODY_BYTES = 256 << 20;
@@ -55,7 +55,7 @@ export class UnsentError extends Error {
     const { code } = cause as { code?: string };
     const isUntrusted = /SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)/.test(code ?? "");
     const hint = isUntrusted ? "; pass the CA certificate with --ca <file>" : "";
-    super(`${messageOf(cause)}${hint}`, { cause });
+    super(`${shortMessageOf(cause)}${hint}`, { cause });
     this.code = isUntrusted ? undefined : code;
   }
 }

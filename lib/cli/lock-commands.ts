@@ -13,7 +13,7 @@ import { type ClientCommand, type ClientContext, print, table } from "./client-c
 import { accessError, type ClusterClient, jsonOf } from "./cluster-client.js";
 import { exitCodeOf, ProcessGroup } from "./process-group.js";
 import { connectTo } from "./store-client.js";
-import { CliError, EXIT, messageOf, unlessInterrupted } from "./terminal.js";
+import { CliError, EXIT, shortMessageOf, unlessInterrupted } from "./terminal.js";
 
 /** The exit codes of `rxraft lock` besides `EXIT`. Commands rarely use 75 and 76, and shells use 126 and 127 alike. */
 export const LOCK_EXIT = Object.freeze({ busy: 75, lost: 76, notRunnable: 126, notFound: 127 });
@@ -127,7 +127,7 @@ async function take(store: Store<unknown, never>, context: ClientContext, signal
   try {
     return await store.lock(name, { ...options, timeoutMs: 1000 * (flags.waitS ?? Infinity) });
   } catch (error) {
-    throw judge(error) === "again" ? new CliError(printable(messageOf(error)), LOCK_EXIT.busy) : error;
+    throw judge(error) === "again" ? new CliError(printable(shortMessageOf(error)), LOCK_EXIT.busy) : error;
   } finally {
     notes.progress("");
   }
@@ -155,7 +155,7 @@ async function runUnder(
     await group.end();
     await ended;
     const outcome = code === null ? "the command was stopped" : `the command has ended with exit code ${code}`;
-    throw new CliError(`${printable(messageOf(lock.signal.reason))}; ${outcome}`, LOCK_EXIT.lost);
+    throw new CliError(`${printable(shortMessageOf(lock.signal.reason))}; ${outcome}`, LOCK_EXIT.lost);
   } finally {
     forwarding.unsubscribe();
     group.dismiss();
@@ -179,7 +179,8 @@ export function startError(file: string, error: unknown, platform: NodeJS.Platfo
     const advice = `a .cmd or .bat file, such as npm, needs a shell: write -- cmd /c ${printable(file)} …`;
     return new CliError(`there is no program ${quoted(file)} that runs by itself; ${advice}`, exitCode);
   }
-  if (code !== "ENOENT") return new CliError(`can't run ${quoted(file)}: ${printable(messageOf(error))}`, exitCode);
+  if (code !== "ENOENT")
+    return new CliError(`can't run ${quoted(file)}: ${printable(shortMessageOf(error))}`, exitCode);
   return new CliError(`there is no command ${quoted(file)}; for a line of shell, write -- sh -c '…'`, exitCode);
 }
 

@@ -44,7 +44,7 @@ import { snapshotCommand } from "./snapshot-command.js";
 import { runCheckingHistories } from "./split-brain.js";
 import { sqlCommand } from "./sql-command.js";
 import { statusCommand } from "./status-command.js";
-import { EXIT, messageOf } from "./terminal.js";
+import { EXIT, shortMessageOf } from "./terminal.js";
 import { pathOf } from "./text-file.js";
 import { upgradeCommand } from "./upgrade-command.js";
 import { watchCommand } from "./watch-command.js";
@@ -473,7 +473,7 @@ function parsed<T>(parse: (text: string) => T): (text: string) => T {
     try {
       return parse(text);
     } catch (error) {
-      throw new InvalidArgumentError(messageOf(error));
+      throw new InvalidArgumentError(shortMessageOf(error));
     }
   };
 }

@@ -5,7 +5,7 @@ import { recoverAddresses, recoverLostMajority, type RecoveryOptions, restoreBac
 import { nodesOf, type Peer } from "./addresses.js";
 import { backupSource, clusterToSave } from "./backup-source.js";
 import { type ClientCommand, type ClientContext, print, type ProcessContext } from "./client-command.js";
-import { CliError, EXIT, messageOf } from "./terminal.js";
+import { CliError, EXIT, shortMessageOf } from "./terminal.js";
 import { pathOf } from "./text-file.js";
 
 /** The options of `rxraft recover`. */
@@ -141,5 +141,5 @@ function lockWaitOf({ lockWaitS }: { readonly lockWaitS?: number }): { readonly 
 
 function fail(error: unknown, prefix = ""): never {
   if (error instanceof CliError) throw error;
-  throw new CliError(`${prefix}${messageOf(error)}`, error instanceof ConfigError ? EXIT.usage : EXIT.failed);
+  throw new CliError(`${prefix}${shortMessageOf(error)}`, error instanceof ConfigError ? EXIT.usage : EXIT.failed);
 }

@@ -18,7 +18,7 @@ import { parseSecrets, SECRET_RULE } from "../node/transport/tcp/secret.js";
 import { checkKeyOf, checkNodeTls, type TlsOptions } from "../node/transport/tcp/tls.js";
 import type { Log } from "./serve-log.js";
 import type { ServeFlags } from "./serve.js";
-import { CliError, EXIT, messageOf } from "./terminal.js";
+import { CliError, EXIT, shortMessageOf } from "./terminal.js";
 import { pathOf, readTextFile } from "./text-file.js";
 
 const HOUR_MS = 3_600_000;
@@ -66,7 +66,7 @@ export function secretOfEnvironment({ RXRAFT_SECRET: text }: NodeJS.ProcessEnv):
   try {
     return text === undefined ? undefined : checkedSecret(text);
   } catch (error) {
-    throw new CliError(`RXRAFT_SECRET: ${messageOf(error)}`, EXIT.usage);
+    throw new CliError(`RXRAFT_SECRET: ${shortMessageOf(error)}`, EXIT.usage);
   }
 }
 
@@ -77,7 +77,7 @@ function checkedSecret(text: string, previous = text): string {
     if (mistake !== null && parseSecrets(previous).mistake === null) throw new Error(mistake);
     return text;
   } catch (error) {
-    throw new Error(`${messageOf(error)}; use ${SECRET_RULE}`, { cause: error });
+    throw new Error(`${shortMessageOf(error)}; use ${SECRET_RULE}`, { cause: error });
   }
 }
 
@@ -120,7 +120,7 @@ class Credential<T> {
     try {
       return new Credential(paths, log, parse, texts, parse(texts));
     } catch (error) {
-      throw new CliError(`${optionsOf(files)}: ${messageOf(error)}`, EXIT.usage);
+      throw new CliError(`${optionsOf(files)}: ${shortMessageOf(error)}`, EXIT.usage);
     }
   }
 
@@ -142,7 +142,7 @@ class Credential<T> {
       }
       this.#problem = null;
     } catch (error) {
-      const reason = messageOf(error);
+      const reason = shortMessageOf(error);
       if (reason !== this.#problem)
         this.log.error("can't reload; the previous content stays in use", { options, reason });
       this.#problem = reason;

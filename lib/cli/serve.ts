@@ -12,7 +12,7 @@ import { type Address, addressText, endpointUrl, nodesOf, parseAddress, type Pee
 import { accessLines } from "./serve-access-log.js";
 import { type Credentials, loadCredentials, secretOfEnvironment } from "./serve-credentials.js";
 import type { Log, LogFormat } from "./serve-log.js";
-import { CliError, EXIT, messageOf } from "./terminal.js";
+import { CliError, EXIT, shortMessageOf } from "./terminal.js";
 
 /** How often the files with certificates and tokens are read. */
 const REFRESH_MS = 2000;
@@ -108,7 +108,7 @@ export async function serve(
   onReady({ type: "ready", http });
 
   const end = await Promise.race([failed, stopped]);
-  const reason = typeof end === "string" ? end : `the node failed: ${messageOf(end.error)}`;
+  const reason = typeof end === "string" ? end : `the node failed: ${shortMessageOf(end.error)}`;
   if (typeof end !== "string") onFailure();
   log.info("stopping", { node, reason });
   await server.stop().finally(() => {
@@ -168,7 +168,7 @@ async function open(
     });
   } catch (error) {
     const exitCode = error instanceof ConfigError ? EXIT.usage : EXIT.failed;
-    throw new CliError(`node ${id} can't start: ${messageOf(error)}`, exitCode);
+    throw new CliError(`node ${id} can't start: ${shortMessageOf(error)}`, exitCode);
   }
 }
 

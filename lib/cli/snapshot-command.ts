@@ -4,7 +4,7 @@ import { describeBytes } from "../events/words.js";
 import { type ClientCommand, type ClientContext, print } from "./client-command.js";
 import { statusOf } from "./status-command.js";
 import { survey } from "./survey.js";
-import { CliError, EXIT, messageOf } from "./terminal.js";
+import { CliError, EXIT, shortMessageOf } from "./terminal.js";
 
 export const snapshotCommand: ClientCommand = {
   name: "snapshot",
@@ -76,5 +76,5 @@ function takeSnapshot(id: string, { cluster, flags }: ClientContext): Promise<Sn
 }
 
 function failureOf(id: string, error: unknown): SnapshotResult {
-  return { node: id, error: messageOf(error) };
+  return { node: id, error: shortMessageOf(error) };
 }

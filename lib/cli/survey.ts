@@ -2,12 +2,12 @@
 import type { Configuration } from "../core/configuration.js";
 import { ofNode } from "../core/entry.js";
 import type { RaftMetrics } from "../events/metrics.js";
-import { isProblemList } from "../ops/dashboard/shapes.js";
 import { httpOf } from "../ops/http/member-report.js";
+import { isProblemList } from "../ops/status/problems.js";
 import { historyIn } from "../remote/watch/trusted-addresses.js";
 import { AccessError, type ClusterClient, jsonOf, refusalError } from "./cluster-client.js";
 import type { NodeAnswer } from "./split-brain.js";
-import { CliError, messageOf } from "./terminal.js";
+import { CliError, shortMessageOf } from "./terminal.js";
 
 /** How long `survey` waits for each node. */
 export const PROBE_TIMEOUT_MS = 5000;
@@ -46,7 +46,7 @@ export async function survey(cluster: ClusterClient): Promise<Survey> {
       await Promise.all(cluster.learn(members).map(ask));
     } catch (error) {
       if (error instanceof AccessError) denials.push(error);
-      errors.set(endpoint, (error as { code?: string }).code ?? messageOf(error).replace(/\n.*/s, ""));
+      errors.set(endpoint, (error as { code?: string }).code ?? shortMessageOf(error).replace(/\n.*/s, ""));
     }
   };
   await Promise.all(cluster.endpoints.map(ask));

@@ -116,9 +116,9 @@ export class CliError extends Error {
 
 /**
  * Returns the message of an error, or its code if the message is empty. The message is empty if a host name such as
- * `localhost` has several IP addresses, and Node.js could connect to none of them.
+ * `localhost` has several IP addresses, and Node.js could connect to none of them. `messageOf` would list them all.
  */
-export function messageOf(error: unknown): string {
+export function shortMessageOf(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
   const { message, code, name } = error as Error & { readonly code?: string };
   return message === "" ? (code ?? name) : message;

@@ -2,7 +2,7 @@ import { createReadStream } from "node:fs";
 import { buffer } from "node:stream/consumers";
 import { decodeText } from "../base/text.js";
 import { userPath } from "../node/storage/user-path.js";
-import { CliError, EXIT, messageOf } from "./terminal.js";
+import { CliError, EXIT, shortMessageOf } from "./terminal.js";
 
 /** Far more than any list of tokens or certificates needs. */
 const MAX_BYTES = 16 << 20;
@@ -25,7 +25,7 @@ export async function readTextFile(option: string, path: string): Promise<string
 export async function readBytes(option: string, path: string): Promise<Uint8Array> {
   const file = pathOf(option, path);
   const bytes = await buffer(createReadStream(file, { end: MAX_BYTES })).catch((error: unknown) => {
-    throw new CliError(`${option}: can't read ${file} (${messageOf(error)})`, EXIT.usage);
+    throw new CliError(`${option}: can't read ${file} (${shortMessageOf(error)})`, EXIT.usage);
   });
   if (bytes.length <= MAX_BYTES) return bytes;
   throw new CliError(`${option}: ${file} has more than ${MAX_BYTES >> 20} MiB; check the path`, EXIT.usage);
@@ -36,7 +36,7 @@ export function pathOf(option: string, path: string): string {
   try {
     return userPath(option, path);
   } catch (error) {
-    throw new CliError(messageOf(error), EXIT.usage);
+    throw new CliError(shortMessageOf(error), EXIT.usage);
   }
 }
 

@@ -5,7 +5,7 @@ import { type Discovery, isDiscovery } from "../remote/watch/node-client.js";
 import type { ClientContext } from "./client-command.js";
 import { jsonOf, refusalError } from "./cluster-client.js";
 import type { HttpCall, HttpReply } from "./http-client.js";
-import { messageOf } from "./terminal.js";
+import { shortMessageOf } from "./terminal.js";
 
 /** A frozen member delays the choice by this much. */
 const ANSWER_MS = 2_000;
@@ -92,7 +92,7 @@ export class TransitionSources {
       if (reply.status >= 500) throw refusalError(reply);
       return reply;
     } catch (error) {
-      notes.line(printable(`can't read the actions of ${node}: ${messageOf(error)}`));
+      notes.line(printable(`can't read the actions of ${node}: ${shortMessageOf(error)}`));
       return null;
     }
   }

@@ -7,11 +7,13 @@ export function describeComparison(comparison: Comparison): string {
   if (verdict === "equal") return `the states are equal at entry ${equalIndex}`;
   const reasons = [...new Set(Object.values(unchecked))];
   const membersWith = (reason: string): string =>
-    listed(Object.keys(unchecked).filter((id) => unchecked[id] === reason));
+    Object.keys(unchecked)
+      .filter((id) => unchecked[id] === reason)
+      .join(", ");
   const findings = [
     ...(difference === null ? [] : [`the states differ ${placeOf(difference)}`]),
-    ...(changedReplays.length === 0 ? [] : [`a restart has changed the state of ${listed(changedReplays)}`]),
-    ...(outvoted.length === 0 ? [] : [`outvoted: ${listed(outvoted)}`]),
+    ...(changedReplays.length === 0 ? [] : [`a restart has changed the state of ${changedReplays.join(", ")}`]),
+    ...(outvoted.length === 0 ? [] : [`outvoted: ${outvoted.join(", ")}`]),
     ...reasons.map((reason) => `not compared: ${membersWith(reason)} (${reason})`),
   ];
   return findings.length === 0 ? "the states are not compared yet" : findings.join("; ");
@@ -44,7 +46,7 @@ export function describeRefusedReplay(
   const next = version + 1;
   return (
     `${node} does not serve, because its reducer decides past actions anew: its log has led to another state at entry ${index} than the members had agreed on. ` +
-    `This start has changed no data, and the cluster goes on with ${listed(serving)}. Stop the rollout, and put the old code back on every member that has the edit, also on those that have started with it. ` +
+    `This start has changed no data, and the cluster goes on with ${serving.join(", ")}. Stop the rollout, and put the old code back on every member that has the edit, also on those that have started with it. ` +
     `Then ship the edit as a migration: \`version: ${next}, versionOf: () => ${version}, migrations: { ${next}: { before: oldReducer, up: (state) => state } }\`. ` +
     `If nothing was edited, the reducer is not deterministic. ${HIDDEN_CAUSES}. ` +
     "To serve the replayed state anyway, as when you roll back an edit that has served, give the node `compare: { strict: false }`"
@@ -74,9 +76,5 @@ export function describeLackOfTime(index: LogIndex): string {
 }
 
 export function placeOf({ path, groups }: Pick<Difference, "path" | "groups">): string {
-  return `at ${path}: ${groups.map(listed).join(" against ")}`;
-}
-
-function listed(ids: readonly NodeId[]): string {
-  return ids.join(", ");
+  return `at ${path}: ${groups.map((group) => group.join(", ")).join(" against ")}`;
 }

@@ -14,6 +14,7 @@ import type { RaftMetrics } from "./metrics.js";
 import type { Problem } from "../core/problem.js";
 import { problemsOf } from "./problems/fold.js";
 import { describeProblem, problemOf, ruleOf } from "./problems/rules.js";
+import { list } from "./words.js";
 
 /** A node's knowledge of its cluster. */
 interface ClusterView extends Pick<RaftMetrics, "nodeId" | "leaderId" | "unreachable" | "isRemoved"> {
@@ -59,12 +60,12 @@ export function diagnose(view: ClusterView): string {
     if (others.length === 0)
       return "no leader, because this node has no data, and first listens whether a cluster lists it as a member; retry shortly";
     const silent = others.filter((id) => !founding.answers.has(id));
-    const wait = silent.length === 0 ? "retry shortly" : `no answer yet from ${listed(silent)}; start every peer`;
+    const wait = silent.length === 0 ? "retry shortly" : `no answer yet from ${list(silent)}; start every peer`;
     return `no leader, because a new cluster is bootstrapped only when all its peers are running; ${outage ?? wait}`;
   }
   if (!isMember(configuration, nodeId))
     return "no leader, because this node is in no cluster; to create a cluster, start every node listed in `peers`; to join a cluster, call changeMembership() on one of its members";
-  return `no leader is known; ${outage ?? `an election needs a majority of ${listed(voters)}; retry shortly`}`;
+  return `no leader is known; ${outage ?? `an election needs a majority of ${list(voters)}; retry shortly`}`;
 }
 
 /**
@@ -104,11 +105,7 @@ function describeOutage(peers: readonly NodeId[], unreachable: ClusterView["unre
   }
   if (byReason.size === 0) return null;
   const findings = [...byReason].map(
-    ([reason, ids]) => `${listed(ids)} ${ids.length === 1 ? "is" : "are"} unreachable (${reason})`,
+    ([reason, ids]) => `${list(ids)} ${ids.length === 1 ? "is" : "are"} unreachable (${reason})`,
   );
   return `${findings.join(", ")}; start the missing nodes, or check their addresses`;
-}
-
-function listed(ids: readonly NodeId[]): string {
-  return ids.join(", ").replace(/, (?=[^,]*$)/, " and ");
 }

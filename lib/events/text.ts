@@ -124,7 +124,7 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
   PreVoteConcluded: [
     "debug",
     (e, node) =>
-      `${e.granted ? "the" : "no"} majority would elect node ${node} (for: ${list(e.by)}; against: ${list(e.against)})`,
+      `${e.granted ? "the" : "no"} majority would elect node ${node} (for: ${idsOrNone(e.by)}; against: ${idsOrNone(e.against)})`,
   ],
   ElectionStarted: [
     "info",
@@ -488,11 +488,11 @@ function vote(isGranted: boolean, isPreVote: boolean): string {
 
 function members(configuration: Configuration): string {
   const { voters, votersOutgoing, learners } = configuration;
-  const outgoing = isJoint(configuration) ? ` (replacing ${list(votersOutgoing)})` : "";
-  return `the voters ${list(voters)}${outgoing}${learners.length === 0 ? "" : ` and the learners ${list(learners)}`}`;
+  const outgoing = isJoint(configuration) ? ` (replacing ${idsOrNone(votersOutgoing)})` : "";
+  return `the voters ${idsOrNone(voters)}${outgoing}${learners.length === 0 ? "" : ` and the learners ${idsOrNone(learners)}`}`;
 }
 
-function list(ids: readonly string[]): string {
+function idsOrNone(ids: readonly string[]): string {
   return ids.join(", ") || "none";
 }
 

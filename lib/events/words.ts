@@ -16,6 +16,12 @@ export function some(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? "" : "s"}`;
 }
 
+/** "a", "a and b", or "a, b and c". */
+export function list(names: Iterable<string>): string {
+  const all = [...names];
+  return all.length < 2 ? all.join("") : `${all.slice(0, -1).join(", ")} and ${all.at(-1) as string}`;
+}
+
 export function ms(duration: number): string {
   return `${duration < 10 ? duration.toFixed(1) : Math.round(duration)} ms`;
 }

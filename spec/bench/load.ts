@@ -1,5 +1,5 @@
 import { setImmediate as nextTask, setTimeout as sleep } from "node:timers/promises";
-import { messageOf } from "../../lib/cli/terminal.js";
+import { shortMessageOf } from "../../lib/cli/terminal.js";
 
 /** The size of a value, and the number of keys, unless a load says otherwise. The peers use the same numbers. */
 export const PAYLOAD_BYTES = 256;
@@ -84,7 +84,7 @@ export async function closedLoop(
         answers += 1;
       } catch (error) {
         failures += 1;
-        failure = messageOf(error);
+        failure = shortMessageOf(error);
         await sleep(1); // a call that fails at once must not starve the node
       }
       if (sentAt !== null) note(sentAt, now());

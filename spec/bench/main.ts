@@ -2,7 +2,7 @@ import { existsSync } from "node:fs";
 import { availableParallelism, cpus } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { createTerminal, EXIT, messageOf } from "../../lib/cli/terminal.js";
+import { createTerminal, EXIT, shortMessageOf } from "../../lib/cli/terminal.js";
 import { integerFlag, interruptSignal, namingFlag, runTool } from "../support/tool.js";
 import { limiter, orders } from "./parts/beside-servers.js";
 import { bundle } from "./parts/clients/bundle.js";
@@ -200,7 +200,7 @@ async function main(setting: Setting): Promise<number> {
     try {
       await Promise.race([measure(stage), interrupted]);
     } catch (error) {
-      report.note(`The part "${name}" failed: ${messageOf(error)}`);
+      report.note(`The part "${name}" failed: ${shortMessageOf(error)}`);
       code = EXIT.failed;
     }
     await stage.close();

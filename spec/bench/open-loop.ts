@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { messageOf } from "../../lib/cli/terminal.js";
+import { shortMessageOf } from "../../lib/cli/terminal.js";
 import { type Load, loadOf } from "./load.js";
 
 export interface Arrivals {
@@ -40,7 +40,7 @@ export async function openLoop(
       samples.latenciesMs.push(timing.now() - arrivedAt);
     } catch (error) {
       samples.failures += 1;
-      samples.failure = messageOf(error);
+      samples.failure = shortMessageOf(error);
     }
   };
   const calls: Promise<void>[] = [];

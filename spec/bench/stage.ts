@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { resolve } from "node:path";
 import { pathToFileURL } from "node:url";
 import { findFree } from "../../lib/cli/cluster.js";
-import { messageOf } from "../../lib/cli/terminal.js";
+import { shortMessageOf } from "../../lib/cli/terminal.js";
 import { Program, type ProgramOptions } from "./orders.js";
 import type { Report } from "./report.js";
 import { buildTool, type Tool } from "./tools.js";
@@ -88,7 +88,7 @@ export class Stage {
     try {
       return [await start()];
     } catch (error) {
-      this.report.note(`Left out ${name}: ${messageOf(error)}`);
+      this.report.note(`Left out ${name}: ${shortMessageOf(error)}`);
       return [];
     }
   }

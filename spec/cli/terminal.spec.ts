@@ -1,6 +1,6 @@
 import { Writable } from "node:stream";
 import { createLog } from "../../lib/cli/serve-log.js";
-import { colourStyle, createTerminal, messageOf, plainStyle, styleFor } from "../../lib/cli/terminal.js";
+import { colourStyle, createTerminal, shortMessageOf, plainStyle, styleFor } from "../../lib/cli/terminal.js";
 import type { RaftEvent } from "../../lib/core/events.js";
 
 describe("styleFor", () => {
@@ -37,11 +37,11 @@ describe("createTerminal", () => {
   });
 });
 
-describe("messageOf", () => {
+describe("shortMessageOf", () => {
   it("returns the code of an error that has no message, such as a failed connection to `localhost`", () => {
-    expect(messageOf(Object.assign(new AggregateError([]), { code: "ECONNREFUSED" }))).toBe("ECONNREFUSED");
-    expect(messageOf(new AggregateError([]))).toBe("AggregateError");
-    expect(messageOf(new Error("no disk"))).toBe("no disk");
+    expect(shortMessageOf(Object.assign(new AggregateError([]), { code: "ECONNREFUSED" }))).toBe("ECONNREFUSED");
+    expect(shortMessageOf(new AggregateError([]))).toBe("AggregateError");
+    expect(shortMessageOf(new Error("no disk"))).toBe("no disk");
   });
 });
 

@@ -1,5 +1,5 @@
 import { parseInteger } from "../../lib/cli/addresses.js";
-import { EXIT, messageOf, type Terminal } from "../../lib/cli/terminal.js";
+import { EXIT, shortMessageOf, type Terminal } from "../../lib/cli/terminal.js";
 
 /**
  * Shared code of the tools for developers (bench, chaos, simulate): flags, Ctrl-C and progress.
@@ -18,7 +18,7 @@ export async function runTool<Flags>(
   try {
     flags = parse(process.argv.slice(2));
   } catch (error) {
-    process.stderr.write(`${messageOf(error)}\n\n${usage}`);
+    process.stderr.write(`${shortMessageOf(error)}\n\n${usage}`);
     return EXIT.usage;
   }
   if (flags !== null) return run(flags);
@@ -44,7 +44,7 @@ export function namingFlag<T>(name: string, read: () => T): T {
   try {
     return read();
   } catch (error) {
-    throw new Error(`--${name}: ${messageOf(error)}`, { cause: error });
+    throw new Error(`--${name}: ${shortMessageOf(error)}`, { cause: error });
   }
 }
 

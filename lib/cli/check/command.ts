@@ -3,7 +3,7 @@ import { join } from "node:path";
 import type { CommandContext } from "../cluster-command.js";
 import { findFree, LocalCluster, makeFolder, planCluster, planJoiner, tailOf } from "../cluster.js";
 import { HttpClient } from "../http-client.js";
-import { EXIT, messageOf } from "../terminal.js";
+import { EXIT, shortMessageOf } from "../terminal.js";
 import { Check } from "./check.js";
 
 interface CheckFlags {
@@ -62,7 +62,9 @@ export async function runCheck(
       terminal.line(`interrupted (${String(interrupt.reason)}); data and logs are in ${directory}`);
       return EXIT.interrupted;
     }
-    const reason = deadline.aborted ? `not done within ${deadlineS} s (${messageOf(error)})` : messageOf(error);
+    const reason = deadline.aborted
+      ? `not done within ${deadlineS} s (${shortMessageOf(error)})`
+      : shortMessageOf(error);
     const logs = [...members, joiner].map(
       ({ id, logFile }) => `the end of ${id}'s log, ${logFile}:\n${tailOf(logFile, 5)}`,
     );

@@ -1,4 +1,4 @@
-import { isCount } from "../../base/fields.js";
+import { isCount, isObject } from "../../base/fields.js";
 import { checkCommandFormat, TIME_FORMAT } from "../../base/formats.js";
 import { OWN_MACHINE } from "../../base/node-hook.js";
 import { createHash } from "node:crypto";
@@ -497,8 +497,4 @@ function textProblem(text: string, name: string): string | null {
 
 function isRevision(value: unknown): boolean {
   return typeof value === "number" && Number.isSafeInteger(value) && value > 0;
-}
-
-function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === "object" && value !== null;
 }

@@ -3,9 +3,10 @@
  * verdicts, numbered in each term. A member ignores a message that it can't read, so a newer rxraft may add kinds.
  */
 import { msgpackCodec } from "../../base/codec/index.js";
+import { isCount, isRecord } from "../../base/fields.js";
+import { type Check, isText, listOf, optional, orNull, shape } from "../../base/shapes.js";
 import { isValidId, type LogIndex, type NodeId, type Term } from "../../core/entry.js";
 import type { Comparison } from "../../core/events.js";
-import { isRecord } from "../../core/membership.js";
 import { isIgnorable } from "../engine/comparison/options.js";
 
 export interface Numbered {
@@ -130,12 +131,8 @@ export function isAnswer<T extends Request["type"]>(type: T, value: unknown): va
   return ANSWERS[type](value);
 }
 
-type Test = (value: unknown) => boolean;
-
-const isText: Test = (value) => typeof value === "string";
-const isFlag: Test = (value) => typeof value === "boolean";
-const isCount: Test = (value) => Number.isSafeInteger(value) && (value as number) >= 0;
-const isId: Test = (value) => typeof value === "string" && isValidId(value);
+const isFlag: Check = (value) => typeof value === "boolean";
+const isId: Check = (value) => typeof value === "string" && isValidId(value);
 const isIds = listOf(isId);
 const NUMBERED = { term: isCount, id: isCount };
 
@@ -153,13 +150,13 @@ const isVerdict = shape({
   tickets: byMember(isCount),
   values: byMember(isText),
   delay: orNull(shape({ reason: isText, runs: orNull(isText) })),
-  differedThrough: orMissing(isCount),
-  confirmed: orMissing(isIds),
-  strays: orMissing(isIds),
-  versions: orMissing(byMember(isCount)),
+  differedThrough: optional(isCount),
+  confirmed: optional(isIds),
+  strays: optional(isIds),
+  versions: optional(byMember(isCount)),
 });
 
-const MESSAGES: Readonly<Record<Message["type"], Test>> = {
+const MESSAGES: Readonly<Record<Message["type"], Check>> = {
   check: shape({ ...NUMBERED, ignore: listOf(isIgnorable), trial: orNull(isCount) }),
   survey: shape({ ...NUMBERED, enter: orNull(isCount), low: isCount, high: isCount }),
   show: shape(NUMBERED),
@@ -173,16 +170,16 @@ const MESSAGES: Readonly<Record<Message["type"], Test>> = {
 const isDigest = shape({ kind: oneOf("digest"), digest: isText, scope: isText });
 const isExcuse = shape({ kind: oneOf("incomparable", "threw"), reason: isText });
 
-const ANSWERS: Readonly<Record<Request["type"], Test>> = {
+const ANSWERS: Readonly<Record<Request["type"], Check>> = {
   check: shape({
     index: isCount,
     runId: isId,
     migration: isCount,
-    version: orMissing(isCount),
+    version: optional(isCount),
     isOutvoted: isFlag,
     isReplayChanged: isFlag,
-    isNew: orMissing(isFlag),
-    differedThrough: orMissing(isCount),
+    isNew: optional(isFlag),
+    differedThrough: optional(isCount),
     page: (value) => isDigest(value) || isExcuse(value),
   }),
   survey: shape({
@@ -194,27 +191,11 @@ const ANSWERS: Readonly<Record<Request["type"], Test>> = {
   show: isText,
 };
 
-function shape(tests: Readonly<Record<string, Test>>): Test {
-  return (value) => isRecord(value) && Object.entries(tests).every(([name, test]) => test(value[name]));
+function byMember(check: Check): Check {
+  return (value) => isRecord(value) && Object.entries(value).every(([id, each]) => isId(id) && check(each));
 }
 
-function byMember(test: Test): Test {
-  return (value) => isRecord(value) && Object.entries(value).every(([id, each]) => isId(id) && test(each));
-}
-
-function listOf(test: Test): Test {
-  return (value) => Array.isArray(value) && value.every(test);
-}
-
-function orNull(test: Test): Test {
-  return (value) => value === null || test(value);
-}
-
-function orMissing(test: Test): Test {
-  return (value) => value === undefined || test(value);
-}
-
-function oneOf(...texts: readonly string[]): Test {
+function oneOf(...texts: readonly string[]): Check {
   return (value) => texts.includes(value as string);
 }
 

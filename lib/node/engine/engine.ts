@@ -15,7 +15,6 @@ import type { DurableWrite, HealthInput, Input, LogRead, TurnOutput } from "../.
 import { NO_VERSIONS } from "../../core/versions.js";
 import { lostFilesError } from "../../events/diagnosis.js";
 import type { LogReader } from "../../events/log-readers.js";
-import { problemOf } from "../../events/problems/rules.js";
 import type { Turn } from "../../events/stream.js";
 import { addressedTransport } from "./addressed-transport.js";
 import { Applier, readEntries } from "./applier.js";
@@ -45,6 +44,7 @@ import { PeerAddresses } from "./peer-addresses.js";
 import type { Addresses } from "./peer-edits.js";
 import { PeersWatch } from "./peers-watch.js";
 import { watchCertificates, watchExposure } from "./port-warnings.js";
+import { ProblemList } from "./problem-list.js";
 import type { Replay } from "./replay.js";
 import { SnapshotExports } from "./snapshots/exports.js";
 import { SnapshotKeeper } from "./snapshots/keeper.js";
@@ -128,6 +128,7 @@ export class Engine {
   private readonly loop: TurnLoop;
   private readonly applier: Applier;
   private readonly applyWatch: ApplyWatch;
+  private readonly hiddenStall: ProblemList;
   private readonly hints: HintExchange;
   /** Null unless the state is in a database of rxraft itself. */
   private readonly disk: DiskWatch | null;
@@ -158,7 +159,6 @@ export class Engine {
   private application: ApplicationState = "well";
   /** The trouble that the core was last told of. */
   private trouble: HealthInput["trouble"] = null;
-  private hasHiddenStall = false;
 
   constructor(private readonly options: EngineOptions) {
     const { core, clock, resolved } = options;
@@ -195,6 +195,7 @@ export class Engine {
       (entries) => this.calls.runsOf(entries),
     );
     this.applyWatch = new ApplyWatch(node, this.applier);
+    this.hiddenStall = new ProblemList(node, "diskStalled");
     const { electionTimeoutMaxMs } = resolved.core;
     this.peers = new PeerAddresses(core.id, options.transport, clock, 2 * electionTimeoutMaxMs);
     const database = databaseOf(stateMachine);
@@ -608,7 +609,7 @@ export class Engine {
     const shortage = this.disk?.isApplyBlocked === true ? "storageFull" : null;
     const graver = this.isOutdated ? "outdated" : (shortage ?? this.comparison.trouble);
     const trouble = graver ?? stall ?? APPLICATION_TROUBLES[this.application];
-    if (stall !== null || this.hasHiddenStall) this.reportHiddenStall(graver !== null);
+    if (stall !== null || !this.hiddenStall.isEmpty) this.reportHiddenStall(graver !== null);
     if (trouble === this.trouble || this.hasEnded) return;
     this.trouble = trouble;
     this.enqueue({ type: "health", trouble });
@@ -616,12 +617,9 @@ export class Engine {
 
   /** `unfitReason` doesn't show the stall of a sole voter, or one behind a graver trouble. Waiting for space is no stall. */
   private reportHiddenStall(hasGraverTrouble: boolean): void {
-    const { id, term, configuration, isStorageFull } = this.core;
+    const { id, configuration, isStorageFull } = this.core;
     const isHidden = this.writes.isStalled && !isStorageFull && (hasGraverTrouble || isOnlyVoter(configuration, id));
-    if (isHidden === this.hasHiddenStall || this.hasEnded) return;
-    this.hasHiddenStall = isHidden;
-    const problems = isHidden ? [problemOf("diskStalled", id, {}, this.options.clock.wallTime())] : [];
-    this.loop.report({ type: "ProblemsReported", term, code: "diskStalled", problems });
+    if (!this.hasEnded) this.hiddenStall.replace(isHidden ? [{}] : []);
   }
 
   private reportStalls(now: number): void {

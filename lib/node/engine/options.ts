@@ -1,3 +1,4 @@
+import { isObject } from "../../base/fields.js";
 import type { PeersOption } from "../../base/peers-option.js";
 import { maxPayloadBytesOf, versioningOf } from "../../base/optional-members.js";
 import { MAX_TIMER_MS } from "../../base/call.js";
@@ -393,7 +394,7 @@ function checkIdentity<C, R, Q, A>(options: NodeOptions<C, R, Q, A>, problems: C
       'a plain object that maps node ids to addresses, such as { a: "10.0.0.1:7101" }',
     );
   for (const [peer, node] of Object.entries(peers)) {
-    const address: unknown = isObject(node) ? (node as { readonly address: unknown }).address : node;
+    const address: unknown = isObject(node) ? node["address"] : node;
     check("peers", peer, isId(peer), `keys that are node ids (${ID_FORM})`);
     check(`peers.${peer}`, address, typeof address === "string", 'an address as text, such as "10.0.0.1:7101"');
     if (typeof node !== "string" && isObject(node)) problems.push(...memberProblems(node, `peers.${peer}`));
@@ -426,10 +427,6 @@ export const MEMBER_OPTIONS: readonly string[] = ["address", "metadata", "autoPr
 
 function isId(value: unknown): boolean {
   return typeof value === "string" && isValidId(value);
-}
-
-function isObject(value: unknown): boolean {
-  return typeof value === "object" && value !== null;
 }
 
 /**

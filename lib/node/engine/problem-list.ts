@@ -4,7 +4,7 @@ import type { Finding } from "../../events/problems/rule.js";
 import { type ProblemCode, problemOf } from "../../events/problems/rules.js";
 import type { NodeContext } from "./context.js";
 
-/** The problems of one code that the engine finds. It reports them itself, because the `ProblemReporter` may be in another thread. */
+/** The engine's reporter for the problems of one code. The node's `ProblemReporter` may be in another thread. */
 export class ProblemList {
   private problems = NO_PROBLEMS;
 
@@ -12,6 +12,10 @@ export class ProblemList {
     private readonly node: Pick<NodeContext, "core" | "clock" | "loop">,
     private readonly code: ProblemCode,
   ) {}
+
+  get isEmpty(): boolean {
+    return this.problems.length === 0;
+  }
 
   /** Reports the list if it has changed. Returns the problems that are new. */
   replace(findings: readonly Finding[]): Problem[] {

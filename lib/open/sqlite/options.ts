@@ -2,8 +2,7 @@
 import type { PeersOption } from "../../base/peers-option.js";
 import { unknownOptions } from "../../base/check.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
-import { isCount } from "../../base/fields.js";
-import { isRecord } from "../../core/membership.js";
+import { isCount, isRecord } from "../../base/fields.js";
 import type { OpenNodeOptions } from "../open.js";
 import { queryProblems } from "../../store/queries/runner.js";
 import type { Reduced } from "../../store/reducer/replicated-machine.js";

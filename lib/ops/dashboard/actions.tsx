@@ -1,11 +1,13 @@
 /** The dialogs in which a visitor signs in and changes the cluster. */
 import type { ComponentChildren, VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { messageOf } from "../../base/errors.js";
 import type { NodeId } from "../../index.js";
+import { count } from "../status/words.js";
 import { Sentence } from "./badges.js";
 import { type ClusterView, ofNode } from "./cluster.js";
 import type { Action } from "./source.js";
-import { count, messageOf, named } from "./words.js";
+import { named } from "./words.js";
 
 /** Performs an action on the cluster. If the action is refused, rejects with an error that says why. */
 export type Perform = (action: Action) => Promise<void>;

@@ -1,6 +1,8 @@
 import type { ComponentType, RefObject, VNode } from "preact";
 import { useImperativeHandle, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { list } from "../../events/words.js";
 import type { NodeId, RaftMetrics } from "../../index.js";
+import { count, duration } from "../status/words.js";
 import { AddMember, Dialog, ManageNode, type Perform } from "./actions.js";
 import { ApplicationSection } from "./application-section.js";
 import { Sentence, STATUS_LABELS, ToneSign } from "./badges.js";
@@ -16,8 +18,8 @@ import { type Recording, saveRecording } from "./recording.js";
 import type { Inspect } from "./source.js";
 import { type Filter, search, Timeline } from "./timeline.js";
 import { TransitionsSection } from "./transitions-section.js";
-import { verdictLine, withNamedMembers } from "../status/verdict.js";
-import { clock, count, duration, exactClock, list, named } from "./words.js";
+import { verdictLine } from "../status/verdict.js";
+import { clock, exactClock, named, withNamedMembers } from "./words.js";
 
 export interface StageProps {
   readonly timeMs: number;

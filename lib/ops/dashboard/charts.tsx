@@ -2,10 +2,11 @@ import type { VNode } from "preact";
 import { useLayoutEffect, useMemo, useRef } from "preact/hooks";
 import uPlot from "uplot";
 import "uplot/dist/uPlot.min.css";
+import { count, duration } from "../status/words.js";
 import type { History } from "./history.js";
 import type { Span } from "./recording.js";
 import { seriesOf } from "./series.js";
-import { clock, count, duration } from "./words.js";
+import { clock } from "./words.js";
 
 export function Charts({ history, span, timeMs }: { history: History; span: Span; timeMs: number }): VNode {
   const series = useMemo(

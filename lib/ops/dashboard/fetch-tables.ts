@@ -14,11 +14,12 @@ import {
   throwError,
   timer,
 } from "rxjs";
+import { isRecord } from "../../base/fields.js";
 import type { NodeId } from "../../index.js";
 import type { NodeClient } from "../../remote/watch/node-client.js";
 import { Refusal } from "../../remote/watch/refusal.js";
 import type { Tables } from "./ledger.js";
-import { isName, isObject, isRows } from "./shapes.js";
+import { isName, isRows } from "./shapes.js";
 import type { Update } from "./source.js";
 
 /** The least time between two requests to one node. The first items of a node have a gap in every second of its past. */
@@ -51,7 +52,7 @@ export function fetchTables(
 }
 
 function tablesIn(body: unknown, node: NodeId): Tables {
-  const { node: sender, runId, seq, tables } = isObject(body) ? body : {};
+  const { node: sender, runId, seq, tables } = isRecord(body) ? body : {};
   if (sender === node && tables === null) return { type: "none" };
   if (sender === node && isName(runId) && typeof seq === "number" && isRows(tables))
     return { type: "rows", runId, seq, rows: tables };

@@ -1,8 +1,8 @@
 import { map, type Observable, throwError } from "rxjs";
+import { isRecord } from "../../base/fields.js";
 import type { NodeId } from "../../index.js";
 import { byReach, type TransitionPage } from "../../remote/watch/inspection.js";
 import type { Discovery, NodeClient } from "../../remote/watch/node-client.js";
-import { isObject } from "./shapes.js";
 import type { TransitionsWanted } from "./source.js";
 
 /**
@@ -25,7 +25,7 @@ export function fetchTransitions(
   const query = new URLSearchParams({ match, through: String(through) });
   return best.client.get(`/transitions.json?${query.toString()}`).pipe(
     map((body) => {
-      if (isObject(body) && Array.isArray(body["transitions"])) return body as unknown as TransitionPage;
+      if (isRecord(body) && Array.isArray(body["transitions"])) return body as unknown as TransitionPage;
       throw new Error("the answer is not valid");
     }),
   );

@@ -1,5 +1,8 @@
+import { messageOf } from "../../base/errors.js";
+import { isTime } from "../../base/fields.js";
 import { initialMetrics, isEventType, type NodeId, type RaftEvent, type RaftMetrics } from "../../index.js";
 import { MAX_MESSAGE_CHARACTERS } from "../../remote/watch/sse-parser.js";
+import { count, duration } from "../status/words.js";
 import {
   checkedFold,
   compare,
@@ -16,8 +19,7 @@ import {
 } from "./facts.js";
 import { Ledger } from "./ledger.js";
 import { Orphans } from "./lock-incidents.js";
-import { hasItemShape, isTime, MAX_NODES } from "./shapes.js";
-import { count, duration, messageOf } from "./words.js";
+import { hasItemShape, MAX_NODES } from "./shapes.js";
 
 /** The history of one node, across restarts. See `History` for the terms "fact", "change" and "checkpoint". */
 interface Track {

@@ -1,7 +1,8 @@
+import { isRecord, isTime } from "../../base/fields.js";
 import { isTableEvent, Mirror, type Rows, type TableEvent } from "../../store/coordination/mirror.js";
 import type { RaftMetrics } from "../../index.js";
 import { compare, countThrough, type Fact, isEvent, type Item, type Moment } from "./facts.js";
-import { hasItemShape, isObject, isRows, isTime } from "./shapes.js";
+import { hasItemShape, isRows } from "./shapes.js";
 
 /** A node's answer to the question for its tables. */
 export type Tables =
@@ -242,5 +243,5 @@ class Stretch {
 }
 
 function isMoment(value: unknown): value is Moment {
-  return isObject(value) && isTime(value["timeMs"]) && typeof value["order"] === "number";
+  return isRecord(value) && isTime(value["timeMs"]) && typeof value["order"] === "number";
 }

@@ -1,10 +1,12 @@
 /** The incidents in which the holder of a lock has stopped renewing it, and what has become of the lock. */
 import { printable } from "../../base/printable.js";
+import { list } from "../../events/words.js";
 import { STAND_IN } from "../../store/coordination/wait-after-recovery.js";
 import type { LockChange } from "../../core/application-events.js";
+import { count } from "../status/words.js";
 import type { Frame } from "./cluster.js";
 import type { Incident } from "./incidents.js";
-import { clock, count, list, named } from "./words.js";
+import { clock, named } from "./words.js";
 
 /** The locks of a dead process expire within this time of each other, if they have the default TTL. */
 const TOGETHER_MS = 4000;

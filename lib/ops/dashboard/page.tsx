@@ -1,13 +1,14 @@
 import { type ComponentChildren, type ComponentType, render, type VNode } from "preact";
 import { useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { filter, fromEvent, interval, merge } from "rxjs";
+import { messageOf } from "../../base/errors.js";
 import { Dialog, type Perform, SignIn } from "./actions.js";
 import { Sentence, ToneSign } from "./badges.js";
 import { Board, type StageProps } from "./board.js";
 import { History } from "./history.js";
 import { openRecording, type Recording } from "./recording.js";
 import type { Source, Update } from "./source.js";
-import { GLOSSARY, messageOf, withNames } from "./words.js";
+import { GLOSSARY, withNames } from "./words.js";
 import "./page.css";
 import "./board.css";
 import "./application.css";

@@ -2,13 +2,14 @@
  * A recording is a file of JSON lines: a header, the lines of each node's `Ledger`, then one line for each fact (an event
  * or another item of the history). A fact's line also includes the node's metrics if they can't be computed from the earlier lines.
  */
+import { isRecord, isTime } from "../../base/fields.js";
 import { encodingOf } from "../../base/text.js";
 import { EVENT_SCHEMA_VERSION, type NodeId } from "../../index.js";
 import { MAX_MESSAGE_CHARACTERS } from "../../remote/watch/sse-parser.js";
+import { count, duration } from "../status/words.js";
 import { countThrough, endOf, type Fact, isEvent, isLink, type Item, type Moment, stateItem } from "./facts.js";
 import { History } from "./history.js";
-import { isMetrics, isName, isObject, isTime } from "./shapes.js";
-import { count, duration } from "./words.js";
+import { isMetrics, isName } from "./shapes.js";
 
 export interface Span {
   readonly fromMs: number;
@@ -127,7 +128,7 @@ export async function openRecording(file: Blob, onProgress?: (share: number) => 
     );
     return { history, endMs: last.timeMs, cursor: null };
   }
-  const { timeMs, order } = isObject(cursor) ? cursor : {};
+  const { timeMs, order } = isRecord(cursor) ? cursor : {};
   const lastMs = Math.max(last.timeMs, isTime(endMs) ? endMs : 0);
   const hasCursor = isTime(timeMs) && timeMs <= lastMs && typeof order === "number";
   return { history, endMs: lastMs, cursor: hasCursor ? { timeMs, order } : null };
@@ -174,7 +175,7 @@ function parse(line: string): Readonly<Record<string, unknown>> {
   let cause: unknown;
   try {
     const value: unknown = JSON.parse(line);
-    if (isObject(value)) return value;
+    if (isRecord(value)) return value;
   } catch (error) {
     cause = error;
   }
@@ -187,7 +188,7 @@ function addLine(history: History, line: Readonly<Record<string, unknown>>): voi
   // Skip the `EventsMissed` lines of `rxraft events --json`. The `seq` of the node's next event reveals the same gap.
   if (line["type"] === "EventsMissed") return;
   if (isName(nodeId)) history.add(nodeId, line as unknown as Item, null);
-  else if (isName(node) && isObject(ledger)) history.ledgerOf(node)?.load(ledger);
+  else if (isName(node) && isRecord(ledger)) history.ledgerOf(node)?.load(ledger);
   else if (isName(node) && isTime(timeMs) && (metrics === undefined || isMetrics(metrics)))
     history.add(node, item as Item, null, { timeMs, metrics });
   else throw new Error("it is not an event of rxraft");

@@ -1,11 +1,12 @@
 import type { VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { EVENT_TYPES, type NodeId, type Severity } from "../../index.js";
+import { count } from "../status/words.js";
 import { Sentence, ToneSign } from "./badges.js";
 import { compare, countThrough, endOf, type Fact, type Moment, sentenceOf } from "./facts.js";
 import type { History } from "./history.js";
 import type { Span } from "./recording.js";
-import { count, exactClock } from "./words.js";
+import { exactClock } from "./words.js";
 
 /** An empty `node` matches every node, and an empty `kind` matches every kind. */
 export interface Filter {

@@ -2,8 +2,9 @@ import type { ComponentChildren, VNode } from "preact";
 import { useMemo } from "preact/hooks";
 import { printable } from "../../base/printable.js";
 import { causeOf, timeOf, type TransitionSummary } from "../../remote/watch/inspection.js";
+import { count } from "../status/words.js";
 import { actionOf, changedBy, type Line, linesOf } from "./transition-text.js";
-import { count, day, exactClock } from "./words.js";
+import { day, exactClock } from "./words.js";
 
 /** How much of a line precedes its match in a closed row. */
 const LEAD_CHARACTERS = 24;

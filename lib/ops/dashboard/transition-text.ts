@@ -5,7 +5,7 @@ import {
   type StatementSummary,
   type TransitionSummary,
 } from "../../remote/watch/inspection.js";
-import { count } from "./words.js";
+import { count } from "../status/words.js";
 
 export interface Piece {
   readonly text: string;

@@ -1,12 +1,13 @@
 import type { VNode } from "preact";
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { catchError, exhaustMap, filter, map, of, timer } from "rxjs";
+import { messageOf } from "../../base/errors.js";
 import { printable } from "../../base/printable.js";
 import { patternsOf } from "../../remote/watch/filter-words.js";
 import type { TransitionPage } from "../../remote/watch/inspection.js";
+import { count } from "../status/words.js";
 import type { Inspect, TransitionsWanted } from "./source.js";
 import { TransitionRow } from "./transition-row.js";
-import { count, messageOf } from "./words.js";
 
 const MAX_MATCH = 256;
 /** The least time between two requests. Without a new entry or a new filter, the page sends none. */

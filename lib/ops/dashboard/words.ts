@@ -1,4 +1,6 @@
-/** Formats times and numbers for the page, and explains Raft's vocabulary. */
+/** Formats times and the ids of nodes for the page, and explains Raft's vocabulary. */
+import type { NodeId } from "../../core/entry.js";
+import type { Comparison } from "../../core/events.js";
 
 /** The local time as "12:03:07". */
 export function clock(timeMs: number): string {
@@ -19,32 +21,25 @@ export function day(timeMs: number): string {
     .join("-");
 }
 
-export function duration(ms: number): string {
-  const short = (value: number): number => Number(value.toFixed(value < 10 ? 1 : 0));
-  if (ms < 500) return `${short(ms)} ms`;
-  if (ms < 120_000) return `${short(ms / 1000)} s`;
-  if (ms < 7_200_000) return `${Math.round(ms / 60_000)} min`;
-  return ms < 172_800_000 ? `${short(ms / 3_600_000)} h` : `${Math.round(ms / 86_400_000)} days`;
-}
-
-const NUMBERS = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
-const LISTS = new Intl.ListFormat("en-GB");
-
-export function count(value: number, singular?: string, plural = `${singular ?? ""}s`): string {
-  return NUMBERS.format(value) + (singular === undefined ? "" : ` ${value === 1 ? singular : plural}`);
-}
-
-export function list(names: Iterable<string>): string {
-  return LISTS.format(names);
-}
-
-export function capitalized(text: string): string {
-  return text.charAt(0).toUpperCase() + text.slice(1);
-}
-
 /** Wraps a node's id in invisible characters that `printable` keeps, so that the `Sentence` component can highlight it. */
 export function named(id: string): string {
   return `\u2062${id}\u2063`;
+}
+
+/** Returns a copy with the node ids marked for highlighting (see `named`). */
+export function withNamedMembers(comparison: Comparison): Comparison {
+  const { difference, outvoted, changedReplays, unchecked } = comparison;
+  return {
+    ...comparison,
+    difference: difference && { ...difference, groups: namedGroups(difference.groups) },
+    outvoted: outvoted.map(named),
+    changedReplays: changedReplays.map(named),
+    unchecked: Object.fromEntries(Object.entries(unchecked).map(([id, reason]) => [named(id), reason])),
+  };
+}
+
+export function namedGroups(groups: readonly (readonly NodeId[])[]): NodeId[][] {
+  return groups.map((group) => group.map(named));
 }
 
 /** Splits a sentence at the characters that `named` inserted. The parts with odd indexes are ids. */
@@ -65,10 +60,6 @@ const POSSIBLE_ID =
  */
 export function withNames(text: string, ids: readonly string[]): string {
   return text.replace(POSSIBLE_ID, (word) => (ids.includes(word) ? named(word) : word));
-}
-
-export function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }
 
 /** Translates common socket errors into plain words, such as `ECONNREFUSED` into "connection refused". */

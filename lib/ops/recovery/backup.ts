@@ -6,6 +6,7 @@ import { buffer } from "node:stream/consumers";
 import { listen, type ReadOptions, readTimeoutOf } from "../../base/call.js";
 import { nodeOf, type NodeOrStore } from "../../base/check.js";
 import { messageOf, OutdatedError, StorageError, TimeoutError } from "../../base/errors.js";
+import { isCount } from "../../base/fields.js";
 import { type CallSignal, type ExportedSnapshot, systemClock } from "../../base/ports.js";
 import { decodeText } from "../../base/text.js";
 import { type Ancestry, ancestryAfter, isAncestry } from "../../core/ancestry.js";
@@ -336,10 +337,6 @@ async function* readState(file: string, header: Buffer, bytes: number): AsyncGen
     yield state;
   }
   if (!hash.digest().equals(checksum)) throw damaged(file);
-}
-
-function isCount(value: unknown): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 0;
 }
 
 function damaged(file: string): StorageError {

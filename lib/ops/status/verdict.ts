@@ -1,9 +1,8 @@
 /** Turns what each member knows of the comparison of states into one line, for the page and for `rxraft status`. */
 import { printable } from "../../base/printable.js";
-import type { NodeId } from "../../core/entry.js";
 import type { Comparison } from "../../core/events.js";
 import { describeComparison } from "../../events/comparison-text.js";
-import { capitalized, duration, named } from "../dashboard/words.js";
+import { capitalized, duration } from "./words.js";
 
 /**
  * The newest verdict; null if no member compares. A difference comes first, because a member that has just started
@@ -20,20 +19,4 @@ export function verdictLine(comparison: Comparison, nowMs: number): string {
   const isChecked = comparison.verdict !== "unchecked" || Object.keys(comparison.unchecked).length > 0;
   const seconds = Math.max(1, Math.round((nowMs - comparison.time) / 1000));
   return isChecked ? `${sentence}. Checked ${duration(1000 * seconds)} ago.` : `${sentence}.`;
-}
-
-/** Returns a copy with the node ids marked for highlighting (see `named`). */
-export function withNamedMembers(comparison: Comparison): Comparison {
-  const { difference, outvoted, changedReplays, unchecked } = comparison;
-  return {
-    ...comparison,
-    difference: difference && { ...difference, groups: namedGroups(difference.groups) },
-    outvoted: outvoted.map(named),
-    changedReplays: changedReplays.map(named),
-    unchecked: Object.fromEntries(Object.entries(unchecked).map(([id, reason]) => [named(id), reason])),
-  };
-}
-
-export function namedGroups(groups: readonly (readonly NodeId[])[]): NodeId[][] {
-  return groups.map((group) => group.map(named));
 }

@@ -1,7 +1,6 @@
 import { unknownOptions } from "../../base/check.js";
 import type { ConfigProblem } from "../../base/errors.js";
-import { fieldsOf } from "../../base/fields.js";
-import { isRecord } from "../../core/membership.js";
+import { fieldsOf, isRecord } from "../../base/fields.js";
 
 /** Changes the shape of a state once, at the same entry on all members. */
 export interface Migration {

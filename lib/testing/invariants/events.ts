@@ -1,3 +1,4 @@
+import { isObject } from "../../base/fields.js";
 import type { ApplicationEventBodies } from "../../core/application-events.js";
 import type { LogIndex, NodeId, Term } from "../../core/entry.js";
 import type { RaftEvent, RaftEventBody, ReplicationState, Role } from "../../core/events.js";
@@ -170,7 +171,7 @@ function statusOf(metrics: RaftMetrics): CoreStatus {
  * @param known caches pairs of equal configurations, which saves 10 % of a simulation's running time.
  */
 function differenceOf(told: unknown, actual: unknown, known: Map<unknown, unknown>): string | null {
-  if (!isRecord(told) || !isRecord(actual))
+  if (!isObject(told) || !isObject(actual))
     return `: the events say ${JSON.stringify(told)}, the state is ${JSON.stringify(actual)}`;
   let fields = 0;
   for (const key in actual) {
@@ -185,10 +186,6 @@ function differenceOf(told: unknown, actual: unknown, known: Map<unknown, unknow
   for (const _ in told) fields -= 1;
   const extra = fields === 0 ? undefined : Object.keys(told).find((key) => !(key in actual));
   return extra === undefined ? null : `.${extra}${String(differenceOf(told[extra], undefined, known))}`;
-}
-
-function isRecord(value: unknown): value is Record<string, unknown> {
-  return typeof value === "object" && value !== null;
 }
 
 const PROPERTY = "every event follows from those before it";

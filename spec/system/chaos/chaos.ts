@@ -4,7 +4,7 @@ import { Acknowledgements } from "../../../lib/cli/check/writes.js";
 import { ClusterClient } from "../../../lib/cli/cluster-client.js";
 import { metricsOf, poll, untilReady } from "../../../lib/cli/cluster.js";
 import { HttpClient } from "../../../lib/cli/http-client.js";
-import { messageOf, number, seconds, type Terminal } from "../../../lib/cli/terminal.js";
+import { shortMessageOf, number, seconds, type Terminal } from "../../../lib/cli/terminal.js";
 import type { KeyValueOperation, KeyValueResult } from "../../../lib/testing/linearizability-models.js";
 import { History } from "../../../lib/testing/linearizability.js";
 import { Dice } from "../../../lib/testing/simulation/plan.js";
@@ -129,7 +129,7 @@ export class Chaos {
       await this.#injectFaults();
       await this.#judge();
     } catch (error) {
-      this.#problem(messageOf(error));
+      this.#problem(shortMessageOf(error));
     } finally {
       clearInterval(progress);
       this.#progress.end();
@@ -317,7 +317,7 @@ export class Chaos {
         AbortSignal.timeout(STOP_TIMEOUT_MS),
         `the events of node ${member.id} to end with NodeStopped`,
       ).catch((error: unknown) => {
-        this.#problem(`${messageOf(error)}; the last was ${JSON.stringify(this.#events.latest(member.id))}`);
+        this.#problem(`${shortMessageOf(error)}; the last was ${JSON.stringify(this.#events.latest(member.id))}`);
       });
     }
     for (const problem of this.#events.problems) this.#problem(problem);

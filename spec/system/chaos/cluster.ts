@@ -9,7 +9,7 @@ import {
   type NodeProcess,
 } from "../../../lib/cli/cluster.js";
 import type { HttpClient } from "../../../lib/cli/http-client.js";
-import { messageOf } from "../../../lib/cli/terminal.js";
+import { shortMessageOf } from "../../../lib/cli/terminal.js";
 import type { NodeInfo } from "../../../lib/core/configuration.js";
 import { HTTP_LABEL } from "../../../lib/base/address-text.js";
 import type { Finding } from "./comparisons.js";
@@ -108,7 +108,7 @@ export class ChaosCluster {
       this.allowExit(member);
       return null;
     } catch (error) {
-      return messageOf(error);
+      return shortMessageOf(error);
     }
   }
 

@@ -1,7 +1,7 @@
 import { systemClock } from "../../../lib/base/ports.js";
 import { pause } from "../../../lib/base/waits.js";
 import { poll } from "../../../lib/cli/cluster.js";
-import { messageOf, number } from "../../../lib/cli/terminal.js";
+import { shortMessageOf, number } from "../../../lib/cli/terminal.js";
 import type { ChaosCluster, ChaosMember } from "./cluster.js";
 import { drawsIn, pipeProblems, rowProblems, type TicketRow } from "./database-checks.js";
 import type { DatabaseAnswer, DatabaseOrder } from "./database-host.js";
@@ -54,7 +54,7 @@ export class DatabaseClients {
     const [rows = []] = tables.values();
     const late = await this.#untilPiped(rows.length, signal).then(
       () => [],
-      (error: unknown) => [messageOf(error)],
+      (error: unknown) => [shortMessageOf(error)],
     );
     const { values, processes } = readSink(this.cluster.plan.directory);
     const { count, history } = this.#ledger;

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from "node:util";
-import { messageOf } from "../../../lib/cli/terminal.js";
+import { shortMessageOf } from "../../../lib/cli/terminal.js";
 import type { RaftEvent } from "../../../lib/core/events.js";
 import type { NewNode } from "../../../lib/core/membership.js";
 import { reduceMetrics } from "../../../lib/events/metrics-fold.js";
@@ -68,7 +68,7 @@ async function main(): Promise<number> {
   const store = await StoreHost.open(options.store, {
     onRecord: (record) => send({ type: "record", record }),
     onEvent: (event) => sendFinding("store", event),
-    onJobError: (error) => say(`a job of the store reported: ${messageOf(error)}`),
+    onJobError: (error) => say(`a job of the store reported: ${shortMessageOf(error)}`),
     onFailed: fail,
   });
   let database: DatabaseHost | null = null;
@@ -90,19 +90,19 @@ async function main(): Promise<number> {
     },
     {
       limits: { maxBufferedEvents: options.eventBuffer },
-      onError: (error) => say(`a request failed: ${messageOf(error)}`),
+      onError: (error) => say(`a request failed: ${shortMessageOf(error)}`),
     },
   );
   // The database opens last. If the service refuses damaged files, a fault may put back a copy of their common
   // directory, so the database must not have acknowledged anything meanwhile.
   database = await DatabaseHost.open(options.database, {
     onEvent: (event) => sendFinding("database", event),
-    onJobError: (error) => say(`the pipe of the database reported: ${messageOf(error)}`),
+    onJobError: (error) => say(`the pipe of the database reported: ${shortMessageOf(error)}`),
     onFailed: fail,
   });
   process.send?.({ type: "ready", http: `127.0.0.1:${server.http.port}` });
   const end = await Promise.race([failed, stopped]);
-  if (typeof end !== "string") say(`the node failed: ${messageOf(end.error)}`);
+  if (typeof end !== "string") say(`the node failed: ${shortMessageOf(end.error)}`);
   await Promise.all([server.stop(), store.stop(), database.stop()]);
   return typeof end === "string" ? 0 : 1;
 }

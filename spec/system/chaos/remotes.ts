@@ -1,7 +1,7 @@
 import { systemClock } from "../../../lib/base/ports.js";
 import { pause } from "../../../lib/base/waits.js";
 import { poll } from "../../../lib/cli/cluster.js";
-import { messageOf, number } from "../../../lib/cli/terminal.js";
+import { shortMessageOf, number } from "../../../lib/cli/terminal.js";
 import { Dice } from "../../../lib/testing/simulation/plan.js";
 import type { ChaosCluster } from "./cluster.js";
 import { type Excuse, type HandOverSummary, judgeHandOvers } from "./hand-overs.js";
@@ -119,7 +119,7 @@ export class Remotes {
     const hasProgress = (): Promise<true | null> => Promise.resolve(this.#stuck(since).length === 0 ? true : null);
     const stuck = await poll(hasProgress, AbortSignal.timeout(withinMs), "the remote stores").then(
       () => [],
-      (error: unknown) => [`${messageOf(error)}: since the last fault, ${this.#stuck(since).join(", ")}`],
+      (error: unknown) => [`${shortMessageOf(error)}: since the last fault, ${this.#stuck(since).join(", ")}`],
     );
     await Promise.all(this.#processes.map((remote) => remote.end("SIGTERM")));
     const problems = [...this.#locks.problems(), ...stuck, ...(this.#parts.failsIfSlow ? this.#handOvers().slow : [])];
@@ -170,7 +170,7 @@ export class Remotes {
     this.#faults[kind] = (this.#faults[kind] ?? 0) + 1;
     const from = machineTime();
     const repair = REMOTE_FAULTS[kind](remote, last)
-      .catch((error: unknown) => this.#parts.onProblem(messageOf(error)))
+      .catch((error: unknown) => this.#parts.onProblem(shortMessageOf(error)))
       .finally(() => {
         this.#repairs.delete(remote);
         this.#excuses.push(...excusesOf(kind, remote.id, from, machineTime()));

@@ -1,7 +1,7 @@
 import type { Page } from "../../../lib/base/comparable.js";
 import { ProposalIndeterminateError, SessionExpiredError } from "../../../lib/base/errors.js";
 import type { Committed, StateMachine } from "../../../lib/base/ports.js";
-import { messageOf } from "../../../lib/cli/terminal.js";
+import { shortMessageOf } from "../../../lib/cli/terminal.js";
 import { msgpackCodec } from "../../../lib/base/codec/index.js";
 import { type ClientSession, openSession, type SessionNode, withSessions } from "../../../lib/index.js";
 import {
@@ -70,7 +70,7 @@ export class SessionHost {
       const isUnknown = error instanceof ProposalIndeterminateError;
       return {
         type: isUnknown ? "unknown" : "refused",
-        why: `session: ${error instanceof Error ? error.name : messageOf(error)}`,
+        why: `session: ${error instanceof Error ? error.name : shortMessageOf(error)}`,
       };
     }
   }

@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 import { defer, retry, throwError, timer } from "rxjs";
-import { messageOf } from "../../../lib/cli/terminal.js";
+import { shortMessageOf } from "../../../lib/cli/terminal.js";
 import {
   type Job,
   onSchedule,
@@ -173,7 +173,7 @@ export async function adoptMembers(
 }
 
 export function failureOf(error: unknown): Failure {
-  return { type: error instanceof ProposalIndeterminateError ? "unknown" : "refused", why: messageOf(error) };
+  return { type: error instanceof ProposalIndeterminateError ? "unknown" : "refused", why: shortMessageOf(error) };
 }
 
 function isCompacted(error: unknown, { metrics }: Pick<ReplicatedStore<unknown, never>, "metrics">): boolean {

@@ -2,7 +2,7 @@
 import { systemClock } from "../../../lib/base/ports.js";
 import { pause } from "../../../lib/base/waits.js";
 import { poll } from "../../../lib/cli/cluster.js";
-import { messageOf } from "../../../lib/cli/terminal.js";
+import { shortMessageOf } from "../../../lib/cli/terminal.js";
 import { machineTime } from "./machine-time.js";
 import type { TicketLedger } from "./store-checks.js";
 import type { DatabaseAnswer } from "./database-host.js";
@@ -49,6 +49,6 @@ export function untilAnswer<A extends Answer, T extends A["type"]>(
     return answer.type === type ? (answer as Extract<A, { type: T }>) : null;
   };
   return poll(attempt, signal, goal).catch((cause: unknown) => {
-    throw new Error(`${messageOf(cause)}: ${why}`, { cause });
+    throw new Error(`${shortMessageOf(cause)}: ${why}`, { cause });
   });
 }

@@ -1,5 +1,6 @@
 import { crc32 } from "node:zlib";
 import { CorruptLogError, OutdatedError } from "../../../base/errors.js";
+import { isCount } from "../../../base/fields.js";
 import type { Entries } from "../../../core/entries.js";
 import type { LogId, LogIndex } from "../../../core/entry.js";
 import type { HardState } from "../../../core/turn.js";
@@ -322,8 +323,4 @@ function startOfBlocks(stateLength: number): number {
 
 function wholeSectors(bytes: number): number {
   return Math.ceil(bytes / SECTOR_BYTES) * SECTOR_BYTES;
-}
-
-function isCount(value: number): boolean {
-  return Number.isSafeInteger(value) && value >= 0;
 }
