@@ -26,8 +26,7 @@ export class Demand {
 }
 
 /** Mirrors `source`. Each subscription holds the demand until it ends. */
-export function demanding<T>(demand: Demand | undefined, source: Observable<T>): Observable<T> {
-  if (demand === undefined) return source;
+export function demanding<T>(demand: Demand, source: Observable<T>): Observable<T> {
   return new Observable((subscriber) => {
     subscriber.add(demand.hold());
     return source.subscribe(subscriber);

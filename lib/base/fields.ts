@@ -1,8 +1,6 @@
 /** Checks of decoded values. They are deterministic, so all nodes refuse the same values. */
 
-export { isRecord } from "../core/membership.js";
-
-/** Unlike `isRecord`, this accepts arrays too. */
+/** Unlike `isRecord` of the core, this accepts arrays too. */
 export function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === "object" && value !== null;
 }
@@ -19,4 +17,9 @@ export function isCount(value: unknown): value is number {
 /** True for a timestamp, in ms since 1970, that a `Date` can represent. */
 export function isTime(value: unknown): value is number {
   return typeof value === "number" && value >= 0 && value < 1e14;
+}
+
+/** True for printable ASCII without spaces, as a bearer token must be. */
+export function isToken(value: unknown): value is string {
+  return typeof value === "string" && /^[!-~]+$/.test(value);
 }

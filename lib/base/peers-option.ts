@@ -1,9 +1,9 @@
 /** The option `peers` as one string. It is parsed where it enters, so all other code sees an object. */
 import type { NodeId } from "../core/entry.js";
+import { isRecord } from "../core/is-record.js";
 import type { NewNode } from "../core/membership.js";
 import { nodesOf, parsePeers } from "./address-text.js";
 import { ConfigError, messageOf } from "./errors.js";
-import { isRecord } from "./fields.js";
 
 /**
  * Lets a call pass a string as `peers`, or an environment variable. Programs read `peers` as an object from the types of

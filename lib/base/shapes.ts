@@ -1,5 +1,5 @@
 /** Builds the checks of decoded data from small parts. */
-import { isRecord } from "./fields.js";
+import { isRecord } from "../core/is-record.js";
 
 /** `checked` is an earlier value that has passed the same check. A field that is identical in both is not checked again. */
 export type Check = (value: unknown, checked?: unknown) => boolean;

@@ -10,7 +10,7 @@ const RETRY_MS = 500;
 /** A node that misses this many pulses counts as frozen. */
 const MAX_MISSED_PULSES = 5;
 
-export type ByteStream = AsyncIterable<Uint8Array>;
+type ByteStream = AsyncIterable<Uint8Array>;
 
 interface Following {
   /** What the notes call the stream. */

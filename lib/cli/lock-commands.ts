@@ -16,7 +16,7 @@ import { connectTo } from "./store-client.js";
 import { CliError, EXIT, shortMessageOf, unlessInterrupted } from "./terminal.js";
 
 /** The exit codes of `rxraft lock` besides `EXIT`. Commands rarely use 75 and 76, and shells use 126 and 127 alike. */
-export const LOCK_EXIT = Object.freeze({ busy: 75, lost: 76, notRunnable: 126, notFound: 127 });
+const LOCK_EXIT = Object.freeze({ busy: 75, lost: 76, notRunnable: 126, notFound: 127 });
 
 const STOP_SIGNALS: readonly NodeJS.Signals[] = ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"];
 const OTHER_SIGNALS: readonly NodeJS.Signals[] = ["SIGUSR1", "SIGUSR2", "SIGWINCH"];

@@ -9,6 +9,7 @@ import {
   type NodeInfo,
 } from "./configuration.js";
 import { isValidId, type LogIndex, type NodeId } from "./entry.js";
+import { isRecord } from "./is-record.js";
 
 /** A server to add: only its address, or its address and settings. */
 export type NewNode = string | NodeInfo;
@@ -83,10 +84,6 @@ function shapeFaultOf(change: unknown): string | null {
 
 function isWhole(change: MembershipChange): change is WholeMembership {
   return "voters" in change && Array.isArray(change.voters);
-}
-
-export function isRecord(value: unknown): value is Record<string, unknown> {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
 function planWhole(current: Configuration, { voters, learners = [], nodes: given = {} }: WholeMembership): Plan {
@@ -208,7 +205,7 @@ export function afterJoint(joint: Configuration): Configuration {
 }
 
 /** Removes the settings of all nodes that are not members. */
-export function onlyMembers(configuration: Configuration): Configuration {
+function onlyMembers(configuration: Configuration): Configuration {
   const nodes: Record<NodeId, NodeInfo> = {};
   for (const id of membersOf(configuration)) nodes[id] = configuration.nodes[id] ?? { address: "" };
   return { ...configuration, nodes };

@@ -1,10 +1,9 @@
-import type { Observable } from "rxjs";
 import type { Denial } from "../core/application-events.js";
 import { NO_APPLICATION_METRICS } from "./application-metrics.js";
-import { outboxOf } from "./internals.js";
+import type { Outbox } from "./outbox.js";
 
-/** Reports a refusal in the stream of the node that owns `metrics`. Ignores a `code` that is not about access. */
-export function reportDenial(metrics: Observable<unknown>, code: string): void {
+/** Reports a refusal in the node's stream. Ignores a `code` that is not about access. */
+export function reportDenial(outbox: Outbox | undefined, code: string): void {
   if (Object.hasOwn(NO_APPLICATION_METRICS.requestsDenied, code))
-    outboxOf(metrics)?.gather({ type: "RequestsDenied", reason: code as Denial, count: 1 });
+    outbox?.gather({ type: "RequestsDenied", reason: code as Denial, count: 1 });
 }

@@ -1,17 +1,15 @@
-import type { BehaviorSubject, Observable } from "rxjs";
+import { type BehaviorSubject, noop, type Observable } from "rxjs";
 import type { Applied } from "../base/call.js";
 import type { Shrunk } from "../base/database-files.js";
-import type { Demand } from "../base/demand.js";
+import { Demand } from "../base/demand.js";
 import type { Limits } from "../base/limits.js";
-import type { CallSignal, Clock } from "../base/ports.js";
-import type { Warn } from "../base/warning.js";
+import { type CallSignal, type Clock, systemClock } from "../base/ports.js";
+import { type Warn, warn } from "../base/warning.js";
 import type { NodeId } from "../core/entry.js";
 import type { Comparison } from "../core/events.js";
 import type { NewNode } from "../core/membership.js";
 import type { ListenerFailures } from "./failures.js";
-import { guarded } from "./guard.js";
 import type { LeaseWatch } from "./leadership.js";
-import type { Outbox } from "./outbox.js";
 import type { EventStream } from "./stream.js";
 import type { ProblemReporter } from "./problems/reporter.js";
 
@@ -20,57 +18,63 @@ export type ApplicationStream = Pick<EventStream, "fold" | "published" | "closin
 
 /**
  * What stores and jobs need of a real node beyond its public interface. It is attached to the node's `metrics`, so that
- * it is also found through a store or a wrapper of the node. A recorded or fake node has none.
+ * it is also found through a store or a wrapper of the node. Older copies of rxraft read it too, so no field may be
+ * removed or renamed.
+ *
+ * Look it up only where a store, a job or a handler is made, and pass each part what it needs.
  */
 export interface NodeInternals {
   readonly clock: Clock;
-  readonly clusterId?: string;
-  /** The node's option `peers`; empty without it. Missing in a node of an older copy of rxraft. */
-  readonly peers?: Readonly<Record<NodeId, NewNode>>;
+  readonly clusterId: string;
+  /** The node's option `peers`; empty without it. */
+  readonly peers: Readonly<Record<NodeId, NewNode>>;
   readonly lease: Pick<LeaseWatch, "leadership" | "check">;
   readonly failures: ListenerFailures;
-  /** Missing in a node of an older copy of rxraft. */
-  readonly stream?: ApplicationStream;
-  /** Missing in a node of an older copy of rxraft. */
-  readonly problems?: Pick<ProblemReporter, "raise" | "clear">;
+  readonly stream: ApplicationStream;
+  readonly problems: Pick<ProblemReporter, "raise" | "clear">;
   /** Emits a process warning, unless the node is simulated. */
-  readonly warn?: Warn;
+  readonly warn: Warn;
   /** True if the state machine has `notices`, as one from `withSessions` has. */
   readonly hasSessions: boolean;
   /** Waits until the cluster has the version and the migration that a command needs. Returns null if it has already. */
-  readonly whenAgreed?: (command: unknown, limits: Limits) => Promise<unknown> | null;
+  readonly whenAgreed: (command: unknown, limits: Limits) => Promise<unknown> | null;
   /** Waits until the cluster has agreed on a format of rxraft. Returns null if it has already. */
-  readonly whenFormat?: (format: number, limits: Limits) => Promise<unknown> | null;
+  readonly whenFormat: (format: number, limits: Limits) => Promise<unknown> | null;
   /** The same for a version of the application. */
-  readonly whenVersion?: (version: number, limits: Limits) => Promise<unknown> | null;
+  readonly whenVersion: (version: number, limits: Limits) => Promise<unknown> | null;
   /** Lets the members compare their states at once. Missing if the state machine has no `comparable`. */
   readonly compareNow?: ((limits: Limits) => Promise<Compared>) | undefined;
   /** Gives the free pages of the SQLite database back to the disk. Missing for any other state. */
   readonly shrink?: ((signal: CallSignal) => Promise<Shrunk>) | undefined;
   /** False if the node would refuse even a stale read. Asks no other thread, and copies no metrics. */
-  readonly isServing?: () => boolean;
+  readonly isServing: () => boolean;
   /** True while a node that has started empty knows a leader, but has never caught up. */
-  readonly isJoining?: () => boolean;
-  readonly time?: ClusterTime;
+  readonly isJoining: () => boolean;
+  readonly time: ClusterTime;
   /** The node's option `seed`, as 32 bits. */
-  readonly seed?: number;
-  readonly maxPendingProposals?: number;
+  readonly seed: number;
+  readonly maxPendingProposals: number;
   /** Emits nothing, and ends like the node's streams. A subscription costs next to nothing. */
-  readonly ended?: Observable<never>;
-  readonly encoded?: EncodedProposals;
-  /** Missing in a node of an older copy of rxraft. */
-  readonly admission?: WriteAdmission;
-  /** Hold it while somebody waits for what other members write. See `Backend.deliverPromptly`. */
-  readonly promptEntries?: Demand;
+  readonly ended: Observable<never>;
+  readonly encoded: EncodedProposals;
+  readonly admission: WriteAdmission;
+  /**
+   * Hold it while somebody waits for what other members write. See `Backend.deliverPromptly`. The library's own
+   * permanent subscriptions must not hold it.
+   */
+  readonly promptEntries: Demand;
   /** Hold it while other members wait for what this one proposes. See `Backend.awaitEntries`. */
-  readonly urgentCommits?: Demand;
+  readonly urgentCommits: Demand;
   /** Call it once the node has started. */
   readonly restart: () => Restart;
   /** While a store opens, nobody can see its transitions. A stop in that time keeps `appliedBefore` for the next start. */
-  readonly setOpening?: (isOpening: boolean) => void;
+  readonly setOpening: (isOpening: boolean) => void;
   /** See `Comparer.whenJudged`. */
-  readonly whenJudged?: () => Promise<void> | null;
+  readonly whenJudged: () => Promise<void> | null;
 }
+
+/** The internals of any node. It may be one of an older copy of rxraft, or a recorded or fake one. */
+export type AnyInternals = Partial<NodeInternals> & ReturnType<typeof defaultInternals>;
 
 /** The time that a majority of the voters' clocks has reached. */
 export interface ClusterTime {
@@ -134,7 +138,7 @@ export interface ProposalListener {
   reject(error: unknown): void;
 }
 
-export interface Restart {
+interface Restart {
   readonly recall: Recall;
   /** The previous run has surely applied the log through this entry. 0 after a crash; Infinity if storage has no record. */
   readonly appliedBefore: number;
@@ -156,21 +160,41 @@ export function attachInternals(metrics: Observable<unknown>, internals: NodeInt
   Object.defineProperty(metrics, INTERNALS, { value: internals });
 }
 
-export function internalsOf(metrics: Observable<unknown>): NodeInternals | undefined {
-  return (metrics as { readonly [INTERNALS]?: NodeInternals })[INTERNALS];
+/** For a node that this copy of rxraft has created, as it has that of each store. */
+export function ownInternalsOf({ metrics }: { readonly metrics: Observable<unknown> }): NodeInternals {
+  return (metrics as unknown as { readonly [INTERNALS]: NodeInternals })[INTERNALS];
 }
 
-/** Takes the events of the jobs and clients of the node that owns `metrics`. */
-export function outboxOf(metrics: Observable<unknown>): Outbox | undefined {
-  return internalsOf(metrics)?.stream?.outbox;
+/** For a node or a store that the application has passed in. Fills in what it lacks. */
+export function internalsOf(owner: object): AnyInternals {
+  const { metrics } = owner as { readonly metrics?: { readonly [INTERNALS]?: Partial<NodeInternals> } };
+  return { ...defaultInternals(), ...metrics?.[INTERNALS] };
 }
 
-/** See `NodeInternals.promptEntries`. The library's own permanent subscriptions must not hold it. */
-export function promptEntriesOf(metrics: Observable<unknown>): Demand | undefined {
-  return internalsOf(metrics)?.promptEntries;
-}
-
-/** Guards `source` like the streams of the node that owns `metrics`. */
-export function guardedLike<T>(metrics: Observable<unknown>, source: Observable<T>): Observable<T> {
-  return guarded(source, internalsOf(metrics)?.failures);
+/** These do nothing, or say that nothing has to wait. */
+function defaultInternals(): Pick<
+  NodeInternals,
+  | "clock"
+  | "problems"
+  | "warn"
+  | "whenAgreed"
+  | "whenFormat"
+  | "isServing"
+  | "isJoining"
+  | "admission"
+  | "promptEntries"
+  | "urgentCommits"
+> {
+  return {
+    clock: systemClock,
+    problems: { raise: noop, clear: noop },
+    warn,
+    whenAgreed: () => null,
+    whenFormat: () => null,
+    isServing: () => false,
+    isJoining: () => false,
+    admission: { admit: () => null, noteAnswered: noop, noteFailed: noop, sample: noop },
+    promptEntries: new Demand(noop),
+    urgentCommits: new Demand(noop),
+  };
 }

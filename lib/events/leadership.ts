@@ -30,19 +30,11 @@ export interface ActiveLeadership {
  * change. Emits a final null when the node stops.
  */
 export function activeLeadership(node: ObservedNode): Observable<ActiveLeadership | null> {
-  return (internalsOf(node.metrics)?.lease.leadership ?? recordedLeadership(node)).pipe(
+  return (internalsOf(node).lease?.leadership ?? recordedLeadership(node)).pipe(
     distinctUntilChanged(),
     map((now) => now && { term: now.term, fencingToken: now.term, noopIndex: now.noopIndex, sinceAt: now.sinceAt }),
     endWith(null),
   );
-}
-
-/**
- * Looks at the lease as it is now. If it has ended, `activeLeadership` emits null before this function returns. Call it
- * right before a job starts: the thread may have been blocked since the last look.
- */
-export function checkLease({ metrics }: Pick<ObservedNode, "metrics">): void {
-  internalsOf(metrics)?.lease.check();
 }
 
 /**
@@ -81,6 +73,10 @@ export class LeaseWatch {
     });
   }
 
+  /**
+   * Looks at the lease as it is now. If it has ended, `leadership` emits null before this method returns. Call it right
+   * before a job starts: the thread may have been blocked since the last look.
+   */
   check(): void {
     if (this.changed.observed) this.look();
   }

@@ -21,7 +21,7 @@ import type { CallSignal } from "../base/ports.js";
 import type { NodeId, Term } from "../core/entry.js";
 import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
 import { diagnoseMetrics } from "./diagnosis.js";
-import { promptEntriesOf } from "./internals.js";
+import { internalsOf } from "./internals.js";
 import type { MembershipMetrics, ObservableValue, RaftMetrics } from "./metrics.js";
 import type { OwnMetrics } from "./own-metrics.js";
 import { similarTypes } from "./similar-types.js";
@@ -179,7 +179,7 @@ export function waitFor(
     return Promise.reject(
       new ConfigError([{ option: "timeoutMs", value: timeoutMs, allowed: `0 to ${MAX_TIMER_MS}` }]),
     );
-  const satisfied = demanding(promptEntriesOf(node.metrics), node.metrics).pipe(
+  const satisfied = demanding(internalsOf(node).promptEntries, node.metrics).pipe(
     filter((metrics) => predicate(metrics)),
     take(1),
     throwIfEmpty(() => new StoppedError(node.metrics.value.runningState ?? "stopped")),

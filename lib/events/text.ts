@@ -39,7 +39,7 @@ export function describeEvent(event: RaftEvent): string {
 }
 
 /** What an open Raft port means, and what to do. */
-export const EXPOSURE_ADVICE =
+const EXPOSURE_ADVICE =
   'anybody who reaches it can read and change all data; give all nodes a secret (the option secret, or --secret-file), and remove any "none" from it';
 
 export function describeExposure(node: string, address: string): string {

@@ -1,18 +1,17 @@
-import { filter, type Observable, startWith, take } from "rxjs";
+import { filter, startWith, take } from "rxjs";
 import { type Warn, warn } from "../base/warning.js";
-import { internalsOf } from "./internals.js";
+import type { ApplicationStream } from "./internals.js";
 
-/** Returns a `warn` that also puts each warning into the stream of the node that owns `metrics`. */
-export function warnerOf(metrics: Observable<unknown>): Warn {
+/** Returns a `warn` that also puts each warning into the node's stream. */
+export function warnerOf(stream: ApplicationStream | undefined): Warn {
   return (code, message, forEvents = message) => {
     warn(code, message);
-    reportWarning(metrics, code, forEvents);
+    reportWarning(stream, code, forEvents);
   };
 }
 
 /** Publishes `WarningRaised`. A warning of the start, such as one of the replay, waits until the node runs. */
-export function reportWarning(metrics: Observable<unknown>, code: string, message: string): void {
-  const stream = internalsOf(metrics)?.stream;
+export function reportWarning(stream: ApplicationStream | undefined, code: string, message: string): void {
   stream?.published
     .pipe(
       startWith(null),

@@ -4,7 +4,7 @@
  */
 import { collectProblems, nearestName, unknownOptions } from "../base/check.js";
 import { ConfigError, type ConfigProblem } from "../base/errors.js";
-import { isRecord } from "../base/fields.js";
+import { isRecord } from "../core/is-record.js";
 import { NODE_OPTIONS, type NodeOptions, resolveOptions } from "../node/engine/options.js";
 import { isReporter } from "../events/reporter.js";
 import type { OpenNodeOptions, OpenReplicatedOptions } from "./open.js";

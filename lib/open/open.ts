@@ -4,12 +4,11 @@ import { type AnyPeers, type PeersOption, withParsedPeers } from "../base/peers-
 import { type Clock, type Codec, type StateMachine, systemClock } from "../base/ports.js";
 import { type Warn, warn } from "../base/warning.js";
 import { defaultCommandCodec, msgpackCodec } from "../base/codec/index.js";
+import { ownInternalsOf } from "../events/internals.js";
 import { secureRandom } from "../store/coordination/clock-and-random.js";
 import type { NewNode } from "../core/membership.js";
 import { DEFAULT_LIMITS, memoryShares, type NodeOptions } from "../node/engine/options.js";
 import { localStarter } from "../node/engine/starter.js";
-import { internalsOf, type NodeInternals } from "../events/internals.js";
-import type { ObservedNode } from "../events/operators.js";
 import { reportWarning } from "../events/warnings.js";
 import { realClock } from "../node/isolate/real-clock.js";
 import { createNode, type ReadWrapper } from "../node/node.js";
@@ -160,7 +159,7 @@ async function durableNode<C, R, Q, A>(
     warnings.push([code, message]);
   });
   const node = await nodeIn(dataDir, options, wrapRead);
-  for (const [code, message] of warnings) reportWarning(node.metrics, code, message);
+  for (const [code, message] of warnings) reportWarning(ownInternalsOf(node).stream, code, message);
   return node;
 }
 
@@ -389,24 +388,24 @@ export async function assembleStore<S, A>(
     given;
   const hasAdapters = ("storage" in given || "transport" in given) && !("dataDir" in given);
   const wrapRead: ReadWrapper<SessionCommand<A>, SessionResult<Reduced>, void, S> = (node, read) =>
-    waitingRead(node, read, { clock: clockOf(node), requestTimeoutMs, maxPendingReads });
+    waitingRead(node, read, { clock: ownInternalsOf(node).clock, requestTimeoutMs, maxPendingReads });
   const node = hasAdapters ? nodeOnAdapters(given, wrapRead) : await durableNode(given, wrapRead);
   const announce = (): void => {
     options.onCreated?.(node);
     onCreated?.(node);
   };
-  const internals = internalsOf(node.metrics) as Required<NodeInternals>;
+  const internals = ownInternalsOf(node);
   const gap = new StartupGap(internals, standing);
   internals.setOpening(true);
   await started(node, announce, async () => {
     if (!hasAdapters) await awaitSoleFounding(node, given);
-    await withoutContext(() => Promise.all([catchUp(node), internals.whenJudged()]).then(check));
+    await withoutContext(() => Promise.all([catchUp(node, internals), internals.whenJudged()]).then(check));
   });
   internals.setOpening(false);
   transitions.beginWith(gap.opened());
   const { maxPendingBytes } = memoryShares(given);
   const limits = { requestTimeoutMs, maxPendingBytes, maxPendingProposals: given.maxPendingProposals };
-  return { node, machine, queries: options.queries, clock: clockOf(node), doesNodeWait: true, ...limits };
+  return { node, machine, queries: options.queries, clock: internals.clock, doesNodeWait: true, ...limits };
 }
 
 type OptionsOfStoreNode<S, A> =
@@ -417,7 +416,3 @@ type AssembledStore<S, A> = Omit<ReplicatedStoreParts<S, A>, "reduced" | "action
   readonly clock: Clock;
   readonly requestTimeoutMs: number;
 };
-
-function clockOf({ metrics }: Pick<ObservedNode, "metrics">): Clock {
-  return internalsOf(metrics)?.clock ?? systemClock;
-}

@@ -31,6 +31,7 @@ import type { SqlBatch } from "./base/plain-sql.js";
 import type { Divergence } from "./applying/apply.js";
 import { awaitedMembers, logChangeover, obstacleToChangeover } from "./migrations/changeover.js";
 import { ChangeoverWatch } from "./migrations/changeover-watch.js";
+import { isSame } from "./migrations/checks/edited-list.js";
 import type { WorkItem } from "./writing/work-queue.js";
 import { SqliteMigrator } from "./migrations/migrator.js";
 import { Rounds } from "./writing/rounds.js";
@@ -47,6 +48,7 @@ const COMPARE_MS = 60_000;
 /** A member of `openDatabase`: it runs its own calls, its migrations and the due timers, and logs what they write. */
 export class DatabaseMember extends Member {
   readonly logsEffects = true;
+  readonly readsWhileWaiting = false;
   private readonly rounds: Rounds;
   private readonly migrator: SqliteMigrator;
   private readonly changeover: ChangeoverWatch;
@@ -128,7 +130,7 @@ export class DatabaseMember extends Member {
     const obstacle = obstacleToChangeover(lead, this.parts.machine);
     return this.delayOf(
       lead,
-      obstacle === null ? logChangeover(this.parts.host, this.internals).then(() => null) : Promise.resolve(obstacle),
+      obstacle === null ? logChangeover(this.parts.host).then(() => null) : Promise.resolve(obstacle),
     );
   }
 
@@ -142,13 +144,6 @@ export class DatabaseMember extends Member {
     if (sqlBatchIn(command) === null) return this.waitWhile(() => this.holds(command), limits);
     await this.whenTakingBatches(limits);
     await this.internals.whenFormat(PLAIN_SQL_FORMAT, limits);
-  }
-
-  intercept(command: unknown, options: CallOptions, timeoutMs: number): Promise<Applied<unknown>> | null {
-    const call = sqlBatchIn(command) ?? transactionIn(this.parts.program, command);
-    if (call === null) return null;
-    const limits = limitsOf("propose", options, timeoutMs, this.internals.clock);
-    return this.take(command as WorkItem["envelope"], call, limits, options);
   }
 
   /** Waits for the changeover, and for this member's migrations. Throws like `Gate.pass` and `check`. */
@@ -210,6 +205,17 @@ export class DatabaseMember extends Member {
     return fired.findLast((applied) => applied !== null)?.index ?? null;
   }
 
+  protected writeCall(command: unknown, options: CallOptions, timeoutMs: number): Promise<Applied<unknown>> | null {
+    const call = sqlBatchIn(command) ?? transactionIn(this.parts.program, command);
+    if (call === null) return null;
+    const limits = limitsOf("propose", options, timeoutMs, this.internals.clock);
+    return this.enqueue(command as WorkItem["envelope"], call, limits, options);
+  }
+
+  protected isSameText(own: string, logged: string): boolean {
+    return isSame(own, logged);
+  }
+
   protected diagnose(): string {
     const { host, machine } = this.parts;
     const metrics = host.node.metrics.value;
@@ -235,7 +241,8 @@ export class DatabaseMember extends Member {
       .subscribe((hasParked) => (hasParked ? problems.raise("timerWaits") : problems.clear("timerWaits")));
   }
 
-  private async take(
+  /** Holds a call until the migrations are applied, and then adds it to the work of the next round. */
+  private async enqueue(
     envelope: WorkItem["envelope"],
     call: Call | SqlBatch,
     limits: Limits,
@@ -246,10 +253,12 @@ export class DatabaseMember extends Member {
     if (this.holds(envelope)) await this.whenOpen(envelope, limits);
     this.check();
     if (!machine.logsEffects && !isSqlBatch(call)) {
+      // Until the changeover, every member runs the call.
       if (call.version > machine.version) throw new ActionRefusedError(machine.refusal ?? "", {}, "store");
       const timeoutMs = Math.max(1, Math.ceil(limits.deadline - this.internals.clock.now()));
-      const applied = await this.doubts.propose(envelope, { ...options, timeoutMs }, timeoutMs);
-      return isStale(applied.value) ? this.take(envelope, call, limits, options) : applied;
+      const doubts = this.watchLegacy(machine.enterLegacy());
+      const applied = await doubts.propose(envelope, { ...options, timeoutMs }, timeoutMs);
+      return isStale(applied.value) ? this.enqueue(envelope, call, limits, options) : applied;
     }
     if (!host.stamps.isReady) await host.stamps.whenReady(limits);
     const input = isSqlBatch(call) ? call.statements : [call.name, ...call.args];

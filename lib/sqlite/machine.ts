@@ -30,7 +30,7 @@ import { TimerRows } from "./timers/timer-rows.js";
 import type { Trial } from "./writing/trial/trial.js";
 import { type Entry, entryOf, isCall, isMigration, type Migration } from "./entries/calls.js";
 import { DatabaseFile } from "./file/file.js";
-import type { Connected, Files, InnerMachine } from "./applying/inner-machine.js";
+import type { BatchReport, Connected, Files, InnerMachine } from "./applying/inner-machine.js";
 import type { Rules } from "./legacy/connection.js";
 import { LegacyMachine } from "./legacy/machine.js";
 import { type Conflict, conflictBetween } from "./migrations/checks/edited-list.js";
@@ -68,8 +68,9 @@ type Logged = Entry | EffectEntry;
 type News = Pick<Shown<SqliteState>, "hasNewRows">;
 
 /**
- * SQLite as a state machine. It owns the file, and publishes what has changed. An `InnerMachine` applies the entries:
- * the `LegacyMachine` up to the changeover, and then an `EffectsMachine`.
+ * SQLite as a state machine. It owns the file, and publishes what has changed. From the changeover on, an
+ * `EffectsMachine` applies the entries. The changeover is the first entry of a new database of `openDatabase`. Only a
+ * database of `openSqlite` has entries before it, and for those `enterLegacy` makes a `LegacyMachine`.
  */
 export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknown>, OwnDatabase<Logged, Reduced> {
   /** Emits after each batch, and after each restore. The state is the same object until the version changes. */
@@ -107,7 +108,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   readonly access: Access;
   /** The tag of all queries. It outlasts a restore. */
   readonly sql: Sql;
-  readonly legacy: LegacyMachine;
+  /** Null until `enterLegacy` is called. */
+  readonly legacy = new BehaviorSubject<LegacyMachine | null>(null);
   /** True from the changeover on. */
   logsEffects = false;
   /** Null if the program's migrations continue the logged ones. */
@@ -118,31 +120,17 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   constructor(private readonly parts: MachineParts) {
     this.tracker = new TableTracker(new TableVersions(parts.program.pureQueries));
-    const { program, clock, compares = false } = parts;
+    const { program } = parts;
     this.access = new Access(
       this.tracker.tracking((text, values, shape) =>
         this.answering(({ read }) =>
-          this.inner.read(() => this.slow.time("statement", text, () => read(text, values, shape))),
+          this.inner().read(() => this.slow.time("statement", text, () => read(text, values, shape))),
         ),
       ),
-      (text) => this.inner.statementOf(text),
+      (text) => this.inner().statementOf(text),
       program.orm,
     );
-    this.legacy = new LegacyMachine({
-      program,
-      clock,
-      compares,
-      exceptions: this.exceptions,
-      bugs: this.bugs,
-      slow: this.slow,
-      version: () => this.version,
-      warn: (warning) => this.warnings.next(warning),
-      answering: (read) => this.answering(read),
-      reconnect: () => this.reconnect(),
-      reattach: () => this.reattach(),
-      attach: () => this.attach(this.opened),
-    });
-    this.sql = program.logsEffects === true ? this.access.sql : this.legacy.sql;
+    this.sql = program.logsEffects === true ? this.access.sql : this.enterLegacy().sql;
   }
 
   get isOpen(): boolean {
@@ -166,7 +154,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   }
 
   get rules(): Rules | "effects" {
-    return this.logsEffects ? "effects" : this.legacy.rules;
+    return this.logsEffects ? "effects" : (this.legacy.value?.rules ?? "example");
   }
 
   get hasTimersTable(): boolean {
@@ -208,7 +196,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   prepare(command: Logged): Logged {
     const entry = entryOf(this.parts.program, command);
-    return isCall(entry) ? this.legacy.prepare(entry) : entry;
+    return isCall(entry) ? this.enterLegacy().prepare(entry) : entry;
   }
 
   /** Lets `work` try transactions, and rolls them back. Call it only after the changeover. */
@@ -237,7 +225,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     this.exceptions.trim();
     const { outcomes, changesOnlyRows, hasLoggedMigration } = this.withRoom(() => {
       if (pipe !== undefined && !this.journaling.hasTable) this.createJournal(index);
-      return this.inner.apply(batch, mark, changedAt ?? this.current.value.index, wills);
+      if (!this.logsEffects && isKind("changeover", command)) return this.changeOver(index, mark);
+      return this.inner().apply(batch, mark, changedAt ?? this.current.value.index, wills);
     });
     this.tracker.noteApplied(batch);
     this.transitions.latest =
@@ -275,7 +264,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
         const { tables } = this.opened;
         tables.mark = mark;
         tables.dropResults(keepResultsAfter);
-        this.legacy.storeEndOfDoubt(tables);
+        this.legacy.value?.storeEndOfDoubt(tables);
       });
     // This checkpoint can wait, so it must not end the backup of a full disk.
     if (this.logsEffects && this.disk.copies.isFrozen) this.reading(store);
@@ -337,6 +326,41 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     if (!isDamage(cause)) return error;
     if (this.isOpen) this.transaction?.noteDamage();
     return this.damaged(messageOf(cause), { cause });
+  }
+
+  /** The one door to `legacy/`. A database that never was an `openSqlite` doesn't pass it. */
+  enterLegacy(): LegacyMachine {
+    if (this.legacy.value !== null) return this.legacy.value;
+    const { program, clock, compares = false } = this.parts;
+    const legacy = new LegacyMachine({
+      program,
+      clock,
+      compares,
+      exceptions: this.exceptions,
+      bugs: this.bugs,
+      slow: this.slow,
+      version: () => this.version,
+      connected: () => this.opened,
+      warn: (warning) => this.warnings.next(warning),
+      answering: (read) => this.answering(read),
+      reconnect: () => this.reconnect(),
+      reattach: () => this.reattach(),
+    });
+    this.legacy.next(legacy);
+    return legacy;
+  }
+
+  /** Is durable at once, because the code that the earlier entries need may now be deleted. */
+  private changeOver(index: LogIndex, mark: string): BatchReport {
+    const { file, tables } = this.opened;
+    this.legacy.value?.requireOpenDatabase();
+    file.commitDurably(() => {
+      tables.changeOver();
+      tables.advance(mark, index);
+    });
+    if (this.rules === "example") this.reconnect();
+    this.attach(this.opened);
+    return { outcomes: [loggedOutcomeOf(null)], changesOnlyRows: false, hasLoggedMigration: false };
   }
 
   /** The empty table means nothing yet, so it needs no mark. */
@@ -411,7 +435,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   private reattach(): void {
     const { file, effects } = this.opened;
     const connected = this.connect(this.opened, new OwnTables(file.db));
-    this.inner.connect(connected);
+    (effects ?? this.legacy.value)?.connect(connected);
     this.place = { effects, ...connected };
   }
 
@@ -420,11 +444,12 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     this.tracker.invalidateAll();
     const tables = new OwnTables(files.file.db);
     this.logsEffects = tables.logsEffects;
-    this.legacy.load(tables); // throws if `openSqlite` meets rows that have changed over
+    const legacy = tables.needsLegacy ? this.enterLegacy() : this.legacy.value;
+    legacy?.load(tables); // throws if `openSqlite` meets rows that have changed over
     files.versions.lacksWritesOf = tables.lacksWritesOf;
     const connected = this.connect(files, tables);
     const effects = this.logsEffects ? this.effectsOn(connected) : null;
-    if (effects === null) this.legacy.connect(connected);
+    if (effects === null) legacy?.connect(connected);
     this.journaling.load();
     return (this.place = { effects, ...connected });
   }
@@ -477,7 +502,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   }
 
   private answering<T>(read: (place: Opened) => T): T {
-    this.legacy.requireNoDoubt();
+    this.legacy.value?.requireNoDoubt();
     return this.reading(read);
   }
 
@@ -496,7 +521,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     this.migrations.next(migrations);
     this.show(index, news);
     this.journaling.journal.publish();
-    this.inner.warnOfSchema(this.pending !== null);
+    (this.opened.effects ?? this.legacy.value)?.warnOfSchema(this.pending !== null);
   }
 
   private show(index: LogIndex, news?: News): void {
@@ -520,8 +545,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     return this.opened.effects?.transaction ?? null;
   }
 
-  private get inner(): InnerMachine {
-    return this.opened.effects ?? this.legacy;
+  private inner(): InnerMachine {
+    return this.opened.effects ?? this.enterLegacy();
   }
 
   private get opened(): Opened {

@@ -1,24 +1,24 @@
-import { distinctUntilChanged, merge, type Observable, Subject, Subscription } from "rxjs";
+import { distinctUntilChanged, filter, merge, type Observable, Subject, Subscription } from "rxjs";
 import { START_AFRESH } from "../base/development-advice.js";
 import type { Applied, CallOptions } from "../base/call.js";
 import type { CommandGate } from "../base/node-hook.js";
 import type { Comparable } from "../base/comparable.js";
 import { RaftError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
-import { warn } from "../base/warning.js";
+import { warn, type Warn } from "../base/warning.js";
+import type { NodeInternals } from "../events/internals.js";
 import type { Lead, Migrator } from "../node/comparison/context.js";
 import type { Delay } from "../node/comparison/messages.js";
 import type { FireDue } from "../store/coordination/firing.js";
 import type { LogId, LogIndex } from "../core/entry.js";
-import { internalsOf, type NodeInternals } from "../events/internals.js";
 import { warnerOf } from "../events/warnings.js";
 import { Gate } from "../store/reducer/gate.js";
 import type { Basis } from "../store/sessions/basis.js";
 import type { Host } from "../store/sessions/hosting.js";
 import { DoubtWatch } from "./legacy/doubt.js";
+import type { LegacyMachine } from "./legacy/machine.js";
 import { boundResults } from "./legacy/results.js";
 import type { SqliteMachine } from "./machine.js";
-import { isSame } from "./migrations/checks/edited-list.js";
 import type { LoggedMigration } from "./file/own-tables.js";
 import type { MemberProgram } from "./base/program.js";
 
@@ -41,11 +41,14 @@ export abstract class Member implements Migrator, CommandGate {
   abstract readonly hasWork: boolean;
   /** True while a migration that is about to come holds back all transactions and queries. */
   abstract readonly isWaiting: boolean;
-  protected readonly internals: Required<NodeInternals>;
+  /** True if stale reads and `live` run on the earlier schema while the member waits. */
+  abstract readonly readsWhileWaiting: boolean;
+  readonly internals: NodeInternals;
   /** Closes when the node ends. */
   protected readonly lifetime = new Subscription();
-  protected readonly doubts: DoubtWatch;
+  private readonly warn: Warn;
   private readonly gate: Gate;
+  private doubts: DoubtWatch | null = null;
   private readonly reviewed = new Subject<void>();
   private readonly warned = new Set<string>();
 
@@ -53,30 +56,27 @@ export abstract class Member implements Migrator, CommandGate {
     const { host, machine } = parts;
     const { node } = host;
     const { lifetime } = this;
-    this.internals = internalsOf(node.metrics) as Required<NodeInternals>;
+    this.internals = host.internals;
+    this.warn = warnerOf(host.internals.stream);
     this.gate = new Gate(this.internals.clock, this.internals.maxPendingProposals);
-    this.doubts = new DoubtWatch(parts, this.internals, lifetime);
-    machine.bugs.node = node;
+    machine.bugs.stream = host.internals.stream;
     machine.keyBytes = host.keyBytes;
-    machine.slow.reportTo(this.internals, warnerOf(node.metrics));
+    machine.slow.reportTo(this.internals, this.warn);
     lifetime.add(() => this.gate.close(node.metrics.value.runningState));
     lifetime.add(machine.current.subscribe(() => this.gate.review()));
     lifetime.add(machine.warnings.subscribe(({ code, message }) => this.warnOnce(code, message)));
-    lifetime.add(
-      machine.alerts.subscribe(({ code, message }) => warnerOf(node.metrics)(code, `${node.id}: ${message}`)),
-    );
+    lifetime.add(machine.alerts.subscribe(({ code, message }) => this.warn(code, `${node.id}: ${message}`)));
     lifetime.add(machine.migrations.subscribe((logged) => this.warnOfEdits(logged)));
     lifetime.add(machine.migrated.subscribe((migration) => this.report(migration)));
     lifetime.add(machine.damage.pipe(distinctUntilChanged()).subscribe((problem) => this.reportDamage(problem)));
-    if (parts.hasSnapshotPolicy) lifetime.add(boundResults(machine, node));
+    lifetime.add(machine.legacy.pipe(filter(Boolean)).subscribe((legacy) => this.watchLegacy(legacy)));
     this.internals.ended.subscribe({ error: () => lifetime.unsubscribe(), complete: () => lifetime.unsubscribe() });
     node.comparer.employ(this);
   }
 
   /** An empty member gets the database, because the log may have calls that today's code would run differently. */
   get needsSnapshot(): boolean {
-    const { machine, hasSnapshotPolicy, program } = this.parts;
-    return machine.version > 0 && (hasSnapshotPolicy || program.logsEffects === true);
+    return this.parts.machine.version > 0;
   }
 
   /** Members with different programs are compared too. */
@@ -102,11 +102,18 @@ export abstract class Member implements Migrator, CommandGate {
   abstract act(lead: Lead): Promise<Delay | null>;
   abstract holds(command: unknown): boolean;
   abstract whenOpen(command: unknown, limits: Limits): Promise<void>;
-  abstract intercept(command: unknown, options: CallOptions, timeoutMs: number): Promise<Applied<unknown>> | null;
   /** Resolves once the database has this version. A migration that has failed is tried again. */
   abstract migrate(version: number, limits: Limits): Promise<void>;
+  /** Returns null if the command goes into the log as it is. */
+  protected abstract writeCall(
+    command: unknown,
+    options: CallOptions,
+    timeoutMs: number,
+  ): Promise<Applied<unknown>> | null;
   /** Says what the waiting calls wait for. */
   protected abstract diagnose(): string;
+  /** False if the texts of a migration differ enough for a warning. */
+  protected abstract isSameText(own: string, logged: string): boolean;
 
   /** Called once the node runs. @throws to refuse the start. */
   start?(): void;
@@ -115,9 +122,19 @@ export abstract class Member implements Migrator, CommandGate {
   noteBasis?(basis: Basis, isStale: boolean, entry: LogId): void;
   fireDue?(...args: Parameters<FireDue>): ReturnType<FireDue>;
 
+  /** Makes one attempt of a command of the sessions. See `Hosting.write`. */
+  write(command: unknown, options: CallOptions): Promise<Applied<unknown>> {
+    const { host } = this.parts;
+    try {
+      return this.writeCall(command, options, host.checkCall(options)) ?? host.propose(command, options);
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
+  }
+
   /** @throws if this member must answer no query. */
   check(): void {
-    this.parts.machine.legacy.requireNoDoubt();
+    this.parts.machine.legacy.value?.requireNoDoubt();
   }
 
   /** Resolves once `isWaiting` is false. Throws like `Gate.pass`. */
@@ -131,6 +148,14 @@ export abstract class Member implements Migrator, CommandGate {
 
   afterUpgrade(): Promise<void> {
     return Promise.resolve();
+  }
+
+  /** Makes the member's side of the rules of `openSqlite`, once. */
+  protected watchLegacy(legacy: LegacyMachine): DoubtWatch {
+    if (this.doubts !== null) return this.doubts;
+    const { host, machine, hasSnapshotPolicy } = this.parts;
+    if (hasSnapshotPolicy) this.lifetime.add(boundResults(legacy, machine.current, host.node));
+    return (this.doubts = new DoubtWatch(legacy, host, this.lifetime));
   }
 
   protected async waitWhile(isHeld: () => boolean, limits: Limits): Promise<void> {
@@ -173,7 +198,7 @@ export abstract class Member implements Migrator, CommandGate {
   }
 
   protected warnOnce(code: `RXRAFT_${string}`, message: string): void {
-    if (!this.warned.has(message)) warnerOf(this.parts.host.node.metrics)(code, message);
+    if (!this.warned.has(message)) this.warn(code, message);
     this.warned.add(message);
   }
 
@@ -184,7 +209,7 @@ export abstract class Member implements Migrator, CommandGate {
       return this.warnOnce("RXRAFT_MIGRATION_EDITED", `${id} logs no migration, because ${machine.conflict.message}`);
     for (const { version, text, refusal } of logged) {
       const own = program.migrations[version - 1] ?? text;
-      if (refusal !== null || (program.logsEffects === true ? isSame(own, text) : own === text)) continue;
+      if (refusal !== null || this.isSameText(own, text)) continue;
       const message = `${id} ignores its migration ${version}, because the cluster has applied another text; put that back from the table raft_migrations, and add a migration. ${START_AFRESH}`;
       this.warnOnce("RXRAFT_MIGRATION_EDITED", message);
     }
@@ -204,7 +229,7 @@ export abstract class Member implements Migrator, CommandGate {
     node.comparer.noteDamage(problem !== null);
     if (problem === null) return this.internals.problems.clear("databaseDamaged");
     this.internals.problems.raise("databaseDamaged");
-    warnerOf(node.metrics)("RXRAFT_DATABASE_DAMAGED", `${node.id}: ${problem}`);
+    this.warn("RXRAFT_DATABASE_DAMAGED", `${node.id}: ${problem}`);
   }
 }
 

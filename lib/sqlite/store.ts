@@ -14,8 +14,8 @@ import { inSubscriberContext } from "../base/context-operators.js";
 import { type Applied, type CallOptions, READ_OPTIONS, type ReadOptions } from "../base/call.js";
 import { ConfigError } from "../base/errors.js";
 import { type Limits, limitsOf } from "../base/limits.js";
-import type { Clock } from "../base/ports.js";
-import { guardedLike } from "../events/internals.js";
+import { guarded } from "../events/guard.js";
+import type { NodeInternals } from "../events/internals.js";
 import { warnerOf } from "../events/warnings.js";
 import type { Dispatched, DispatchOptions } from "../store/interface.js";
 import { MisplacedUserWarnings } from "../store/misplaced-user.js";
@@ -74,13 +74,14 @@ interface SqliteParts {
   readonly machine: { readonly sql: Sql; readonly isOpen: boolean; readonly current: Observable<unknown> };
   readonly member: {
     readonly isWaiting: boolean;
+    readonly readsWhileWaiting: boolean;
     readonly changes: Observable<void>;
     check(): void;
     needsMigration?(error: unknown): boolean;
     whenMigrated(limits: Limits): Promise<void>;
     migrate(version: number, limits: Limits): Promise<void>;
   };
-  readonly clock: Clock;
+  readonly internals: Pick<NodeInternals, "clock" | "stream" | "failures">;
   readonly requestTimeoutMs: number;
   readonly plainSqlOf: (store: StoreCalls) => PlainSql | null;
 }
@@ -109,7 +110,11 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
   ) {
     super({ ...parts, refuser: "store" });
     const { transactions } = sqlite.program;
-    this.transactionWarnings = new MisplacedUserWarnings("transaction", transactions, warnerOf(this.metrics));
+    this.transactionWarnings = new MisplacedUserWarnings(
+      "transaction",
+      transactions,
+      warnerOf(sqlite.internals.stream),
+    );
     this.plainSql = sqlite.plainSqlOf({
       read: (query, options) => this.read(query, options),
       dispatch: (batch, options) => super.dispatch(batch as never, options),
@@ -145,13 +150,14 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
   override read(options?: ReadOptions): Promise<SqliteState>;
   override async read(first?: ((sql: Sql) => unknown) | ReadOptions, second?: ReadOptions): Promise<unknown> {
     const [query, given = {}] = typeof first === "function" ? [first, second] : [undefined, first];
-    const { member, machine, program, clock, requestTimeoutMs } = this.sqlite;
+    const { member, machine, internals, requestTimeoutMs } = this.sqlite;
+    const { clock } = internals;
     const checked = (sql: Sql): unknown => {
       member.check();
       return query === undefined ? this.state.value : query(sql);
     };
-    // Every query begins with a read, so it waits here. A stale read of `openSqlite` never waits.
-    const mayWait = machine.isOpen && (given?.consistency !== "stale" || program.logsEffects === true);
+    // Every query begins with a read, so it waits here.
+    const mayWait = machine.isOpen && (given?.consistency !== "stale" || !member.readsWhileWaiting);
     if (!member.isWaiting || !mayWait) return this.node.read(checked as never, given);
     const limits = limitsOf("read", given, requestTimeoutMs, clock, READ_OPTIONS);
     await member.whenMigrated(limits);
@@ -166,7 +172,7 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
       distinctUntilChanged<A>(isDeepStrictEqual),
       takeUntil(this.state.pipe(ignoreElements(), endWith(null))),
     );
-    return guardedLike(this.metrics, answers);
+    return guarded(answers, this.sqlite.internals.failures);
   }
 
   /**
@@ -179,7 +185,7 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
     if (!Number.isInteger(version) || version < 0 || version > length)
       throw new ConfigError([{ option: "version", value: version, allowed: `a whole number from 0 to ${length}` }]);
     await this.sqlite.member
-      .migrate(version, limitsOf("upgrade", options, Infinity, this.sqlite.clock))
+      .migrate(version, limitsOf("upgrade", options, Infinity, this.sqlite.internals.clock))
       .catch(asTransactionRefused);
   }
 
@@ -194,8 +200,8 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
 
   /** Returns no answer before the migrations. With `openSqlite`, a query that works on the earlier schema has one. */
   private answerNow<A>(query: (sql: Sql) => A): A[] {
-    const { machine, member, program } = this.sqlite;
-    if (!machine.isOpen || (member.isWaiting && program.logsEffects === true)) return [];
+    const { machine, member } = this.sqlite;
+    if (!machine.isOpen || (member.isWaiting && !member.readsWhileWaiting)) return [];
     member.check();
     try {
       return [query(machine.sql)];

@@ -2,7 +2,7 @@
 import { ConfigError, EncodingError, textOf } from "../base/errors.js";
 import { warnInLines } from "../base/warning.js";
 import type { LogIndex } from "../core/entry.js";
-import type { ObservedNode } from "../events/operators.js";
+import type { ApplicationStream } from "../events/internals.js";
 import { reportWarning } from "../events/warnings.js";
 import { frozenHintFor } from "./frozen-hint.js";
 
@@ -31,8 +31,8 @@ const CONSEQUENCES = {
 
 /** Warns of the exceptions that look like bugs of the application, once for each place in its code. */
 export class BugWarnings {
-  /** Gets an event for each warning. Null until the machine has a node. */
-  node: Pick<ObservedNode, "metrics"> | null = null;
+  /** Gets an event for each warning. Missing until the machine has a node. */
+  stream: ApplicationStream | undefined;
   private readonly places = new Set<string>();
 
   constructor(private readonly isStateFrozen: () => boolean = () => false) {}
@@ -47,7 +47,6 @@ export class BugWarnings {
     const place = [thrower, lost, bug.name, ...bug.frames].join("\n");
     if (this.places.has(place)) return;
     this.places.add(place);
-    const { node } = this;
     const summary = `${thrower} seems to have a bug, so ${CONSEQUENCES[lost]} at entry ${index}`;
     const advice = lost === "result" ? "" : " To refuse on purpose, throw an Error or a class of your own.";
     const repeats = this.places.size < MAX_PLACES ? "each place once" : "no further bugs until it restarts";
@@ -56,7 +55,7 @@ export class BugWarnings {
       `${bug.name}: ${bug.message}${this.isStateFrozen() ? frozenHintFor(bug.message) : ""}`,
       ...bug.frames,
     ]);
-    if (node !== null) reportWarning(node.metrics, CODE, `${summary}; the member's standard error has the stack`);
+    reportWarning(this.stream, CODE, `${summary}; the member's standard error has the stack`);
   }
 }
 

@@ -1,6 +1,6 @@
 import { RaftError, StoppedError, TimeoutError } from "../base/errors.js";
 import { systemClock } from "../base/ports.js";
-import { internalsOf } from "../events/internals.js";
+import type { NodeInternals } from "../events/internals.js";
 import type { RaftNode } from "../node/raft-node.js";
 
 /**
@@ -8,15 +8,15 @@ import type { RaftNode } from "../node/raft-node.js";
  * commit index may lag, so this waits for one linearizable read, for at most two election timeouts.
  * @throws {StoppedError} if the node was stopped before it had applied its log.
  */
-export async function catchUp(node: Pick<RaftNode<never, unknown, void, unknown>, "metrics" | "read">): Promise<void> {
-  const internals = internalsOf(node.metrics);
-  if (internals === undefined) return;
-  const { recall, electionTimeoutMaxMs } = internals.restart();
+export async function catchUp(
+  node: Pick<RaftNode<never, unknown, void, unknown>, "read">,
+  { clock, restart }: Pick<NodeInternals, "clock" | "restart">,
+): Promise<void> {
+  const { recall, electionTimeoutMaxMs } = restart();
   if (recall === "interrupted") throw new StoppedError("stopped");
   if (recall !== "uncertain") return;
   const timeoutMs = 2 * electionTimeoutMaxMs;
   // A test may advance its virtual clock only once the store is open. Then real time must end the wait.
-  const { clock } = internals;
   const startedAt = clock.now();
   const standstill = new AbortController();
   const cancel = systemClock.schedule(timeoutMs, () => {

@@ -1,6 +1,6 @@
 import { defer, distinctUntilChanged, map, merge, type Observable, of, share, tap } from "rxjs";
 import { diagnoseMetrics } from "../events/diagnosis.js";
-import { internalsOf } from "../events/internals.js";
+import type { ApplicationStream } from "../events/internals.js";
 import type { LiveValue, RaftMetrics } from "../events/metrics.js";
 import { describeBar, isBarred } from "../events/verdict.js";
 import type { Connection } from "./interface.js";
@@ -31,9 +31,7 @@ export function connectionsOf(metrics: LiveValue<RaftMetrics>): Observable<Conne
 }
 
 /** Publishes `ConnectionChanged` after each turn that changes it, until the node ends. */
-export function reportConnection(metrics: Observable<unknown>): void {
-  const stream = internalsOf(metrics)?.stream;
-  if (stream === undefined) return;
+export function reportConnection(stream: ApplicationStream): void {
   const { fold } = stream;
   let isClosing = false;
   const update = (): void => {

@@ -15,7 +15,7 @@ import type { Limits } from "../base/limits.js";
 import type { Clock } from "../base/ports.js";
 import { pause } from "../base/waits.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
-import { internalsOf } from "../events/internals.js";
+import type { EncodedProposals } from "../events/internals.js";
 import type { ServerMetrics } from "../events/metrics.js";
 import type { ObservedNode } from "../events/operators.js";
 import type { RaftNode } from "../node/raft-node.js";
@@ -63,6 +63,7 @@ export class Retrier {
     private readonly node: RetriedNode,
     private readonly clock: Clock,
     private readonly attemptTimeoutMs: number,
+    private readonly proposals?: Pick<EncodedProposals, "takesCommitTimeout">,
   ) {}
 
   /**
@@ -149,7 +150,7 @@ export class Retrier {
     this.interrupts.add(interrupt);
     const stopListening = listen(signal, () => interruption.abort(signal?.reason));
     const leftMs = Math.max(1, deadline - this.clock.now()); // the deadline may have just passed
-    const mayLast = leftMs > timeoutMs && internalsOf(this.node.metrics)?.encoded?.takesCommitTimeout;
+    const mayLast = leftMs > timeoutMs && this.proposals?.takesCommitTimeout;
     try {
       return await call({
         timeoutMs: Math.min(timeoutMs, leftMs),

@@ -25,7 +25,7 @@ export class StartupGap<S> implements Gap<S> {
   ) {
     const { stream } = node;
     // Not after `await start()`: a node with a thread of its own may have sent further entries by then.
-    stream?.published
+    stream.published
       .pipe(
         filter(() => stream.fold.current.runningState === "running"),
         take(1),

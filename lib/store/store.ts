@@ -4,7 +4,10 @@ import { refuseUnknownOptions } from "../base/check.js";
 import { demanding } from "../base/demand.js";
 import { ActionRefusedError, ResultLostError, StoppedError, StorageError } from "../base/errors.js";
 import { limitsOf } from "../base/limits.js";
+import type { Propose } from "../base/node-hook.js";
 import { type Clock, type Codec, systemClock } from "../base/ports.js";
+import { guarded } from "../events/guard.js";
+import { type AnyInternals, internalsOf } from "../events/internals.js";
 import { coordinationServiceOf, requireCoordinationService } from "./coordination/coordination-service.js";
 import type { Lock, LockOptions } from "./coordination/lock.js";
 import type { Locker } from "./coordination/locker.js";
@@ -13,7 +16,6 @@ import { membersOf } from "../core/configuration.js";
 import type { LogIndex, Term } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
 import { DEFAULT_LIMITS } from "../node/engine/options.js";
-import { guardedLike, internalsOf, promptEntriesOf } from "../events/internals.js";
 import { iterable } from "../events/iteration.js";
 import type { LiveValue, RaftMetrics } from "../events/metrics.js";
 import { warnerOf } from "../events/warnings.js";
@@ -125,6 +127,11 @@ export interface Served<S, A> {
   readonly isReadable: (maxStalenessMs?: number) => boolean;
   /** Makes what the log gets for the action of a client, or of a member that acts for a user. */
   readonly commandOf: (action: unknown, user: string) => unknown;
+  /**
+   * Makes one attempt of a command: it goes to `Hosting.write`, or else to the node. Missing in an older copy of rxraft.
+   * @internal
+   */
+  readonly write?: Propose;
 }
 
 /** A committed action and its position in the log. */
@@ -187,6 +194,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   readonly ownTransitions?: Readonly<Record<"prompt" | "lazy", Observable<Transition<S, A>>>>;
 
   private readonly environment: ClockAndRandom & { readonly requestTimeoutMs: number };
+  private readonly nodeInternals: AnyInternals;
   private madeLocker: Locker | null = null;
   private readonly queries: MemberQueries;
   private readonly queryWarnings: MisplacedUserWarnings;
@@ -221,13 +229,18 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   }: ReplicatedStoreParts<S, A>) {
     const read: ReplicatedNode<S, A>["read"] = (query, options) => node.read(query, options);
     this.readState = doesNodeWait ? read : waitingRead(node, read, { clock, requestTimeoutMs, maxPendingReads });
+    const internals = (this.nodeInternals = internalsOf(node));
+    const { failures, promptEntries, stream } = internals;
     this.node = node;
     this.events = node.events;
     this.metrics = node.metrics;
     this.machine = machine;
     this.hosting = reduced.hosting;
     const { format = 0, hasContext = false } = reduced;
+    const write = writeOf(node, reduced.hosting, internals);
     this.session = new StoreSession(node, {
+      internals,
+      write,
       clock,
       requestTimeoutMs,
       maxPendingBytes,
@@ -243,7 +256,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     reduced.current.pipe(filter((next) => supersedes(next, shown.value))).subscribe((current) => shown.next(current));
     const version = machine.versioning?.version ?? 0;
     const hasResult = (reduced.resultCodec ?? null) !== null;
-    const warn = warnerOf(node.metrics);
+    const warn = warnerOf(stream);
     this.queryWarnings = new MisplacedUserWarnings("query", queries, warn);
     const costs = tableVersions?.arePure === false ? new CostWatch(warn) : null;
     this.served = {
@@ -256,9 +269,10 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       version,
       answersVersion,
       commandOf,
+      write,
       queries: new QueryRunner(queries, queryContext, clock, warn, answerOnce, costs),
       tableVersions,
-      isReadable: readabilityOf(node, isStateReady),
+      isReadable: readabilityOf(node, internals, isStateReady),
     };
     this.environment = { clock, random, requestTimeoutMs };
     const states = shown.pipe(
@@ -267,7 +281,6 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     );
     // Without `share`, each turn of the node would work through all subscribers of the store.
     const ended = node.serverMetrics.pipe(ignoreElements(), share());
-    const failures = internalsOf(node.metrics)?.failures;
     this.queries = new MemberQueries({
       runner: this.served.queries,
       tableVersions,
@@ -276,15 +289,14 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       read: (options) => this.read(options),
       isReadable: this.served.isReadable,
       needsMigration,
-      isJoining: internalsOf(node.metrics)?.isJoining,
+      isJoining: internals.isJoining,
       clock,
       ended,
       failures,
     });
-    const promptEntries = promptEntriesOf(node.metrics);
     const { followed } = this.queries;
-    const setFollowing = promptEntries?.createSwitch();
-    followed.changed.subscribe(() => setFollowing?.(followed.size > 0));
+    const setFollowing = promptEntries.createSwitch();
+    followed.changed.subscribe(() => setFollowing(followed.size > 0));
     const streams = storeStreams({
       state: { values: demanding(promptEntries, states), current: () => shown.value.state },
       connection: { values: connectionsOf(node.metrics), current: () => connectionOf(node.metrics.value) },
@@ -294,13 +306,13 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     this.state = streams.state;
     this.connection = streams.connection;
     const transitions = (reduced.transitions?.values ?? NEVER) as Observable<Transition<S, A>>;
-    const endedAtOnce = internalsOf(node.metrics)?.ended?.pipe(share()) ?? ended;
-    this.transitions = guardedLike(node.metrics, until(demanding(promptEntries, transitions), endedAtOnce));
+    const endedAtOnce = internals.ended?.pipe(share()) ?? ended;
+    this.transitions = guarded(until(demanding(promptEntries, transitions), endedAtOnce), failures);
     this.ownTransitions = {
       prompt: this.transitions,
-      lazy: guardedLike(node.metrics, until(transitions, endedAtOnce)),
+      lazy: guarded(until(transitions, endedAtOnce), failures),
     };
-    reportConnection(node.metrics);
+    if (stream !== undefined) reportConnection(stream);
   }
 
   /**
@@ -375,7 +387,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     const { clock, random, requestTimeoutMs } = this.environment;
     const coordinationService = requireCoordinationService(this.metrics);
     const coordinator = coordinationService.coordinatorOf({ user: "", owner: this.node.id });
-    const { failures, stream } = internalsOf(this.metrics) ?? {};
+    const { failures, stream } = this.nodeInternals;
     const locker = new MemberLocker(
       stream,
       () => coordinator,
@@ -432,7 +444,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
         }),
       );
     });
-    return guardedLike(node.metrics, actions);
+    return guarded(actions, this.nodeInternals.failures);
   }
 
   /**
@@ -470,9 +482,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     const { comparison, applied } = this.metrics.value;
     if ((comparison?.equalIndex ?? Infinity) >= applied.index) return;
     const limits = limitsOf("compare", {}, CLOSE_TIMEOUT_MS, this.environment.clock);
-    await internalsOf(this.metrics)
-      ?.compareNow?.(limits)
-      .catch(() => undefined); // the replay then checks an earlier state
+    await this.nodeInternals.compareNow?.(limits).catch(() => undefined); // the replay then checks an earlier state
   }
 
   /** Calls `stop()` at the end of the block of an `await using`. */
@@ -481,17 +491,27 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   }
 }
 
+/** Tracing replaces the node's `propose`, and must see every attempt. The node then passes it on to `hosting.write`. */
+function writeOf(
+  node: Pick<RaftNode<never, unknown>, "propose">,
+  hosting: Pick<Hosting, "write"> | undefined,
+  { encoded }: AnyInternals,
+): Propose {
+  return (command, options) =>
+    hosting?.write !== undefined && encoded?.isAllowed() === true
+      ? hosting.write(command, options)
+      : node.propose(command as never, options);
+}
+
 function readabilityOf(
-  node: Pick<RaftNode<never, unknown>, "metrics" | "stalenessMs">,
+  node: Pick<RaftNode<never, unknown>, "stalenessMs">,
+  { isServing, isJoining }: AnyInternals,
   isStateReady: () => boolean,
 ): Served<unknown, unknown>["isReadable"] {
-  const { isServing, isJoining } = internalsOf(node.metrics) ?? {};
   return (maxStalenessMs) => {
-    if (isJoining?.() === true) return false;
+    if (isJoining()) return false;
     try {
-      return (
-        isServing?.() === true && (maxStalenessMs === undefined || node.stalenessMs <= maxStalenessMs) && isStateReady()
-      );
+      return isServing() && (maxStalenessMs === undefined || node.stalenessMs <= maxStalenessMs) && isStateReady();
     } catch {
       return false; // the caller's read throws it again, unless a snapshot that was being restored has ended the trouble
     }

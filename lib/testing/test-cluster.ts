@@ -1,10 +1,11 @@
 import { isDate } from "node:util/types";
 import { refuseUnknownOptions, unknownOptions } from "../base/check.js";
 import { ConfigError, NotLeaderError, StoppedError, TimeoutError } from "../base/errors.js";
-import { isCount, isRecord } from "../base/fields.js";
+import { isCount } from "../base/fields.js";
 import type { Clock, StateMachine } from "../base/ports.js";
 import { isMember, voteResult } from "../core/configuration.js";
 import type { NodeId } from "../core/entry.js";
+import { isRecord } from "../core/is-record.js";
 import { DEFAULT_CORE_OPTIONS } from "../core/options.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";

@@ -1,8 +1,11 @@
 import { Registry } from "prom-client";
+import { firstValueFrom, of } from "rxjs";
+import { attachInternals, ownInternalsOf } from "../../lib/events/internals.js";
+import { openSession, replicatedMachine, whileLeader, withSessions } from "../../lib/index.js";
 import { onSchedule } from "../../lib/store/jobs/on-schedule.js";
 import { traceProposals } from "../../lib/ops/telemetry/opentelemetry.js";
 import { registerMetrics } from "../../lib/ops/telemetry/prometheus.js";
-import { openTestStores } from "../../lib/testing/index.js";
+import { openTestNodes, openTestStores } from "../../lib/testing/index.js";
 import * as errors from "../../lib/base/errors.js";
 
 /** Loads a module of the library anew, as a second bundle would. */
@@ -69,5 +72,26 @@ describe("a node of another copy of the package", () => {
     const other = copyOf("ops/telemetry/opentelemetry") as { traceProposals: typeof traceProposals };
     traceProposals(node);
     expect(() => other.traceProposals(node)).toThrow("not traced yet");
+  });
+});
+
+describe("a node of an older copy of the package", () => {
+  test("serves a session and a job, although it has only the first internals", async () => {
+    const cluster = await openTestNodes({
+      ids: ["a"],
+      stateMachine: () => withSessions(replicatedMachine((sum: number, by: number) => sum + by, 0)),
+    });
+    const node = await cluster.leader();
+    const { clock, lease, failures, hasSessions, restart } = ownInternalsOf(node);
+    const metrics = Object.create(node.metrics) as typeof node.metrics;
+    attachInternals(metrics, { clock, lease, failures, hasSessions, restart } as never);
+    const { id, events, serverMetrics } = node;
+    const older = { id, events, metrics, serverMetrics, propose: node.propose.bind(node) };
+
+    const session = await openSession(older, { clock });
+    await session.propose(5);
+    expect(await node.read(undefined)).toBe(5);
+    expect(await firstValueFrom(whileLeader(older, ({ term }) => of(term)))).toBe(node.metrics.value.term);
+    await cluster.close();
   });
 });

@@ -1,7 +1,7 @@
 import type { ClientFlags } from "../../lib/cli/client-command.js";
 import { pipeNote } from "../../lib/cli/pipe-note.js";
 import { plainStyle } from "../../lib/cli/terminal.js";
-import { internalsOf, type NodeInternals } from "../../lib/events/internals.js";
+import { ownInternalsOf } from "../../lib/events/internals.js";
 import { opsHandler } from "../../lib/ops/http/index.js";
 import { NOTES, ServedCluster } from "../ops/http/served-cluster.js";
 import { type Member, numbers, Receiver } from "../store/pipes/support.js";
@@ -145,7 +145,7 @@ describe("rxraft reset-pipe", () => {
     await write(1);
     const { metrics } = stores.store("b");
     const { lastLog } = metrics.value;
-    const whenFormat = jest.spyOn(internalsOf(metrics) as Required<NodeInternals>, "whenFormat");
+    const whenFormat = jest.spyOn(ownInternalsOf({ metrics }), "whenFormat");
     const reply = await served.during(
       fixture.http.send("POST", `${served.url("b")}/reset-pipe`, { body: '{"name":"x"}' }),
     );

@@ -74,7 +74,7 @@ describe("the subscribers of a store", () => {
       const store = cluster.member("a");
       const stream: Observable<unknown> = name === "follow" ? store.follow("sum") : store[name];
       const subscriptions = () =>
-        observersOf((internalsOf(store.metrics)?.stream as EventStream).folds as Subject<never>).length;
+        observersOf((internalsOf(store).stream as EventStream).folds as Subject<never>).length;
       const complete = jest.fn();
       stream.subscribe({ complete });
       const withOne = subscriptions();

@@ -1,5 +1,6 @@
 import type { Applied } from "../../base/call.js";
 import { TIME_FORMAT } from "../../base/formats.js";
+import { ownInternalsOf } from "../../events/internals.js";
 import type { CoordinationService } from "../../store/coordination/coordination-service.js";
 import { Firing } from "../../store/coordination/firing.js";
 import { Stamps } from "../../store/coordination/stamps.js";
@@ -17,7 +18,8 @@ export class KeyExpiry {
     private readonly coordinationService: CoordinationService,
     machine: KvMachine,
   ) {
-    this.#stamps = new Stamps(coordinationService.node.metrics, () => machine.now);
+    const { node } = coordinationService;
+    this.#stamps = new Stamps(node.metrics, ownInternalsOf(node), () => machine.now);
     new Firing(coordinationService, machine.timers, this.#stamps);
   }
 

@@ -1,6 +1,6 @@
 import { catchError, EMPTY, filter, type Observable, retry, type Subscription, switchMap, take, timer } from "rxjs";
-import { internalsOf } from "../../events/internals.js";
 import type { StateMachine } from "../../base/ports.js";
+import { ownInternalsOf } from "../../events/internals.js";
 import { CoordinationService } from "../../store/coordination/coordination-service.js";
 import type { NodeId } from "../../core/entry.js";
 import type { NewNode } from "../../core/membership.js";
@@ -109,7 +109,7 @@ export async function openKvServer(options: KvServerOptions, httpOptions: HttpSe
     const settling = caughtUp(node).subscribe(() => {
       const warning = service.quota?.settle() ?? null;
       if (warning !== null) onQuotaWarning?.(warning);
-      watching = service.quota?.watch(internalsOf(node.metrics));
+      watching = service.quota?.watch(ownInternalsOf(node));
     });
     const stop = async (): Promise<void> => {
       settling.unsubscribe();

@@ -72,17 +72,17 @@ export class Quota {
   }
 
   /** Raises and ends the problem `quotaNearLimit`. Call it after `settle`. */
-  watch({ stream, problems }: Pick<NodeInternals, "stream" | "problems"> = {}): Subscription | undefined {
+  watch({ stream, problems }: Pick<NodeInternals, "stream" | "problems">): Subscription {
     let isNear = false;
     const review = (): void => {
       const wasNear = isNear;
       isNear = this.machine.footprint > this.bytes * (wasNear ? NEAR_LIMIT.ends : NEAR_LIMIT.begins);
       if (isNear === wasNear) return;
-      if (isNear) problems?.raise("quotaNearLimit");
-      else problems?.clear("quotaNearLimit");
+      if (isNear) problems.raise("quotaNearLimit");
+      else problems.clear("quotaNearLimit");
     };
     review();
-    return stream?.published.subscribe(review);
+    return stream.published.subscribe(review);
   }
 
   /**

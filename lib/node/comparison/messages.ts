@@ -3,10 +3,11 @@
  * verdicts, numbered in each term. A member ignores a message that it can't read, so a newer rxraft may add kinds.
  */
 import { msgpackCodec } from "../../base/codec/index.js";
-import { isCount, isRecord } from "../../base/fields.js";
+import { isCount } from "../../base/fields.js";
 import { type Check, isText, listOf, optional, orNull, shape } from "../../base/shapes.js";
 import { isValidId, type LogIndex, type NodeId, type Term } from "../../core/entry.js";
 import type { Comparison } from "../../core/events.js";
+import { isRecord } from "../../core/is-record.js";
 import { isIgnorable } from "../engine/comparison/options.js";
 
 export interface Numbered {

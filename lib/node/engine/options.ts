@@ -215,7 +215,7 @@ export function memoryShares({
 const MAX_BYTES = 2 ** 40;
 
 /** The smallest and the largest allowed value of every numeric option. */
-export const RANGES: Readonly<Record<keyof Numbers, readonly [number, number]>> = {
+const RANGES: Readonly<Record<keyof Numbers, readonly [number, number]>> = {
   electionTimeoutMinMs: [1, MAX_TIMER_MS],
   electionTimeoutMaxMs: [1, MAX_TIMER_MS],
   heartbeatIntervalMs: [1, MAX_TIMER_MS],

@@ -1,6 +1,6 @@
 import { finalStateOf, savesCommit } from "../../base/optional-members.js";
 import { isCheckpoint, watchForCheckpoint } from "../../base/checkpoint.js";
-import { closeChunks, MACHINE_PACE_BYTES, paced } from "../../base/chunks.js";
+import { closeChunks, MACHINE_PACE_BYTES, noChunks, paced } from "../../base/chunks.js";
 import { type Database, databaseOf } from "../../base/database.js";
 import { CorruptLogError, OutdatedError, StorageError } from "../../base/errors.js";
 import type { RecoveredState, StorageIdentity } from "../../base/ports.js";
@@ -310,10 +310,6 @@ export class Replay {
     this.applied = entries.last?.index ?? this.applied;
     this.bytes += entries.bytes;
   }
-}
-
-async function* noChunks(): AsyncGenerator<Uint8Array> {
-  yield* [];
 }
 
 /** The storage saves a commit index only once that entry is durable. So a log without it has lost acknowledged data. */

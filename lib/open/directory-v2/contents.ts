@@ -1,3 +1,4 @@
+import { noChunks } from "../../base/chunks.js";
 import { messageOf } from "../../base/errors.js";
 import type { RecoveredState, Storage } from "../../base/ports.js";
 import { type Configuration, decodeConfiguration, encodeConfiguration } from "../../core/configuration.js";
@@ -34,7 +35,7 @@ export async function copyContents(
   await to.append({ id: 0, hardState, truncateAfter: null, entries: [] });
   // An empty snapshot makes the new log begin where the old log begins. The real one replaces it below.
   if (snapshot !== null && compacted.index > 0)
-    await to.saveSnapshot({ ...snapshot, last: compacted }, nothing(), { replaceLog: true });
+    await to.saveSnapshot({ ...snapshot, last: compacted }, noChunks(), { replaceLog: true });
 
   for (let next = compacted.index + 1; next <= lastLog.index;) {
     const entries: Entry[] = [];
@@ -48,10 +49,6 @@ export async function copyContents(
   const meta = { ...old.meta, configuration: newConfiguration(old.meta.configuration) };
   await to.saveSnapshot(meta, sessions.snapshot(old.chunks, old.meta.bytes), { replaceLog: false });
   await tryRestoring(to, application);
-}
-
-async function* nothing(): AsyncGenerator<Uint8Array> {
-  yield* [];
 }
 
 async function newEntry(entry: Entry, sessions: OldSessions): Promise<Entry> {

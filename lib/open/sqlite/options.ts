@@ -2,7 +2,8 @@
 import type { PeersOption } from "../../base/peers-option.js";
 import { unknownOptions } from "../../base/check.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
-import { isCount, isRecord } from "../../base/fields.js";
+import { isCount } from "../../base/fields.js";
+import { isRecord } from "../../core/is-record.js";
 import type { OpenNodeOptions } from "../open.js";
 import { queryProblems } from "../../store/queries/runner.js";
 import type { Reduced } from "../../store/reducer/replicated-machine.js";

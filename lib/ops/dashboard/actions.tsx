@@ -2,10 +2,11 @@
 import type { ComponentChildren, VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { messageOf } from "../../base/errors.js";
+import { ofNode } from "../../core/entry.js";
 import type { NodeId } from "../../index.js";
 import { count } from "../status/words.js";
 import { Sentence } from "./badges.js";
-import { type ClusterView, ofNode } from "./cluster.js";
+import type { ClusterView } from "./cluster.js";
 import type { Action } from "./source.js";
 import { named } from "./words.js";
 

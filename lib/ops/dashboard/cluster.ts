@@ -1,4 +1,5 @@
 /** Joins the reports of the nodes into one view of the cluster: who leads, and who is down. */
+import { ofNode } from "../../core/entry.js";
 import { hasEnded } from "../../events/problems/fold.js";
 import type { Comparison } from "../../core/events.js";
 import { type Configuration, configurationOf, type NodeId, type RaftMetrics } from "../../index.js";
@@ -258,9 +259,4 @@ export function comparisonOf(
 export function spareVoters({ voters, votersOutgoing }: Configuration, isWorking: (id: NodeId) => boolean): number {
   const groups = [voters, votersOutgoing].filter((group) => group.length > 0);
   return Math.min(...groups.map((group) => group.filter(isWorking).length - Math.floor(group.length / 2) - 1));
-}
-
-/** Looks up a node in a table. Ignores inherited properties, because an id may be a word like "constructor". */
-export function ofNode<T>(table: Readonly<Record<NodeId, T>> | undefined, id: NodeId): T | undefined {
-  return table !== undefined && Object.hasOwn(table, id) ? table[id] : undefined;
 }

@@ -14,7 +14,7 @@ import {
   throwError,
   timer,
 } from "rxjs";
-import { isRecord } from "../../base/fields.js";
+import { isRecord } from "../../core/is-record.js";
 import type { NodeId } from "../../index.js";
 import type { NodeClient } from "../../remote/watch/node-client.js";
 import { Refusal } from "../../remote/watch/refusal.js";

@@ -1,5 +1,5 @@
 import { map, type Observable, throwError } from "rxjs";
-import { isRecord } from "../../base/fields.js";
+import { isRecord } from "../../core/is-record.js";
 import type { NodeId } from "../../index.js";
 import { byReach, type TransitionPage } from "../../remote/watch/inspection.js";
 import type { Discovery, NodeClient } from "../../remote/watch/node-client.js";

@@ -1,4 +1,5 @@
 /** Sums up the cluster's problems in the page's headline. */
+import { ofNode } from "../../core/entry.js";
 import type { Problem } from "../../core/problem.js";
 import { hasEnded } from "../../events/problems/fold.js";
 import { joinProblems } from "../../events/problems/join.js";
@@ -6,7 +7,7 @@ import { ruleOf } from "../../events/problems/rules.js";
 import { list } from "../../events/words.js";
 import type { NodeId, RaftMetrics } from "../../index.js";
 import { count } from "../status/words.js";
-import { type ClusterView, hasWitness, type NodeView, ofNode, spareVoters, type Status, type Tone } from "./cluster.js";
+import { type ClusterView, hasWitness, type NodeView, spareVoters, type Status, type Tone } from "./cluster.js";
 import { named, withNames } from "./words.js";
 
 export interface Health {

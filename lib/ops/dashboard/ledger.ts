@@ -1,4 +1,5 @@
-import { isRecord, isTime } from "../../base/fields.js";
+import { isTime } from "../../base/fields.js";
+import { isRecord } from "../../core/is-record.js";
 import { isTableEvent, Mirror, type Rows, type TableEvent } from "../../store/coordination/mirror.js";
 import type { RaftMetrics } from "../../index.js";
 import { compare, countThrough, type Fact, isEvent, type Item, type Moment } from "./facts.js";

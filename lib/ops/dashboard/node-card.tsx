@@ -1,10 +1,11 @@
 import type { ComponentChildren, VNode } from "preact";
+import { ofNode } from "../../core/entry.js";
 import { problemsOf } from "../../events/problems/fold.js";
 import { list } from "../../events/words.js";
 import type { NodeId, RaftMetrics } from "../../index.js";
 import { count, duration } from "../status/words.js";
 import { Sentence, STATUS_LABELS } from "./badges.js";
-import { type ClusterView, type NodeView, ofNode } from "./cluster.js";
+import type { ClusterView, NodeView } from "./cluster.js";
 import { GLOSSARY, named, withNames } from "./words.js";
 
 interface NodeCardProps {

@@ -14,8 +14,6 @@ import "./board.css";
 import "./application.css";
 import "./transitions.css";
 
-export type { StageProps };
-
 export interface PageOptions {
   readonly title?: string;
   /** A panel above the time slider. The page hides it while a recording is open. */

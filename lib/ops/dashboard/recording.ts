@@ -2,8 +2,9 @@
  * A recording is a file of JSON lines: a header, the lines of each node's `Ledger`, then one line for each fact (an event
  * or another item of the history). A fact's line also includes the node's metrics if they can't be computed from the earlier lines.
  */
-import { isRecord, isTime } from "../../base/fields.js";
+import { isTime } from "../../base/fields.js";
 import { encodingOf } from "../../base/text.js";
+import { isRecord } from "../../core/is-record.js";
 import { EVENT_SCHEMA_VERSION, type NodeId } from "../../index.js";
 import { MAX_MESSAGE_CHARACTERS } from "../../remote/watch/sse-parser.js";
 import { count, duration } from "../status/words.js";

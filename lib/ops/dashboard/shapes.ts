@@ -1,8 +1,9 @@
 /**
  * Validates the data that the page gets from files and nodes. Files are untrusted, because anybody may have made them.
  */
-import { isRecord, isTime } from "../../base/fields.js";
+import { isTime } from "../../base/fields.js";
 import { type Check, isText, listOf, optional, orNull, shape } from "../../base/shapes.js";
+import { isRecord } from "../../core/is-record.js";
 import type { Rows } from "../../store/coordination/mirror.js";
 import { NO_APPLICATION_METRICS } from "../../events/application-metrics.js";
 import { initialMetrics, type RaftMetrics } from "../../events/metrics.js";

@@ -7,7 +7,7 @@ import {
 } from "../../remote/watch/inspection.js";
 import { count } from "../status/words.js";
 
-export interface Piece {
+interface Piece {
   readonly text: string;
   readonly kind?: "value" | "muted";
 }

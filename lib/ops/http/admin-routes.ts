@@ -2,6 +2,7 @@ import { pipeline } from "node:stream/promises";
 import { addressFault } from "../../base/address.js";
 import { ConfigError, MembershipChangeError, NotLeaderError, TimeoutError, TransferError } from "../../base/errors.js";
 import { limitsOf } from "../../base/limits.js";
+import { isRecord } from "../../core/is-record.js";
 import { isName } from "../../store/coordination/fields.js";
 import { MAX_PIPE_NAME } from "../../store/coordination/pipes/commands.js";
 import { isScheduleName } from "../../store/coordination/schedule-table.js";
@@ -9,23 +10,11 @@ import type { NodeInfo } from "../../core/configuration.js";
 import { isValidId } from "../../core/entry.js";
 import type { MembershipChange } from "../../core/membership.js";
 import { REMOVED } from "../../events/diagnosis.js";
-import { internalsOf } from "../../events/internals.js";
-import { clusterIdOf, reportBackup } from "../recovery/backup-report.js";
+import { reportBackup } from "../recovery/backup-report.js";
 import { encodeBackup } from "../recovery/backup.js";
 import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf, statusAs } from "./exchange.js";
 import type { Handler, ServedNode, OpsService, Routes } from "./handler.js";
-import {
-  allow,
-  type Check,
-  checked,
-  checkFields,
-  type Fields,
-  flag,
-  isFields,
-  parseBody,
-  show,
-  timeLimit,
-} from "./json-body.js";
+import { allow, type Check, checked, checkFields, type Fields, flag, parseBody, show, timeLimit } from "./json-body.js";
 import { configurationReport, FORWARD_HEADER, httpOf, leaderReport, membersReport } from "./member-report.js";
 import { resetPipe } from "./pipe-reset.js";
 import { isTransitionId, type PipeSkip, skipTransition } from "./pipe-skip.js";
@@ -42,9 +31,9 @@ const COMPARE_TIMEOUT_MS = 300_000;
 export const ADMIN_ROUTES: Routes = {
   "/members": {
     help: 'GET: the members of the cluster, and the peers of this node; POST: changes the members. The body gives either changes (add, promote, demote, remove, setAddress), such as {"add":{"d":{"address":"host:port"}}}, or the complete lists of voters and learners. "expected": <index> refuses the change unless the current configuration has this index. "force": true begins the change even if too few of the new voters are up. A follower answers 421 if it knows the leader\'s HTTP address, and otherwise forwards the change',
-    GET: (exchange, { node }) => {
+    GET: (exchange, { node, internals }) => {
       paramsOf(exchange.query, []);
-      exchange.json({ ...membersReport(node.metrics.value), peers: internalsOf(node.metrics)?.peers });
+      exchange.json({ ...membersReport(node.metrics.value), peers: internals.peers });
     },
     POST: command(async (body, exchange, { node, limits }) => {
       const { expected, force = false, ...change } = membershipChangeOf(body);
@@ -97,10 +86,9 @@ export const ADMIN_ROUTES: Routes = {
   },
   "/compare": {
     help: `POST: the members compare their states now; the answer has the verdict, and the values at the first difference. {"timeoutMs":${COMPARE_TIMEOUT_MS}} is the time limit`,
-    POST: command(async (body, exchange, { node, limits }) => {
+    POST: command(async (body, exchange, { node, internals, limits }) => {
       const { timeoutMs } = checked(body, { timeoutMs: timeLimit }) as { timeoutMs?: number };
-      const internals = internalsOf(node.metrics);
-      if (internals?.compareNow === undefined) throw notComparable(node, internals !== undefined);
+      if (internals.compareNow === undefined) throw notComparable(node, internals.lease !== undefined);
       const call = limitsOf("compare", { signal: exchange.gone }, timeoutMs ?? COMPARE_TIMEOUT_MS, internals.clock);
       const compared = await exchange.keepAliveDuring(internals.compareNow(call), limits.heartbeatMs);
       exchange.json({ node: node.id, ...compared });
@@ -162,7 +150,7 @@ export const ADMIN_ROUTES: Routes = {
   },
   "/snapshot": {
     help: 'POST: this node takes a snapshot; {"compact":true} also deletes the log entries that the snapshot covers; {"shrink":true} first shrinks its SQLite file',
-    POST: command(async (body, exchange, { node }) => {
+    POST: command(async (body, exchange, { node, internals }) => {
       const { compact = false, shrink = false } = checked(body, { compact: flag, shrink: flag }) as {
         compact?: boolean;
         shrink?: boolean;
@@ -173,7 +161,7 @@ export const ADMIN_ROUTES: Routes = {
       const { snapshot, compacted } = node.metrics.value;
       // On a full disk, this makes room for the new snapshot.
       if (compact && snapshot.index > compacted.index) node.compactLog(snapshot.index);
-      const shrunk = shrink ? await shrinkDatabase(node, exchange.gone) : undefined;
+      const shrunk = shrink ? await shrinkDatabase(node, internals, exchange.gone) : undefined;
       const { last, bytes } = await node.takeSnapshot();
       if (compact) node.compactLog(last.index);
       exchange.json({ node: node.id, last, bytes, shrunk });
@@ -183,7 +171,7 @@ export const ADMIN_ROUTES: Routes = {
     help: "POST: this node takes a snapshot with every acknowledged write, and sends it as a file for `rxraft restore`; ?consistency=stale works without a leader, but may lack writes",
     POST: (exchange, service) =>
       service.backups.admit(0, async () => {
-        const { node, limits } = service;
+        const { node, internals, limits } = service;
         const { outgoing } = exchange;
         const options = readOptionsOf(paramsOf(exchange.query, READ_PARAMS), "linearizable", limits.callTimeoutMs);
         if (options.consistency === "stale") requireApplied(node);
@@ -192,10 +180,10 @@ export const ADMIN_ROUTES: Routes = {
         outgoing.socket?.setTimeout(limits.streamStallMs);
         const time = Date.now();
         await pipeline(
-          encodeBackup(snapshot, clusterIdOf(node)),
+          encodeBackup(snapshot, internals.clusterId),
           outgoing.writeHead(200, { "Content-Type": "application/octet-stream" }),
         );
-        reportBackup(node, snapshot.meta, time);
+        reportBackup(internals, snapshot.meta, time);
       }),
   },
 };
@@ -322,7 +310,7 @@ function membershipChangeOf(body: Fields): MembershipChange & { readonly expecte
 
 function nodeTable(at: string, value: unknown, problems: string[]): void {
   checkTable(at, value, problems, (path, node) => {
-    if (!isFields(node)) return address(path, node, problems);
+    if (!isRecord(node)) return address(path, node, problems);
     if (node["address"] === undefined) problems.push(`${path}.address is missing`);
     const checks: Record<keyof NodeInfo, Check> = { address, metadata: labels, autoPromote: flag, priority: finite };
     checkFields(`${path}.`, node, checks, problems);
@@ -334,7 +322,7 @@ function addressTable(at: string, value: unknown, problems: string[]): void {
 }
 
 function checkTable(at: string, value: unknown, problems: string[], check: Check): void {
-  if (!isFields(value))
+  if (!isRecord(value))
     return void problems.push(`${at} is ${show(value)}; allowed: an object with a field for each node`);
   for (const [id, entry] of Object.entries(value)) {
     nodeId(`the name ${JSON.stringify(id)} in ${at}`, id, problems);
@@ -359,5 +347,5 @@ const address = allow("host:port", (value) => typeof value === "string" && addre
 const labels = allow(
   "an object whose values are strings",
   (value) =>
-    isFields(value) && Object.entries(value).every(([name, text]) => name !== "__proto__" && typeof text === "string"),
+    isRecord(value) && Object.entries(value).every(([name, text]) => name !== "__proto__" && typeof text === "string"),
 );

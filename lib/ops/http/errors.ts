@@ -1,6 +1,5 @@
-import type { Observable } from "rxjs";
 import { textOf } from "../../base/errors.js";
-import { outboxOf } from "../../events/internals.js";
+import type { Outbox } from "../../events/outbox.js";
 import type { ReportError } from "../../remote/member/rights.js";
 import type { Exchange } from "./exchange.js";
 
@@ -8,13 +7,13 @@ const MAX_LENGTH = 300;
 
 /** Returns the function that gives a handler's errors to its `onError`, and to the stream of its node. */
 export function errorReporter(
-  metrics: Observable<unknown>,
+  outbox: Outbox | undefined,
   source: "opsHandler" | "storeHandler",
   onError: (error: unknown) => unknown,
 ): ReportError {
   // The message may quote a token or an action, and everybody with the role `read` gets the events.
   const publish = (error: unknown, subject: string): void =>
-    outboxOf(metrics)?.gather({
+    outbox?.gather({
       type: "ErrorReported",
       source,
       subject: subject.slice(0, MAX_LENGTH),

@@ -1,7 +1,7 @@
 import { collectProblems, isStore, nodeOf, type NodeOrStore, unknownOptions } from "../../base/check.js";
 import { ConfigError } from "../../base/errors.js";
 import { reportDenial } from "../../events/denials.js";
-import { internalsOf } from "../../events/internals.js";
+import { type AnyInternals, internalsOf } from "../../events/internals.js";
 import type { ObservedNode } from "../../events/operators.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import type { ReportError } from "../../remote/member/rights.js";
@@ -207,12 +207,12 @@ const ROUTES: Routes = {
   ...STATUS_ROUTES,
   "/discovery.json": {
     help: "GET: the URLs of the members, the identity of the cluster, the node's clock and the client's role",
-    GET: (exchange, { node, access, inspector }, role) => {
+    GET: (exchange, { node, internals, access, inspector }, role) => {
       const { seq, term, leaderId: leader, membership } = node.metrics.value;
       exchange.set("Cache-Control", "no-store");
       exchange.json({
         node: node.id,
-        clusterId: internalsOf(node.metrics)?.clusterId,
+        clusterId: internals.clusterId,
         history: membership.effective.identity?.history ?? 0,
         access: role,
         wallTime: Date.now(),
@@ -238,6 +238,7 @@ const ROUTES: Routes = {
 
 /** The state behind an `opsHandler`. The key-value service adds its own routes. */
 export class OpsService {
+  readonly internals: AnyInternals;
   readonly routes: Routes;
   readonly access: Access;
   readonly connections: Connections;
@@ -273,11 +274,12 @@ export class OpsService {
     moreReadings: readonly Reading[] = [],
     store?: object,
   ) {
+    this.internals = internalsOf(node);
     this.access = new Access(node, authorize, allowedHosts);
     this.connections = new Connections(limits.maxUnreadBytes);
     this.admission = new AdmissionControl(limits.maxInFlight, limits.maxBufferedBytes);
     this.readiness = new Readiness(node, limits.readyTimeoutMs);
-    this.onError = errorReporter(node.metrics, "opsHandler", onError);
+    this.onError = errorReporter(this.internals.stream?.outbox, "opsHandler", onError);
     this.inspector = inspect === true ? new Inspector(store as InspectedStore, this) : null;
     const plainSql = sql && plainSqlOf(store);
     const dataRoutes = {
@@ -346,7 +348,7 @@ export class OpsService {
     } catch (error) {
       const problem = problemOf(error);
       this.#trace.refused(route, exchange.request, problem);
-      reportDenial(this.node.metrics, problem.code);
+      reportDenial(this.internals.stream?.outbox, problem.code);
       const refuse = this.routes[route]?.refuse;
       if (refuse === undefined) exchange.refuse(problem);
       else refuse(exchange, problem);

@@ -1,6 +1,7 @@
 /** Checks the JSON body of an administrative request. */
 import { messageOf } from "../../base/errors.js";
 import { encodingOf } from "../../base/text.js";
+import { isRecord } from "../../core/is-record.js";
 import { HttpProblem } from "./exchange.js";
 
 export type Fields = Readonly<Record<string, unknown>>;
@@ -15,7 +16,7 @@ export function parseBody(bytes: Uint8Array): Fields {
     const reason = messageOf(error);
     throw new HttpProblem(400, "invalid_json", `the body is not JSON: ${reason}`);
   }
-  if (!isFields(value)) throw new HttpProblem(400, "bad_request", `the body is ${show(value)}; send a JSON object`);
+  if (!isRecord(value)) throw new HttpProblem(400, "bad_request", `the body is ${show(value)}; send a JSON object`);
   return value;
 }
 
@@ -64,10 +65,6 @@ export const timeLimit = allow(
   `an integer from 1 to ${MAX_TIMEOUT_MS}`,
   (value) => Number.isInteger(value) && Number(value) >= 1 && Number(value) <= MAX_TIMEOUT_MS,
 );
-
-export function isFields(value: unknown): value is Fields {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
-}
 
 export function show(value: unknown): string {
   // No more values than this can be seen, and a deeply nested body would overflow the stack.

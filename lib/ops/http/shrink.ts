@@ -3,7 +3,7 @@ import type { Shrunk } from "../../base/database-files.js";
 import { TimeoutError } from "../../base/errors.js";
 import type { CallSignal } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";
-import { internalsOf } from "../../events/internals.js";
+import type { AnyInternals } from "../../events/internals.js";
 import { HttpProblem } from "./exchange.js";
 import type { ServedNode } from "./handler.js";
 
@@ -11,20 +11,22 @@ const TIMEOUT_MS = 3_600_000;
 const POLL_MS = 20;
 
 /** Resolves once the node has shrunk its file, and has applied the entries that were committed meanwhile. */
-export async function shrinkDatabase({ metrics }: ServedNode, gone: CallSignal): Promise<Shrunk> {
-  const internals = internalsOf(metrics);
-  if (internals?.shrink === undefined)
+export async function shrinkDatabase(
+  { metrics }: ServedNode,
+  { shrink, clock }: Pick<AnyInternals, "shrink" | "clock">,
+  gone: CallSignal,
+): Promise<Shrunk> {
+  if (shrink === undefined)
     throw new HttpProblem(
       400,
       "bad_request",
       "this node has no SQLite database to shrink; a plain snapshot gives its space back",
     );
-  const { clock } = internals;
   const ended = new AbortController();
   const stopListening = listen(gone, () => ended.abort(gone.reason));
   const cancelTimer = clock.schedule(TIMEOUT_MS, () => ended.abort(new TimeoutError("takeSnapshot", TIMEOUT_MS)));
   try {
-    const shrunk = await internals.shrink(ended.signal);
+    const shrunk = await shrink(ended.signal);
     const { index } = metrics.value.committed;
     while (metrics.value.applied.index < index && metrics.value.runningState === "running" && !ended.signal.aborted)
       await pause(POLL_MS, clock, ended.signal);

@@ -13,10 +13,11 @@ import { type Ancestry, ancestryAfter, isAncestry } from "../../core/ancestry.js
 import { isValidId, type LogId } from "../../core/entry.js";
 import { hashOf } from "../../core/identity.js";
 import { versionsOf } from "../../core/versions.js";
+import { internalsOf } from "../../events/internals.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { syncDirectory } from "../../node/storage/file/directory.js";
 import { userPath } from "../../node/storage/user-path.js";
-import { clusterIdOf, reportBackup } from "./backup-report.js";
+import { reportBackup } from "./backup-report.js";
 
 /*
  * A backup is one file:
@@ -72,6 +73,7 @@ export async function saveBackup(
   options: ReadOptions = {},
 ): Promise<BackupInfo> {
   const node = nodeOf(source, "exportSnapshot");
+  const internals = internalsOf(node);
   const path = userPath("file", file);
   const timeoutMs = readTimeoutOf(options, Infinity);
   const { signal } = options;
@@ -83,10 +85,10 @@ export async function saveBackup(
   try {
     const info = await writeBackup(
       path,
-      async () => encodeBackup(await node.exportSnapshot(options), clusterIdOf(node)),
+      async () => encodeBackup(await node.exportSnapshot(options), internals.clusterId),
       limit.signal,
     );
-    reportBackup(node, info, Date.parse(info.takenAt));
+    reportBackup(internals, info, Date.parse(info.takenAt));
     return info;
   } catch (error) {
     throw fileError(error, `can't write ${path}; check its directory, the permissions and the free space`);

@@ -4,7 +4,6 @@ import { addressProblems } from "../../base/address.js";
 import { refuseUnknownOptions } from "../../base/check.js";
 import { isCheckpoint } from "../../base/checkpoint.js";
 import { ConfigError, CorruptLogError, StorageError } from "../../base/errors.js";
-import { isRecord } from "../../base/fields.js";
 import { type AnyPeers, type PeersOption, withParsedPeers } from "../../base/peers-option.js";
 import type { ExportedSnapshot, IdentifiedState, RecoveredState, Storage, StorageIdentity } from "../../base/ports.js";
 import { printable } from "../../base/printable.js";
@@ -23,6 +22,7 @@ import {
 } from "../../core/configuration.js";
 import { type Entry, type Incarnation, isValidId, type NodeId, type Term } from "../../core/entry.js";
 import { jumpMarker } from "../../core/index-jump.js";
+import { isRecord } from "../../core/is-record.js";
 import { type NewNode, planChange, sizeFault } from "../../core/membership.js";
 import { withMove } from "../../core/move.js";
 import { FORMAT, versionsOf, withVersions } from "../../core/versions.js";

@@ -2,6 +2,7 @@
 import { currentContext } from "../../base/async-context.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
 import { kindOf } from "../../base/codec/plain-data.js";
+import { isToken } from "../../base/fields.js";
 import type { CallSignal } from "../../base/ports.js";
 import type { Identity } from "../member/protocol.js";
 import { misconfigured } from "../member/wire-errors.js";
@@ -131,10 +132,6 @@ function headersOf(token: unknown, headers: unknown, hasToken: boolean, replaces
       typeof entry[1] === "string" && !(replacesLogin && LOGIN_HEADER.test(entry[0])),
   );
   return token === null ? given : [...given, ["Authorization", `Bearer ${token}`]];
-}
-
-function isToken(value: unknown): value is string {
-  return typeof value === "string" && /^[\x21-\x7e]+$/.test(value);
 }
 
 function areHeaders(headers: unknown, hasToken: boolean): headers is HeaderValues {

@@ -5,6 +5,7 @@ import type { Limits } from "../../base/limits.js";
 import { isPromise } from "../../base/ports.js";
 import { within } from "../../base/waits.js";
 import { encodeCommand, msgpackCodec } from "../../base/codec/index.js";
+import type { WriteAdmission } from "../../events/internals.js";
 import type { SessionResults } from "../../store/coordination/coordinator.js";
 import type { CoordinationService } from "../../store/coordination/coordination-service.js";
 import type { Reduced } from "../../store/reducer/replicated-machine.js";
@@ -32,10 +33,11 @@ export class Actions {
   constructor(
     private readonly coordinationService: CoordinationService,
     private readonly served: Served<unknown, unknown>,
+    admission: WriteAdmission,
     private readonly rate: ActionRate | null,
     private readonly onError: ReportError,
   ) {
-    this.pending = new PendingActions(coordinationService);
+    this.pending = new PendingActions(coordinationService, admission);
   }
 
   async open({ secret, isRepeat }: Calls["open"][0], rights: Rights, limits: Limits): Promise<LoggedResult<Reduced>> {
@@ -177,7 +179,12 @@ export class Actions {
     // A spread before new fields would give each command a hidden class of its own.
     const stamped = Object.assign({}, command, { wallTime: this.coordinationService.clock.wallTime(), format });
     const logged = withKeyLimit(stamped as Stamped, agreed);
-    const { value } = await this.coordinationService.propose<LoggedResult<Reduced>>(logged, limits, ofCall);
+    const { value } = await this.coordinationService.propose<LoggedResult<Reduced>>(
+      logged,
+      limits,
+      ofCall,
+      this.served.write,
+    );
     return explainKeyLimit(value, agreed);
   }
 }

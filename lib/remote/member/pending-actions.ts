@@ -2,7 +2,7 @@ import { OverloadedError } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
 import { within } from "../../base/waits.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
-import { internalsOf, type WriteAdmission } from "../../events/internals.js";
+import type { WriteAdmission } from "../../events/internals.js";
 import type { CoordinationService } from "../../store/coordination/coordination-service.js";
 import type { DispatchRequest } from "./protocol.js";
 
@@ -21,7 +21,6 @@ const ALL_SLOW_MS = 20_000;
  */
 export class PendingActions<R> {
   private readonly pending = new Map<string, { readonly startedAt: number; readonly result: Promise<R> }>();
-  private readonly admission: WriteAdmission | undefined;
   /**
    * A client gives up at a refusal, although another member might have served it. So this member refuses clients only
    * after one has come back with an old action, which no member has answered. If only this member is slow, none does.
@@ -31,14 +30,15 @@ export class PendingActions<R> {
   /** False until this member has answered an action quickly. Before that, its queue may be only its own catching up. */
   private hasKeptUp = false;
 
-  constructor(private readonly service: Pick<CoordinationService, "clock" | "node" | "results">) {
-    this.admission = internalsOf(service.node.metrics)?.admission;
-  }
+  constructor(
+    private readonly service: Pick<CoordinationService, "clock" | "node" | "results">,
+    private readonly admission: WriteAdmission,
+  ) {}
 
   noteRepeat(call: DispatchRequest): void {
     const { limitMs = Infinity } = call;
     const now = this.service.clock.now();
-    this.admission?.sample(now); // new actions may come only in rare batches
+    this.admission.sample(now); // new actions may come only in rare batches
     const ageMs = now - (this.pending.get(keyOf(call))?.startedAt ?? now);
     if (limitMs <= ROUND_MS || ageMs >= Math.max(ROUND_MS, limitMs / 3)) this.noteAllSlow(limitMs);
   }

@@ -4,6 +4,7 @@ import { fieldsOf } from "../../base/fields.js";
 import { COORDINATION_FORMAT } from "../../base/formats.js";
 import { judge } from "../../base/retry-rules.js";
 import type { CallSignal } from "../../base/ports.js";
+import { type AnyInternals, internalsOf } from "../../events/internals.js";
 import { type ClaimId, MAX_CLAIMS } from "../../store/coordination/claim.js";
 import type { Attempt, Coordinator, WaitRequest } from "../../store/coordination/coordinator.js";
 import type { CoordinationService } from "../../store/coordination/coordination-service.js";
@@ -11,7 +12,6 @@ import { lockOfSchedule } from "../../store/coordination/schedule-table.js";
 import { UserCounts } from "../../store/coordination/user-counts.js";
 import { reportDenial } from "../../events/denials.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
-import { internalsOf, promptEntriesOf } from "../../events/internals.js";
 import { isBarred } from "../../events/verdict.js";
 import type { ReplicatedStore } from "../../store/store.js";
 import { ActionRate } from "./action-rate.js";
@@ -107,6 +107,7 @@ const FIRST_READ_MS = 4_000;
  */
 export class StoreService {
   readonly coordinationService: CoordinationService;
+  private readonly internals: AnyInternals;
   private readonly calls = new UserCounts(MAX_CALLS);
   private readonly waits = new UserCounts(MAX_WAITS);
   /** Like a new stream, a read is answered with a whole view. So it has the same limits, as a batch of queries has. */
@@ -119,6 +120,7 @@ export class StoreService {
   constructor(private readonly parts: ServiceParts) {
     const { coordinationService, store, limits } = parts;
     this.coordinationService = coordinationService;
+    this.internals = internalsOf(coordinationService.node);
     this.reads = new UserCounts({ all: limits.maxStreams, ofUser: limits.maxStreamsPerUser });
     this.state = store && this.partsOf(store);
     coordinationService.lifetime.add(() => this.close());
@@ -211,7 +213,7 @@ export class StoreService {
 
   private refusal(error: unknown, subject: string, user: string): Answer {
     if (error instanceof AccessError && !isLoginChanged(error))
-      reportDenial(this.coordinationService.node.metrics, error.reason);
+      reportDenial(this.internals.stream?.outbox, error.reason);
     return { error: this.failure(error, subject), user };
   }
 
@@ -227,7 +229,7 @@ export class StoreService {
       runId: coordinationService.node.metrics.value.runId,
       clock: coordinationService.clock,
       shown: store.served.shown,
-      promptEntries: promptEntriesOf(coordinationService.node.metrics),
+      promptEntries: this.internals.promptEntries,
       views,
       scheduler,
       list: coordinationService.streams,
@@ -240,7 +242,7 @@ export class StoreService {
       maxActionsPerMinute === undefined ? null : new ActionRate(maxActionsPerMinute, coordinationService.clock);
     return {
       store,
-      actions: new Actions(coordinationService, store.served, rate, onError),
+      actions: new Actions(coordinationService, store.served, this.internals.admission, rate, onError),
       reorderBuffer: new ReorderBuffer(coordinationService),
       answering,
       scheduler,
@@ -417,7 +419,7 @@ export class StoreService {
     }
     const now = this.coordinationService.clock.now();
     this.leaderless = { from: now - this.leaderless.to < 1_000 ? this.leaderless.from : now, to: now };
-    const limitMs = 3 * (internalsOf(metrics)?.restart().electionTimeoutMaxMs ?? 1_000);
+    const limitMs = 3 * (this.internals.restart?.().electionTimeoutMaxMs ?? 1_000);
     return now - this.leaderless.from >= limitMs ? diagnoseMetrics(metrics.value) : null;
   }
 

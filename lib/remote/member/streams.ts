@@ -69,7 +69,7 @@ interface StreamsParts {
   readonly clock: Clock;
   readonly shown: Served<unknown, unknown>["shown"];
   /** See `NodeInternals.promptEntries`. */
-  readonly promptEntries: Demand | undefined;
+  readonly promptEntries: Demand;
   readonly views: Views;
   readonly scheduler: FairScheduler;
   readonly list: OpenStreams;
@@ -221,7 +221,7 @@ export class Streams {
       this.cancelRound = null;
       views.forget();
     });
-    activity.add(this.parts.promptEntries?.hold());
+    activity.add(this.parts.promptEntries.hold());
     this.activity = activity;
   }
 

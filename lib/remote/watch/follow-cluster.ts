@@ -79,7 +79,7 @@ export interface View<A extends Answer> {
 }
 
 /** The connection to one node. */
-export interface Link<A extends Answer> {
+interface Link<A extends Answer> {
   readonly node: NodeId;
   /** Where the stream begins if the node has no position. */
   readonly since: Since;

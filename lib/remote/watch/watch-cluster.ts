@@ -3,6 +3,7 @@ import { currentContext } from "../../base/async-context.js";
 import { subscribeIn } from "../../base/context-operators.js";
 import { anything, checked, oneOf } from "../../base/check.js";
 import { ConfigError, type ConfigProblem, TransportError } from "../../base/errors.js";
+import { isToken } from "../../base/fields.js";
 import type { RaftEvent } from "../../core/events.js";
 import { CurrentValue, guarded } from "../../events/guard.js";
 import type { LiveValue } from "../../events/metrics.js";
@@ -109,10 +110,6 @@ function urlOf(text: unknown): string | null {
   if (!URL.canParse(text, page)) return null;
   const { protocol, origin, pathname, href } = new URL(text, page);
   return /^https?:$/.test(protocol) && href === origin + pathname ? href.replace(/\/+$/, "") : null;
-}
-
-function isToken(value: unknown): value is string {
-  return typeof value === "string" && /^[!-~]+$/.test(value);
 }
 
 async function tokenFor(url: string, given: readonly string[], token: Token): Promise<string> {

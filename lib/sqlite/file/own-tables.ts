@@ -113,6 +113,11 @@ export class OwnTables {
     return layout === LAYOUT;
   }
 
+  /** True if `openSqlite` has made the schema and the changeover is still to come, or if it has left a doubt. */
+  get needsLegacy(): boolean {
+    return (!this.logsEffects && this.version > 0) || this.doubtedAt !== null;
+  }
+
   /** The number of migrations before the changeover. */
   get inherited(): number {
     return this.additions.inherited ?? Infinity;

@@ -3,12 +3,12 @@ import type { Applied, CallOptions } from "../../base/call.js";
 import { DivergedError, ProposalIndeterminateError } from "../../base/errors.js";
 import { limitsOf } from "../../base/limits.js";
 import type { LogIndex } from "../../core/entry.js";
-import type { NodeInternals } from "../../events/internals.js";
 import { Gate } from "../../store/reducer/gate.js";
 import type { Reduced } from "../../store/reducer/replicated-machine.js";
+import type { Host } from "../../store/sessions/hosting.js";
 import type { Call } from "../entries/calls.js";
-import type { MemberParts } from "../member.js";
 import type { MemberProgram } from "../base/program.js";
+import type { LegacyMachine } from "./machine.js";
 
 const MISSES_SCHEMA = /no such (table|column)|has no column named|has \d+ columns but/;
 
@@ -29,17 +29,16 @@ export class DoubtWatch {
   private readonly gate: Gate;
 
   constructor(
-    private readonly parts: Pick<MemberParts, "host" | "machine">,
-    private readonly internals: Required<NodeInternals>,
+    private readonly legacy: LegacyMachine,
+    private readonly host: Host,
     lifetime: Subscription,
   ) {
-    const { machine, host } = parts;
-    const { stream, clock, maxPendingProposals } = internals;
+    const { stream, clock, maxPendingProposals } = host.internals;
     this.gate = new Gate(clock, maxPendingProposals);
     lifetime.add(() => this.gate.close(host.node.metrics.value.runningState));
     const review = (): void => {
-      const { doubtedAt } = machine.legacy;
-      if (doubtedAt !== null && host.node.comparer.confirmedAt >= doubtedAt) machine.legacy.endDoubt();
+      const { doubtedAt } = legacy;
+      if (doubtedAt !== null && host.node.comparer.confirmedAt >= doubtedAt) legacy.endDoubt();
       this.gate.review();
     };
     lifetime.add(stream.published.subscribe(review));
@@ -47,17 +46,17 @@ export class DoubtWatch {
 
   /** Proposes a call that every member runs. The others may accept what this member refuses. */
   async propose(command: unknown, options: CallOptions, timeoutMs: number): Promise<Applied<unknown>> {
-    const { host, machine } = this.parts;
-    const limits = limitsOf("propose", options, timeoutMs, this.internals.clock);
+    const { host, legacy } = this;
+    const limits = limitsOf("propose", options, timeoutMs, host.internals.clock);
     const wholeMs = Math.max(limits.timeoutMs, options.commitTimeoutMs ?? 0);
-    machine.legacy.requireNoDoubt();
+    legacy.requireNoDoubt();
     const applied = await host.submit(command, options);
-    const { doubtedAt } = machine.legacy;
+    const { doubtedAt } = legacy;
     if (doubtedAt === null) return applied;
     const cause = doubtAbout(doubtedAt);
     const unknown = new ProposalIndeterminateError("resultLost", { cause, diagnosis: cause.message });
     const isOpen = (): boolean =>
-      machine.legacy.doubtedAt !== null && this.internals.stream.fold.current.comparison?.verdict !== "differ";
+      legacy.doubtedAt !== null && host.internals.stream.fold.current.comparison?.verdict !== "differ";
     // The comparison may outlast an attempt, and the doubt would refuse the next one. So wait for the call's whole time.
     const whole = { ...limits, timeoutMs: wholeMs, deadline: limits.deadline + wholeMs - limits.timeoutMs };
     await this.gate
@@ -65,7 +64,7 @@ export class DoubtWatch {
       .catch(() => {
         throw unknown;
       });
-    if (machine.legacy.doubtedAt !== null) throw unknown;
+    if (legacy.doubtedAt !== null) throw unknown;
     return applied;
   }
 }

@@ -3,9 +3,6 @@ import type { Statement } from "better-sqlite3";
 import { StorageError } from "../../base/errors.js";
 import type { Clock, Committed } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
-import { invariant } from "../../core/invariant.js";
-import { loggedOutcomeOf } from "../applying/apply.js";
-import { isKind } from "../entries/effects.js";
 import type { Executed } from "../statements/execute.js";
 import { prepared } from "../statements/runner.js";
 import { type Call, isCall, isMigration, type Migration } from "../entries/calls.js";
@@ -27,15 +24,14 @@ interface LegacyParts extends Pick<ApplyContext, "program" | "exceptions" | "bug
   readonly compares: boolean;
   /** The number of migrations before the batch. */
   readonly version: () => number;
+  readonly connected: () => Connected;
   readonly warn: (warning: Warning) => void;
   /** Runs a query, unless the member is in doubt. */
   readonly answering: <T>(read: () => T) => T;
-  /** Gives the file a new connection. One of the next two must follow. */
+  /** Gives the file a new connection. `reattach` must follow. */
   readonly reconnect: () => void;
-  /** Takes the connection into use, with the same machine. */
+  /** Takes the connection into use. */
   readonly reattach: () => void;
-  /** Takes the connection into use, with the machine that the rows call for. */
-  readonly attach: () => void;
 }
 
 /**
@@ -67,10 +63,7 @@ export class LegacyMachine implements InnerMachine {
   }
 
   connect(connected: Connected): void {
-    const { program, exceptions, bugs, slow } = this.parts;
-    const { file, calendar } = connected;
-    const connection = new Connection(file.db, this.rules, calendar, slow, (hazard) => this.warnOfHazard(hazard));
-    this.context = { program, exceptions, bugs, connection, ...connected };
+    this.context = this.contextOf(connected);
   }
 
   prepare(call: Call): Call {
@@ -79,8 +72,7 @@ export class LegacyMachine implements InnerMachine {
 
   apply(batch: readonly Committed<unknown>[], mark: string): BatchReport {
     const last = batch.at(-1) as Committed<unknown>;
-    const { index, command } = last;
-    if (isKind("changeover", command)) return this.changeOver(index, mark);
+    const { command } = last;
     const isNextMigration = isMigration(command) && command.migration === this.parts.version() + 1;
     return isNextMigration ? this.migrate({ ...last, command }, mark) : this.runCalls(batch, mark);
   }
@@ -112,17 +104,12 @@ export class LegacyMachine implements InnerMachine {
     if (this.doubtedAt === null && tables.doubtedAt !== null) tables.doubtedAt = null;
   }
 
-  /** Is durable at once, because the code that the earlier entries need may now be deleted. */
-  private changeOver(index: LogIndex, mark: string): BatchReport {
-    const { file, tables } = this.place;
-    this.requireOpenDatabase();
-    file.commitDurably(() => {
-      tables.changeOver();
-      tables.advance(mark, index);
-    });
-    if (this.rules === "example") this.parts.reconnect();
-    this.parts.attach();
-    return { outcomes: [loggedOutcomeOf(null)], changesOnlyRows: false, hasLoggedMigration: false };
+  requireOpenDatabase(): void {
+    if (this.parts.program.logsEffects === true) return;
+    throw new StorageError(
+      "open",
+      "the cluster has switched to openDatabase, whose log openSqlite can't apply; call openDatabase with the same options",
+    );
   }
 
   /** The first migration already follows the strict rules. */
@@ -153,20 +140,19 @@ export class LegacyMachine implements InnerMachine {
     return { outcomes, changesOnlyRows, hasLoggedMigration: false };
   }
 
-  private requireOpenDatabase(): void {
-    if (this.parts.program.logsEffects === true) return;
-    throw new StorageError(
-      "open",
-      "the cluster has switched to openDatabase, whose log openSqlite can't apply; call openDatabase with the same options",
-    );
-  }
-
   private warnOfHazard(hazard: string): void {
     if (this.parts.program.logsEffects !== true) this.parts.warn(legacyHazard(hazard));
   }
 
+  private contextOf(connected: Connected): ApplyContext & Connected {
+    const { program, exceptions, bugs, slow } = this.parts;
+    const { file, calendar } = connected;
+    const connection = new Connection(file.db, this.rules, calendar, slow, (hazard) => this.warnOfHazard(hazard));
+    return { program, exceptions, bugs, connection, ...connected };
+  }
+
+  /** A machine that was made while the file was open has not been connected. */
   private get place(): ApplyContext & Connected {
-    invariant(this.context !== null, () => "the rules of openSqlite are used without a connection");
-    return this.context;
+    return (this.context ??= this.contextOf(this.parts.connected()));
   }
 }

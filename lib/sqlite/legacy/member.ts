@@ -25,6 +25,7 @@ const FIRST_CHECK_MS = 1_500;
  * So the members can still go back after a refusal.
  */
 export class LegacyMember extends Member {
+  readonly readsWhileWaiting = true;
   /** True until the leader has had the chance to log a migration that all members have. */
   private isNew = true;
 
@@ -42,6 +43,10 @@ export class LegacyMember extends Member {
       if (parts.machine.pending !== null) this.review();
     };
     this.lifetime.add(merge(checked, overdue).pipe(take(1)).subscribe(settle));
+  }
+
+  override get needsSnapshot(): boolean {
+    return this.parts.machine.version > 0 && this.parts.hasSnapshotPolicy;
   }
 
   get newestMigration(): number {
@@ -92,12 +97,6 @@ export class LegacyMember extends Member {
     await this.whenAt(this.versionNeededBy(command), limits);
   }
 
-  intercept(command: unknown, options: CallOptions, timeoutMs: number): Promise<Applied<unknown>> | null {
-    const { machine } = this.parts;
-    const mayDoubt = machine.pending !== null || machine.legacy.doubtedAt !== null;
-    return mayDoubt && this.isTransaction(command) ? this.doubts.propose(command, options, timeoutMs) : null;
-  }
-
   async migrate(version: number, limits: Limits): Promise<void> {
     const { clock } = this.internals;
     const { host, machine } = this.parts;
@@ -116,6 +115,19 @@ export class LegacyMember extends Member {
       }
     }
     await this.whenAt(version, limits);
+  }
+
+  protected writeCall(command: unknown, options: CallOptions, timeoutMs: number): Promise<Applied<unknown>> | null {
+    const { machine } = this.parts;
+    const legacy = machine.enterLegacy();
+    const mayDoubt = machine.pending !== null || legacy.doubtedAt !== null;
+    return mayDoubt && this.isTransaction(command)
+      ? this.watchLegacy(legacy).propose(command, options, timeoutMs)
+      : null;
+  }
+
+  protected isSameText(own: string, logged: string): boolean {
+    return own === logged;
   }
 
   protected diagnose(): string {

@@ -15,7 +15,7 @@ export class ChangeoverWatch {
 
   constructor(
     private readonly parts: Pick<MemberParts, "host" | "machine">,
-    private readonly internals: Required<NodeInternals>,
+    private readonly internals: NodeInternals,
     private readonly lifetime: Subscription,
   ) {
     lifetime.add(parts.machine.changedOver.subscribe((index) => this.noteChangeover(index)));

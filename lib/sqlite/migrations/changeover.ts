@@ -3,7 +3,6 @@ import { BASIS_FORMAT } from "../../base/formats.js";
 import { limitsOf } from "../../base/limits.js";
 import type { NodeId } from "../../core/entry.js";
 import type { Lead } from "../../node/comparison/context.js";
-import type { NodeInternals } from "../../events/internals.js";
 import { NO_HEAD } from "../../store/sessions/basis.js";
 import type { Host } from "../../store/sessions/hosting.js";
 import type { SqliteMachine } from "../machine.js";
@@ -36,7 +35,8 @@ export function obstacleInData(comparison: Lead["comparison"] | null, machine: S
 }
 
 /** An older rxraft stops at this entry, and so never meets one with a basis. A second changeover is stale. */
-export async function logChangeover(host: Host, { whenFormat, clock }: Required<NodeInternals>): Promise<void> {
+export async function logChangeover(host: Host): Promise<void> {
+  const { whenFormat, clock } = host.internals;
   await whenFormat(BASIS_FORMAT, limitsOf("upgrade", {}, CALL_MS, clock));
   const command: Changeover = { kind: "changeover" };
   const basis = { after: NO_HEAD, head: FIRST_HEAD };

@@ -24,7 +24,7 @@ const ROOM_POLL_MS = 1_000;
 const VERSIONS_MS = { all: 2_500, poll: 50 };
 
 interface MigratorParts extends Pick<MemberParts, "host" | "machine" | "program"> {
-  readonly internals: Required<NodeInternals>;
+  readonly internals: NodeInternals;
   readonly lifetime: Subscription;
   readonly rounds: Rounds;
   /** @throws if this member must log nothing. */
@@ -122,7 +122,7 @@ export class SqliteMigrator {
     const { host, machine, internals, rounds, requireTrusted } = this.parts;
     await host.node.read(NO_QUERY, { timeoutMs: STEP_MS }); // the cluster may have had the migration long ago
     if (!this.hasWork) return;
-    if (!machine.logsEffects) return logChangeover(host, internals);
+    if (!machine.logsEffects) return logChangeover(host);
     while (this.awaitsVersions) {
       await pause(VERSIONS_MS.poll, internals.clock, this.ended.signal);
       this.versionsWaitedMs += VERSIONS_MS.poll;
@@ -167,7 +167,7 @@ export class SqliteMigrator {
     if (ok !== true) return;
     this.warnOfTimers(version, timers);
     for (const hazard of hazards)
-      warnerOf(host.node.metrics)("RXRAFT_SQL_HAZARD", `after migration ${version}, ${hazard}`);
+      warnerOf(this.parts.internals.stream)("RXRAFT_SQL_HAZARD", `after migration ${version}, ${hazard}`);
   }
 
   private get awaitsVersions(): boolean {
@@ -180,7 +180,7 @@ export class SqliteMigrator {
     const { node } = this.parts.host;
     this.delayed = version;
     const { delay } = this;
-    if (delay !== null) warnerOf(node.metrics)("RXRAFT_SQLITE_VERSIONS_DIFFER", `${node.id}: ${delay}`);
+    if (delay !== null) warnerOf(this.parts.internals.stream)("RXRAFT_SQLITE_VERSIONS_DIFFER", `${node.id}: ${delay}`);
     this.parts.onChange();
   }
 

@@ -9,7 +9,7 @@ const PERIOD = { ms: 600_000, maxWarnings: 20 };
 
 type Kind = "statement" | "transaction";
 type Text = string | readonly string[];
-type TimedNode = Pick<Required<NodeInternals>, "clock" | "problems" | "stream">;
+type TimedNode = Pick<NodeInternals, "clock" | "problems" | "stream">;
 
 /**
  * Times the application's SQL, and names what has blocked the member.

@@ -11,11 +11,12 @@ import {
 } from "../../base/errors.js";
 import { COORDINATION_FORMAT, COORDINATION_CLEANUP_FORMAT } from "../../base/formats.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
-import { type Clock, systemClock } from "../../base/ports.js";
+import type { Propose } from "../../base/node-hook.js";
+import type { Clock } from "../../base/ports.js";
 import { within } from "../../base/waits.js";
 import type { LogIndex } from "../../core/entry.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
-import { internalsOf, promptEntriesOf } from "../../events/internals.js";
+import { type AnyInternals, internalsOf } from "../../events/internals.js";
 import type { LiveValue, ObservableValue, RaftMetrics, ServerMetrics } from "../../events/metrics.js";
 import { type ClaimState, MAX_CLAIMS } from "./claim.js";
 import type { Attempt, ClientWills, Coordinator, SessionResults, WaitRequest } from "./coordinator.js";
@@ -88,6 +89,8 @@ export class CoordinationService {
   pipes: PipeService | null = null;
   /** Says why the store takes no calls, although its node does; null if it takes them. Anybody may read the text. */
   unreadyReason = (): string | null => null;
+  /** @internal */
+  readonly internals: AnyInternals;
   private readonly entries: EntryBatcher<LockStep, ClaimState>;
   private readonly historyWait: HistoryWait;
   /** The callers of `wait`, by the name of the lock and the id of the claim. */
@@ -102,10 +105,10 @@ export class CoordinationService {
     /** True if the application's own wrapper or codec sees the commands. It must meet none that it hasn't asked for. */
     readonly isWrapped = false,
   ) {
-    const internals = internalsOf(node.metrics);
+    const internals = (this.internals = internalsOf(node));
     Object.defineProperty(node.metrics, COORDINATION_SERVICE, { value: this });
-    this.clock = internals?.clock ?? systemClock;
-    this.report = internals?.failures.ofListener();
+    this.clock = internals.clock;
+    this.report = internals.failures?.ofListener();
     this.entries = this.batcher({
       resource: "calls for locks",
       bytesOf,
@@ -114,10 +117,10 @@ export class CoordinationService {
     this.historyWait = new HistoryWait(node.metrics, () => this.tables.locks, this.clock);
     this.lifetime.add(this.historyWait.subscription);
     const end = (): void => this.lifetime.unsubscribe();
-    internals?.ended?.subscribe({ error: end, complete: end });
+    internals.ended?.subscribe({ error: end, complete: end });
     this.lifetime.add(machine.locksChanged.subscribe(() => this.tellHolders()));
     this.lifetime.add(() => this.endWaits());
-    const stream = internals?.stream;
+    const { stream } = internals;
     this.streams = new OpenStreams(stream?.outbox);
     this.lifetime.add(stream && machine.coordinationEvents.publishIn(stream, this.plans, new DroppedTimers(internals)));
     this.lifetime.add(stream && watchOverdueSlots(this, stream, machine.coordinationEvents.catchUp));
@@ -170,7 +173,7 @@ export class CoordinationService {
   batcher<Step, Answer>(
     rule: Omit<EntryBatcherParts<Step, Answer>, "clock" | "maxCommandBytes">,
   ): EntryBatcher<Step, Answer> {
-    const maxCommandBytes = internalsOf(this.node.metrics)?.encoded?.maxCommandBytes ?? Infinity;
+    const maxCommandBytes = this.internals.encoded?.maxCommandBytes ?? Infinity;
     const batcher = new EntryBatcher({ ...rule, clock: this.clock, maxCommandBytes });
     this.lifetime.add(() => batcher.finish());
     return batcher;
@@ -204,20 +207,22 @@ export class CoordinationService {
 
   /** Waits until every member can apply the commands of locks, keys and clients. Returns null if they can already. */
   whenReady(limits: Limits): Promise<unknown> | null {
-    return internalsOf(this.node.metrics)?.whenFormat?.(COORDINATION_FORMAT, limits) ?? null;
+    return this.internals.whenFormat(COORDINATION_FORMAT, limits);
   }
 
   /**
    * Proposes a command of `COORDINATION_FORMAT`, once the cluster has agreed on that format.
    * @param ofCall the limits of a client's whole call, if this is only one attempt.
+   * @param write see `Served.write`.
    */
-  async propose<R>(command: object, limits: Limits, ofCall?: AttemptOptions): Promise<Applied<R>> {
+  async propose<R>(command: object, limits: Limits, ofCall?: AttemptOptions, write?: Propose): Promise<Applied<R>> {
     const agreeing = this.whenReady(limits);
     if (agreeing !== null) await agreeing;
     const { deadline, signal } = limits;
     const timeoutMs = Math.max(1, Math.round(deadline - this.clock.now()));
     const options = { timeoutMs, traceparent: null, [CALLER_LIMIT_MS]: undefined, ...ofCall };
-    return this.node.propose(command as never, signal ? { signal, ...options } : options) as Promise<Applied<R>>;
+    const call = signal ? { signal, ...options } : options;
+    return (write?.(command, call) ?? this.node.propose(command as never, call)) as Promise<Applied<R>>;
   }
 
   /** Like `propose`, for a command of the tables. */
@@ -259,7 +264,7 @@ export class CoordinationService {
     const limits = limitsOf("lock", {}, ENTRY_MS, this.clock);
     // The next holder may wait on another member, with a claim that this one has not applied yet.
     const mayPassOn = steps.some(({ type }) => type === "release" || type === "expire");
-    const endUrgency = mayPassOn ? internalsOf(this.node.metrics)?.urgentCommits?.hold() : undefined;
+    const endUrgency = mayPassOn ? this.internals.urgentCommits.hold() : undefined;
     try {
       return (await this.apply({ type: "locks", format: this.format, steps }, limits)).states;
     } finally {
@@ -284,7 +289,7 @@ export class CoordinationService {
     return new Promise((resolve) => {
       const waits = this.waits.get(name) ?? new Map<string, () => void>();
       // All members but one wait for the lock of a pipe as long as they run. That must not keep them awake.
-      const endDemand = isLockOfPipe(name) ? undefined : promptEntriesOf(this.node.metrics)?.hold();
+      const endDemand = isLockOfPipe(name) ? undefined : this.internals.promptEntries.hold();
       const answer = (): void => {
         endDemand?.();
         cancelTimer();

@@ -1,5 +1,4 @@
 import { calendarOf } from "../../base/calendar.js";
-import { warn } from "../../base/warning.js";
 import type { NodeInternals } from "../../events/internals.js";
 import type { Report } from "../../events/outbox.js";
 
@@ -16,7 +15,7 @@ export class DroppedTimers {
 
   note(event: Report<"TimersFired">): void {
     if (event.failed === 0) return;
-    this.node.problems?.raise("timerDropped");
+    this.node.problems.raise("timerDropped");
     (this.untold ??= { first: event, count: 0 }).count += event.failed;
     if (this.cancelPause === null) this.tellAndPause();
   }
@@ -40,7 +39,7 @@ export class DroppedTimers {
     const name = JSON.stringify(first.failedNames?.[0]);
     const what =
       count === 1 ? `the timer or will ${name} was dropped` : `${count} timers or wills were dropped, first ${name}`;
-    (this.node.warn ?? warn)(
+    this.node.warn(
       "RXRAFT_TIMER_DROPPED",
       `${what} at entry ${first.index}, because its action has failed (${first.error}). A dropped timer never fires again; remove the cause, and dispatch its action yourself`,
     );

@@ -2,7 +2,7 @@ import type { ClaimId } from "./claim.js";
 import { type Capacity, UserCounts } from "./user-counts.js";
 
 /** A name and a user have at most 256 characters, so a row takes less than 2 kB, and a full list less than 8 MB. */
-export const MAX_RELEASED: Capacity = { all: 4_096, ofUser: 256 };
+const MAX_RELEASED: Capacity = { all: 4_096, ofUser: 256 };
 
 type Owned = ClaimId & { readonly user: string };
 

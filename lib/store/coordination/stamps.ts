@@ -6,9 +6,9 @@ import { TIME_FORMAT } from "../../base/formats.js";
 import type { Limits } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
 import { within } from "../../base/waits.js";
+import type { NodeInternals } from "../../events/internals.js";
 import { SPEED_AHEAD } from "../../node/engine/clock-poll.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
-import { internalsOf, type NodeInternals } from "../../events/internals.js";
 import type { LiveValue, RaftMetrics } from "../../events/metrics.js";
 
 /** What the proposing member adds to a command. A state machine's `now` is the greatest `clusterTime` so far. */
@@ -33,7 +33,6 @@ export class Stamps {
   readonly changes: Observable<unknown>;
   /** The clock on which `msUntil` counts. */
   readonly calendar: Clock;
-  private readonly internals: Required<NodeInternals>;
   /** `now` and the monotonic time, when `now` was last seen ahead of the stamps. */
   private ahead = { now: 0, at: Infinity };
   private wasReady = false;
@@ -41,9 +40,9 @@ export class Stamps {
   /** @param now the `now` of the state machine. */
   constructor(
     private readonly metrics: LiveValue<RaftMetrics>,
+    private readonly internals: Pick<NodeInternals, "clock" | "time" | "whenFormat" | "seed">,
     private readonly now: () => number,
   ) {
-    this.internals = internalsOf(metrics) as Required<NodeInternals>;
     this.calendar = calendarOf(this.internals.clock);
     this.changes = this.internals.time.offsetMs.pipe(filter((offsetMs) => offsetMs !== null));
     // The others must learn of this member's slowed time before it stamps anything. The stream ends with the node.

@@ -63,7 +63,7 @@ interface Row extends Hash, Queued<Row> {
 type Replaced = readonly [name: string, row: Row | undefined];
 
 /** A timer whose action was refused. */
-export interface TimerFailure {
+interface TimerFailure {
   readonly name: string;
   readonly error: unknown;
 }

@@ -1,6 +1,5 @@
-import type { Observable } from "rxjs";
 import type { Clock } from "../../base/ports.js";
-import { internalsOf, type NodeInternals } from "../../events/internals.js";
+import type { NodeInternals } from "../../events/internals.js";
 
 const FAILURES_IN_A_ROW = 3;
 const PROBATION_MS = 60_000;
@@ -10,19 +9,13 @@ const FAILING = /* @__PURE__ */ new WeakMap<object, Set<JobHealth>>();
 
 /** Raises and ends the problem `jobFailing` for one job. */
 export class JobHealth {
-  /** Missing in a client. */
-  private readonly problems: NodeInternals["problems"];
   private failures = 0;
   private cancelProbation: (() => void) | undefined;
 
-  /** @param owner the node or store that runs the job. */
   constructor(
-    owner: object,
+    private readonly problems: NodeInternals["problems"],
     private readonly job: string,
-  ) {
-    const { metrics } = owner as { readonly metrics?: Observable<unknown> };
-    this.problems = metrics && internalsOf(metrics)?.problems;
-  }
+  ) {}
 
   /** For a run that may never end. It counts as a success once it has lasted for a while. */
   beginProbation(clock: Clock): void {
@@ -38,7 +31,6 @@ export class JobHealth {
 
   /** Call it directly when a slot is given up, because the next run may be a day away. */
   raiseProblem(): void {
-    if (this.problems === undefined) return;
     FAILING.set(this.problems, (FAILING.get(this.problems) ?? new Set<JobHealth>()).add(this));
     this.problems.raise("jobFailing", { job: this.job });
   }
@@ -51,8 +43,8 @@ export class JobHealth {
   /** Call it when the job no longer runs here. Its failures still count if it comes back. */
   endProblem(): void {
     this.cancelProbation?.();
-    const failing = this.problems && FAILING.get(this.problems);
+    const failing = FAILING.get(this.problems);
     if (failing?.delete(this) === true && ![...failing].some(({ job }) => job === this.job))
-      this.problems?.clear("jobFailing", this.job);
+      this.problems.clear("jobFailing", this.job);
   }
 }

@@ -14,6 +14,7 @@ import {
 import { ConfigError, type ConfigProblem, JobError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
+import { type AnyInternals, internalsOf } from "../../events/internals.js";
 import { coordinationServiceOf } from "../coordination/coordination-service.js";
 import { type Locker, lockerOf, TTL_OPTION } from "../coordination/locker.js";
 import { recordCleanStop } from "../coordination/schedule-calls.js";
@@ -23,8 +24,6 @@ import {
   MAX_NAME_LENGTH,
   type ScheduleCommand,
 } from "../coordination/schedule-table.js";
-import { internalsOf, outboxOf } from "../../events/internals.js";
-import { checkLease } from "../../events/leadership.js";
 import type { ServerMetrics } from "../../events/metrics.js";
 import type { ObservedNode } from "../../events/operators.js";
 import { Retrier } from "../retry.js";
@@ -161,7 +160,8 @@ export function onSchedule(
   const given = checked(options, SCHEDULE_OPTIONS, problems);
   const locker = anywhere ? lockerOf(source) : null;
   const timed = { ...given, clock: clock ?? calendarOf(locker?.surroundings.clock ?? given.clock) };
-  const outbox = locker === null ? outboxOf(nodeOf(source as ScheduleNode, "events").metrics) : locker.outbox;
+  const internals = internalsOf(locker === null ? nodeOf(source as ScheduleNode, "events") : source);
+  const outbox = locker === null ? internals.stream?.outbox : locker.outbox;
   const ignoresStops = options.maxAttempts === undefined;
   const settings = {
     ...timed,
@@ -169,12 +169,12 @@ export function onSchedule(
     name,
     outbox,
     ignoresStops,
-    health: new JobHealth(source, name),
+    health: new JobHealth(internals.problems, name),
   };
   const releaseName = reserveName(source, name, slots);
   const runner =
     locker === null
-      ? runnerOf(onLeader(nodeOf(source as ScheduleNode, "events"), settings.clock), slots, job, settings)
+      ? runnerOf(onLeader(nodeOf(source as ScheduleNode, "events"), internals, settings.clock), slots, job, settings)
       : runnerOf(underLock(locker, slots, settings), slots, job, settings);
   // Reported after this call has returned, so that `onError` can stop the job.
   for (const doubt of slots.doubts(settings.clock.wallTime()))
@@ -205,9 +205,13 @@ function runnerOf<G extends { readonly fencingToken: number }>(
   };
 }
 
-function onLeader(node: ScheduleNode, clock: Clock): Venue<Omit<JobContext, "signal">> {
+function onLeader(
+  node: ScheduleNode,
+  { encoded, lease }: AnyInternals,
+  clock: Clock,
+): Venue<Omit<JobContext, "signal">> {
   const { metrics, serverMetrics = metrics } = node;
-  const retrier = new Retrier({ metrics, serverMetrics }, clock, ATTEMPT_MS);
+  const retrier = new Retrier({ metrics, serverMetrics }, clock, ATTEMPT_MS, encoded);
   const ledger: SlotProgress<JobContext> = {
     async record(command, _leadership, signal) {
       const limits: Limits = { operation: "schedule", deadline: Infinity, timeoutMs: Infinity, signal };
@@ -223,10 +227,10 @@ function onLeader(node: ScheduleNode, clock: Clock): Venue<Omit<JobContext, "sig
         recordCleanStop(service, name, stopped, limitsOf("schedule", attempt, ATTEMPT_MS, service.clock));
       await retrier.retry(attemptOnce, limits);
     },
-    check: () => checkLease(node),
+    check: () => lease?.check(),
     hasEnded: () => metrics.value.runningState !== "running",
   };
-  return { right: leadershipOf(node), ledger };
+  return { right: leadershipOf(node, lease), ledger };
 }
 
 function underLock(
@@ -293,8 +297,7 @@ function reserveName(source: NodeOrStore<ScheduleNode> | LockingStore, name: str
 }
 
 function namesOf(node: ScheduleNode & { [NAMES]?: Set<string> }): Set<string> {
-  const names =
-    internalsOf(node.metrics)?.hasSessions === true ? (node[NAMES] ??= new Set()) : (node.scheduleNames ?? null);
+  const names = internalsOf(node).hasSessions === true ? (node[NAMES] ??= new Set()) : (node.scheduleNames ?? null);
   if (names === null) throw noSessionsError(node);
   return names;
 }

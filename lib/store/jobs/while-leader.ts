@@ -1,10 +1,10 @@
 import type { Observable, ObservableInput, TeardownLogic } from "rxjs";
 import { checked, collectProblems, nodeOf, type NodeOrStore, rule } from "../../base/check.js";
 import type { ConfigProblem } from "../../base/errors.js";
+import { type AnyInternals, internalsOf } from "../../events/internals.js";
 import { isName, MAX_NAME } from "../coordination/fields.js";
 import { guardedJob } from "../../events/guard.js";
-import { internalsOf, outboxOf } from "../../events/internals.js";
-import { type ActiveLeadership, activeLeadership, checkLease } from "../../events/leadership.js";
+import { type ActiveLeadership, activeLeadership } from "../../events/leadership.js";
 import type { ObservedNode } from "../../events/operators.js";
 import { type Job, JobRunner, type RightToRun } from "./job-runner.js";
 import { functionProblems, JOB_OPTIONS, type JobOptions, jobSettings } from "./job-settings.js";
@@ -76,18 +76,19 @@ export function whileLeader<T>(
   const rules = { ...JOB_OPTIONS, name: rule(`1 to ${MAX_NAME} characters`, isName, "whileLeader") };
   const { name, ...given } = checked(options, rules, jobProblems(node, job));
   const observed = nodeOf(node, "events");
-  const reporting = { name, outbox: outboxOf(observed.metrics), health: new JobHealth(observed, name) };
+  const { stream, problems, lease, failures } = internalsOf(observed);
+  const reporting = { name, outbox: stream?.outbox, health: new JobHealth(problems, name) };
   const title = options.name === undefined ? "the job of whileLeader" : `the job "${name}"`;
   const settings = jobSettings(title, given, reporting);
-  const runner = new JobRunner(leadershipOf(observed), job, settings, reporting);
-  return Object.assign(guardedJob(runner.values, internalsOf(observed.metrics)?.failures), {
+  const runner = new JobRunner(leadershipOf(observed, lease), job, settings, reporting);
+  return Object.assign(guardedJob(runner.values, failures), {
     stop: () => runner.stop(),
   });
 }
 
 /** The leadership of a node as the right to run a job. */
-export function leadershipOf(node: ObservedNode): RightToRun<ActiveLeadership> {
-  return { tenures: () => activeLeadership(node), check: () => checkLease(node), ended: () => Promise.resolve() };
+export function leadershipOf(node: ObservedNode, lease: AnyInternals["lease"]): RightToRun<ActiveLeadership> {
+  return { tenures: () => activeLeadership(node), check: () => lease?.check(), ended: () => Promise.resolve() };
 }
 
 /** Checks the arguments that `whileLeader` and `onSchedule` have in common. */

@@ -1,5 +1,4 @@
 import { firstValueFrom, takeUntil } from "rxjs";
-import { promptEntriesOf } from "../../events/internals.js";
 import { calendarOf } from "../../base/calendar.js";
 import { Interruption } from "../../base/call.js";
 import { DivergedError, LockLostError, StorageFullError } from "../../base/errors.js";
@@ -84,7 +83,7 @@ export class Delivery {
     const previous = this.tenure?.progress ?? null;
     const tenure = this.tenureOf(context.lock as OwnLock);
     await unlessAborted(this.parts.started, context.signal);
-    const endDemand = promptEntriesOf(this.parts.pipes.coordination.node.metrics)?.hold();
+    const endDemand = this.parts.pipes.internals.promptEntries.hold();
     const work = this.deliverAll(tenure, context, previous);
     try {
       await unlessAborted(work, tenure.abandoned);
@@ -92,7 +91,7 @@ export class Delivery {
       if (!tenure.abandoned.aborted) throw error;
       work.catch((late: unknown) => isAbort(late, context.signal) || this.parts.report(late));
     } finally {
-      endDemand?.();
+      endDemand();
       await tenure.saver.flush();
     }
   }

@@ -71,7 +71,7 @@ async function startPipe(pipes: PipeService, settings: PipeSettings, signal: Cal
       // Without a leader there are no transitions either.
       const isNews: boolean =
         !hasWarned && (hasFailed || clock.now() >= warnAt) && node.metrics.value.leaderId !== null;
-      if (isNews) warnerOf(node.metrics)("RXRAFT_PIPE_WAITS", message);
+      if (isNews) warnerOf(pipes.internals.stream)("RXRAFT_PIPE_WAITS", message);
       hasWarned ||= isNews;
     }
     await pause(hasFailed ? settings.retryDelayMs((failures += 1)) : RETRY_MS, clock, signal);

@@ -30,7 +30,7 @@ interface MemberQueriesParts {
   /** See `Served.isReadable`. */
   readonly isReadable: (maxStalenessMs?: number) => boolean;
   /** See `NodeInternals.isJoining`. */
-  readonly isJoining: (() => boolean) | undefined;
+  readonly isJoining: () => boolean;
   readonly needsMigration?: ((error: unknown) => boolean) | undefined;
   readonly clock: Clock;
   readonly ended: Observable<never>;
@@ -102,7 +102,7 @@ export class MemberQueries {
       // Even a stale read goes to the node's thread and back, which takes ten times as long as a small query.
       if (isReadable(options.maxStalenessMs)) return this.answerTo(question, user);
     }
-    const mustCatchUp = options.consistency === "stale" && isJoining?.() === true;
+    const mustCatchUp = options.consistency === "stale" && isJoining();
     await read(mustCatchUp ? { ...options, maxStalenessMs: 0 } : options);
     return this.answerTo(question, user);
   }

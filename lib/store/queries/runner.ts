@@ -1,9 +1,9 @@
 import { withoutContext } from "../../base/async-context.js";
 import type { ConfigProblem } from "../../base/errors.js";
-import { isRecord } from "../../base/fields.js";
 import type { Clock } from "../../base/ports.js";
 import type { Warn } from "../../base/warning.js";
 import { msgpackCodec } from "../../base/codec/index.js";
+import { isRecord } from "../../core/is-record.js";
 import { isName } from "../coordination/fields.js";
 import { synchronous } from "../reducer/checked-state.js";
 import type { CostWatch } from "./cost-watch.js";

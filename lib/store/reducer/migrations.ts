@@ -1,6 +1,7 @@
 import { unknownOptions } from "../../base/check.js";
 import type { ConfigProblem } from "../../base/errors.js";
-import { fieldsOf, isRecord } from "../../base/fields.js";
+import { fieldsOf } from "../../base/fields.js";
+import { isRecord } from "../../core/is-record.js";
 
 /** Changes the shape of a state once, at the same entry on all members. */
 export interface Migration {

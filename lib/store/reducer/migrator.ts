@@ -7,6 +7,7 @@ import { messageOf, RaftError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Codec } from "../../base/ports.js";
 import { encodeCommand } from "../../base/codec/index.js";
+import type { NodeInternals } from "../../events/internals.js";
 import type { Comparer } from "../../node/comparison/comparer.js";
 import type { Lead, Migrator, TrialFailure } from "../../node/comparison/context.js";
 import type { Delay, Verdict } from "../../node/comparison/messages.js";
@@ -14,7 +15,6 @@ import type { Timer } from "../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
 import { NO_QUERY } from "../../node/engine/calls/reads.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
-import { internalsOf, type NodeInternals } from "../../events/internals.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import type { Evolving } from "./replicated-machine.js";
 import { renewalPatterns } from "../sessions/session-codec.js";
@@ -39,7 +39,7 @@ type Contents = Pick<StateChange & { readonly type: "initial" }, "state" | "time
 
 interface MigratorParts {
   readonly node: MigratedNode;
-  readonly internals: Required<NodeInternals>;
+  readonly internals: NodeInternals;
   readonly comparer: Comparer;
   readonly machine: Evolving;
   readonly codec: Codec<unknown>;
@@ -70,9 +70,8 @@ export class ReducerMigrator implements Migrator {
   /** The entry that had changed the state last when this leader's trial began. */
   private triedAt: LogIndex | null = null;
 
-  constructor(node: MigratedNode, machine: Evolving, codec: Codec<unknown>) {
+  constructor(node: MigratedNode, internals: NodeInternals, machine: Evolving, codec: Codec<unknown>) {
     const { comparer } = node;
-    const internals = internalsOf(node.metrics) as Required<NodeInternals>;
     this.parts = { node, internals, comparer, machine, codec };
     const { clock, failures, ended, maxPendingProposals } = internals;
     this.gate = new Gate(clock, maxPendingProposals);

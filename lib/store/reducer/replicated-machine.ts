@@ -5,6 +5,7 @@ import { PROTOTYPE_FORMAT } from "../../base/formats.js";
 import type { Codec, Committed, StateMachine } from "../../base/ports.js";
 import { type Warn, warn } from "../../base/warning.js";
 import type { LogIndex } from "../../core/entry.js";
+import { ownInternalsOf } from "../../events/internals.js";
 import { warnerOf } from "../../events/warnings.js";
 import type { EntryContext } from "../context.js";
 import type { PipeStep } from "../coordination/pipes/commands.js";
@@ -156,10 +157,11 @@ export function storeMachine<S, A>(
       needsStamp: hasContext ? () => true : null,
       shortened: shortenedForKey,
       gateFor: ({ node, commandCodec, versionOf }) => {
-        warner = warnerOf(node.metrics);
-        bugs.node = node;
+        const internals = ownInternalsOf(node); // `withSessions` of an older copy of rxraft passes none
+        warner = warnerOf(internals.stream);
+        bugs.stream = internals.stream;
         return evolution.isLogged
-          ? new ReducerMigrator(node, machine as Evolving, commandCodec).asGate(versionOf)
+          ? new ReducerMigrator(node, internals, machine as Evolving, commandCodec).asGate(versionOf)
           : null;
       },
       beforeRestore: (neededVersion) => evolution.expectSnapshot(neededVersion),

@@ -12,10 +12,11 @@ import {
 } from "../../base/errors.js";
 import { COORDINATION_FORMAT, PROTOTYPE_FORMAT } from "../../base/formats.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
+import type { Propose } from "../../base/node-hook.js";
 import { type Clock, systemClock } from "../../base/ports.js";
 import { coordinationServiceOf } from "../coordination/coordination-service.js";
 import { DEFAULT_LIMITS } from "../../node/engine/options.js";
-import { internalsOf } from "../../events/internals.js";
+import { type AnyInternals, internalsOf } from "../../events/internals.js";
 import type { ObservedNode } from "../../events/operators.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { estimateBytes, PendingBytes } from "../pending-bytes.js";
@@ -78,8 +79,9 @@ export async function openSession<C, R>(
   const node = nodeOf(source, "propose");
   const { clock, requestTimeoutMs, attemptTimeoutMs, maxWaiting, maxPendingBytes } = checked(options, SESSION_OPTIONS);
   const limits = limitsOf("openSession", options, requestTimeoutMs, clock, Object.keys(SESSION_OPTIONS));
-  const settings = { clock, requestTimeoutMs, maxWaiting, maxPendingBytes };
-  const retrier = new Retrier(node, clock, attemptTimeoutMs);
+  const internals = internalsOf(node);
+  const settings = { internals, clock, requestTimeoutMs, maxWaiting, maxPendingBytes };
+  const retrier = new Retrier(node, clock, attemptTimeoutMs, internals.encoded);
   return open(node, retrier, { ...settings, maxWaitingOption: "the session's maxWaiting" }, limits);
 }
 
@@ -95,6 +97,9 @@ export const SESSION_OPTIONS = {
 };
 
 export interface SessionSettings {
+  readonly internals: Pick<AnyInternals, "admission" | "clock" | "encoded" | "stream" | "whenAgreed">;
+  /** See `Served.write`. Default: the node's `propose`. */
+  readonly write?: Propose;
   readonly clock: Clock;
   readonly requestTimeoutMs: number;
   readonly maxPendingBytes: number;
@@ -218,18 +223,18 @@ export class ClientSession<C, R> {
   async propose(command: C, options: CallOptions = {}): Promise<Applied<R>> {
     const limits = limitsOf("propose", options, this.parts.requestTimeoutMs, this.parts.clock);
     const release = this.pendingBytes.reserve(estimateBytes(command));
-    const { admission, clock } = internalsOf(this.parts.node.metrics) ?? {};
-    const startedAt = clock?.now() ?? 0;
-    const refusal = admission?.admit(startedAt, limits.timeoutMs);
+    const { admission, clock } = this.parts.internals;
+    const startedAt = clock.now();
+    const refusal = admission.admit(startedAt, limits.timeoutMs);
     if (refusal) return refusal.finally(release);
     try {
       const numbering = this.nextSequence(command, limits);
       const sequence = typeof numbering === "number" ? numbering : await numbering;
       const applied = await this.deliver(sequence, () => command, limits);
-      admission?.noteAnswered(startedAt);
+      admission.noteAnswered(startedAt);
       return applied;
     } catch (error) {
-      admission?.noteFailed(error, limits.timeoutMs);
+      admission.noteFailed(error, limits.timeoutMs);
       throw error;
     } finally {
       release();
@@ -243,7 +248,7 @@ export class ClientSession<C, R> {
   nextSequence(command: C, limits: Limits): number | Promise<number> {
     this.checkOpen();
     // Wait before the command has a sequence number. With one, it would hold up the commands that need no new version.
-    const agreeing = internalsOf(this.parts.node.metrics)?.whenAgreed?.({ type: "plain", command }, limits) ?? null;
+    const agreeing = this.parts.internals.whenAgreed({ type: "plain", command }, limits);
     return agreeing === null ? this.takeSequence(limits) : agreeing.then(() => this.takeSequence(limits));
   }
 
@@ -274,13 +279,14 @@ export class ClientSession<C, R> {
     first?: FirstAttempt<Applied<SessionResult<R>>>,
     terms?: CommandMeta,
   ): Promise<Applied<R>> {
-    const { clock, node, retrier } = this.parts;
+    const { clock, node, retrier, write } = this.parts;
     let builtAt = 0;
     const propose = (attempt: CallOptions): Promise<Applied<SessionResult<R>>> => {
       builtAt = clock.now();
       const numbered = this.numbered(sequence, commandOf());
       const format = numbered.format === PROTOTYPE_FORMAT ? PROTOTYPE_FORMAT : COORDINATION_FORMAT;
-      return node.propose(terms ? withKeyLimit({ ...numbered, format, terms }, this.agreedFormat) : numbered, attempt);
+      const command = terms ? withKeyLimit({ ...numbered, format, terms }, this.agreedFormat) : numbered;
+      return (write?.(command, attempt) ?? node.propose(command, attempt)) as Promise<Applied<SessionResult<R>>>;
     };
     try {
       const applied = this.appliedFrom(await retrier.retry(propose, limits, first), limits, terms);
@@ -335,8 +341,8 @@ export class ClientSession<C, R> {
 
   /** Spares each command the copy that `metrics.value` makes. */
   private get agreedFormat(): number {
-    const { metrics } = this.parts.node;
-    return (internalsOf(metrics)?.stream?.fold.current ?? metrics.value).versions?.agreed.format ?? 0;
+    const { internals, node } = this.parts;
+    return (internals.stream?.fold.current ?? node.metrics.value).versions?.agreed.format ?? 0;
   }
 
   private currentFormat(): 0 | 1 | 2 | 3 {

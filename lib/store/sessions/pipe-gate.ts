@@ -14,7 +14,6 @@ export function pipeGate(pipes: PipeService, first: CommandGate | null): Command
   lifetime.add(() => gate.close(node.metrics.value.runningState));
   return {
     preparesAnew: first?.preparesAnew === true,
-    ...(first?.intercept && { intercept: first.intercept.bind(first) }),
     holds: (command) => first?.holds(command) === true || isHeld(command),
     async whenOpen(command, limits) {
       if (first?.holds(command) === true) await first.whenOpen(command, limits);

@@ -18,7 +18,6 @@ export function stampGate(
     ("command" in command ? needsStamp(command.command) : command.type === "openSession" && needsStamp(undefined));
   return {
     preparesAnew: true,
-    ...(next?.intercept && { intercept: next.intercept.bind(next) }),
     holds: (command) => lacksStamp(command) || next?.holds(command) === true,
     async whenOpen(command, limits) {
       if (lacksStamp(command)) await stamps.whenReady(limits);

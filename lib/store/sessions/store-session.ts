@@ -8,12 +8,7 @@ import { type CoordinationService, requireCoordinationService } from "../coordin
 import { isStamped } from "../coordination/stamps.js";
 import { invariant } from "../../core/invariant.js";
 import type { NodeLimits } from "../../node/engine/options.js";
-import {
-  type EncodedProposals,
-  internalsOf,
-  type ProposalListener,
-  type WriteAdmission,
-} from "../../events/internals.js";
+import type { EncodedProposals, ProposalListener } from "../../events/internals.js";
 import { DISPATCH_OPTIONS, type DispatchOptions } from "../interface.js";
 import { PendingBytes } from "../pending-bytes.js";
 import { Retrier } from "../retry.js";
@@ -24,10 +19,10 @@ import type { SessionCommand, SessionResult } from "./session-command.js";
 import { conditionsOf, hashed, type CommandMeta } from "./command-meta.js";
 import { WaitingLine } from "./waiting-line.js";
 
-interface StoreSessionParts<A, R, T> extends Pick<
-  NodeLimits,
-  "requestTimeoutMs" | "maxPendingBytes" | "maxPendingProposals"
-> {
+interface StoreSessionParts<A, R, T>
+  extends
+    Pick<NodeLimits, "requestTimeoutMs" | "maxPendingBytes" | "maxPendingProposals">,
+    Pick<SessionSettings, "internals" | "write"> {
   readonly clock: Clock;
   readonly format?: number;
   /** True if the node's `prepare` stamps every command of an open session. */
@@ -65,7 +60,6 @@ export class StoreSession<A, R, T> {
   private readonly settings: SessionSettings;
   /** Null if every attempt must use `node.propose`. */
   private readonly direct: EncodedProposals | null;
-  private readonly admission: WriteAdmission | undefined;
   private readonly headBytes: number;
   private readonly hasCustomCodec: boolean;
 
@@ -77,8 +71,7 @@ export class StoreSession<A, R, T> {
     this.settings = { ...parts, maxWaiting, maxWaitingOption: "maxPendingProposals" };
     this.waiting = new WaitingLine(parts.clock, () => this.opener?.diagnose());
     this.pendingBytes = new PendingBytes(parts.maxPendingBytes);
-    this.direct = (parts.hasSessionCodec ? internalsOf(node.metrics)?.encoded : null) ?? null;
-    this.admission = internalsOf(node.metrics)?.admission;
+    this.direct = (parts.hasSessionCodec ? parts.internals.encoded : null) ?? null;
     this.hasCustomCodec = !isOwnCodec(parts.actionCodec);
     this.headBytes = COMMAND_HEAD_BYTES + (parts.hasStamps === true ? STAMP_BYTES : 0);
   }
@@ -97,7 +90,7 @@ export class StoreSession<A, R, T> {
       const terms = this.termsOf(options, payload);
       const coordinationService = terms && requireCoordinationService(this.node.metrics);
       this.pendingBytes.add(payload.length - this.headBytes);
-      const refusal = this.admission?.admit(now, limits.timeoutMs);
+      const refusal = this.parts.internals.admission.admit(now, limits.timeoutMs);
       if (refusal) {
         this.pendingBytes.remove(payload.length - this.headBytes);
         return void refusal.catch(reject);
@@ -232,7 +225,7 @@ export class StoreSession<A, R, T> {
   }
 
   private finish(call: Dispatch<A, T>, applied: Applied<R>): void {
-    this.admission?.noteAnswered(call.startedAt);
+    this.parts.internals.admission.noteAnswered(call.startedAt);
     this.pendingBytes.remove(call.payload.length - this.headBytes);
     try {
       call.resolve(this.parts.resultOf(applied));
@@ -243,7 +236,7 @@ export class StoreSession<A, R, T> {
 
   private fail(call: Dispatch<A, T>, error: unknown): void {
     if (error instanceof SessionExpiredError) return this.begin(call);
-    this.admission?.noteFailed(error, call.limits.timeoutMs);
+    this.parts.internals.admission.noteFailed(error, call.limits.timeoutMs);
     this.pendingBytes.remove(call.payload.length - this.headBytes);
     call.reject(error);
   }
@@ -261,7 +254,7 @@ export class StoreSession<A, R, T> {
   private async open(): Promise<void> {
     const { node, settings, waiting } = this;
     const { clock, requestTimeoutMs } = settings;
-    this.opener = new Retrier(node, clock, ATTEMPT_MS);
+    this.opener = new Retrier(node, clock, ATTEMPT_MS, settings.internals.encoded);
     while (waiting.length > 0) {
       try {
         const session = await open(node, this.opener, settings, limitsOf("openSession", {}, requestTimeoutMs, clock));

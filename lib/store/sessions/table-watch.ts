@@ -1,6 +1,5 @@
 import { Subject } from "rxjs";
 import { COORDINATION_FORMAT } from "../../base/formats.js";
-import { internalsOf } from "../../events/internals.js";
 import type { ProblemReporter } from "../../events/problems/reporter.js";
 import type { SessionResults } from "../coordination/coordinator.js";
 import {
@@ -99,9 +98,8 @@ export class TableWatch implements CoordinatedMachine {
       items: () => this.table().keys.expirables(),
       expire: ([minute]) => expire({ sessions: [], minute: minute?.index ?? 0 }),
     });
-    const { problems } = internalsOf(node.metrics) ?? {};
-    if (problems !== undefined)
-      coordinationService.lifetime.add(this.sessionsChanged.subscribe(() => this.judgeKeys(problems)));
+    const { problems } = coordinationService.internals;
+    coordinationService.lifetime.add(this.sessionsChanged.subscribe(() => this.judgeKeys(problems)));
     return coordinationService;
   }
 

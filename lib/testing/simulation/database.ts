@@ -191,6 +191,6 @@ export class DatabaseMachine<C, R, Q, A> implements DiskMachine<C, R, Q, A> {
   }
 }
 
-async function* oneChunk(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
+export async function* oneChunk(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
   yield bytes;
 }

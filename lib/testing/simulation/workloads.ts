@@ -6,6 +6,7 @@ import {
   type KeyValueOperation,
   type KeyValueResult,
 } from "../linearizability-models.js";
+import { oneChunk } from "./database.js";
 import type { AnyMachine, SimulatedMachine } from "./machines.js";
 import type { Dice } from "./plan.js";
 import { LISTS } from "./stores/lists.js";
@@ -121,7 +122,7 @@ class JournalMachine implements StateMachine<JournalCommand, JournalState, null,
   }
 
   snapshot(): AsyncIterable<Uint8Array> {
-    return inOneChunk(journalBytes(this.#state));
+    return oneChunk(journalBytes(this.#state));
   }
 
   /** @throws {Error} if the chunks come from different snapshots. */
@@ -177,7 +178,7 @@ class KeyValueStore implements StateMachine<Write, KeyValueResult, Get, KeyValue
   }
 
   snapshot(): AsyncIterable<Uint8Array> {
-    return inOneChunk(jsonCodec.encode([...this.#entries]));
+    return oneChunk(jsonCodec.encode([...this.#entries]));
   }
 
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
@@ -212,10 +213,6 @@ function keyFrom(dice: Dice): string {
 
 function valueFrom(dice: Dice): string {
   return `v${dice.whole(1, VALUES)}`;
-}
-
-async function* inOneChunk(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
-  yield bytes;
 }
 
 async function allBytes(chunks: AsyncIterable<Uint8Array>): Promise<Uint8Array> {

@@ -115,7 +115,7 @@ function loneNode() {
 
 /** Does what `rxraft compare` does, because the next regular check may be a minute away. */
 async function checkNow({ metrics }: Pick<Library.RaftNode<never, unknown>, "metrics">, index: number): Promise<void> {
-  const compared = await internalsOf(metrics)?.compareNow?.(limitsOf("compare", {}, PATIENCE_MS, performance));
+  const compared = await internalsOf({ metrics }).compareNow?.(limitsOf("compare", {}, PATIENCE_MS, performance));
   if ((compared?.comparison.equalIndex ?? 0) < index) throw new Error(`no check: ${JSON.stringify(compared)}`);
 }
 

@@ -36,7 +36,7 @@ function leader(): (typeof stores)[number] {
 function switchOff({ metrics }: (typeof stores)[number]): () => void {
   const coordinationService = requireCoordinationService(metrics);
   const { coordinationEvents } = coordinationService["machine"];
-  const outbox = internalsOf(metrics)?.stream?.outbox ?? {};
+  const outbox = internalsOf({ metrics }).stream?.outbox ?? {};
   coordinationService.tables.listener = null;
   Object.assign(coordinationEvents, { noteBatch() {} });
   Object.assign(outbox, { gather() {} });

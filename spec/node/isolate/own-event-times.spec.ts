@@ -1,6 +1,6 @@
 import type { RaftEvent } from "rxraft";
 import { reportDenial } from "../../../lib/events/denials.js";
-import { outboxOf } from "../../../lib/events/internals.js";
+import { ownInternalsOf } from "../../../lib/events/internals.js";
 import { defined } from "../../support/defined.js";
 import { listen, ThreadedCluster } from "../../support/threaded-cluster.js";
 
@@ -19,7 +19,7 @@ describe("an event of the application's thread", () => {
     const events = listen(follower);
     await cluster.result(follower.node.propose("before"));
     await cluster.clock.advance(5_000);
-    reportDenial(follower.node.metrics, "forbidden");
+    reportDenial(ownInternalsOf(follower.node).stream.outbox, "forbidden");
     const dueAt = cluster.clock.now() + 50;
     await cluster.clock.advance(100);
     await cluster.result(follower.node.propose("after"));
@@ -34,8 +34,8 @@ describe("an event of the application's thread", () => {
     await cluster.clock.advance(5_000);
     follower.application.freeze();
     follower.application.yield(() => {
-      reportDenial(follower.node.metrics, "forbidden");
-      outboxOf(follower.node.metrics)?.flush();
+      reportDenial(ownInternalsOf(follower.node).stream.outbox, "forbidden");
+      ownInternalsOf(follower.node).stream.outbox.flush();
     });
     const frozenAt = cluster.clock.now();
     await cluster.result(leader.node.propose("meanwhile"));

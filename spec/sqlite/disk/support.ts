@@ -38,7 +38,7 @@ export function bytesIn(directory: string): number {
 }
 
 export function shrink({ metrics }: Pick<RaftNode<never, never>, "metrics">) {
-  return defined(internalsOf(metrics)?.shrink)(new AbortController().signal);
+  return defined(internalsOf({ metrics }).shrink)(new AbortController().signal);
 }
 
 /** Reads a snapshot to its end, and checks the database in it. */

@@ -53,7 +53,7 @@ describeWithSqlite("a cluster of openSqlite", () => {
     expect((await changed()).index).toBeGreaterThan(first.index);
     isWriting = false;
     await writing;
-    const ofA = clear.mock.calls.filter((_, call) => clear.mock.contexts[call] === internalsOf(a.metrics)?.problems);
+    const ofA = clear.mock.calls.filter((_, call) => clear.mock.contexts[call] === internalsOf(a).problems);
     expect(ofA).toContainEqual(["migrationWaits", "changeover"]);
     for (const spy of [raise, clear]) spy.mockRestore();
 

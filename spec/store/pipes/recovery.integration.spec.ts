@@ -170,9 +170,7 @@ describeKinds("on files, a pipe", (kind) => {
     receiver.isDown = () => false;
     await arrival(receiver, texts.at(-1) as string);
     expect(receiver.all).toEqual(["(start)", ...texts]);
-    const compared = await internalsOf((running[0] as Member).metrics)?.compareNow?.(
-      limitsOf("compare", PATIENT, 0, systemClock),
-    );
+    const compared = await internalsOf(running[0] as Member).compareNow?.(limitsOf("compare", PATIENT, 0, systemClock));
     expect(compared?.comparison.verdict).toBe("equal");
   });
 });

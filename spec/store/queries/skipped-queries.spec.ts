@@ -40,7 +40,7 @@ describe("a member's query whose tables were not written", () => {
       changes: db.shown,
       read: () => Promise.resolve(),
       isReadable: () => true,
-      isJoining: undefined,
+      isJoining: () => false,
       failures: undefined,
     });
     for (const table of ["a", "b"]) followed.follow("rows", table).subscribe();

@@ -1,5 +1,6 @@
 import { scheduleLimit } from "../../../base/calendar.js";
 import { CALL_OPTIONS, PendingCall } from "../../../base/call.js";
+import { encodeJson } from "../../../base/chunks.js";
 import {
   MembershipChangeError,
   ProposalIndeterminateError,
@@ -168,7 +169,7 @@ export class AdminCalls {
 }
 
 function encodeRequest(request: AdminRequest): Uint8Array {
-  return toJson({ ...request, timeoutMs: Math.min(request.timeoutMs, Number.MAX_SAFE_INTEGER) }); // JSON has no Infinity
+  return encodeJson({ ...request, timeoutMs: Math.min(request.timeoutMs, Number.MAX_SAFE_INTEGER) }); // JSON has no Infinity
 }
 
 /** @throws {Error} if the bytes are not a request. The core checks the change itself. */
@@ -191,8 +192,8 @@ function decodeRequest(payload: Uint8Array): AdminRequest {
 }
 
 function encodeAnswer(answer: AdminAnswer): Uint8Array {
-  if ("outcome" in answer) return toJson(answer);
-  return toJson({ ...answer, configuration: fromJson(encodeConfiguration(answer.configuration)) });
+  if ("outcome" in answer) return encodeJson(answer);
+  return encodeJson({ ...answer, configuration: fromJson(encodeConfiguration(answer.configuration)) });
 }
 
 /** @throws {Error} if the bytes are not an answer to this kind of request. */
@@ -208,13 +209,14 @@ function decodeAnswer({ type }: AdminRequest, bytes: Uint8Array): AdminAnswer {
     index >= 0 &&
     (refusal === null || typeof refusal === "string")
   ) {
-    return { index, configuration: decodeConfiguration(toJson(configuration)), refusal, hasBegun: hasBegun !== false };
+    return {
+      index,
+      configuration: decodeConfiguration(encodeJson(configuration)),
+      refusal,
+      hasBegun: hasBegun !== false,
+    };
   }
   throw new Error("the answer has a field of the wrong type");
-}
-
-function toJson(value: unknown): Uint8Array {
-  return new TextEncoder().encode(JSON.stringify(value));
 }
 
 function fromJson(bytes: Uint8Array): Record<string, unknown> {

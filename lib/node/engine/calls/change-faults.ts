@@ -1,9 +1,9 @@
 import type { SocketAddresses } from "../../../base/address.js";
 import { unknownOptions } from "../../../base/check.js";
 import { describeProblem } from "../../../base/errors.js";
-import { isRecord } from "../../../base/fields.js";
 import type { Configuration } from "../../../core/configuration.js";
 import type { NodeId } from "../../../core/entry.js";
+import { isRecord } from "../../../core/is-record.js";
 import { afterJoint, type MembershipChange, planChange, sizeFault } from "../../../core/membership.js";
 import type { NodeContext } from "../context.js";
 import { MEMBER_OPTIONS } from "../options.js";

@@ -1,5 +1,6 @@
 import { scheduleLimit } from "../../../base/calendar.js";
 import { PendingCall } from "../../../base/call.js";
+import { encodeJson } from "../../../base/chunks.js";
 import { OverloadedError, StoppedError, TimeoutError } from "../../../base/errors.js";
 import type { CallSignal, ForwardReply, ForwardRequest } from "../../../base/ports.js";
 import { replyOn, requestOn } from "../../../base/side-channels.js";
@@ -97,7 +98,7 @@ export class Upgrades {
     loop.enqueue({ type: "versionReport", from, own, wanted });
     if (!core.isLeader || covers(NO_VERSIONS, wanted)) return;
     // The core has not seen this report yet. Its sender reads what it asks for.
-    const value = toJson({ heldBackBy: core.membersBelow(wanted).filter((id) => id !== from) });
+    const value = encodeJson({ heldBackBy: core.membersBelow(wanted).filter((id) => id !== from) });
     transport.send(from, replyOn("versions", { index: 0, term: core.term }, value));
   }
 
@@ -135,7 +136,7 @@ export class Upgrades {
   }
 
   private send(to: NodeId, wanted: Versions): void {
-    const payload = toJson({ type: "versions", own: this.own, wanted });
+    const payload = encodeJson({ type: "versions", own: this.own, wanted });
     this.node.transport.send(to, requestOn("versions", payload, REPORT_INTERVAL_MS));
   }
 
@@ -158,10 +159,6 @@ export class Upgrades {
 
 function isIdList(value: unknown): value is NodeId[] {
   return Array.isArray(value) && value.every((id) => typeof id === "string" && isValidId(id));
-}
-
-function toJson(value: unknown): Uint8Array {
-  return new TextEncoder().encode(JSON.stringify(value));
 }
 
 /** Returns no fields for bytes that are too long or no JSON, so that the caller's checks fail. */

@@ -2,7 +2,7 @@ import { unknownOptions } from "../../../base/check.js";
 import { comparableOf } from "../../../base/comparable.js";
 import type { ConfigProblem } from "../../../base/errors.js";
 import { parsePattern } from "../../../base/codec/path.js";
-import { isRecord } from "../../../base/fields.js";
+import { isRecord } from "../../../core/is-record.js";
 
 /** How a node compares its state. */
 export interface CompareOptions {

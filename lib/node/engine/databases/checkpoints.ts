@@ -11,7 +11,7 @@ import type { Base } from "./start.js";
 type Chunks = AsyncGenerator<Uint8Array, void>;
 
 /** A copy leaves this much of the disk free. A database that meets a full disk stops the node. */
-export const HEADROOM_BYTES = 32 << 20;
+const HEADROOM_BYTES = 32 << 20;
 /** The free space is measured anew only once a snapshot has grown by some MiB. */
 const UNCHECKED_BYTES = 8 << 20;
 

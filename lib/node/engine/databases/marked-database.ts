@@ -1,3 +1,4 @@
+import { noChunks } from "../../../base/chunks.js";
 import type { CopyPurpose, DatabaseFiles, Shrunk } from "../../../base/database-files.js";
 import type { LocalDatabase, Mark, Owner, SnapshotKind, Wrapper } from "../../../base/database.js";
 import type { DiskMachine } from "../../../base/disk-machine.js";
@@ -104,7 +105,7 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
     const kind = this.nextSnapshot;
     this.nextSnapshot = null;
     if (kind === null) throw misused("snapshot");
-    if (kind === "checkpoint") return noBytes();
+    if (kind === "checkpoint") return noChunks();
     // Later batches wait for their turn, so the copy has the state of this moment.
     const begun = Promise.resolve(
       this.inTurn(async () => {
@@ -293,10 +294,6 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
     this.busy = busy;
     return outcome;
   }
-}
-
-async function* noBytes(): AsyncGenerator<Uint8Array> {
-  yield* [];
 }
 
 function misused(method: string): StorageError {

@@ -1,8 +1,7 @@
 import { defer, finalize, repeat, Subject, type Subscription } from "rxjs";
 import { OverloadedError } from "../../../base/errors.js";
-import { type Clock, systemClock } from "../../../base/ports.js";
+import type { Clock } from "../../../base/ports.js";
 import { after } from "../../../base/waits.js";
-import { internalsOf } from "../../../events/internals.js";
 import { NO_QUERY } from "../../../node/engine/calls/reads.js";
 import type { ServedNode } from "../handler.js";
 
@@ -18,33 +17,33 @@ const READ_TIMEOUT_MS = 5_000;
 export class Freshness {
   /** Emits the error of each read that fails. The member may be missing transitions then. */
   readonly failures = new Subject<unknown>();
-  readonly #clock: Clock;
   #checkedAt = -Infinity;
   /** The member has applied all that was committed before this time. */
   #freshAt = -Infinity;
 
-  constructor(private readonly node: Pick<ServedNode, "read" | "metrics">) {
-    this.#clock = internalsOf(node.metrics)?.clock ?? systemClock;
-  }
+  constructor(
+    private readonly node: Pick<ServedNode, "read" | "metrics">,
+    private readonly clock: Clock,
+  ) {}
 
   /** True if what the member applies now was committed at most `MAX_STALENESS_MS` ago. */
   get isFresh(): boolean {
-    return this.#clock.now() - this.#freshAt <= MAX_STALENESS_MS;
+    return this.clock.now() - this.#freshAt <= MAX_STALENESS_MS;
   }
 
   start(): Subscription {
-    const pauseMs = (): number => Math.max(0, this.#checkedAt + CHECK_MS - this.#clock.now());
+    const pauseMs = (): number => Math.max(0, this.#checkedAt + CHECK_MS - this.clock.now());
     const ended = new AbortController();
     return defer(() => this.#check(ended.signal))
       .pipe(
-        repeat({ delay: () => after(pauseMs(), this.#clock) }),
+        repeat({ delay: () => after(pauseMs(), this.clock) }),
         finalize(() => ended.abort()),
       )
       .subscribe();
   }
 
   async #check(signal: AbortSignal): Promise<void> {
-    this.#checkedAt = this.#clock.now();
+    this.#checkedAt = this.clock.now();
     try {
       await this.node.read(NO_QUERY as never, { timeoutMs: READ_TIMEOUT_MS, signal });
       this.#freshAt = this.#checkedAt;

@@ -14,7 +14,7 @@ import {
   throwError,
 } from "rxjs";
 import { demanding } from "../../../base/demand.js";
-import { promptEntriesOf } from "../../../events/internals.js";
+import { isBefore } from "../../../store/coordination/pipes/rows.js";
 import type { ReplicatedStore } from "../../../store/store.js";
 import { MAX_PAGE_ITEMS, type TransitionPage } from "../../../remote/watch/inspection.js";
 import { badParameter, choiceParam, countParam, type Exchange, HttpProblem, paramsOf, problemOf } from "../exchange.js";
@@ -22,7 +22,7 @@ import type { OpsService } from "../handler.js";
 import { endEvent } from "../server-sent-events.js";
 import { badLastEventId, drained, endNow, shutdownOf, StreamPool } from "../stream-pool.js";
 import { Freshness } from "./freshness.js";
-import { idOf, isBefore, type Kept, matcherOf, type Position, positionOf, TransitionHistory } from "./history.js";
+import { idOf, type Kept, matcherOf, type Position, positionOf, TransitionHistory } from "./history.js";
 import { PAGE_CHARACTERS } from "./value-page.js";
 
 export type InspectedStore = Pick<
@@ -42,12 +42,12 @@ export class Inspector {
 
   constructor(
     readonly store: InspectedStore,
-    private readonly service: Pick<OpsService, "node" | "limits" | "access" | "onError">,
+    private readonly service: Pick<OpsService, "node" | "internals" | "limits" | "access" | "onError">,
   ) {
     const { limits, onError } = service;
     this.#history = new TransitionHistory(this.#appliedIndex, limits.maxBufferedEvents, limits.maxBufferedEventBytes);
     this.#streams = new StreamPool("streams of transitions", limits.maxEventStreams, limits);
-    this.#freshness = new Freshness(service.node);
+    this.#freshness = new Freshness(service.node, service.internals.clock);
     const { transitions, ownTransitions } = store;
     // The application may have replaced `transitions`, for example to hide secrets.
     this.#recording = (transitions === ownTransitions?.prompt ? ownTransitions.lazy : transitions)
@@ -143,7 +143,7 @@ export class Inspector {
       tap((error) => outgoing.write(endEvent(idOf(position), problemOf(error)))),
       mergeMap((error) => throwError(() => error)),
     );
-    demanding(promptEntriesOf(this.store.metrics), merge(news, heartbeats, outages))
+    demanding(this.service.internals.promptEntries, merge(news, heartbeats, outages))
       .pipe(takeUntil(merge(fromEvent(outgoing, "close"), shutdown)))
       .subscribe({
         complete: () => endNow(outgoing),

@@ -1,6 +1,7 @@
 import type { ServerResponse } from "node:http";
 import { anything, checked, isStore, rule } from "../../../base/check.js";
 import { ConfigError, type ConfigProblem } from "../../../base/errors.js";
+import { internalsOf } from "../../../events/internals.js";
 import { requireCoordinationService } from "../../../store/coordination/coordination-service.js";
 import { reportDenial } from "../../../events/denials.js";
 import { warnerOf } from "../../../events/warnings.js";
@@ -106,7 +107,8 @@ export function storeHandler<
     onError: report,
   } = checked(options, OPTIONS, problemsOf(store, options));
   const limits = resolveStoreLimits(given);
-  const onError = errorReporter(store.metrics, "storeHandler", report);
+  const { stream } = internalsOf(store);
+  const onError = errorReporter(stream?.outbox, "storeHandler", report);
   const routes = new StoreRoutes({
     coordinationService: requireCoordinationService(store.metrics),
     store: store as unknown as ServedStore,
@@ -115,7 +117,7 @@ export function storeHandler<
   });
   const connections = new Connections(limits.maxUnreadBytes);
   const hosts = new Access(store.node, undefined, allowedHosts);
-  const forwardedHosts = new ForwardedHosts(warnerOf(store.metrics));
+  const forwardedHosts = new ForwardedHosts(warnerOf(stream));
 
   const rightsFor = async (exchange: Exchange): Promise<Rights> => {
     const verdict = await options.authorize(exchange.request as Request);
@@ -132,7 +134,7 @@ export function storeHandler<
         await routes.answer(exchange, exchange.path, () => rightsFor(exchange));
     } catch (error) {
       const problem = problemOf(error);
-      reportDenial(store.metrics, problem.code);
+      reportDenial(stream?.outbox, problem.code);
       exchange.refuse(problem);
       if (problem.status === 500 && !exchange.gone.aborted) onError(error, requestNameOf(exchange));
     } finally {

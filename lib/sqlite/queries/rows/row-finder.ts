@@ -10,7 +10,7 @@ import type { Constants, WriteTarget } from "./write-target.js";
 
 export type Rowids = readonly bigint[];
 
-export interface FoundRows {
+interface FoundRows {
   /** The existing rows that the write may change or delete. */
   readonly before: Rowids;
   /**

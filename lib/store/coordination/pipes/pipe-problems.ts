@@ -91,7 +91,7 @@ export class PipeProblems {
   }
 
   private reviewBacklog(pipe: PipeStatus, watched: Watched, elapsedMs: number): void {
-    const { internals, coordination } = this.service;
+    const { internals } = this.service;
     const wasBehind = watched.isBehind;
     watched.isBehind = isBehind(pipe, wasBehind);
     if (pipe.missed > watched.missed) {
@@ -99,7 +99,7 @@ export class PipeProblems {
       internals.problems.raise("pipeOverflow", findingOf(pipe));
     } else if (watched.isBehind && !wasBehind) {
       const problem = problemOf("pipeBehind", internals.stream.fold.current.nodeId, findingOf(pipe));
-      warnerOf(coordination.node.metrics)("RXRAFT_PIPE_BACKLOG", describeProblem(problem));
+      warnerOf(internals.stream)("RXRAFT_PIPE_BACKLOG", describeProblem(problem));
     } else if (watched.sinceLossMs !== null) watched.sinceLossMs += elapsedMs;
     watched.missed = pipe.missed;
     if (watched.isBehind || (watched.sinceLossMs ?? 0) < PIPE_MS.afterLoss) return;

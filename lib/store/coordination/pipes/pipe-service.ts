@@ -5,7 +5,7 @@ import { PIPE_FORMAT } from "../../../base/formats.js";
 import type { PipeStatus } from "../../../core/application-events.js";
 import type { ClusterIdentity } from "../../../core/configuration.js";
 import { invariant } from "../../../core/invariant.js";
-import { internalsOf, type NodeInternals } from "../../../events/internals.js";
+import type { NodeInternals } from "../../../events/internals.js";
 import type { CoordinationService } from "../coordination-service.js";
 import type { Attempt } from "../coordinator.js";
 import { statusOf, watchBacklogs } from "./backlogs.js";
@@ -54,17 +54,16 @@ export class PipeService {
   readonly failures = new Map<string, Failure>();
   /** One for each pipe that may have a running batch in this process. See `Delivery.drain`. */
   readonly drains = new Set<() => Promise<void> | null>();
-  readonly internals: Required<NodeInternals>;
   private readonly failureChanges = new Subject<void>();
 
   /** @param isInStep false while the machine applies or restores. */
   constructor(
     readonly coordination: CoordinationService,
+    readonly internals: NodeInternals,
     readonly machine: Journaling,
     readonly isInStep: () => boolean,
   ) {
     this.journal = machine.journal;
-    this.internals = internalsOf(coordination.node.metrics) as Required<NodeInternals>;
     coordination.lifetime.add(
       watchBacklogs(this, merge(this.journal.changes, this.unstartedChanges, this.failureChanges)),
     );

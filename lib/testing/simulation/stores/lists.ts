@@ -12,7 +12,7 @@ export interface Counted {
   readonly count: number;
 }
 
-export interface List extends Counted {
+interface List extends Counted {
   readonly items: Readonly<Record<string, number>>;
   readonly recent: readonly number[];
 }

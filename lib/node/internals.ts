@@ -1,0 +1,55 @@
+import { ignoreElements } from "rxjs";
+import { databaseOf, hasFiles, type LocalDatabase } from "../base/database.js";
+import { Demand } from "../base/demand.js";
+import { warn } from "../base/warning.js";
+import type { NodeInternals } from "../events/internals.js";
+import { LeaseWatch } from "../events/leadership.js";
+import type { EventStream } from "../events/stream.js";
+import { isBarred } from "../events/verdict.js";
+import { clusterTimeOf } from "./cluster-time.js";
+import type { Comparer } from "./comparison/comparer.js";
+import type { Backend } from "./engine/backend.js";
+import type { ResolvedOptions } from "./engine/options.js";
+import { watchJoining } from "./joining.js";
+
+/** The internals that need the node's private state. */
+export type InternalCalls = Pick<NodeInternals, "encoded" | "setOpening" | "whenAgreed" | "whenFormat" | "whenVersion">;
+
+interface NodeParts extends Pick<NodeInternals, "clock" | "problems" | "admission"> {
+  readonly options: Partial<Pick<NodeInternals, "peers" | "warn">>;
+  readonly stateMachine: { readonly notices?: unknown };
+  readonly resolved: ResolvedOptions;
+  readonly stream: EventStream;
+  readonly backend: Backend;
+  readonly comparer: Comparer | null;
+  readonly isRunning: () => boolean;
+}
+
+export function gatherInternals(parts: NodeParts, calls: InternalCalls): NodeInternals {
+  const { options, stateMachine, resolved, backend, comparer, isRunning, ...shared } = parts;
+  const { clock, stream } = shared;
+  const { id, seed, electionTimeoutMaxMs } = resolved.core;
+  const database = databaseOf(stateMachine) as LocalDatabase | null;
+  return {
+    ...shared,
+    ...calls,
+    clusterId: resolved.clusterId,
+    peers: { ...options.peers },
+    lease: new LeaseWatch(stream, clock, (term) => backend.leaseDeadline(term)),
+    failures: stream.failures,
+    warn: options.warn ?? warn,
+    hasSessions: stateMachine.notices !== undefined,
+    compareNow: comparer?.compareNow.bind(comparer),
+    whenJudged: () => comparer?.whenJudged() ?? null,
+    shrink: hasFiles(database) ? database.shrink.bind(database) : undefined,
+    time: clusterTimeOf(stream, backend),
+    isServing: () => isRunning() && !stream.fold.current.isOutdated && !isBarred(stream.fold.current),
+    isJoining: watchJoining(id, stream, () => backend.stalenessMs),
+    seed: seed >>> 0,
+    maxPendingProposals: resolved.limits.maxPendingProposals,
+    ended: stream.folds.pipe(ignoreElements()),
+    promptEntries: new Demand((isWanted) => backend.deliverPromptly?.(isWanted)),
+    urgentCommits: new Demand((isWanted) => backend.awaitEntries?.(isWanted)),
+    restart: () => ({ recall: backend.recall, appliedBefore: backend.appliedBefore, electionTimeoutMaxMs }),
+  };
+}
