@@ -23,33 +23,21 @@ export type ApplicationStream = Pick<EventStream, "fold" | "published" | "closin
  *
  * Look it up only where a store, a job or a handler is made, and pass each part what it needs.
  */
-export interface NodeInternals {
-  readonly clock: Clock;
+export interface NodeInternals extends FilledInternals {
   readonly clusterId: string;
   /** The node's option `peers`; empty without it. */
   readonly peers: Readonly<Record<NodeId, NewNode>>;
   readonly lease: Pick<LeaseWatch, "leadership" | "check">;
   readonly failures: ListenerFailures;
   readonly stream: ApplicationStream;
-  readonly problems: Pick<ProblemReporter, "raise" | "clear">;
-  /** Emits a process warning, unless the node is simulated. */
-  readonly warn: Warn;
   /** True if the state machine has `notices`, as one from `withSessions` has. */
   readonly hasSessions: boolean;
-  /** Waits until the cluster has the version and the migration that a command needs. Returns null if it has already. */
-  readonly whenAgreed: (command: unknown, limits: Limits) => Promise<unknown> | null;
-  /** Waits until the cluster has agreed on a format of rxraft. Returns null if it has already. */
-  readonly whenFormat: (format: number, limits: Limits) => Promise<unknown> | null;
-  /** The same for a version of the application. */
+  /** Like `whenFormat`, for a version of the application. */
   readonly whenVersion: (version: number, limits: Limits) => Promise<unknown> | null;
   /** Lets the members compare their states at once. Missing if the state machine has no `comparable`. */
   readonly compareNow?: ((limits: Limits) => Promise<Compared>) | undefined;
   /** Gives the free pages of the SQLite database back to the disk. Missing for any other state. */
   readonly shrink?: ((signal: CallSignal) => Promise<Shrunk>) | undefined;
-  /** False if the node would refuse even a stale read. Asks no other thread, and copies no metrics. */
-  readonly isServing: () => boolean;
-  /** True while a node that has started empty knows a leader, but has never caught up. */
-  readonly isJoining: () => boolean;
   readonly time: ClusterTime;
   /** The node's option `seed`, as 32 bits. */
   readonly seed: number;
@@ -57,14 +45,6 @@ export interface NodeInternals {
   /** Emits nothing, and ends like the node's streams. A subscription costs next to nothing. */
   readonly ended: Observable<never>;
   readonly encoded: EncodedProposals;
-  readonly admission: WriteAdmission;
-  /**
-   * Hold it while somebody waits for what other members write. See `Backend.deliverPromptly`. The library's own
-   * permanent subscriptions must not hold it.
-   */
-  readonly promptEntries: Demand;
-  /** Hold it while other members wait for what this one proposes. See `Backend.awaitEntries`. */
-  readonly urgentCommits: Demand;
   /** Call it once the node has started. */
   readonly restart: () => Restart;
   /** While a store opens, nobody can see its transitions. A stop in that time keeps `appliedBefore` for the next start. */
@@ -73,8 +53,32 @@ export interface NodeInternals {
   readonly whenJudged: () => Promise<void> | null;
 }
 
+/** The internals that `internalsOf` fills in if a node lacks them. */
+interface FilledInternals {
+  readonly clock: Clock;
+  readonly problems: Pick<ProblemReporter, "raise" | "clear">;
+  /** Emits a process warning, unless the node is simulated. */
+  readonly warn: Warn;
+  /** Waits until the cluster has the version and the migration that a command needs. Returns null if it has already. */
+  readonly whenAgreed: (command: unknown, limits: Limits) => Promise<unknown> | null;
+  /** Waits until the cluster has agreed on a format of rxraft. Returns null if it has already. */
+  readonly whenFormat: (format: number, limits: Limits) => Promise<unknown> | null;
+  /** False if the node would refuse even a stale read. Asks no other thread, and copies no metrics. */
+  readonly isServing: () => boolean;
+  /** True while a node that has started empty knows a leader, but has never caught up. */
+  readonly isJoining: () => boolean;
+  readonly admission: WriteAdmission;
+  /**
+   * Hold it while somebody waits for what other members write. See `Backend.deliverPromptly`. The library's own
+   * permanent subscriptions must not hold it.
+   */
+  readonly promptEntries: Demand;
+  /** Hold it while other members wait for what this one proposes. See `Backend.awaitEntries`. */
+  readonly urgentCommits: Demand;
+}
+
 /** The internals of any node. It may be one of an older copy of rxraft, or a recorded or fake one. */
-export type AnyInternals = Partial<NodeInternals> & ReturnType<typeof defaultInternals>;
+export type AnyInternals = Partial<NodeInternals> & FilledInternals;
 
 /** The time that a majority of the voters' clocks has reached. */
 export interface ClusterTime {
@@ -160,31 +164,14 @@ export function attachInternals(metrics: Observable<unknown>, internals: NodeInt
   Object.defineProperty(metrics, INTERNALS, { value: internals });
 }
 
-/** For a node that this copy of rxraft has created, as it has that of each store. */
+/** For a node that surely has all that the caller uses, such as that of a store's machine. */
 export function ownInternalsOf({ metrics }: { readonly metrics: Observable<unknown> }): NodeInternals {
   return (metrics as unknown as { readonly [INTERNALS]: NodeInternals })[INTERNALS];
 }
 
-/** For a node or a store that the application has passed in. Fills in what it lacks. */
+/** For a node or a store that the application has passed in. What is filled in does nothing, and lets nothing wait. */
 export function internalsOf(owner: object): AnyInternals {
   const { metrics } = owner as { readonly metrics?: { readonly [INTERNALS]?: Partial<NodeInternals> } };
-  return { ...defaultInternals(), ...metrics?.[INTERNALS] };
-}
-
-/** These do nothing, or say that nothing has to wait. */
-function defaultInternals(): Pick<
-  NodeInternals,
-  | "clock"
-  | "problems"
-  | "warn"
-  | "whenAgreed"
-  | "whenFormat"
-  | "isServing"
-  | "isJoining"
-  | "admission"
-  | "promptEntries"
-  | "urgentCommits"
-> {
   return {
     clock: systemClock,
     problems: { raise: noop, clear: noop },
@@ -196,5 +183,6 @@ function defaultInternals(): Pick<
     admission: { admit: () => null, noteAnswered: noop, noteFailed: noop, sample: noop },
     promptEntries: new Demand(noop),
     urgentCommits: new Demand(noop),
+    ...metrics?.[INTERNALS],
   };
 }

@@ -68,7 +68,7 @@ export class DatabaseMember extends Member {
       requireTrusted: () => this.requireTrusted(),
       onChange: () => this.review(),
     };
-    this.migrator = new SqliteMigrator({ host, machine, program, internals, lifetime, rounds, ...hooks });
+    this.migrator = new SqliteMigrator({ host, machine, program, lifetime, rounds, ...hooks });
     lifetime.add(() => rounds.end(new StoppedError(host.node.metrics.value.runningState)));
     lifetime.add(machine.applyBlocked.subscribe(() => rounds.rejectAll(applyBlockedError(host.node.id))));
     lifetime.add(machine.timers.removals.subscribe((rowid) => this.waitingTimers.forget(rowid)));

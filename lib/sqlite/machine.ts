@@ -70,7 +70,7 @@ type News = Pick<Shown<SqliteState>, "hasNewRows">;
 /**
  * SQLite as a state machine. It owns the file, and publishes what has changed. From the changeover on, an
  * `EffectsMachine` applies the entries. The changeover is the first entry of a new database of `openDatabase`. Only a
- * database of `openSqlite` has entries before it, and for those `enterLegacy` makes a `LegacyMachine`.
+ * database of `openSqlite` has entries before it, and a `LegacyMachine` applies those.
  */
 export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknown>, OwnDatabase<Logged, Reduced> {
   /** Emits after each batch, and after each restore. The state is the same object until the version changes. */
@@ -108,7 +108,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   readonly access: Access;
   /** The tag of all queries. It outlasts a restore. */
   readonly sql: Sql;
-  /** Null until `enterLegacy` is called. */
+  /** Null until the rules of `openSqlite` are needed. */
   readonly legacy = new BehaviorSubject<LegacyMachine | null>(null);
   /** True from the changeover on. */
   logsEffects = false;
@@ -328,9 +328,18 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     return this.damaged(messageOf(cause), { cause });
   }
 
-  /** The one door to `legacy/`. A database that never was an `openSqlite` doesn't pass it. */
+  /**
+   * The door to `legacy/`. A new database of `openDatabase` passes it only if something comes before its changeover: an
+   * entry of a member that runs `openSqlite`, or a stale read of the node itself.
+   */
   enterLegacy(): LegacyMachine {
     if (this.legacy.value !== null) return this.legacy.value;
+    const legacy = this.createLegacy();
+    if (this.place?.effects === null) legacy.connect(this.place);
+    return legacy;
+  }
+
+  private createLegacy(): LegacyMachine {
     const { program, clock, compares = false } = this.parts;
     const legacy = new LegacyMachine({
       program,
@@ -340,7 +349,6 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       bugs: this.bugs,
       slow: this.slow,
       version: () => this.version,
-      connected: () => this.opened,
       warn: (warning) => this.warnings.next(warning),
       answering: (read) => this.answering(read),
       reconnect: () => this.reconnect(),
@@ -444,7 +452,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     this.tracker.invalidateAll();
     const tables = new OwnTables(files.file.db);
     this.logsEffects = tables.logsEffects;
-    const legacy = tables.needsLegacy ? this.enterLegacy() : this.legacy.value;
+    const legacy = this.legacy.value ?? (tables.needsLegacy ? this.createLegacy() : null);
     legacy?.load(tables); // throws if `openSqlite` meets rows that have changed over
     files.versions.lacksWritesOf = tables.lacksWritesOf;
     const connected = this.connect(files, tables);

@@ -1,7 +1,7 @@
 import { Registry } from "prom-client";
 import { firstValueFrom, of } from "rxjs";
 import { attachInternals, ownInternalsOf } from "../../lib/events/internals.js";
-import { openSession, replicatedMachine, whileLeader, withSessions } from "../../lib/index.js";
+import { msgpackCodec, openSession, replicatedMachine, whileLeader, withSessions } from "../../lib/index.js";
 import { onSchedule } from "../../lib/store/jobs/on-schedule.js";
 import { traceProposals } from "../../lib/ops/telemetry/opentelemetry.js";
 import { registerMetrics } from "../../lib/ops/telemetry/prometheus.js";
@@ -79,7 +79,11 @@ describe("a node of an older copy of the package", () => {
   test("serves a session and a job, although it has only the first internals", async () => {
     const cluster = await openTestNodes({
       ids: ["a"],
-      stateMachine: () => withSessions(replicatedMachine((sum: number, by: number) => sum + by, 0)),
+      stateMachine: () =>
+        withSessions(
+          replicatedMachine((sum: number, by: number) => sum + by, 0),
+          { resultCodec: msgpackCodec() },
+        ),
     });
     const node = await cluster.leader();
     const { clock, lease, failures, hasSessions, restart } = ownInternalsOf(node);

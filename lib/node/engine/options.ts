@@ -394,7 +394,7 @@ function checkIdentity<C, R, Q, A>(options: NodeOptions<C, R, Q, A>, problems: C
       'a plain object that maps node ids to addresses, such as { a: "10.0.0.1:7101" }',
     );
   for (const [peer, node] of Object.entries(peers)) {
-    const address: unknown = isObject(node) ? node["address"] : node;
+    const address: unknown = isObject(node) ? (node as { readonly address: unknown }).address : node;
     check("peers", peer, isId(peer), `keys that are node ids (${ID_FORM})`);
     check(`peers.${peer}`, address, typeof address === "string", 'an address as text, such as "10.0.0.1:7101"');
     if (typeof node !== "string" && isObject(node)) problems.push(...memberProblems(node, `peers.${peer}`));

@@ -88,7 +88,8 @@ export const ADMIN_ROUTES: Routes = {
     help: `POST: the members compare their states now; the answer has the verdict, and the values at the first difference. {"timeoutMs":${COMPARE_TIMEOUT_MS}} is the time limit`,
     POST: command(async (body, exchange, { node, internals, limits }) => {
       const { timeoutMs } = checked(body, { timeoutMs: timeLimit }) as { timeoutMs?: number };
-      if (internals.compareNow === undefined) throw notComparable(node, internals.lease !== undefined);
+      const isOfRxraft = internals.lease !== undefined;
+      if (internals.compareNow === undefined) throw notComparable(node, isOfRxraft);
       const call = limitsOf("compare", { signal: exchange.gone }, timeoutMs ?? COMPARE_TIMEOUT_MS, internals.clock);
       const compared = await exchange.keepAliveDuring(internals.compareNow(call), limits.heartbeatMs);
       exchange.json({ node: node.id, ...compared });

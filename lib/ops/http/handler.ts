@@ -238,7 +238,6 @@ const ROUTES: Routes = {
 
 /** The state behind an `opsHandler`. The key-value service adds its own routes. */
 export class OpsService {
-  readonly internals: AnyInternals;
   readonly routes: Routes;
   readonly access: Access;
   readonly connections: Connections;
@@ -274,7 +273,6 @@ export class OpsService {
     moreReadings: readonly Reading[] = [],
     store?: object,
   ) {
-    this.internals = internalsOf(node);
     this.access = new Access(node, authorize, allowedHosts);
     this.connections = new Connections(limits.maxUnreadBytes);
     this.admission = new AdmissionControl(limits.maxInFlight, limits.maxBufferedBytes);
@@ -297,6 +295,11 @@ export class OpsService {
     this.registry = registry ?? this.#ownRegistry(authorize !== undefined, [...this.#trace.readings, ...moreReadings]);
     this.eventStreams = authorize === undefined ? null : new EventStreams(this);
     this.#basePath = basePath.replace(/\/$/, "");
+  }
+
+  /** Is looked up for each request, because `node` may be a wrapper that leads to a new node after a restart. */
+  get internals(): AnyInternals {
+    return internalsOf(this.node);
   }
 
   serve(request: OpsRequest, outgoing: Outgoing): void {

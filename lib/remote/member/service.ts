@@ -120,7 +120,7 @@ export class StoreService {
   constructor(private readonly parts: ServiceParts) {
     const { coordinationService, store, limits } = parts;
     this.coordinationService = coordinationService;
-    this.internals = internalsOf(coordinationService.node);
+    this.internals = internalsOf(coordinationService.node); // the service of an older copy of rxraft has none
     this.reads = new UserCounts({ all: limits.maxStreams, ofUser: limits.maxStreamsPerUser });
     this.state = store && this.partsOf(store);
     coordinationService.lifetime.add(() => this.close());

@@ -3,6 +3,7 @@ import type { Statement } from "better-sqlite3";
 import { StorageError } from "../../base/errors.js";
 import type { Clock, Committed } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
+import { invariant } from "../../core/invariant.js";
 import type { Executed } from "../statements/execute.js";
 import { prepared } from "../statements/runner.js";
 import { type Call, isCall, isMigration, type Migration } from "../entries/calls.js";
@@ -24,7 +25,6 @@ interface LegacyParts extends Pick<ApplyContext, "program" | "exceptions" | "bug
   readonly compares: boolean;
   /** The number of migrations before the batch. */
   readonly version: () => number;
-  readonly connected: () => Connected;
   readonly warn: (warning: Warning) => void;
   /** Runs a query, unless the member is in doubt. */
   readonly answering: <T>(read: () => T) => T;
@@ -63,7 +63,10 @@ export class LegacyMachine implements InnerMachine {
   }
 
   connect(connected: Connected): void {
-    this.context = this.contextOf(connected);
+    const { program, exceptions, bugs, slow } = this.parts;
+    const { file, calendar } = connected;
+    const connection = new Connection(file.db, this.rules, calendar, slow, (hazard) => this.warnOfHazard(hazard));
+    this.context = { program, exceptions, bugs, connection, ...connected };
   }
 
   prepare(call: Call): Call {
@@ -144,15 +147,8 @@ export class LegacyMachine implements InnerMachine {
     if (this.parts.program.logsEffects !== true) this.parts.warn(legacyHazard(hazard));
   }
 
-  private contextOf(connected: Connected): ApplyContext & Connected {
-    const { program, exceptions, bugs, slow } = this.parts;
-    const { file, calendar } = connected;
-    const connection = new Connection(file.db, this.rules, calendar, slow, (hazard) => this.warnOfHazard(hazard));
-    return { program, exceptions, bugs, connection, ...connected };
-  }
-
-  /** A machine that was made while the file was open has not been connected. */
   private get place(): ApplyContext & Connected {
-    return (this.context ??= this.contextOf(this.parts.connected()));
+    invariant(this.context !== null, () => "the rules of openSqlite are used without a connection");
+    return this.context;
   }
 }

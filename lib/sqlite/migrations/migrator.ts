@@ -7,7 +7,6 @@ import { pause } from "../../base/waits.js";
 import { warn } from "../../base/warning.js";
 import { isRestoredIndex } from "../../core/restored.js";
 import { NO_QUERY } from "../../node/engine/calls/reads.js";
-import type { NodeInternals } from "../../events/internals.js";
 import { warnerOf } from "../../events/warnings.js";
 import { timersNotMigrated } from "../../store/reducer/timer-edits.js";
 import { isRoomier } from "../disk/admission.js";
@@ -24,7 +23,6 @@ const ROOM_POLL_MS = 1_000;
 const VERSIONS_MS = { all: 2_500, poll: 50 };
 
 interface MigratorParts extends Pick<MemberParts, "host" | "machine" | "program"> {
-  readonly internals: NodeInternals;
   readonly lifetime: Subscription;
   readonly rounds: Rounds;
   /** @throws if this member must log nothing. */
@@ -93,13 +91,13 @@ export class SqliteMigrator {
   }
 
   private get followsRestore(): boolean {
-    const { membership, lastLog } = this.parts.internals.stream.fold.current;
+    const { membership, lastLog } = this.parts.host.internals.stream.fold.current;
     const [first, wait] = [this.firstIndex ?? Infinity, membership.effective.identity?.lockWait];
     return wait ? first <= wait.afterIndex : isRestoredIndex(lastLog.index) && !isRestoredIndex(first);
   }
 
   private async run(): Promise<void> {
-    const { machine, internals } = this.parts;
+    const { host, machine } = this.parts;
     this.isRunning = true;
     for (let pauseMs = PAUSE_MS.first; this.hasWork;) {
       const { version } = machine;
@@ -111,7 +109,7 @@ export class SqliteMigrator {
         const isFinal = judge(error) === "giveUp" && !(error instanceof StorageError);
         // If another member has logged the migration meanwhile, the error says nothing about the next one.
         if (isFinal && machine.pending?.migration === version + 1) this.refuse(version + 1, error);
-        else await pause(pauseMs, internals.clock, this.ended.signal);
+        else await pause(pauseMs, host.internals.clock, this.ended.signal);
         pauseMs = judge(error) === "again" ? PAUSE_MS.first : Math.min(2 * pauseMs, PAUSE_MS.max);
       }
     }
@@ -119,15 +117,15 @@ export class SqliteMigrator {
   }
 
   private async step(): Promise<void> {
-    const { host, machine, internals, rounds, requireTrusted } = this.parts;
+    const { host, machine, rounds, requireTrusted } = this.parts;
     await host.node.read(NO_QUERY, { timeoutMs: STEP_MS }); // the cluster may have had the migration long ago
     if (!this.hasWork) return;
     if (!machine.logsEffects) return logChangeover(host);
     while (this.awaitsVersions) {
-      await pause(VERSIONS_MS.poll, internals.clock, this.ended.signal);
+      await pause(VERSIONS_MS.poll, host.internals.clock, this.ended.signal);
       this.versionsWaitedMs += VERSIONS_MS.poll;
     }
-    const limits = limitsOf("upgrade", {}, STEP_MS, internals.clock);
+    const limits = limitsOf("upgrade", {}, STEP_MS, host.internals.clock);
     if (!host.stamps.isReady) await host.stamps.whenReady(limits);
     requireTrusted();
     let tried: { version: number; timers: number; hazards?: readonly string[]; mustWait?: boolean } = {
@@ -167,7 +165,7 @@ export class SqliteMigrator {
     if (ok !== true) return;
     this.warnOfTimers(version, timers);
     for (const hazard of hazards)
-      warnerOf(this.parts.internals.stream)("RXRAFT_SQL_HAZARD", `after migration ${version}, ${hazard}`);
+      warnerOf(this.parts.host.internals.stream)("RXRAFT_SQL_HAZARD", `after migration ${version}, ${hazard}`);
   }
 
   private get awaitsVersions(): boolean {
@@ -180,7 +178,8 @@ export class SqliteMigrator {
     const { node } = this.parts.host;
     this.delayed = version;
     const { delay } = this;
-    if (delay !== null) warnerOf(this.parts.internals.stream)("RXRAFT_SQLITE_VERSIONS_DIFFER", `${node.id}: ${delay}`);
+    if (delay !== null)
+      warnerOf(this.parts.host.internals.stream)("RXRAFT_SQLITE_VERSIONS_DIFFER", `${node.id}: ${delay}`);
     this.parts.onChange();
   }
 
@@ -207,14 +206,14 @@ export class SqliteMigrator {
 
   /** Each attempt blocks the thread and may fill the disk, so time alone is no reason for another. */
   private async retryWithMoreRoom(): Promise<void> {
-    const { machine, internals } = this.parts;
+    const { host, machine } = this.parts;
     const { failed } = this;
     const { signal } = this.ended;
     const isOver = (): boolean => signal.aborted || this.failed !== failed || this.failure === null;
     if (isOver()) return;
     const { upkeep } = machine.disk;
     const { leeway } = upkeep;
-    do await pause(ROOM_POLL_MS, internals.clock, signal);
+    do await pause(ROOM_POLL_MS, host.internals.clock, signal);
     while (!isOver() && !isRoomier(upkeep.leeway, leeway));
     if (!isOver()) this.tryAgain();
   }

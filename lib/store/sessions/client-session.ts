@@ -248,7 +248,9 @@ export class ClientSession<C, R> {
   nextSequence(command: C, limits: Limits): number | Promise<number> {
     this.checkOpen();
     // Wait before the command has a sequence number. With one, it would hold up the commands that need no new version.
-    const agreeing = this.parts.internals.whenAgreed({ type: "plain", command }, limits);
+    // Once the node has ended, a wrapper may lead to its successor, whose `propose` waits by itself.
+    const { internals, retrier } = this.parts;
+    const agreeing = retrier.hasEnded ? null : internals.whenAgreed({ type: "plain", command }, limits);
     return agreeing === null ? this.takeSequence(limits) : agreeing.then(() => this.takeSequence(limits));
   }
 
