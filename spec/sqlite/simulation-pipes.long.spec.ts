@@ -1,4 +1,4 @@
-import { JournalTable } from "../../lib/sqlite/applying/journal-table.js";
+import { JournalTable } from "../../lib/sqlite/applying/pipe-journal-table.js";
 import { KeptSeeds } from "../support/kept-seeds.js";
 import { simulateDatabases } from "./simulation/simulate.js";
 import { describeWithSqlite } from "./support.js";

@@ -5,15 +5,15 @@ import type { LogIndex } from "../../core/entry.js";
 import { invariant } from "../../core/invariant.js";
 import { estimateBytes } from "../../store/pending-bytes.js";
 import type { Reduced, StoreEntry } from "../../store/reducer/replicated-machine.js";
-import { rollBack, runBatch } from "../file/batch.js";
+import { rollBack, runBatch } from "../file/batch-transaction.js";
 import type { Upkeep } from "../disk/upkeep.js";
 import { codeOf, reasonOf } from "../base/driver.js";
 import { accepted } from "../entries/calls.js";
 import type { OwnTables } from "../file/own-tables.js";
 import type { MemberProgram, Sql } from "../base/program.js";
 import type { VersionWatch } from "../file/version-watch.js";
-import type { Access } from "../statements/access.js";
-import type { DatabaseJournal } from "./database-journal.js";
+import type { Access } from "../statements/application-access.js";
+import type { DatabaseJournal } from "./pipe-journal.js";
 import { deferForeignKeys } from "../statements/deferred-foreign-keys.js";
 import {
   type Circumstances,

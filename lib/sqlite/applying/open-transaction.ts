@@ -1,7 +1,7 @@
 import { StorageError, StorageFullError } from "../../base/errors.js";
 import type { Clock } from "../../base/ports.js";
 import { invariant, InvariantError } from "../../core/invariant.js";
-import { rollBack } from "../file/batch.js";
+import { rollBack } from "../file/batch-transaction.js";
 import { codeOf, type Database, reasonOf } from "../base/driver.js";
 import type { Sql } from "../base/program.js";
 import { ownSql } from "../base/sql-tag.js";

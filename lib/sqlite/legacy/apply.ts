@@ -4,7 +4,7 @@ import type { LogIndex } from "../../core/entry.js";
 import type { BugWarnings } from "../../store/bug-warnings.js";
 import type { RecentExceptions } from "../../store/recent-exceptions.js";
 import type { Reduced, StoreEntry } from "../../store/reducer/replicated-machine.js";
-import { commitBatch, withoutForeignKeys } from "../file/batch.js";
+import { commitBatch, withoutForeignKeys } from "../file/batch-transaction.js";
 import { refusalMessageOf } from "../../store/refusal-message.js";
 import { codeOf, reasonOf } from "../base/driver.js";
 import { accepted, type Call, isCall, type Migration } from "../entries/calls.js";

@@ -4,7 +4,7 @@ import type { Database } from "../base/driver.js";
 import type { Sql } from "../base/program.js";
 import { checkTemplate } from "../base/sql-tag.js";
 import { checkBeginning, createsIfMissing, wordsOf } from "../text/syntax.js";
-import { hasCutText, matchingOldRows, wellFormed } from "./cut-text.js";
+import { hasCutText, matchingOldRows, wellFormed } from "./lone-surrogates.js";
 import type { HasKey } from "./old-keys.js";
 
 /**

@@ -3,7 +3,7 @@ import { CommandTooLargeError } from "../../base/errors.js";
 import { codeOf } from "../base/driver.js";
 import { type Counters, ImpureCallError } from "./impure-functions.js";
 import { wordsOf } from "../text/syntax.js";
-import { hasCutText } from "./cut-text.js";
+import { hasCutText } from "./lone-surrogates.js";
 import type { Circumstances, Write } from "../entries/effects.js";
 import { type Execute, type Executed, executeRead, narrowed, rewriting, type Shape } from "./execute.js";
 import { NO_ROWID, type Prepared, type StatementRunner } from "./runner.js";

@@ -1,7 +1,7 @@
 import { createHash, randomBytes } from "node:crypto";
 import type { Statement } from "better-sqlite3";
 import { SCHEMA_RULES_FORMAT } from "../../base/formats.js";
-import { rollBack, withoutForeignKeys } from "../file/batch.js";
+import { rollBack, withoutForeignKeys } from "../file/batch-transaction.js";
 import { hasClockWord, withClockForNow } from "../text/date-calls.js";
 import type { Database } from "../base/driver.js";
 import { type Reading, replaceImpureFunctions } from "./impure-functions.js";
@@ -11,7 +11,7 @@ import { ownSql } from "../base/sql-tag.js";
 import { checkBeginning, hasWord, wordsOf } from "../text/syntax.js";
 import type { Circumstances } from "../entries/effects.js";
 import { type HasKey, OldKeys } from "./old-keys.js";
-import { PlainInserts } from "./plain-inserts.js";
+import { PlainInserts } from "./unread-returning.js";
 import { RandomIntegers } from "./reading.js";
 import { createsInternalTable, statementsToRun } from "./migration-script.js";
 import { execute, type Executed, explains, type Shape, StatementCache } from "./execute.js";

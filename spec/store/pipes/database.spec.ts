@@ -4,7 +4,7 @@ import { ConfigError, pipeTransitions, StorageFullError } from "../../../lib/ind
 import { type Sql, type TransactionContext, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
 import { saveBackup } from "../../../lib/ops/recovery/index.js";
 import { exportDatabase } from "../../../lib/ops/sqlite-files/export.js";
-import { JournalTable } from "../../../lib/sqlite/applying/journal-table.js";
+import { JournalTable } from "../../../lib/sqlite/applying/pipe-journal-table.js";
 import { SqliteMachine } from "../../../lib/sqlite/machine.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
 import { DOCS, MIB, smallDisks } from "../../sqlite/disk/support.js";

@@ -1,5 +1,5 @@
 import { maxHeapBytes } from "../../base/heap-limit.js";
-import { hasCutText } from "../../statements/cut-text.js";
+import { hasCutText } from "../../statements/lone-surrogates.js";
 
 /** What an idle member takes. A batch below this size is never refused, and so needn't ask for the heap's limit. */
 const OWN_BYTES = 16 << 20;

@@ -13,7 +13,7 @@ import { bytesOf, type WillOwner, type Timer, type TimerEdit } from "../../../st
 import { timerCalls, type TimerScope } from "../../../store/context.js";
 import { timerEdits } from "../../../store/reducer/timer-edits.js";
 import type { Reduced } from "../../../store/reducer/replicated-machine.js";
-import { rollBack } from "../../file/batch.js";
+import { rollBack } from "../../file/batch-transaction.js";
 import type { Admission } from "../../disk/admission.js";
 import { codeOf, reasonOf } from "../../base/driver.js";
 import { accepted, actionCodec, callOf, valueCodec } from "../../entries/calls.js";

@@ -10,7 +10,7 @@ import { type Database, reasonOf } from "../base/driver.js";
 import { actionCodec } from "../entries/calls.js";
 import { journalNameOf } from "../file/own-tables.js";
 import { isKind, isOfSqlBatch } from "../entries/effects.js";
-import { JournalTable, storedCountOf } from "./journal-table.js";
+import { JournalTable, storedCountOf } from "./pipe-journal-table.js";
 import type { AppliedBatch } from "./open-transaction.js";
 
 /** What the journal needs of the state machine. */
