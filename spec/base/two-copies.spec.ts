@@ -2,11 +2,14 @@ import { Registry } from "prom-client";
 import { firstValueFrom, of } from "rxjs";
 import { attachInternals, ownInternalsOf } from "../../lib/events/internals.js";
 import { msgpackCodec, openSession, replicatedMachine, whileLeader, withSessions } from "../../lib/index.js";
+import { requireCoordinationService } from "../../lib/store/coordination/coordination-service.js";
 import { onSchedule } from "../../lib/store/jobs/on-schedule.js";
 import { traceProposals } from "../../lib/ops/telemetry/opentelemetry.js";
 import { registerMetrics } from "../../lib/ops/telemetry/prometheus.js";
 import { openTestNodes, openTestStores } from "../../lib/testing/index.js";
 import * as errors from "../../lib/base/errors.js";
+import { defined } from "../support/defined.js";
+import { StoreCluster } from "../support/store-cluster.js";
 
 /** Loads a module of the library anew, as a second bundle would. */
 function copyOf(path: string): unknown {
@@ -97,5 +100,13 @@ describe("a node of an older copy of the package", () => {
     expect(await node.read(undefined)).toBe(5);
     expect(await firstValueFrom(whileLeader(older, ({ term }) => of(term)))).toBe(node.metrics.value.term);
     await cluster.close();
+  });
+
+  test("takes the actions of clients, although it can't tell which are settled", async () => {
+    const cluster = await StoreCluster.started();
+    const { results } = requireCoordinationService(cluster.member("a").store.metrics);
+    Object.assign(defined(results), { isSettled: undefined });
+    const { store } = await cluster.connect({ members: ["a"] });
+    expect(await cluster.run(store.dispatch("word"))).toMatchObject({ value: 1 });
   });
 });

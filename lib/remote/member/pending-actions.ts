@@ -92,7 +92,7 @@ export class PendingActions<R> {
   }
 
   private isSettled({ session, secret, sequence }: DispatchRequest): boolean {
-    return this.service.results?.isSettled(session, secret, sequence) === true;
+    return this.service.results?.isSettled?.(session, secret, sequence) === true;
   }
 
   /** Clients of every release pass a refusal on to their caller only at the scope `cluster`. */
