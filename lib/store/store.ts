@@ -8,6 +8,7 @@ import type { Propose } from "../base/node-hook.js";
 import { type Clock, type Codec, systemClock } from "../base/ports.js";
 import { guarded } from "../events/guard.js";
 import { type AnyInternals, internalsOf } from "../events/internals.js";
+import { isProposeReplaced } from "../node/node.js";
 import { coordinationServiceOf, requireCoordinationService } from "./coordination/coordination-service.js";
 import type { Lock, LockOptions } from "./coordination/lock.js";
 import type { Locker } from "./coordination/locker.js";
@@ -237,7 +238,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     this.machine = machine;
     this.hosting = reduced.hosting;
     const { format = 0, hasContext = false } = reduced;
-    const write = writeOf(node, reduced.hosting, internals);
+    const write = writeOf(node, reduced.hosting);
     this.session = new StoreSession(node, {
       internals,
       write,
@@ -491,16 +492,10 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   }
 }
 
-/** Tracing replaces the node's `propose`, and must see every attempt. The node then passes it on to `hosting.write`. */
-function writeOf(
-  node: Pick<RaftNode<never, unknown>, "propose">,
-  hosting: Pick<Hosting, "write"> | undefined,
-  { encoded }: AnyInternals,
-): Propose {
+/** Whatever has replaced the node's `propose` must see every attempt. The node then passes it on to `hosting.write`. */
+function writeOf(node: Pick<RaftNode<never, unknown>, "propose">, { write }: Pick<Hosting, "write"> = {}): Propose {
   return (command, options) =>
-    hosting?.write !== undefined && encoded?.isAllowed() === true
-      ? hosting.write(command, options)
-      : node.propose(command as never, options);
+    write === undefined || isProposeReplaced(node) ? node.propose(command as never, options) : write(command, options);
 }
 
 function readabilityOf(

@@ -31,6 +31,16 @@ describe("POST /compare", () => {
     });
   });
 
+  it("asks the node to which a wrapper leads now", async () => {
+    served = await ServedCluster.open(NOTES);
+    let current = served.stores.store("a").node;
+    const wrapper = new Proxy(current, { get: (_, name) => Reflect.get(current, name) as unknown });
+    await served.serve("wrapped", opsHandler(wrapper, { authorize: () => "admin" }));
+    await served.during(current.stop());
+    current = served.stores.store("b").node;
+    expect(await compareAt("wrapped")).toMatch(/^200 .*"node":"b"/);
+  });
+
   it("shows values only to administrators, and the public routes show no path", async () => {
     const tokens = { read: "read-0123456789abcdef", write: "write-0123456789abcdef", admin: "admin-0123456789abcdef" };
     served = await ServedCluster.open(NOTES, { c: SHOUTED_NOTES }, { authorize: bearerTokens(tokens) });

@@ -1,5 +1,6 @@
 import { openSession } from "../../../lib/index.js";
 import { Node } from "../../../lib/node/node.js";
+import { Member } from "../../../lib/sqlite/member.js";
 import { PROGRAM, texts } from "../databases.js";
 import { clusters } from "../members.js";
 import { describeWithSqlite } from "../support.js";
@@ -11,17 +12,25 @@ describeWithSqlite("a call of a database", () => {
     calls.flatMap(([envelope]) => (envelope as { command?: unknown[] }).command ?? []);
   afterEach(() => jest.restoreAllMocks());
 
-  it("goes from the store to the member without passing the node's propose", async () => {
+  it("goes from the store to the member without passing the node", async () => {
     const db = await open();
-    const propose = jest.spyOn(Node.prototype, "propose");
-    expect(await db.run("add", "milk")).toBe(1);
-    expect(callsIn(propose.mock.calls)).toEqual([]);
+    await db.run("add", "opens the session");
+    const { write } = Member.prototype;
+    const stacks: string[] = [];
+    jest.spyOn(Member.prototype, "write").mockImplementation(function (this: Member, command, options) {
+      if (callsIn([[command]]).length > 0) stacks.push(String(new Error().stack));
+      return write.call(this, command, options);
+    });
+    await db.run("add", "straight");
+    await db.node.propose({ type: "plain", command: ["add", "through the node"] });
+    expect(stacks.map((stack) => stack.includes("Node.propose"))).toEqual([false, true]);
   });
 
-  it("is seen by a program that has replaced the node's propose, as tracing does", async () => {
+  it.each(["the node", "its prototype"])("is seen by a program that has replaced propose on %s", async (owner) => {
     const db = await open();
-    const propose = jest.fn(db.node.propose.bind(db.node));
-    db.node.propose = propose;
+    const propose = jest.fn(Node.prototype.propose);
+    if (owner === "the node") db.node.propose = propose as never;
+    else jest.spyOn(Node.prototype, "propose").mockImplementation(propose);
     expect(await db.run("add", "milk")).toBe(1);
     expect(callsIn(propose.mock.calls)).toEqual(["add", "milk"]);
   });
