@@ -1,5 +1,5 @@
 /**
- * A Raft node with a state machine of your own, and its events as a stream. The guide is docs/guides/plain-node.md.
+ * A Raft node with a state machine of your own, and its events as a stream. The guide is docs/watch/plain-node.md.
  *
  * Prints:
  *   a leads term 2

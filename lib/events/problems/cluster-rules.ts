@@ -75,7 +75,7 @@ export const CLUSTER_PROBLEMS = {
     message: "The application of <member> hangs, although its node still answers the leader <node>.",
     nextStep: "Restart <member>, and find what has blocked its event loop.",
     about:
-      "The leader lists a member that declines to lead, and has answered no [comparison](../about/design.md#comparing-states) for 25 seconds. That is about a minute at most after it began to hang. If the state machine has no `comparable`, only [watchers from outside](../operations/monitoring.md#alert-on-problems) notice. If only the leader's has one, a paused member is listed too.",
+      "The leader lists a member that declines to lead, and has answered no [comparison](../about/design.md#comparing-states) for 25 seconds. That is about a minute at most after it began to hang. If the state machine has no `comparable`, only [watchers from outside](../watch/monitoring.md#alert-on-problems) notice. If only the leader's has one, a paused member is listed too.",
   },
   memberBehind: {
     severity: "warning",

@@ -14,7 +14,7 @@ type Live<T> = Observable<unknown> & { readonly getValue: () => T };
  * component again when it changes. An error of the stream goes to the nearest error boundary.
  *
  * A query is undefined until its first answer, and always on the server. Other streams have their current value
- * during hydration too. So if the server has rendered without a store, hydrate without one; see docs/guides/nextjs.md.
+ * during hydration too. So if the server has rendered without a store, hydrate without one; see docs/recipes/nextjs.md.
  *
  * @throws {ConfigError} if the argument has no current value, like the result of `pipe`.
  * @example

@@ -17,9 +17,9 @@ const compilerOptions = {
   outDir: "out",
 };
 
-/** The block of a guide that has the note `step: <name>`. */
-export function stepOf(guide: string, name: string): Block {
-  const { blocks } = defined(readDocuments().find(({ path }) => path === `docs/guides/${guide}.md`));
+/** The block of a page, such as `guides/clients`, that has the note `step: <name>`. */
+export function stepOf(page: string, name: string): Block {
+  const { blocks } = defined(readDocuments().find(({ path }) => path === `docs/${page}.md`));
   return defined(blocks.find(({ note }) => note === `step: ${name}`));
 }
 

@@ -25,8 +25,8 @@ function defineTests(openTab: OpenTab): void {
     project = await GuideProject.open();
     cpSync(join(defined(BETTER_AUTH), "node_modules"), join(project.directory, "node_modules"), { recursive: true });
     const names = ["tables.ts", "server.ts", "page.tsx"];
-    await project.save(Object.fromEntries(names.map((name) => [name, stepOf("login", name).code])));
-    const server = project.start(commandsOf(stepOf("login", "run")));
+    await project.save(Object.fromEntries(names.map((name) => [name, stepOf("recipes/login", name).code])));
+    const server = project.start(commandsOf(stepOf("recipes/login", "run")));
     url = (await lineOf(server, /^open /)).slice("open ".length);
   });
   afterAll(() => project.close());

@@ -20,7 +20,7 @@ export function eventReference(root: string): string {
   const paragraphs = [
     `<!-- \`${WRITE_COMMAND}\` writes this page from ${SOURCE}. Make your changes there. -->`,
     "# Events",
-    "Every kind of event, with its fields. [Events and metrics](../guides/events-and-metrics.md) shows how to subscribe.",
+    "Every kind of event, with its fields. [Events and metrics](../watch/events-and-metrics.md) shows how to subscribe.",
     "An event comes after the change that it reports. If a kind is marked ⊞, one event can cover many entries, messages or calls.",
     "## Fields of every event",
     `- \`type\`: the name of the kind.\n${page.fieldsOf(envelope)}`,

@@ -46,7 +46,7 @@ describe("only the upgrade notes and the change log name earlier releases", () =
   });
 });
 
-it.each(pages.filter(({ path }) => /^docs\/(guides\/|getting-started|concepts)/.test(path)))(
+it.each(pages.filter(({ path }) => /^docs\/(watch\/|guides\/|recipes\/|getting-started|concepts)/.test(path)))(
   "$path names no format, and not even the current release",
   ({ text }) => {
     const release = /(?<![\w.-])0\.\d+\.\d+(?![.\d]*\d)/;
