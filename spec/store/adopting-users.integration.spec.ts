@@ -1,4 +1,4 @@
-/** Runs `dispatchFor` of UPGRADE-NOTES.md, as it is written there. */
+/** Runs `dispatchFor` of docs/recipes/add-the-user.md, as it is written there. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { runInNewContext } from "node:vm";
@@ -13,8 +13,8 @@ import { describeWithSqlite } from "../sqlite/support.js";
 type Action = readonly ["order" | "nothing"];
 type DispatchFor = (user: string, action: Action, key: string) => Promise<{ readonly index: number }>;
 
-const notes = readFileSync(join(ROOT, "UPGRADE-NOTES.md"), "utf8");
-const recipe = ts.transpile(defined(/^async function dispatchFor[^]*?^\}/m.exec(notes))[0]);
+const page = readFileSync(join(ROOT, "docs/recipes/add-the-user.md"), "utf8");
+const recipe = ts.transpile(defined(/^async function dispatchFor[^]*?^\}/m.exec(page))[0]);
 
 const openReducer = () =>
   openTestStores({
