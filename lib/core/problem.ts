@@ -4,13 +4,12 @@ export interface Problem {
   readonly code: string;
   /** `critical`: calls fail or data is at risk, so act now. `warning`: act if it lasts. */
   readonly severity: "critical" | "warning";
-  /** The id of a member, the name of a pipe, job or schedule, or `cluster`. The code says which. */
+  /** The id of a member, the name of a pipe, job or schedule, or `cluster`. */
   readonly subject: string;
-  /** When it began, as far as the member knows, in ms since 1970; 0 if a member of an earlier release has not said. */
+  /** When it began, as far as the member knows, in ms since 1970; 0 if that is unknown. */
   readonly sinceTime: number;
-  /** One sentence that says what is wrong. Its wording may change in any version. */
+  /** Its wording may change in any version. */
   readonly message: string;
-  /** What to do about it. */
   readonly nextStep: string;
 }
 

@@ -11,7 +11,7 @@ export const APPLICATION_PROBLEMS = {
     message: "Slow SQL has recently blocked <node>, and calls wait behind such SQL.",
     nextStep: "Find it in the warning RXRAFT_SLOW_STATEMENT of <node>, and add an index or split the work.",
     about:
-      "One statement or transaction has [blocked the member](../guides/sqlite.md#find-slow-sql) for 2 seconds or more. Migrations, and the replay at a start, don't count.",
+      "One statement or transaction has [blocked the member](sql.md#slow-transactions) for 2 seconds or more. Migrations, and the replay at a start, don't count. The warning has a lower threshold of 500 ms.",
     lastsMs: 300_000,
     blocksCalls: true,
   },
@@ -21,8 +21,7 @@ export const APPLICATION_PROBLEMS = {
     title: "Too many writes",
     message: "<node> gets more writes than it can answer in time, so they are refused or time out.",
     nextStep: "Send fewer writes, or make them cheaper. More members don't help, because each applies every write.",
-    about:
-      "The member [sheds load](../operations/overload.md). This problem doesn't make it unready. It ends 10 seconds after the last write that was refused or has timed out in the queue.",
+    about: "This problem doesn't make the member unready. See [Overload](../operations/overload.md).",
     lastsMs: 10_000,
   },
   timerDropped: {
@@ -43,7 +42,7 @@ export const APPLICATION_PROBLEMS = {
     message: "<node> can't run the transaction of a timer, so the timer waits for a member that can.",
     nextStep: "Deploy the transaction that the warning RXRAFT_TIMER_WAITS names, or cancel the timer.",
     about:
-      "The member lacks the transaction of [a pending timer](../guides/sqlite.md#timers-in-a-migration), or the transaction has thrown while the program did not fit the schema.",
+      "The member lacks the transaction of [a pending timer](../guides/sqlite.md#timers-in-a-migration). Or the transaction has thrown while a migration waits, or on a member that has fewer migrations than the database.",
     afterMs: 60_000,
   },
   jobFailing: {
@@ -53,7 +52,7 @@ export const APPLICATION_PROBLEMS = {
     message: 'The job "<job>" keeps failing on <node>, or has given up a slot.',
     nextStep: "Read its error in the event JobEnded or in the log of <node>, and remove the cause.",
     about:
-      "Three runs in a row of [a job or a schedule](../guides/jobs-and-schedules.md) have failed on this member, even if it has run elsewhere in between. A slot that is given up counts at once. The problem ends when a run succeeds, or the job moves or is stopped. With `whileLeader` and `whileHolding`, a run that lasts a minute counts as a success. Errors that go to a job's subscriber don't count, nor do the jobs of clients.",
+      "Three runs in a row of [a job or a schedule](../guides/jobs-and-schedules.md) have failed on this member. The problem ends when a run succeeds, or the job moves or is stopped. With `whileLeader` and `whileHolding`, a run that lasts a minute counts as a success. Errors that go to a job's subscriber don't count, nor do the jobs of clients.",
   },
   slotOverdue: {
     severity: "warning",
@@ -63,7 +62,7 @@ export const APPLICATION_PROBLEMS = {
     nextStep:
       "Find it in the event SlotsOverdue, and start or restart its process. If it is retired, run `rxraft reset-schedule`.",
     about:
-      "A slot has not started a minute after its time. The problem ends within 10 seconds after the schedule has caught up or was reset. See [A job doesn't run](../operations/troubleshooting.md#a-job-doesnt-run-or-a-lock-is-stuck).",
+      "A slot has not started a minute after its time. See [A job doesn't run](../operations/troubleshooting.md#a-job-doesnt-run-or-a-lock-is-stuck).",
     find: ({ application }) => (application?.overdueSlots ?? 0) > 0,
     on: { SlotsOverdue: ({ count }) => count > 0 },
   },
@@ -74,7 +73,7 @@ export const APPLICATION_PROBLEMS = {
     message: "The cluster is near its limit of lock claims, schedules, sessions, idempotency keys or timers.",
     nextStep: "See which in the event TablesCounted, and let the application keep fewer of them.",
     about:
-      "One of these tables is above 80 % of [its limit](limits.md#locks-and-schedules), at which calls are refused. The problem ends when all are at 75 % or less.",
+      "It begins when one of these is above 80 % of [its limit](limits.md#locks-and-schedules), and ends when all are at 75 % or less.",
     find: judgeTables,
     on: { TablesCounted: (_, metrics) => judgeTables(metrics) },
   },
@@ -95,8 +94,7 @@ export const APPLICATION_PROBLEMS = {
     title: "The store is nearly full",
     message: "The key-value store is near or at the quota of <node>, beyond which puts are refused.",
     nextStep: "Delete keys, or restart the members with more memory and a higher --quota-mib.",
-    about:
-      "The store of `rxraft serve` is above 80 % of [its quota](../operations/key-value-service.md#the-quota). The problem ends at 75 % or less.",
+    about: "It begins above 80 % of [the quota](../operations/key-value-service.md#the-quota), and ends at 75 %.",
   },
 } satisfies Record<string, Rule>;
 

@@ -14,7 +14,6 @@ export const CLUSTER_PROBLEMS = {
     message: "<node> was stopped by an error.",
     nextStep:
       "Read the last error in its log, or `fatalError` in its metrics. Remove the cause, and restart it, unless the error says not to.",
-    about: "It is the only problem of a node that has failed.",
     costsVote: true,
   },
   removed: {
@@ -32,8 +31,7 @@ export const CLUSTER_PROBLEMS = {
     title: WEAKENED,
     message: "<node> is <unfit>.",
     nextStep: "If that lasts, lower the load, and find what blocks the event loop or slows the state machine.",
-    about:
-      "The member is still replaying its log, its state machine is more than 5 s behind, or your code blocks the event loop. Restart a member whose application hangs.",
+    about: "The event `NodeUnfit` has [the reason](events.md#unfitreason). Restart a member whose application hangs.",
     find: ({ unfitReason: reason }) =>
       reason && !EXPLAINED.includes(reason) ? [{ unfit: describeUnfit(reason) }] : false,
     unready: whileUnfit,
@@ -45,7 +43,7 @@ export const CLUSTER_PROBLEMS = {
     title: "A state machine hangs",
     message: "The state machine of <node> doesn't finish applying its entries.",
     nextStep: "Find what its `apply` waits for, and restart <node>.",
-    about: "One call of `apply` has lasted for 45 seconds. The problem ends when that call does.",
+    about: "One call of `apply` has lasted for 45 seconds.",
     blocksCalls: true,
   },
   pausedLeader: {
@@ -75,7 +73,7 @@ export const CLUSTER_PROBLEMS = {
     message: "The application of <member> hangs, although its node still answers the leader <node>.",
     nextStep: "Restart <member>, and find what has blocked its event loop.",
     about:
-      "The leader lists a member that declines to lead, and has answered no [comparison](../about/design.md#comparing-states) for 25 seconds. That is about a minute at most after it began to hang. If the state machine has no `comparable`, only [watchers from outside](../watch/monitoring.md#alert-on-problems) notice. If only the leader's has one, a paused member is listed too.",
+      "The leader notices a hang within about a minute. If the state machine has no `comparable`, only [watchers from outside](../watch/monitoring.md#alert-on-problems) notice it. If only the leader's has one, a paused member is listed too.",
   },
   memberBehind: {
     severity: "warning",
@@ -84,7 +82,7 @@ export const CLUSTER_PROBLEMS = {
     message: "<member> <trouble> its leader <node>, so its state is old and its calls may fail.",
     nextStep: "Check that <member> runs and doesn't hang. Then check its disk, and the network between it and <node>.",
     about:
-      "The leader lists a member that has been silent for 30 seconds, or has been over 5 seconds behind for that long. See [A member falls behind](../operations/troubleshooting.md#a-member-falls-behind).",
+      "The leader lists a member that has been silent for 30 seconds, or over 5 seconds behind for that long. These times grow with election timeouts above 5 seconds. See [A member falls behind](../operations/troubleshooting.md#a-member-falls-behind).",
     costsVote: true,
   },
   memberUnreachable: {
@@ -107,7 +105,7 @@ export const CLUSTER_PROBLEMS = {
     message: "<node> has no leader, so its writes fail.",
     nextStep: "Start the voters that are down, with their data, and check the network between them and <node>.",
     about:
-      "It takes the place of `leaderUnknown` after at least three election timeouts. See [There is no leader](../operations/troubleshooting.md#there-is-no-leader).",
+      "It replaces `leaderUnknown` after at least three election timeouts. See [There is no leader](../operations/troubleshooting.md#there-is-no-leader).",
     afterMs: 10_000,
     find: (m) => (lacksLeader(m) && isInCluster(m) ? undefined : false),
     unready: () => NO_LEADER,
@@ -157,8 +155,7 @@ export const CLUSTER_PROBLEMS = {
     title: "An edit of peers has no effect",
     message: "The option `peers` of <node> <difference>. Editing `peers` doesn't change the members.",
     nextStep: "Run `<command>`, or do the same with changeMembership(). Otherwise undo the edit, and restart <node>.",
-    about:
-      "It is listed once the node has caught up with a leader. A list that is merely out of date is no problem. See [Membership](../operations/membership.md).",
+    about: "A list that is merely out of date is no problem. See [Membership](../operations/membership.md).",
     afterMs: 5_000,
     warning: "RXRAFT_PEERS_DIFFER",
   },
@@ -179,7 +176,7 @@ export const CLUSTER_PROBLEMS = {
     message: "The Raft port is open on <node>: anybody who reaches it can read and change all data.",
     nextStep: 'Give all nodes a secret (the option secret, or --secret-file), and remove any "none" from it.',
     about:
-      "The port listens beyond loopback without [a secret](../operations/security.md#turn-the-secret-on-or-change-it) or certificates.",
+      "See [Turn the secret on](../operations/security.md#turn-the-secret-on-or-change-it). Certificates also protect the port.",
     find: (m) => typeof m.exposedAddress === "string",
   },
   certificateExpiring: {

@@ -12,8 +12,7 @@ export const DISK_PROBLEMS = {
     message: "<node> has lost its files, so it acknowledges nothing more.",
     nextStep:
       "If the other members have a leader, restart <node> with an empty directory. Otherwise don't stop it yet, because it may have the last copy of the data: first run `rxraft backup <file> --consistency stale`, or saveBackup() with that consistency.",
-    about:
-      "Its files were [deleted or replaced](../operations/disks.md#deleted-files). The problem lasts until the member stops.",
+    about: "See [Deleted files](../operations/disks.md#deleted-files).",
     find: (m) => m.hasLostFiles === true,
     unready: whileUnfit,
     blocksCalls: true,
@@ -25,8 +24,7 @@ export const DISK_PROBLEMS = {
     title: "A database is damaged",
     message: "The database of <node> is damaged.",
     nextStep: "If the other members have a leader, restart <node> with an empty directory. Otherwise restore a backup.",
-    about:
-      "It lasts until the member stops, or receives the leader's database. See [Replace a lost or damaged disk](../operations/membership.md#replace-a-lost-or-damaged-disk).",
+    about: "See [Replace a lost or damaged disk](../operations/membership.md#replace-a-lost-or-damaged-disk).",
     // The member reports it. These two are for members of earlier releases.
     find: (m) => (m.unfitReason === "damaged" && m.hasLostFiles !== true) || undefined,
     on: { NodeFit: (_, m) => (isOnlyVoter(m.membership.effective, m.nodeId) ? undefined : false) },
@@ -41,7 +39,7 @@ export const DISK_PROBLEMS = {
     nextStep:
       "Enlarge the volumes that are low, and start any voter that is down. Or delete rows, a few MiB at a time, if deletes still work.",
     about:
-      "It begins when a majority has lacked room for about 2 s. A voter that is down counts like the one with the least. See [A full database](../operations/disks.md#a-full-database).",
+      "A voter that is down counts like the one with the least room. See [A full database](../operations/disks.md#a-full-database).",
     find: (m) => m.storage?.isGrowthRefused === true,
   },
   diskFull: {
@@ -78,8 +76,7 @@ export const DISK_PROBLEMS = {
     message: "The disk of <node> has too little space for its state and its reserves.",
     nextStep:
       "Enlarge the volume, or delete other programs' files from it. With SQLite, unless it is full, you can also delete rows and run `rxraft snapshot --shrink`.",
-    about:
-      "It lasts while [the disk's margin](../operations/disks.md#how-much-space-a-member-needs) is negative. With SQLite, it begins with the warning `RXRAFT_DISK_LOW`.",
+    about: "It lasts while [the disk's margin](../operations/disks.md#how-much-space-a-member-needs) is negative.",
     find: (m) => (m.storage?.marginBytes === undefined ? m.isStorageFull && !isLogFull(m) : m.storage.marginBytes < 0),
   },
   snapshotFailed: {
@@ -88,7 +85,7 @@ export const DISK_PROBLEMS = {
     title: "A snapshot has failed",
     message: "<node> could not save its latest snapshot, so its log keeps growing.",
     nextStep: "Remove the cause that its event `SnapshotFailed` names, and run `rxraft snapshot`.",
-    about: "It lasts until the member has saved or installed a snapshot. A transfer that breaks off doesn't count.",
+    about: "It lasts until the member has saved or installed a snapshot.",
     on: {
       SnapshotFailed: ({ blocksCompaction }) => blocksCompaction === true || undefined,
       SnapshotSaved: () => false,

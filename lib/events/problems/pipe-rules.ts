@@ -16,7 +16,7 @@ export const PIPE_PROBLEMS = {
     nextStep:
       "Repair the receiver; `rxraft status` shows the consumer's error. If only this transition is at fault, run `rxraft skip-transition <name> <id>`.",
     about:
-      "A pipe with a backlog has delivered nothing for a minute while its consumer fails, or for five minutes without an error. `sinceTime` is the time of the oldest action that waits. See [When a consumer fails](../guides/following-changes.md#when-a-consumer-fails).",
+      "A pipe with a backlog has delivered nothing for a minute while its consumer fails, or for five minutes without an error. See [When a consumer fails](../guides/following-changes.md#when-a-consumer-fails).",
     warning: "RXRAFT_PIPE_STUCK",
   },
   pipeAbandoned: {
@@ -47,7 +47,7 @@ export const PIPE_PROBLEMS = {
     nextStep:
       "Repair the receiver, or raise maxBatch or maxBacklogBytes. If the pipe is retired, run `rxraft reset-pipe <name>`.",
     about:
-      "It begins, with the warning `RXRAFT_PIPE_BACKLOG`, when [the backlog](../guides/following-changes.md#the-backlog) takes half of `maxBacklogBytes`. It ends below a quarter.",
+      "It begins when [the backlog](../guides/following-changes.md#the-backlog) takes half of `maxBacklogBytes`, and ends below a quarter.",
     find: (metrics) =>
       pipesWhere(metrics, (pipe) =>
         isBehind(
@@ -64,7 +64,7 @@ export const PIPE_PROBLEMS = {
     nextStep:
       "If the receiver is slow, speed it up or raise maxBatch. If one transition keeps crashing the process, find its id in `rxraft status`, and run `rxraft skip-transition`.",
     about:
-      "The oldest transition of [the backlog](../guides/following-changes.md#the-backlog) has waited for 15 minutes, whatever the cause. Restarts don't reset that time. The problem ends below 10 minutes.",
+      "The oldest transition of [the backlog](../guides/following-changes.md#the-backlog) has waited for 15 minutes, whatever the cause. The problem ends below 10 minutes.",
   },
   pipeWaits: {
     severity: "warning",
@@ -74,7 +74,7 @@ export const PIPE_PROBLEMS = {
     nextStep:
       "Remove the obstacle that the pipe's line in `rxraft status` names. During an upgrade, finish the rollout.",
     about:
-      "The start of [a new pipe](../guides/following-changes.md#add-change-or-retire-a-pipe) has failed, or takes more than a few seconds. Only the members that run the pipe list it.",
+      "The start of [a new pipe](../guides/following-changes.md#add-change-or-retire-a-pipe) has failed, or takes more than a few seconds.",
     // Without a leader, a member may only not know yet that the pipe has started.
     find: (metrics) =>
       metrics.leaderId !== null &&

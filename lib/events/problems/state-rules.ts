@@ -9,8 +9,7 @@ export const STATE_PROBLEMS = {
     title: "A member needs a newer version",
     message: "<node> has stopped applying, because it needs a newer version.",
     nextStep: "Restart it with the newest release of your program, and of rxraft, that any member has run.",
-    about:
-      "The event `ApplyingStopped` names [the version](../operations/upgrading.md#the-versions-of-a-cluster). It lasts until the member stops.",
+    about: "The event `ApplyingStopped` names [the version](../operations/upgrading.md#the-versions-of-a-cluster).",
     find: (m) => m.isOutdated || m.unfitReason === "outdated",
     unready: whileUnfit,
     blocksCalls: true,
@@ -23,7 +22,7 @@ export const STATE_PROBLEMS = {
     nextStep:
       "If the code was edited, restart <node> with the old code. Start the members that are down. If that doesn't help, run `rxraft compare`.",
     about:
-      "Its [replay has changed](../guides/migrations.md#an-edit-without-a-migration) while the cluster needs its vote, or it is [outvoted](../operations/troubleshooting.md#the-members-states-differ) and has `compare: { strict: true }`. It still votes. The problem ends when the member has the agreed state again, or when the replays of a majority have changed.",
+      "[Its reducer was edited](../guides/migrations.md#an-edit-without-a-migration), or it is [outvoted](../operations/troubleshooting.md#the-members-states-differ) and has `compare: { strict: true }`. It still votes.",
     find: isBarred,
     unready: whileUnfit,
     blocksCalls: true,
@@ -36,7 +35,7 @@ export const STATE_PROBLEMS = {
     nextStep:
       "Run `rxraft compare` while all members are up, to see who is right. Restart a member that runs wrong code with the right code. If it still differs, back it up with its route `POST /backup`, because `rxraft backup` prefers another member, and replace its disk.",
     about:
-      "Clients may get wrong answers, and the majority may be the side that is wrong. The problem lasts until a comparison finds the members equal. See [The members' states differ](../operations/troubleshooting.md#the-members-states-differ).",
+      "Clients may get wrong answers, and the majority may be the side that is wrong. See [The members' states differ](../operations/troubleshooting.md#the-members-states-differ).",
     find: findDifference,
   },
   replayChanged: {
@@ -48,7 +47,7 @@ export const STATE_PROBLEMS = {
     nextStep:
       "Stop the rollout, restart <members> with the old code, and ship the edit as a migration. That loses any action that only the new code has accepted. If all members serve the new state and you want it, call takeSnapshot() on each instead.",
     about:
-      "The other members also list it for a member whose start was refused. It lasts until those members are back with the old state, have taken a snapshot, or are removed. See [The state has changed after a restart](../operations/troubleshooting.md#the-state-has-changed-after-a-restart).",
+      "It lasts until those members are back with the old state, have taken a snapshot, or are removed. See [The state has changed after a restart](../operations/troubleshooting.md#the-state-has-changed-after-a-restart).",
     find: ({ comparison }) =>
       comparison && comparison.changedReplays.length > 0 ? [{ members: comparison.changedReplays.join(", ") }] : false,
   },
@@ -60,7 +59,7 @@ export const STATE_PROBLEMS = {
     nextStep:
       "Find the reason in the warning RXRAFT_MIGRATION_FAILED or RXRAFT_MIGRATION_EDITED of <node> or of the leader. Restart <node> with the corrected migration, or roll back.",
     about:
-      "The guides say what works meanwhile, [with a reducer](../guides/migrations.md#what-happens-in-the-rollout) and [with SQL](../guides/sqlite.md#if-a-migration-fails).",
+      "The table `raft_migrations` has the SQL that the cluster has applied. While you develop, you can also [start afresh](../guides/development.md#start-afresh). See what works meanwhile [with a reducer](../guides/migrations.md#what-happens-in-the-rollout) and [with SQL](sql.md#if-a-migration-fails).",
   },
   schemaStopsWrites: {
     severity: "warning",
@@ -69,7 +68,7 @@ export const STATE_PROBLEMS = {
     message: "A default or a trigger of the SQL schema makes the writes fail that use it.",
     nextStep: "Find it in the warning RXRAFT_SQL_HAZARD, and correct it with a new migration.",
     about:
-      "It asks for local time, or for `'now'` from a date function that [a check or an index also uses](../guides/sqlite.md#if-a-migration-fails).",
+      "It asks for local time, or for `'now'` from a date function that [a check or an index also uses](sql.md#if-a-migration-fails).",
   },
   migrationWaits: {
     severity: "warning",
@@ -78,7 +77,7 @@ export const STATE_PROBLEMS = {
     message: "The <change> waits for <condition>.",
     nextStep: "Finish the rollout with that step, or roll it back. Remove a member that is gone for good.",
     about:
-      "The subject says what waits. An `upgrade` waits for members with an older [version](../operations/upgrading.md#the-versions-of-a-cluster) of your program or of rxraft, and so do its migrations; only the leader lists that. A `migration` waits while its trial keeps timing out. The `changeover` is that from `openSqlite` to `openDatabase`.",
+      "An `upgrade` waits for members with an older [version](../operations/upgrading.md#the-versions-of-a-cluster) of your program or of rxraft, and so do its migrations; only the leader lists that. A `migration` waits while its trial keeps timing out. The `changeover` is that from `openSqlite` to `openDatabase`.",
     afterMs: 600_000,
   },
   sqliteVersionsDiffer: {
@@ -90,7 +89,7 @@ export const STATE_PROBLEMS = {
     nextStep:
       "Give all members the same better-sqlite3 and rxraft, and then run `rxraft compare`. `rxraft status` says whether to stop the writes meanwhile. Back up a member before you replace it.",
     about:
-      "`rxraft status` and `metrics.sqliteConflict` name the versions and the members. It lasts until the versions are equal, and no member lacks a write because of them. An unknown version counts only while a migration waits for it. See [Upgrade better-sqlite3](../operations/upgrading.md#upgrade-better-sqlite3).",
+      "`metrics.sqliteConflict` has the details. The problem lasts until the versions are equal, and no member lacks a write because of them. See [Upgrade better-sqlite3](../operations/upgrading.md#upgrade-better-sqlite3).",
     find: (m) => typeof m.sqliteConflict === "string",
   },
   statesUnchecked: {
@@ -101,7 +100,7 @@ export const STATE_PROBLEMS = {
     nextStep:
       "Run `rxraft compare`, which says why. If <node> gives no answer, or the leader keeps changing, lower the load. If it can't show its state, give it `comparable`, or `compare: false`.",
     about:
-      "Three [comparisons](../about/design.md#comparing-states) in a row have left this running member out, or were cut short by a change of leader. A sole member doesn't list it.",
+      "Three [comparisons](../about/design.md#comparing-states) in a row have left this running member out, or were cut short by a change of leader.",
     afterMs: 600_000,
     find: (m) => (m.isOutdated || m.isRemoved === true ? false : undefined),
   },

@@ -4,6 +4,8 @@ import ts from "typescript";
 export const EVENT_REFERENCE = "docs/reference/events.md";
 export const WRITE_COMMAND = "npm run docs:events";
 const SOURCE = "lib/core/events.ts";
+/** A pointer to a source file, or to a section of the Raft paper or thesis. */
+const CITATION = / \(((see )?`\S+\.ts`|(thesis )?§[\d.]+)\)/g;
 
 /** The text of the page that lists every kind of event, from the types and doc comments of the project in `root`. */
 export function eventReference(root: string): string {
@@ -20,7 +22,7 @@ export function eventReference(root: string): string {
   const paragraphs = [
     `<!-- \`${WRITE_COMMAND}\` writes this page from ${SOURCE}. Make your changes there. -->`,
     "# Events",
-    "Every kind of event, with its fields. [Events and metrics](../watch/events-and-metrics.md) shows how to subscribe.",
+    "[Events and metrics](../watch/events-and-metrics.md) shows how to subscribe.",
     "An event comes after the change that it reports. If a kind is marked ⊞, one event can cover many entries, messages or calls.",
     "## Fields of every event",
     `- \`type\`: the name of the kind.\n${page.fieldsOf(envelope)}`,
@@ -44,12 +46,9 @@ class Page {
   /** A comment such as `// — Log —` before a kind begins a section. */
   kind(kind: ts.TypeElement): string[] {
     const section = /^\s*\/\/ — (.+) —$/m.exec(kind.getFullText().slice(0, kind.getLeadingTriviaWidth()))?.[1];
-    return [
-      section === undefined ? "" : `## ${section}`,
-      `### ${kind.name?.getText()}`,
-      this.commentOf(kind),
-      this.fieldsOf(kind) || "No fields of its own.",
-    ];
+    const [name, comment] = [kind.name?.getText(), this.commentOf(kind)];
+    if (comment === "") throw new Error(`the kind ${name} has no doc comment; say what it means`);
+    return [section === undefined ? "" : `## ${section}`, `### ${name}`, comment, this.fieldsOf(kind)];
   }
 
   /** The types mentioned so far, and the types that those mention, by name. */
@@ -80,11 +79,11 @@ class Page {
       .join("\n");
   }
 
-  /** The doc comment, with each paragraph and each item of a list on one line, and without pointers to source files. */
+  /** The doc comment, with each paragraph and each item of a list on one line, and without citations. */
   commentOf(declaration: ts.NamedDeclaration): string {
     const symbol = declaration.name && this.checker.getSymbolAtLocation(declaration.name);
     const text = ts.displayPartsToString(symbol?.getDocumentationComment(this.checker));
-    return text.replaceAll(/(?<=.)\n(?!\n|- ) */g, " ").replaceAll(/ \((see )?`\S+\.ts`\)/g, "");
+    return text.replaceAll(/(?<=.)\n(?!\n|- ) */g, " ").replaceAll(CITATION, "");
   }
 
   /** Empty for a union whose comment already lists every value. */

@@ -22,7 +22,7 @@ export function problemReference(): string {
     "<!-- `npm run docs:events` writes this page from lib/events/problems. Make your changes there. -->",
     "# Problems",
     "These are the codes of `metrics.value.problems`, `rxraft status`, the dashboard and the gauge `rxraft_problems`. [Monitoring](../watch/monitoring.md#alert-on-problems) shows how to alert on them.",
-    "Unless its section says otherwise, a problem ends when its cause does, and its `subject` is the node that lists it.",
+    "Unless its section says otherwise, a problem ends when its cause does, and its `subject` is the `<member>`, `<pipe>`, `<job>` or `<change>` in its message, or else the node that lists it.",
     ...Object.entries(GROUPS).flatMap(([heading, rules]) => [
       `## ${heading}`,
       ...Object.entries(rules).flatMap(sectionOf),
@@ -32,19 +32,19 @@ export function problemReference(): string {
 }
 
 function sectionOf([code, rule]: [string, Rule]): string[] {
-  const { severity, subject, message, nextStep, about, afterMs, lastsMs, warning } = rule;
+  const { severity, subject, message, nextStep, about, afterMs, lastsMs } = rule;
+  const isSubjectImplied = subject === "node" || message.includes(`<${subject}>`);
   const facts = [
-    `Next step: ${withPlaceholders(nextStep)}`,
-    subject !== "node" && `Subject: ${subject === "cluster" ? "`cluster`" : `the ${subject}`}.`,
+    !isSubjectImplied && `Subject: ${subject === "cluster" ? "`cluster`" : `the ${subject}`}.`,
     afterMs !== undefined && `It is listed once it has lasted for ${duration(afterMs)}.`,
     lastsMs !== undefined && `It ends ${duration(lastsMs)} after it has last occurred.`,
-    warning !== undefined && `Process warning: \`${warning}\`.`,
-  ];
+  ].filter((fact) => fact !== false);
   return [
     `### ${code}`,
     `**${severity === "critical" ? "Critical" : "Warning"}:** ${withPlaceholders(message)}`,
     ...(about === undefined ? [] : [about]),
-    facts.flatMap((fact) => (fact === false ? [] : `- ${fact}`)).join("\n"),
+    `**Next step:** ${withPlaceholders(nextStep)}`,
+    ...(facts.length === 0 ? [] : [facts.join(" ")]),
   ];
 }
 

@@ -1,4 +1,5 @@
 /** docs/reference/errors.md has every error and every warning of the code, and no other. */
+import { CODES, RULES } from "../../../lib/events/problems/rules.js";
 import { EVENT_TYPES } from "../../../lib/events/text.js";
 import * as errors from "../../../lib/base/errors.js";
 import { TransactionRefusedError } from "../../../lib/sqlite/base/refusal.js";
@@ -43,6 +44,15 @@ describe("the page of errors", () => {
     const variables = ["RXRAFT_CA", "RXRAFT_ENDPOINT", "RXRAFT_TOKEN"];
     const codes = new Set(sourcesIn("lib").flatMap(({ text }) => text.match(/(?<=")RXRAFT_[A-Z_]+(?=")/g) ?? []));
     expect(page.names("code")).toEqual([...codes].filter((code) => !variables.includes(code)).toSorted());
+  });
+
+  it("links the warning with which a problem begins to that problem", () => {
+    const problems = Object.fromEntries(page.rows("code").map((row) => [codeIn(row["code"]).join(), row["problem"]]));
+    const expected = CODES.flatMap((code) => {
+      const { warning } = RULES[code];
+      return warning === undefined ? [] : [[warning, `[${code}](problems.md#${code.toLowerCase()})`] as const];
+    });
+    expect(problems).toMatchObject(Object.fromEntries(expected));
   });
 
   it("names only events that exist", () => {
