@@ -1,4 +1,4 @@
-/** The recipes of docs/guides/sqlite.md. */
+/** The recipes of docs/guides/sqlite.md and docs/recipes/rename-a-column.md. */
 import type { Sql, TransactionContext } from "../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../lib/testing/index.js";
 import { readDocuments, rowsUnder } from "../package/docs/markdown.js";

@@ -73,7 +73,7 @@ export const CLUSTER_PROBLEMS = {
     message: "The application of <member> hangs, although its node still answers the leader <node>.",
     nextStep: "Restart <member>, and find what has blocked its event loop.",
     about:
-      "The leader notices a hang within about a minute. If the state machine has no `comparable`, only [watchers from outside](../watch/monitoring.md#alert-on-problems) notice it. If only the leader's has one, a paused member is listed too.",
+      "The leader notices a hang within about a minute. If the state machine has no `comparable`, only [watchers from outside](../operations/monitoring.md#alert-on-problems) notice it. If only the leader's has one, a paused member is listed too.",
   },
   memberBehind: {
     severity: "warning",

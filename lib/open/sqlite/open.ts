@@ -63,22 +63,7 @@ export interface PlainSqlOptions<Q = NoQueries, Orm = never, Peers = PeersOption
    * Promises that the queries read only the database, their argument and their user. A write then runs only the followed
    * queries that may read its rows. Default false.
    *
-   * Where rxraft can't be certain of a statement's rows, it falls back to the whole table:
-   * - A `SELECT` counts for its rows with `column = ?` or `column IN (?, ?)`, also with further conditions after `AND`.
-   *   It falls back if it has only ranges, `OR`, `IS NULL` or functions. So does any statement with a view, `WITH`,
-   *   `WINDOW`, `USING`, or a natural, right or full join.
-   * - In a join, a subquery or Drizzle's `with`, a table counts for its rows if it has such a condition, or is joined
-   *   on a column that has one. The other tables fall back, such as the items of a user's orders.
-   * - An `INSERT` counts for its rows if it has one row, or several whose rowids SQLite chooses. An upsert must pass
-   *   the values of its conflict target. `REPLACE` falls back, and so does an upsert into a table with `COLLATE`.
-   * - `UPDATE` and `DELETE` need a `WHERE` without functions and subqueries. `UPDATE … FROM` and `UPDATE OR …` fall
-   *   back.
-   * - Named parameters, tables `WITHOUT ROWID`, and the writes of triggers and cascades fall back.
-   *
-   * A statement counts for its whole table if it writes more than 256 rows, filters by more than 256 combinations of
-   * values, or has more than 50,000 characters. So does a write of a row that has more than 4,096 bytes in a filter
-   * column. Once a query has filtered by 1,024 values, its further statements count for their tables. A member tracks
-   * up to 16 sets of filter columns for each table.
+   * Where rxraft can't be certain of a statement's rows, it falls back to the whole table; see docs/reference/sql.md.
    */
   readonly pureQueries?: boolean | undefined;
   /** The option of `openSqlite`. It counts only until such a cluster has switched to `openDatabase`. */

@@ -12,10 +12,10 @@ describeInBrowser("the pages of the guide to clients", (openTab) => {
   beforeAll(async () => {
     project = await GuideProject.open();
     await project.save({
-      "counter.ts": stepOf("guides/clients", "counter").code,
-      "react.tsx": stepOf("guides/clients", "React").code,
+      "counter.ts": stepOf("recipes/react-and-angular", "counter").code,
+      "react.tsx": stepOf("recipes/react-and-angular", "React").code,
       // Angular's own build compiles templates beforehand.
-      "angular.ts": `import '@angular/compiler';\n${stepOf("guides/clients", "Angular").code}`,
+      "angular.ts": `import '@angular/compiler';\n${stepOf("recipes/react-and-angular", "Angular").code}`,
     });
     await project.run("npx esbuild out/react.js out/angular.js --bundle --outdir=www");
   });

@@ -21,7 +21,7 @@ export function problemReference(): string {
   const paragraphs = [
     "<!-- `npm run docs:events` writes this page from lib/events/problems. Make your changes there. -->",
     "# Problems",
-    "These are the codes of `metrics.value.problems`, `rxraft status`, the dashboard and the gauge `rxraft_problems`. [Monitoring](../watch/monitoring.md#alert-on-problems) shows how to alert on them.",
+    "These are the codes of `metrics.value.problems`, `rxraft status`, the dashboard and the gauge `rxraft_problems`. [Monitoring](../operations/monitoring.md#alert-on-problems) shows how to alert on them.",
     "Unless its section says otherwise, a problem ends when its cause does, and its `subject` is the `<member>`, `<pipe>`, `<job>` or `<change>` in its message, or else the node that lists it.",
     ...Object.entries(GROUPS).flatMap(([heading, rules]) => [
       `## ${heading}`,

@@ -428,7 +428,7 @@ describe("on a virtual clock", () => {
 
     test("let the manual's program say nothing of a rolling restart, and never say that an outage is well", async () => {
       members = { a: "http://a", b: "http://b", c: "http://c" };
-      const [{ code } = { code: "" }] = blocksOf(readFileSync("docs/watch/monitoring.md", "utf8"));
+      const [{ code } = { code: "" }] = blocksOf(readFileSync("docs/operations/monitoring.md", "utf8"));
       const { outputText } = transpileModule(code.replaceAll(":8101", ""), {});
       const said: string[] = [];
       const ended = new Subject<void>();
