@@ -9,8 +9,8 @@ export interface ApplicationEventBodies {
   // — Locks and schedules, on every member —
   /**
    * ⊞ Applied entries have changed the holders or the queues of locks. All members report the same `changes` for an
-   * entry. A renewal is no change. A start, a snapshot or catching up reports none; after a crash, the last ones may
-   * come again.
+   * entry. A renewal is no change. A start, a snapshot or catching up reports none; after a crash, the last ones may come
+   * again. More than 500 changes take several events.
    */
   LocksChanged: { readonly changes: readonly LockChange[] };
   /** The holder of a lock has stopped renewing it, so the entry at `index` has taken the lock away. */
@@ -27,7 +27,7 @@ export interface ApplicationEventBodies {
     /** The next slots of those changed schedules that this member has called `onSchedule` for. */
     readonly plans: readonly ScheduleSlot[];
   };
-  /** ⊞ The sizes of the cluster's tables after the entry at `index`. */
+  /** ⊞ The sizes of the cluster's tables after the entry at `index`. Comes when one of them has changed. */
   TablesCounted: TableSizes & {
     readonly index: LogIndex;
     /**
@@ -37,8 +37,8 @@ export interface ApplicationEventBodies {
     readonly isLoaded: boolean;
   };
   /**
-   * By this member's clock, `count` slots have not started a minute after their time. `slots` has the first 500. It
-   * also comes when `count` returns to 0.
+   * By this member's clock, `count` slots have not started a minute after their time: no process runs the schedule, or an
+   * earlier run hangs. `slots` has the first 500. Comes whenever they change, also when none is left.
    */
   SlotsOverdue: { readonly count: number; readonly slots: readonly ScheduleSlot[] };
 
@@ -58,7 +58,7 @@ export interface ApplicationEventBodies {
     readonly index: LogIndex;
     readonly count: number;
     readonly failed: number;
-    /** The names of the first 500 refused ones, each cut to 256 characters. */
+    /** The names of the first 500 refused ones, each cut to 256 characters. Missing if none was refused. */
     readonly failedNames?: readonly string[];
     readonly error: string | null;
   };
@@ -99,7 +99,7 @@ export interface ApplicationEventBodies {
     /** While stale: why. */
     readonly reason: string | null;
   };
-  /** ⊞ This store has acquired or released locks, and now has `locksHeld`. */
+  /** ⊞ This store has acquired or released locks, and now has `locksHeld`. Comes up to 50 ms after the first change. */
   OwnLocksChanged: { readonly locksHeld: number; readonly changes: readonly OwnLockChange[] };
   /** This store has lost a lock that it has not released, and now has `locksHeld`. */
   LockLost: { readonly name: string; readonly token: number; readonly reason: string; readonly locksHeld: number };
@@ -116,12 +116,12 @@ export interface ApplicationEventBodies {
 
   // — Errors and warnings —
   /**
-   * ⊞ The `onError` of a job or of an HTTP handler has got `count` errors. A failed run is a `JobEnded` instead, and a
-   * lost lock a `LockLost`.
+   * ⊞ The `onError` of a job or of an HTTP handler has got `count` errors. A failed run is a `JobEnded` instead, and a lost
+   * lock a `LockLost`. A handler's errors of 50 ms are one event for each subject.
    */
   ErrorReported: {
     readonly source: "job" | "opsHandler" | "storeHandler";
-    /** The name of the job. For a handler, what has failed, such as `allow` or `query orders`. */
+    /** The name of the job. For a handler, what has failed, such as `GET /status`, `allow`, `view` or `query orders`. */
     readonly subject: string;
     /** The `reason` of a `JobError`, such as `gaveUp`; otherwise null. */
     readonly reason: string | null;
@@ -132,11 +132,14 @@ export interface ApplicationEventBodies {
     readonly error: string;
     readonly count: number;
   };
-  /** The member has emitted a process warning that has no kind of its own, such as `RXRAFT_SLOW_QUERY`. */
+  /**
+   * The member has emitted a process warning that has no kind of its own, such as `RXRAFT_SLOW_QUERY`. A warning of the
+   * start follows `NodeStarted`.
+   */
   WarningRaised: { readonly code: string; readonly message: string };
   /**
-   * These are now the member's problems with this `code`; none if they have ended. It comes only for some problems. To
-   * see all, watch `metrics.problems`.
+   * These are now the member's problems with this `code`; none if they have ended. It comes only for problems that no
+   * other event shows, such as one that needs some time to pass. To see all problems, watch `metrics.problems`.
    */
   ProblemsReported: { readonly code: string; readonly problems: readonly Problem[] };
 }
@@ -175,7 +178,7 @@ export interface SlotChange {
 
 /** Where a schedule stands. Times are in ms since 1970. */
 export interface SlotProgress {
-  /** The slot that has started last. */
+  /** The slot that has started last; null before the first. */
   readonly lastSlot: number | null;
   /** The attempt at `lastSlot` that has not finished; 0 if the slot has finished. */
   readonly attempt: number;
@@ -191,15 +194,17 @@ export interface ScheduleSlot {
 
 /** The sizes of the tables that every member has beside the state. */
 export interface TableSizes {
+  /** The locks that somebody holds. */
   readonly locks: number;
   /** Holders and waiting callers. */
   readonly claims: number;
   readonly schedules: number;
   readonly sessions: number;
-  /** Idempotency keys. */
+  /** The remembered keys of `dispatch`. */
   readonly keys: number;
+  /** The timers and wills that have not fired yet. */
   readonly timers: number;
-  /** From 0 to 1: how near the fullest table is to its limit. */
+  /** From 0 to 1: how near the claims, the schedules, the remote sessions, the keys or the timers are to their limit. */
   readonly fullness: number;
 }
 
@@ -208,7 +213,7 @@ export interface PipeStatus {
   readonly name: string;
   /** The pipe gets every transition after this entry. Null if it has not started; its numbers are then 0. */
   readonly startIndex: LogIndex | null;
-  /** Why it has not started; otherwise null. */
+  /** Why it has not started; otherwise null. Only the members that have called `pipeTransitions` list such a pipe. */
   readonly waitsFor: string | null;
   /** True if this member waits for its cluster, so the pipe may have started without its knowledge. */
   readonly isCatchingUp?: boolean;
@@ -221,7 +226,7 @@ export interface PipeStatus {
   readonly ageMs: number;
   /** The transitions that were dropped since its start. */
   readonly missed: number;
-  /** The `id` of the next value that it has to deliver. */
+  /** The `id` of the next value that it has to deliver. Missing if there is none. */
   readonly nextId?: string;
   /** The consumer's latest error on this member. Missing once the pipe has moved on. */
   readonly error?: string;

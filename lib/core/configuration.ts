@@ -1,7 +1,7 @@
 import { type Ancestry, isAncestry } from "./ancestry.js";
 import { type Incarnation, isValidId, type LogIndex, type NodeId } from "./entry.js";
 
-/** A server's address and settings. */
+/** A server's address, and its optional settings in the configuration. */
 export interface NodeInfo {
   /** `host:port` for socket transports; free text for others. */
   readonly address: string;
@@ -19,9 +19,11 @@ export interface NodeInfo {
  */
 export interface Configuration {
   readonly voters: readonly NodeId[];
+  /** The old voters of a joint configuration; empty otherwise. */
   readonly votersOutgoing: readonly NodeId[];
   /** Servers that receive the log but don't count towards a majority. */
   readonly learners: readonly NodeId[];
+  /** The address and settings of every member. */
   readonly nodes: Readonly<Record<NodeId, NodeInfo>>;
   /** Missing only before the cluster is bootstrapped. */
   readonly identity?: ClusterIdentity;
@@ -46,7 +48,7 @@ export function isVersions(value: unknown): value is Versions {
 export interface ClusterIdentity {
   /** Identifies the cluster. It changes with `rxraft recover --lost-majority` or `rxraft restore`. */
   readonly history: Incarnation;
-  /** The incarnation of every voter. */
+  /** The incarnation of every voter. Votes and acknowledgements from other incarnations don't count. */
   readonly incarnations: Readonly<Record<NodeId, Incarnation>>;
   /** How many times an operator has given the stopped cluster new addresses (`move.ts`). Default 0. */
   readonly moves?: number;
@@ -60,7 +62,8 @@ export interface ClusterIdentity {
 }
 
 /**
- * The time after a recovery or a restore in which nobody can acquire a lock (`coordination/wait-after-recovery.ts`).
+ * The time after a recovery or a restore in which nobody can acquire a lock. The core only carries it (see
+ * `coordination/wait-after-recovery.ts`).
  */
 export interface LockWait {
   /** The last entry that the new history has taken over from the old one. */

@@ -1,15 +1,15 @@
 /** A server's name within its cluster: 1–64 characters from `A–Z a–z 0–9 . _ -`, beginning with a letter or a digit. */
 export type NodeId = string;
 
-/** An election term (§5.1). It is 0 until the server joins a cluster. */
+/** An election term (§5.1). A server's term only grows. It is 0 until the server joins a cluster. */
 export type Term = number;
 
 /** A position in the log. The first entry has index 1; 0 is the position before it. */
 export type LogIndex = number;
 
 /**
- * Identifies the data of one server. It is a new random number whenever the server starts without data. 0 means
- * unknown.
+ * Identifies the data of one server. Storage chooses a new random number, at least 1, whenever the server starts
+ * without data. 0 means unknown.
  */
 export type Incarnation = number;
 

@@ -31,12 +31,13 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly compacted: LogId;
     readonly committed: LogId;
     readonly applied: LogId;
-    /** The configuration in force. */
+    /** The configuration in force: the last one in the log. */
     readonly configuration: Configuration;
     readonly configurationIndex: LogIndex;
-    /** Empty if none is known to be committed. */
+    /** The newest configuration that is known to be committed. If there is none, it is the empty configuration. */
     readonly committedConfiguration: Configuration;
     readonly committedConfigurationIndex: LogIndex;
+    /** The versions that this node reads. A recorded or remote event may lack them. */
     readonly versions?: Versions;
   };
   /** This node has written the first configuration of a new cluster to its empty storage. */
@@ -45,17 +46,19 @@ export interface EventBodies extends ApplicationEventBodies {
   FoundingDelayed: {
     /** Peers that have not answered. */
     readonly silent: readonly NodeId[];
-    /** Nodes that belong to a cluster already. */
+    /** Nodes that belong to a cluster already. This node rejoins by itself if that cluster lists it. */
     readonly members: readonly NodeId[];
     /** Peers that have a different list of `peers`, or a different `founding`. */
     readonly disagreeing: readonly NodeId[];
+    /** Names these and any other obstacles, and says what to do. */
     readonly message: string;
   };
   /** The option `peers` differs from the configuration in this node's data, so the node keeps its stored members. */
   PeersIgnored: { readonly message: string };
   /**
    * This node was restored or recovered, and a majority of its peers answer from another history. So the old cluster
-   * still runs. `foreignPeers` names those peers, and is empty once the conflict has ended.
+   * still runs. The node is not ready meanwhile. `foreignPeers` names those peers, and is empty once the conflict has
+   * ended.
    */
   HistoryConflictChanged: {
     readonly foreignPeers: readonly NodeId[];
@@ -65,12 +68,15 @@ export interface EventBodies extends ApplicationEventBodies {
   /** The node has taken another role. */
   RoleChanged: { readonly from: Role; readonly to: Role; readonly reason: RoleChangeReason };
   /**
-   * The node can't serve well. It avoids leadership, may refuse calls, and is not ready. The event is repeated if the
-   * reason changes.
+   * The node can't serve well. It avoids leadership, may refuse calls, and is not ready. It still votes and stores
+   * entries. The event is repeated if the reason changes.
    */
   NodeUnfit: {
     readonly reason: UnfitReason;
-    /** True if its files were deleted or replaced. It then neither votes nor stores entries. */
+    /**
+     * True if its files were deleted or replaced. The reason is then `damaged`. Until it stops, the node neither votes
+     * nor stores entries, but a backup can be taken from it.
+     */
     readonly hasLostFiles?: boolean;
   };
   /** The node is fit again after `NodeUnfit`. */
@@ -86,29 +92,32 @@ export interface EventBodies extends ApplicationEventBodies {
   EventLoopStalled: { readonly stalledMs: number };
   /**
    * This node's wall clock is `aheadMs` ahead of the time that a majority of the voters' clocks has reached, or behind
-   * it if the number is negative. The event comes for each full second of difference, and with 0 once the clock is
-   * right again.
+   * it if the number is negative. The event comes when the difference reaches a second, and for each further second.
+   * Once the clock is right again, it comes with 0.
    */
   ClockDiffers: { readonly aheadMs: number };
 
   // — Elections and leadership —
   /** The election timer has run out after `timeoutMs`. */
   ElectionTimeoutElapsed: { readonly timeoutMs: number };
-  /** The election timer ran `lateMs` late, so this node waits for one more election timeout before it campaigns. */
+  /**
+   * The election timer ran `lateMs` late. The process may have been paused, so this node waits for one more election
+   * timeout before it campaigns.
+   */
   ElectionTimeoutExtended: { readonly lateMs: number };
   /**
-   * This leader was stalled for `sleptMs`. Its lease has ended, but it gives its peers one more election timeout to
-   * answer.
+   * This leader was stalled for `sleptMs`, perhaps because its process was paused. Its lease has ended. Instead of
+   * stepping down at once, it gives its peers one more election timeout to answer.
    */
   QuorumCheckExtended: { readonly sleptMs: number };
   /**
    * From now on this node campaigns only as a last resort, after five election timeouts without a leader. It accepts no
-   * transfer of leadership.
+   * transfer of leadership. It still votes and follows. If it leads, it remains the leader.
    */
   ElectionsPaused: { readonly role: Role };
   /** The pause that `ElectionsPaused` reported has ended. */
   ElectionsResumed: { readonly role: Role };
-  /** This node asks the voters whether they would elect it (thesis §9.6). */
+  /** This node asks the voters whether they would elect it (thesis §9.6). `lastLog` is its last durable entry. */
   PreVoteStarted: { readonly forTerm: Term; readonly lastLog: LogId };
   /** A pre-vote has ended. If it was `granted`, this node starts an election (thesis §9.6). */
   PreVoteConcluded: { readonly granted: boolean; readonly by: readonly NodeId[]; readonly against: readonly NodeId[] };
@@ -117,17 +126,21 @@ export interface EventBodies extends ApplicationEventBodies {
    *
    * - `timeout`: this node has not heard from a leader.
    * - `requested`: the application asked for the election.
-   * - `transfer`: the leader is transferring leadership to this node, or this node's own transfer has failed.
+   * - `transfer`: the leader is transferring leadership to this node, or this node was the leader and its own transfer
+   *   has failed.
    */
   ElectionStarted: {
+    /** This node's last durable entry. */
     readonly lastLog: LogId;
     readonly trigger: "timeout" | "requested" | "transfer";
   };
-  /** This node gave its vote or pre-vote. */
+  /** This node gave its vote or pre-vote. The reply is sent once term and vote are durable. */
   VoteGranted: { readonly to: NodeId; readonly forTerm: Term; readonly preVote: boolean };
   /**
-   * This node refused to give its vote or pre-vote to the candidate `to`. If `to` is its own id, it has declined to
-   * campaign, because it has recently heard from a leader.
+   * This node refused to give its vote or pre-vote to the candidate `to`.
+   *
+   * The event is also emitted if the application asks this node to campaign, but the node has recently heard from a
+   * leader. In that case `to` is this node's own id.
    */
   VoteRejected: {
     readonly to: NodeId;
@@ -137,22 +150,26 @@ export interface EventBodies extends ApplicationEventBodies {
   };
   /**
    * For three election timeouts, this node has refused to elect a candidate, or itself, because that log lacks the
-   * entry `committed`, which `member` has committed.
+   * entry `committed`, which `member` has committed. The election waits for `member`, or for another voter with the
+   * entry. `message` says what to do.
    */
   ElectionDelayed: { readonly member: NodeId; readonly committed: LogId; readonly message: string };
   /** A server answered this node's vote request or pre-vote request. */
   VoteReceived: { readonly from: NodeId; readonly granted: boolean; readonly preVote: boolean };
   /** A quorum has voted for this node. */
   ElectionWon: { readonly durationMs: number };
-  /** This node's election has ended without a win. With `requested`, the application has started another. */
+  /**
+   * This node's election has ended without a win. The reason `requested` means that the application started a new
+   * election before this one had ended.
+   */
   ElectionLost: { readonly reason: "rejected" | "timeout" | "higherTerm" | "otherLeader" | "requested" | "stopped" };
-  /** This node has entered a later term. */
+  /** This node has entered a later term, by an election of its own or because a message had that term. */
   TermAdvanced: { readonly from: Term; readonly to: Term; readonly cause: "election" | "message" };
   /** Term and vote are on disk. */
   HardStatePersisted: { readonly persistedTerm: Term; readonly votedFor: NodeId | null };
   /**
-   * This node has learned who leads. `previousLeaderId` is the last leader that this node knew, and null for the first
-   * one after its start. It equals `leaderId` if that leader is back.
+   * This node has learned who leads. The leader may be this node. `previousLeaderId` is the last leader that this node
+   * knew, and null for the first one after its start. It equals `leaderId` if that leader is back.
    */
   NewLeader: { readonly leaderId: NodeId; readonly previousLeaderId: NodeId | null };
   /** This node no longer knows a leader. */
@@ -174,7 +191,7 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly outcome: "transferred" | "timedOut" | "aborted";
     readonly reason: string;
   };
-  /** A transfer was refused before it began. */
+  /** A transfer was refused before it began. `to` is null if no target was named. */
   TransferRejected: { readonly to: NodeId | null; readonly reason: string };
   /** This leader's lease has become valid, or has ended (thesis §6.4.1). */
   LeaseChanged: { readonly valid: boolean };
@@ -188,11 +205,14 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly bytes: number;
     // An entry's checksum covers its index, its term, its size and up to 4 bytes spread over its payload. Storage and
     // transport have checksums of every byte.
-    /** The sum of the entries' checksums, modulo 2³⁰. It serves to compare logs, and can't detect damage. */
+    /**
+     * The sum of the entries' checksums, modulo 2³⁰. Adding up this field over a range of entries gives the same total
+     * on every node, no matter how the entries were batched. It serves to compare logs, and can't detect damage.
+     */
     readonly checksum: number;
     readonly origin: "proposal" | "leader" | "noop" | "membership";
   };
-  /** ⊞ Entries were written to disk. */
+  /** ⊞ Entries were written to disk. `through` is this node's last durable entry. */
   EntriesPersisted: { readonly through: LogId; readonly ioMs: number };
   /** Uncommitted entries were removed, because they conflict with the leader's log. */
   LogTruncated: { readonly after: LogId; readonly removed: number; readonly persisted: LogId };
@@ -203,11 +223,11 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly reason: "staleTerm" | "logMismatch" | "compacted";
     readonly conflict: LogId;
   };
-  /** ⊞ The commit index moved. */
+  /** ⊞ The commit index moved. A leader first emits the `ReplicationProgressed` events that justify the commit. */
   CommitAdvanced: { readonly from: LogIndex; readonly to: LogId };
   /** ⊞ The state machine applied entries. The replay at a start reports none. */
   EntriesApplied: { readonly from: LogIndex; readonly to: LogId; readonly applyMs: number };
-  /** The log has dropped its entries up to `through`. */
+  /** The log has dropped its entries up to `through`. A snapshot covers them. */
   LogCompacted: { readonly through: LogId };
 
   // — Membership —
@@ -215,6 +235,7 @@ export interface EventBodies extends ApplicationEventBodies {
   MembershipAppended: {
     readonly configuration: Configuration;
     readonly index: LogIndex;
+    /** The term of the entry. On a follower that catches up, this term can be older than `term`. */
     readonly entryTerm: Term;
     readonly joint: boolean;
   };
@@ -226,7 +247,7 @@ export interface EventBodies extends ApplicationEventBodies {
   /** A learner has caught up, and becomes a voter. */
   LearnerPromoted: { readonly learner: NodeId; readonly index: LogIndex };
   /**
-   * The leader is postponing a learner's promotion.
+   * The leader is postponing a learner's promotion. The event is repeated only if the reason changes.
    *
    * - `slow`: the learner has made `rounds` attempts to catch up, and each took longer than the shortest election
    *   timeout (thesis §4.2.1).
@@ -239,20 +260,22 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly rounds: number;
   };
   /**
-   * The agreed versions or `heldBackBy` have changed. On the leader, that list has the members that lack a version
-   * which another member reads.
+   * The versions that the cluster has agreed on have changed, or the members that hold them back. `heldBackBy` lists the
+   * members that have not reported a version which another member reads. Only the leader knows them; on other nodes the
+   * list is empty.
    */
   VersionsChanged: { readonly agreed: Versions; readonly heldBackBy: readonly NodeId[] };
-  /** A membership change was refused. */
+  /** A membership change was refused; nothing was appended. */
   MembershipRejected: { readonly reason: string };
   /**
    * A member has come back with data missing. `lost` says how much:
    *
-   * - `everything`: the disk was empty. A voter has no vote until it has caught up.
+   * - `everything`: the disk was empty. A voter has no vote until it has caught up, and the leader has promoted it
+   *   again.
    * - `newestEntries`: the disk lacks entries that the member had acknowledged, so the disk may be an old copy.
    */
   MemberLostData: { readonly member: NodeId; readonly lost: "everything" | "newestEntries"; readonly message: string };
-  /** The cluster has removed this node. */
+  /** The cluster has removed this node. The node sends nothing more, unless the cluster adds it again. */
   RemovedFromCluster: { readonly message: string };
 
   // — Replication, on the leader —
@@ -272,7 +295,10 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly next: LogIndex;
     readonly inFlight: number;
   };
-  /** ⊞ A peer answered a new round of heartbeats. `rttMs` is the last measured round-trip time. */
+  /**
+   * ⊞ A peer answered a new round of heartbeats. `rttMs` is the last measured round-trip time; null if none was
+   * measured.
+   */
   PeerContacted: { readonly peer: NodeId; readonly rttMs: number | null };
   /** ⊞ A quorum has answered a round of heartbeats that began at `since` (monotonic ms). */
   QuorumAcknowledged: { readonly round: number; readonly since: number };
@@ -280,7 +306,7 @@ export interface EventBodies extends ApplicationEventBodies {
   // — Snapshots —
   /** This node has begun a snapshot of its state, up to the entry `last`. */
   SnapshotStarted: { readonly trigger: "policy" | "manual" | "repair"; readonly last: LogId };
-  /** This node could not save a snapshot, either its own or the leader's. */
+  /** This node could not save a snapshot, either its own or the leader's. The previous snapshot remains the latest. */
   SnapshotFailed: {
     readonly error: string;
     /** True if it was the node's own snapshot of new entries, so the log must keep them. */
@@ -290,21 +316,21 @@ export interface EventBodies extends ApplicationEventBodies {
   SnapshotSaved: { readonly last: LogId; readonly bytes: number; readonly ms: number };
   /**
    * The transfer of a snapshot to `peer` has ended. `acknowledged`: the peer has the whole snapshot. `superseded`: a
-   * newer transfer replaces this one.
+   * newer transfer replaces this one. `removed`: the peer is no longer a member.
    */
   SnapshotSent: {
     readonly peer: NodeId;
     readonly outcome: "acknowledged" | "failed" | "superseded" | "removed" | "leadershipLost";
     readonly ms: number;
   };
-  /** This node has received a part of the leader's snapshot. */
+  /** This node has received the next part of the leader's snapshot. */
   SnapshotReceived: {
     readonly from: NodeId;
     readonly last: LogId;
     readonly receivedBytes: number;
     readonly bytes: number;
   };
-  /** The leader's snapshot replaced the log. */
+  /** The leader's snapshot replaced the log. The next entry follows `last`. */
   SnapshotInstalled: {
     readonly last: LogId;
     readonly lastLog: LogId;
@@ -318,7 +344,8 @@ export interface EventBodies extends ApplicationEventBodies {
   ProposalsAccepted: { readonly count: number; readonly first: LogIndex };
   /**
    * This node has sent a proposal to the leader `to`, and waited `ms` for the answer. `accepted`: the command is in the
-   * leader's log. `unanswered`: the `propose` call ended before an answer arrived.
+   * leader's log. `unanswered`: the `propose` call ended before an answer arrived, for example because the connection
+   * broke.
    */
   ProposalForwarded: {
     readonly to: NodeId;
@@ -337,7 +364,7 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly refusal: string | null;
     readonly ms: number;
   };
-  /** ⊞ This node refused proposals. */
+  /** ⊞ This node refused proposals. It has neither appended nor forwarded them. */
   ProposalRejected: {
     readonly count: number;
     readonly reason: "notLeader" | "overloaded" | "transferring" | "stopping" | "storageFull";
@@ -358,9 +385,15 @@ export interface EventBodies extends ApplicationEventBodies {
   ProposalsCommitted: { readonly count: number; readonly commitMs: number };
   /** ⊞ Reads were answered. */
   ReadServed: { readonly mode: "linearizable" | "lease" | "stale"; readonly count: number };
-  /** The entry at index `session` opened a client session (thesis §6.3). Every node reports it. */
+  /**
+   * The entry at index `session` opened a client session (thesis §6.3). This index is the session's id. Every node
+   * emits this event when it applies the entry.
+   */
   SessionOpened: { readonly session: LogIndex };
-  /** The entry at `index` ended a session. It is `evicted` if there were too many sessions. */
+  /**
+   * The entry at `index` ended a session. `idle`: the session went unused for too long. `evicted`: there were too many
+   * sessions.
+   */
   SessionExpired: {
     readonly session: LogIndex;
     readonly index: LogIndex;
@@ -371,49 +404,52 @@ export interface EventBodies extends ApplicationEventBodies {
   SessionClosed: { readonly session: LogIndex; readonly index: LogIndex };
 
   // — Comparison of the members' states —
-  /** The members have compared their states, or this node has begun to take part. */
+  /** The members have compared their states, or this node has begun to take part. `metrics.comparison` is this value. */
   ComparisonChanged: { readonly comparison: Comparison };
   /**
-   * Members have different states after the same entries. Every member reports it, once for each `path`. If `isReplay`
-   * is true, this node has restarted, and its log has led to another state than before.
+   * Members have different states after the same entries. Every member reports it, once for each `path`. If `isReplay` is
+   * true, this node has restarted, and its log has led to another state than before; `groups` then has only this node.
    */
   StatesDiffer: Difference & {
-    /** All members were equal at this entry; 0 if none is known. */
+    /** All members were equal at this entry; 0 if none is known. The cause is after it. */
     readonly equalIndex: LogIndex;
     readonly isReplay: boolean;
-    /** The likely cause, from `metrics.sqliteConflict`. */
+    /** `metrics.sqliteConflict`, if there is one. It is the likely cause. */
     readonly sqliteConflict?: string;
   };
-  /** This member's state can't be compared, so a difference would go unnoticed. */
+  /** This member's state can't be compared, so a difference would go unnoticed. It reports this once in each run. */
   StateNotCompared: { readonly reason: string };
   /** This member has begun a backup through the entry at `index`, although its state may be wrong. */
   BackupInDoubt: {
     readonly index: LogIndex;
+    /** Says why the state may be wrong. */
     readonly message: string;
   };
   /**
    * The reducer has read `now` for the action at `index`, and has got 0, because the action was logged before the store
-   * had `context: true`.
+   * had `context: true`. A member reports this once in each run, unless its replay has led to the same state as before.
    */
   ActionLacksTime: { readonly index: LogIndex };
   /** The entry at `index` has changed the state by the migration `version`. */
   StateMigrated: { readonly version: number; readonly index: LogIndex };
   /**
-   * The members have tried the migration `version`, and the leader has not logged it. Nothing has changed. After
-   * `threw` and `differs`, the next try waits until a member has restarted. A node also reports it if `up` has thrown
-   * for its `state`.
+   * The members have tried the migration `version`, and the leader has not logged it. Nothing has changed. After `threw`
+   * and `differs`, the next try waits until a member has restarted. A node also reports it once if `up` has thrown for
+   * its `state`, which then stays old.
    */
   MigrationFailed: {
     readonly version: number;
     readonly reason: "threw" | "differs" | "timedOut";
+    /** Names the members, and the error or the path. */
     readonly message: string;
   };
   /**
    * Timers or wills wait, and the migration `version` has no function for their actions, so the new code gets the old
-   * ones. Only the member that logs the migration reports it.
+   * ones. The member that logs the migration reports it once; the leader of a reducer's cluster does so beforehand.
    */
   TimersNotMigrated: {
     readonly version: number;
+    /** How many timers and wills wait. */
     readonly count: number;
     readonly message: string;
   };
@@ -421,6 +457,7 @@ export interface EventBodies extends ApplicationEventBodies {
   InitialIgnored: { readonly message: string };
   /** This member runs `openDatabase`, but the cluster still follows the rules of `openSqlite`. */
   ChangeoverDelayed: {
+    /** Names the members that the cluster waits for. */
     readonly message: string;
   };
   /** After the entry at `index`, the log holds what transactions wrote, and `openSqlite` no longer opens the database. */
@@ -432,7 +469,9 @@ export interface EventBodies extends ApplicationEventBodies {
   TransactionDiverged: { readonly index: LogIndex; readonly message: string };
   /** The members run different versions of SQLite, or no longer do. */
   SqliteVersionsChanged: {
+    /** Names the versions, and the members that have lost writes because of them. */
     readonly message: string;
+    /** False if all is well again. */
     readonly isConflict: boolean;
   };
 
@@ -450,7 +489,7 @@ export interface EventBodies extends ApplicationEventBodies {
   };
   /** The disk has space again after `StorageFull`. */
   StorageFreed: object;
-  /** The files in the data directory have a new size. Only a node with `FileStorage` reports it. */
+  /** The files in the data directory have a new size. Only `FileStorage`, which `dataDir` uses, measures itself. */
   StorageMeasured: {
     /** The files of the log, with the space that they have allocated in advance. */
     readonly logBytes: number;
@@ -458,28 +497,31 @@ export interface EventBodies extends ApplicationEventBodies {
     readonly snapshotBytes: number;
     /** The encoded state, as of the latest snapshot; 0 before the first. */
     readonly stateBytes: number;
-    /** Only with SQLite: the size of the database. */
+    /** Only with SQLite: the size of the database, which is no part of the snapshot. */
     readonly databaseBytes?: number;
     /** The free space of the disk. Without SQLite, only while the disk is low. */
     readonly freeBytes?: number;
-    /** Only with SQLite: true while even the log has no space. */
+    /** Only with SQLite: true while even the log has no space, so that the node refuses all commands. */
     readonly isLogFull?: boolean;
-    /** How much the disk may lose before it is low. Without SQLite, it is missing unless it is negative. */
+    /**
+     * How much the disk may lose before it is low. If it is negative, that much more space ends `diskLow`. Without
+     * SQLite, it is missing unless it is negative.
+     */
     readonly marginBytes?: number;
     /** Only with `openDatabase`: true while no majority of the voters has room for more rows. */
     readonly isGrowthRefused?: boolean;
-    /** Only with `openDatabase`: true while a committed entry waits for room. */
+    /** Only with `openDatabase`: true while a committed entry waits for room, so that the node refuses its calls. */
     readonly isApplyBlocked?: boolean;
   };
   /**
    * The node has migrated its data directory from the version `fromFormat`, with `entries` entries of the log. The old
-   * files are in the folder `keptIn`.
+   * files are in the folder `keptIn`. Comes before `NodeStarted`.
    */
   DataMigrated: { readonly fromFormat: number; readonly entries: number; readonly keptIn: string };
   /**
-   * An entry or a snapshot needs a newer version of the reducer or state machine. `index` is null for a snapshot. The
-   * node applies nothing and refuses calls until it is restarted. If `isFormat` is true, rxraft itself is too old, and
-   * both versions are formats of rxraft.
+   * An entry or a snapshot needs a newer version of the reducer or state machine. `index` is the entry's index, or null
+   * for a snapshot. The node applies nothing and refuses calls until it is restarted. It still votes and stores
+   * entries. If `isFormat` is true, rxraft itself is too old, and both versions are formats of rxraft.
    */
   ApplyingStopped: {
     readonly version: number;
@@ -489,7 +531,7 @@ export interface EventBodies extends ApplicationEventBodies {
   };
   /** Stored or received data is damaged. `action` says what the node has done about it. */
   CorruptionDetected: { readonly where: string; readonly action: "refusedToStart" | "stopped" | "discarded" };
-  /** The node has replaced damaged data on its disk with its own good copy. No data is lost. */
+  /** The node has found damage on its disk, and has replaced the damaged part with its own good copy. No data is lost. */
   DataRepaired: {
     /** A damaged log is deleted up to the snapshot's last entry. */
     readonly damaged: "log" | "snapshot";
@@ -498,7 +540,10 @@ export interface EventBodies extends ApplicationEventBodies {
     /** The good copy. */
     readonly from: "memory" | "snapshot" | "log";
   };
-  /** The transport lost its connection to a member, or could not make one. */
+  /**
+   * The transport lost its connection to a member, or could not make one. Not reported again before `PeerRecovered`,
+   * unless the member is removed and added again.
+   */
   PeerUnreachable: {
     readonly peer: NodeId;
     readonly error: string;
@@ -507,15 +552,16 @@ export interface EventBodies extends ApplicationEventBodies {
   };
   /** The transport has a connection to the member again, after `PeerUnreachable`. */
   PeerRecovered: { readonly peer: NodeId };
-  /** This node has refused a message or a connection. */
+  /** This node has refused a message or a connection. `from` is null if the sender is unknown. */
   MessageRejected: {
     readonly from: NodeId | null;
     readonly reason: string;
+    /** The IP address from which a refused connection came, if it is known. */
     readonly remoteAddress?: string;
   };
   /**
-   * Anybody who reaches `exposedAddress` can read and change all data, because the node asks for neither a secret nor a
-   * certificate. It is null once this has ended.
+   * The node listens at `exposedAddress`, beyond loopback, and asks for neither a secret nor a certificate. Anybody who
+   * reaches that port can read and change all data. `exposedAddress` is null once this has ended.
    */
   ExposureChanged: { readonly exposedAddress: string | null };
   /**
@@ -527,9 +573,9 @@ export interface EventBodies extends ApplicationEventBodies {
   /** ⊞ A queue was full, so messages were dropped. */
   MessagesDropped: { readonly count: number; readonly queue: "inbound" | "outbound" };
   /**
-   * ⊞ Listeners threw `count` exceptions. `error` is the message of the latest. The listeners are the `reporter`, and
-   * the handlers of the node's streams and of pipes that start there. Subscribers of your own Subject don't count,
-   * because RxJS catches their exceptions.
+   * ⊞ Listeners threw `count` exceptions since the last event of this kind. `error` is the message of the latest. The
+   * listeners are the `reporter`, and the handlers of the node's streams and of their operator chains. They still
+   * receive values. Subscribers of an application's own Subject are not counted, because RxJS catches their exceptions.
    */
   SubscriberFailed: { readonly error: string; readonly count: number };
 }
@@ -542,6 +588,7 @@ export interface Comparison {
   readonly time: number;
   /** All members were equal at this entry; 0 if none is known. */
   readonly equalIndex: LogIndex;
+  /** Null unless members differ from each other. */
   readonly difference: Difference | null;
   /** The members that have diverged from a majority of the voters in two checks in a row. */
   readonly outvoted: readonly NodeId[];
@@ -549,7 +596,7 @@ export interface Comparison {
   readonly changedReplays: readonly NodeId[];
   /** The members that the latest check has not covered, each with the reason. */
   readonly unchecked: Readonly<Record<NodeId, string>>;
-  /** True if this node has `compare: { strict: true }`. */
+  /** True if this node has `compare: { strict: true }`; otherwise missing. */
   readonly isStrict?: boolean;
   /** True while this node serves nothing, because its replay contradicts a state that the members had agreed on. */
   readonly isSuspended?: boolean;
@@ -565,6 +612,7 @@ export interface Difference {
   readonly groups: readonly (readonly NodeId[])[];
 }
 
+/** Why a server entered another role. */
 export type RoleChangeReason =
   | "electionTimeout"
   | "preVoteWon"
@@ -608,6 +656,7 @@ export type UnfitReason =
   | "lagging"
   | "electionsPaused";
 
+/** Why a leadership ended. */
 export type LeadershipLossReason =
   "higherTerm" | "quorumLost" | "transferred" | "transferFailed" | "removed" | "requested" | "stopped" | "fatalError";
 
@@ -638,7 +687,10 @@ export interface EventEnvelope {
   /** Identifies one run of the node, from `start()` to `stop()` or a crash. */
   readonly runId: string;
   readonly nodeId: NodeId;
-  /** The time of the turn on the node's monotonic clock, in ms. */
+  /**
+   * The time of the turn on the node's monotonic clock, in ms. If the node has a thread of its own, turns may wait for
+   * the application. An event about locks, jobs or clients then gets a time that is no later than theirs.
+   */
   readonly at: number;
   /** The machine's calendar time, in ms since 1970. */
   readonly wallTime: number;

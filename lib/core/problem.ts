@@ -4,12 +4,13 @@ export interface Problem {
   readonly code: string;
   /** `critical`: calls fail or data is at risk, so act now. `warning`: act if it lasts. */
   readonly severity: "critical" | "warning";
-  /** The id of a member, the name of a pipe, job or schedule, or `cluster`. */
+  /** The id of a member, the name of a pipe, job or schedule, or `cluster`. The code says which. */
   readonly subject: string;
-  /** When it began, as far as the member knows, in ms since 1970; 0 if that is unknown. */
+  /** When it began, as far as the member knows, in ms since 1970; 0 if a member of an earlier release has not said. */
   readonly sinceTime: number;
-  /** Its wording may change in any version. */
+  /** One sentence that says what is wrong. Its wording may change in any version. */
   readonly message: string;
+  /** What to do about it. */
   readonly nextStep: string;
 }
 

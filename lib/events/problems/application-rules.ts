@@ -11,7 +11,7 @@ export const APPLICATION_PROBLEMS = {
     message: "Slow SQL has recently blocked <node>, and calls wait behind such SQL.",
     nextStep: "Find it in the warning RXRAFT_SLOW_STATEMENT of <node>, and add an index or split the work.",
     about:
-      "One statement or transaction has [blocked the member](sql.md#slow-transactions) for 2 seconds or more. Migrations, and the replay at a start, don't count. The warning has a lower threshold of 500 ms.",
+      "One statement or transaction has [blocked the member](sql.md#slow-transactions) for 2 seconds or more. Migrations, and the replay at a start, don't count. `RXRAFT_SLOW_STATEMENT` comes from 500 ms on.",
     lastsMs: 300_000,
     blocksCalls: true,
   },

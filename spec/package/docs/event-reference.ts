@@ -22,8 +22,8 @@ export function eventReference(root: string): string {
   const paragraphs = [
     `<!-- \`${WRITE_COMMAND}\` writes this page from ${SOURCE}. Make your changes there. -->`,
     "# Events",
-    "[Events and metrics](../watch/events-and-metrics.md) shows how to subscribe.",
-    "An event comes after the change that it reports. If a kind is marked ⊞, one event can cover many entries, messages or calls.",
+    "[Events and metrics](../watch/events-and-metrics.md) shows how to subscribe. Your editor shows what each field of a kind means.",
+    "An event comes after the change that it reports. If a kind is marked ⊞, one event can cover many entries, messages or calls. The events of jobs and timers cut their lists at 500 names, and an error's message at 500 characters.",
     "## Fields of every event",
     `- \`type\`: the name of the kind.\n${page.fieldsOf(envelope)}`,
     ...[...bodies.members, ...declared("ApplicationEventBodies").members].flatMap((kind) => page.kind(kind)),
@@ -38,8 +38,6 @@ type NamedType = ts.InterfaceDeclaration | ts.TypeAliasDeclaration;
 /** Turns declarations into paragraphs, and remembers the named types that they mention. */
 class Page {
   readonly #mentioned = new Set<NamedType>();
-  /** The heading under which each field was first listed. */
-  readonly #headings = new Map<ts.PropertySignature, string>();
 
   constructor(private readonly checker: ts.TypeChecker) {}
 
@@ -48,7 +46,7 @@ class Page {
     const section = /^\s*\/\/ — (.+) —$/m.exec(kind.getFullText().slice(0, kind.getLeadingTriviaWidth()))?.[1];
     const [name, comment] = [kind.name?.getText(), this.commentOf(kind)];
     if (comment === "") throw new Error(`the kind ${name} has no doc comment; say what it means`);
-    return [section === undefined ? "" : `## ${section}`, `### ${name}`, comment, this.fieldsOf(kind)];
+    return [section === undefined ? "" : `## ${section}`, `### ${name}`, comment, this.fieldsOf(kind, false)];
   }
 
   /** The types mentioned so far, and the types that those mention, by name. */
@@ -61,8 +59,7 @@ class Page {
     return entries.sort();
   }
 
-  /** A field that several kinds share is described only once. */
-  fieldsOf(owner: ts.NamedDeclaration): string {
+  fieldsOf(owner: ts.NamedDeclaration, hasComments = true): string {
     const fields = this.checker.getTypeAtLocation(owner).getProperties();
     return fields
       .map(({ name, valueDeclaration: field }) => {
@@ -70,11 +67,7 @@ class Page {
           throw new Error(`the field ${name} has no declared type; write it as \`readonly ${name}: Type\``);
         const head = `- \`${name}${field.questionToken === undefined ? "" : "?"}\`: ${this.#codeOf(field.type)}`;
         const comment = this.commentOf(field).replaceAll(/\n(?=.)/g, "\n  ");
-        if (comment === "") return head;
-        const first = this.#headings.get(field);
-        if (first !== undefined) return `${head}. See [${first}](#${first.toLowerCase()}).`;
-        if (owner.name !== undefined) this.#headings.set(field, owner.name.getText());
-        return `${head}. ${comment}`;
+        return hasComments && comment !== "" ? `${head}. ${comment}` : head;
       })
       .join("\n");
   }

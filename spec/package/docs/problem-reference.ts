@@ -36,8 +36,8 @@ function sectionOf([code, rule]: [string, Rule]): string[] {
   const isSubjectImplied = subject === "node" || message.includes(`<${subject}>`);
   const facts = [
     !isSubjectImplied && `Subject: ${subject === "cluster" ? "`cluster`" : `the ${subject}`}.`,
-    afterMs !== undefined && `It is listed once it has lasted for ${duration(afterMs)}.`,
-    lastsMs !== undefined && `It ends ${duration(lastsMs)} after it has last occurred.`,
+    afterMs !== undefined && `The problem is listed once it has lasted for ${duration(afterMs)}.`,
+    lastsMs !== undefined && `The problem ends ${duration(lastsMs)} after it has last occurred.`,
   ].filter((fact) => fact !== false);
   return [
     `### ${code}`,
