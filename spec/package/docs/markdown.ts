@@ -57,7 +57,9 @@ export function readDocuments(): Document[] {
     "spec/releases/README.md",
     "spec/system/scenarios/README.md",
     "spec/system/simulate/README.md",
-    ...["docs", "docs/watch", "docs/guides", "docs/recipes", "docs/operations", "docs/reference", "docs/about"].flatMap(inFolder),
+    ...["docs", "docs/watch", "docs/guides", "docs/recipes", "docs/operations", "docs/reference", "docs/about"].flatMap(
+      inFolder,
+    ),
     ...inFolder("examples"),
   ]
     .filter((path) => existsSync(join(ROOT, path)))

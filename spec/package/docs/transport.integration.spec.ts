@@ -4,6 +4,7 @@ import { compileFunction } from "node:vm";
 import { transformSync } from "esbuild";
 import * as rxraft from "../../../lib/index.js";
 import { defined } from "../../support/defined.js";
+import { ListMachine } from "../../support/list-machine.js";
 import { reservePorts } from "../../support/ports.js";
 import { readDocuments } from "./markdown.js";
 
@@ -21,22 +22,14 @@ async function openCluster() {
   const ports = await reservePorts(3);
   const peers = Object.fromEntries(["a", "b", "c"].map((id, i) => [id, `http://127.0.0.1:${ports[i]}`]));
   const disks = new Map(Object.keys(peers).map((id) => [id, new MemoryDisk()]));
-  const nodes = new Map<string, rxraft.RaftNode<string, null, null, string[]>>();
+  const nodes = new Map<string, rxraft.RaftNode<string, number, string, string[]>>();
   async function start(id: string): Promise<void> {
-    let words: string[] = [];
-    const node = createRaftNode<string, null, null, string[]>({
+    const node = createRaftNode({
       id,
       peers,
-      storage: new MemoryStorage({ disk: defined(disks.get(id)) }),
+      storage: new MemoryStorage(disks.get(id)),
       transport: httpTransport(new URL(defined(peers[id]))),
-      snapshotPolicy: null,
-      stateMachine: {
-        apply: (batch) => batch.map(({ command }) => (words.push(command), null)),
-        query: () => [...words],
-        snapshot: () => new Blob([]).stream(),
-        restore: () => Promise.reject(new Error("this test takes no snapshot")),
-        reset: () => void (words = []),
-      },
+      stateMachine: new ListMachine(),
     });
     nodes.set(id, node);
     await node.start();
@@ -60,13 +53,17 @@ describe("the manual's transport", () => {
 
     await cluster.node(first).stop();
     for (const node of others)
-      await waitFor(node, (metrics) => first in metrics.unreachable && ![null, first].includes(metrics.leaderId), PATIENCE);
+      await waitFor(
+        node,
+        (metrics) => first in metrics.unreachable && ![null, first].includes(metrics.leaderId),
+        PATIENCE,
+      );
     await defined(others[0]).propose("meanwhile");
 
     await cluster.start(first);
     for (const node of others) await waitFor(node, ({ unreachable }) => !(first in unreachable), PATIENCE);
     await waitFor(cluster.node(first), (metrics) => metrics.leaderId !== null, PATIENCE);
-    expect(await cluster.node(first).read(null)).toEqual(["before", "meanwhile"]);
+    expect(await cluster.node(first).read("all")).toEqual(["before", "meanwhile"]);
   });
 
   it("refuses another cluster, and bytes that it can't decode", async () => {
