@@ -13,14 +13,14 @@ const page = defined(readDocuments().find(({ path }) => path === "docs/watch/tra
 const { code } = transformSync(defined(page.blocks[0]).code, { loader: "ts", format: "cjs" });
 const load = compileFunction(`${code}; return httpTransport`, ["require"], {
   contextExtensions: [globalThis],
-}) as (require: (name: string) => unknown) => (url: URL) => rxraft.Transport;
+}) as (require: (name: string) => unknown) => (address: string) => rxraft.Transport;
 const httpTransport = load((name) => (name === "rxraft" ? rxraft : createRequire(__filename)(name)));
 
 const PATIENCE = { timeoutMs: 30_000 };
 
 async function openCluster() {
   const ports = await reservePorts(3);
-  const peers = Object.fromEntries(["a", "b", "c"].map((id, i) => [id, `http://127.0.0.1:${ports[i]}`]));
+  const peers = Object.fromEntries(["a", "b", "c"].map((id, i) => [id, `127.0.0.1:${ports[i]}`]));
   const disks = new Map(Object.keys(peers).map((id) => [id, new MemoryDisk()]));
   const nodes = new Map<string, rxraft.RaftNode<string, number, string, string[]>>();
   async function start(id: string): Promise<void> {
@@ -28,7 +28,7 @@ async function openCluster() {
       id,
       peers,
       storage: new MemoryStorage(disks.get(id)),
-      transport: httpTransport(new URL(defined(peers[id]))),
+      transport: httpTransport(defined(peers[id])),
       stateMachine: new ListMachine(),
     });
     nodes.set(id, node);
@@ -38,7 +38,7 @@ async function openCluster() {
   return {
     start,
     node: (id: string) => defined(nodes.get(id)),
-    url: (id: string) => defined(peers[id]),
+    url: (id: string) => `http://${peers[id]}`,
     [Symbol.asyncDispose]: async () => void (await Promise.all([...nodes.values()].map((node) => node.stop()))),
   };
 }
