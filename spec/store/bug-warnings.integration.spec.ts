@@ -259,10 +259,11 @@ describeWithSqlite("openDatabase", () => {
     const leader = await test.leader();
     const behind = test.member(leader.node.id === "a" ? "b" : "a");
     await behind.run("idle");
+    // Lets the line of writers empty. A member that is cut off can't join it, and so would never try its transaction.
+    await test.advance(5_000);
     test.partition(behind.node.id);
     await leader.run("add", "tea");
     const shouted = behind.run("shout");
-    // After the first migration, the member may first have to wait for the turns of the others.
     while (shout.mock.calls.length === 0) await test.advance(10);
     test.heal();
     expect(await shouted).toBe("TEA");
