@@ -54,12 +54,23 @@ export const OF_PIPES = {
 
 /** For clients and members from 0.5.0 on. The last case leaves the pipe `audit` failing, without a backlog. */
 export const OF_PIPES_WITH_PROBLEMS = {
-  async "a burst of actions with a token for each keeps its order and its users"({ own }) {
+  async "a burst of one user's actions with a new token for each keeps its order"({ own }) {
+    const store = await own.open({ state: false });
+    const tokens = Array.from({ length: 20 }, (_, i) => `hal.${i}`);
+    const place = async (token) => ({ token, ...(await store.dispatch(["place", token], { token })) });
+    const results = await Promise.all(tokens.map(place));
+    assert.deepEqual(
+      results.toSorted((a, b) => a.index - b.index).map(({ token, value }) => [token, value]),
+      tokens.map((token) => [token, "hal"]),
+    );
+  },
+  // The actions of different users have no order, because each user has a session of its own.
+  async "a burst of actions with a token for each keeps its users"({ own }) {
     const store = await own.open({ state: false });
     const users = Array.from({ length: 20 }, (_, i) => `visitor-${i}`);
     const results = await Promise.all(users.map((token) => store.dispatch(["place", token], { token })));
     assert.deepEqual(
-      results.toSorted((a, b) => a.index - b.index).map(({ value }) => value),
+      results.map(({ value }) => value),
       users,
     );
     assert.equal(await store.query("me", undefined, { token: "ann" }), "ann");

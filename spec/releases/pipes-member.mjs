@@ -40,8 +40,9 @@ const pipes = Object.entries(consumers).map(([name, consume]) =>
 );
 await Promise.all(pipes.map(({ started }) => started));
 
+/** A token is the name of a user. Anything after a dot only makes it another token. */
 function authorize({ headers }) {
-  const user = headers.authorization.slice("Bearer ".length);
+  const [user] = headers.authorization.slice("Bearer ".length).split(".");
   return user === "service" ? "write" : { user, queries: ["me"], allow: true };
 }
 const shop = storeHandler(db, { authorize, basePath: "/shop" });
