@@ -1,8 +1,9 @@
-import { RaftError } from "../base/errors.js";
+import { RaftError, TimeoutError } from "../base/errors.js";
 import { type Clock, systemClock } from "../base/ports.js";
 import { soleListenMs } from "../core/founding.js";
 import { DEFAULT_CORE_OPTIONS } from "../core/options.js";
 import type { NodeOptions } from "../node/engine/options.js";
+import { internalsOf } from "../events/internals.js";
 import { type ObservedNode, waitFor } from "../events/operators.js";
 import { runsByItself } from "../node/engine/clock-probe.js";
 
@@ -21,11 +22,15 @@ export async function awaitSoleFounding(node: ObservedNode, settings: Settings):
   if (!isSoleFounder || node.metrics.value.lastLog.index > 0) return;
   if (clock !== undefined && !(isOwnClock(clock) && (await runsByItself(clock)))) return;
   const timeoutMs = soleListenMs(electionTimeoutMaxMs) + MARGIN_MS;
+  const limit = new AbortController();
+  const cancel = internalsOf(node).clock.schedule(timeoutMs, () => limit.abort(new TimeoutError("open", timeoutMs)));
   try {
-    await waitFor(node, ({ lastLog }) => lastLog.index > 0, { timeoutMs });
+    await waitFor(node, ({ lastLog }) => lastLog.index > 0, { signal: limit.signal });
   } catch (error) {
     // A member has called, or the node has ended. Its events and the next call say so.
     if (!(error instanceof RaftError)) throw error;
+  } finally {
+    cancel();
   }
 }
 

@@ -2,6 +2,7 @@ import { withoutContext } from "../base/async-context.js";
 import { OWN_MACHINE } from "../base/node-hook.js";
 import { type AnyPeers, type PeersOption, withParsedPeers } from "../base/peers-option.js";
 import { type Clock, type Codec, type StateMachine, systemClock } from "../base/ports.js";
+import { realClock } from "../base/real-clock.js";
 import { type Warn, warn } from "../base/warning.js";
 import { defaultCommandCodec, msgpackCodec } from "../base/codec/index.js";
 import { ownInternalsOf } from "../events/internals.js";
@@ -10,7 +11,6 @@ import type { NewNode } from "../core/membership.js";
 import { DEFAULT_LIMITS, memoryShares, type NodeOptions } from "../node/engine/options.js";
 import { localStarter } from "../node/engine/starter.js";
 import { reportWarning } from "../events/warnings.js";
-import { realClock } from "../node/isolate/real-clock.js";
 import { createNode, type ReadWrapper } from "../node/node.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { checkCreateOptions, checkOnCreated, checkOpenOptions, checkStoreOptions } from "./checks.js";
@@ -182,11 +182,15 @@ async function nodeIn<C, R, Q, A>(
     import("../node/transport/tcp.js"),
   ]);
   const storage = new FileStorage({ path: dataDir });
-  const transport = new TcpTransport({ listen, secret: options.secret, ...(tls === undefined ? {} : { tls }) });
-  const clock = options.clock ?? realClock;
+  const transport = TcpTransport.inRealTime({ listen, secret: options.secret, ...(tls === undefined ? {} : { tls }) });
   const starter = mayReplayLater(options) ? localStarter(realClock) : undefined;
-  const time = { clock, starter, hasOwnClock: isOwnClock(options.clock) };
+  const time = { clock: clockOf(options), starter, hasOwnClock: isOwnClock(options.clock) };
   return createNode({ ...options, ...migration, ...time, commandCodec, storage, transport, wrapRead });
+}
+
+/** The clock of a node with a `dataDir`, and of every part of its member. */
+export function clockOf({ clock = realClock }: { readonly clock?: Clock | undefined }): Clock {
+  return clock;
 }
 
 function addressOf(node: NewNode | undefined): string {

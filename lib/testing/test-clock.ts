@@ -1,12 +1,10 @@
 import { performance } from "node:perf_hooks";
-import timers from "node:timers";
 import { bindContext } from "../base/async-context.js";
 import type { Calendar } from "../base/calendar.js";
 import type { Clock } from "../base/ports.js";
+import { realTimers } from "../base/real-clock.js";
 import { VirtualClock } from "./virtual-clock.js";
 
-// Capture the real timer functions at import time, before a test can install fake timers.
-const { setImmediate, setInterval, clearInterval } = timers;
 const realNow = performance.now.bind(performance);
 
 /** The interval, in real time, at which the clock checks for due timers. */
@@ -44,7 +42,7 @@ export class TestClock implements Calendar {
   readonly #sleepers = new Set<object>();
   #sleepersBefore = 0;
   readonly #holds = new Set<object>();
-  readonly #ticker = setInterval(() => this.#runTimers(), TICK_MS);
+  readonly #ticker = realTimers().setInterval(() => this.#runTimers(), TICK_MS);
   #readAt = realNow();
   #steadyMs = 0;
   #pendingYields = 0;
@@ -80,7 +78,7 @@ export class TestClock implements Calendar {
 
   yield(callback: () => void): void {
     this.#pendingYields += 1;
-    setImmediate(() => {
+    realTimers().setImmediate(() => {
       this.#pendingYields -= 1;
       callback();
     });
@@ -99,7 +97,7 @@ export class TestClock implements Calendar {
 
   /** Resolves after one round of the event loop. */
   nextRound(): Promise<void> {
-    return new Promise((resolve) => void setImmediate(resolve));
+    return new Promise((resolve) => void realTimers().setImmediate(resolve));
   }
 
   /** Moves both clocks to the next timer of either, but not beyond the time `limit`. */
@@ -117,7 +115,7 @@ export class TestClock implements Calendar {
 
   /** Stops the timers, so that the process can end. */
   close(): void {
-    clearInterval(this.#ticker);
+    realTimers().clearInterval(this.#ticker);
   }
 
   get #nextSteadyMs(): number {

@@ -1,5 +1,6 @@
 import { resolve as resolvePath } from "node:path";
 import { MessageChannel, type MessagePort, Worker } from "node:worker_threads";
+import { realClock } from "../../base/real-clock.js";
 import { type NodeOptions, resolveOptions } from "../engine/options.js";
 import type { FrontOptions } from "../node.js";
 import type { RaftNode } from "../raft-node.js";
@@ -8,7 +9,6 @@ import { TcpTransport } from "../transport/tcp.js";
 import { readSecret, type SecretSource } from "../transport/tcp/secret.js";
 import { pemText, readTls, type TlsOptions, type TlsSource } from "../transport/tcp/tls.js";
 import { type BacklogBounds, backlogBounds, type WorkerSetup } from "./messages.js";
-import { realClock } from "./real-clock.js";
 import { type Renewable, share } from "./renewals.js";
 import { createThreadedNode, type NodeThread } from "./thread-backend.js";
 import { workerCode } from "./worker-code.js";

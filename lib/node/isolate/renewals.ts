@@ -1,6 +1,6 @@
 import { MessageChannel, type MessagePort } from "node:worker_threads";
 import { messageOf } from "../../base/errors.js";
-import { realClock } from "./real-clock.js";
+import { realClock } from "../../base/real-clock.js";
 
 // The application renews its secret or its certificates through a function, which the node's thread can't call.
 

@@ -1,8 +1,8 @@
 import { parentPort, workerData } from "node:worker_threads";
+import { realClock } from "../../base/real-clock.js";
 import { FileStorage } from "../storage/file.js";
 import { TcpTransport } from "../transport/tcp.js";
 import type { WorkerData } from "./node-thread.js";
-import { realClock } from "./real-clock.js";
 import { newest } from "./renewals.js";
 import { WorkerNode } from "./worker-node.js";
 

@@ -11,6 +11,7 @@ import {
   type StorageIdentity,
   type StorageSpace,
 } from "../../base/ports.js";
+import { realClock } from "../../base/real-clock.js";
 import { storedCommit } from "../../base/stored-commit.js";
 import { entriesOf } from "../../core/entries.js";
 import type { Entry, Incarnation, LogId, LogIndex, Term } from "../../core/entry.js";
@@ -271,10 +272,10 @@ export class FileStorage implements Storage {
 
   close(): Promise<void> {
     this.#closing ??= new Promise((resolve, reject) => {
-      const timer = setTimeout(() => reject(diskHangs(this.#directory)), CLOSE_TIMEOUT_MS);
+      const cancelTimer = realClock.schedule(CLOSE_TIMEOUT_MS, () => reject(diskHangs(this.#directory)));
       this.#close()
         .finally(() => {
-          clearTimeout(timer);
+          cancelTimer();
           this.#disk.close();
         })
         .then(resolve, reject);

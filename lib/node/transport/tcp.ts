@@ -9,6 +9,7 @@ import type {
   Transport,
   TransportIdentity,
 } from "../../base/ports.js";
+import { realTimers } from "../../base/real-clock.js";
 import { isValidId, type NodeId } from "../../core/entry.js";
 import { type CertificateExpiry, expiryOf } from "./tcp/certificate-expiry.js";
 import { Dialer, Listener, type TransportContext } from "./tcp/connections.js";
@@ -64,7 +65,7 @@ type State =
  * const transport = new TcpTransport({ listen: '0.0.0.0:7000', secret: process.env.RXRAFT_SECRET });
  */
 export class TcpTransport implements Transport {
-  readonly #settings: TcpSettings;
+  #settings: TcpSettings;
   readonly #encoder = new WireEncoder(FRAME_HEADER_BYTES);
   readonly #messages = new Subject<Inbound>();
   readonly #connections = new Subject<ConnectionChange>();
@@ -101,6 +102,16 @@ export class TcpTransport implements Transport {
   /** @throws {ConfigError} that lists all wrong options */
   constructor(options: TcpTransportOptions) {
     this.#settings = tcpSettings(options);
+  }
+
+  /**
+   * The transport of a node with a `dataDir`, which ignores fake timers.
+   * @internal
+   */
+  static inRealTime(options: TcpTransportOptions): TcpTransport {
+    const transport = new TcpTransport(options);
+    transport.#settings = { ...transport.#settings, timers: realTimers() };
+    return transport;
   }
 
   /** The maximum length of a command that fits into a frame. */
@@ -145,7 +156,7 @@ export class TcpTransport implements Transport {
       await listener.close();
       throw new TransportError("the transport was stopped while it was starting");
     }
-    const pinger = setInterval(() => {
+    const pinger = this.#settings.timers.setInterval(() => {
       this.#followRenewals(context);
       for (const { link } of this.#dialers.values()) link?.ping();
       for (const link of listener.links()) link.ping();
@@ -191,7 +202,7 @@ export class TcpTransport implements Transport {
     this.#unflushed.add(connection);
     if (this.#isFlushScheduled) return;
     this.#isFlushScheduled = true;
-    queueMicrotask(this.#flushScheduled);
+    void Promise.resolve().then(this.#flushScheduled); // fake timers would intercept `queueMicrotask`
   }
 
   /** @internal */
@@ -261,7 +272,7 @@ export class TcpTransport implements Transport {
     this.#messages.complete();
     this.#rejections.complete();
     if (state.type === "running") {
-      clearInterval(state.pinger);
+      this.#settings.timers.clearInterval(state.pinger);
       await this.#closeConnections(state.listener);
     }
     this.#connections.complete();
@@ -274,11 +285,11 @@ export class TcpTransport implements Transport {
   async #closeConnections(listener: Listener): Promise<void> {
     const dialers = [...this.#dialers.values()];
     const links = [...listener.links(), ...dialers.flatMap(({ link }) => link ?? [])];
-    const timer = setTimeout(() => {
+    const timer = this.#settings.timers.setTimeout(() => {
       for (const link of links) link.destroy("stopping");
     }, LINGER_MS);
     await Promise.all([listener.close(), ...dialers.map((dialer) => dialer.end("stopping"))]);
-    clearTimeout(timer);
+    this.#settings.timers.clearTimeout(timer);
     this.#dialers.clear();
   }
 
@@ -295,7 +306,7 @@ export class TcpTransport implements Transport {
   }
 }
 
-function socketsFor({ secret, tls, handshakeTimeoutMs }: TcpSettings, identity: TransportIdentity): Sockets {
-  if (secret !== null) return new SecretSockets(secret, handshakeTimeoutMs, identity);
-  return tls === null ? plainSockets : new TlsSockets(tls, identity, handshakeTimeoutMs);
+function socketsFor({ secret, tls, handshakeTimeoutMs, timers }: TcpSettings, identity: TransportIdentity): Sockets {
+  if (secret !== null) return new SecretSockets(secret, handshakeTimeoutMs, identity, timers);
+  return tls === null ? plainSockets : new TlsSockets(tls, identity, handshakeTimeoutMs, timers);
 }

@@ -6,7 +6,7 @@ import { Channel, type FramePort, pacedPort } from "../../../lib/node/isolate/ch
 import { BatchReader, BatchWriter } from "../../../lib/node/isolate/frames.js";
 import type { Message } from "../../../lib/node/isolate/messages.js";
 import { pack, unpack } from "../../../lib/node/isolate/packing.js";
-import { realClock } from "../../../lib/node/isolate/real-clock.js";
+import { realClock } from "../../../lib/base/real-clock.js";
 import { body, EVENT_TYPES } from "../../support/events.js";
 import { eventually } from "../../support/eventually.js";
 

@@ -1,5 +1,5 @@
 import { ErrorCodec } from "../../../lib/node/isolate/error-codec.js";
-import { realClock } from "../../../lib/node/isolate/real-clock.js";
+import { realClock } from "../../../lib/base/real-clock.js";
 import { RemoteLog } from "../../../lib/node/isolate/remote-log.js";
 import { defined } from "../../support/defined.js";
 import { FakeNode } from "../../support/fake-node.js";

@@ -6,7 +6,7 @@ import { Channel, type FramePort } from "../../../lib/node/isolate/channel.js";
 import { BatchReader } from "../../../lib/node/isolate/frames.js";
 import { backlogBounds, type Message, type ToApplication, type ToWorker } from "../../../lib/node/isolate/messages.js";
 import { unpack } from "../../../lib/node/isolate/packing.js";
-import { realClock } from "../../../lib/node/isolate/real-clock.js";
+import { realClock } from "../../../lib/base/real-clock.js";
 import { ThreadCallers } from "../../../lib/node/isolate/thread-callers.js";
 import { type WorkerAdapters, WorkerNode } from "../../../lib/node/isolate/worker-node.js";
 import { MemoryStorage } from "../../../lib/node/storage/memory.js";

@@ -1,10 +1,11 @@
 import { constants } from "node:fs";
 import { join } from "node:path";
-import { setTimeout as delay } from "node:timers/promises";
 import { crc32 } from "node:zlib";
 import { messageOf, StorageError, StorageFullError } from "../../../base/errors.js";
 import type { RecoveredState, StoredCommit } from "../../../base/ports.js";
 import { holdsEntry, storedCommit } from "../../../base/stored-commit.js";
+import { backgroundClock } from "../../../base/real-clock.js";
+import { pause } from "../../../base/waits.js";
 import type { Incarnation, LogIndex, Term } from "../../../core/entry.js";
 import { doAll, syncDirectory } from "./directory.js";
 import { type Disk, FILE_MODE, type Files } from "./disk.js";
@@ -157,7 +158,7 @@ export class CommitFile {
 }
 
 export function pauseInRealTime(ms: number, signal: AbortSignal): Promise<unknown> {
-  return delay(ms, undefined, { signal, ref: false }).catch(() => undefined); // it rejects only if `signal` aborts
+  return pause(ms, backgroundClock, signal);
 }
 
 /**

@@ -1,5 +1,6 @@
 import * as promises from "node:fs/promises";
 import { Worker } from "node:worker_threads";
+import { backgroundClock } from "../../../base/real-clock.js";
 import { Shortages } from "./shortages.js";
 
 /** The modes of new files and directories: only their owner has access. */
@@ -207,7 +208,7 @@ class DiskWorker {
   /** So many of the pending calls must end before a write may use the shared `data` again. */
   #callsUntilDataIsFree = 0;
   #openFiles = 0;
-  #idleTimer: NodeJS.Timeout | undefined;
+  #cancelIdleTimer: (() => void) | undefined;
   /** Once the worker has ended, calls reject with this error; null while the worker runs. */
   #ended: Error | null = null;
 
@@ -289,12 +290,12 @@ class DiskWorker {
 
   endWhenIdle(idleMs: number): void {
     this.idleMs = idleMs;
-    clearTimeout(this.#idleTimer);
-    this.#idleTimer = setTimeout(() => {
+    this.#cancelIdleTimer?.();
+    this.#cancelIdleTimer = backgroundClock.schedule(idleMs, () => {
       if (this.#pending.length > 0 || this.#openFiles > 0) return;
       this.#ended = new Error("the disk thread has ended: it was idle");
       void this.#worker.terminate();
-    }, idleMs).unref();
+    });
   }
 
   #write(fd: number, bytes: Uint8Array, position: number): Promise<number> {

@@ -1,8 +1,9 @@
 import { setMaxListeners } from "node:events";
 import { join } from "node:path";
-import { setTimeout as delay } from "node:timers/promises";
 import { StorageError } from "../../../base/errors.js";
 import type { LossWatch } from "../../../base/ports.js";
+import { realClock } from "../../../base/real-clock.js";
+import { pause } from "../../../base/waits.js";
 import { descriptorLink, isReplaced, type Sighting, whereaboutsOf } from "../whereabouts.js";
 import { pauseInRealTime } from "./commit-file.js";
 import { IDENTITY_FILE } from "./directory.js";
@@ -79,7 +80,7 @@ export class FileWatch implements LossWatch {
   }
 
   async checkAfterError(): Promise<void> {
-    await delay(AFTER_ERROR_MS);
+    await pause(AFTER_ERROR_MS, realClock);
     await Promise.race([this.#check("all"), pauseInRealTime(MAX_CHECK_MS, this.#closing.signal)]);
   }
 

@@ -1,5 +1,6 @@
 import { join } from "node:path";
 import { CorruptLogError } from "../../../base/errors.js";
+import { realClock } from "../../../base/real-clock.js";
 import type { LogIndex } from "../../../core/entry.js";
 import { damage } from "./damage.js";
 import { doAll } from "./directory.js";
@@ -280,7 +281,7 @@ class TimeSlice {
 
   /** Lets the event loop run once, then begins the next slice. */
   async rest(): Promise<void> {
-    await new Promise((resolve) => setImmediate(resolve));
+    await new Promise<void>((resolve) => realClock.yield(resolve));
     this.#start = performance.now();
   }
 }

@@ -1,4 +1,5 @@
 import { messageOf, RaftError, StorageError } from "../../../base/errors.js";
+import { isFake, realClock } from "../../../base/real-clock.js";
 import { Entries } from "../../../core/entries.js";
 import type { LogId, LogIndex } from "../../../core/entry.js";
 import type { Run } from "../../../core/run.js";
@@ -143,7 +144,9 @@ export class LogWriter {
   async #writeAll(): Promise<void> {
     while (this.#waiting.length > 0) {
       // Let the current callbacks finish first. Any changes that they submit can then go into the same record.
-      await new Promise<void>((resolve) => process.nextTick(resolve));
+      await new Promise<void>((resolve) =>
+        isFake(process.nextTick) ? realClock.yield(resolve) : process.nextTick(resolve),
+      );
       this.#writing = this.#takeGroup();
       try {
         await this.#write(this.#writing.map(({ change }) => change));

@@ -1,7 +1,8 @@
 import { setMaxListeners } from "node:events";
 import { constants } from "node:os";
-import { setTimeout as delay } from "node:timers/promises";
 import { BehaviorSubject, type Observable } from "rxjs";
+import { realClock } from "../../../base/real-clock.js";
+import { pause } from "../../../base/waits.js";
 
 /** The delay between attempts to write to a full disk. It is long because each attempt may write a whole log file. */
 export const SPACE_RETRY_MS = 500;
@@ -78,7 +79,10 @@ export class Shortages {
 
   /** Waits before a retry. Returns false if the caller must give up, because the storage is opening or closing. */
   async #wait(ms: number): Promise<boolean> {
-    return this.#isOpen && (await delay(ms, true, { signal: this.#closing.signal }).catch(() => false));
+    const { signal } = this.#closing;
+    if (!this.#isOpen) return false;
+    await pause(ms, realClock, signal);
+    return !signal.aborted;
   }
 }
 

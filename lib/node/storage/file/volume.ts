@@ -1,7 +1,8 @@
 import { statfs } from "node:fs/promises";
-import { setTimeout as delay } from "node:timers/promises";
 import { defer, distinctUntilKeyChanged, map, type Observable, repeat, startWith } from "rxjs";
 import type { StorageUsage } from "../../../base/ports.js";
+import { backgroundClock } from "../../../base/real-clock.js";
+import { after } from "../../../base/waits.js";
 
 /** Other programs fill the disk too, so it is measured even while the node writes nothing. The time is the machine's. */
 const MEASURE_MS = 2_000;
@@ -23,7 +24,7 @@ export async function volumeOf(directory: string): Promise<{ freeBytes: number; 
 /** The free space and the negative margin of a disk without a SQLite database while it is low; otherwise empty. */
 export function shortagesOf(directory: string, stateBytes: () => number): Observable<Shortage> {
   return defer(() => volumeOf(directory)).pipe(
-    repeat({ delay: () => delay(MEASURE_MS, undefined, { ref: false }) }),
+    repeat({ delay: () => after(MEASURE_MS, backgroundClock) }),
     map((volume): Shortage => {
       const { freeBytes = Infinity, totalBytes = 0 } = volume ?? {};
       const headroomBytes = Math.min(WANTED.bytes, WANTED.atMostOfDisk * totalBytes);

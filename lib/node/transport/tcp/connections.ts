@@ -5,6 +5,7 @@ import { STOP_BEFORE_RELOAD } from "../../../base/development-advice.js";
 import { formatAddress, parseAddress } from "../../../base/address.js";
 import { messageOf, TransportError } from "../../../base/errors.js";
 import type { ConnectionChange, Inbound, Rejection, TransportIdentity } from "../../../base/ports.js";
+import type { Timers } from "../../../base/real-clock.js";
 import type { NodeId } from "../../../core/entry.js";
 import { ANOTHER_CLUSTER } from "../../../core/identity.js";
 import { awaitGreeting, encodeGreeting, type Greeting, greetingTo, refusalOf } from "./greeting.js";
@@ -72,7 +73,7 @@ export class Dialer {
   }
 
   #routeTo(address: string): Route {
-    const lookup = lookupWithFallback(() => {
+    const lookup = lookupWithFallback(this.context.settings.timers, () => {
       if (this.#state.type !== "dialing" || this.#route.address !== address) return false;
       this.#state.giveUp(`${address} has a new IP address`);
       return true;
@@ -106,7 +107,7 @@ export class Dialer {
   /** Opens the connection now, without waiting for the timer. Does nothing unless the state is `waiting`. */
   dial(): void {
     if (this.#state.type !== "waiting") return;
-    if (this.#state.timer !== null) clearTimeout(this.#state.timer);
+    if (this.#state.timer !== null) this.context.settings.timers.clearTimeout(this.#state.timer);
     this.#dialAt(this.#main);
   }
 
@@ -134,7 +135,7 @@ export class Dialer {
     });
     let hasHungUp = false;
     socket.once("connect", () => socket.prependOnceListener("close", () => (hasHungUp = true)));
-    const giveUp = awaitGreeting(socket, settings.handshakeTimeoutMs, {
+    const giveUp = awaitGreeting(socket, settings, {
       greeted: (greeting, rest) => {
         const problem = dial.distrust() || this.#problemOf(greeting);
         if (problem === "") return this.#connected(socket, dial, queue, rest);
@@ -176,7 +177,7 @@ export class Dialer {
   #closeState(reason: string): DialerState {
     const state = this.#state;
     this.#state = { type: "closed" };
-    if (state.type === "waiting" && state.timer !== null) clearTimeout(state.timer);
+    if (state.type === "waiting" && state.timer !== null) this.context.settings.timers.clearTimeout(state.timer);
     if (state.type === "dialing") state.giveUp(reason);
     return state;
   }
@@ -218,10 +219,10 @@ export class Dialer {
 
   #lost(error: string): void {
     if (this.#state.type === "closed") return;
-    const { reconnectMinMs, reconnectMaxMs } = this.context.settings;
+    const { reconnectMinMs, reconnectMaxMs, timers } = this.context.settings;
     const delayMs = Math.min(reconnectMaxMs, reconnectMinMs * 2 ** Math.min(this.#failures, 30));
     this.#failures += 1;
-    const timer = setTimeout(() => this.dial(), delayMs * (0.5 + Math.random() / 2));
+    const timer = timers.setTimeout(() => this.dial(), delayMs * (0.5 + Math.random() / 2));
     this.#state = { type: "waiting", timer };
     this.#announce(false, error);
   }
@@ -245,7 +246,7 @@ const LOOKUP_WAIT_MS = 20;
  * eventually returns different addresses, `giveUp` is called to abort the connection attempt, and the next attempt uses
  * the new addresses. `giveUp` returns false if the dialer is not trying to connect at that moment.
  */
-function lookupWithFallback(giveUp: () => boolean): LookupFunction {
+function lookupWithFallback(timers: Timers, giveUp: () => boolean): LookupFunction {
   type Callback = Parameters<LookupFunction>[2];
   let known: Parameters<Callback> | null = null;
   let waiting: Callback | null = null; // only the dialer's latest attempt needs an answer
@@ -258,9 +259,11 @@ function lookupWithFallback(giveUp: () => boolean): LookupFunction {
   };
   return (host, options, callback) => {
     waiting = callback;
-    setTimeout(() => {
-      if (known !== null && waiting === callback) answer(...known);
-    }, LOOKUP_WAIT_MS).unref();
+    timers
+      .setTimeout(() => {
+        if (known !== null && waiting === callback) answer(...known);
+      }, LOOKUP_WAIT_MS)
+      .unref();
     if (isLookingUp) return;
     isLookingUp = true;
     dns.lookup(host, options, (error, addresses, family) => {
@@ -381,7 +384,7 @@ export class Listener {
       return failed(messageOf(error), false);
     }
     const ready = (secured: Socket, verifyName: VerifyName): void => {
-      const giveUp = awaitGreeting(secured, this.context.settings.handshakeTimeoutMs, {
+      const giveUp = awaitGreeting(secured, this.context.settings, {
         greeted: (greeting, rest) => {
           this.#pendingSockets.delete(socket);
           this.#greeted(socket, secured, greeting, rest, () => verifyName(greeting.from));

@@ -4,6 +4,7 @@ import { messageOf } from "../../../base/errors.js";
 import type { TransportIdentity } from "../../../base/ports.js";
 import { isValidId, type NodeId } from "../../../core/entry.js";
 import { ANOTHER_CLUSTER } from "../../../core/identity.js";
+import type { TcpSettings } from "./options.js";
 
 /**
  * The first message on a connection, in each direction. The dialing node sends its greeting first. The accepting node
@@ -144,22 +145,26 @@ interface GreetingOutcome {
 }
 
 /**
- * Waits for the other side's greeting, for `timeoutMs` at most. Then reports the result to `outcome`.
+ * Waits for the other side's greeting, for `handshakeTimeoutMs` at most. Then reports the result to `outcome`.
  * If the greeting has another protocol version, tells the other side the version of this node. Returns a function that
  * ends the wait early and closes the socket.
  */
-export function awaitGreeting(socket: Socket, timeoutMs: number, outcome: GreetingOutcome): (reason: string) => void {
+export function awaitGreeting(
+  socket: Socket,
+  { handshakeTimeoutMs: timeoutMs, timers }: Pick<TcpSettings, "handshakeTimeoutMs" | "timers">,
+  outcome: GreetingOutcome,
+): (reason: string) => void {
   let received: Buffer = Buffer.alloc(0);
   let error = "";
   let isDone = false;
-  const timer = setTimeout(() => {
+  const timer = timers.setTimeout(() => {
     fail(`no greeting within ${timeoutMs} ms`);
   }, timeoutMs);
 
   const settle = (): boolean => {
     if (isDone) return false;
     isDone = true;
-    clearTimeout(timer);
+    timers.clearTimeout(timer);
     socket.off("data", onData).off("error", onError).off("close", onClose);
     return true;
   };

@@ -1,5 +1,6 @@
 import type { Socket } from "node:net";
 import type { Server, TLSSocket } from "node:tls";
+import type { Timers } from "../../../base/real-clock.js";
 import { TLS_HANDSHAKE } from "./greeting.js";
 import type { AcceptOutcome, VerifyName } from "./sockets.js";
 
@@ -28,6 +29,7 @@ export class Handshakes {
   constructor(
     private readonly server: Server,
     private readonly timeoutMs: number,
+    private readonly timers: Timers,
     private readonly verifiers: Verifiers,
   ) {
     server
@@ -53,7 +55,7 @@ export class Handshakes {
     const settle = (result: Result): void => {
       if (this.#pending.get(end) !== settle) return;
       this.#pending.delete(end);
-      clearTimeout(timer);
+      this.timers.clearTimeout(timer);
       raw.off("close", onClose).off("data", onFirstBytes);
       if (typeof result === "string") {
         raw.destroy();
@@ -69,7 +71,7 @@ export class Handshakes {
       settle(null);
       raw.resume();
     };
-    const timer = setTimeout(settle, this.timeoutMs, `no TLS handshake within ${this.timeoutMs} ms`);
+    const timer = this.timers.setTimeout(settle, this.timeoutMs, `no TLS handshake within ${this.timeoutMs} ms`);
     raw.on("error", () => undefined); // the TLS socket or `onClose` reports the failure
     raw.on("close", onClose).once("data", onFirstBytes);
     this.#pending.set(end, settle);

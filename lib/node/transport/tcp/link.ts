@@ -111,6 +111,7 @@ export class Link {
    * false when the link closes or `timeoutMs` has passed. Only one probe may run at a time.
    */
   probe(timeoutMs: number, callback: (isAlive: boolean) => void): void {
+    const { setImmediate, clearImmediate, setTimeout, clearTimeout } = this.context.settings.timers;
     let isAsked = false;
     // Data may already be waiting in the socket, but it doesn't prove that the peer is still alive. `setImmediate` lets
     // the socket read this old data before the ping is sent.

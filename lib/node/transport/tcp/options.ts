@@ -5,6 +5,7 @@ import { parseSecrets, readSecret, SECRET_RULE, type SecretSource } from "./secr
 import { checkTls, readTls, type TlsSource } from "./tls.js";
 
 export { addressProblems } from "../../../base/address.js";
+import type { Timers } from "../../../base/real-clock.js";
 
 /** Options of `TcpTransport`. The defaults suit a few nodes in one region. */
 export interface TcpTransportOptions {
@@ -68,6 +69,7 @@ export interface TcpSettings extends Required<Omit<TcpTransportOptions, "listen"
   readonly port: number;
   readonly secret: SecretSource | null;
   readonly tls: TlsSource | null;
+  readonly timers: Timers;
 }
 
 export const DEFAULT_TCP_OPTIONS = Object.freeze({
@@ -121,7 +123,7 @@ export function tcpSettings(options: TcpTransportOptions): TcpSettings {
   if (secret !== undefined) problems.push(...secretProblems(secret, tls !== null));
   if (tls !== null) problems.push(...tlsProblems(tls));
   if (problems.length > 0 || address === null) throw new ConfigError(problems);
-  return { ...numbers, ...address, secret: secret ?? null, tls };
+  return { ...numbers, ...address, secret: secret ?? null, tls, timers: globalThis };
 }
 
 function secretProblems(source: SecretSource, hasTls: boolean): ConfigProblem[] {

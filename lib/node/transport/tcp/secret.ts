@@ -4,6 +4,7 @@ import tls from "node:tls";
 import { ConfigError } from "../../../base/errors.js";
 import type { TransportIdentity } from "../../../base/ports.js";
 import { warn } from "../../../base/warning.js";
+import type { Timers } from "../../../base/real-clock.js";
 import { Handshakes } from "./handshakes.js";
 import { type AcceptOutcome, type Dial, plainSockets, type Sockets, type VerifyName } from "./sockets.js";
 
@@ -68,7 +69,7 @@ export class SecretSockets implements Sockets {
   #allowsNone = false;
 
   /** @throws {Error} when the secret is invalid */
-  constructor(source: SecretSource, handshakeTimeoutMs: number, identity: TransportIdentity) {
+  constructor(source: SecretSource, handshakeTimeoutMs: number, identity: TransportIdentity, timers: Timers) {
     this.#source = source;
     const { mistake } = parseSecrets(readSecret(source));
     if (mistake !== null) refuseOrWarn(mistake, identity);
@@ -79,7 +80,7 @@ export class SecretSockets implements Sockets {
       return this.#keyOf(identity)?.psk ?? null;
     };
     const server = tls.createServer({ ...CONTEXT, pskCallback, handshakeTimeout: handshakeTimeoutMs });
-    this.#handshakes = new Handshakes(server, handshakeTimeoutMs, {
+    this.#handshakes = new Handshakes(server, handshakeTimeoutMs, timers, {
       secure: (socket) => this.#verifierOf(socket),
       plain: () => this.#distrustOfPlain(),
       explain: (socket, { code }) => {

@@ -4,6 +4,7 @@ import tls, { createSecureContext, type SecureContextOptions } from "node:tls";
 import { messageOf, TransportError } from "../../../base/errors.js";
 import type { TransportIdentity } from "../../../base/ports.js";
 import { decodeText } from "../../../base/text.js";
+import type { Timers } from "../../../base/real-clock.js";
 import type { NodeId } from "../../../core/entry.js";
 import { validitiesIn, type Validity } from "./certificate-expiry.js";
 import { Handshakes } from "./handshakes.js";
@@ -27,7 +28,7 @@ export class TlsSockets implements Sockets {
   #trusted: readonly string[];
 
   /** @throws {Error} when the certificate does not belong to this node */
-  constructor(source: TlsSource, identity: TransportIdentity, handshakeTimeoutMs: number) {
+  constructor(source: TlsSource, identity: TransportIdentity, handshakeTimeoutMs: number, timers: Timers) {
     this.#source = source;
     this.#identity = identity;
     this.#options = readTls(source);
@@ -38,7 +39,7 @@ export class TlsSockets implements Sockets {
     // tells the other side why.
     const verification = { requestCert: true, rejectUnauthorized: false, handshakeTimeout: handshakeTimeoutMs };
     this.#server = tls.createServer({ ...contextOptions(this.#options), ...verification });
-    this.#handshakes = new Handshakes(this.#server, handshakeTimeoutMs, {
+    this.#handshakes = new Handshakes(this.#server, handshakeTimeoutMs, timers, {
       secure: (socket) => this.#verifierOf(socket),
       plain: () => "a connection without TLS; this node requires TLS",
     });

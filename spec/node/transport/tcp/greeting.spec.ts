@@ -188,7 +188,7 @@ it("awaitGreeting closes the socket and reports the error if `greeted` throws", 
   const greeted = (): void => {
     throw new Error("ouch");
   };
-  awaitGreeting(socket, 1000, { greeted, failed });
+  awaitGreeting(socket, { handshakeTimeoutMs: 1000, timers: globalThis }, { greeted, failed });
   socket.emit("data", Buffer.from(encodeGreeting({ history: 0, clusterId: "shop", from: "a", to: "b", refusal: "" })));
   expect(failed.mock.calls).toEqual([["ouch", false]]);
   expect(socket.destroyed).toBe(true);
