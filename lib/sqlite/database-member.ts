@@ -185,18 +185,24 @@ export class DatabaseMember extends Member {
     await this.whenMigrated(limits);
     this.check();
     this.requireTrusted();
-    const fire = (timer: StoredTimer, failure?: Error): Promise<Applied<unknown> | null> =>
+    // A timer whose entry is refused stays due. The later ones must not pass it, so they wait for the next batch too.
+    let firstFailed = Infinity;
+    const fire = (timer: StoredTimer, place: number, failure?: Error): Promise<Applied<unknown> | null> =>
       this.rounds.add({
         name: actionOf(timer)[0], // a timer is as slow as its transaction
         envelope: { type: "plain" },
         limits,
         traceparent: null,
         bytes: 0,
-        run: (trial) => this.waitingTimers.attempt(timer.rowid, () => trial.fire(timer.name, failure)),
+        run: (trial) =>
+          place > firstFailed ? null : this.waitingTimers.attempt(timer.rowid, () => trial.fire(timer.name, failure)),
+        onFailure(error) {
+          if (!fitsNoEntry(error)) firstFailed = Math.min(firstFailed, place);
+        },
       });
-    const fireOrDrop = (timer: StoredTimer): Promise<Applied<unknown> | null> =>
-      fire(timer).catch((error: unknown) => {
-        if (error instanceof CommandTooLargeError || error instanceof EncodingError) return fire(timer, error);
+    const fireOrDrop = (timer: StoredTimer, place: number): Promise<Applied<unknown> | null> =>
+      fire(timer, place).catch((error: unknown) => {
+        if (fitsNoEntry(error)) return fire(timer, place, error);
         throw error;
       });
     const due = (count: number): number[] => machine.timers.due(host.stamps.next().clusterTime, count);
@@ -353,6 +359,11 @@ export class DatabaseMember extends Member {
     // The verdict comes as an event. Without a leader, the next one compares by itself.
     await compareNow?.(limitsOf("compare", {}, COMPARE_MS, clock)).catch(() => undefined);
   }
+}
+
+/** A timer with such an error is dropped. */
+function fitsNoEntry(error: unknown): error is Error {
+  return error instanceof CommandTooLargeError || error instanceof EncodingError;
 }
 
 function callerOf(envelope: WorkItem["envelope"], { user = "" }: Call): Caller {

@@ -24,6 +24,8 @@ export interface WorkItem {
   readonly isAlone?: boolean;
   /** Returns null if nothing is left to do. @param kept what an earlier attempt at this call has given on the same state. */
   run(trial: Trial, kept?: Tried): Tried | null;
+  /** Called when the item ends with an error. Its promise may have rejected earlier, while it kept its place. */
+  onFailure?(error: unknown): void;
 }
 
 export interface Pending {
@@ -103,7 +105,10 @@ export class WorkQueue {
         number: (this.added += 1),
         needsAppliedState,
         resolve: ending(resolve),
-        reject: ending(reject),
+        reject: ending((error) => {
+          item.onFailure?.(error);
+          reject(error);
+        }),
       };
       this.waiting.add(pending);
       this.limits.set(pending, { deadline, release: reject });
