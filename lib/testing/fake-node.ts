@@ -5,7 +5,7 @@ import { systemClock } from "../base/ports.js";
 import { configurationOf } from "../core/configuration.js";
 import { isValidId, type NodeId } from "../core/entry.js";
 import type { EventType, LeadershipLossReason, RaftEvent, RaftEventBody } from "../core/events.js";
-import { MetricsFold } from "../events/metrics-fold.js";
+import { madeUp, MetricsFold } from "../events/metrics-fold.js";
 import type { BodyOf } from "../events/metrics-rules.js";
 import { initialMetrics, type LiveValue, type RaftMetrics } from "../events/metrics.js";
 import { isReporter, type Reporter } from "../events/reporter.js";
@@ -65,6 +65,7 @@ export class FakeNode {
     });
     this.events = this.#stream.events;
     this.metrics = this.#stream.metrics;
+    this.metrics.subscribe({ next: (metrics) => madeUp.add(metrics), error: () => undefined }); // only `fail` errors
 
     const voters = ["a", "b", "c"].includes(id) ? ["a", "b", "c"] : [id, "b", "c"];
     const configuration = configurationOf(Object.fromEntries(voters.map((voter) => [voter, `${voter}:1`])));

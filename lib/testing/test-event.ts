@@ -3,7 +3,7 @@ import { ConfigError, type ConfigProblem } from "../base/errors.js";
 import { type Configuration, configurationOf } from "../core/configuration.js";
 import { ORIGIN } from "../core/entry.js";
 import type { EventOf, EventType } from "../core/events.js";
-import { deepFrozen } from "../events/metrics-fold.js";
+import { deepFrozen, madeUp } from "../events/metrics-fold.js";
 import type { BodyOf } from "../events/metrics-rules.js";
 import { checkEventType } from "../events/operators.js";
 import { problemOf } from "../events/problems/rules.js";
@@ -22,7 +22,9 @@ export const TEST_EPOCH_MS = 1_700_000_000_000;
 export function testEvent<K extends EventType>(type: K, fields: Partial<Omit<EventOf<K>, "type">> = {}): EventOf<K> {
   const { seq = 1, at = 10 * seq } = Object(fields) as { readonly seq?: number; readonly at?: number };
   const envelope = { seq, runId: TEST_RUN_ID, nodeId: "a", at, wallTime: TEST_EPOCH_MS + at };
-  return testBody(type, fields as Partial<BodyOf<K>>, envelope) as unknown as EventOf<K>;
+  const event = testBody(type, fields as Partial<BodyOf<K>>, envelope) as unknown as EventOf<K>;
+  madeUp.add(event);
+  return event;
 }
 
 /**

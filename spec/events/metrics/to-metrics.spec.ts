@@ -3,7 +3,7 @@ import { TestScheduler } from "rxjs/testing";
 import type { RaftEvent } from "../../../lib/core/events.js";
 import { reduceMetrics, toMetrics } from "../../../lib/events/metrics-fold.js";
 import { initialMetrics, type RaftMetrics } from "../../../lib/events/metrics.js";
-import { openTestStores } from "../../../lib/testing/index.js";
+import { FakeNode, openTestStores, testEvent } from "../../../lib/testing/index.js";
 import { event } from "../../support/events.js";
 
 const EVENTS: Record<string, RaftEvent> = {
@@ -47,6 +47,21 @@ describe("toMetrics", () => {
     const folded = (...events: RaftEvent[]) => lastValueFrom(from(events).pipe(toMetrics(N), toArray()));
     expect(await folded(...Object.values(EVENTS))).toEqual([L]);
     expect(await folded(restart)).toEqual([reduceMetrics(initialMetrics(), restart)]);
+  });
+
+  test("folds the events of testEvent into the metrics of a FakeNode, but not the node's own events again", async () => {
+    const own: RaftEvent[] = [];
+    const node = new FakeNode({ reporter: (each) => void own.push(each) });
+    const leadersAfter = async (...events: RaftEvent[]) =>
+      (await lastValueFrom(from(events).pipe(toMetrics(node.metrics.value), toArray()))).map(
+        ({ leaderId }) => leaderId,
+      );
+    const madeUp = [testEvent("NewLeader", { leaderId: "b" }), testEvent("NewLeader", { leaderId: "c", seq: 2 })];
+    expect(await leadersAfter(...madeUp)).toEqual(["b", "c"]);
+    node.becomeLeader();
+    expect(await leadersAfter(...madeUp)).toEqual(["b", "c"]);
+    expect(own.length).toBeGreaterThan(2);
+    expect(await leadersAfter(...own)).toEqual([]);
   });
 
   test("equals the node's metrics if its seed is a value that they have emitted", async () => {
