@@ -14,7 +14,7 @@ import { runInNewContext } from "node:vm";
 import { gzipSync } from "node:zlib";
 
 /** What a page loads for `connect`: without RxJS, minified and gzipped. */
-const MAX_CONNECT_KB = 39;
+const MAX_CONNECT_KB = 40;
 /** Ends a program that does not end by itself, for example because of an open handle. */
 const HANG_MS = 300_000;
 

@@ -1,6 +1,7 @@
 import { systemClock } from "../base/ports.js";
 import { printable, shellWord } from "../base/printable.js";
 import { pause } from "../base/waits.js";
+import { isMemberFailure } from "../remote/member/failure-codes.js";
 import { isOwnMachine } from "../remote/watch/origins.js";
 import { FORWARD_HEADER, type LeaderReport, type MembersReport } from "../ops/http/member-report.js";
 import { endpointUrl } from "./addresses.js";
@@ -449,7 +450,8 @@ interface Refusal {
 export function refusalOf(reply: HttpReply): Refusal {
   try {
     const { error } = JSON.parse(reply.body.toString()) as { error?: Refusal };
-    if (typeof error?.message === "string" && typeof error.code === "string") return error;
+    if (typeof error?.message === "string" && typeof error.code === "string")
+      return reply.status < 500 || isMemberFailure(error.code) ? error : { code: "unreadable", message: error.message };
   } catch {
     // The body is not JSON, so another service has answered.
   }

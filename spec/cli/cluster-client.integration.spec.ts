@@ -56,6 +56,7 @@ describe("ClusterClient", () => {
     ["an internal error", [500, refused("internal")]],
     ["a proxy's 502", [502, "x"]],
     ["a proxy's 503", [503, "x"]],
+    ["a gateway's 503 with a code of its own", [503, refused("ServiceUnavailable")]],
   ])("after %s", (_, answer) => {
     it.each([
       ["put", ["k", "v"]],

@@ -1,5 +1,6 @@
 /** What a failed request means. The response may come from a member, from a proxy, or from another program. */
 import { AccessError, CommandTooLargeError, messageOf, RaftError, TransportError } from "../../base/errors.js";
+import { isMemberFailure } from "../member/failure-codes.js";
 import { misconfigured } from "../member/wire-errors.js";
 import { withoutQueries } from "../../store/queries/question.js";
 import { bodyOf, type HttpResponse } from "./http.js";
@@ -33,8 +34,8 @@ export async function refusalOf(response: HttpResponse, url: string, bodyBytes: 
     const text = `${message}: too many requests, so the next one waits for ${Math.ceil(restMs / 1_000)} s`;
     return { error: new CallerError(text), restMs };
   }
-  // A member's own 503 has a code. It concerns that member, and a balancer may lead the next request to another.
-  const restMs = status === 503 && code === undefined ? restOf(response, MAX_OUTAGE_REST_MS) : 0;
+  // A member's own 503 concerns that member, and a balancer may lead the next request to another.
+  const restMs = status === 503 && !isMemberFailure(code) ? restOf(response, MAX_OUTAGE_REST_MS) : 0;
   return { error: errorOf(status, code, message, url, bodyBytes), restMs };
 }
 

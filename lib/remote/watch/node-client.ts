@@ -1,4 +1,5 @@
 import { catchError, defer, map, Observable, of, switchMap, take, throwError, timeout } from "rxjs";
+import { isMemberFailure } from "../member/failure-codes.js";
 import type { NodeId } from "../../core/entry.js";
 import type { StreamItem } from "../../events/buffer.js";
 import type { RaftMetrics } from "../../events/metrics.js";
@@ -212,7 +213,7 @@ class BadParameter extends Refusal {}
 function errorOf(url: string, { method = "GET" }: Call, status: number, body: ErrorBody): Error {
   const message = body?.error?.message ?? `${url} answered with status ${status}`;
   const { code, node = null } = body?.error ?? {};
-  const isFromProxy = status > 500 && body?.error?.message === undefined;
+  const isFromProxy = status > 500 && !isMemberFailure(code);
   if (code === "wrong_node" || (isFromProxy && method === "GET")) return new WrongNodeError(message, node);
   if (code === "bad_parameter") return new BadParameter(message, status);
   // The node may have acted before it failed, or before a proxy gave up.

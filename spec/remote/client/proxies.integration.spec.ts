@@ -28,9 +28,9 @@ async function behindProxy(state = false) {
 }
 
 const answering =
-  (status: number, headers = {}): RequestListener =>
+  (status: number, headers = {}, body = "<html>"): RequestListener =>
   (_request, response) =>
-    response.writeHead(status, headers).end("<html>");
+    response.writeHead(status, headers).end(body);
 
 test.each([
   ["a 404", answering(404)],
@@ -76,6 +76,20 @@ describe("Retry-After", () => {
       requests.push(listener.mock.calls.length);
     }
     expect(requests).toEqual([1, 1, 2]);
+  });
+
+  test.each([
+    ["obeyed if a gateway's JSON has a number as its code", 503, 1],
+    ["obeyed if that code is a word", "SERVICE_UNAVAILABLE", 1],
+    ["not obeyed if it comes from one member behind a balancer", "overloaded", 2],
+  ])("is %s", async (_, code, requests) => {
+    jest.spyOn(clientClock, "now").mockReturnValue(0);
+    const headers = { "Retry-After": "3", "Content-Type": "application/json" };
+    const listener = jest.fn(answering(503, headers, JSON.stringify({ error: { code, message: "busy" } })));
+    const link = new HttpLink((await served.listen(listener)).url, { id: "id", owner: "owner" });
+    for (let calls = 0; calls < 2; calls += 1)
+      await expect(link.call({ type: "hello", timeoutMs: 1 }, new Interruption())).rejects.toThrow("busy");
+    expect(listener).toHaveBeenCalledTimes(requests);
   });
 
   test("of a 429 that outlasts a dispatch leaves no doubt, and the error says why", async () => {
