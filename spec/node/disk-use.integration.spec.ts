@@ -1,4 +1,4 @@
-import { existsSync, promises, readdirSync, rmSync, statfsSync, statSync, writeFileSync } from "node:fs";
+import { existsSync, promises, readdirSync, rmSync, type StatsFs, statfsSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createRaftNode, MemoryNetwork, MemoryStorage, type RaftMetrics, waitFor } from "../../lib/index.js";
 import { FileStorage } from "../../lib/node/storage/file.js";
@@ -153,7 +153,7 @@ it("a member without SQLite lists a disk that another program has filled, until 
   const leave = (share: number) =>
     jest
       .spyOn(promises, "statfs")
-      .mockResolvedValue({ ...statfsSync(path), bsize: 1 << 20, blocks: 100_000, bavail: share * 100_000 });
+      .mockResolvedValue({ bsize: 1 << 20, blocks: 100_000, bavail: share * 100_000 } as StatsFs);
   const isListed = ({ problems }: RaftMetrics) => problems?.some(({ code }) => code === "diskLow") === true;
   leave(0.02);
   const { storage: low } = await waitFor(node, isListed, { timeoutMs: 20_000 });

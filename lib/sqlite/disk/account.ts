@@ -1,5 +1,6 @@
 import { existsSync, fstatSync, statfsSync, statSync } from "node:fs";
 import { describeBytes } from "../../events/words.js";
+import { type Volume, volumeFrom } from "../../node/storage/file/volume.js";
 import type { DatabaseFile } from "../file/file.js";
 
 export const MIB = 1 << 20;
@@ -16,7 +17,7 @@ const WARNING_FACTOR = 1.25;
 const HEADROOM = { bytes: 256 * MIB, ofDisk: 1 / 10 };
 /** SQLite writes far less than the reserve in this time, so a measurement of the disk stays good. */
 export const FRESH_MS = 2;
-const UNKNOWN = { freeBytes: Infinity, totalBytes: Infinity };
+const UNKNOWN: Volume = { freeBytes: Infinity, totalBytes: Infinity };
 
 /**
  * How a member's disk is shared out:
@@ -120,10 +121,9 @@ export class DiskAccount {
   }
 }
 
-function volumeOf(directory: string): typeof UNKNOWN {
+function volumeOf(directory: string): Volume {
   try {
-    const { blocks, bavail, bsize } = statfsSync(directory);
-    return blocks > 0 ? { freeBytes: bavail * bsize, totalBytes: blocks * bsize } : UNKNOWN;
+    return volumeFrom(statfsSync(directory)) ?? UNKNOWN;
   } catch {
     return UNKNOWN; // the runtime, its permissions or the file system don't tell; the member acts once the disk is full
   }

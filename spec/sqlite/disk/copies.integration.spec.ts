@@ -16,10 +16,7 @@ afterEach(() => jest.restoreAllMocks());
 
 /** The reserve of this disk has 32 MiB, so 30 MiB of free space allow no compacted backup. */
 function leaveNoRoomForCompaction(): void {
-  const { statfsSync } = fs;
-  jest
-    .spyOn(fs, "statfsSync")
-    .mockImplementation((path) => ({ ...statfsSync(path), bsize: MIB, blocks: 1_000, bavail: 30 }));
+  jest.spyOn(fs, "statfsSync").mockImplementation(() => ({ bsize: MIB, blocks: 1_000, bavail: 30 }) as fs.StatsFs);
 }
 
 describeBoth("the copies of a database", (opener) => {

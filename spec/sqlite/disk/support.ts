@@ -26,10 +26,9 @@ export const names = (sql: Sql) => sql<{ name: string }>`SELECT name FROM docs`.
 
 /** Gives each database's directory a disk of its own, as far as measuring goes. */
 export function smallDisks(bytesOf: (directory: string) => number): void {
-  const { statfsSync } = fs;
   jest.spyOn(fs, "statfsSync").mockImplementation((path) => {
     const blocks = bytesOf(String(path));
-    return { ...statfsSync(path), bsize: 1, blocks, bavail: Math.max(0, blocks - bytesIn(String(path))) };
+    return { bsize: 1, blocks, bavail: Math.max(0, blocks - bytesIn(String(path))) } as fs.StatsFs;
   });
 }
 

@@ -1,3 +1,4 @@
+import type { StatsFs } from "node:fs";
 import { statfs } from "node:fs/promises";
 import { defer, distinctUntilKeyChanged, map, type Observable, repeat, startWith } from "rxjs";
 import type { StorageUsage } from "../../../base/ports.js";
@@ -7,15 +8,26 @@ import { after } from "../../../base/waits.js";
 /** Other programs fill the disk too, so it is measured even while the node writes nothing. The time is the machine's. */
 const MEASURE_MS = 2_000;
 /** A disk is low without room for the next snapshot, or without its headroom. */
-const WANTED = { ofState: 1.25, bytes: 256 << 20, atMostOfDisk: 0.1, atLeastOfDisk: 0.03 };
+const WANTED = { ofState: 1.25, bytes: 256 << 20, atMostOfDisk: 0.1 };
+/** A large disk that is almost full is low too. */
+const SHARE = { ofDisk: 0.03, maxBytes: 4 * 2 ** 30 };
 
+export type Volume = Readonly<Record<"freeBytes" | "totalBytes", number>>;
 type Shortage = Pick<StorageUsage, "freeBytes" | "marginBytes">;
 
+/**
+ * Null if the file system doesn't tell. The counts are in units of `frsize`, which older versions of Node.js omit. `bsize`
+ * is usually equal, but 256 times as large on the mounts of Docker Desktop.
+ */
+export function volumeFrom({ blocks, bavail, bsize, frsize = 0 }: StatsFs & { frsize?: number }): Volume | null {
+  const unit = frsize > 0 ? frsize : bsize;
+  return blocks > 0 ? { freeBytes: bavail * unit, totalBytes: blocks * unit } : null;
+}
+
 /** No append waits for this call, so it may use Node's thread pool. */
-export async function volumeOf(directory: string): Promise<{ freeBytes: number; totalBytes: number } | null> {
+export async function volumeOf(directory: string): Promise<Volume | null> {
   try {
-    const { blocks, bavail, bsize } = await statfs(directory);
-    return blocks > 0 ? { freeBytes: bavail * bsize, totalBytes: blocks * bsize } : null;
+    return volumeFrom(await statfs(directory));
   } catch {
     return null; // the runtime, its permissions or the file system don't tell; the node acts once the disk is full
   }
@@ -28,7 +40,8 @@ export function shortagesOf(directory: string, stateBytes: () => number): Observ
     map((volume): Shortage => {
       const { freeBytes = Infinity, totalBytes = 0 } = volume ?? {};
       const headroomBytes = Math.min(WANTED.bytes, WANTED.atMostOfDisk * totalBytes);
-      const wantedBytes = Math.max(WANTED.ofState * stateBytes(), headroomBytes, WANTED.atLeastOfDisk * totalBytes);
+      const shareBytes = Math.min(SHARE.ofDisk * totalBytes, SHARE.maxBytes);
+      const wantedBytes = Math.max(WANTED.ofState * stateBytes(), headroomBytes, shareBytes);
       return freeBytes < wantedBytes ? { freeBytes, marginBytes: Math.floor(freeBytes - wantedBytes) } : {};
     }),
     startWith<Shortage>({}),
