@@ -300,3 +300,27 @@ tests:
             exp_annotations:
               summary: shop has the problem pipeStuck
               description: "`rxraft status` explains it, and gives the next step."
+
+  - name: five elections alert, but neither four nor those of two rolling restarts, unless the leaders keep crashing
+    interval: 1m
+    input_series:
+      - { series: 'rxraft_elections_won_total{job="four",node_id="a"}', values: 0x20 1 2 3 4x20 }
+      - { series: 'rxraft_elections_won_total{job="five",node_id="a"}', values: 0x20 1 1 2 2 3x20 }
+      - { series: 'rxraft_elections_won_total{job="five",node_id="b"}', values: 0x21 1 1 2x20 }
+      - { series: 'rxraft_elections_won_total{job="rolled",node_id="a"}', values: 1x20 0 0 1 0 0 1x20 }
+      - { series: 'rxraft_elections_won_total{job="rolled",node_id="b"}', values: 0x20 1 0 0 1 0x20 }
+      - { series: 'rxraft_elections_won_total{job="rolled",node_id="c"}', values: 0x21 1 0 0 1 0x20 }
+      - { series: 'rxraft_elections_won_total{job="crashing",node_id="a"}', values: 0x20 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 }
+      - { series: 'rxraft_elections_won_total{job="crashing",node_id="b"}', values: 1x20 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 }
+    alert_rule_test:
+      - eval_time: 34m30s
+        alertname: RxraftFrequentElections
+        exp_alerts:
+          - exp_labels: { severity: warning, job: five }
+            exp_annotations:
+              summary: five keeps changing its leader
+              description: Look for slow disks, a lossy network or paused processes.
+          - exp_labels: { severity: warning, job: crashing }
+            exp_annotations:
+              summary: crashing keeps changing its leader
+              description: Look for slow disks, a lossy network or paused processes.

@@ -77,8 +77,11 @@ groups:
         annotations:
           summary: "{{ $labels.node_id }} can't reach {{ $labels.peer }}"
           description: Restart or replace the peer before another node fails.
+      # The restart of a leader causes an election, and resets its counter. Two restarts of each member don't count.
       - alert: RxraftFrequentElections
-        expr: sum by (job) (increase(rxraft_elections_won_total[15m])) > 4
+        expr: >-
+          round(sum by (job) (increase(rxraft_elections_won_total[15m])
+          - clamp_max(resets(rxraft_elections_won_total[15m]), 2))) > 4
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -156,7 +159,7 @@ groups:
           summary: "{{ $labels.node_id }} refuses puts, because the store is at its quota"
           description: Reads and deletions still work. Delete keys, or give all nodes more memory and a higher --quota-mib.
       - alert: RxraftAccessDenied
-        expr: increase(rxraft_requests_denied_total[5m]) > 20
+        expr: round(increase(rxraft_requests_denied_total[5m])) > 20
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.node_id }} denies many requests ({{ $labels.reason }})"
