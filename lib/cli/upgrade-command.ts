@@ -32,9 +32,18 @@ export function adviceOnVersions(nodes: readonly RaftMetrics[]): string | null {
       : null;
   const { own, agreed, heldBackBy } = leader.versions;
   const inUse = `The cluster uses version ${agreed.machine} of the application and format ${agreed.format} of rxraft.`;
+  if (!hasNewerMember(nodes, agreed)) return null;
   if (heldBackBy.length > 0) return `${inUse} Not upgraded yet, or silent: ${heldBackBy.join(", ")}.`;
   if (own.format <= agreed.format) return null;
   const advice = `${inUse} Every member reads format ${own.format}; run \`rxraft upgrade\` once you no longer want to go back.`;
   const gainsInitial = agreed.format < EVOLUTION_FORMAT && own.format >= EVOLUTION_FORMAT;
   return gainsInitial ? `${advice} For a store, that makes \`initial\` a fact of the cluster.` : advice;
+}
+
+/** SQL migrations don't raise the agreed version, so the members of a database are compared with each other. */
+function hasNewerMember(nodes: readonly RaftMetrics[], agreed: Versions): boolean {
+  const all = nodes.flatMap(({ versions }) => versions?.own ?? []);
+  const isDatabase = nodes.some(({ storage }) => storage?.databaseBytes !== undefined);
+  const machine = isDatabase ? Math.min(...all.map((own) => own.machine)) : agreed.machine;
+  return all.some((own) => own.format > agreed.format || own.machine > machine);
 }

@@ -224,7 +224,7 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
     "info",
     ({ agreed, heldBackBy }) =>
       `the cluster uses version ${agreed.machine} of the application and format ${agreed.format} of rxraft` +
-      (heldBackBy.length === 0 ? "" : `; not upgraded yet: ${heldBackBy.join(", ")}`),
+      (heldBackBy.length === 0 ? "" : `; silent, or on an older version: ${heldBackBy.join(", ")}`),
   ],
   LearnerHeldBack: ["warn", (e) => `${e.learner} can't become a voter yet${because(e.reason)}`],
 

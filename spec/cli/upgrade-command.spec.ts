@@ -12,6 +12,30 @@ describe("the status of an upgrade", () => {
     expect(adviceOnVersions([leader(0, ["b", "c"])])).toContain("Not upgraded yet, or silent: b, c.");
   });
 
+  describe("while c is down", () => {
+    const running = (machines: readonly number[], storage: RaftMetrics["storage"] = null): RaftMetrics[] =>
+      machines.map((machine, at) => ({
+        ...initialMetrics("ab"[at]),
+        role: at === 0 ? "leader" : "follower",
+        storage,
+        versions: { own: { machine, format: 6 }, agreed: { machine: 0, format: 6 }, heldBackBy: at === 0 ? ["c"] : [] },
+      }));
+    const database = { logBytes: 0, snapshotBytes: 0, stateBytes: 0, databaseBytes: 4_096 };
+
+    it("says nothing if the others run what the cluster has agreed on", () => {
+      expect(adviceOnVersions(running([0, 0]))).toBeNull();
+    });
+
+    it("says nothing if the others have the same SQL migrations, which never raise the agreed version", () => {
+      expect(adviceOnVersions(running([2, 2], database))).toBeNull();
+    });
+
+    it("names c if the others have a newer reducer, or differ in their migrations", () => {
+      expect(adviceOnVersions(running([1, 1]))).toContain("Not upgraded yet, or silent: c.");
+      expect(adviceOnVersions(running([2, 1], database))).toContain("Not upgraded yet, or silent: c.");
+    });
+  });
+
   it("names the older nodes while one of them leads", () => {
     const { versions: _, ...older } = leader(0);
     expect(adviceOnVersions([older, initialMetrics("b")])).toContain("Not upgraded yet: a.");

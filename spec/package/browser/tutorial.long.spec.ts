@@ -65,6 +65,7 @@ describeWithSqlite("Getting started", () => {
       const printed = await reader.follow("Kill the leader");
       expect(printed).toContain('{"id":4,"text":"jam"}');
       expect(printed).toMatch(/^a .* no: ECONNREFUSED/m);
+      expect(printed).not.toMatch(/upgrade/i);
       await tab.getByText("jam").waitFor();
       await lineOfSurvivor(/^event: [bc] leads/);
       expect(await lineOfSurvivor(/^mail/)).toContain("jam");
