@@ -1,5 +1,5 @@
 import { rmSync } from "node:fs";
-import timers from "node:timers/promises";
+import { backgroundClock } from "../../../lib/base/real-clock.js";
 import { FileStorage } from "../../../lib/node/storage/file.js";
 import { eventually } from "../../support/eventually.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
@@ -8,13 +8,13 @@ test("a storage that has watched its files leaves no timer behind", async () => 
   const path = temporaryDirectory();
   const storage = new FileStorage({ path });
   await storage.open({ clusterId: "shop", nodeId: "a" });
-  const { setTimeout } = timers;
+  const schedule = backgroundClock.schedule.bind(backgroundClock);
   let pending = 0;
-  // As with fake timers, the pause of the watch never ends by itself.
-  const spy = jest.spyOn(timers, "setTimeout").mockImplementation((ms, value, options) => {
-    if (options?.ref !== false) return setTimeout(ms, value, options);
+  // The pause of the watch never ends by itself.
+  const spy = jest.spyOn(backgroundClock, "schedule").mockImplementation((ms, callback) => {
+    if (ms === 0) return schedule(ms, callback);
     pending += 1;
-    return setTimeout(2 ** 30, value, options).finally(() => (pending -= 1));
+    return () => void (pending -= 1);
   });
   try {
     storage.lossWatch.watchForLoss(jest.fn());

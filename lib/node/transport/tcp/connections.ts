@@ -258,12 +258,11 @@ function lookupWithFallback(timers: Timers, giveUp: () => boolean): LookupFuncti
     callback?.(...result);
   };
   return (host, options, callback) => {
+    const { setTimeout } = timers;
     waiting = callback;
-    timers
-      .setTimeout(() => {
-        if (known !== null && waiting === callback) answer(...known);
-      }, LOOKUP_WAIT_MS)
-      .unref();
+    setTimeout(() => {
+      if (known !== null && waiting === callback) answer(...known);
+    }, LOOKUP_WAIT_MS).unref();
     if (isLookingUp) return;
     isLookingUp = true;
     dns.lookup(host, options, (error, addresses, family) => {
