@@ -29,6 +29,10 @@ export function lossWatchOf({ lossWatch }: Pick<Storage, "lossWatch">): LossWatc
   return hasMethod(lossWatch, "watchForLoss") ? lossWatch : undefined;
 }
 
+export function anotherPastOf({ anotherPastSlot }: Storage): Storage["anotherPastSlot"] {
+  return hasMethod(anotherPastSlot, "noteAnotherPast") ? anotherPastSlot : undefined;
+}
+
 export function savesCommit(storage: Storage): storage is Storage & Required<Pick<Storage, "saveCommit">> {
   return hasMethod(storage, "saveCommit");
 }

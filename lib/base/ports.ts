@@ -293,6 +293,17 @@ export interface LossWatch {
 }
 
 /**
+ * Keeps a node down that has met a leader with another past (`core/another-past.ts`).
+ * @internal
+ */
+export interface AnotherPastSlot {
+  /** Blocks until the note is durable, because a program may exit as soon as it hears that its node has failed. */
+  noteAnotherPast(history: Incarnation, message: string): void;
+  /** Removes a note about data that has been replaced. @throws {StorageError} if there is a note about this data. */
+  refuseAnotherPast(id: NodeId, stored: RecoveredState): Promise<void>;
+}
+
+/**
  * A store for the durable state of one node: its log, its hard state and its snapshots.
  *
  * - A write resolves once it is durable. The node does not wait for one write before it issues the next. Writes become
@@ -335,6 +346,9 @@ export interface Storage {
 
   /** @internal */
   readonly lossWatch?: LossWatch;
+
+  /** @internal */
+  readonly anotherPastSlot?: AnotherPastSlot;
 
   /**
    * Opens or creates the store and recovers its state.

@@ -1,3 +1,4 @@
+import { AnotherPastError } from "./another-past.js";
 import { advanceCommit, appendEntries, truncateLog } from "./commit.js";
 import { decodeConfiguration } from "./configuration.js";
 import { type Entries, entriesOf } from "./entries.js";
@@ -114,34 +115,19 @@ export function checkLeaderCompleteness(raft: RaftState, leader: NodeId, index: 
   const committed = raft.log.termAt(index);
   // Terms never decrease along a log, so a compacted entry had at most the term of the last compacted entry.
   const highest = committed ?? raft.log.compacted.term;
-  invariant(committed === undefined ? term <= highest : term === committed, () => {
-    const theirs = term === 0 ? "no entry" : `term ${term}`;
-    const ours = committed === undefined ? `at most term ${highest}` : `term ${committed}`;
-    return describeLostData(
-      raft,
-      leader,
-      `has ${theirs} at index ${index}, but this server has committed ${ours} at this index`,
-    );
-  });
+  if (committed === undefined ? term <= highest : term === committed) return;
+  const theirs = term === 0 ? "no entry" : `term ${term}`;
+  const ours = committed === undefined ? `at most term ${highest}` : `term ${committed}`;
+  const finding = `has ${theirs} at index ${index}, but this server has committed ${ours} at this index`;
+  throw new AnotherPastError(raft, leader, finding);
 }
 
 /** Checks Leader Completeness with an entry of the leader after the commit index, which can't have an earlier term. */
 export function checkLaterEntry(raft: RaftState, leader: NodeId, { index, term }: LogId): void {
   const committed = raft.log.idAt(raft.commitIndex);
-  invariant(term >= committed.term, () => {
-    const finding = `has term ${term} at index ${index}, but this server has committed term ${committed.term} at index ${committed.index}`;
-    return describeLostData(raft, leader, finding);
-  });
-}
-
-function describeLostData({ id, term }: RaftState, leader: NodeId, finding: string): string {
-  return (
-    `${leader}, the leader of term ${term}, ${finding}: ` +
-    "one of the two servers has lost data or belongs to another cluster. Members may have started from old copies of their directories. " +
-    "Don't start this server again, and keep all data directories until you know which writes you need. " +
-    `To keep those of ${id}, stop all members, run \`rxraft recover --lost-majority\` on ${id}, and start the others with empty directories. ` +
-    `To keep those of ${leader}, move the directory of ${id} aside, and start it with an empty one`
-  );
+  if (term >= committed.term) return;
+  const finding = `has term ${term} at index ${index}, but this server has committed term ${committed.term} at index ${committed.index}`;
+  throw new AnotherPastError(raft, leader, finding);
 }
 
 function acknowledgeThrough(raft: RaftState, index: LogIndex): void {

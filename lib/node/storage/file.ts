@@ -4,6 +4,7 @@ import { refuseUnknownOptions } from "../../base/check.js";
 import { watchForCheckpoint } from "../../base/checkpoint.js";
 import { ConfigError, messageOf, RaftError, StorageError, StorageFullError } from "../../base/errors.js";
 import {
+  type AnotherPastSlot,
   type IdentifiedState,
   type LossWatch,
   migrationOf,
@@ -17,6 +18,7 @@ import { entriesOf } from "../../core/entries.js";
 import type { Entry, Incarnation, LogId, LogIndex, Term } from "../../core/entry.js";
 import type { SnapshotMeta } from "../../core/messages.js";
 import type { DurableWrite } from "../../core/turn.js";
+import { anotherPastFile } from "./file/another-past.js";
 import { CommitFile } from "./file/commit-file.js";
 import { allowCheckpoints, DirectoryLock, doAll, makeDirectory, OldFormatError } from "./file/directory.js";
 import { Disk } from "./file/disk.js";
@@ -74,6 +76,7 @@ type State =
  * rxraft.peers     the option `peers`, to notice an edit of it         file/peers-file.ts
  * rxraft.reserve   space for a snapshot on a full disk                 file/reserve.ts
  * addresses.json   only after `rxraft recover --addresses`             file/directory.ts
+ * another-past.txt only after the node has met another past            file/another-past.ts
  * before-migration only after a migration: the old files               ../migration/directory.ts
  * state            left to the database of a state machine on disk
  * lock-…           a socket that keeps other processes out             file/directory.ts
@@ -138,6 +141,8 @@ export class FileStorage implements Storage {
   /** @internal */
   readonly finalStateSlot: FinalStateSlot;
   /** @internal */
+  readonly anotherPastSlot: AnotherPastSlot;
+  /** @internal */
   readonly peersSlot: NonNullable<Storage["peersSlot"]> = {
     readPeers: () => readPeers(this.#directory, this.#disk.thread("log")),
     savePeers: (addresses) =>
@@ -156,6 +161,7 @@ export class FileStorage implements Storage {
     const around = options.aroundWrite ?? options.aroundCommit ?? null;
     this.#aroundWrite = (write) => this.#watch.guard(around === null ? write : () => around(write));
     this.#space = new Space(this.#directory, this.#disk);
+    this.anotherPastSlot = anotherPastFile(this.#directory, this.#disk.thread("log"));
     this.finalStateSlot = new FinalStateFile(
       this.#directory,
       this.#disk,

@@ -1,4 +1,5 @@
-import type { TermStart } from "../../base/ports.js";
+import type { RecoveredState, TermStart } from "../../base/ports.js";
+import { type Configuration, decodeConfiguration } from "../../core/configuration.js";
 import type { Entry, Term } from "../../core/entry.js";
 
 /** Collects `terms` and `configurations` for `RecoveredState`. A storage calls `add` for each entry, oldest first. */
@@ -15,4 +16,10 @@ export class LogSummary {
     if (kind === "configuration")
       this.configurations.push({ index, term, kind, payload: new Uint8Array(entry.payload) });
   }
+}
+
+/** Undefined if the storage has no data. */
+export function lastConfigurationOf({ configurations, snapshot }: RecoveredState): Configuration | undefined {
+  const entry = configurations.at(-1);
+  return entry === undefined ? snapshot?.configuration : decodeConfiguration(entry.payload);
 }

@@ -12,7 +12,6 @@ import { holdsEntry } from "../../base/stored-commit.js";
 import { type Ancestry, ancestryAfter } from "../../core/ancestry.js";
 import {
   type Configuration,
-  decodeConfiguration,
   encodeConfiguration,
   isVoter,
   type LockWait,
@@ -29,6 +28,7 @@ import { FORMAT, versionsOf, withVersions } from "../../core/versions.js";
 import { FileStorage } from "../../node/storage/file.js";
 import { IDENTITY_FILE, randomIncarnation, readIdentity, writeMove } from "../../node/storage/file/directory.js";
 import { prepareReplacement } from "../../node/storage/file/replacement.js";
+import { lastConfigurationOf } from "../../node/storage/log-summary.js";
 import { userPath } from "../../node/storage/user-path.js";
 import { openBackup } from "./backup.js";
 import { historyStart } from "./history-start.js";
@@ -411,9 +411,8 @@ async function withStorage<T>(
   }
 }
 
-function lastConfiguration(dataDir: string, { configurations, snapshot }: RecoveredState): Configuration {
-  const entry = configurations.at(-1);
-  const configuration = entry === undefined ? snapshot?.configuration : decodeConfiguration(entry.payload);
+function lastConfiguration(dataDir: string, state: RecoveredState): Configuration {
+  const configuration = lastConfigurationOf(state);
   if (configuration !== undefined) return configuration;
   throw new StorageError("recover", `${dataDir} has no data; recover the nodes that have data, then start this node`);
 }

@@ -356,7 +356,7 @@ export function writeMove(directory: string, move: Move, files = POOL): Promise<
 }
 
 /** Returns null if the file is missing. */
-async function readText(file: string, files: Files): Promise<string | null> {
+export async function readText(file: string, files: Files): Promise<string | null> {
   try {
     return await files.readFile(file, "utf8");
   } catch (error) {

@@ -1,5 +1,6 @@
 import { join } from "node:path";
 import type { Term } from "../../../core/entry.js";
+import { ANOTHER_PAST_FILE } from "./another-past.js";
 import { COMMIT_FILE } from "./commit-file.js";
 import { IDENTITY_FILE, makeDirectory, MOVE_FILE, replaceFile, syncDirectory } from "./directory.js";
 import { type Files, POOL } from "./disk.js";
@@ -21,6 +22,7 @@ import { SNAPSHOT_FILE } from "./snapshots.js";
  */
 
 const INCOMPLETE = "recovery.tmp";
+const DATA_FILES = [SNAPSHOT_FILE, MOVE_FILE, COMMIT_FILE, FINAL_STATE_FILE, ANOTHER_PAST_FILE];
 
 /** Stands for the term in the migration of an older format. No recovery has this term. */
 export const MIGRATION: Term = 0;
@@ -84,8 +86,7 @@ export async function finishReplacement(directory: string, files: Files): Promis
 
 async function moveData(from: string, to: string, files: Files): Promise<void> {
   for (const name of await files.readdir(from))
-    if ([SNAPSHOT_FILE, MOVE_FILE, COMMIT_FILE, FINAL_STATE_FILE].includes(name) || segmentNumber(name) !== null)
-      await files.rename(join(from, name), join(to, name));
+    if (DATA_FILES.includes(name) || segmentNumber(name) !== null) await files.rename(join(from, name), join(to, name));
   await syncDirectory(to, files);
   await syncDirectory(from, files);
 }
