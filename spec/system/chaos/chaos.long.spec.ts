@@ -113,6 +113,17 @@ describeWithSqlite("npm run chaos", () => {
   );
 
   it(
+    "survives a burst and a kill under its default load",
+    async () => {
+      const chaos = run("--rounds", "1", "--faults", "kill,burst");
+      const code = await chaos.process.ended;
+      const { problems, faults } = chaos.report();
+      expect({ code, problems, faults }).toEqual({ code: 0, problems: [], faults: { kill: 1, burst: 1 } });
+    },
+    BOUND_MS,
+  );
+
+  it(
     "repairs its faults after an interrupt, checks the results, reports them and leaves no process",
     async () => {
       const chaos = run("--minutes", "60", "--remotes", "0", "--faults", "pause");

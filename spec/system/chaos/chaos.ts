@@ -251,6 +251,7 @@ export class Chaos {
         return isSo();
       },
       leaderHit: () => this.#failovers.hit(kind),
+      noteOverload: (since) => this.#remotes.noteOverload(since, machineTime()),
       problem: (sentence) => this.#problem(sentence),
     };
   }

@@ -23,6 +23,8 @@ export interface FaultContext {
   until(isSo: () => boolean, withinMs: number): Promise<boolean>;
   /** Call this when the leader can't lead any more. It starts the measurement of the time to the next write. */
   leaderHit(): void;
+  /** Call this when an overload has ended. Remote stores may have been refused since that `machineTime`. */
+  noteOverload(since: number): void;
   /** Reports that the cluster has broken a guarantee. */
   problem(sentence: string): void;
 }

@@ -1,3 +1,5 @@
+import { seconds } from "../../../lib/cli/terminal.js";
+import { burstProblems, isOverload } from "./bursts.js";
 import type { ChaosMember } from "./cluster.js";
 import type { LinkCondition } from "./connection.js";
 import { corruptLog, corruptSnapshot, diskFull, replace, truncatedLog } from "./disk-faults.js";
@@ -13,6 +15,7 @@ import {
   type Victim,
   victimOf,
 } from "./fault-context.js";
+import { machineTime } from "./machine-time.js";
 import type { FaultKind } from "./schedule.js";
 
 const DOWN_MS = [100, 2500] as const;
@@ -82,25 +85,20 @@ const block: Fault = async (context) => {
 
 const BURST_CALLS = 10_000;
 
-/** On a machine that is too slow for them, calls may also reach their time limit. */
-const BURST_ERRORS = ["OverloadedError", "TimeoutError", "ProposalIndeterminateError"];
-
 const burst: Fault = async (context) => {
   const { cluster } = context;
   const order = { type: "burst", calls: BURST_CALLS } as const;
+  const begunAt = machineTime();
   const answers = await Promise.all(cluster.members.map((member) => cluster.askStore(member, order)));
-  let acknowledged = 0;
-  for (const answer of answers) {
+  const outcomes = answers.filter((answer) => answer.type === "burst");
+  for (const answer of answers)
     if (answer.type !== "burst") context.problem(`a node did not survive a burst: ${JSON.stringify(answer)}`);
-    else {
-      acknowledged += answer.done;
-      const [before, after] = answer.terms;
-      if (after !== before) context.problem(`a burst has taken the store from term ${before} to ${after}`);
-      for (const name of answer.failures.filter((each) => !BURST_ERRORS.includes(each)))
-        context.problem(`a call of a burst failed with a ${name}`);
-    }
-  }
-  return done(`each node dispatched ${BURST_CALLS} actions at once; ${acknowledged} were acknowledged`);
+  for (const problem of burstProblems(outcomes)) context.problem(problem);
+  const acknowledged = outcomes.reduce((sum, outcome) => sum + outcome.done, 0);
+  const text = `each node dispatched ${BURST_CALLS} actions at once; ${acknowledged} were acknowledged`;
+  if (!isOverload(outcomes)) return done(text);
+  context.noteOverload(begunAt);
+  return done(`${text}, and the members were overloaded for ${seconds(machineTime() - begunAt)}`);
 };
 
 const DURATION_MS = [1500, 6000] as const;

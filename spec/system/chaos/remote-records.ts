@@ -1,4 +1,5 @@
 import { closeSync, openSync, readSync, writeSync } from "node:fs";
+import type { RefusedCall } from "./bursts.js";
 import type { CountSeen } from "./count-history.js";
 import type { Sighting } from "./lock-checks.js";
 import type { Drawn } from "./store-checks.js";
@@ -19,6 +20,7 @@ export type RemoteRecord =
       readonly under?: { readonly lock: string; readonly token: number };
     } & Drawn)
   | ({ readonly type: "queried" } & CountSeen)
+  | ({ readonly type: "refused" } & RefusedCall)
   | { readonly type: "problem"; readonly sentence: string };
 
 /** Returns a function that appends a record to the file. Once it has returned, the record survives a kill. */

@@ -8,6 +8,7 @@ import {
   type DispatchOptions,
   type Lock,
   LockLostError,
+  OverloadedError,
   ProposalIndeterminateError,
   type RemoteStore,
   TimeoutError,
@@ -135,12 +136,14 @@ async function runQueries(store: TicketStore): Promise<void> {
   const ask = async (delayMs: number, tag: number): Promise<void> => {
     if (delayMs > 0) await sleep(delayMs);
     const before = machineTime();
-    const answer = (await store.query("count", tag, { signal })) as { tag: number; count: number };
+    const query = store.query("count", tag, { signal }) as Promise<{ tag: number; count: number }>;
+    const answer = await query.catch((error: unknown) => judgeCall(before, error));
+    if (answer === null) return;
     record({ type: "queried", before, after: machineTime(), count: answer.count });
     if (answer.tag !== tag) complain(`query ${tag} got the answer of query ${answer.tag}`);
   };
   while (!signal.aborted) {
-    await Promise.all(QUERY_DELAYS_MS.map((delayMs, tag) => ask(delayMs, tag).catch(judgeError)));
+    await Promise.all(QUERY_DELAYS_MS.map((delayMs, tag) => ask(delayMs, tag)));
     await pause(dice.between(QUERY_PAUSE_MS), systemClock, signal);
   }
 }
@@ -157,11 +160,11 @@ class Drawer {
     const dispatch = async (): Promise<Drawn> => (await this.store.dispatch(drawer, { ...conditions, signal })).value;
     try {
       // Whatever has become of the first call with a key, both calls together must draw one ticket.
-      if (key !== undefined) await dispatch().catch(judgeError);
+      if (key !== undefined) await dispatch().catch((error: unknown) => judgeCall(at, error));
       const under = lock && { under: { lock: lock.name, token: lock.fencingToken } };
       record({ type: "drawn", drawer, at, ...under, ...(await dispatch()), answeredAt: machineTime() });
     } catch (error) {
-      judgeError(error);
+      judgeCall(at, error);
       if (key !== undefined || error instanceof ProposalIndeterminateError) this.#name = newDrawer();
     }
   }
@@ -171,6 +174,14 @@ function newDrawer(): string {
   const drawer = `${options.name}.${++drawers}`;
   record({ type: "drawer", drawer });
   return drawer;
+}
+
+/** Only the run knows whether an overload excuses the refusal of a write or a query. */
+function judgeCall(calledAt: number, error: unknown): null {
+  if (!(error instanceof OverloadedError)) return judgeError(error);
+  const sentence = `the remote store ${options.name}: a call failed with ${String(error)}`;
+  record({ type: "refused", from: calledAt, until: machineTime(), sentence });
+  return null;
 }
 
 /** Faults excuse only these errors. */

@@ -3,6 +3,7 @@ import { pause } from "../../../lib/base/waits.js";
 import { poll } from "../../../lib/cli/cluster.js";
 import { shortMessageOf, number } from "../../../lib/cli/terminal.js";
 import { Dice } from "../../../lib/testing/simulation/plan.js";
+import { type RefusedCall, refusalProblems } from "./bursts.js";
 import type { ChaosCluster } from "./cluster.js";
 import { type Excuse, type HandOverSummary, judgeHandOvers } from "./hand-overs.js";
 import { LockLedger } from "./lock-checks.js";
@@ -54,6 +55,8 @@ export class Remotes {
   readonly #heldAt = new Map<RemoteProcess, number>();
   readonly #drewAt = new Map<RemoteProcess, number>();
   readonly #excuses: Excuse[] = [];
+  readonly #overloads: Excuse[] = [];
+  readonly #refused: RefusedCall[] = [];
   #lost = 0;
   #dispatches = 0;
 
@@ -82,6 +85,11 @@ export class Remotes {
   /** Notes a time in which the members had a fault, or were recovering from it. */
   excuse(from: number, until: number): void {
     this.#excuses.push({ from, until });
+  }
+
+  /** Notes a time in which a burst had overloaded the members. */
+  noteOverload(from: number, until: number): void {
+    this.#overloads.push({ from, until });
   }
 
   async start(): Promise<void> {
@@ -124,7 +132,7 @@ export class Remotes {
     await Promise.all(this.#processes.map((remote) => remote.end("SIGTERM")));
     const problems = [...this.#locks.problems(), ...stuck, ...(this.#parts.failsIfSlow ? this.#handOvers().slow : [])];
     const { queries, queryBatches } = this.summary;
-    problems.push(...this.#parts.tickets.history.problems());
+    problems.push(...this.#parts.tickets.history.problems(), ...refusalProblems(this.#refused, this.#overloads));
     if (queries === 0 || queryBatches === 0) problems.push("no batch of queries was answered");
     const ofQueries = `${number(queries)} queries and all draws are linearizable; ${number(queryBatches)} requests had several queries`;
     const verified = `${number(this.#locks.count)} grants of ${LOCKS.length} locks never overlapped, their tokens grew, and each of ${this.#processes.length} remote stores got a lock after the last fault`;
@@ -223,6 +231,9 @@ export class Remotes {
         return;
       case "queried":
         return tickets.history.note("query", record);
+      case "refused":
+        this.#refused.push(record);
+        return;
       case "problem":
         return onProblem(record.sentence);
     }

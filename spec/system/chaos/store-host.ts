@@ -5,6 +5,7 @@ import { defer, retry, throwError, timer } from "rxjs";
 import { shortMessageOf } from "../../../lib/cli/terminal.js";
 import {
   type Job,
+  ofType,
   onSchedule,
   openReplicated,
   ProposalIndeterminateError,
@@ -15,6 +16,7 @@ import {
   whileLeader,
 } from "../../../lib/index.js";
 import { storeHandler } from "../../../lib/ops/http/index.js";
+import { ANSWERS_WITHIN_MS, BURST_ERRORS, type BurstOutcome } from "./bursts.js";
 import { machineTime } from "./machine-time.js";
 import {
   type Drawn,
@@ -47,13 +49,7 @@ export type StoreOrder =
 export type StoreAnswer =
   | ({ readonly type: "drawn" } & Drawn)
   | { readonly type: "settled"; readonly state: Tickets }
-  /** `failures` has the name of each kind of error, and `terms` the store's term before and after. */
-  | {
-      readonly type: "burst";
-      readonly done: number;
-      readonly failures: readonly string[];
-      readonly terms: readonly [number, number];
-    }
+  | ({ readonly type: "burst" } & BurstOutcome)
   | Failure;
 
 /** `unknown`: the action may have taken effect. */
@@ -70,6 +66,7 @@ export interface StoreListener {
 }
 
 const WRITE_EVERY_MS = 50;
+const RETRY_MS = 250;
 /** Short enough that faults often meet a running slot, long enough that most slots finish. */
 const SLOT_MS = 300;
 
@@ -147,11 +144,40 @@ export class StoreHost {
   }
 
   async #burst(calls: number): Promise<StoreAnswer> {
+    const store = this.#store;
     const before = await this.#term();
-    const outcomes = await Promise.allSettled(Array.from({ length: calls }, () => this.#store.dispatch(null)));
-    const failures = outcomes.flatMap((each) => (each.status === "rejected" ? (each.reason as Error).name : []));
-    const terms = [before, await this.#term()] as const;
-    return { type: "burst", done: calls - failures.length, failures: [...new Set(failures)], terms };
+    let hasLagged = false;
+    const watch = store.events.pipe(ofType("NodeUnfit")).subscribe({
+      next: ({ reason }) => (hasLagged ||= reason === "lagging"),
+      error: () => undefined, // the listener hears of the failure
+    });
+    try {
+      const outcomes = await Promise.allSettled(Array.from({ length: calls }, () => store.dispatch(null)));
+      const failures = outcomes.flatMap((each) => (each.status === "rejected" ? (each.reason as Error).name : []));
+      const { term, nextError } = await this.#answerAgain();
+      const done = calls - failures.length;
+      return { type: "burst", done, failures: [...new Set(failures)], terms: [before, term], hasLagged, nextError };
+    } finally {
+      watch.unsubscribe();
+    }
+  }
+
+  /** Repeats a write and a read until both are answered. @throws if that takes too long. */
+  async #answerAgain(): Promise<{ readonly term: number; readonly nextError: string | null }> {
+    const giveUpAt = machineTime() + ANSWERS_WITHIN_MS;
+    let nextError: string | null = null;
+    for (;;) {
+      try {
+        await this.#store.dispatch(null);
+        const term = await this.#term();
+        if (machineTime() <= giveUpAt) return { term, nextError };
+      } catch (error) {
+        if (!BURST_ERRORS.includes((error as Error).name)) throw error;
+        nextError ??= shortMessageOf(error);
+      }
+      if (machineTime() > giveUpAt) throw new Error(`it has not answered within ${ANSWERS_WITHIN_MS} ms: ${nextError}`);
+      await sleep(RETRY_MS);
+    }
   }
 
   /** The read waits for an election that is under way. */

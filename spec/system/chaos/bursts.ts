@@ -1,0 +1,47 @@
+import type { Excuse } from "./hand-overs.js";
+
+/** What one member has seen of a burst. */
+export interface BurstOutcome {
+  readonly done: number;
+  /** The name of each kind of error that its calls have had. */
+  readonly failures: readonly string[];
+  /** The store's term before the burst, and once the member answers again. */
+  readonly terms: readonly [number, number];
+  readonly hasLagged: boolean;
+  /** The error of the first call after the burst; null if that was answered. */
+  readonly nextError: string | null;
+}
+
+const TIMEOUTS = ["TimeoutError", "ProposalIndeterminateError"];
+/** On a machine that is too slow for them, calls may also reach their time limit. */
+export const BURST_ERRORS = ["OverloadedError", ...TIMEOUTS];
+/** After its calls of a burst have ended, each member must answer a write and a read within this time. */
+export const ANSWERS_WITHIN_MS = 60_000;
+
+/** Only then may members refuse other calls, and hand the leadership on. */
+export function isOverload(outcomes: readonly BurstOutcome[]): boolean {
+  return outcomes.some(({ failures, hasLagged }) => hasLagged || failures.some((name) => TIMEOUTS.includes(name)));
+}
+
+export function burstProblems(outcomes: readonly BurstOutcome[]): string[] {
+  const unexpected = outcomes.flatMap(({ failures }) => failures.filter((name) => !BURST_ERRORS.includes(name)));
+  const problems = unexpected.map((name) => `a call of a burst failed with a ${name}`);
+  if (isOverload(outcomes)) return problems;
+  for (const { terms, nextError } of outcomes) {
+    if (terms[0] !== terms[1]) problems.push(`a burst has taken the store from term ${terms[0]} to ${terms[1]}`);
+    if (nextError !== null) problems.push(`a call after a burst failed without an overload: ${nextError}`);
+  }
+  return problems;
+}
+
+/** The call of a remote store that has failed with an `OverloadedError`. */
+export interface RefusedCall extends Excuse {
+  readonly sentence: string;
+}
+
+/** @param overloads each lasts from the beginning of its burst until all members answer again. */
+export function refusalProblems(calls: readonly RefusedCall[], overloads: readonly Excuse[]): string[] {
+  return calls
+    .filter((call) => !overloads.some(({ from, until }) => from <= call.until && call.from <= until))
+    .map(({ sentence }) => `${sentence}, although no burst had overloaded the members`);
+}
