@@ -165,6 +165,22 @@ describeWithSqlite("after a check has begun to use a date function", () => {
     expect(await test.member("a").read((sql) => sql`SELECT at FROM events`)).toEqual([{ at }, { at }]);
   });
 
+  it.each([
+    ["+coalesce(end, 'now')", "+coalesce(end, CURRENT_TIMESTAMP)"],
+    ["'' || coalesce(end, 'now')", "'' || coalesce(end, CURRENT_TIMESTAMP)"],
+    [
+      "iif(end > 0, end, CASE WHEN end IS NULL THEN 'now' END)",
+      `iif(end > 0, end, CASE WHEN "end" IS NULL THEN 'now' END)`,
+    ],
+  ])("a statement with %s throws, and one with %s works", async (refused, accepted) => {
+    await using test = await open(CHECK);
+    const insert = (value: string) =>
+      d1Of(test.member("a")).prepare(`INSERT INTO events SELECT datetime(${value}) FROM (SELECT NULL AS end)`).run();
+    await expect(insert(refused)).rejects.toThrow(TransactionRefusedError);
+    await insert(accepted);
+    expect(await test.member("a").read((sql) => sql`SELECT at FROM events`)).toHaveLength(1);
+  });
+
   it("the check still can't read the clock", async () => {
     await using test = await open(CHECK);
     const written = d1Of(test.member("a")).prepare("INSERT INTO events VALUES (datetime(?1)), (?1)").bind("now").run();
