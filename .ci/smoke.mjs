@@ -1,6 +1,6 @@
 /**
  * Packs the package, installs it into a copy of .ci/user-project, and uses it with every tool that it supports.
- * Run `npm run build` first.
+ * Run `npm run build` first. `--newest` adds better-sqlite3 13, which needs Node.js 22, and TypeScript 7.
  */
 import { buildSync } from "esbuild";
 import assert from "node:assert/strict";
@@ -38,8 +38,10 @@ writeFileSync(
 
 const [tarball] = JSON.parse(run("npm", "pack", root, "--json", "--ignore-scripts"));
 const tools = ["jest", "ts-jest", "@types/jest", "@types/node", "@nestjs/common", "@nestjs/core", "reflect-metadata"];
+const newest = process.argv.includes("--newest") && { "better-sqlite3": "13.2.0", "@types/node": "26" };
+const versions = { ...manifest.devDependencies, ...newest };
 const packages = [...tools, ...Object.keys(manifest.peerDependencies)]
-  .map((name) => `${name}@${manifest.devDependencies[name]}`)
+  .map((name) => `${name}@${versions[name]}`)
   .concat(`./${tarball.filename}`, "typescript@5", "tsx@4", "webpack@5", "webpack-cli@6");
 run("npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", "--prefer-offline", ...packages);
 
@@ -87,6 +89,26 @@ test("F2: it compiles and runs in NestJS", () => {
   npx("tsc");
   passes("nest.js");
 });
+
+if (newest) {
+  test("a database runs with better-sqlite3 13", () => passes("database.mjs"));
+
+  for (const [module, moduleResolution] of Object.entries({ nodenext: "nodenext", preserve: "bundler" }))
+    test(`the types of every entry point compile with TypeScript 7, with the resolution ${moduleResolution}`, () => {
+      const compilerOptions = {
+        module,
+        moduleResolution,
+        target: "es2024",
+        strict: true,
+        noEmit: true,
+        types: ["node"],
+      };
+      const tsc = join(root, "node_modules/typescript-7/bin/tsc");
+      writeFileSync(join(project, "tsconfig.7.json"), JSON.stringify({ compilerOptions, files: ["all-types.ts"] }));
+      assert.match(run(process.execPath, tsc, "--version"), /^Version 7\./);
+      run(process.execPath, tsc, "--project", "tsconfig.7.json");
+    });
+}
 
 for (const [format, outfile] of Object.entries({ cjs: "../esbuild.cjs", esm: "../esbuild.mjs" }))
   test(`F3: it runs in a minified bundle of esbuild, as ${format}`, () => {

@@ -10,8 +10,11 @@ import { pathIn, releases, rulingsOf } from "./releases.mjs";
 
 const FORMAT = { getCurrentDirectory: () => ROOT, getCanonicalFileName: (name) => name, getNewLine: () => "\n" };
 
+// The gate leaves the programs of the oldest releases to `.ci/run all`.
+const checked = releases().slice(Number(process.env.RXRAFT_SKIP_OLDEST_PROGRAMS ?? 0));
+
 // Load all programs before the first test, because --test-force-exit ends the process once the known tests are done.
-const loaded = await Promise.all(releases().map(async (name) => [name, await import(`./${name}/programs.mjs`)]));
+const loaded = await Promise.all(checked.map(async (name) => [name, await import(`./${name}/programs.mjs`)]));
 
 const PORTS_OF_A_PROGRAM = 16;
 
