@@ -36,7 +36,7 @@ import { restoreAnyBackup, stopAll, STRICT, watchInitial } from "./data-members.
 import { checkShop } from "./data-shop.mjs";
 import { checkDatabase } from "./data-sqlite.mjs";
 import { checkTill } from "./data-till.mjs";
-import { pathIn, releases } from "./releases.mjs";
+import { hasFixtures, pathIn, releases } from "./releases.mjs";
 
 const CHECKS = {
   store: checkStore,
@@ -64,7 +64,7 @@ const portUsers = new Map();
 // The fixtures mostly wait for elections and wills.
 describe("the data", { concurrency: 8 }, () => {
   after(closeBrowser);
-  for (const release of releases())
+  for (const release of releases().filter(hasFixtures))
     for (const file of readdirSync(pathIn(release, "fixtures")))
       test(`of ${release}: ${basename(file, ".tar.gz")} opens whole`, { timeout: 5 * PATIENCE_MS }, async (t) => {
         const folder = scratch();
@@ -77,6 +77,11 @@ describe("the data", { concurrency: 8 }, () => {
         await takePorts(expected, stopped);
         await CHECKS[expected.kind](folder, expected, running);
       });
+});
+
+test("only the releases in WITHOUT_FIXTURES lack fixtures, and none of them has any", () => {
+  const withFolder = releases().filter((release) => existsSync(pathIn(release, "fixtures")));
+  assert.deepEqual(withFolder, releases().filter(hasFixtures));
 });
 
 test("no fixture has raised a false alarm", () => assert.deepEqual(alarms, []));

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { closeBrowser } from "./browser.mjs";
 import { reserveFixturePorts, scratch } from "./common.mjs";
 import { publicNames } from "./names.mjs";
-import { CHECKSUMS, checksumsOf, pathIn } from "./releases.mjs";
+import { CHECKSUMS, checksumsOf, hasFixtures, pathIn } from "./releases.mjs";
 import { SERVICE_FIXTURES } from "./service-fixtures.mjs";
 import { STORE_FIXTURES } from "./store-fixtures.mjs";
 
@@ -16,20 +16,23 @@ for (const file of ["programs.mjs", "types.ts"])
   if (!existsSync(pathIn(release, file))) refuse(`write ${pathIn(release, file)} first, because recording freezes it`);
 
 writeFileSync(pathIn(release, "names.json"), `${JSON.stringify(await publicNames({ isBrief: true }), null, 2)}\n`);
-
-await reserveFixturePorts();
-mkdirSync(pathIn(release, "fixtures"), { recursive: true });
-for (const [name, make] of Object.entries({ ...STORE_FIXTURES, ...SERVICE_FIXTURES })) {
-  const folder = scratch();
-  writeFileSync(join(folder, "expected.json"), JSON.stringify(await make(folder), null, 2));
-  const file = pathIn(release, "fixtures", `${name}.tar.gz`);
-  const flags = ["--owner=0", "--group=0", "--numeric-owner", "--exclude=lock-*"];
-  writeFileSync(file, execFileSync("tar", ["-czf", "-", ...flags, "."], { cwd: folder, maxBuffer: Infinity }));
-  console.log(`Wrote ${file}`);
-}
-await closeBrowser();
-
+if (hasFixtures(release)) await recordFixtures();
+else console.log(`${release} gets no fixtures, because WITHOUT_FIXTURES in releases.mjs lists it.`);
 writeFileSync(pathIn(release, CHECKSUMS), checksumsOf(release));
+
+async function recordFixtures() {
+  await reserveFixturePorts();
+  mkdirSync(pathIn(release, "fixtures"), { recursive: true });
+  for (const [name, make] of Object.entries({ ...STORE_FIXTURES, ...SERVICE_FIXTURES })) {
+    const folder = scratch();
+    writeFileSync(join(folder, "expected.json"), JSON.stringify(await make(folder), null, 2));
+    const file = pathIn(release, "fixtures", `${name}.tar.gz`);
+    const flags = ["--owner=0", "--group=0", "--numeric-owner", "--exclude=lock-*"];
+    writeFileSync(file, execFileSync("tar", ["-czf", "-", ...flags, "."], { cwd: folder, maxBuffer: Infinity }));
+    console.log(`Wrote ${file}`);
+  }
+  await closeBrowser();
+}
 
 function refuse(message) {
   console.error(message);

@@ -7,7 +7,10 @@ import { join } from "node:path";
 export const CHECKSUMS = "SHA256SUMS";
 
 /** The names don't show their order, and a copy of the repository may lack its history. */
-const RELEASES = ["84c3197", "14a46ae", "9f8f2c74", "558c4bf2", "63e16fed", "2fe6aace", "f1d8fada"];
+const RELEASES = ["84c3197", "14a46ae", "9f8f2c74", "558c4bf2", "63e16fed", "2fe6aace", "f1d8fada", "7b9691c0"];
+
+/** These releases store nothing new, so the fixtures of an earlier one have their format. */
+const WITHOUT_FIXTURES = ["7b9691c0"];
 
 /** The releases, the oldest first. */
 export function releases() {
@@ -15,6 +18,10 @@ export function releases() {
   const names = folders.map(({ name }) => name);
   assert.deepEqual(names.sort(), RELEASES.toSorted(), `RELEASES in releases.mjs must list the folders ${names}`);
   return RELEASES;
+}
+
+export function hasFixtures(release) {
+  return !WITHOUT_FIXTURES.includes(release);
 }
 
 export function pathIn(release, ...parts) {
