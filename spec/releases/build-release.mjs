@@ -35,7 +35,7 @@ export async function builtReleases() {
 /**
  * Locks came with the client. Wills, TTLs, watches and comparisons came with queries, as did `rxraft/sqlite`.
  * Commit hints and `rxraft/react` came with `openDatabase`. Plain SQL came with pipes, which have no entry point.
- * A token for each call and `skip-transition` came with problems.
+ * A token for each call and `skip-transition` came with problems. The problems of a watch came with load shedding.
  */
 export function abilitiesOf(root) {
   const { exports, version } = manifestOf(root);
@@ -46,6 +46,7 @@ export function abilitiesOf(root) {
     hasDatabase: "./react" in exports,
     hasPipes: isAtLeast("0.4.0"),
     hasProblems: isAtLeast("0.5.0"),
+    hasLoadShedding: isAtLeast("0.6.0"),
   };
 }
 

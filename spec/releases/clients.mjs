@@ -6,17 +6,19 @@ import assert from "node:assert/strict";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { abilitiesOf, builtReleases, withDriver } from "./build-release.mjs";
+import { OF_AN_OVERLOAD } from "./busy-cases.mjs";
 import { OF_A_STORE, OF_AN_UPGRADE, OF_THE_SERVICE } from "./client-cases.mjs";
 import { cliOf, FinalError, finish, freePorts, PATIENCE_MS, ROOT, scratch, serve, start, until } from "./common.mjs";
 import { Lanes } from "./lanes.mjs";
 import { load } from "./load.mjs";
 import { OF_AN_UPGRADE_OF_ORDERS, OF_ORDERS, OF_ORDERS_FOR_NEWER_CLIENTS } from "./orders-cases.mjs";
-import { OF_AN_UPGRADE_OF_PIPES, OF_PIPES, OF_PIPES_WITH_PROBLEMS } from "./pipes-cases.mjs";
+import { OF_A_WATCH_WITH_PROBLEMS, OF_AN_UPGRADE_OF_PIPES, OF_PIPES, OF_PIPES_WITH_PROBLEMS } from "./pipes-cases.mjs";
 import { OF_AN_UPGRADE_OF_ROOMS, OF_ROOMS } from "./rooms-cases.mjs";
 
 const NEW = { release: "this build", root: ROOT, ...abilitiesOf(ROOT) };
 const SHOP = { script: "shop-member.mjs", cases: OF_A_STORE, upgrades: OF_AN_UPGRADE };
 const ROOMS = { script: "rooms-member.mjs", cases: OF_ROOMS, upgrades: OF_AN_UPGRADE_OF_ROOMS };
+const BUSY = { script: "busy-member.mjs", cases: OF_AN_OVERLOAD, upgrades: {} };
 const LIMIT = { timeout: 5 * PATIENCE_MS };
 const IN_TURN = { concurrency: 1 };
 
@@ -34,6 +36,9 @@ describe("clients and members of different builds", { concurrency: true }, () =>
   describeEach("a database", (client, member) => client.hasQueries && member.hasDatabase, testDatabase);
   describeEach("a database with pipes", both("hasPipes"), testPipes);
   describeEach("a store", both("hasClient"), (client, member) => testStore(client, member, SHOP));
+  // Clients before 0.5.0 don't tell their time limit, so they are never refused.
+  const canBeRefused = (client, member) => client.hasProblems && member.hasLoadShedding;
+  describeEach("an overloaded store", canBeRefused, (client, member) => testStore(client, member, BUSY));
   describeEach("the service", () => true, testService);
 });
 
@@ -53,7 +58,11 @@ function testDatabase(client, member) {
 }
 
 function testPipes(client, member) {
-  const cases = { ...OF_PIPES, ...(client.hasProblems && member.hasProblems && OF_PIPES_WITH_PROBLEMS) };
+  const cases = {
+    ...OF_PIPES,
+    ...(client.hasProblems && member.hasProblems && OF_PIPES_WITH_PROBLEMS),
+    ...(client.hasLoadShedding && member.hasProblems && OF_A_WATCH_WITH_PROBLEMS),
+  };
   const program = { script: "pipes-member.mjs", cases, upgrades: OF_AN_UPGRADE_OF_PIPES };
   testStore(client, { ...member, root: withDriver(member.root) }, program);
 }

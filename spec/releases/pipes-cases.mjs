@@ -1,7 +1,8 @@
 // Like client-cases.mjs, against pipes-member.mjs: a shared client, clean stops of a schedule, plain SQL and pipes.
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
-import { call, until } from "./common.mjs";
+import { filter, firstValueFrom, mergeMap, timeout } from "rxjs";
+import { call, PATIENCE_MS, until } from "./common.mjs";
 import { interrupt } from "./interrupt.mjs";
 
 const METRICS = [
@@ -101,6 +102,18 @@ export const OF_PIPES_WITH_PROBLEMS = {
     });
     assert.equal((await rxraft("skip-transition", "audit", id)).id, id);
     await until("an empty backlog", async () => (await audit()).backlog === 0);
+  },
+};
+
+/** For clients from 0.6.0 on, and members from 0.5.0 on. The cases above have dropped a timer. */
+export const OF_A_WATCH_WITH_PROBLEMS = {
+  async "watchCluster lists a member's problem"({ own, port }) {
+    const problems = own.watchCluster([`http://127.0.0.1:${port}/raft`]).metrics.pipe(
+      mergeMap((metrics) => metrics.problems ?? []),
+      filter(({ code }) => code === "timerDropped"),
+    );
+    const { severity, subject } = await firstValueFrom(problems.pipe(timeout(PATIENCE_MS)));
+    assert.deepEqual([severity, subject], ["warning", "cluster"]);
   },
 };
 
