@@ -20,7 +20,7 @@ import { idempotency, keyedHours } from "./parts/idempotency.js";
 import { hops } from "./parts/hops.js";
 import { largeCommands, library, manyKeys } from "./parts/library.js";
 import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
-import { headline, orderCost, soak } from "./parts/orders-service.js";
+import { COST_BASELINE, headline, orderCost, soak } from "./parts/orders-service.js";
 import { overload } from "./parts/overload.js";
 import { largeState, restart } from "./parts/recovery.js";
 import { rejoin } from "./parts/rejoin.js";
@@ -89,7 +89,7 @@ const PARTS = [
   { name: "rejoin", measure: rejoin, title: "only on request: the disk space and the time to replace a SQLite member" },
   { name: "soak", measure: soak, title: "only on request: the service of the headline for 20 minutes" },
   { name: "footprint", measure: footprint, title: "only on request: its memory with an hour's keys and timers" },
-  { name: "cost", measure: orderCost, title: `only on request: its CPU time for an order, beside ${LAST_RELEASE}` },
+  { name: "cost", measure: orderCost, title: `only on request: its CPU time for an order, beside ${COST_BASELINE}` },
   { name: "sqltimers", measure: sqlTimers, title: "only on request: memory, pauses and recovery with 270,000 timers" },
 ];
 const NAMES = PARTS.map(({ name }) => name);

@@ -46,6 +46,7 @@ const RECIPES = {
   },
   "rxraft 0.3.0": releaseAt("63e16fed"),
   "rxraft 0.5.0": releaseAt("f1d8fada"),
+  "rxraft 0.6.0": releaseAt("7b9691c0"),
   "slow disk": { sources: ["delays"], script: 'cc -O2 -shared -fPIC -o program "$BENCH/delays/slow-disk.c" -ldl' },
   "slow link": { sources: ["delays"], script: 'cc -O2 -pthread -o program "$BENCH/delays/slow-link.c"' },
 } satisfies Record<string, Recipe>;

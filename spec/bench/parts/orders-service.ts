@@ -8,7 +8,9 @@ import { OrdersService, type Sample } from "../orders-service/service.js";
 import { numbers } from "../report.js";
 import type { Stage } from "../stage.js";
 import { rotated } from "../turns.js";
-import { LAST_RELEASE } from "./counted.js";
+
+/** The budget of `orderCost` is a saving over this release, so it doesn't move on to later ones. */
+export const COST_BASELINE = "rxraft 0.5.0";
 
 /** The headline's loads last so many times as long as all rounds: by default, a minute and 10 s. */
 const STEADY_FACTOR = 12;
@@ -56,7 +58,7 @@ export async function orderCost(stage: Stage): Promise<void> {
     await service.runCallers(WARM_UP_CALLERS, warmUpSeconds);
     return { name, service };
   };
-  const all = [await start("rxraft"), ...(await stage.baselines(LAST_RELEASE, start))];
+  const all = [await start("rxraft"), ...(await stage.baselines(COST_BASELINE, start))];
   const loads: Record<string, (service: OrdersService) => Promise<void>> = {
     [`3 × ${PEAK_CALLERS} callers`]: (service) => service.runCallers(PEAK_CALLERS, COST_FACTOR * seconds),
     [`${rate} a second`]: (service) =>
