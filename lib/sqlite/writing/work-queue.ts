@@ -107,7 +107,7 @@ export class WorkQueue {
         resolve: ending(resolve),
         reject: ending((error) => {
           item.onFailure?.(error);
-          reject(error);
+          reject(error as Error);
         }),
       };
       this.waiting.add(pending);

@@ -29,7 +29,7 @@ it.each([
 ])("the dashboard learns from the code %j that a command %s", async (code, _, isRefusal) => {
   const fetch = async () => Response.json({ error: { code, message: "busy" } }, { status: 503 });
   const error: unknown = await firstValueFrom(new NodeClient("http://a", { fetch }).post("/transfer", {})).catch(
-    (e) => e,
+    (thrown: unknown) => thrown,
   );
   expect([(error as Error).message, error instanceof Refusal]).toEqual(["busy", isRefusal]);
 });

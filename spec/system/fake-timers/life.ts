@@ -78,6 +78,7 @@ export const KINDS = {
   },
 
   async openSqlite(node: NodeOptions): Promise<Member> {
+    // eslint-disable-next-line @typescript-eslint/no-deprecated -- programs still call it
     const db = await openSqlite({
       node,
       migrations,

@@ -144,8 +144,8 @@ export class LogWriter {
   async #writeAll(): Promise<void> {
     while (this.#waiting.length > 0) {
       // Let the current callbacks finish first. Any changes that they submit can then go into the same record.
-      if (isFake(process.nextTick)) await new Promise<void>((resolve) => realClock.yield(resolve));
-      else await new Promise<void>((resolve) => process.nextTick(resolve));
+      const { nextTick } = process as { readonly nextTick: (callback: () => void) => void };
+      await new Promise<void>((resolve) => (isFake(nextTick) ? realClock.yield(resolve) : nextTick(resolve)));
       this.#writing = this.#takeGroup();
       try {
         await this.#write(this.#writing.map(({ change }) => change));
