@@ -10,6 +10,7 @@ import {
   DivergedError,
   EncodingError,
   StoppedError,
+  StorageError,
 } from "../base/errors.js";
 import { fieldsOf } from "../base/fields.js";
 import { PLAIN_SQL_FORMAT } from "../base/formats.js";
@@ -197,7 +198,8 @@ export class DatabaseMember extends Member {
         run: (trial) =>
           place > firstFailed ? null : this.waitingTimers.attempt(timer.rowid, () => trial.fire(timer.name, failure)),
         onFailure(error) {
-          if (!fitsNoEntry(error)) firstFailed = Math.min(firstFailed, place);
+          const isOwnFault = fitsNoEntry(error) || (error instanceof StorageError && error.operation === "transaction");
+          if (!isOwnFault) firstFailed = Math.min(firstFailed, place); // its own fault might block them for ever
         },
       });
     const fireOrDrop = (timer: StoredTimer, place: number): Promise<Applied<unknown> | null> =>

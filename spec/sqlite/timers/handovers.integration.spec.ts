@@ -1,3 +1,4 @@
+import Database from "better-sqlite3";
 import { RaftError } from "../../../lib/index.js";
 import type { TransactionContext } from "../../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
@@ -35,6 +36,20 @@ describeWithSqlite("many due timers of openDatabase", () => {
     }
     expect(await fired()).toEqual(numbers(COUNT));
     expect(handovers).toBeGreaterThan(1);
+  });
+
+  it("pass one whose transaction keeps failing for lack of memory", async () => {
+    const addOrFail = (context: TransactionContext, text: string) => {
+      if (text === "0") throw new Database.SqliteError("out of memory", "SQLITE_NOMEM");
+      return add(context, text);
+    };
+    await using test = await openTestDatabases({
+      ...PROGRAM,
+      transactions: { ...PROGRAM.transactions, add: addOrFail },
+    });
+    await test.member("a").run("plan", 3);
+    await test.advance(2_000);
+    expect(await test.member("a").read(texts)).toEqual(["1", "2"]);
   });
 
   it("all fire, in order, if a batch has more of them than maxPendingProposals", async () => {
