@@ -32,16 +32,15 @@ export function isFake(timer: { readonly name: string } | undefined): boolean {
 
 function keepRealTimers(): () => Timers {
   const source = (builtinModule("node:timers") ?? globalThis) as Timers;
-  let kept: Timers | null = null;
-  const timers = (): Timers => {
-    if (kept !== null) return kept;
-    const { setTimeout, clearTimeout, setImmediate, clearImmediate, setInterval, clearInterval } = source;
-    const present = { setTimeout, clearTimeout, setImmediate, clearImmediate, setInterval, clearInterval };
-    if (!Object.values(present).some(isFake)) kept = present;
-    return present;
+  const { setTimeout, clearTimeout, setImmediate, clearImmediate, setInterval, clearInterval } = source;
+  const kept = { setTimeout, clearTimeout, setImmediate, clearImmediate, setInterval, clearInterval };
+  let fakes = (Object.keys(kept) as (keyof Timers)[]).filter((name) => isFake(kept[name]));
+  return () => {
+    if (fakes.length === 0) return kept;
+    for (const name of fakes) Object.assign(kept, { [name]: source[name] });
+    fakes = fakes.filter((name) => isFake(kept[name]));
+    return kept;
   };
-  timers();
-  return timers;
 }
 
 function createRealClock(): Clock {

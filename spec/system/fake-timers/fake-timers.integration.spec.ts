@@ -55,6 +55,10 @@ test("a node without a thread of its own dials its peer again under fake timers"
 });
 
 describe("if rxraft was imported under fake timers", () => {
+  long(it)("that had faked only setInterval, a member still ignores all later ones", async () => {
+    expect(await outputOf("import-under-mock-intervals.ts", scratch())).toBe("1\n");
+  });
+
   long(it.each([true, false]))("a later member and a test cluster run in real time (isolate: %s)", async (isolate) => {
     expect(await outputOf("import-under-mock-timers.ts", scratch(), String(isolate))).toBe("11 22\n");
   });
