@@ -29,7 +29,7 @@ export function lossWatchOf({ lossWatch }: Pick<Storage, "lossWatch">): LossWatc
   return hasMethod(lossWatch, "watchForLoss") ? lossWatch : undefined;
 }
 
-export function anotherPastOf({ anotherPastSlot }: Storage): Storage["anotherPastSlot"] {
+export function anotherPastOf({ anotherPastSlot }: RecoveredState): RecoveredState["anotherPastSlot"] {
   return hasMethod(anotherPastSlot, "noteAnotherPast") ? anotherPastSlot : undefined;
 }
 

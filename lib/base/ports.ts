@@ -249,6 +249,11 @@ export interface RecoveredState {
    * @internal
    */
   readonly repaired?: EventBodies["DataRepaired"];
+  /**
+   * It is here and not on the storage, so that it passes through wrappers.
+   * @internal
+   */
+  readonly anotherPastSlot?: AnotherPastSlot;
 }
 
 /** The arguments of `Storage.saveCommit`. */
@@ -297,10 +302,10 @@ export interface LossWatch {
  * @internal
  */
 export interface AnotherPastSlot {
-  /** Blocks until the note is durable, because a program may exit as soon as it hears that its node has failed. */
+  /** Blocks until the note is written, because a program may exit as soon as it hears that its node has failed. */
   noteAnotherPast(history: Incarnation, message: string): void;
   /** Removes a note about data that has been replaced. @throws {StorageError} if there is a note about this data. */
-  refuseAnotherPast(id: NodeId, stored: RecoveredState): Promise<void>;
+  refuseAnotherPast(id: NodeId): Promise<void>;
 }
 
 /**
@@ -346,9 +351,6 @@ export interface Storage {
 
   /** @internal */
   readonly lossWatch?: LossWatch;
-
-  /** @internal */
-  readonly anotherPastSlot?: AnotherPastSlot;
 
   /**
    * Opens or creates the store and recovers its state.

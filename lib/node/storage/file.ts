@@ -4,7 +4,6 @@ import { refuseUnknownOptions } from "../../base/check.js";
 import { watchForCheckpoint } from "../../base/checkpoint.js";
 import { ConfigError, messageOf, RaftError, StorageError, StorageFullError } from "../../base/errors.js";
 import {
-  type AnotherPastSlot,
   type IdentifiedState,
   type LossWatch,
   migrationOf,
@@ -141,8 +140,6 @@ export class FileStorage implements Storage {
   /** @internal */
   readonly finalStateSlot: FinalStateSlot;
   /** @internal */
-  readonly anotherPastSlot: AnotherPastSlot;
-  /** @internal */
   readonly peersSlot: NonNullable<Storage["peersSlot"]> = {
     readPeers: () => readPeers(this.#directory, this.#disk.thread("log")),
     savePeers: (addresses) =>
@@ -161,7 +158,6 @@ export class FileStorage implements Storage {
     const around = options.aroundWrite ?? options.aroundCommit ?? null;
     this.#aroundWrite = (write) => this.#watch.guard(around === null ? write : () => around(write));
     this.#space = new Space(this.#directory, this.#disk);
-    this.anotherPastSlot = anotherPastFile(this.#directory, this.#disk.thread("log"));
     this.finalStateSlot = new FinalStateFile(
       this.#directory,
       this.#disk,
@@ -307,7 +303,9 @@ export class FileStorage implements Storage {
         });
       this.#state = { type: "open", store, lock, commits };
       this.#disk.shortages.open();
-      return commit === null ? state : { ...state, commit };
+      // The slot is not enumerable, because programs compare and serialize this state.
+      const value = anotherPastFile(this.#directory, state, this.#disk.thread("log"));
+      return Object.defineProperty(commit === null ? state : { ...state, commit }, "anotherPastSlot", { value });
     } catch (error) {
       this.#state = { type: "closed" };
       await lock?.release().catch(() => undefined); // don't mask the original error

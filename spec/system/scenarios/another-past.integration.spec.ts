@@ -1,9 +1,11 @@
 /** a and b start from old copies of their directories, and elect a leader. Only then does the intact c return. */
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { type RaftMetrics, StorageError } from "../../../lib/index.js";
+import { createRaftNode, MemoryNetwork, type RaftMetrics, type Storage, StorageError } from "../../../lib/index.js";
+import { FileStorage } from "../../../lib/node/storage/file.js";
 import { recoverAddresses, recoverLostMajority } from "../../../lib/ops/recovery/index.js";
 import { FileCluster } from "../../support/file-cluster.js";
+import { ListMachine } from "../../support/list-machine.js";
 import { long } from "../../support/long.js";
 import "../../support/without-disk-threads.js";
 
@@ -96,6 +98,18 @@ describe("a member that has met another past", () => {
     await cluster.start(["c"]);
     const words = await cluster.node("c").read("", { consistency: "stale" });
     expect([...new Set(words)].join(" ")).toBe(OF_C);
+  });
+
+  long(it)("refuses to start through a wrapper that passes on only the public methods of its storage", async () => {
+    await meetAnotherPast();
+    await cluster.stop();
+    const inner = new FileStorage({ path: cluster.directory("c") });
+    const methods = ["open", "append", "read", "compact", "saveSnapshot", "readSnapshot", "close"] as const;
+    const storage = Object.fromEntries(methods.map((name) => [name, inner[name].bind(inner)])) as unknown as Storage;
+    const transport = new MemoryNetwork().transport();
+    const start = createRaftNode({ id: "c", storage, transport, stateMachine: new ListMachine() }).start();
+    await expect(start).rejects.toThrow(StorageError);
+    await expect(start).rejects.toThrow(file);
   });
 
   long(it)("says so if it can't write the file", async () => {

@@ -1,7 +1,7 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { StorageError } from "../../../base/errors.js";
-import type { AnotherPastSlot } from "../../../base/ports.js";
+import type { AnotherPastSlot, RecoveredState } from "../../../base/ports.js";
 import { describeChoices } from "../../../core/another-past.js";
 import { lastConfigurationOf } from "../log-summary.js";
 import { readText } from "./directory.js";
@@ -12,13 +12,13 @@ export const ANOTHER_PAST_FILE = "another-past.txt";
 
 const DELETING = "Deleting the file allows a start, but the member may then give up its acknowledged writes";
 
-export function anotherPastFile(directory: string, files: Files): AnotherPastSlot {
+export function anotherPastFile(directory: string, stored: RecoveredState, files: Files): AnotherPastSlot {
   const path = join(directory, ANOTHER_PAST_FILE);
   return {
     noteAnotherPast(history, message) {
       writeFileSync(path, `history ${history}\n\n${message}.\n\n${DELETING}.\n`, { mode: FILE_MODE, flush: true });
     },
-    async refuseAnotherPast(id, stored) {
+    async refuseAnotherPast(id) {
       const text = await readText(path, files);
       if (text === null) return;
       const configuration = lastConfigurationOf(stored);
