@@ -21,6 +21,7 @@ import type { Guard } from "./guard.js";
 import { machineTime } from "./machine-time.js";
 import { Network } from "./network.js";
 import type { ChaosFlags } from "./options.js";
+import { ANSWERS_WITHIN_MS } from "./overloads.js";
 import { Remotes } from "./remotes.js";
 import { type ChaosReport, Failovers } from "./report.js";
 import { type FaultKind, type PlannedFault, schedule, type Step } from "./schedule.js";
@@ -73,6 +74,8 @@ export class Chaos {
   readonly #means: Partial<Record<FaultKind, string>> = {};
   readonly #progress: Progress;
   readonly #startedAt = performance.now();
+  /** When a member of the store has last lagged, as a `machineTime`. */
+  #laggedAt = -Infinity;
   #loadMs = 0;
   #steps = 0;
   #isInterrupted = false;
@@ -95,6 +98,10 @@ export class Chaos {
       client: this.#admin,
       onDied: (sentence) => this.#problem(sentence),
       onRecord: (record) => this.#store.record(record),
+      onLag: ({ from, until }) => {
+        this.#laggedAt = until;
+        this.#remotes.noteOverload(from, until);
+      },
       onFinding: (finding) => this.#comparisons.add(finding),
     });
     this.#store = new StoreClients(this.#cluster, flags.seed);
@@ -204,7 +211,10 @@ export class Chaos {
       throw new Error(
         `no write was acknowledged within ${SERVES_WITHIN_MS / 1000} s of the end of step ${step.number}`,
       );
+    const settlingAt = machineTime();
     await this.#settle();
+    if (this.#laggedAt > begunAt && machineTime() > Math.max(this.#laggedAt, settlingAt) + ANSWERS_WITHIN_MS)
+      this.#problem(`after a lag, the members have not all answered within ${seconds(ANSWERS_WITHIN_MS)}`);
     this.#remotes.excuse(begunAt, machineTime());
     for (const problem of await foldProblems(this.#cluster)) this.#problem(problem);
     this.#parts.terminal.line(

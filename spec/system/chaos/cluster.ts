@@ -15,6 +15,7 @@ import { HTTP_LABEL } from "../../../lib/base/address-text.js";
 import type { Finding } from "./comparisons.js";
 import type { DatabaseAnswer, DatabaseOrder } from "./database-host.js";
 import type { Guard } from "./guard.js";
+import type { Excuse } from "./hand-overs.js";
 import type { Network } from "./network.js";
 import type { ChildAnswer, ChildMessage, ChildOptions, ChildOrder } from "./node.js";
 import type { SessionAnswer, SessionWrite } from "./sessions.js";
@@ -32,6 +33,7 @@ interface ChaosClusterParts {
   /** Called with a sentence when a process ends unexpectedly. */
   readonly onDied: (sentence: string) => void;
   readonly onRecord: (record: JobRecord) => void;
+  readonly onLag: (lag: Excuse) => void;
   readonly onFinding: (finding: Finding) => void;
 }
 
@@ -86,6 +88,7 @@ export class ChaosCluster {
     process.onMessage((message) => {
       const answer = message as ChildMessage;
       if (answer.type === "record") this.#parts.onRecord(answer.record);
+      else if (answer.type === "lag") this.#parts.onLag(answer.lag);
       else if (answer.type === "finding") this.#parts.onFinding(answer.finding);
       else if (answer.type !== "ready") this.#answers.get(answer.request)?.(answer);
     });

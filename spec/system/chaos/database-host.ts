@@ -20,7 +20,7 @@ export type DatabaseOrder =
 export type DatabaseAnswer =
   ({ readonly type: "drawn" } & TicketRow) | { readonly type: "rows"; readonly rows: readonly TicketRow[] } | Failure;
 
-type DatabaseListener = Omit<StoreListener, "onRecord">;
+type DatabaseListener = Omit<StoreListener, "onRecord" | "onLag">;
 
 /** Nothing is unique, so that a doubled write leaves a row for the checks to find. */
 const SCHEMA = `

@@ -1,5 +1,5 @@
 import { seconds } from "../../../lib/cli/terminal.js";
-import { burstProblems, isOverload } from "./bursts.js";
+import { burstProblems, isOverload } from "./overloads.js";
 import type { ChaosMember } from "./cluster.js";
 import type { LinkCondition } from "./connection.js";
 import { corruptLog, corruptSnapshot, diskFull, replace, truncatedLog } from "./disk-faults.js";

@@ -7,6 +7,7 @@ import { initialMetrics, type RaftMetrics } from "../../../lib/events/metrics.js
 import { type KvNode, type KvStateMachine, openKvServer } from "../../../lib/cli/kv-service/kv-server.js";
 import { type Finding, findingOf, type Workload } from "./comparisons.js";
 import { type DatabaseAnswer, DatabaseHost, type DatabaseHostOptions, type DatabaseOrder } from "./database-host.js";
+import type { Excuse } from "./hand-overs.js";
 import { type SessionAnswer, SessionedStore, SessionHost, type SessionWrite } from "./sessions.js";
 import type { JobRecord } from "./store-checks.js";
 import { type StoreAnswer, StoreHost, type StoreOptions, type StoreOrder } from "./store-host.js";
@@ -52,6 +53,7 @@ export type ChildMessage =
   | ChildAnswer
   | { readonly type: "ready" }
   | { readonly type: "record"; readonly record: JobRecord }
+  | { readonly type: "lag"; readonly lag: Excuse }
   | { readonly type: "finding"; readonly finding: Finding };
 
 const STOP_TIMEOUT_MS = 10_000;
@@ -67,6 +69,7 @@ async function main(): Promise<number> {
   const { id, clusterId, peers, listen, dataDir, httpPort, snapshotEntries, keepEntries } = options;
   const store = await StoreHost.open(options.store, {
     onRecord: (record) => send({ type: "record", record }),
+    onLag: (lag) => send({ type: "lag", lag }),
     onEvent: (event) => sendFinding("store", event),
     onJobError: (error) => say(`a job of the store reported: ${shortMessageOf(error)}`),
     onFailed: fail,

@@ -1,5 +1,5 @@
 import { closeSync, openSync, readSync, writeSync } from "node:fs";
-import type { RefusedCall } from "./bursts.js";
+import type { RefusedCall } from "./overloads.js";
 import type { CountSeen } from "./count-history.js";
 import type { Sighting } from "./lock-checks.js";
 import type { Drawn } from "./store-checks.js";

@@ -3,7 +3,7 @@ import { pause } from "../../../lib/base/waits.js";
 import { poll } from "../../../lib/cli/cluster.js";
 import { shortMessageOf, number } from "../../../lib/cli/terminal.js";
 import { Dice } from "../../../lib/testing/simulation/plan.js";
-import { type RefusedCall, refusalProblems } from "./bursts.js";
+import { type RefusedCall, refusalProblems } from "./overloads.js";
 import type { ChaosCluster } from "./cluster.js";
 import { type Excuse, type HandOverSummary, judgeHandOvers } from "./hand-overs.js";
 import { LockLedger } from "./lock-checks.js";
@@ -87,7 +87,7 @@ export class Remotes {
     this.#excuses.push({ from, until });
   }
 
-  /** Notes a time in which a burst had overloaded the members. */
+  /** Notes a time in which a burst had overloaded the members, or one of them lagged. */
   noteOverload(from: number, until: number): void {
     this.#overloads.push({ from, until });
   }

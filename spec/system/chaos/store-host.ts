@@ -5,7 +5,6 @@ import { defer, retry, throwError, timer } from "rxjs";
 import { shortMessageOf } from "../../../lib/cli/terminal.js";
 import {
   type Job,
-  ofType,
   onSchedule,
   openReplicated,
   ProposalIndeterminateError,
@@ -16,7 +15,8 @@ import {
   whileLeader,
 } from "../../../lib/index.js";
 import { storeHandler } from "../../../lib/ops/http/index.js";
-import { ANSWERS_WITHIN_MS, BURST_ERRORS, type BurstOutcome } from "./bursts.js";
+import { ANSWERS_WITHIN_MS, BURST_ERRORS, type BurstOutcome, isLagging } from "./overloads.js";
+import type { Excuse } from "./hand-overs.js";
 import { machineTime } from "./machine-time.js";
 import {
   type Drawn,
@@ -61,12 +61,15 @@ export interface Failure {
 export interface StoreListener {
   onRecord(record: JobRecord): void;
   onEvent(event: RaftEvent): void;
+  /** The member has lagged at the end of this short time. */
+  onLag(lag: Excuse): void;
   onJobError(error: unknown): void;
   onFailed(error: unknown): void;
 }
 
 const WRITE_EVERY_MS = 50;
 const RETRY_MS = 250;
+const LAG_CHECK_MS = 250;
 /** Short enough that faults often meet a running slot, long enough that most slots finish. */
 const SLOT_MS = 300;
 
@@ -74,6 +77,7 @@ const SLOT_MS = 300;
 export class StoreHost {
   readonly #store: ReplicatedStore<Tickets, TicketAction, Drawn>;
   readonly #jobs: readonly Job[];
+  #laggedAt = -Infinity;
 
   static async open({ peers, httpPort, ...node }: StoreOptions, listener: StoreListener): Promise<StoreHost> {
     const store = await openReplicated<Tickets, TicketAction, Drawn>({
@@ -122,6 +126,13 @@ export class StoreHost {
         },
         error: (error: unknown) => listener.onFailed(error),
       });
+    let checkedAt = machineTime();
+    setInterval(() => {
+      const [from, until] = [checkedAt, (checkedAt = machineTime())];
+      if (!isLagging(store.metrics.value)) return;
+      this.#laggedAt = until;
+      listener.onLag({ from, until });
+    }, LAG_CHECK_MS).unref();
     this.#store = store;
     this.#jobs = [job, schedule];
   }
@@ -146,20 +157,13 @@ export class StoreHost {
   async #burst(calls: number): Promise<StoreAnswer> {
     const store = this.#store;
     const before = await this.#term();
-    let hasLagged = false;
-    const watch = store.events.pipe(ofType("NodeUnfit")).subscribe({
-      next: ({ reason }) => (hasLagged ||= reason === "lagging"),
-      error: () => undefined, // the listener hears of the failure
-    });
-    try {
-      const outcomes = await Promise.allSettled(Array.from({ length: calls }, () => store.dispatch(null)));
-      const failures = outcomes.flatMap((each) => (each.status === "rejected" ? (each.reason as Error).name : []));
-      const { term, nextError } = await this.#answerAgain();
-      const done = calls - failures.length;
-      return { type: "burst", done, failures: [...new Set(failures)], terms: [before, term], hasLagged, nextError };
-    } finally {
-      watch.unsubscribe();
-    }
+    const begunAt = machineTime();
+    const outcomes = await Promise.allSettled(Array.from({ length: calls }, () => store.dispatch(null)));
+    const failures = outcomes.flatMap((each) => (each.status === "rejected" ? (each.reason as Error).name : []));
+    const { term, nextError } = await this.#answerAgain();
+    const hasLagged = this.#laggedAt > begunAt;
+    const done = calls - failures.length;
+    return { type: "burst", done, failures: [...new Set(failures)], terms: [before, term], hasLagged, nextError };
   }
 
   /** Repeats a write and a read until both are answered. @throws if that takes too long. */

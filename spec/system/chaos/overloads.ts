@@ -1,3 +1,5 @@
+/** Members may refuse calls and hand over only while the calls of a burst time out, or a member lags. */
+import type { RaftMetrics } from "../../../lib/index.js";
 import type { Excuse } from "./hand-overs.js";
 
 /** What one member has seen of a burst. */
@@ -15,10 +17,14 @@ export interface BurstOutcome {
 const TIMEOUTS = ["TimeoutError", "ProposalIndeterminateError"];
 /** On a machine that is too slow for them, calls may also reach their time limit. */
 export const BURST_ERRORS = ["OverloadedError", ...TIMEOUTS];
-/** After its calls of a burst have ended, each member must answer a write and a read within this time. */
+/** After the calls of a burst, or a lag, have ended, each member must answer within this time. */
 export const ANSWERS_WITHIN_MS = 60_000;
 
-/** Only then may members refuse other calls, and hand the leadership on. */
+/** True if the state machine is far behind. The first two reasons hide the third. */
+export function isLagging({ unfitReason }: RaftMetrics): boolean {
+  return unfitReason === "applicationBehind" || unfitReason === "replaying" || unfitReason === "lagging";
+}
+
 export function isOverload(outcomes: readonly BurstOutcome[]): boolean {
   return outcomes.some(({ failures, hasLagged }) => hasLagged || failures.some((name) => TIMEOUTS.includes(name)));
 }
@@ -39,9 +45,9 @@ export interface RefusedCall extends Excuse {
   readonly sentence: string;
 }
 
-/** @param overloads each lasts from the beginning of its burst until all members answer again. */
+/** @param overloads the times in which a member has lagged, and those from a burst until all members answer again. */
 export function refusalProblems(calls: readonly RefusedCall[], overloads: readonly Excuse[]): string[] {
   return calls
     .filter((call) => !overloads.some(({ from, until }) => from <= call.until && call.from <= until))
-    .map(({ sentence }) => `${sentence}, although no burst had overloaded the members`);
+    .map(({ sentence }) => `${sentence}, although no burst had timed out, and no member lagged`);
 }

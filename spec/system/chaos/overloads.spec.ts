@@ -1,4 +1,4 @@
-import { type BurstOutcome, burstProblems, refusalProblems } from "./bursts.js";
+import { type BurstOutcome, burstProblems, refusalProblems } from "./overloads.js";
 
 const CALM: BurstOutcome = { done: 10, failures: [], terms: [1, 1], hasLagged: false, nextError: null };
 const SHAKEN: BurstOutcome = { ...CALM, terms: [1, 2], nextError: "refused" };
@@ -26,7 +26,7 @@ it("no overload excuses another kind of error", () => {
 it("a client may be refused only during an overload", () => {
   const calls = [5, 15, 25, 35].map((from) => ({ from, until: from + 6, sentence: `at ${from}` }));
   expect(refusalProblems(calls, [{ from: 20, until: 30 }])).toEqual([
-    "at 5, although no burst had overloaded the members",
-    "at 35, although no burst had overloaded the members",
+    "at 5, although no burst had timed out, and no member lagged",
+    "at 35, although no burst had timed out, and no member lagged",
   ]);
 });
