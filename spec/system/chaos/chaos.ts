@@ -151,20 +151,23 @@ export class Chaos {
 
   async #start(): Promise<void> {
     const signal = AbortSignal.timeout(SERVES_WITHIN_MS);
-    await Promise.all([this.#cluster.start(), this.#remotes.start()]);
+    await this.#cluster.start();
     for (const member of this.#cluster.members) this.#events.follow(member);
     await Promise.all(this.#cluster.members.map((member) => untilReady(this.#admin, member, signal)));
     const leader = await poll(() => this.#cluster.leader(), signal, "a leader");
     this.#parts.terminal.line(
       `  ${this.#cluster.members.map(({ id }) => id).join(", ")} are ready, pids ${this.#cluster.pids.join(", ")}; ${leader.id} leads`,
     );
-    const { pids } = this.#remotes;
-    if (pids.length > 0)
-      this.#parts.terminal.line(`  the remote stores run, pids ${pids.join(", ")}; they have faults of their own`);
     this.#database.start();
     await this.#settle();
     this.#clients.start();
     this.#store.start();
+    // Every handover of a lock is timed. While cold members meet their first load, a write takes longer than a TTL.
+    await this.#settle();
+    await this.#remotes.start();
+    const { pids } = this.#remotes;
+    if (pids.length > 0)
+      this.#parts.terminal.line(`  the remote stores run, pids ${pids.join(", ")}; they have faults of their own`);
   }
 
   async #injectFaults(): Promise<void> {
