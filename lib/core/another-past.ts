@@ -13,10 +13,11 @@ export class AnotherPastError extends InvariantError {
 }
 
 /** The end of a sentence. */
-export function describeChoices(id: NodeId, others: string): string {
+export function describeChoices(id: NodeId, leader: string): string {
   return (
     "keep all data directories until you know which writes you need. " +
     `To keep those of ${id}, stop all members, run \`rxraft recover --lost-majority\` on ${id}, and start the others with empty directories. ` +
-    `To keep those of ${others}, move the directory of ${id} aside, and start it with an empty one`
+    `To keep those of ${leader}, move the directory of ${id} aside, and start it with an empty one. ` +
+    `If a majority has stopped with this error, run \`rxraft recover --lost-majority\` on ${leader} first`
   );
 }

@@ -26,7 +26,7 @@ export function anotherPastFile(directory: string, stored: RecoveredState, files
       const named = /^history (\d+)\s/.exec(text)?.[1] ?? history; // a full disk may have left the file empty
       if (configuration === undefined || named !== history) return files.rm(path, { force: true });
       const cause = `${id} has met a leader with another past, so it doesn't start while ${path} exists`;
-      const choices = `You must choose one of the two pasts, so ${describeChoices(id, "the other members")}`;
+      const choices = `You must choose one of the two pasts, so ${describeChoices(id, "the leader that the file names")}`;
       throw new StorageError("open", `${cause}. ${choices}. ${DELETING}`);
     },
   };
