@@ -264,7 +264,7 @@ export class Chaos {
         return isSo();
       },
       leaderHit: () => this.#failovers.hit(kind),
-      noteOverload: (since) => this.#remotes.noteOverload(since, machineTime()),
+      noteOverload: (from, until) => this.#remotes.noteOverload(from, until),
       problem: (sentence) => this.#problem(sentence),
     };
   }

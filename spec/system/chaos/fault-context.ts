@@ -23,8 +23,8 @@ export interface FaultContext {
   until(isSo: () => boolean, withinMs: number): Promise<boolean>;
   /** Call this when the leader can't lead any more. It starts the measurement of the time to the next write. */
   leaderHit(): void;
-  /** Call this when an overload has ended. Remote stores may have been refused since that `machineTime`. */
-  noteOverload(since: number): void;
+  /** Reports an overload, in which remote stores may be refused. Both ends are a `machineTime`. */
+  noteOverload(from: number, until: number): void;
   /** Reports that the cluster has broken a guarantee. */
   problem(sentence: string): void;
 }

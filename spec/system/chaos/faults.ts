@@ -97,7 +97,7 @@ const burst: Fault = async (context) => {
   const acknowledged = outcomes.reduce((sum, outcome) => sum + outcome.done, 0);
   const text = `each node dispatched ${BURST_CALLS} actions at once; ${acknowledged} were acknowledged`;
   if (!isOverload(outcomes)) return done(text);
-  context.noteOverload(begunAt);
+  context.noteOverload(begunAt, Math.max(...outcomes.map(({ endedAt }) => endedAt)));
   return done(`${text}, and the members were overloaded for ${seconds(machineTime() - begunAt)}`);
 };
 

@@ -1,6 +1,6 @@
 import { type BurstOutcome, burstProblems, refusalProblems } from "./overloads.js";
 
-const CALM: BurstOutcome = { done: 10, failures: [], terms: [1, 1], hasLagged: false, nextError: null };
+const CALM: BurstOutcome = { done: 10, failures: [], terms: [1, 1], endedAt: 0, hasLagged: false, nextError: null };
 const SHAKEN: BurstOutcome = { ...CALM, terms: [1, 2], nextError: "refused" };
 
 describe("a new term and a refused call after a burst", () => {
@@ -23,10 +23,10 @@ it("no overload excuses another kind of error", () => {
   ]);
 });
 
-it("a client may be refused only during an overload", () => {
-  const calls = [5, 15, 25, 35].map((from) => ({ from, until: from + 6, sentence: `at ${from}` }));
+it("a client may be refused only during an overload, and in the minute that the members have to recover", () => {
+  const calls = [5, 15, 25, 60_030, 60_035].map((from) => ({ from, until: from + 6, sentence: `at ${from}` }));
   expect(refusalProblems(calls, [{ from: 20, until: 30 }])).toEqual([
     "at 5, although no burst had timed out, and no member lagged",
-    "at 35, although no burst had timed out, and no member lagged",
+    "at 60035, although no burst had timed out, and no member lagged",
   ]);
 });

@@ -9,6 +9,8 @@ export interface BurstOutcome {
   readonly failures: readonly string[];
   /** The store's term before the burst, and once the member answers again. */
   readonly terms: readonly [number, number];
+  /** The `machineTime` at which its last call has ended. */
+  readonly endedAt: number;
   readonly hasLagged: boolean;
   /** The error of the first call after the burst; null if that was answered. */
   readonly nextError: string | null;
@@ -45,9 +47,14 @@ export interface RefusedCall extends Excuse {
   readonly sentence: string;
 }
 
-/** @param overloads the times in which a member has lagged, and those from a burst until all members answer again. */
+/**
+ * A member that has answered once may refuse again, until it has recovered. After a minute, it must answer everybody.
+ * @param overloads the times in which a member has lagged, and those of the bursts whose calls have timed out.
+ */
 export function refusalProblems(calls: readonly RefusedCall[], overloads: readonly Excuse[]): string[] {
   return calls
-    .filter((call) => !overloads.some(({ from, until }) => from <= call.until && call.from <= until))
+    .filter(
+      (call) => !overloads.some(({ from, until }) => from <= call.until && call.from <= until + ANSWERS_WITHIN_MS),
+    )
     .map(({ sentence }) => `${sentence}, although no burst had timed out, and no member lagged`);
 }

@@ -160,10 +160,19 @@ export class StoreHost {
     const begunAt = machineTime();
     const outcomes = await Promise.allSettled(Array.from({ length: calls }, () => store.dispatch(null)));
     const failures = outcomes.flatMap((each) => (each.status === "rejected" ? (each.reason as Error).name : []));
+    const endedAt = machineTime();
     const { term, nextError } = await this.#answerAgain();
     const hasLagged = this.#laggedAt > begunAt;
     const done = calls - failures.length;
-    return { type: "burst", done, failures: [...new Set(failures)], terms: [before, term], hasLagged, nextError };
+    return {
+      type: "burst",
+      done,
+      failures: [...new Set(failures)],
+      terms: [before, term],
+      endedAt,
+      hasLagged,
+      nextError,
+    };
   }
 
   /** Repeats a write and a read until both are answered. @throws if that takes too long. */
