@@ -251,7 +251,8 @@ test("a page of another machine does not send its token to the visitor's machine
 test.each([
   [504, "<h1>Gateway Timeout</h1>", /504; the action may have taken effect/],
   [500, '{"error":{"message":"failed"}}', /^failed; the action may have taken effect/],
-  [503, '{"error":{"message":"no leader"}}', /^no leader$/],
+  [503, '{"error":{"code":"no_leader","message":"no leader"}}', /^no leader$/],
+  [503, '{"error":{"message":"busy"}}', /^busy; the action may have taken effect/],
 ])("an action that gets status %d with %s is reported as %p", async (status, body, report) => {
   const source = await open();
   jest.mocked(fetch).mockResolvedValueOnce(new Response(body, { status }));

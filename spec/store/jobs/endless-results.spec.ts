@@ -14,7 +14,7 @@ describe("an async function that returns a Redux store waits for it, and a probl
     await using cluster = await open();
     const store = cluster.member("a");
     const job = jest.fn(async () => reduxStore);
-    onSchedule(store, "*/5 * * * * *", job, { name: "report", onError: () => undefined });
+    onSchedule(store, "*/5 * * * * *", job, { name: "report", clock: cluster.clock, onError: () => undefined });
     await cluster.advance(90_000);
     expect(job).toHaveBeenCalledTimes(1);
     expect(store.metrics.value.problems).toMatchObject([{ code: "slotOverdue" }]);
