@@ -1,6 +1,6 @@
-import Database from "better-sqlite3";
-import { RaftError } from "../../../lib/index.js";
+import { RaftError, StorageError } from "../../../lib/index.js";
 import type { TransactionContext } from "../../../lib/open/sqlite/index.js";
+import { Trial } from "../../../lib/sqlite/writing/trial/trial.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
 import { Dice } from "../../../lib/testing/simulation/plan.js";
 import { SEED } from "../../support/seed.js";
@@ -39,17 +39,18 @@ describeWithSqlite("many due timers of openDatabase", () => {
   });
 
   it("pass one whose transaction keeps failing for lack of memory", async () => {
-    const addOrFail = (context: TransactionContext, text: string) => {
-      if (text === "0") throw new Database.SqliteError("out of memory", "SQLITE_NOMEM");
-      return add(context, text);
-    };
-    await using test = await openTestDatabases({
-      ...PROGRAM,
-      transactions: { ...PROGRAM.transactions, add: addOrFail },
+    const { fire } = Trial.prototype as { fire: (this: Trial, name: string) => ReturnType<Trial["fire"]> };
+    let failures = 0;
+    using _ = jest.spyOn(Trial.prototype, "fire").mockImplementation(function (this: Trial, name) {
+      if (name !== "0") return fire.call(this, name);
+      failures += 1;
+      throw new StorageError("transaction", "out of memory");
     });
+    await using test = await openTestDatabases(PROGRAM);
     await test.member("a").run("plan", 3);
     await test.advance(2_000);
     expect(await test.member("a").read(texts)).toEqual(["1", "2"]);
+    expect(failures).toBeGreaterThan(1);
   });
 
   it("all fire, in order, if a batch has more of them than maxPendingProposals", async () => {

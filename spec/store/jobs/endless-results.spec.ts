@@ -1,6 +1,7 @@
 import { onSchedule, pipeTransitions } from "../../../lib/index.js";
 import { openTestStores } from "../../../lib/testing/index.js";
 import { long } from "../../support/long.js";
+import { catchWarnings } from "../../support/warnings.js";
 
 /** Like a store of Redux, it can be observed, and never completes. */
 const reduxStore = {
@@ -21,6 +22,7 @@ describe("an async function that returns a Redux store waits for it, and a probl
   });
 
   long(it)("in the consumer of a pipe", async () => {
+    using warnings = catchWarnings(/The pipe "hook" is stuck/);
     await using cluster = await open();
     const store = cluster.member("a");
     const consumer = jest.fn(async () => reduxStore);
@@ -29,5 +31,6 @@ describe("an async function that returns a Redux store waits for it, and a probl
     await cluster.advance(330_000);
     expect(consumer).toHaveBeenCalledTimes(1);
     expect(store.metrics.value.problems).toMatchObject([{ code: "pipeStuck", subject: "hook" }]);
+    expect(warnings).toHaveLength(1);
   });
 });
