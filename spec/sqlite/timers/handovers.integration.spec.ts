@@ -19,6 +19,8 @@ const PROGRAM = {
 };
 
 describeWithSqlite("many due timers of openDatabase", () => {
+  afterEach(() => jest.restoreAllMocks());
+
   it("fire in the order of their times while the leadership is handed on", async () => {
     const COUNT = 2_000;
     const dice = new Dice(SEED, "handovers");
@@ -41,7 +43,7 @@ describeWithSqlite("many due timers of openDatabase", () => {
   it("pass one whose transaction keeps failing for lack of memory", async () => {
     const { fire } = Trial.prototype as { fire: (this: Trial, name: string) => ReturnType<Trial["fire"]> };
     let failures = 0;
-    using _ = jest.spyOn(Trial.prototype, "fire").mockImplementation(function (this: Trial, name) {
+    jest.spyOn(Trial.prototype, "fire").mockImplementation(function (this: Trial, name) {
       if (name !== "0") return fire.call(this, name);
       failures += 1;
       throw new StorageError("transaction", "out of memory");
