@@ -4,6 +4,10 @@ import { TimeoutError } from "./errors.js";
 
 /** A symbol, because a node of an older copy of rxraft refuses an option whose name it doesn't know. */
 export const CALLER_LIMIT_MS = Symbol("callerLimitMs");
+export const IS_UPKEEP = Symbol("isUpkeep");
+
+/** So much upkeep may be pending beside the writes of callers, even if `maxPendingProposals` is lower. */
+export const MIN_PENDING_UPKEEP = 1_000;
 
 export interface AttemptOptions extends CallOptions {
   /**
@@ -11,6 +15,8 @@ export interface AttemptOptions extends CallOptions {
    * the proposal as rxraft's own, which an overload never refuses.
    */
   readonly [CALLER_LIMIT_MS]?: number | undefined;
+  /** True for what must go on while callers fill `maxPendingProposals`: renewals, timers and the progress of pipes. */
+  readonly [IS_UPKEEP]?: boolean;
 }
 
 /** The trial of a transaction alone has taken longer than its caller's whole limit. Users see a `TimeoutError`. */

@@ -18,7 +18,7 @@ export interface MemberFacts {
   readonly workBytes?: number;
   /** The room that work needs which it has just refused. Each member that has less frees the space of its log. */
   readonly refusedBytes?: number;
-  /** The time limit that its queue of writes exceeds. See `node/admission.ts`. */
+  /** The time limit that its queue of writes exceeds. See `node/peer-overload.ts`. */
   readonly overloadMs?: number;
 }
 

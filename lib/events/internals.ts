@@ -127,11 +127,15 @@ export interface WriteAdmission {
   /**
    * Returns the refusal, which rejects with an `OverloadedError`. With null, the write is admitted, and the caller must
    * note its outcome.
-   * @param canFailOver true if another member may serve the caller. It is then refused only if another is overloaded too.
+   * @param canFailOver true if another member may serve the caller. It is then refused only if the others seem no faster.
    */
   admit(now: number, limitMs: number, canFailOver?: boolean): Promise<never> | null;
   noteAnswered(startedAt: number, count?: number): void;
-  noteFailed(error: unknown, limitMs: number): void;
+  noteFailed(error: unknown, limitMs: number, canFailOver?: boolean): void;
+  /** A client's repeat has run out of time here, or on all members that it reaches. Missing in an older copy of rxraft. */
+  noteClientTimeout?(limitMs: number, isEverywhere: boolean): void;
+  /** Takes the shortest TTL of the clients' locks during a backlog, and otherwise Infinity. Missing in an older copy. */
+  noteClientLock?(ttlMs: number): void;
   /** Measures the pace, as each write and each answer does. */
   sample(now: number): void;
 }

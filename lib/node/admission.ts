@@ -1,8 +1,8 @@
 /**
  * The rule that refuses writes under overload (load shedding).
  *
- * An overload begins when the queue has become as long as the time limit of its writes. From then on, a write is admitted
- * only while the queue is short. Nothing is held back, so the admitted writes keep their order.
+ * An overload begins when a write has timed out in this member's queue. From then on, the member admits a write only
+ * while the queue is short. Nothing is held back, so the admitted writes keep their order.
  *
  * Only a caller's new write comes here. Renewals, timers, the progress of pipes and a session's repeats never do.
  */
@@ -16,6 +16,7 @@ import type { ProblemReporter } from "../events/problems/reporter.js";
 import type { EventStream } from "../events/stream.js";
 import type { Backend } from "./engine/backend.js";
 import { PaceMeter } from "./pace-meter.js";
+import { PeerOverload } from "./peer-overload.js";
 
 /** A write that has waited this long stands in a queue. The pace is then measured at this interval. */
 const SAMPLE_MS = 100;
@@ -27,9 +28,8 @@ const SHORT_QUEUE_MS = 500;
 const CALM_MS = 10_000;
 /** It also ends if there was no queue for this share of the recent time. Otherwise regular bursts would never end it. */
 const IDLE = { share: 0.4, withinMs: 4_000 };
-const ANNOUNCE_MS = 500;
-/** The growth of the waits is a noisy measure, so it need only lead to this share of the limit. */
-const TREND_SHARE = 0.8;
+/** A member that has never answered a write within this time may only be catching up. */
+const KEPT_UP_MS = 3_000;
 /** Callers that compute their limits from a deadline never have exactly the same. */
 const SIMILAR_LIMIT = 1.25;
 /**
@@ -49,6 +49,10 @@ interface Overload {
   readonly limitMs: number;
   /** The pace at its beginning. If commits are slow, a shorter queue lowers the pace, which would shorten the queue again. */
   readonly pace: Pace;
+  /** The end of the log at its beginning. It lasts at least until that entry is applied. */
+  readonly logEnd: number;
+  /** Like `limitMs`, for the writes of clients. It stays 0 while another member may be faster. */
+  clientLimitMs: number;
   endsAt: number;
   idleShare: number;
 }
@@ -62,16 +66,12 @@ export class Admission implements WriteAdmission {
   private sampledAt = -Infinity;
   /** False while writes are answered quickly. Nothing is then measured, because the pace would be that of the callers. */
   private isMeasuring = false;
-  private readonly meters = { entries: new PaceMeter(), writes: new PaceMeter(), arrivalTime: new PaceMeter() };
+  private readonly meters = { entries: new PaceMeter(), writes: new PaceMeter() };
   private sampledLogEnd = 0;
-  private measuredSince = 0;
   private overload: Overload | null = null;
-  /**
-   * The latest overload of another member. The queue may stop growing once that member refuses writes, and its clients
-   * may move here at any time. So this member then begins sooner.
-   */
-  private ofPeer = { limitMs: 0, until: -Infinity };
-  private announcedAt = -Infinity;
+  private readonly peers: PeerOverload;
+  private hasKeptUp = false;
+  private clientLockMs = Infinity;
   private isInAdmittedBatch = false;
   private arrivals = 0;
   private pauseMs = PAUSE_MS.min;
@@ -84,10 +84,10 @@ export class Admission implements WriteAdmission {
     private readonly clock: Clock,
     private readonly stream: Pick<EventStream, "fold" | "closing" | "outbox">,
     private readonly problems: Pick<ProblemReporter, "raise">,
-    private readonly backend: Pick<Backend, "announceOverload" | "onPeerOverload">,
+    backend: Pick<Backend, "announceOverload" | "onPeerOverload">,
   ) {
     stream.closing.subscribe(() => this.closed.abort(null));
-    backend.onPeerOverload = (limitMs) => void (this.ofPeer = { limitMs, until: clock.now() + CALM_MS });
+    this.peers = new PeerOverload(clock, backend);
   }
 
   admit(now: number, limitMs: number, canFailOver = false): Promise<never> | null {
@@ -110,19 +110,35 @@ export class Admission implements WriteAdmission {
   noteAnswered(startedAt: number, count = 1): void {
     this.waiting -= count;
     this.answered += count;
+    this.hasKeptUp ||= this.clock.now() - startedAt < KEPT_UP_MS;
     if (startedAt > this.answeredThrough) this.answeredThrough = startedAt;
     if (this.isMeasuring || this.waiting >= BURST_WRITES) this.sample(this.clock.now());
   }
 
-  noteFailed(error: unknown, limitMs: number): void {
+  noteFailed(error: unknown, limitMs: number, canFailOver = false): void {
     const now = this.clock.now();
-    if (this.isMeasuring && this.isQueueAtFault(error, now, limitMs)) this.noteOverload(now, limitMs);
+    if (this.isMeasuring && this.isQueueAtFault(error, now, limitMs)) this.beginOverload(now, limitMs, canFailOver);
     this.waiting -= 1;
+  }
+
+  noteClientTimeout(limitMs: number, isEverywhere: boolean): void {
+    const now = this.clock.now();
+    if (isEverywhere && this.hasKeptUp) this.peers.note(limitMs);
+    if (this.peers.limitMsAt(now) > 0 && this.forecastMs(this.pace) > limitMs) this.beginOverload(now, limitMs, true);
+    this.peers.announce(now, limitMs);
+  }
+
+  noteClientLock(ttlMs: number): void {
+    this.clientLockMs = ttlMs;
+    if (ttlMs === Infinity) return;
+    const now = this.clock.now();
+    this.sample(now);
+    if (this.forecastMs(this.pace) > ttlMs / 3) this.peers.announce(now, ttlMs / 5); // another member may get all the writes
   }
 
   sample(now: number): void {
     if (now < this.sampledAt + SAMPLE_MS) return;
-    const { entries, writes, arrivalTime } = this.meters;
+    const { entries, writes } = this.meters;
     const { applied, lastLog } = this.stream.fold.current;
     const hasOwnQueue = this.waiting > 0 && now - this.answeredThrough >= SAMPLE_MS;
     if (this.overload !== null) this.review(this.overload, now, hasOwnQueue);
@@ -131,30 +147,27 @@ export class Admission implements WriteAdmission {
     this.sampledAt = now;
     this.sampledLogEnd = lastLog.index;
     this.isMeasuring = hasOwnQueue || hasLogQueue || this.overload !== null;
-    if (!this.isMeasuring) {
-      this.measuredSince = now;
-      return [entries, writes, arrivalTime].forEach((meter) => meter.reset());
-    }
+    if (!this.isMeasuring) return [entries, writes].forEach((meter) => meter.reset());
     entries.note(now, applied.index);
     writes.note(now, this.answered);
-    arrivalTime.note(now, this.answeredThrough);
   }
 
   private judge(now: number, limitMs: number, canFailOver: boolean): Promise<never> | null {
     if (this.waiting === 0) this.answeredThrough = now;
     this.sample(now);
     if (!this.isMeasuring) return null;
-    const { ofPeer } = this;
-    const isPeerOverloaded = now < ofPeer.until && limitMs <= SIMILAR_LIMIT * ofPeer.limitMs;
-    if (canFailOver && !isPeerOverloaded) return null;
+    if (this.endangersLock(now, limitMs)) this.beginOverload(now, limitMs, canFailOver);
+    const { overload } = this;
+    if (overload === null) return null;
+    overload.clientLimitMs = Math.max(overload.clientLimitMs, this.peers.limitMsAt(now));
+    if (canFailOver && limitMs > SIMILAR_LIMIT * overload.clientLimitMs) return null; // the client moves on by itself
     this.arrivals += 1;
-    if (this.isHopeless(now, limitMs)) this.noteOverload(now, limitMs);
-    else if (isPeerOverloaded && this.overload === null && this.forecastMs(this.pace) > ofPeer.limitMs / 4)
-      this.beginOverload(now, ofPeer.limitMs);
-    return this.overload && this.refusalIn(this.overload, limitMs);
+    return this.refusalIn(overload, limitMs);
   }
 
   private review(overload: Overload, now: number, hasOwnQueue: boolean): void {
+    if (this.stream.fold.current.applied.index < overload.logEnd)
+      overload.endsAt = Math.max(overload.endsAt, now + CALM_MS);
     const isIdle = !hasOwnQueue && this.forecastMs(overload.pace) < shortQueueMs(overload.limitMs) / 5;
     const weight = Math.min(1, (now - this.sampledAt) / IDLE.withinMs);
     overload.idleShare += weight * (Number(isIdle) - overload.idleShare);
@@ -172,42 +185,29 @@ export class Admission implements WriteAdmission {
     return inLog * entryMs + Math.max(0, this.waiting - inLog) * writeMs;
   }
 
-  /**
-   * A forecast alone would refuse healthy loads, because it takes all writes to cost the same. So real writes must have
-   * waited for half the limit, and the growth of their waits must lead to the limit too. They must also have arrived
-   * over some time: a single burst begins an overload only if it does time out.
-   */
-  private isHopeless(now: number, limitMs: number): boolean {
-    const waitedMs = now - this.answeredThrough;
-    if (waitedMs < limitMs / 2 || this.answeredThrough - this.measuredSince < limitMs / 5) return false;
-    if (waitedMs * this.meters.arrivalTime.msPerItem <= TREND_SHARE * limitMs) return false;
-    return this.forecastMs(this.pace) > limitMs;
+  /** The only reason to begin before a timeout. A client can't see the queue, so it would renew its lock too late. */
+  private endangersLock(now: number, limitMs: number): boolean {
+    if (5 * limitMs > SIMILAR_LIMIT * this.clientLockMs || now - this.answeredThrough < limitMs / 2) return false;
+    return this.overload === null && this.forecastMs(this.pace) > this.clientLockMs / 3;
   }
 
-  /** A caller that leaves by its signal may have no patience at all, so that says less than a timeout. */
+  /** A caller that leaves by its signal may have no patience at all. That counts only once the time limit has passed. */
   private isQueueAtFault(error: unknown, now: number, limitMs: number): boolean {
-    if (now - this.answeredThrough < limitMs / 2) return false;
     const reason = error instanceof ProposalIndeterminateError ? error.reason : null;
-    if (error instanceof TimeoutError || reason === "timeout") return this.forecastMs(this.pace) > limitMs / 2;
-    return reason === "aborted" && this.forecastMs(this.pace) > limitMs;
+    const waitedMs = now - this.answeredThrough;
+    const isTimeout = error instanceof TimeoutError || reason === "timeout";
+    const hasTimedOut = isTimeout ? waitedMs >= limitMs / 2 : reason === "aborted" && waitedMs >= limitMs;
+    return hasTimedOut && this.forecastMs(this.pace) > limitMs / 2;
   }
 
-  private noteOverload(now: number, limitMs: number): void {
-    this.beginOverload(now, limitMs);
-    this.announce(now, limitMs);
-  }
-
-  private announce(now: number, limitMs: number): void {
-    if (now < this.announcedAt + ANNOUNCE_MS) return;
-    this.announcedAt = now;
-    this.problems.raise("overloaded");
-    this.clock.yield(() => this.backend.announceOverload(Math.ceil(limitMs))); // this may be amid a turn
-  }
-
-  private beginOverload(now: number, limitMs: number): void {
-    if (limitMs < (this.overload?.limitMs ?? 0)) return;
-    const endsAt = now + limitMs + CALM_MS; // the queue must drain first
-    this.overload = { limitMs, pace: this.pace, endsAt, idleShare: 0 };
+  private beginOverload(now: number, limitMs: number, canFailOver: boolean): void {
+    const endsAt = now + limitMs + CALM_MS; // the writes that wait outside the log end within their limit
+    const { overload: known, pace } = this;
+    if (known !== null && (limitMs < known.limitMs || endsAt < known.endsAt + SAMPLE_MS)) return;
+    const logEnd = this.stream.fold.current.lastLog.index;
+    this.overload = { limitMs, pace, logEnd, clientLimitMs: known?.clientLimitMs ?? 0, endsAt, idleShare: 0 };
+    if (this.hasKeptUp) this.peers.announce(now, limitMs);
+    if (!canFailOver) this.problems.raise("overloaded");
   }
 
   private refusalIn(overload: Overload, limitMs: number): Promise<never> | null {
@@ -245,7 +245,7 @@ export class Admission implements WriteAdmission {
     if (mayFit || waitMs > 4 * shortQueueMs(limitMs)) return;
     const now = this.clock.now();
     overload.endsAt = Math.max(overload.endsAt, now + CALM_MS);
-    this.announce(now, limitMs);
+    this.peers.announce(now, limitMs);
   }
 }
 

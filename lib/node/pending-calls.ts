@@ -1,10 +1,11 @@
 import { currentContext } from "../base/async-context.js";
 import type { ReadOptions } from "../base/call.js";
+import { MIN_PENDING_UPKEEP } from "../base/caller-limit.js";
 import { OverloadedError } from "../base/errors.js";
 import type { CallSignal, Clock } from "../base/ports.js";
 import type { WriteAdmission } from "../events/internals.js";
 import type { Backend } from "./engine/backend.js";
-import { type Caller, CommandBatch } from "./engine/calls/command-batch.js";
+import { type Caller, CommandBatch, type PendingTotals } from "./engine/calls/command-batch.js";
 import { PendingRead } from "./engine/calls/reads.js";
 import type { NodeLimits } from "./engine/options.js";
 
@@ -22,9 +23,9 @@ const SETTLED = Promise.resolve();
  * proposed in one go, with the same time limit and trace, form a batch.
  */
 export class PendingCalls {
-  proposals = 0;
-  bytes = 0;
   reads = 0;
+  private readonly writes: PendingTotals = { proposals: 0, bytes: 0 };
+  private readonly upkeep: PendingTotals = { proposals: 0, bytes: 0 };
   private open: CommandBatch | null = null;
   private openedAt = 0;
   /** The `commitTimeoutMs` of the open batch's first command. Those of actions that have queued differ slightly. */
@@ -51,12 +52,13 @@ export class PendingCalls {
     traceparent: string | null,
     commitTimeoutMs = 0,
     admission: WriteAdmission | null = null,
+    isUpkeep = false,
   ): void {
-    this.count(payload.length);
+    const totals = this.count(payload.length, isUpkeep);
     const now = this.clock.now();
     const refusal = admission?.admit(now, timeoutMs);
     if (refusal) {
-      this.release(payload.length);
+      release(totals, payload.length);
       return void refusal.catch((error: unknown) => caller.reject(error));
     }
     let batch = this.open;
@@ -64,12 +66,13 @@ export class PendingCalls {
       batch?.timeoutMs === timeoutMs &&
       batch.traceparent === traceparent &&
       batch.admission === admission &&
+      batch.totals === totals &&
       commitTimeoutMs >= (1 - OPEN_SHARE) * this.firstCommitMs &&
       commitTimeoutMs <= (1 + OPEN_SHARE) * this.firstCommitMs;
     if (batch === null || !isAlike || now - this.openedAt > OPEN_SHARE * timeoutMs) {
       if (batch === null && !this.backend.beforeSending(this.flush)) void SETTLED.then(this.flush);
       this.flush();
-      batch = this.open = new CommandBatch(this, timeoutMs, traceparent, admission);
+      batch = this.open = new CommandBatch(totals, timeoutMs, traceparent, admission);
       this.openedAt = now;
       this.firstCommitMs = commitTimeoutMs;
     }
@@ -96,23 +99,21 @@ export class PendingCalls {
    * Counts a command that waits to become a proposal, until the returned function is called.
    * @throws {OverloadedError}
    */
-  reserve(bytes: number): () => void {
-    this.count(bytes);
-    return () => this.release(bytes);
+  reserve(bytes: number, isUpkeep = false): () => void {
+    const totals = this.count(bytes, isUpkeep);
+    return () => release(totals, bytes);
   }
 
-  private release(bytes: number): void {
-    this.proposals -= 1;
-    this.bytes -= bytes;
-  }
-
-  private count(bytes: number): void {
+  private count(bytes: number, isUpkeep: boolean): PendingTotals {
     const { maxPendingProposals, maxPendingBytes } = this.limits;
-    if (this.proposals >= maxPendingProposals) throw new OverloadedError("maxPendingProposals", maxPendingProposals);
-    if (this.bytes > 0 && this.bytes + bytes > maxPendingBytes)
+    const totals = isUpkeep ? this.upkeep : this.writes;
+    const limit = isUpkeep ? Math.max(maxPendingProposals, MIN_PENDING_UPKEEP) : maxPendingProposals;
+    if (totals.proposals >= limit) throw new OverloadedError("maxPendingProposals", limit);
+    if (totals.bytes > 0 && totals.bytes + bytes > maxPendingBytes)
       throw new OverloadedError("maxPendingBytes", maxPendingBytes);
-    this.proposals += 1;
-    this.bytes += bytes;
+    totals.proposals += 1;
+    totals.bytes += bytes;
+    return totals;
   }
 
   /** @throws {OverloadedError} */
@@ -122,6 +123,11 @@ export class PendingCalls {
     this.reads += 1;
     return new CountedRead(this, query, consistency, this.clock.now(), timeoutMs);
   }
+}
+
+function release(totals: PendingTotals, bytes: number): void {
+  totals.proposals -= 1;
+  totals.bytes -= bytes;
 }
 
 /** A read of the application. It is a subclass, because a callback for each read would be one more allocation. */

@@ -201,8 +201,9 @@ class SliceLength {
   measure(commands: number, blockedMs: number): void {
     this.fixedMs = commands === 1 ? blockedMs : Math.min(0.99 * this.fixedMs, blockedMs);
     const affordable = (commands * Math.max(SLICE_MS, 2 * this.fixedMs)) / blockedMs;
-    // Slices grow step by step, because the next commands may be slower.
-    const cautious = Math.max(FIRST_SLICE_LENGTH, 4 * commands, this.length / 2);
+    // Slices grow step by step, because the next commands may be slower. A renewal amid slow writes says little of them.
+    const cautious =
+      this.length < FIRST_SLICE_LENGTH ? 2 * this.length : Math.max(FIRST_SLICE_LENGTH, 4 * commands, this.length / 2);
     this.length = Math.max(1, Math.floor(Math.min(affordable, cautious)));
   }
 }

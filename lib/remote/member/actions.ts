@@ -18,6 +18,7 @@ import { PendingActions } from "./pending-actions.js";
 import type { Calls, DispatchRequest } from "./protocol.js";
 import { earlierOutcome } from "./repeats.js";
 import type { ReportError, Rights } from "./rights.js";
+import { isSlow } from "./wire-errors.js";
 
 type Allow = NonNullable<Rights["allow"]>;
 type Verdict = boolean | Promise<boolean>;
@@ -71,7 +72,7 @@ export class Actions {
     const verdict = this.inOrder(call.secret, this.ask(allow, action, limits));
     if (!(isPromise(verdict) ? await verdict : verdict))
       throw new AccessError("forbidden", "this client may not dispatch this action");
-    if (call.isRepeat === true) this.pending.noteRepeat(call);
+    if (call.isRepeat === true) this.pending.noteRepeat();
     try {
       const earlier = call.isRepeat === true ? await this.recallInOrder(call, limits) : null;
       const propose = async (commitTimeoutMs: number): Promise<LoggedResult<Reduced>> =>
@@ -90,6 +91,7 @@ export class Actions {
         ...(this.coordinationService.wills?.has(call.session) === true && { hasWills: true }),
       };
     } catch (error) {
+      if (call.isRepeat === true && isSlow(error)) this.pending.noteFailedRepeat(call, limits);
       if (error instanceof RaftError) throw error;
       // The application's codec or its `versionOf` has thrown before the action reached the log, and would do so again.
       this.onError(error, "commandCodec or versionOf");
@@ -171,7 +173,7 @@ export class Actions {
   private async propose(
     command: Partial<SessionCommand<unknown>>,
     limits: Limits,
-    ofCall?: AttemptOptions,
+    ofCall: AttemptOptions = {},
   ): Promise<LoggedResult<Reduced>> {
     const agreed = this.coordinationService.node.metrics.value.versions?.agreed.format ?? 0;
     const isNewest = command.type === "command" && agreed >= PROTOTYPE_FORMAT;

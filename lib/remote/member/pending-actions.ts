@@ -10,10 +10,10 @@ import type { DispatchRequest } from "./protocol.js";
 const MAX_PENDING_MS = 60_000;
 /** The same, after its attempt, for the action of a client up to 0.4.0. Those don't tell their limit. */
 const UNTOLD_PENDING_MS = 10_000;
-/** After this time, a client has tried every member. With a shorter limit, its first repeat may be its last. */
-const ROUND_MS = 3_000;
-/** How long a member trusts a sign that the other members are no faster. */
-const ALL_SLOW_MS = 20_000;
+/** A call with this time limit makes only one attempt, whose time it divides among the members. */
+const ONE_ATTEMPT_MS = 2_000;
+/** With less than this share of its time left, a call has all but failed on this member, or on all. */
+const LAST_SHARE = { here: 0.05, everywhere: 0.02 };
 
 /**
  * The actions of clients that this member has proposed. An attempt of a client ends after 1.6 s, but its action stays in
@@ -21,26 +21,25 @@ const ALL_SLOW_MS = 20_000;
  */
 export class PendingActions<R> {
   private readonly pending = new Map<string, { readonly startedAt: number; readonly result: Promise<R> }>();
-  /**
-   * A client gives up at a refusal, although another member might have served it. So this member refuses clients only
-   * after one has come back with an old action, which no member has answered. If only this member is slow, none does.
-   * That says nothing of actions with a longer time limit. The overload of another member is a sign too.
-   */
-  private allSlow = { limitMs: 0, until: -Infinity };
-  /** False until this member has answered an action quickly. Before that, its queue may be only its own catching up. */
-  private hasKeptUp = false;
 
   constructor(
     private readonly service: Pick<CoordinationService, "clock" | "node" | "results">,
     private readonly admission: WriteAdmission,
   ) {}
 
-  noteRepeat(call: DispatchRequest): void {
+  noteRepeat(): void {
+    this.admission.sample(this.service.clock.now()); // new actions may come only in rare batches
+  }
+
+  /** A timeout of a pending action says nothing of its caller, whom another member may have answered. A last repeat does. */
+  noteFailedRepeat(call: DispatchRequest, attempt: Limits): void {
     const { limitMs = Infinity } = call;
     const now = this.service.clock.now();
-    this.admission.sample(now); // new actions may come only in rare batches
     const ageMs = now - (this.pending.get(keyOf(call))?.startedAt ?? now);
-    if (limitMs <= ROUND_MS || ageMs >= Math.max(ROUND_MS, limitMs / 3)) this.noteAllSlow(limitMs);
+    // The client keeps a fifth of the attempt's time for itself.
+    const leftMs = limitMs <= ONE_ATTEMPT_MS ? attempt.timeoutMs / 4 : limitMs - ageMs;
+    if (leftMs < LAST_SHARE.here * limitMs)
+      this.admission.noteClientTimeout?.(limitMs, leftMs < LAST_SHARE.everywhere * limitMs);
   }
 
   /**
@@ -60,47 +59,29 @@ export class PendingActions<R> {
     // A repeat may have taken effect already, and its first attempt has been counted. After a lost connection, a client
     // doesn't mark its repeat, but takes a refusal for an unknown outcome.
     const admission = call.isRepeat === true || this.isSettled(call) ? undefined : this.admission;
-    const refusal = admission?.admit(startedAt, limitMs, !this.areAllSlowFor(limitMs));
-    if (refusal) return refusal.catch((error: unknown) => this.refuse(error as OverloadedError, limitMs));
+    const refusal = admission?.admit(startedAt, limitMs, true);
+    if (refusal) return refusal.catch((error: unknown) => refuseForCluster(error as OverloadedError));
     const key = keyOf(call);
     const pendingMs = Math.min(call.limitMs ?? attempt.timeoutMs + UNTOLD_PENDING_MS, MAX_PENDING_MS);
     const result = propose(pendingMs).finally(() => this.pending.delete(key));
     this.pending.set(key, { startedAt, result });
-    const noteFailed = (error: unknown): void => {
-      // Otherwise only an attempt has failed, or another member may have answered the caller.
-      const hasCallerFailed = clock.now() - startedAt >= limitMs / 2 && this.areAllSlowFor(limitMs);
-      if (this.isSettled(call)) admission?.noteAnswered(startedAt);
-      else admission?.noteFailed(hasCallerFailed ? error : null, limitMs);
-    };
-    const noteAnswered = (): void => {
-      this.hasKeptUp ||= clock.now() - startedAt < ROUND_MS;
-      admission?.noteAnswered(startedAt);
-    };
-    result.then(noteAnswered, noteFailed);
+    const noteAnswered = (): void => admission?.noteAnswered(startedAt);
+    result.then(noteAnswered, (error: unknown) => {
+      if (this.isSettled(call)) return noteAnswered();
+      const hasTimedOut = clock.now() - startedAt >= (1 - LAST_SHARE.here) * limitMs; // otherwise only an attempt has failed
+      admission?.noteFailed(hasTimedOut ? error : null, limitMs, true);
+    });
     return result;
-  }
-
-  private areAllSlowFor(limitMs: number): boolean {
-    const { allSlow, hasKeptUp } = this;
-    return hasKeptUp && this.service.clock.now() < allSlow.until && limitMs <= Math.max(ROUND_MS, allSlow.limitMs);
-  }
-
-  private noteAllSlow(limitMs: number): void {
-    const now = this.service.clock.now();
-    if (now >= this.allSlow.until || limitMs >= this.allSlow.limitMs)
-      this.allSlow = { limitMs, until: now + ALL_SLOW_MS };
   }
 
   private isSettled({ session, secret, sequence }: DispatchRequest): boolean {
     return this.service.results?.isSettled?.(session, secret, sequence) === true;
   }
+}
 
-  /** Clients of every release pass a refusal on to their caller only at the scope `cluster`. */
-  private refuse({ resource, limit, message, retryAfterMs = 0 }: OverloadedError, limitMs: number): never {
-    // If the queue stays long in spite of the refusals, this member may be the only slow one by now.
-    if (retryAfterMs < ROUND_MS) this.noteAllSlow(limitMs);
-    throw Object.assign(new OverloadedError(resource, limit, "", "cluster"), { message, retryAfterMs });
-  }
+/** Clients of every release pass a refusal on to their caller only at the scope `cluster`. */
+function refuseForCluster({ resource, limit, message, retryAfterMs = 0 }: OverloadedError): never {
+  throw Object.assign(new OverloadedError(resource, limit, "", "cluster"), { message, retryAfterMs });
 }
 
 function keyOf({ session, sequence, secret }: DispatchRequest): string {

@@ -3,6 +3,7 @@ import { TrialTimeoutError } from "../../base/caller-limit.js";
 import { CommandTooLargeError, EncodingError, OverloadedError, ProposalIndeterminateError } from "../../base/errors.js";
 import { fieldsOf } from "../../base/fields.js";
 import type { Clock } from "../../base/ports.js";
+import { IS_UPKEEP } from "../../base/caller-limit.js";
 import { invariant, InvariantError } from "../../core/invariant.js";
 import { type Basis, isStale } from "../../store/sessions/basis.js";
 import type { Host } from "../../store/sessions/hosting.js";
@@ -172,6 +173,7 @@ export class Round {
       timeoutMs,
       commitTimeoutMs: ENTRY_MS.max,
       traceparent,
+      [IS_UPKEEP]: envelope.type === "plain",
       ...(limits.signal && { signal: limits.signal }),
     };
     // An earlier release looks for the format only here. It must stop, rather than apply the entry by its own rules.

@@ -2,6 +2,7 @@ import { type Applied, Deadlines, listen } from "../../base/call.js";
 import { OverloadedError, ProposalIndeterminateError, TimeoutError } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
+import { MIN_PENDING_UPKEEP } from "../../base/caller-limit.js";
 import { invariant } from "../../core/invariant.js";
 import { PendingBytes } from "../../store/pending-bytes.js";
 import type { NumberedCommand } from "../../store/sessions/session-command.js";
@@ -69,6 +70,8 @@ export class WorkQueue {
   private waiting = new Set<Pending>();
   /** Also of the items in a round. */
   private readonly limits = new Map<Pending, Limit>();
+  /** Calls are commands. Timers, wills and migrations are plain, and have room of their own. */
+  private readonly counts = { command: 0, plain: 0 };
   private readonly bytes: PendingBytes;
   private readonly deadlines: Deadlines;
   private added = 0;
@@ -85,21 +88,26 @@ export class WorkQueue {
   add(item: WorkItem): Promise<Applied<unknown> | null> {
     return new Promise((resolve, reject) => {
       const { maxPendingProposals } = this.parts;
-      if (this.limits.size >= maxPendingProposals)
-        throw new OverloadedError("maxPendingProposals", maxPendingProposals);
+      const { type } = item.envelope;
+      const limit = type === "plain" ? Math.max(maxPendingProposals, MIN_PENDING_UPKEEP) : maxPendingProposals;
+      if (this.counts[type] >= limit) throw new OverloadedError("maxPendingProposals", limit);
       const { signal, deadline } = item.limits;
       signal?.throwIfAborted();
       this.bytes.add(item.bytes);
+      this.counts[type] += 1;
       const stopListening = listen(signal, () => this.waiting.has(pending) && pending.reject(signal?.reason));
       const ending =
         <T>(settle: (value: T) => void) =>
         (value: T): void => {
           stopListening();
           this.waiting.delete(pending);
-          if (this.limits.delete(pending)) this.bytes.remove(item.bytes);
+          if (this.limits.delete(pending)) {
+            this.bytes.remove(item.bytes);
+            this.counts[type] -= 1;
+          }
           settle(value);
         };
-      const needsAppliedState = item.envelope.type === "plain";
+      const needsAppliedState = type === "plain";
       const pending: Pending = {
         item,
         number: (this.added += 1),

@@ -1,6 +1,6 @@
-import { type Observable, Subscription } from "rxjs";
+import { type Observable, Subject, Subscription } from "rxjs";
 import { type Applied, type CallOptions, listen } from "../../base/call.js";
-import { type AttemptOptions, CALLER_LIMIT_MS } from "../../base/caller-limit.js";
+import { type AttemptOptions, CALLER_LIMIT_MS, IS_UPKEEP } from "../../base/caller-limit.js";
 import {
   ConfigError,
   EncodingError,
@@ -14,6 +14,7 @@ import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Propose } from "../../base/node-hook.js";
 import type { Clock } from "../../base/ports.js";
 import { within } from "../../base/waits.js";
+import { isMember } from "../../core/configuration.js";
 import type { LogIndex } from "../../core/entry.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
 import { type AnyInternals, internalsOf } from "../../events/internals.js";
@@ -58,6 +59,7 @@ const TICK_MS = 100;
 /** The time limit of an entry. Each of its callers has a limit of its own, too. */
 const ENTRY_MS = 5_000;
 const MAX_WAITS = 2 * MAX_CLAIMS.all;
+const UPKEEP: AttemptOptions = { [IS_UPKEEP]: true };
 
 /** Returns the coordination service of the node that has these metrics; undefined if its state machine has no locks. */
 export function coordinationServiceOf(metrics: Observable<unknown>): CoordinationService | undefined {
@@ -96,6 +98,9 @@ export class CoordinationService {
   /** The callers of `wait`, by the name of the lock and the id of the claim. */
   private readonly waits = new Map<string, Map<string, () => void>>();
   private waitCount = 0;
+  private readonly backlogs = new Subject<void>();
+  /** `exists` is true if entries that were committed at the previous tick of the locks still waited at the latest. */
+  private backlog = { exists: false, committed: 0 };
   private readonly countdowns: Pick<Countdown<Expirable>, "isAllRenewedAfter">[] = [];
   private readonly report: ((error: unknown) => void) | undefined;
 
@@ -127,6 +132,7 @@ export class CoordinationService {
     this.countDown<Claim>(machine.locksChanged, {
       maxTickMs: TICK_MS,
       items: () => this.historyWait.expirables(),
+      onTick: (metrics) => this.watchBacklog(metrics),
       expire: (due) => this.expire(due),
     });
   }
@@ -188,6 +194,7 @@ export class CoordinationService {
   /** The calls of one claimant. Their requests must be valid. */
   coordinatorOf({ user, owner }: Claimant): Coordinator {
     return {
+      backlogs: this.backlogs,
       claim: ({ name, id, ttlMs, token, isTry, slowMs = Infinity }, { timeoutMs, signal, whenSlow }) => {
         const { metrics } = this.node;
         whenSlow?.(() => diagnoseMetrics(metrics.value));
@@ -212,10 +219,10 @@ export class CoordinationService {
 
   /**
    * Proposes a command of `COORDINATION_FORMAT`, once the cluster has agreed on that format.
-   * @param ofCall the limits of a client's whole call, if this is only one attempt.
+   * @param ofCall the limits of a client's whole call, if this is only one attempt. Default: the command is upkeep.
    * @param write see `Served.write`.
    */
-  async propose<R>(command: object, limits: Limits, ofCall?: AttemptOptions, write?: Propose): Promise<Applied<R>> {
+  async propose<R>(command: object, limits: Limits, ofCall = UPKEEP, write?: Propose): Promise<Applied<R>> {
     const agreeing = this.whenReady(limits);
     if (agreeing !== null) await agreeing;
     const { deadline, signal } = limits;
@@ -229,8 +236,9 @@ export class CoordinationService {
   async apply<C extends CoordinationCommand>(
     command: C,
     limits: Limits,
+    ofCall = UPKEEP,
   ): Promise<Extract<CoordinationResult, { type: C["type"] }>> {
-    const { value } = await this.propose<CoordinationResult | undefined>(command, limits);
+    const { value } = await this.propose<CoordinationResult | undefined>(command, limits, ofCall);
     if (value?.type === command.type) return value as Extract<CoordinationResult, { type: C["type"] }>;
     const allowed = "a state machine that passes the commands and results of withSessions on unchanged";
     throw new ConfigError([{ option: "stateMachine", value: this.machine, allowed }]);
@@ -265,11 +273,23 @@ export class CoordinationService {
     // The next holder may wait on another member, with a claim that this one has not applied yet.
     const mayPassOn = steps.some(({ type }) => type === "release" || type === "expire");
     const endUrgency = mayPassOn ? this.internals.urgentCommits.hold() : undefined;
+    // Behind a backlog, a repeat would take even longer. So a renewal may wait for as long as it is of use.
+    const commitTimeoutMs = Math.max(...steps.map((step) => (step.type === "claim" ? step.ttlMs : 0)), ENTRY_MS);
+    const options = this.backlog.exists ? { ...UPKEEP, commitTimeoutMs } : UPKEEP;
     try {
-      return (await this.apply({ type: "locks", format: this.format, steps }, limits)).states;
+      return (await this.apply({ type: "locks", format: this.format, steps }, limits, options)).states;
     } finally {
       endUrgency?.();
     }
+  }
+
+  /** This member's holders renew their locks early during a backlog. Those of clients need the help of `Admission`. */
+  private watchBacklog({ applied, committed, membership }: RaftMetrics): void {
+    this.backlog = { exists: applied.index < this.backlog.committed, committed: committed.index };
+    const claims = this.backlog.exists ? [...this.tables.locks.claims()] : [];
+    const ofClients = claims.filter(({ token, owner }) => token !== null && !isMember(membership.effective, owner));
+    this.internals.admission.noteClientLock?.(Math.min(...ofClients.map(({ ttlMs }) => ttlMs)));
+    if (this.backlog.exists && this.entries.pending < MAX_CLAIMS.all / 4) this.backlogs.next(); // leaves room for others
   }
 
   private expire(due: readonly Claim[]): Promise<unknown> {

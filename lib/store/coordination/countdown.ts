@@ -19,6 +19,7 @@ export interface CountdownRule<T extends Expirable> {
   /** True if nothing renews the items. The jumps of a test cluster then count, and stop when an item is due. */
   readonly isFinal?: boolean;
   items(): Iterable<T>;
+  onTick?(metrics: RaftMetrics): void;
   /** Proposes "end these items, unless they were renewed after their `index`". May leave some for a later call. */
   expire(due: readonly T[]): Promise<unknown>;
 }
@@ -82,6 +83,7 @@ export class Countdown<T extends Expirable> {
     const [from, jumpedBefore] = [this.clock.now(), jumpedMs(this.clock)];
     this.cancelTick = this.clock.schedule(delayMs, () => {
       const metrics = this.metrics();
+      this.rule.onTick?.(metrics);
       const isRunning = takesRenewals(metrics);
       if (wasRunning && isRunning) this.reading += Math.min(this.clock.now() - from, delayMs + MAX_LATE_MS);
       if (this.rule.isFinal === true) this.reading += jumpedMs(this.clock) - jumpedBefore;

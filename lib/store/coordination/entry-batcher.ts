@@ -28,9 +28,9 @@ interface PendingCall<Step, Answer> {
 
 /** Merges the steps of a member's callers into few entries, in the order of the calls. */
 export class EntryBatcher<Step, Answer> {
-  private waiting: PendingCall<Step, Answer>[] = [];
   /** The calls that wait or are proposed. */
-  private pending = 0;
+  pending = 0;
+  private waiting: PendingCall<Step, Answer>[] = [];
   private due: { readonly gapMs: number; cancel(): void } | null = null;
   private flushedAt = -Infinity;
 

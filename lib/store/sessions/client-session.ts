@@ -14,6 +14,7 @@ import { COORDINATION_FORMAT, PROTOTYPE_FORMAT } from "../../base/formats.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Propose } from "../../base/node-hook.js";
 import { type Clock, systemClock } from "../../base/ports.js";
+import { type AttemptOptions, IS_UPKEEP } from "../../base/caller-limit.js";
 import { coordinationServiceOf } from "../coordination/coordination-service.js";
 import { DEFAULT_LIMITS } from "../../node/engine/options.js";
 import { type AnyInternals, internalsOf } from "../../events/internals.js";
@@ -398,7 +399,7 @@ export class ClientSession<C, R> {
             wallTime: clock.wallTime(),
             ...stampOf(node),
           },
-          { ...attempt, traceparent: null },
+          { ...attempt, traceparent: null, [IS_UPKEEP]: true } as AttemptOptions,
         ),
       limits,
     );

@@ -11,7 +11,7 @@ export interface Caller {
   reject(error: unknown): void;
 }
 
-/** The totals of all commands that a node's callers wait for. */
+/** The totals of the commands that share a limit. */
 export interface PendingTotals {
   proposals: number;
   bytes: number;
@@ -42,7 +42,7 @@ export class CommandBatch extends PendingCall<never> implements Callers, Decoded
   private readonly signals: (CallSignal | undefined)[] = [];
 
   constructor(
-    private readonly totals: PendingTotals,
+    readonly totals: PendingTotals,
     timeoutMs: number,
     readonly traceparent: string | null,
     /** Has admitted all its commands. Null if they are no new writes. */
