@@ -625,7 +625,7 @@ export const nullReporter: RaftReporter = Object.freeze({ report: () => undefine
  * never during the call of `addEventListener`.
  *
  * @example
- * await node.propose(command, { signal: AbortSignal.timeout(100) });
+ * await node.propose(command, { signal: AbortSignal.timeout(100), timeoutMs: 100 });
  */
 export interface CallSignal {
   readonly aborted: boolean;

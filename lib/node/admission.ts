@@ -49,8 +49,8 @@ interface Overload {
   readonly limitMs: number;
   /** The pace at its beginning. If commits are slow, a shorter queue lowers the pace, which would shorten the queue again. */
   readonly pace: Pace;
-  /** The end of the log at its beginning. It lasts at least until that entry is applied. */
-  readonly logEnd: number;
+  /** The log's end at its beginning, and the fewest entries that have waited since. It lasts while that queue drains. */
+  readonly log: { readonly end: number; fewest: number };
   /** Like `limitMs`, for the writes of clients. It stays 0 while another member may be faster. */
   clientLimitMs: number;
   endsAt: number;
@@ -125,15 +125,13 @@ export class Admission implements WriteAdmission {
     const now = this.clock.now();
     if (isEverywhere && this.hasKeptUp) this.peers.note(limitMs);
     if (this.peers.limitMsAt(now) > 0 && this.forecastMs(this.pace) > limitMs) this.beginOverload(now, limitMs, true);
-    this.peers.announce(now, limitMs);
+    this.peers.announce(limitMs);
   }
 
   noteClientLock(ttlMs: number): void {
     this.clientLockMs = ttlMs;
-    if (ttlMs === Infinity) return;
-    const now = this.clock.now();
-    this.sample(now);
-    if (this.forecastMs(this.pace) > ttlMs / 3) this.peers.announce(now, ttlMs / 5); // another member may get all the writes
+    if (ttlMs < Infinity) this.sample(this.clock.now());
+    if (this.forecastMs(this.pace) > ttlMs / 3) this.peers.announce(ttlMs / 5); // another member may get all the writes
   }
 
   sample(now: number): void {
@@ -166,8 +164,10 @@ export class Admission implements WriteAdmission {
   }
 
   private review(overload: Overload, now: number, hasOwnQueue: boolean): void {
-    if (this.stream.fold.current.applied.index < overload.logEnd)
-      overload.endsAt = Math.max(overload.endsAt, now + CALM_MS);
+    const { applied, lastLog } = this.stream.fold.current;
+    const [{ log }, inLog] = [overload, lastLog.index - applied.index];
+    if (applied.index < log.end || inLog < log.fewest) overload.endsAt = Math.max(overload.endsAt, now + CALM_MS);
+    log.fewest = Math.min(log.fewest, inLog);
     const isIdle = !hasOwnQueue && this.forecastMs(overload.pace) < shortQueueMs(overload.limitMs) / 5;
     const weight = Math.min(1, (now - this.sampledAt) / IDLE.withinMs);
     overload.idleShare += weight * (Number(isIdle) - overload.idleShare);
@@ -194,19 +194,17 @@ export class Admission implements WriteAdmission {
   /** A caller that leaves by its signal may have no patience at all. That counts only once the time limit has passed. */
   private isQueueAtFault(error: unknown, now: number, limitMs: number): boolean {
     const reason = error instanceof ProposalIndeterminateError ? error.reason : null;
-    const waitedMs = now - this.answeredThrough;
-    const isTimeout = error instanceof TimeoutError || reason === "timeout";
-    const hasTimedOut = isTimeout ? waitedMs >= limitMs / 2 : reason === "aborted" && waitedMs >= limitMs;
-    return hasTimedOut && this.forecastMs(this.pace) > limitMs / 2;
+    const isLate = reason === "timeout" || (reason === "aborted" && now - this.answeredThrough >= limitMs);
+    return (isLate || error instanceof TimeoutError) && this.forecastMs(this.pace) > limitMs / 2;
   }
 
   private beginOverload(now: number, limitMs: number, canFailOver: boolean): void {
     const endsAt = now + limitMs + CALM_MS; // the writes that wait outside the log end within their limit
     const { overload: known, pace } = this;
     if (known !== null && (limitMs < known.limitMs || endsAt < known.endsAt + SAMPLE_MS)) return;
-    const logEnd = this.stream.fold.current.lastLog.index;
-    this.overload = { limitMs, pace, logEnd, clientLimitMs: known?.clientLimitMs ?? 0, endsAt, idleShare: 0 };
-    if (this.hasKeptUp) this.peers.announce(now, limitMs);
+    const log = { end: this.stream.fold.current.lastLog.index, fewest: Infinity };
+    this.overload = { limitMs, pace, log, clientLimitMs: known?.clientLimitMs ?? 0, endsAt, idleShare: 0 };
+    if (this.hasKeptUp) this.peers.announce(limitMs);
     if (!canFailOver) this.problems.raise("overloaded");
   }
 
@@ -243,9 +241,8 @@ export class Admission implements WriteAdmission {
     const { limitMs, pace } = overload;
     const mayFit = retried >= refused && refused * (pace.entryMs || pace.writeMs) < limitMs;
     if (mayFit || waitMs > 4 * shortQueueMs(limitMs)) return;
-    const now = this.clock.now();
-    overload.endsAt = Math.max(overload.endsAt, now + CALM_MS);
-    this.peers.announce(now, limitMs);
+    overload.endsAt = Math.max(overload.endsAt, this.clock.now() + CALM_MS);
+    this.peers.announce(limitMs);
   }
 }
 

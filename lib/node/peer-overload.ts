@@ -27,7 +27,8 @@ export class PeerOverload {
   }
 
   /** Gives the other members such a sign. */
-  announce(now: number, limitMs: number): void {
+  announce(limitMs: number): void {
+    const now = this.clock.now();
     if (now < this.announcedAt + ANNOUNCE_MS) return;
     this.announcedAt = now;
     this.clock.yield(() => this.backend.announceOverload(Math.ceil(limitMs))); // this may be amid a turn

@@ -115,7 +115,10 @@ export interface NodeOptions<C, R, Q = never, A = never, Peers = PeersOption> ex
    * An action counts against `maxPendingBytes` from the call of `dispatch` on, also while it waits for a leader.
    */
   readonly maxPendingBytes?: number;
-  /** The greatest number of pending proposals. A further proposal rejects with OverloadedError. Default 100 000. */
+  /**
+   * The greatest number of pending proposals. A further proposal rejects with OverloadedError. Renewals, timers and the
+   * progress of pipes don't count. Default 100 000.
+   */
   readonly maxPendingProposals?: number;
   /** The greatest number of pending reads. A further read rejects with OverloadedError. Default 100 000. */
   readonly maxPendingReads?: number;

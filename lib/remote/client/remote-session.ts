@@ -159,6 +159,7 @@ export class RemoteSession {
       isRenewing: true,
       isRepeat: false,
       limitMs: limits.timeoutMs,
+      leftMs: 0,
       ...call,
     };
     const identify: Identify = () => {
@@ -173,6 +174,7 @@ export class RemoteSession {
     const attemptOnce = async (attempt: Attempt): Promise<Answered> => {
       const sent = momentOf(clock);
       request.ackedThrough = window.ackedThrough;
+      request.leftMs = Math.ceil(limits.deadline - sent.at);
       const {
         value: outcome,
         login,

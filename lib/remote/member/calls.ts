@@ -11,7 +11,7 @@ import type { Call, Caller, Following } from "./protocol.js";
 /** Checks what a client has sent. Nothing behind this function checks it again. */
 export function isCall(value: unknown): value is Call {
   const call = fieldsOf(value);
-  const { session, secret, sequence, key, lock, waitMs, limitMs } = call;
+  const { session, secret, sequence, key, lock, waitMs, limitMs, leftMs } = call;
   if (!isCount(call["timeoutMs"]) || call["timeoutMs"] === 0) return false;
   switch (call["type"] as Call["type"]) {
     case "hello":
@@ -38,6 +38,7 @@ export function isCall(value: unknown): value is Call {
         sequence !== 0 &&
         isOptionalCount(call["ticket"]) &&
         (limitMs === undefined || (typeof limitMs === "number" && limitMs > 0)) &&
+        (leftMs === undefined || typeof leftMs === "number") &&
         isSecret(secret) &&
         kindOf(call["action"]) === "bytes" &&
         (key === undefined || isName(key)) &&

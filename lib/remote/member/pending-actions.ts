@@ -14,6 +14,7 @@ const UNTOLD_PENDING_MS = 10_000;
 const ONE_ATTEMPT_MS = 2_000;
 /** With less than this share of its time left, a call has all but failed on this member, or on all. */
 const LAST_SHARE = { here: 0.05, everywhere: 0.02 };
+const FULL_MS = 2_000;
 
 /**
  * The actions of clients that this member has proposed. An attempt of a client ends after 1.6 s, but its action stays in
@@ -21,6 +22,8 @@ const LAST_SHARE = { here: 0.05, everywhere: 0.02 };
  */
 export class PendingActions<R> {
   private readonly pending = new Map<string, { readonly startedAt: number; readonly result: Promise<R> }>();
+  /** Until when `maxPendingProposals` turns actions with this time limit away for good. */
+  private full = { limitMs: 0, until: -Infinity };
 
   constructor(
     private readonly service: Pick<CoordinationService, "clock" | "node" | "results">,
@@ -71,7 +74,17 @@ export class PendingActions<R> {
       const hasTimedOut = clock.now() - startedAt >= (1 - LAST_SHARE.here) * limitMs; // otherwise only an attempt has failed
       admission?.noteFailed(hasTimedOut ? error : null, limitMs, true);
     });
-    return result;
+    return admission ? result.catch((error: unknown) => this.refuseIfFull(error, call)) : result;
+  }
+
+  /** Clients repeat what `maxPendingProposals` turns away, so a burst passes. Once one has run out of time, that ends. */
+  private refuseIfFull(error: unknown, { limitMs = Infinity, leftMs = Infinity }: DispatchRequest): never {
+    if (!(error instanceof OverloadedError && error.resource === "maxPendingProposals")) throw error;
+    const now = this.service.clock.now();
+    const fullForMs = now < this.full.until ? this.full.limitMs : 0;
+    if (limitMs > fullForMs && leftMs >= LAST_SHARE.here * limitMs) throw error;
+    this.full = { limitMs: Math.max(limitMs, fullForMs), until: now + FULL_MS };
+    refuseForCluster(Object.assign(error, { retryAfterMs: Math.min(limitMs, FULL_MS / 2) }));
   }
 
   private isSettled({ session, secret, sequence }: DispatchRequest): boolean {

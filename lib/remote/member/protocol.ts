@@ -72,6 +72,8 @@ export interface DispatchRequest extends OfSession, CallFields, Conditions {
   readonly isRenewing?: boolean;
   /** The time limit of the whole call, with all its attempts. Clients up to 0.4.0 send none. */
   readonly limitMs?: number;
+  /** What was left of it when this attempt began. Clients up to 0.6.0 don't tell it. */
+  readonly leftMs?: number;
   /** Numbers the actions whose requests are under way side by side. An action that is sent again gets a new number. */
   readonly ticket?: number;
 }
