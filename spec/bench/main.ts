@@ -81,7 +81,7 @@ const PARTS = [
     measure: idempotency,
     title: "only on request: memory, pauses and recovery with a million idempotency keys",
   },
-  { name: "overload", measure: overload, title: "only on request: 1.5 and 3 times the writes that a cluster can take" },
+  { name: "overload", measure: overload, title: "only on request: more writes than a cluster can take" },
   { name: "hours", measure: keyedHours, title: "only on request: 500 keyed writes a second for two virtual hours" },
   { name: "batch", measure: batch, title: "only on request: an order as a batch of d1Of, beside a transaction" },
   { name: "pipe", measure: pipe, title: "only on request: the cost of a pipe and of its backlog" },

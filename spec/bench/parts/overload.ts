@@ -2,94 +2,143 @@ import { bundle } from "../../sqlite/bundle.js";
 import { addressOf, Cluster, IDS, peersAt } from "../cluster.js";
 import { median } from "../load.js";
 import type { Program } from "../orders.js";
-import type { Call, Outcome } from "../programs/overload-calls.js";
+import type { Call, Outcome, Phase } from "../programs/overload-calls.js";
 import type { OverloadClientOrders } from "../programs/overload-client.js";
 import type { Kind, OverloadOrders, OverloadSettings } from "../programs/overload-member.js";
 import type { Stage } from "../stage.js";
 
-export interface Scenario {
+interface Scenario {
   readonly kind: Kind;
   readonly through: "members" | "clients";
+  /** The members' `maxPendingProposals`. */
+  readonly bound?: number;
+  readonly usesProcessor?: boolean;
 }
 
-const SCENARIOS: readonly Scenario[] = [
-  { kind: "a plain node", through: "members" },
-  { kind: "a reducer", through: "members" },
-  { kind: "a reducer", through: "clients" },
+const PLAIN: Scenario = { kind: "a plain node", through: "members" };
+const REDUCER: Scenario = { kind: "a reducer", through: "members" };
+const CLIENTS: Scenario = { kind: "a reducer", through: "clients" };
+const DATABASES: readonly Scenario[] = [
   { kind: "SQLite", through: "members" },
   { kind: "SQLite", through: "clients" },
 ];
-const FACTORS = [1.5, 3];
+const FACTORS = [1.5, 3, 5];
 const COST_MS = 20;
+/** As the manual advises, three members then have a queue of half a second. */
+const BOUND = 8;
 /** So many callers in a loop measure the capacity. Each waits for about a second. */
 const CALLERS = 45;
-const SPIKE = { perSecond: 75, seconds: 2 };
-/** The overload ends at `end`, and half the capacity follows for `rest`. The budgets count from `judgedFrom` to `end`. */
-const SECONDS = { judgedFrom: 30, end: 60, rest: 15 };
+const PROBE = { perSecond: 75, seconds: 2 };
+const JUDGED_SECONDS = 30;
 
+/** Each phase has a multiple of the capacity, and its seconds. The overload ends with the last phase but one. */
+type Load = readonly (readonly [factor: number, seconds: number])[];
 type Writer = Program<OverloadClientOrders>;
 
-/** The clusters mostly sleep, so both factors run side by side. The part fails if a refused write has run. */
-export async function overload(stage: Stage): Promise<void> {
-  for (const scenario of SCENARIOS) {
-    const runs = await Promise.all(FACTORS.map((factor) => run(stage, scenario, factor)));
-    report(stage, scenario, runs);
-  }
+const SPIKE: Load = [
+  [0.5, 5],
+  [15, 5],
+  [0.5, 80],
+];
+
+/** Leaves time for the queue to grow until a write times out after 10 s, and to drain. */
+function sustained(factor: number, { bound }: Scenario): Load {
+  const firstSeconds = bound === undefined ? Math.ceil((10 * factor * factor) / (factor - 1)) + 15 : 0;
+  return [
+    [factor, firstSeconds + JUDGED_SECONDS],
+    [0.5, 15],
+  ];
 }
 
-export async function run(stage: Stage, { kind, through }: Scenario, factor: number, costMs = COST_MS) {
-  const { members, client } = await start(stage, { kind, through }, costMs);
+/** Clusters that mostly sleep run side by side. The part fails if a refused write has run. */
+export async function overload(stage: Stage): Promise<void> {
+  const bounded = [PLAIN, REDUCER, CLIENTS].map((scenario) => ({ ...scenario, bound: BOUND }));
+  for (const scenario of [PLAIN, REDUCER, CLIENTS, ...DATABASES]) {
+    const runs = await Promise.all(FACTORS.map((factor) => run(stage, scenario, sustained(factor, scenario))));
+    reportDefaults(stage, scenario, runs);
+  }
+  for (const scenario of bounded) reportBound(stage, scenario, await runInTurn(stage, scenario));
+  const spiked = [REDUCER, ...bounded.slice(1)];
+  reportSpike(stage, await Promise.all(spiked.map((scenario) => run(stage, scenario, SPIKE))));
+  const computing = { ...REDUCER, usesProcessor: true };
+  reportDefaults(stage, computing, await runInTurn(stage, computing));
+}
+
+/** For clusters that need the cores. Waiting for room under the bound does too. */
+async function runInTurn(stage: Stage, scenario: Scenario): Promise<Run[]> {
+  const runs: Run[] = [];
+  for (const factor of FACTORS) runs.push(await run(stage, scenario, sustained(factor, scenario)));
+  return runs;
+}
+
+async function run(stage: Stage, scenario: Scenario, load: Load) {
+  const { members, client } = await start(stage, scenario);
   const writers = client === null ? (members as readonly Writer[]) : [client];
-  const capacity = await capacityOf(writers, stage.setting.warmUpSeconds);
-  const times = Array.from({ length: SECONDS.end / 2 }, (_, at) => Date.now() + 3_000 + 2_000 * at);
+  const callers = scenario.bound === undefined ? CALLERS : 0.9 * scenario.bound * writers.length;
+  const capacity = await capacityOf(writers, callers, stage.setting.warmUpSeconds, scenario.bound === undefined);
+  const seconds = load.slice(0, -1).reduce((sum, phase) => sum + phase[1], 0);
+  const times = Array.from({ length: seconds / 2 }, (_, at) => Date.now() + 3_000 + 2_000 * at);
   await members[0]?.ask("remind", { times });
   for (const member of members) await member.ask("watch");
-  const phases = [
-    { perSecond: (factor * capacity) / writers.length, seconds: SECONDS.end },
-    { perSecond: capacity / 2 / writers.length, seconds: SECONDS.rest },
-  ];
+  const before = await Promise.all(members.map((member) => member.ask("seen")));
+  const phases = load.map(([factor, seconds]): Phase => ({ perSecond: (factor * capacity) / writers.length, seconds }));
   const startTime = Date.now();
   const calls = (await Promise.all(writers.map((each) => each.ask("offer", { phases })))).flat();
   const seen = await Promise.all(members.map((member) => member.ask("seen")));
   for (const program of [...members, client]) await program?.kill();
 
   const runs = new Set(seen.flatMap((each) => each.runs));
-  if (withOutcome("refused", calls).some(([, , , id]) => runs.has(id))) throw new Error("a refused write has run");
-  const [from, to] = [startTime + 1_000 * SECONDS.judgedFrom, startTime + 1_000 * SECONDS.end];
-  const isJudged = (time: number): boolean => time >= from && time < to;
+  const refused = withOutcome("refused", calls);
+  if (refused.some(([, , , id]) => runs.has(id))) throw new Error("a refused write has run");
+  const firstRefusal = refused.reduce((first, [dueTime]) => Math.min(first, dueTime), Infinity);
+  // The first queue has drained when a write is answered quickly again.
+  const drainedAt = withOutcome("acknowledged", calls)
+    .filter(([dueTime, tookMs]) => dueTime > firstRefusal && tookMs < 2_000)
+    .reduce((first, [dueTime, tookMs]) => Math.min(first, dueTime + tookMs), Infinity);
+  const from = scenario.bound === undefined ? drainedAt : startTime;
+  const isJudged = (time: number): boolean => time >= from && time < from + 1_000 * JUDGED_SECONDS;
   const ended = (all: readonly Call[]): Call[] => all.filter(([dueTime, tookMs]) => isJudged(dueTime + tookMs));
   const share = (outcome: Outcome, all: readonly Call[]): number =>
     (100 * withOutcome(outcome, all).length) / all.length;
   const lateness = (time: number): number =>
     Math.min(...seen.map(({ timers }) => new Map(timers).get(time) ?? Infinity));
-  const losses = seen.flatMap(({ lockLosses }) => lockLosses);
+  const attemptsOf = (all: typeof seen): number => all.reduce((sum, { attempts }) => sum + attempts, 0);
+  const [losses, reads] = [seen.flatMap(({ lockLosses }) => lockLosses), seen.flatMap((each) => each.reads)];
   const troubled = calls.filter(([, tookMs, outcome]) => outcome !== "acknowledged" || tookMs > 1_000);
-  const refused = withOutcome("refused", calls);
+  const endTime = startTime + 1_000 * seconds;
   return {
-    calls,
-    startTime,
     capacity,
-    goodput: withOutcome("acknowledged", ended(calls)).length / (SECONDS.end - SECONDS.judgedFrom) / capacity,
+    goodput: withOutcome("acknowledged", ended(calls)).length / JUDGED_SECONDS / capacity,
     unknown: share("unknown", ended(calls)),
-    reads: share("acknowledged", ended(seen.flatMap(({ reads }) => reads))),
+    reads: share("acknowledged", ended(reads)),
+    slowestReadSeconds:
+      Math.max(...reads.map(([, tookMs, outcome]) => (outcome === "acknowledged" ? tookMs : Infinity))) / 1_000,
     lostLocks: losses.filter(isJudged).length,
+    allLostLocks: losses.length,
     timerSeconds: Math.max(...times.filter(isJudged).map(lateness)) / 1_000,
     refusalMs: median(withOutcome("refused", ended(calls)).map(([, tookMs]) => tookMs)),
-    recoverySeconds: troubled.reduce((latest, [dueTime]) => Math.max(latest, dueTime - to), 0) / 1_000,
-    firstRefusalSeconds: refused.reduce((first, [dueTime]) => Math.min(first, dueTime - startTime), Infinity) / 1_000,
+    recoverySeconds: troubled.reduce((latest, [dueTime]) => Math.max(latest, dueTime - endTime), 0) / 1_000,
+    firstRefusalSeconds: (firstRefusal - startTime) / 1_000,
+    drainedSeconds: (drainedAt - startTime) / 1_000,
     earlyUnknown: withOutcome("unknown", calls).filter(([dueTime, tookMs]) => dueTime + tookMs < from).length,
-    earlyLostLocks: losses.filter((time) => time < from).length,
+    attempts: (attemptsOf(seen) - attemptsOf(before)) / calls.length,
     listing: seen.filter(({ problems }) => problems.includes("overloaded")).length,
   };
 }
 
-/** The higher of two rates: that of callers in a loop, and that at which a short spike is worked off. */
-async function capacityOf(writers: readonly Writer[], warmUpSeconds: number): Promise<number> {
+/** The rate of callers in a loop. If `probes`, the rate at which a short spike is worked off counts too, if it is higher. */
+async function capacityOf(
+  writers: readonly Writer[],
+  callers: number,
+  warmUpSeconds: number,
+  probes: boolean,
+): Promise<number> {
   const loop = (seconds: number): Promise<number[]> =>
-    Promise.all(writers.map((each) => each.ask("capacity", { callers: CALLERS / writers.length, seconds })));
+    Promise.all(writers.map((each) => each.ask("capacity", { callers: callers / writers.length, seconds })));
   await loop(warmUpSeconds);
   const inLoop = (await loop(5)).reduce((a, b) => a + b);
-  const phases = [{ perSecond: SPIKE.perSecond / writers.length, seconds: SPIKE.seconds }];
+  if (!probes) return inLoop;
+  const phases = [{ perSecond: PROBE.perSecond / writers.length, seconds: PROBE.seconds }];
   const startedAt = performance.now();
   const calls = (await Promise.all(writers.map((each) => each.ask("offer", { phases })))).flat();
   return Math.max(inLoop, (1_000 * calls.length) / (performance.now() - startedAt));
@@ -99,14 +148,19 @@ function withOutcome(outcome: Outcome, calls: readonly Call[]): Call[] {
   return calls.filter((call) => call[2] === outcome);
 }
 
-async function start(stage: Stage, { kind, through }: Scenario, costMs: number) {
+async function start(stage: Stage, { kind, through, bound, usesProcessor = false }: Scenario) {
   const scriptOf = (name: string): Promise<string> =>
     bundle(`spec/bench/programs/${name}.ts`, stage.setting.build, stage.emptyDirectory());
   const script = await scriptOf("overload-member");
   const [peers, httpPorts] = [peersAt(await stage.ports(3)), await stage.ports(3)];
   const { members } = await Cluster.start<OverloadOrders>(kind, IDS.length, (at) => {
-    const node = { id: IDS[at] ?? "", peers, dataDir: stage.emptyDirectory() };
-    const settings: OverloadSettings = { kind, costMs, node, httpPort: httpPorts[at] ?? 0 };
+    const node = {
+      id: IDS[at] ?? "",
+      peers,
+      dataDir: stage.emptyDirectory(),
+      ...(bound && { maxPendingProposals: bound }),
+    };
+    const settings: OverloadSettings = { kind, costMs: COST_MS, usesProcessor, node, httpPort: httpPorts[at] ?? 0 };
     return stage.startNode<OverloadOrders>(script, [JSON.stringify(settings)]).ready();
   });
   if (through === "members") return { members, client: null };
@@ -119,23 +173,56 @@ async function start(stage: Stage, { kind, through }: Scenario, costMs: number) 
 
 type Run = Awaited<ReturnType<typeof run>>;
 
-function report({ report }: Stage, { kind, through }: Scenario, runs: readonly Run[]): void {
-  const title = `${kind} through ${through}, at ${FACTORS.join(" / ")} times the capacity`;
-  const all = (name: Exclude<keyof Run, "calls">): number[] => runs.map((each) => each[name]);
-  const atLeast = (limit: number) => ({ atLeast: runs.map(() => limit) });
-  const atMost = (limit: number) => ({ atMost: runs.map(() => limit) });
-  report.budget(`${title}: acknowledged writes ÷ capacity`, all("goodput"), atLeast(0.8));
-  report.budget("the same: calls with an unknown outcome, %", all("unknown"), atMost(2));
-  report.budget("the same: linearizable reads that succeed, %", all("reads"), atLeast(99));
+function columnsOf({ kind, through }: Scenario, runs: readonly Run[]) {
+  return {
+    title: `${kind} through ${through}, at ${FACTORS.join(" / ")} times the capacity`,
+    all: (name: keyof Run): number[] => runs.map((each) => each[name]),
+    atLeast: (limit: number) => ({ atLeast: runs.map(() => limit) }),
+    atMost: (limit: number) => ({ atMost: runs.map(() => limit) }),
+  };
+}
+
+function reportDefaults({ report }: Stage, scenario: Scenario, runs: readonly Run[]): void {
+  const { title, all, atLeast, atMost } = columnsOf(scenario, runs);
+  const { kind, through, usesProcessor = false } = scenario;
+  // The members share the cores, so the figures of writes that use them have no budget.
+  const judge: typeof report.budget = (name, values, limit) =>
+    usesProcessor ? report.figure(name, values) : report.budget(name, values, limit);
+  const what = usesProcessor ? ", with writes that use the processor" : "";
+  judge(`${title}${what}, once the first queue has drained: acknowledged ÷ capacity`, all("goodput"), atLeast(0.8));
+  judge("the same: calls with an unknown outcome, %", all("unknown"), atMost(2));
+  judge("the same: linearizable reads that succeed, %", all("reads"), atLeast(99));
   if (kind !== "a plain node") {
-    report.budget("the same: lost locks", all("lostLocks"), atMost(0));
-    report.budget("the same: longest delay of a timer, s", all("timerSeconds"), atMost(5));
+    judge("the same: lost locks", all("lostLocks"), atMost(0));
+    judge("the same: longest delay of a timer, s", all("timerSeconds"), atMost(5));
   }
-  if (through === "members") report.budget("the same: median time of a refusal, ms", all("refusalMs"), atMost(100));
-  report.budget("the same: recovery at half the capacity, s", all("recoverySeconds"), atMost(5));
-  report.figure(`${title}: capacity, writes a second`, all("capacity"));
+  if (through === "members") judge("the same: median time of a refusal, ms", all("refusalMs"), atMost(100));
+  judge("the same: recovery at half the capacity, s", all("recoverySeconds"), atMost(5));
+  report.figure(`${title}${what}: capacity, writes a second`, all("capacity"));
   report.figure("the same: first refusal, s", all("firstRefusalSeconds"));
-  report.figure(`the same: unknown outcomes before second ${SECONDS.judgedFrom}`, all("earlyUnknown"));
-  report.figure(`the same: lost locks before second ${SECONDS.judgedFrom}`, all("earlyLostLocks"));
+  report.figure("the same: the first queue has drained, s", all("drainedSeconds"));
+  report.figure("the same: unknown outcomes before that", all("earlyUnknown"));
+  report.figure("the same: lost locks in the whole run", all("allLostLocks"));
   report.figure("the same: members that have listed the problem", all("listing"));
+}
+
+function reportBound({ report }: Stage, scenario: Scenario, runs: readonly Run[]): void {
+  const { title, all, atLeast, atMost } = columnsOf(scenario, runs);
+  report.budget(`${title}, with the bound: acknowledged ÷ capacity`, all("goodput"), atLeast(0.9));
+  report.budget("the same: slowest linearizable read, s", all("slowestReadSeconds"), atMost(3));
+  if (scenario.kind !== "a plain node") report.budget("the same: lost locks", all("allLostLocks"), atMost(0));
+  report.figure("the same: calls with an unknown outcome, %", all("unknown"));
+  if (scenario.through === "clients") report.figure("the same: attempts for each call", all("attempts"));
+  report.figure("the same: capacity, writes a second", all("capacity"));
+}
+
+/** @param runs with default options, and with the bound through members and clients. */
+function reportSpike({ report }: Stage, runs: readonly Run[]): void {
+  const title = "a reducer in a spike of 5 s at 15 times the capacity";
+  const [whole, bounded] = [columnsOf(REDUCER, runs), columnsOf(REDUCER, runs.slice(1))];
+  const name = `${title}, with the bound, through members / clients: lost locks`;
+  report.budget(name, bounded.all("allLostLocks"), bounded.atMost(0));
+  report.budget("the same: slowest linearizable read, s", bounded.all("slowestReadSeconds"), bounded.atMost(3));
+  report.figure(`${title}, without the bound / with it / through clients: recovery, s`, whole.all("recoverySeconds"));
+  report.figure("the same: lost locks", whole.all("allLostLocks"));
 }

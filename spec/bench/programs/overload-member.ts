@@ -1,4 +1,4 @@
-// A member with default options. A write blocks its thread without using a core, so the capacity is the same everywhere.
+// A member whose writes block its thread. Unless they use the processor for that, the capacity is the same everywhere.
 import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 import { openRaftNode, openReplicated, type ReducerContext, type StateMachine, waitFor } from "rxraft";
@@ -13,23 +13,27 @@ export type Kind = "a plain node" | "a reducer" | "SQLite";
 export interface OverloadSettings {
   readonly kind: Kind;
   readonly costMs: number;
-  readonly node: { id: string; peers: Record<string, string>; dataDir: string };
+  readonly usesProcessor: boolean;
+  readonly node: { id: string; peers: Record<string, string>; dataDir: string; maxPendingProposals?: number };
   readonly httpPort: number;
 }
 
 type Action = ["sell", string] | ["remind" | "fire", number];
 
-const { kind, costMs, node: options, httpPort } = JSON.parse(process.argv[2] ?? "") as OverloadSettings;
+const { kind, costMs, usesProcessor, node: options, httpPort } = JSON.parse(process.argv[2] ?? "") as OverloadSettings;
 const cell = new Int32Array(new SharedArrayBuffer(4));
 /** Every write whose code has run here, also in a trial. */
 const runs = new Set<string>();
 /** How late each timer has fired, by its time. */
 const timers = new Map<number, number>();
 const seen = { reads: [] as Call[], lockLosses: [] as number[], problems: new Set<string>() };
+/** How often clients have asked this member to take a write. */
+let attempts = 0;
 
 function sell(id: string): void {
   runs.add(id);
-  Atomics.wait(cell, 0, 0, costMs);
+  if (!usesProcessor) return void Atomics.wait(cell, 0, 0, costMs);
+  for (const end = performance.now() + costMs; performance.now() < end;) Atomics.add(cell, 0, 1);
 }
 
 function fire(dueTime: number): void {
@@ -71,7 +75,7 @@ node.metrics.subscribe(({ problems = [] }) => problems.forEach(({ code }) => see
 if (store !== null) {
   const authorize = ({ headers }: { headers: { authorization?: string | undefined } }) => ({
     user: headers.authorization ?? "",
-    allow: () => true,
+    allow: () => (attempts += 1) > 0,
   });
   createServer(storeHandler(store, { authorize })).listen(httpPort, "127.0.0.1");
 }
@@ -98,7 +102,7 @@ const ORDERS = {
   async remind({ times }: { times: readonly number[] }) {
     for (const time of times) await store?.dispatch(["remind", time]);
   },
-  seen: () => ({ ...seen, problems: [...seen.problems], timers: [...timers], runs: [...runs] }),
+  seen: () => ({ ...seen, problems: [...seen.problems], timers: [...timers], runs: [...runs], attempts }),
 };
 
 await obey(ORDERS);

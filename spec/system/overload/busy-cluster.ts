@@ -88,6 +88,8 @@ export class BusyCluster {
   /** What a write costs each member. */
   readonly costMs: Record<string, number> = Object.fromEntries(IDS.map((id) => [id, 1_000 / CAPACITY]));
   syncMs = 1;
+  /** The writes that cost a multiple of that. */
+  private readonly weights = new Map<number, number>();
   /** The writes whose code has run on some member, in the order of their first run. */
   readonly ran = new Set<number>();
   /** How late each timer has fired, by its time. */
@@ -96,9 +98,7 @@ export class BusyCluster {
   private readonly services = new Map<string, StoreService>();
   private readonly clients: { stop(): Promise<void> }[] = [];
   private readonly random = new Random(1);
-  private readonly disks = new Map(
-    IDS.map((id) => [id, new MemoryDisk({ clock: this.clock, syncLatencyMs: () => this.syncMs })]),
-  );
+  private readonly disks = new Map(IDS.map((id) => [id, this.newDisk()]));
   private readonly directories: Record<string, string> = {};
   private readonly migrations = ["CREATE TABLE sales (id)"];
   /** The SQL function `slow`. In a batch of plain SQL, its argument names the member and the write. */
@@ -107,10 +107,11 @@ export class BusyCluster {
   private constructor(
     readonly kind: Kind,
     private readonly emptyDirectory: () => string,
+    private readonly nodeOptions: object,
   ) {}
 
-  static async open(kind: Kind, emptyDirectory: () => string): Promise<BusyCluster> {
-    const cluster = new BusyCluster(kind, emptyDirectory);
+  static async open(kind: Kind, emptyDirectory: () => string, nodeOptions = {}): Promise<BusyCluster> {
+    const cluster = new BusyCluster(kind, emptyDirectory, nodeOptions);
     cluster.network.setFaults({ delayMs: [1, 1] });
     if (kind === "plain SQL" || kind === "transactions") addSlowFunction((value) => cluster.onSlow(value));
     cluster.members = await cluster.drive(Promise.all(IDS.map((id) => cluster.start(id))));
@@ -135,6 +136,30 @@ export class BusyCluster {
   get listing(): string[] {
     const lists = ({ metrics }: Member) => metrics.value.problems?.some(({ code }) => code === "overloaded");
     return this.members.filter(lists).map(({ id }) => id);
+  }
+
+  member(id: string): Member {
+    return defined(this.members[IDS.indexOf(id)]);
+  }
+
+  /** Each write gets an id of its own, and costs `weight` times the usual time. */
+  weighted(write: Write, weight: number): Write {
+    return (_, options) => {
+      const id = 1_000_000 + this.weights.size;
+      this.weights.set(id, weight);
+      return write(id, options);
+    };
+  }
+
+  /** Like `restartAfter`, for a cluster that is being driven. */
+  async restart({ id, store, node }: Member, downMs: number, { isEmpty = false } = {}): Promise<void> {
+    await (store ?? node).stop();
+    await this.sleep(downMs);
+    if (isEmpty) {
+      this.disks.set(id, this.newDisk());
+      this.directories[id] = this.emptyDirectory();
+    }
+    this.members[IDS.indexOf(id)] = await this.start(id);
   }
 
   /** Restarts a member of a database with a further migration. Each run of it blocks all members for `ms`. */
@@ -204,7 +229,11 @@ export class BusyCluster {
   private sell(member: string, id: number): void {
     this.ran.add(id);
     if (id < 0) return;
-    defined(this.threads.get(member)).block(defined(this.costMs[member]));
+    defined(this.threads.get(member)).block(defined(this.costMs[member]) * (this.weights.get(id) ?? 1));
+  }
+
+  private newDisk(): MemoryDisk {
+    return new MemoryDisk({ clock: this.clock, syncLatencyMs: () => this.syncMs });
   }
 
   private fire(time: number): void {
@@ -221,7 +250,7 @@ export class BusyCluster {
     const peers = Object.fromEntries(IDS.map((each) => [each, each]));
     const wiring = { id, peers, storage, transport: this.network.transport(), clock: thread, seed: IDS.indexOf(id) };
     const isPlain = this.kind === "a plain node" || this.kind === "a session";
-    const options = { ...wiring, ...TIMEOUTS };
+    const options = { ...wiring, ...TIMEOUTS, ...this.nodeOptions };
     const parts = await (isPlain ? this.startNode(options, id) : this.startStore(options as never, id));
     return { id, thread, metrics: parts.node.metrics, ...parts };
   }

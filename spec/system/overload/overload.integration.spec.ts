@@ -10,11 +10,21 @@ const emptyDirectory = scratchDirectories();
 
 type Row = [Kind, "members" | "clients", factor: number];
 
-/** From second 30 on, each member reads every second, and a store has a lock and a timer every second. */
-async function keepAlive(cluster: BusyCluster, reads: Load, { node, store, id }: Member): Promise<boolean> {
-  const times = Array.from({ length: 15 }, (_, at) => cluster.clock.wallTime() + 30_000 + 1_000 * at);
+/** When the queue has drained that has grown until the first timeout, with five seconds to spare. */
+function drainedAt(factor: number): number {
+  return (10_000 * factor * factor) / (factor - 1) + 5_000;
+}
+
+/** From `fromMs` on, each member reads every second, and a store has a lock and a timer every second. */
+async function keepAlive(
+  cluster: BusyCluster,
+  reads: Load,
+  { node, store, id }: Member,
+  fromMs: number,
+): Promise<boolean> {
+  const times = Array.from({ length: 15 }, (_, at) => cluster.clock.wallTime() + fromMs + 1_000 * at);
   if (id === "a") for (const time of times) void store?.dispatch(["remind", time]);
-  await cluster.sleep(30_000);
+  await cluster.sleep(fromMs);
   const lock = await store?.lock(id);
   for (const _ of times) await Promise.all([reads.call(() => node.read(undefined)), cluster.sleep(1_000)]);
   return lock?.held ?? true;
@@ -24,12 +34,14 @@ async function goesOnAnswering(...[kind, through, factor]: Row): Promise<void> {
   await using cluster = await BusyCluster.open(kind, emptyDirectory);
   const writers = await cluster.writers(through);
   const [load, reads] = [new Load(cluster), new Load(cluster)];
-  const holding = Promise.all(cluster.members.map((member) => keepAlive(cluster, reads, member)));
-  await cluster.drive(load.offer(writers, factor, 50_000));
+  const fromMs = drainedAt(factor);
+  const endMs = fromMs + 15_000;
+  const holding = Promise.all(cluster.members.map((member) => keepAlive(cluster, reads, member, fromMs)));
+  await cluster.drive(load.offer(writers, factor, endMs));
   expect(cluster.listing).not.toEqual([]);
   await cluster.drive(load.offer(writers, 0.5, 15_000));
 
-  const steady = load.endedBetween(35_000, 50_000);
+  const steady = load.endedBetween(fromMs, endMs);
   expect(Object.keys(outcomesOf(steady)).sort()).toEqual(["OverloadedError", "ok"]);
   expect(outcomesOf(steady)["ok"]).toBeGreaterThan(0.8 * 15 * CAPACITY);
   expect(longestMs(steady)).toBeLessThan(2_000);
@@ -42,9 +54,11 @@ async function goesOnAnswering(...[kind, through, factor]: Row): Promise<void> {
   if (through === "members")
     expect(median(refused.map(({ startedAt, endedAt }) => endedAt - startedAt))).toBeLessThan(100);
   expect(refused.filter(({ id }) => cluster.ran.has(id))).toEqual([]);
-  expect(cluster.shed).toBe(refused.length);
+  // A client can't rely on a refusal if it has asked another member before, which was too far behind.
+  const inDoubt = load.calls.filter(({ error }) => isShed((error as Error | undefined)?.cause));
+  expect(cluster.shed).toBe(refused.length + inDoubt.length);
 
-  const afterwards = load.calls.filter(({ startedAt }) => startedAt > 52_000);
+  const afterwards = load.calls.filter(({ startedAt }) => startedAt > endMs + 2_000);
   expect(Object.keys(outcomesOf(afterwards))).toEqual(["ok"]);
   expect(longestMs(afterwards)).toBeLessThan(1_000);
   expect(cluster.listing).toEqual([]);
@@ -64,10 +78,13 @@ describe("a cluster that gets more writes than it can take", () => {
       ["a session", "members", 1.5],
       ["a reducer", "members", 1.5],
       ["a reducer", "members", 3],
+      ["a reducer", "members", 5],
       ["a reducer", "clients", 3],
+      ["a reducer", "clients", 5],
       ["transactions", "members", 3],
       ["transactions", "clients", 1.5],
       ["transactions", "clients", 3],
+      ["transactions", "clients", 5],
       ["plain SQL", "members", 3],
     ]),
   )(title, goesOnAnswering);
@@ -106,21 +123,16 @@ describe("a cluster that gets more writes than it can take", () => {
     expect([cluster.ran.has(id), cluster.ran.has(9_999)]).toEqual([false, true]);
   });
 
-  it("refuses sooner with a shorter time limit, and spares the writes with a longer one", async () => {
+  it("refuses from the first timeout on, and spares the writes with a longer time limit", async () => {
     await using cluster = await BusyCluster.open("a plain node", emptyDirectory);
     const { write } = cluster.leader;
     const [hasty, patient] = [new Load(cluster), new Load(cluster)];
     await cluster.drive(hasty.offer([write], 1.5, 8_000, { timeoutMs: 2_000 }));
-    expect(hasty.calls.find(({ outcome }) => outcome === "OverloadedError")?.startedAt).toBeLessThan(5_000);
+    const firstTimeout = defined(hasty.calls.find(({ outcome }) => outcome !== "ok"));
+    const firstRefusal = defined(hasty.calls.find(({ outcome }) => outcome === "OverloadedError"));
+    expect(firstTimeout.error).toMatchObject({ reason: "timeout" });
+    expect(firstRefusal.startedAt - firstTimeout.endedAt).toBeLessThan(100);
     expect(outcomesOf(await cluster.drive(patient.burst(write, 5 * CAPACITY)))).toEqual({ ok: 5 * CAPACITY });
-  });
-
-  it("keeps a lock from the start if the time limit of the writes is a fifth of its TTL", async () => {
-    await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
-    const locks = await cluster.drive(Promise.all(cluster.members.map(({ id, store }) => defined(store).lock(id))));
-    await cluster.drive(new Load(cluster).offer(await cluster.writers("members"), 3, 20_000, { timeoutMs: 2_000 }));
-    expect(cluster.shed).toBeGreaterThan(0);
-    expect(locks.map(({ held }) => held)).toEqual([true, true, true]);
   });
 
   it("refuses writes if their callers leave by a signal, long before their time limit", async () => {
@@ -131,8 +143,34 @@ describe("a cluster that gets more writes than it can take", () => {
       return cluster.leader.write(id, { signal: controller.signal });
     };
     const load = new Load(cluster);
-    await cluster.drive(load.offer([write], 3, 30_000));
-    expect(outcomesOf(load.endedBetween(25_000, 30_000))["ok"]).toBeGreaterThan(0.8 * 5 * CAPACITY);
+    await cluster.drive(load.offer([write], 3, 45_000));
+    expect(outcomesOf(load.endedBetween(40_000, 45_000))["ok"]).toBeGreaterThan(0.8 * 5 * CAPACITY);
+  });
+
+  it("goes on refusing while the queue drains, although the writes of another member slow that down", async () => {
+    await using cluster = await BusyCluster.open("a plain node", emptyDirectory);
+    const [load, patient] = [new Load(cluster), new Load(cluster)];
+    await cluster.drive(
+      Promise.all([
+        load.offer([defined(cluster.followers[0]).write], 2, 90_000, { timeoutMs: 3_000 }),
+        patient.offer([cluster.leader.write], 0.85, 90_000, { timeoutMs: 60_000 }),
+      ]),
+    );
+    expect(Object.keys(outcomesOf(load.endedBetween(10_000, 90_000))).sort()).toEqual(["OverloadedError", "ok"]);
+  });
+
+  it("lets a slow member refuse its own callers, while the others serve theirs and its clients", async () => {
+    await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
+    const { leader } = cluster;
+    const slow = defined(cluster.followers[0]);
+    const clients = await cluster.writers("clients");
+    cluster.costMs[slow.id] = 200;
+    const [healthy, ofSlow] = [new Load(cluster), new Load(cluster)];
+    await cluster.drive(
+      Promise.all([healthy.loop([leader.write, ...clients], 4_000, 40_000), ofSlow.offer([slow.write], 0.05, 40_000)]),
+    );
+    expect(outcomesOf(healthy.calls)).toEqual({ ok: healthy.calls.length });
+    expect(ofSlow.calls.filter(({ error }) => isShed(error))).not.toEqual([]);
   });
 
   it("takes callers in a loop again after the overload, although they retry at once", async () => {
@@ -179,24 +217,30 @@ describe("a cluster that gets more writes than it can take", () => {
   it("changes its members, and keeps the queue short across an election", async () => {
     await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
     const load = new Load(cluster);
-    const offering = load.offer(await cluster.writers("members"), 3, 40_000);
-    await cluster.drive(cluster.sleep(25_000));
+    const offering = load.offer(await cluster.writers("members"), 3, drainedAt(3) + 15_000);
+    await cluster.drive(cluster.sleep(drainedAt(3)));
     expect(cluster.listing).toEqual(["a", "b", "c"]);
     await cluster.drive(
       cluster.leader.node.changeMembership({ voters: ["a", "b", "c"], learners: ["d"], nodes: { d: "d" } }),
     );
     await cluster.drive(cluster.leader.node.transferLeadership(defined(cluster.followers[0]).id));
     await cluster.drive(offering);
-    expect(Object.keys(outcomesOf(load.endedBetween(25_000, 40_000))).sort()).toEqual(["OverloadedError", "ok"]);
+    expect(Object.keys(outcomesOf(load.endedBetween(drainedAt(3), Infinity))).sort()).toEqual([
+      "OverloadedError",
+      "ok",
+    ]);
   });
 
-  it("keeps the queue short when the load moves to a member that has had none", async () => {
+  it("lets a member to which the load moves refuse once its own writes time out", async () => {
     await using cluster = await BusyCluster.open("transactions", emptyDirectory);
-    const [before, after] = [new Load(cluster), new Load(cluster)];
-    await cluster.drive(before.offer([cluster.leader.write], 3, 20_000, { timeoutMs: 6_000 }));
-    await cluster.drive(after.offer([defined(cluster.followers[0]).write], 3, 8_000, { timeoutMs: 6_000 }));
-    expect(Object.keys(outcomesOf(after.calls)).sort()).toEqual(["OverloadedError", "ok"]);
-    expect(longestMs(after.calls)).toBeLessThan(4_000);
+    await cluster.drive(new Load(cluster).offer([cluster.leader.write], 3, 20_000, { timeoutMs: 6_000 }));
+    const after = new Load(cluster);
+    await cluster.drive(after.offer([defined(cluster.followers[0]).write], 3, 25_000, { timeoutMs: 6_000 }));
+    expect(after.calls.find(({ outcome }) => outcome !== "ok")?.outcome).toMatch(
+      /^(Timeout|ProposalIndeterminate)Error$/,
+    );
+    expect(Object.keys(outcomesOf(after.endedBetween(17_000, 25_000))).sort()).toEqual(["OverloadedError", "ok"]);
+    expect(longestMs(after.endedBetween(17_000, 25_000))).toBeLessThan(4_000);
   });
 
   it("lists the problem if a single burst times out in the queue", async () => {
@@ -210,9 +254,9 @@ describe("a cluster that gets more writes than it can take", () => {
     await using cluster = await BusyCluster.open("a plain node", emptyDirectory);
     const { write, node } = cluster.leader;
     const load = new Load(cluster);
-    await cluster.drive(load.offer([write], 3, 10_000));
+    await cluster.drive(load.offer([write], 3, 20_000));
     const [last] = await cluster.drive(Promise.all([load.call(write), node.stop()]));
-    expect(last.error).toBeInstanceOf(OverloadedError);
+    expect(isShed(last.error)).toBe(true);
   });
 });
 

@@ -1,0 +1,80 @@
+import { scratchDirectories } from "../../sqlite/support.js";
+import { defined } from "../../support/defined.js";
+import { long } from "../../support/long.js";
+import { BusyCluster, CAPACITY, type Write } from "./busy-cluster.js";
+import { Load, longestMs, outcomesOf } from "./load.js";
+
+const emptyDirectory = scratchDirectories();
+
+type Side = "members" | "clients";
+type Row = [holders: Side, writers: Side | "one client", ttlMs: number, phase: number];
+
+async function takeLocks(cluster: BusyCluster, holders: Side, ttlMs: number) {
+  const locks = [];
+  for (const member of cluster.members) {
+    const holder = holders === "members" ? defined(member.store) : await cluster.openClient(cluster.members, false);
+    locks.push(await cluster.drive(holder.lock(member.id, { ttlMs })));
+  }
+  return locks;
+}
+
+/** @param phase when the overload begins, as a share of the time between two renewals. */
+async function outlast(...[holders, through, ttlMs, phase]: Row): Promise<void> {
+  await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
+  const writers = through === "one client" ? [await cluster.connect(cluster.members)] : await cluster.writers(through);
+  const locks = await takeLocks(cluster, holders, ttlMs);
+  await cluster.drive(cluster.sleep((phase * ttlMs) / 3));
+  await cluster.drive(new Load(cluster).offer(writers, 3, 1.5 * ttlMs, { timeoutMs: ttlMs / 5 }));
+  expect(cluster.shed).toBeGreaterThan(0);
+  expect(locks.map(({ held }) => held)).toEqual([true, true, true]);
+}
+
+describe("locks outlast three times the capacity if the time limit of the writes is a fifth of their TTL", () => {
+  const title = "held by %s, with writes through %s, a TTL of %d ms, and the phase %d";
+  test.each<Row>([
+    ["members", "members", 5_000, 0.5],
+    ["members", "one client", 10_000, 0.1],
+    ["clients", "one client", 10_000, 0.2],
+  ])(title, outlast);
+
+  // A single client asks one member after the other, which takes too much of a short TTL.
+  const rows = (["members", "clients"] as const).flatMap((holders) =>
+    (["members", "clients", "one client"] as const).flatMap((through) =>
+      [through === "one client" ? 20_000 : 5_000, 10_000, 50_000].flatMap((ttlMs) =>
+        [0, 0.25, 0.5, 0.75].map((at): Row => [holders, through, ttlMs, at]),
+      ),
+    ),
+  );
+  long(test.each(rows))(title, outlast);
+});
+
+describe("a held lock brings no refusal to cheap writes behind costly ones", () => {
+  test.each<[Side, number]>([
+    ["members", 2_000],
+    ["clients", 4_000],
+  ])("if %s hold it, and the time limit is %d ms", async (holders, timeoutMs) => {
+    await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
+    const locks = await takeLocks(cluster, holders, 10_000);
+    const load = new Load(cluster);
+    const offer = (weight: number, factor: number, ms: number) =>
+      load.offer([cluster.weighted(cluster.leader.write, weight)], factor, ms, { timeoutMs });
+    await cluster.drive(Promise.all([offer(1, 3, 0.4 * timeoutMs), offer(0.002, 10, 2 * timeoutMs)]));
+    expect(outcomesOf(load.calls)).toEqual({ ok: load.calls.length });
+    expect(longestMs(load.calls)).toBeGreaterThan(0.75 * timeoutMs);
+    expect(locks.map(({ held }) => held)).toEqual([true, true, true]);
+  });
+});
+
+it("a member renews its lock early only while entries wait to be applied", async () => {
+  await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
+  const { leader } = cluster;
+  await cluster.drive(defined(leader.store).lock("job"));
+  const renewalsIn10s = async (writers: Write[], waitMs: number): Promise<number> => {
+    const [load, before] = [new Load(cluster), leader.metrics.value.lastLog.index];
+    await cluster.drive(Promise.all([load.loop(writers, waitMs, 10_000 - waitMs), cluster.sleep(10_000)]));
+    return leader.metrics.value.lastLog.index - before - load.calls.length;
+  };
+  expect(await renewalsIn10s([leader.write], 20_000 / CAPACITY)).toBeGreaterThanOrEqual(8);
+  await cluster.drive(cluster.sleep(1_000));
+  expect(await renewalsIn10s([], 0)).toBe(3);
+});
