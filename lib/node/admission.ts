@@ -131,7 +131,9 @@ export class Admission implements WriteAdmission {
   noteClientLock(ttlMs: number): void {
     this.clientLockMs = ttlMs;
     if (ttlMs < Infinity) this.sample(this.clock.now());
-    if (this.forecastMs(this.pace) > ttlMs / 3) this.peers.announce(ttlMs / 5); // another member may get all the writes
+    // A member that gets all the writes needs a second opinion before it refuses clients.
+    const limitMs = Math.min(ttlMs / 4, this.peers.limitMsAt(this.clock.now()));
+    if (limitMs > 0 && this.forecastMs(this.pace) > ttlMs / 3) this.peers.announce(limitMs);
   }
 
   sample(now: number): void {
@@ -193,9 +195,9 @@ export class Admission implements WriteAdmission {
 
   /** A caller that leaves by its signal may have no patience at all. That counts only once the time limit has passed. */
   private isQueueAtFault(error: unknown, now: number, limitMs: number): boolean {
+    if (error === null || this.forecastMs(this.pace) <= limitMs / 2) return false;
     const reason = error instanceof ProposalIndeterminateError ? error.reason : null;
-    const isLate = reason === "timeout" || (reason === "aborted" && now - this.answeredThrough >= limitMs);
-    return (isLate || error instanceof TimeoutError) && this.forecastMs(this.pace) > limitMs / 2;
+    return error instanceof TimeoutError || reason === "timeout" || now - this.answeredThrough >= limitMs;
   }
 
   private beginOverload(now: number, limitMs: number, canFailOver: boolean): void {

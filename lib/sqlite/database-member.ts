@@ -1,7 +1,7 @@
 import { distinctUntilChanged, exhaustMap, map, merge, startWith, type Subscription } from "rxjs";
 import { bindContext } from "../base/async-context.js";
 import type { Applied, CallOptions } from "../base/call.js";
-import { type AttemptOptions, CALLER_LIMIT_MS } from "../base/caller-limit.js";
+import { type AttemptOptions, CALLER_LIMIT_MS, IS_UPKEEP } from "../base/caller-limit.js";
 import { encodeCommand } from "../base/codec/index.js";
 import {
   ActionRefusedError,
@@ -193,6 +193,7 @@ export class DatabaseMember extends Member {
         name: actionOf(timer)[0], // a timer is as slow as its transaction
         envelope: { type: "plain" },
         limits,
+        isUpkeep: true,
         traceparent: null,
         bytes: 0,
         run: (trial) =>
@@ -285,6 +286,7 @@ export class DatabaseMember extends Member {
       limits: whole,
       attemptMs,
       callerLimitMs: options[CALLER_LIMIT_MS],
+      isUpkeep: options[IS_UPKEEP] === true,
       traceparent: options.traceparent ?? null,
       bytes: estimateBytes(input),
       run: bindContext(run),

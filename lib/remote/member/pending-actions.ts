@@ -14,6 +14,8 @@ const UNTOLD_PENDING_MS = 10_000;
 const ONE_ATTEMPT_MS = 2_000;
 /** With less than this share of its time left, a call has all but failed on this member, or on all. */
 const LAST_SHARE = { here: 0.05, everywhere: 0.02 };
+/** A client pauses for at least this long between its later attempts. */
+const PAUSE_MS = 250;
 const FULL_MS = 2_000;
 
 /**
@@ -39,8 +41,9 @@ export class PendingActions<R> {
     const { limitMs = Infinity } = call;
     const now = this.service.clock.now();
     const ageMs = now - (this.pending.get(keyOf(call))?.startedAt ?? now);
-    // The client keeps a fifth of the attempt's time for itself.
-    const leftMs = limitMs <= ONE_ATTEMPT_MS ? attempt.timeoutMs / 4 : limitMs - ageMs;
+    let leftMs = limitMs - ageMs;
+    if (limitMs <= ONE_ATTEMPT_MS) leftMs = attempt.timeoutMs / 4; // the client keeps a fifth of the time for itself
+    if (limitMs > MAX_PENDING_MS) leftMs = (call.leftMs ?? Infinity) - attempt.timeoutMs;
     if (leftMs < LAST_SHARE.here * limitMs)
       this.admission.noteClientTimeout?.(limitMs, leftMs < LAST_SHARE.everywhere * limitMs);
   }
@@ -68,7 +71,10 @@ export class PendingActions<R> {
     const pendingMs = Math.min(call.limitMs ?? attempt.timeoutMs + UNTOLD_PENDING_MS, MAX_PENDING_MS);
     const result = propose(pendingMs).finally(() => this.pending.delete(key));
     this.pending.set(key, { startedAt, result });
-    const noteAnswered = (): void => admission?.noteAnswered(startedAt);
+    const noteAnswered = (): void => {
+      if (this.pending.size === 0) this.full.until = -Infinity; // otherwise regular bursts would be refused for ever
+      admission?.noteAnswered(startedAt);
+    };
     result.then(noteAnswered, (error: unknown) => {
       if (this.isSettled(call)) return noteAnswered();
       const hasTimedOut = clock.now() - startedAt >= (1 - LAST_SHARE.here) * limitMs; // otherwise only an attempt has failed
@@ -82,7 +88,8 @@ export class PendingActions<R> {
     if (!(error instanceof OverloadedError && error.resource === "maxPendingProposals")) throw error;
     const now = this.service.clock.now();
     const fullForMs = now < this.full.until ? this.full.limitMs : 0;
-    if (limitMs > fullForMs && leftMs >= LAST_SHARE.here * limitMs) throw error;
+    const isLastAttempt = leftMs < Math.max(LAST_SHARE.here * limitMs, Math.min(PAUSE_MS, limitMs / 4));
+    if (limitMs > fullForMs && !isLastAttempt) throw error;
     this.full = { limitMs: Math.max(limitMs, fullForMs), until: now + FULL_MS };
     refuseForCluster(Object.assign(error, { retryAfterMs: Math.min(limitMs, FULL_MS / 2) }));
   }

@@ -152,6 +152,7 @@ export class SqliteMigrator {
       traceparent: null,
       bytes: 0,
       isAlone: true,
+      isUpkeep: true,
       run,
     });
     const { ok, message } = fieldsOf(fieldsOf(applied?.value)["value"]);

@@ -173,7 +173,7 @@ export class Round {
       timeoutMs,
       commitTimeoutMs: ENTRY_MS.max,
       traceparent,
-      [IS_UPKEEP]: envelope.type === "plain",
+      [IS_UPKEEP]: pending.item.isUpkeep,
       ...(limits.signal && { signal: limits.signal }),
     };
     // An earlier release looks for the format only here. It must stop, rather than apply the entry by its own rules.

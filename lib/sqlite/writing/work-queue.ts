@@ -19,6 +19,8 @@ export interface WorkItem {
   readonly attemptMs?: number;
   /** See `AttemptOptions`. Migrations, timers and wills have no caller. */
   readonly callerLimitMs?: number | undefined;
+  /** See `AttemptOptions`. */
+  readonly isUpkeep: boolean;
   readonly traceparent: string | null;
   readonly bytes: number;
   /** True for a migration, which must begin its trial. */
@@ -70,8 +72,7 @@ export class WorkQueue {
   private waiting = new Set<Pending>();
   /** Also of the items in a round. */
   private readonly limits = new Map<Pending, Limit>();
-  /** Calls are commands. Timers, wills and migrations are plain, and have room of their own. */
-  private readonly counts = { command: 0, plain: 0 };
+  private readonly counts = { calls: 0, upkeep: 0 };
   private readonly bytes: PendingBytes;
   private readonly deadlines: Deadlines;
   private added = 0;
@@ -88,8 +89,8 @@ export class WorkQueue {
   add(item: WorkItem): Promise<Applied<unknown> | null> {
     return new Promise((resolve, reject) => {
       const { maxPendingProposals } = this.parts;
-      const { type } = item.envelope;
-      const limit = type === "plain" ? Math.max(maxPendingProposals, MIN_PENDING_UPKEEP) : maxPendingProposals;
+      const type = item.isUpkeep ? "upkeep" : "calls";
+      const limit = item.isUpkeep ? Math.max(maxPendingProposals, MIN_PENDING_UPKEEP) : maxPendingProposals;
       if (this.counts[type] >= limit) throw new OverloadedError("maxPendingProposals", limit);
       const { signal, deadline } = item.limits;
       signal?.throwIfAborted();
@@ -107,7 +108,7 @@ export class WorkQueue {
           }
           settle(value);
         };
-      const needsAppliedState = type === "plain";
+      const needsAppliedState = item.envelope.type === "plain";
       const pending: Pending = {
         item,
         number: (this.added += 1),

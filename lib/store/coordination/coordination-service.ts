@@ -24,7 +24,7 @@ import type { Attempt, ClientWills, Coordinator, SessionResults, WaitRequest } f
 import { Countdown, type CountdownRule, type Expirable } from "./countdown.js";
 import type { CoordinationFormat } from "./fields.js";
 import { EntryBatcher, type EntryBatcherParts, MERGE_MS } from "./entry-batcher.js";
-import { HistoryWait } from "./wait-after-recovery.js";
+import { HistoryWait, STAND_IN } from "./wait-after-recovery.js";
 import type { CoordinationEvents } from "./coordination-events.js";
 import type { Claim, Claimant, LockStep } from "./lock-table.js";
 import { OpenStreams } from "./open-streams.js";
@@ -286,8 +286,9 @@ export class CoordinationService {
   /** This member's holders renew their locks early during a backlog. Those of clients need the help of `Admission`. */
   private watchBacklog({ applied, committed, membership }: RaftMetrics): void {
     this.backlog = { exists: applied.index < this.backlog.committed, committed: committed.index };
-    const claims = this.backlog.exists ? [...this.tables.locks.claims()] : [];
-    const ofClients = claims.filter(({ token, owner }) => token !== null && !isMember(membership.effective, owner));
+    const claims = this.backlog.exists ? [...this.historyWait.expirables()] : [];
+    const held = claims.filter(({ token, id }) => token !== null && id !== STAND_IN.id);
+    const ofClients = held.filter(({ owner }) => !isMember(membership.effective, owner));
     this.internals.admission.noteClientLock?.(Math.min(...ofClients.map(({ ttlMs }) => ttlMs)));
     if (this.backlog.exists && this.entries.pending < MAX_CLAIMS.all / 4) this.backlogs.next(); // leaves room for others
   }

@@ -83,6 +83,12 @@ describe("while the callers fill the bound", () => {
     expect(Math.max(...backlogs)).toBeLessThan(3 * CAPACITY);
   });
 
+  it("a database refuses a caller's command without a session too", async () => {
+    await using cluster = await BusyCluster.open("transactions", emptyDirectory, BOUND);
+    const propose = (id: number) => cluster.leader.node.propose({ type: "plain", command: ["sell", id] });
+    expect(outcomesOf(await cluster.drive(new Load(cluster).burst(propose, 8)))).toEqual({ ok: 5, OverloadedError: 3 });
+  });
+
   it("the room of their own has a bound too", async () => {
     await using cluster = await BusyCluster.open("a plain node", emptyDirectory, BOUND);
     const load = new Load(cluster);
@@ -108,7 +114,10 @@ describe("while the callers fill the bound", () => {
       steady.filter(({ id, outcome, error }) => outcome !== "ok" && (cluster.ran.has(id) || !isShed(error))),
     ).toEqual([]);
 
-    await cluster.drive(cluster.sleep(5_000));
-    expect(outcomesOf(await burst())).toEqual({ ok: 3 * CAPACITY });
+    // Regular bursts reach the bound again and again, but are no overload.
+    const bursts = new Load(cluster);
+    for (let round = 0; round < 6; round += 1)
+      await cluster.drive(Promise.all([cluster.sleep(1_000), bursts.burst(write, 8)]));
+    expect(outcomesOf(bursts.calls.slice(2 * 8))).toEqual({ ok: 32 });
   });
 });

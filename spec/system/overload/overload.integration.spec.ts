@@ -147,6 +147,26 @@ describe("a cluster that gets more writes than it can take", () => {
     expect(outcomesOf(load.endedBetween(40_000, 45_000))["ok"]).toBeGreaterThan(0.8 * 5 * CAPACITY);
   });
 
+  it("refuses the writes of a database if a signal ends them just before their time limit", async () => {
+    await using cluster = await BusyCluster.open("transactions", emptyDirectory);
+    const write = (id: number) => {
+      const controller = new AbortController();
+      cluster.clock.schedule(1_999, () => controller.abort());
+      return cluster.leader.write(id, { signal: controller.signal, timeoutMs: 2_000 });
+    };
+    const load = new Load(cluster);
+    await cluster.drive(load.offer([write], 3, 15_000));
+    expect(Object.keys(outcomesOf(load.endedBetween(8_000, 15_000))).sort()).toEqual(["OverloadedError", "ok"]);
+  });
+
+  long(it)("refuses clients whose time limit is longer than a minute", async () => {
+    await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
+    for (const { id } of cluster.members) cluster.costMs[id] = 500;
+    const load = new Load(cluster);
+    await cluster.drive(load.offer(await cluster.writers("clients"), 0.3, 150_000, { timeoutMs: 70_000 }));
+    expect(load.calls.filter(({ error }) => isShed(error))).not.toEqual([]);
+  });
+
   it("goes on refusing while the queue drains, although the writes of another member slow that down", async () => {
     await using cluster = await BusyCluster.open("a plain node", emptyDirectory);
     const [load, patient] = [new Load(cluster), new Load(cluster)];
