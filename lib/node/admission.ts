@@ -195,9 +195,10 @@ export class Admission implements WriteAdmission {
 
   /** A caller that leaves by its signal may have no patience at all. That counts only once the time limit has passed. */
   private isQueueAtFault(error: unknown, now: number, limitMs: number): boolean {
-    if (error === null || this.forecastMs(this.pace) <= limitMs / 2) return false;
+    const waitedMs = now - this.answeredThrough; // short if later writes are answered, as under `maxPendingProposals`
+    if (error === null || Math.min(waitedMs, this.forecastMs(this.pace)) <= limitMs / 2) return false;
     const reason = error instanceof ProposalIndeterminateError ? error.reason : null;
-    return error instanceof TimeoutError || reason === "timeout" || now - this.answeredThrough >= limitMs;
+    return error instanceof TimeoutError || reason === "timeout" || waitedMs >= limitMs;
   }
 
   private beginOverload(now: number, limitMs: number, canFailOver: boolean): void {
@@ -212,11 +213,8 @@ export class Admission implements WriteAdmission {
 
   private refusalIn(overload: Overload, limitMs: number): Promise<never> | null {
     if (limitMs > SIMILAR_LIMIT * overload.limitMs) return null;
-    const { entryMs, writeMs } = this.pace;
-    const waitMs = this.forecastMs({
-      entryMs: faster(entryMs, overload.pace.entryMs),
-      writeMs: faster(writeMs, overload.pace.writeMs),
-    });
+    const entryMs = faster(this.pace.entryMs, overload.pace.entryMs);
+    const waitMs = this.forecastMs({ entryMs, writeMs: faster(this.pace.writeMs, overload.pace.writeMs) });
     if (waitMs <= shortQueueMs(Math.min(limitMs, overload.limitMs))) return null;
     this.refused += 1;
     return (this.refusal ??= withoutContext(() => this.refuse(overload, waitMs)));
