@@ -122,7 +122,7 @@ export function replaceTimers(loop: EventLoop, counts: Counts): void {
       clearTimeout: clear,
       clearInterval: clear,
     });
-  Object.assign(timerPromises, { setTimeout: (ms: number) => loop.sleep(ms) });
+  Object.assign(timerPromises, { setTimeout: (ms: number) => loop.sleep(ms).then(() => void (counts.timers += 1)) });
   performance.now = () => loop.now;
   Date.now = () => WALL_TIME_AT_START + Math.floor(loop.now);
 }
