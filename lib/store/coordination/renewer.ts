@@ -14,9 +14,9 @@ export interface Renewable<T> {
   readonly request: HedgedRequest<T>;
   /** Called when a renewal is due, which waits for it. */
   whenReady(): Promise<unknown> | void;
-  onAnswer(confirmation: Confirmation<T>): void;
+  readonly onAnswer: (confirmation: Confirmation<T>) => void;
   /** Gets the error of each attempt, and says when to make the next. */
-  onFailure(error: unknown): "soon" | "nextPeriod";
+  readonly onFailure: (error: unknown) => "soon" | "nextPeriod";
 }
 
 /** Renews all locks and wills of a store. */
