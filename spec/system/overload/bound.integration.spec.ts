@@ -36,15 +36,13 @@ async function staysAlive(...[kind, through, factor, seconds]: Row): Promise<voi
 
 describe("with the bound, locks, reads and timers go on from the first second", () => {
   const title = "%s through %s at %d times the capacity for %d s";
-  test.each<Row>([
-    ["a reducer", "members", 15, 5],
-    ["transactions", "members", 3, 12],
-  ])(title, staysAlive);
+  test.each<Row>([["a reducer", "members", 15, 5]])(title, staysAlive);
   long(
     test.each<Row>([
       ["a plain node", "members", 5, 20],
       ["a reducer", "members", 5, 20],
       ["a reducer", "clients", 5, 20],
+      ["transactions", "members", 3, 12],
       ["transactions", "clients", 3, 20],
     ]),
   )(title, staysAlive);
@@ -59,7 +57,7 @@ describe("while the callers fill the bound", () => {
     expect(calls[5]?.error).toMatchObject({ resource: "maxPendingProposals", limit: 5, scope: "member" });
   });
 
-  it("an idle session stays open", async () => {
+  long(it)("an idle session stays open", async () => {
     await using cluster = await BusyCluster.open("a session", emptyDirectory, BOUND);
     const { node, write } = cluster.leader;
     for (const { id } of cluster.members) cluster.costMs[id] = 500;
