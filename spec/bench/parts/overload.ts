@@ -58,8 +58,9 @@ export async function overload(stage: Stage): Promise<void> {
     reportDefaults(stage, scenario, runs);
   }
   for (const scenario of bounded) reportBound(stage, scenario, await runInTurn(stage, scenario));
-  const spiked = [REDUCER, ...bounded.slice(1)];
-  reportSpike(stage, await Promise.all(spiked.map((scenario) => run(stage, scenario, SPIKE))));
+  const spikes: Run[] = [];
+  for (const scenario of [REDUCER, ...bounded.slice(1)]) spikes.push(await run(stage, scenario, SPIKE));
+  reportSpike(stage, spikes);
   const computing = { ...REDUCER, usesProcessor: true };
   reportDefaults(stage, computing, await runInTurn(stage, computing));
 }
