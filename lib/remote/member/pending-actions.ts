@@ -14,9 +14,6 @@ const UNTOLD_PENDING_MS = 10_000;
 const ONE_ATTEMPT_MS = 2_000;
 /** With less than this share of its time left, a call has all but failed on this member, or on all. */
 const LAST_SHARE = { here: 0.05, everywhere: 0.02 };
-/** A client pauses for at least this long between its later attempts. */
-const PAUSE_MS = 250;
-const FULL_MS = 2_000;
 
 /**
  * The actions of clients that this member has proposed. An attempt of a client ends after 1.6 s, but its action stays in
@@ -24,8 +21,6 @@ const FULL_MS = 2_000;
  */
 export class PendingActions<R> {
   private readonly pending = new Map<string, { readonly startedAt: number; readonly result: Promise<R> }>();
-  /** Until when `maxPendingProposals` turns actions with this time limit away for good. */
-  private full = { limitMs: 0, until: -Infinity };
 
   constructor(
     private readonly service: Pick<CoordinationService, "clock" | "node" | "results">,
@@ -71,27 +66,13 @@ export class PendingActions<R> {
     const pendingMs = Math.min(call.limitMs ?? attempt.timeoutMs + UNTOLD_PENDING_MS, MAX_PENDING_MS);
     const result = propose(pendingMs).finally(() => this.pending.delete(key));
     this.pending.set(key, { startedAt, result });
-    const noteAnswered = (): void => {
-      if (this.pending.size === 0) this.full.until = -Infinity; // otherwise regular bursts would be refused for ever
-      admission?.noteAnswered(startedAt);
-    };
+    const noteAnswered = (): void => admission?.noteAnswered(startedAt);
     result.then(noteAnswered, (error: unknown) => {
       if (this.isSettled(call)) return noteAnswered();
       const hasTimedOut = clock.now() - startedAt >= (1 - LAST_SHARE.here) * limitMs; // otherwise only an attempt has failed
       admission?.noteFailed(hasTimedOut ? error : null, limitMs, true);
     });
-    return admission ? result.catch((error: unknown) => this.refuseIfFull(error, call)) : result;
-  }
-
-  /** Clients repeat what `maxPendingProposals` turns away, so a burst passes. Once one has run out of time, that ends. */
-  private refuseIfFull(error: unknown, { limitMs = Infinity, leftMs = Infinity }: DispatchRequest): never {
-    if (!(error instanceof OverloadedError && error.resource === "maxPendingProposals")) throw error;
-    const now = this.service.clock.now();
-    const fullForMs = now < this.full.until ? this.full.limitMs : 0;
-    const isLastAttempt = leftMs < Math.max(LAST_SHARE.here * limitMs, Math.min(PAUSE_MS, limitMs / 4));
-    if (limitMs > fullForMs && !isLastAttempt) throw error;
-    this.full = { limitMs: Math.max(limitMs, fullForMs), until: now + FULL_MS };
-    refuseForCluster(Object.assign(error, { retryAfterMs: Math.min(limitMs, FULL_MS / 2) }));
+    return result;
   }
 
   private isSettled({ session, secret, sequence }: DispatchRequest): boolean {
