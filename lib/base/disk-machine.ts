@@ -13,6 +13,9 @@ import type { Committed } from "./ports.js";
  * one of them throws, the node stops. So throw every error of the disk, and never return it as a command's result:
  * the command has succeeded on the other nodes.
  *
+ * A method must have finished its work when it returns, or when its promise resolves. The node can't notice work that
+ * goes on afterwards; `diskMachineSuite` looks for it.
+ *
  * Keep the database in `<dataDir>/state`, so that it is moved and deleted together with the log.
  *
  * `C` is the type of a command, `R` of its result, `Q` of a query, `A` of its answer.
@@ -54,7 +57,9 @@ export interface DiskMachine<C, R, Q = never, A = never> {
   comparable?(from?: unknown): { readonly data: unknown; readonly next?: unknown };
   /**
    * Returns the whole state at the moment of the call, as bytes. The node goes on calling `apply` and `sync` while it
-   * reads them, which must not change the bytes. They need contain neither the mark nor the results.
+   * reads them, which must not change these bytes. So a generator must fix its view of the state before its first
+   * `await` or `yield`. The node can't notice a later state, or a stream that ends too early; `diskMachineSuite` does.
+   * The bytes need contain neither the mark nor the results.
    *
    * The node reads one snapshot at a time. It reads to the end or calls the iterator's `return`, always after at least
    * one `next`, and before it calls `snapshot`, `restore` or `close`.
@@ -62,7 +67,7 @@ export interface DiskMachine<C, R, Q = never, A = never> {
   snapshot(): AsyncIterable<Uint8Array>;
   /**
    * Replaces the whole state with the bytes of a `snapshot`, which may be another node's, and stores `mark` with it. No
-   * earlier result is needed afterwards. If `chunks` throws, reject.
+   * earlier result is needed afterwards. If `chunks` throws, reject. A chunk may end at any byte.
    *
    * The new state need not be durable before the next `sync`. But a crash or an error must leave one of three things:
    * the old state with its mark, the initial state without a mark, or the whole new state with `mark`.

@@ -55,8 +55,8 @@ export interface Codec<T> {
    */
   encode(value: T): Uint8Array;
   /**
-   * The returned value should not share memory with `bytes`. If it does, the application must not modify the value,
-   * because the log still uses the bytes.
+   * Returns a new value, and must not be async. It must not change `bytes`, which the log still uses. If the value shares
+   * their memory, the application must not modify it either. The node checks none of this.
    * @throws {Error} if the bytes are not a valid encoded value.
    */
   decode(bytes: Uint8Array): T;
@@ -118,13 +118,16 @@ export type MachineNotice = { [K in NoticeKind]: { readonly type: K } & EventBod
  * commands in the same order must give the same results and the same state on every node. So it must not depend on
  * time, randomness or the host that it runs on. For a state that is in a database, see `onDisk`.
  *
+ * A method must have finished its work when it returns, or when its promise resolves. The node can't notice work that
+ * goes on afterwards, as in `batch.map(async …)`, and its state would be wrong. `stateMachineSuite` looks for it.
+ *
  * `C` is the type of a command, `R` of its result, `Q` of a query, `A` of its answer.
  */
 export interface StateMachine<C, R, Q = never, A = never> {
   /**
    * Applies commands in log order and returns one result for each, in the same order. The node does not call `apply`
    * again until this call has finished. An exception stops the node. To refuse a command, return the refusal as its
-   * result.
+   * result. Never await `read`, `propose` or `stop` of the same node here, because they wait for this call.
    *
    * An `OutdatedError` is special: the node stops applying entries, but goes on voting. After this error, the node
    * calls `apply` once more, with the commands of the batch that precede `error.index`. So throw the error before you
@@ -153,10 +156,11 @@ export interface StateMachine<C, R, Q = never, A = never> {
   comparable?(from?: unknown): { readonly data: unknown; readonly next?: unknown };
   /**
    * Returns the whole state at the moment of the call, as bytes. Commands that are applied later must not change these
-   * bytes.
+   * bytes. So a generator must copy the state before its first `await` or `yield`. It may overwrite a chunk once it is
+   * asked for the next. The node can't notice a later state, or a stream that ends too early; `stateMachineSuite` does.
    */
   snapshot(): AsyncIterable<Uint8Array>;
-  /** Replaces the whole state with the bytes of a `snapshot`. */
+  /** Replaces the whole state with the bytes of a `snapshot`. A chunk may end at any byte, and is yours to keep or change. */
   restore(chunks: AsyncIterable<Uint8Array>): Promise<void>;
   /**
    * Resets the state machine to its initial state. Called before every `restore` and before the first `apply` after a
@@ -318,7 +322,10 @@ export interface AnotherPastSlot {
  * - After an `append` has failed, every later call except `close` rejects with `StorageError`, too.
  * - The store verifies a checksum for every record that it reads. If the checksum does not match, the call rejects with
  *   `CorruptLogError`. The store never skips a damaged record, unless the snapshot or the log replaces it.
+ * - A read includes the effect of every write that was issued before it.
  * - No call blocks the thread for longer than a few milliseconds.
+ * - The store may keep the entries that it gets, but must not change them. It must not reuse the memory of entries that
+ *   it has returned. The node can't notice a breach of these rules, so run `storageSuite`.
  */
 export interface Storage {
   /**
@@ -382,7 +389,7 @@ export interface Storage {
   /**
    * Reads consecutive entries from `from` through `to`. The first entry is always returned. Further entries are
    * returned only while the total size (measured by `entryBytes`) stays within `maxBytes`. A store may stop earlier, to
-   * avoid blocking the thread. The result includes the effect of every write that was issued before this call.
+   * avoid blocking the thread.
    * @throws {StorageError} if `from` is compacted away or past the end.
    */
   read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]>;
@@ -396,7 +403,7 @@ export interface Storage {
   compact(through: LogIndex, term?: Term): Promise<void>;
 
   /**
-   * Saves a snapshot. When the promise resolves, the snapshot is durable and `readSnapshot` returns it. If `chunks`
+   * Saves all of `chunks` as a snapshot. When the promise resolves, the snapshot is durable and `readSnapshot` returns it. If `chunks`
    * throws an error, the call rejects with the same error, and the previous snapshot remains the latest. After a crash
    * during the call, the latest snapshot is the previous one or the new one, and it is complete. A snapshot replaces
    * one that has the same last entry.
@@ -530,12 +537,16 @@ export interface TransportIdentity {
  * messages, because a wrong payload would make the nodes' states differ. It must also refuse messages from other
  * clusters.
  *
+ * It may keep a message that it sends, but must not change the message or its bytes, which the log still uses. It must not
+ * reuse the memory of a message that it has delivered. The node can't notice either mistake, so run `transportSuite`.
+ *
  * The four streams are hot, never error, and complete on `stop()`.
  */
 export interface Transport {
   /**
-   * The size of the largest payload that fits into one message. The payload is a command, or all entries of an append.
-   * Undefined if there is no limit.
+   * Bounds the payload of a message: a command, a piece of a snapshot, or the entries of an append with 32 bytes for
+   * each. The node refuses longer commands. It doesn't bound the encoded message, which `msgpackCodec` may make twice as
+   * long. So set it to half of what the transport can carry, and alike on all nodes. Undefined if there is no limit.
    */
   readonly maxPayloadBytes?: number;
   /**

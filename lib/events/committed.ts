@@ -1,4 +1,4 @@
-import { Observable } from "rxjs";
+import { filter, Observable, type Subscription, take } from "rxjs";
 import { withoutContext } from "../base/async-context.js";
 import { checkSignal } from "../base/call.js";
 import { refuseUnknownOptions } from "../base/check.js";
@@ -7,6 +7,8 @@ import type { Codec, Committed } from "../base/ports.js";
 import type { Entry, LogIndex } from "../core/entry.js";
 import { type PacedOptions, WHEN_WANTED } from "./iteration.js";
 import type { LogReader } from "./log-readers.js";
+import type { EventStream } from "./stream.js";
+import { warnerOf } from "./warnings.js";
 
 /** The applied part of a node's log. */
 export interface AppliedLog {
@@ -36,7 +38,12 @@ const MAX_CHUNK = { bytes: 4 << 20, entries: 1_000 };
  * Emits each applied command once, in log order, beginning at index `from`: first the existing commands, then each new
  * one. Reads one chunk at a time, so memory use stays small even if the log grows fast.
  */
-export function committedEntries<C>(log: AppliedLog, codec: Codec<C>, options: PacedOptions): Observable<Committed<C>> {
+export function committedEntries<C>(
+  log: AppliedLog,
+  codec: Codec<C>,
+  options: PacedOptions,
+  stream: EventStream,
+): Observable<Committed<C>> {
   return new Observable((subscriber) => {
     refuseUnknownOptions(options, ["from", "signal"]);
     const { from = 1, signal, [WHEN_WANTED]: whenWanted } = options;
@@ -46,6 +53,7 @@ export function committedEntries<C>(log: AppliedLog, codec: Codec<C>, options: P
     const reader = { next: from };
     let isReading = false;
     let hasStopped = false;
+    let isInLoopBody = false;
 
     const readOn = async (): Promise<void> => {
       for (let bytes = CHUNK_BYTES; reader.next <= log.appliedIndex;) {
@@ -56,7 +64,9 @@ export function committedEntries<C>(log: AppliedLog, codec: Codec<C>, options: P
           if (kind === "command")
             subscriber.next({ index, term, command: withoutContext(() => codec.decode(payload)) });
           // The log keeps the entry while a loop works on it, because the loop needs it again after a crash.
+          isInLoopBody = true;
           if (whenWanted !== undefined) await whenWanted();
+          isInLoopBody = false;
           reader.next = index + 1;
           const pause = log.pause?.();
           if (pause !== undefined) await pause;
@@ -82,6 +92,7 @@ export function committedEntries<C>(log: AppliedLog, codec: Codec<C>, options: P
     signal?.addEventListener("abort", complete, { once: true });
     subscriber.add(() => signal?.removeEventListener("abort", complete));
     subscriber.add(log.hold(reader));
+    if (whenWanted !== undefined) subscriber.add(warnOfLoss(stream, () => (isInLoopBody ? reader.next : Infinity)));
     subscriber.add(
       log.progress.subscribe({
         next: follow,
@@ -94,6 +105,19 @@ export function committedEntries<C>(log: AppliedLog, codec: Codec<C>, options: P
       }),
     );
     follow();
+  });
+}
+
+/** Every other reader gets an error at its next read. A loop that hangs never makes one. */
+function warnOfLoss(stream: EventStream, indexInLoop: () => LogIndex): Subscription {
+  const losses = stream.folds.pipe(filter(({ current }) => current.compacted.index >= indexInLoop()));
+  return losses.pipe(take(1)).subscribe({
+    next: ({ current: { nodeId, compacted } }) =>
+      warnerOf(stream)(
+        "RXRAFT_READER_BEHIND",
+        `${nodeId} has deleted its log through entry ${compacted.index}, but a \`for await\` loop is still at entry ${indexInLoop()}, and will throw if it needs a deleted one; find what the loop waits for, or raise snapshotPolicy.catchUpBytes and keepEntries`,
+      ),
+    error: () => undefined, // the reader gets the node's error
   });
 }
 

@@ -56,7 +56,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
   /**
    * Stops the node gracefully. New calls reject with StoppedError. The node waits for pending proposals. Then a leader
    * transfers its leadership. Both steps together take at most `drainTimeoutMs`. Then the node rejects all calls that
-   * are still pending, publishes `NodeStopped`, completes its streams, and closes transport and storage. A second call
+   * are still pending, publishes `NodeStopped`, completes its streams, and closes transport and storage. It waits for a
+   * running `apply`, `reset` or `restore` for the rest of `drainTimeoutMs`, and warns if it gives up. A second call
    * returns the same promise.
    * @throws the error of a transport or storage that fails to close. The node has stopped nevertheless.
    * @throws {StorageFullError} if the disk could not keep all that the node had applied. The next start lacks that part

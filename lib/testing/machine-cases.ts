@@ -1,5 +1,7 @@
 import assert from "node:assert/strict";
+import { begun } from "../base/chunks.js";
 import type { Committed, StateMachine } from "../base/ports.js";
+import { pauseDespiteFakeTimers } from "../node/engine/clock-probe.js";
 
 /** The name of a test case, and its check. */
 export type MachineCase<S> = readonly [string, (bench: MachineBench<S>) => Promise<void>];
@@ -38,6 +40,16 @@ export const SHARED_CASES: readonly MachineCase<Subject>[] = [
       const [one, other] = [await bench.fresh(), await bench.fresh()];
       same(await one.apply(0, bench.size), await other.apply(0, bench.size), "results");
       same(await one.state(), await other.state(), "state");
+    },
+  ],
+  [
+    "apply has finished its work when it returns, or when its promise resolves",
+    async (bench) => {
+      const machine = await bench.fresh();
+      const results = await machine.apply(0, bench.size);
+      const state = await machine.state();
+      await Promise.allSettled([...results, pauseDespiteFakeTimers(50)]);
+      same(await machine.state(), state, "states right after `apply` and later");
     },
   ],
   [
@@ -169,7 +181,7 @@ export function subjectOf<C, R, Q, A>(
       return { snapshot, answers };
     },
     beginSnapshot() {
-      const chunks = machine.snapshot();
+      const chunks = begun(machine.snapshot());
       return () => collect(chunks);
     },
     restore: (chunks) => machine.restore(streamOf(chunks)),

@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
 import { filter, firstValueFrom, type Observable } from "rxjs";
+import { maxPayloadBytesOf } from "../base/optional-members.js";
 import type { ConnectionChange, Inbound, PeerMessage, Transport } from "../base/ports.js";
 import { configurationOf } from "../core/configuration.js";
-import { EMPTY_PAYLOAD, type Entry, type NodeId } from "../core/entry.js";
+import { EMPTY_PAYLOAD, ENTRY_OVERHEAD_BYTES, type Entry, type NodeId } from "../core/entry.js";
 import type { Append } from "../core/messages.js";
 import type { ComplianceCase } from "./storage-fixture.js";
 
@@ -146,7 +147,9 @@ const CASES: readonly (readonly [string, (bench: TransportBench) => Promise<void
     "appends of a mebibyte arrive whole and in order",
     async (bench) => {
       const [a, b] = await bench.connected("a", "b");
-      const sent = [1, 2, 3, 4, 5].map((number) => appendOf(sampleEntries(number * 1000, 256, 4096), number));
+      const fitting = Math.floor(maxPayloadBytesOf(a.transport) / (4096 + ENTRY_OVERHEAD_BYTES));
+      const count = Math.min(256, fitting); // a node sends no more than `maxPayloadBytes`
+      const sent = [1, 2, 3, 4, 5].map((number) => appendOf(sampleEntries(number * 1000, count, 4096, number), number));
       for (const message of sent) a.transport.send("b", message);
       a.transport.flush();
       await arrived(b, ({ message }) => message.type === "append" && message.round === 5);
@@ -370,10 +373,15 @@ function plain(value: unknown): unknown {
 }
 
 /** Consecutive command entries of one term. The first payload is filled with 0s, the second with 1s, and so on. */
-export function sampleEntries(first: number, count: number, payloadBytes: number): Entry[] {
+export function sampleEntries(first: number, count: number, payloadBytes: number, fill = 0): Entry[] {
   const entries: Entry[] = [];
   for (let place = 0; place < count; place += 1) {
-    entries.push({ index: first + place, term: 3, kind: "command", payload: new Uint8Array(payloadBytes).fill(place) });
+    entries.push({
+      index: first + place,
+      term: 3,
+      kind: "command",
+      payload: new Uint8Array(payloadBytes).fill(fill + place),
+    });
   }
   return entries;
 }

@@ -2,9 +2,11 @@ import { EMPTY, lastValueFrom, map, type Observable, of, range, throwError } fro
 import {
   ConfigError,
   type CommittedOptions,
+  describeEvent,
   msgpackCodec,
   OverloadedError,
   type RaftNode,
+  severityOf,
   StorageError,
   toAsyncIterable,
 } from "../../lib/index.js";
@@ -13,6 +15,7 @@ import { itWithSqlite } from "../sqlite/support.js";
 import { defined } from "../support/defined.js";
 import { outcomeOf } from "../support/memory-cluster.js";
 import { ThreadedCluster } from "../support/threaded-cluster.js";
+import { catchWarnings } from "../support/warnings.js";
 
 /** A loop that waits in its body after each value, until `step` or `release`. */
 function slowLoop<T>(source: Observable<T>, isLast: (value: T) => boolean = () => false) {
@@ -77,10 +80,17 @@ describe.each([false, true])("a loop over committed() (isolate: %p)", (isolate) 
     expect([loop.outcome.state, compacted()]).toEqual(["resolved", 50]);
   });
 
-  test("throws once the log is gone, after commands without a gap", async () => {
+  test("gets one warning when its log is given up, and then throws, after commands without a gap", async () => {
+    using warnings = catchWarnings(/RXRAFT_READER_BEHIND/);
     const { node, write } = await open(25_000);
+    const reported: string[] = [];
+    node.events.subscribe((event) => severityOf(event) === "warn" && reported.push(describeEvent(event)));
     const loop = slowLoop(node.committed());
-    await write(40);
+    await write(15);
+    expect(reported).toEqual([]);
+    await write(25);
+    expect(reported).toEqual([expect.stringContaining("loop is still at entry 3")]);
+    expect(warnings).toHaveLength(1);
     loop.release();
     await write(0);
     await expect(loop.ended).rejects.toThrow(StorageError);

@@ -163,28 +163,45 @@ export class ThreadedCluster<C = string, R = number> {
     };
     if (!isolate) return { node: createNode(options), application, worker, isTerminated: false };
 
-    const resolved = resolveOptions(options);
-    const bounds = { ...backlogBounds(resolved.limits), ...this.options.bounds };
-    const spawn = (memory: SharedArrayBuffer): NodeThread => {
-      const setup = { resolved, peers, bounds, memory };
-      worker.yield(() =>
-        new WorkerNode(worker.portTo(application), setup, { ...adapters, storage: options.storage }).start(),
-      );
-      let exit: (error: null) => void;
-      return {
-        port: application.portTo(worker),
-        exited: new Promise((resolve) => (exit = resolve)),
-        terminate() {
-          member.isTerminated = true;
-          // Like a real thread that hangs in a system call, a frozen one exits only when it runs again.
-          worker.yield(() => (worker.freeze(), exit(null)));
-        },
-      };
-    };
-    const node = createThreadedNode<C, R, string, string[]>(options, { resolved, clock: application, spawn });
-    const member = { node, application, worker, isTerminated: false };
+    const onTerminated = (): void => void (member.isTerminated = true);
+    const node = nodeInThreads(options, { application, worker, bounds: this.options.bounds, onTerminated });
+    const member: Member<C, R> = { node, application, worker, isTerminated: false };
     return member;
   }
+}
+
+interface Threads {
+  readonly application: VirtualThread;
+  readonly worker: VirtualThread;
+  readonly bounds?: Partial<BacklogBounds> | undefined;
+  /** True for a node of `openRaftNode`, and false for that of a store. */
+  readonly mayReplayLater?: boolean;
+  readonly onTerminated?: () => void;
+}
+
+/** Creates a node with the thread backend. Storage and transport belong to the worker. */
+export function nodeInThreads<C, R, Q, A>(options: NodeOptions<C, R, Q, A>, threads: Threads): RaftNode<C, R, Q, A> {
+  const { application, worker, mayReplayLater = false } = threads;
+  const { peers, storage, transport } = options;
+  const resolved = resolveOptions(options);
+  const bounds = { ...backlogBounds(resolved.limits), ...threads.bounds };
+  const spawn = (memory: SharedArrayBuffer): NodeThread => {
+    const setup = { resolved, peers, bounds, memory, mayReplayLater };
+    worker.yield(() =>
+      new WorkerNode(worker.portTo(application), setup, { storage, transport, clock: worker }).start(),
+    );
+    let exit: (error: null) => void;
+    return {
+      port: application.portTo(worker),
+      exited: new Promise((resolve) => (exit = resolve)),
+      terminate() {
+        threads.onTerminated?.();
+        // Like a real thread that hangs in a system call, a frozen one exits only when it runs again.
+        worker.yield(() => (worker.freeze(), exit(null)));
+      },
+    };
+  };
+  return createThreadedNode(options, { resolved, clock: application, spawn });
 }
 
 export function holdsLease({ node }: { readonly node: Pick<Member["node"], "metrics"> }): boolean {

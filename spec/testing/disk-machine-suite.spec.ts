@@ -54,6 +54,7 @@ class Adder implements DiskMachine<number, number, "sum", number> {
 }
 
 async function* streamOf(read: () => number): AsyncIterable<Uint8Array> {
+  await new Promise((resolve) => setImmediate(resolve)); // the node begins a stream at once
   for (const character of String(read())) yield await Promise.resolve(Buffer.from(character));
 }
 
@@ -181,7 +182,7 @@ describe("diskMachineSuite finds", () => {
       /^results/,
     ],
     [
-      "a snapshot that reads the state only when somebody reads the snapshot",
+      "a snapshot that reads the state only after an await",
       class extends Adder {
         override snapshot = () => streamOf(() => this.stored.sum);
       },

@@ -95,12 +95,13 @@ describe("stateMachineSuite finds", () => {
       /do not change the state/,
     ],
     [
-      "a snapshot that reads the state only when somebody reads the snapshot",
+      "a snapshot that reads the state only after an await",
       () =>
         new (class extends Adder {
           override snapshot = () => this.lazily();
           async *lazily(): AsyncIterable<Uint8Array> {
-            yield await Promise.resolve(Buffer.from(String(this.sum)));
+            await Promise.resolve();
+            yield Buffer.from(String(this.sum));
           }
         })(),
       /time of the call/,

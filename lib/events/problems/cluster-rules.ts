@@ -46,6 +46,16 @@ export const CLUSTER_PROBLEMS = {
     about: "One call of `apply` has lasted for 45 seconds.",
     blocksCalls: true,
   },
+  callStalled: {
+    severity: "warning",
+    subject: "node",
+    title: "A call doesn't finish",
+    message: "<node> has waited ten minutes for `<method>`.",
+    nextStep: "Find what that method waits for, or why its stream doesn't end, and restart <node>.",
+    about:
+      "The method is one of the state machine, the storage or the transport. Until it finishes, the member can't start, catch up or compact its log.",
+    warning: "RXRAFT_CALL_STALLED",
+  },
   pausedLeader: {
     severity: "warning",
     subject: "node",

@@ -46,6 +46,11 @@ export class Sample {
     return this.hash.work;
   }
 
+  /** The digest of the page's data alone, once `digest` has ended. */
+  get ofData(): string {
+    return this.hash.text;
+  }
+
   /** Call it first. It also covers where the next page begins. */
   *digest(): Steps<string> {
     yield* this.hashOf(this.place.value, this.place.ignored);

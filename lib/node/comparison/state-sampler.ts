@@ -12,6 +12,8 @@ import { Sample, type Steps } from "./sample.js";
 const SLICE_MS = 2;
 const BUSY_NOTICE_MS = 500;
 const MAX_NEXT_BYTES = 8 << 10;
+/** This many equal pages suggest that they never end, and that the state would never be compared again. */
+const MAX_REPEATS = 1_000;
 
 /** The time that a job has taken so far. */
 interface Effort {
@@ -28,6 +30,7 @@ export class StateSampler {
   /** Null once the leader has moved on. The work on a sample ends with it. */
   private sample: Sample | null = null;
   private lastAnswer: (Numbered & { readonly payload: Uint8Array }) | null = null;
+  private repeats = { ofData: "", count: 0 };
   private readonly cache: DigestCache = new WeakMap();
 
   constructor(
@@ -130,6 +133,15 @@ export class StateSampler {
         throw new RangeError(`comparable() returned a \`next\` of more than ${MAX_NEXT_BYTES} bytes`);
       const digest = await this.work(sample, sample.digest(), effort);
       if (digest === null) return null;
+      const { ofData } = sample;
+      this.repeats = {
+        ofData,
+        count: from !== undefined && ofData === this.repeats.ofData ? this.repeats.count + 1 : 1,
+      };
+      if (this.repeats.count === MAX_REPEATS)
+        onIncomparable?.(
+          `comparable() returned ${MAX_REPEATS} equal pages in a row; its last page must have no \`next\``,
+        );
       const scope = isOfAnyVersion ? "" : `version ${migrator?.pageVersion ?? resolved.core.versions?.machine ?? 0}`;
       const rules = digestOf([scope, ignore.toSorted()]).text;
       if (from === undefined && next === undefined) this.digest = { index, digest, rules };

@@ -1,6 +1,5 @@
-import { closeChunks } from "../../base/chunks.js";
 import { OutdatedError, StorageError } from "../../base/errors.js";
-import { isPromise, type StateMachine, type Storage } from "../../base/ports.js";
+import { isPromise } from "../../base/ports.js";
 import { Entries, entriesOf } from "../../core/entries.js";
 import type { Entry, LogIndex } from "../../core/entry.js";
 import type { ApplyEffect } from "../../core/turn.js";
@@ -30,6 +29,8 @@ export class Applier {
   private readonly slices = new SliceLength();
   /** The entries of the latest slice. */
   private entries = Entries.NONE;
+  /** When the call of `apply` began whose promise is pending; Infinity if there is none. */
+  runningSince = Infinity;
   /** Called with each slice that the state machine applies asynchronously. */
   onPending: ((slice: PendingSlice) => void) | null = null;
   /** A slice that another applier has begun. The next batch starts with its entries, and waits for its results. */
@@ -42,7 +43,7 @@ export class Applier {
    * @param divide finds this node's own commands among the entries. Default: there are none.
    */
   constructor(
-    private readonly node: Pick<NodeContext, "clock" | "commandCodec" | "fail" | "stateMachine" | "storage">,
+    private readonly node: Pick<NodeContext, "clock" | "commandCodec" | "fail" | "stateMachine" | "storage" | "watch">,
     private readonly maxApplyBytes: number,
     private readonly onApplied: (range: AppliedRange, applyMs: number) => void,
     private readonly divide = (entries: Entries): CommandRun[] => commandRunsOf(entries, []),
@@ -109,18 +110,18 @@ export class Applier {
   }
 
   private async applyInSlices({ from, to }: ApplyEffect, loaded: Entries): Promise<void> {
-    const { storage, clock } = this.node;
-    const { inherited } = this;
+    const { node, inherited } = this;
+    const { clock } = node;
     this.inherited = null;
     if (inherited !== null) await this.applyEntries(inherited.entries, inherited.results);
     let heldSince = clock.now();
     let ahead: Promise<Entry[]> | null = null;
     for (let next = from + (inherited?.entries.length ?? 0); next <= to;) {
       if (next > (loaded.last?.index ?? 0)) {
-        loaded = Entries.of(await (ahead ?? readEntries(storage, next, to, this.maxApplyBytes)));
+        loaded = Entries.of(await (ahead ?? readEntries(node, next, to, this.maxApplyBytes)));
         // The disk reads the next entries while the state machine applies these.
         const following = next + loaded.length;
-        ahead = following <= to && !this.isClosed ? readEntries(storage, following, to, this.maxApplyBytes) : null;
+        ahead = following <= to && !this.isClosed ? readEntries(node, following, to, this.maxApplyBytes) : null;
         ahead?.catch(() => undefined); // the `await` above gets the error
       }
       if (this.isClosed) return;
@@ -152,11 +153,14 @@ export class Applier {
     this.isInside = false;
     const blockedMs = clock.now() - startedAt;
     const finish = (values: readonly unknown[], applyMs: number): void => {
+      this.runningSince = Infinity;
       if (count > 0) this.slices.measure(count, APPLY_RUNS in stateMachine ? stateMachine.blockedMs : blockedMs);
       this.onApplied({ entries, results: alignResults(entries, count, values) }, applyMs);
       if (this.stop !== null) this.reach(this.stop, entries);
     };
     if (isPromise(results)) {
+      this.runningSince = startedAt;
+      this.node.watch.latestChange = { method: "apply", result: results };
       this.onPending?.({ entries, results });
       return results.then((values) => finish(values, clock.now() - startedAt));
     }
@@ -212,29 +216,15 @@ class SliceLength {
  * Like `storage.read`, but rejects if a faulty storage does not return the entry `from`. Without this check, the caller
  * would ask for that entry again and again.
  */
-export async function readEntries(storage: Storage, from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {
-  const entries = await storage.read(from, to, maxBytes);
+export async function readEntries(
+  { storage, watch }: Pick<NodeContext, "storage" | "watch">,
+  from: LogIndex,
+  to: LogIndex,
+  maxBytes: number,
+): Promise<Entry[]> {
+  const entries = await watch.during("storage.read", storage.read(from, to, maxBytes));
   if (entries[0]?.index === from) return entries;
   throw new StorageError("read", `storage did not return entry ${from}; test the storage with \`storageSuite\``);
-}
-
-/**
- * Restores the state machine from a snapshot. Returns an `OutdatedError` if the snapshot needs a newer version of the
- * state machine, and null on success. Throws any other error.
- */
-export async function restoreMachine(
-  stateMachine: Pick<StateMachine<never, unknown>, "restore">,
-  chunks: AsyncGenerator<Uint8Array, void>,
-): Promise<OutdatedError | null> {
-  let outdated: OutdatedError | null = null;
-  try {
-    await stateMachine.restore(chunks);
-  } catch (error) {
-    if (!(error instanceof OutdatedError)) throw error; // fatal; closing the storage will close the snapshot
-    outdated = error;
-  }
-  await closeChunks(chunks); // the state machine may have left the snapshot open
-  return outdated;
 }
 
 /** Returns one result for each entry. The result is undefined if the entry is not a command. */

@@ -1,5 +1,5 @@
 import { builtinModule } from "../../base/builtin-module.js";
-import { type Clock, systemClock } from "../../base/ports.js";
+import { type CallSignal, type Clock, systemClock } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";
 
 /** The wait is counted in steps, so that a stall of the process takes only one of them. */
@@ -29,12 +29,12 @@ async function ticks(clock: Clock): Promise<boolean> {
 }
 
 /** Fake timers replace even `node:timers`, but not `waitAsync`. That doesn't keep the process alive, so a port does. */
-async function pauseDespiteFakeTimers(ms: number): Promise<void> {
+export async function pauseDespiteFakeTimers(ms: number, signal?: CallSignal): Promise<void> {
   const threads = builtinModule("node:worker_threads") as
     { MessageChannel: new () => { port1: { ref?(): void; close(): void } } } | undefined;
   const port = threads && new threads.MessageChannel().port1;
   const ended = new AbortController();
-  const timer = pause(ms, systemClock, ended.signal);
+  const timer = pause(ms, systemClock, ended.signal, signal);
   const wait = port && (Atomics as AsyncAtomics).waitAsync?.(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
   port?.ref?.();
   await Promise.race([timer, wait?.value ?? timer]);

@@ -1,5 +1,6 @@
 import type { Clock, Codec, StateMachine, Storage, Transport } from "../../base/ports.js";
 import type { RaftCore } from "../../core/raft.js";
+import type { CallWatch } from "./call-watch.js";
 import type { CommandRun } from "./command-runs.js";
 import type { NodeLimits } from "./options.js";
 import type { TurnLoop } from "./turn-loop.js";
@@ -16,6 +17,7 @@ export interface NodeContext {
   readonly stateMachine: StateMachine<unknown, unknown, unknown, unknown> | RemoteMachine;
   readonly commandCodec: Codec<unknown>;
   readonly limits: NodeLimits;
+  readonly watch: CallWatch;
   readonly loop: Pick<TurnLoop, "enqueue" | "report" | "noticeSuspension" | "publishReports" | "suspendedAt">;
   /**
    * Stops the node after a fatal error in `operation`. An `OutdatedError` is not fatal: the node stops applying

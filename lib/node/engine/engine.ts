@@ -80,6 +80,8 @@ interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "
   readonly savedPeers: Addresses | null;
   /** True if a sole founder must not listen first, because that would never end. */
   readonly isClockStill?: boolean | undefined;
+  /** True if the state machine is one of rxraft itself. */
+  readonly isStore: boolean;
   /** What kind of snapshot the storage holds. Matters only if the state is in a database. */
   readonly base: Base;
   readonly inspector?: Inspector | null | undefined;
@@ -178,11 +180,12 @@ export class Engine {
       carryOut: (output, now) => this.carryOut(output, now),
       fail,
     });
-    const { storage, stateMachine, commandCodec } = options;
+    const { storage, stateMachine, commandCodec, watch } = options;
     const transport = addressedTransport(options.transport, core);
     const { loop } = this;
-    const node = { core, clock, storage, transport, stateMachine, commandCodec, limits, loop, fail };
-    this.calls = new ClientCalls(node, resolved, this.writes);
+    const node = { core, clock, storage, transport, stateMachine, commandCodec, limits, loop, fail, watch };
+    const applyingSince = (): number => (options.isStore ? Infinity : this.applier.runningSince);
+    this.calls = new ClientCalls(node, resolved, this.writes, applyingSince);
     this.admin = this.calls.admin;
     this.files = new LostFiles(node, () => this.withdraw());
     this.clocks = new ClockPoll(node);
@@ -257,7 +260,8 @@ export class Engine {
     const { discarded, repaired } = stored;
     const { core, clock, founders, savedPeers, storage, transport, stateMachine } = this.options;
     const report = (event: RaftEventBody): void => this.loop.report(event);
-    this.subscriptions.add(transport.messages.subscribe((inbound) => this.receive(inbound)));
+    const error = (cause: unknown): void => this.fail("transport.messages", cause);
+    this.subscriptions.add(transport.messages.subscribe({ next: (inbound) => this.receive(inbound), error }));
     this.subscriptions.add(
       transport.connections.subscribe((change) =>
         withoutContext(() => {
@@ -358,7 +362,7 @@ export class Engine {
 
   /** Reads applied entries from memory, or from storage if they are no longer in memory. */
   async readApplied(from: LogIndex, maxBytes: number): Promise<readonly Entry[]> {
-    const { core, storage } = this.options;
+    const { core } = this.options;
     if (from <= core.compactedIndex)
       throw new StorageError(
         "committed",
@@ -367,7 +371,7 @@ export class Engine {
     // A state machine in another thread may have applied `from` before the core knows it.
     const to = Math.max(from, core.appliedIndex);
     try {
-      return core.entries(from, to, maxBytes) ?? (await readEntries(storage, from, to, maxBytes));
+      return core.entries(from, to, maxBytes) ?? (await readEntries(this.options, from, to, maxBytes));
     } catch (error) {
       // The caller gets the error either way, because no repair brings the entries back.
       if (error instanceof CorruptLogError) this.repairs.repairLog(error, from).catch(() => undefined);
@@ -504,8 +508,8 @@ export class Engine {
 
   /** Reads old entries from storage, because the leader must send them to a peer that is behind. */
   private readLog({ peer, from, to, maxBytes }: LogRead): void {
-    const { core, storage } = this.options;
-    readEntries(storage, from, to, maxBytes).then(
+    const { core } = this.options;
+    readEntries(this.options, from, to, maxBytes).then(
       (entries) => this.loop.enqueue({ type: "entriesRead", peer, entries }),
       (error: unknown) => {
         // If the log is compacted by now, an empty result tells the core to send a snapshot instead.

@@ -128,7 +128,8 @@ export interface NodeOptions<C, R, Q = never, A = never, Peers = PeersOption> ex
    */
   readonly maxQueuedMessages?: number;
   /**
-   * The longest time that `stop()` waits for pending proposals and for the transfer of leadership, ms. Default 2 000.
+   * The longest time that `stop()` waits for pending proposals, the transfer of leadership and a running `apply`, ms.
+   * Default 2 000.
    */
   readonly drainTimeoutMs?: number;
   /** If a timer runs this many ms late, the node reports `EventLoopStalled`. Default: `heartbeatIntervalMs`. */

@@ -4,12 +4,17 @@ import type { Finding } from "../../events/problems/rule.js";
 import { type ProblemCode, problemOf } from "../../events/problems/rules.js";
 import type { NodeContext } from "./context.js";
 
+interface ProblemSource extends Pick<NodeContext, "clock"> {
+  readonly core: Pick<NodeContext["core"], "id" | "term">;
+  readonly loop: Pick<NodeContext["loop"], "report">;
+}
+
 /** The engine's reporter for the problems of one code. The node's `ProblemReporter` may be in another thread. */
 export class ProblemList {
   private problems = NO_PROBLEMS;
 
   constructor(
-    private readonly node: Pick<NodeContext, "core" | "clock" | "loop">,
+    private readonly node: ProblemSource,
     private readonly code: ProblemCode,
   ) {}
 

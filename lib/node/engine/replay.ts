@@ -1,6 +1,6 @@
 import { finalStateOf, savesCommit } from "../../base/optional-members.js";
 import { isCheckpoint, watchForCheckpoint } from "../../base/checkpoint.js";
-import { closeChunks, MACHINE_PACE_BYTES, noChunks, paced } from "../../base/chunks.js";
+import { begun, closeChunks, MACHINE_PACE_BYTES, noChunks, paced } from "../../base/chunks.js";
 import { type Database, databaseOf } from "../../base/database.js";
 import { CorruptLogError, OutdatedError, StorageError } from "../../base/errors.js";
 import type { RecoveredState, StorageIdentity } from "../../base/ports.js";
@@ -10,12 +10,14 @@ import { Entries } from "../../core/entries.js";
 import type { LogIndex } from "../../core/entry.js";
 import { dueJump } from "../../core/index-jump.js";
 import type { Recall } from "../../events/internals.js";
-import { Applier, type PendingSlice, restoreMachine } from "./applier.js";
+import { Applier, type PendingSlice } from "./applier.js";
 import { NO_NOTE, type Note, parseNote } from "./comparison/note.js";
 import type { Inspector, ReplayFinding } from "./comparison/port.js";
 import type { NodeContext } from "./context.js";
 import { checkpointOf, neededResultsAfter } from "./databases/checkpoints.js";
 import { type Base, judgeStart, needsDatabase, requireOwner, type Start } from "./databases/start.js";
+import { restoreMachine } from "./restore.js";
+import { ownChunks } from "./snapshots/own-chunks.js";
 import { type Starter, watchSlice } from "./starter.js";
 import type { FinalStateSlot } from "../../base/final-state.js";
 import { finalMetaIn, restoreFinalState } from "./comparison/final-state.js";
@@ -63,7 +65,7 @@ export class Replay {
   private endApplying = (): void => undefined;
 
   constructor(
-    private readonly node: Pick<NodeContext, "clock" | "commandCodec" | "stateMachine" | "storage"> & {
+    private readonly node: Pick<NodeContext, "clock" | "commandCodec" | "stateMachine" | "storage" | "watch"> & {
       readonly inspector?: Inspector | null;
     },
     private readonly maxApplyBytes: number,
@@ -80,7 +82,7 @@ export class Replay {
     this.committed = Math.max(this.applied, known?.index ?? 0);
     const database = databaseOf(stateMachine);
     const isRebuilt = database !== null && (await this.openDatabase(database, state, identity)) === "log";
-    await stateMachine.reset();
+    await this.reset();
     if (state.snapshot !== null && this.damage === null && !isRebuilt) await this.restore(state);
     if (this.outdated === null && this.applied < this.committed) {
       // A jump and a repair take a snapshot of the whole log before the node goes on.
@@ -142,7 +144,7 @@ export class Replay {
     const keepAfter = neededResultsAfter(state.snapshot, state.compacted.index);
     const chunks =
       database === null
-        ? paced(stateMachine.snapshot(), clock, MACHINE_PACE_BYTES)
+        ? paced(begun(stateMachine.snapshot()), clock, MACHINE_PACE_BYTES)
         : checkpointOf(this.node, database, () => database.sync(meta.last, keepAfter));
     const snapshot = await storage.saveSnapshot(meta, chunks, { replaceLog: true }).finally(() => closeChunks(chunks));
     this.applied = this.committed = meta.last.index;
@@ -163,9 +165,9 @@ export class Replay {
     state: RecoveredState,
     identity: StorageIdentity,
   ): Promise<Start["needs"]> {
-    const { clock, storage } = this.node;
+    const { clock, storage, watch } = this.node;
     const owner = { clusterId: identity.clusterId, nodeId: identity.nodeId, incarnation: state.incarnation ?? 0 };
-    const mark = await database.open(owner);
+    const mark = await watch.during("open", database.open(owner));
     this.database = database;
     // Look for damage first, because a restore that fails half-way leaves it unknown where the database stands.
     if (state.compacted.index === 0) this.damage = await findSnapshotDamage(storage, (chunks) => paced(chunks, clock));
@@ -185,19 +187,25 @@ export class Replay {
     return needs;
   }
 
+  private reset(): void | Promise<void> {
+    return this.node.watch.during("reset", this.node.stateMachine.reset());
+  }
+
   /** Restores the snapshot. If it is damaged and the log is still whole, goes back to the beginning of the log. */
   private async restore({ compacted }: RecoveredState): Promise<void> {
-    const { clock, stateMachine, storage } = this.node;
+    const { clock, stateMachine, storage, watch } = this.node;
     const onCheckpoint = (): "strip" => {
       this.base = "checkpoint";
       if (this.database === null) throw needsDatabase();
       return "strip";
     };
     try {
-      const snapshot = await storage.readSnapshot();
-      if (snapshot === null) return;
-      const chunks = watchForCheckpoint(snapshot.chunks, onCheckpoint);
-      this.outdated = await restoreMachine(stateMachine, paced(chunks, clock, MACHINE_PACE_BYTES));
+      const snapshot = await watch.during("storage.readSnapshot", storage.readSnapshot());
+      if (snapshot === null) throw new StorageError("readSnapshot", "storage has opened with a snapshot, and has none");
+      const chunks = watchForCheckpoint(ownChunks(storage, snapshot.chunks, snapshot.meta.bytes), onCheckpoint);
+      this.outdated = await watch.streaming("storage.readSnapshot", chunks, "restore", (watched) =>
+        restoreMachine(stateMachine, paced(watched, clock, MACHINE_PACE_BYTES)),
+      );
     } catch (error) {
       if (this.database !== null) throw error;
       if (this.base === "checkpoint") throw needsDatabase();
@@ -205,7 +213,7 @@ export class Replay {
       if (compacted.index === 0) this.damage = await findSnapshotDamage(storage, (chunks) => paced(chunks, clock));
       if (this.damage === null) throw error;
       this.applied = 0;
-      await stateMachine.reset();
+      await this.reset();
     }
   }
 
@@ -228,7 +236,7 @@ export class Replay {
     if (replayed !== null && restored?.digest === replayed.digest) return false;
     const isBetter = restored !== null && (stored === null || restored.digest === stored.digest);
     const snapshot = this.damage === null ? state.snapshot : null;
-    if (!isBetter) await this.node.stateMachine.reset();
+    if (!isBetter) await this.reset();
     if (!isBetter && snapshot !== null) await this.restore(state);
     await this.applyAgainAfter(isBetter ? index : (snapshot?.last.index ?? 0));
     return isBetter;
@@ -254,7 +262,7 @@ export class Replay {
       this.hasThrown = true;
       this.applied = applied;
       this.bytes = 0;
-      await this.node.stateMachine.reset();
+      await this.reset();
       if (state.snapshot !== null) await this.restore(state);
       if (this.damage !== null) throw this.damage;
       this.leave({ entries: Entries.NONE, results: Promise.resolve([]) });
@@ -282,13 +290,14 @@ export class Replay {
         applier.close();
         resolve();
       };
-      if (starter !== null)
-        applier.onPending = (slice) => {
+      applier.onPending = (slice) => {
+        if (starter === null) void this.node.watch.during(this.database ? "apply or results" : "apply", slice.results);
+        else
           stopWatching = watchSlice(slice, starter, () => {
             this.leave(slice);
             this.endApplying();
           });
-        };
+      };
       applier.apply({ from: this.applied + 1, to: this.committed, entries: null });
       applier.whenIdle().then(resolve, reject);
     });

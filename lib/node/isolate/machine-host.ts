@@ -1,5 +1,5 @@
 import { Subscription } from "rxjs";
-import { paced, pacedSnapshot } from "../../base/chunks.js";
+import { paced, pacedSnapshot, restoring } from "../../base/chunks.js";
 import type { DatabaseFiles } from "../../base/database-files.js";
 import { type Database, databaseOf, paceBytesOf } from "../../base/database.js";
 import { type Clock, type Codec, isPromise, type StateMachine } from "../../base/ports.js";
@@ -8,6 +8,7 @@ import { Run } from "../../core/run.js";
 import type { CommandBatch } from "../engine/calls/command-batch.js";
 import { commandsOf, type CommandRun } from "../engine/command-runs.js";
 import type { Inspector } from "../engine/comparison/port.js";
+import type { MachineCall } from "../engine/running-call.js";
 import type { AppliedEvents } from "./applied-events.js";
 import type { ByteStreams } from "./byte-streams.js";
 import type { ErrorCodec } from "./error-codec.js";
@@ -36,6 +37,7 @@ export class MachineHost {
   appliedIndex: LogIndex = 0;
   /** True if the metrics must show each batch at once, even without a caller. `committed()` and `waitFor` follow them. */
   reportsEveryBatch = false;
+  latestChange: MachineCall | null = null;
   private readonly subscription = new Subscription();
   /** Null unless the node has opened a database, and has not begun to close it. */
   private openDatabase: Database | null = null;
@@ -91,20 +93,21 @@ export class MachineHost {
       const startedAt = clock.now();
       const runs = named.map((run) => this.withBatch(run));
       const entries = commandsOf(runs, commandCodec);
+      const [count, last] = [entries.length, entries.at(-1)]; // `apply` may empty its array
       const results = machine.apply(entries);
       const blockedMs = clock.now() - startedAt;
       const finish = (values: readonly unknown[]): void => {
-        this.postApplied(values.length, blockedMs);
-        const last = entries.at(-1);
-        if (last === undefined || values.length !== entries.length) return; // a wrong count makes the node fail
+        this.postApplied((values as Partial<typeof values>).length ?? 0, blockedMs); // a generator has no length
+        if (last === undefined || values.length !== count) return; // a wrong count makes the node fail
         this.appliedIndex = last.index;
         if (!this.reportsEveryBatch && runs.every((run) => run instanceof Run)) return; // nobody waits in this thread
         const applyMs = isPromise(results) ? clock.now() - startedAt : blockedMs;
         this.options.applied.report({ index: last.index, term: last.term }, applyMs);
         this.answer(named, values);
       };
-      if (isPromise(results)) results.then(finish).catch((error: unknown) => this.failed(0, error));
-      else finish(results);
+      if (!isPromise(results)) return finish(results);
+      this.latestChange = { method: "apply", result: results };
+      results.then(finish).catch((error: unknown) => this.failed(0, error));
     } catch (error) {
       this.failed(0, error);
     }
@@ -149,9 +152,11 @@ export class MachineHost {
     }
     const begin = async (): Promise<void> => {
       if (operation === "reset") await machine.reset();
-      else await machine.restore(paced(streams.receive(request), clock, paceBytesOf(machine)));
+      else await restoring(machine.restore(paced(streams.receive(request), clock, paceBytesOf(machine))));
     };
-    this.answerWhenDone(request, begin);
+    const result = begin();
+    this.latestChange = { method: operation, result };
+    this.answerWhenDone(request, () => result);
   }
 
   private answerWhenDone(request: number, work: () => Promise<unknown>): void {

@@ -8,6 +8,7 @@ import {
 } from "../../base/errors.js";
 import type { CallSignal, Clock } from "../../base/ports.js";
 import { SlotMap } from "../../base/slot-map.js";
+import { SLOW_QUERY } from "../../events/diagnosis.js";
 import type { Configuration } from "../../core/configuration.js";
 import type { BackendRequest } from "../engine/backend.js";
 import { CommandBatch } from "../engine/calls/command-batch.js";
@@ -145,9 +146,8 @@ export class ThreadCalls {
   private expire(now: number): number {
     let next = Infinity;
     for (const read of this.querying) {
-      const diagnosis = "the state machine's `query` is too slow";
       if (read.deadline > now) next = Math.min(next, read.deadline);
-      else read.reject(new TimeoutError("read", read.timeoutMs, { diagnosis }));
+      else read.reject(new TimeoutError("read", read.timeoutMs, { diagnosis: SLOW_QUERY }));
     }
     const errors = new Map<string | CallSignal, Error>();
     for (const pending of this.calls.values()) {

@@ -1,7 +1,9 @@
 import { bytesCodec, type Committed, type StateMachine, type Storage } from "../../../lib/base/ports.js";
 import { Entries } from "../../../lib/core/entries.js";
 import type { Entry } from "../../../lib/core/entry.js";
-import { Applier, restoreMachine } from "../../../lib/node/engine/applier.js";
+import { Applier } from "../../../lib/node/engine/applier.js";
+import { CallWatch } from "../../../lib/node/engine/call-watch.js";
+import { restoreMachine } from "../../../lib/node/engine/restore.js";
 import type { AppliedRange } from "../../../lib/node/engine/calls/proposals.js";
 import { MAX_BUSY_MS } from "../../../lib/node/engine/turn-loop.js";
 import { ManualClock } from "../../support/manual-clock.js";
@@ -41,6 +43,7 @@ describe("Applier", () => {
         commandCodec: bytesCodec,
         storage: { read } as Storage, // the applier calls only `read`
         clock,
+        watch: new CallWatch("a", new ManualClock(), () => undefined),
         fail: (operation, error) =>
           void faults.push(`${operation}: ${error instanceof Error ? error.message : String(error)}`),
       },

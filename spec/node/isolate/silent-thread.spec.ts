@@ -3,6 +3,7 @@ import { defined } from "../../support/defined.js";
 import { ListMachine } from "../../support/list-machine.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
 import { listen, type Member, ThreadedCluster } from "../../support/threaded-cluster.js";
+import { catchWarnings } from "../../support/warnings.js";
 
 describe("a node whose thread is silent", () => {
   let cluster: ThreadedCluster;
@@ -116,6 +117,7 @@ describe("a node whose thread is silent", () => {
   });
 
   it("lets `stop()` take its time while the thread answers, or while the application is blocked", async () => {
+    using warnings = catchWarnings(/RXRAFT_STILL_RUNNING/);
     const stateMachine = new ListMachine();
     stateMachine.apply = () => new Promise(() => undefined);
     cluster = new ThreadedCluster({ ids: ["a"], settings: () => ({ stateMachine, drainTimeoutMs: 40_000 }) });
@@ -128,5 +130,6 @@ describe("a node whose thread is silent", () => {
     expect(stopped.state).toBe("pending");
     await cluster.clock.advance(1100);
     expect([stopped.state, member.node.metrics.value.runningState]).toEqual(["resolved", "stopped"]);
+    expect(warnings).toHaveLength(1);
   });
 });

@@ -119,6 +119,26 @@ export const CLUSTER_CASES: Cases<typeof CLUSTER_PROBLEMS> = {
     await cluster.stop();
   },
 
+  async callStalled({ sees, seesHealth }) {
+    using warnings = catchWarnings(/RXRAFT_CALL_STALLED/);
+    const cluster = await MemoryCluster.started();
+    const nodes = cluster.runs.map(({ node }) => node);
+    const { id, machine, node } = await cluster.leader();
+    let finish = (): void => undefined;
+    const stream = new ReadableStream<Uint8Array>({ start: (source) => void (finish = () => source.close()) });
+    jest.spyOn(machine, "snapshot").mockReturnValueOnce(stream as never);
+    const taking = node.takeSnapshot();
+    await cluster.advance(590_000);
+    await seesHealth(nodes);
+    await cluster.advance(20_000);
+    expect((await sees(nodes, id)).message).toContain("`snapshot`");
+    expect(warnings).toHaveLength(1);
+    finish();
+    await Promise.all([taking, cluster.advance(10_000)]);
+    await seesHealth(nodes);
+    await cluster.stop();
+  },
+
   async pausedLeader({ sees, seesHealth }) {
     const cluster = await ledByA();
     for (const id of "bc") cluster.store(id).node.pauseElections();

@@ -16,7 +16,13 @@ import type { Entries } from "../../../core/entries.js";
 import type { LogIndex, NodeId, Term } from "../../../core/entry.js";
 import { Queue } from "../../../core/queue.js";
 import type { ProposalOutcome, TurnOutput } from "../../../core/turn.js";
-import { applyBlockedError, describeLostFiles, lostFilesError } from "../../../events/diagnosis.js";
+import {
+  applyBlockedError,
+  describeLostFiles,
+  lostFilesError,
+  SLOW_QUERY,
+  WAITING_APPLY,
+} from "../../../events/diagnosis.js";
 import { describeHistoryConflict } from "../../../events/text.js";
 import type { CommandRun } from "../command-runs.js";
 import type { NodeContext } from "../context.js";
@@ -81,6 +87,8 @@ export class ClientCalls {
     private readonly node: NodeContext,
     private readonly options: Pick<ResolvedOptions, "core" | "runId">,
     private readonly writes: Pick<WriteWatch, "limitMs" | "waitedMs">,
+    /** See `Applier.runningSince`. */
+    private readonly applyingSince: () => number,
   ) {
     this.proposals = new ProposalTable(node);
     this.admin = new AdminCalls(node, this);
@@ -472,16 +480,17 @@ export class ClientCalls {
    * `ProposalsDropped` event counts the rejected proposals that were already appended.
    */
   private interrupt(calls: Iterable<ClientCall<unknown>>, reason: InterruptReason, cause?: unknown): void {
-    const diagnosis = reason === "timeout" ? this.diagnose() : undefined;
+    const general = reason === "timeout" ? this.diagnose() : undefined;
     let dropped = 0;
     for (const call of calls) {
       if (call.isDone) continue;
       const stage = call instanceof Proposal ? call.stage : call.operation;
       if (call instanceof Proposal && stage === "appended") dropped += call.count;
-      const key = `${reason} ${stage} ${call.timeoutMs}`;
+      const own = reason === "timeout" ? this.machineDiagnosis(call) : undefined;
+      const key = `${reason} ${stage} ${call.timeoutMs} ${own ?? ""}`;
       let known = this.interruptions.get(key);
       if (known === undefined || known.cause !== cause) {
-        known = { cause, error: call.errorFor(reason, cause, diagnosis) };
+        known = { cause, error: call.errorFor(reason, cause, own ?? general) };
         this.interruptions.set(key, known);
       }
       call.reject(known.error);
@@ -490,6 +499,12 @@ export class ClientCalls {
     if (dropped === 0) return;
     const { core, loop } = this.node;
     loop.report({ type: "ProposalsDropped", term: core.term, count: dropped, reason: DROP_REASONS[reason] });
+  }
+
+  /** Undefined unless the call has waited for the state machine. A command needs a moment to reach its own `apply`. */
+  private machineDiagnosis(call: ClientCall<unknown>): string | undefined {
+    if (call instanceof PendingRead && call.isQuerying) return SLOW_QUERY;
+    return this.applyingSince() <= call.startedAt + call.timeoutMs / 10 ? WAITING_APPLY : undefined;
   }
 
   private *values(): Generator<ClientCall<unknown>> {

@@ -20,6 +20,7 @@ export class PendingRead extends ClientCall<unknown> {
   readonly operation = "read";
   /** Null unless a follower has forwarded this read, and has stated its term and incarnation. */
   origin: ReadOrigin | null = null;
+  isQuerying = false;
 
   constructor(
     readonly query: unknown,
@@ -190,6 +191,7 @@ export class ReadTable {
     try {
       const answer = read.answerFrom(this.node.stateMachine);
       if (!isPromise(answer)) return read.resolve(answer);
+      read.isQuerying = true;
       answer.then(
         (value) => read.resolve(value),
         (error: unknown) => read.reject(error),

@@ -1,11 +1,11 @@
 import { finalStateOf, spaceOf } from "../../../base/optional-members.js";
-import { closeChunks, MACHINE_PACE_BYTES, paced } from "../../../base/chunks.js";
+import { begun, closeChunks, MACHINE_PACE_BYTES, paced } from "../../../base/chunks.js";
 import { CorruptLogError, StorageError } from "../../../base/errors.js";
 import type { FinalStateSlot } from "../../../base/final-state.js";
 import { Waits } from "../../../base/waits.js";
 import type { SnapshotMeta } from "../../../core/messages.js";
-import { restoreMachine } from "../applier.js";
 import type { NodeContext } from "../context.js";
+import { restoreMachine } from "../restore.js";
 import type { SnapshotKeeper } from "../snapshots/keeper.js";
 import type { SharedDigest } from "./note.js";
 import type { Inspector } from "./port.js";
@@ -53,7 +53,7 @@ export async function saveFinalState(
     remember(digest);
     return keeper.whenStill(async (meta) => {
       if (meta.last.index !== digest.index) return false;
-      await slot.save(meta, bounded(stateMachine.snapshot()[Symbol.asyncIterator]()));
+      await slot.save(meta, bounded(begun(stateMachine.snapshot())));
       return true;
     });
   };

@@ -1,4 +1,4 @@
-import { noChunks } from "../../../base/chunks.js";
+import { noChunks, restoring } from "../../../base/chunks.js";
 import type { CopyPurpose, DatabaseFiles, Shrunk } from "../../../base/database-files.js";
 import type { LocalDatabase, Mark, Owner, SnapshotKind, Wrapper } from "../../../base/database.js";
 import type { DiskMachine } from "../../../base/disk-machine.js";
@@ -138,7 +138,7 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
     await this.change(async () => {
       await this.closeCopy();
       if (isReceived) await this.disk.adopt(last);
-      else await this.machine.restore(this.untilClosing(chunks), this.markAt(last));
+      else await restoring(this.machine.restore(this.untilClosing(chunks), this.markAt(last)));
       this.reached = last;
     });
   }

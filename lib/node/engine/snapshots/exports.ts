@@ -7,6 +7,7 @@ import type { SnapshotMeta } from "../../../core/messages.js";
 import type { NodeContext } from "../context.js";
 import type { Copies } from "../databases/copies.js";
 import { FileCopies } from "../databases/file-copies.js";
+import { ownChunks } from "./own-chunks.js";
 import type { SnapshotKeeper } from "./keeper.js";
 import type { Repairs } from "./repairs.js";
 
@@ -110,7 +111,7 @@ export class SnapshotExports {
     }
     const snapshot = await storage.readSnapshot();
     if (snapshot === null) throw new StorageError("exportSnapshot", "storage saved a snapshot and now has none");
-    return snapshot;
+    return { meta: snapshot.meta, chunks: ownChunks(storage, snapshot.chunks, snapshot.meta.bytes) };
   }
 
   /** The length must be known first. So the state is encoded twice, which takes no memory, unlike a copy. */

@@ -5,10 +5,12 @@ import { databaseOf, paceBytesOf } from "../../../base/database.js";
 import type { OutdatedError } from "../../../base/errors.js";
 import type { Clock, StateMachine, Storage } from "../../../base/ports.js";
 import type { SnapshotMeta } from "../../../core/messages.js";
-import { restoreMachine } from "../applier.js";
+import type { CallWatch } from "../call-watch.js";
+import { restoreMachine } from "../restore.js";
 
 export interface InstallerContext {
   readonly clock: Clock;
+  readonly watch: CallWatch;
   readonly storage: Pick<Storage, "saveSnapshot" | "readSnapshot">;
   readonly stateMachine: Pick<StateMachine<never, unknown>, "restore">;
 }
@@ -48,17 +50,22 @@ export class SnapshotInstaller {
 
   /** @param chunks those of the stored snapshot. */
   restore({ last }: SnapshotMeta, chunks: AsyncIterable<Uint8Array>): Promise<OutdatedError | null> {
-    const { clock, stateMachine } = this.node;
+    const { clock, stateMachine, watch } = this.node;
     void databaseOf(stateMachine)?.expectRestore(last, this.isCheckpoint);
     const bytes = this.isCheckpoint ? watchForCheckpoint(chunks, () => "strip") : chunks;
-    return restoreMachine(stateMachine, paced(bytes, clock, paceBytesOf(stateMachine)));
+    return watch.streaming("storage.readSnapshot", bytes, "restore", (watched) =>
+      restoreMachine(stateMachine, paced(watched, clock, paceBytesOf(stateMachine))),
+    );
   }
 
   private save(
     { last, configuration, configurationIndex }: SnapshotMeta,
     chunks: AsyncIterable<Uint8Array>,
   ): Promise<SnapshotMeta> {
-    return this.node.storage.saveSnapshot({ last, configuration, configurationIndex }, chunks, { replaceLog: true });
+    const { storage, watch } = this.node;
+    return watch.streaming(null, chunks, "storage.saveSnapshot", (watched) =>
+      storage.saveSnapshot({ last, configuration, configurationIndex }, watched, { replaceLog: true }),
+    );
   }
 
   private through(

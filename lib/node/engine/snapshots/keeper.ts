@@ -12,6 +12,7 @@ import type { Applier } from "../applier.js";
 import { checkStorage, type NodeContext } from "../context.js";
 import type { Checkpoints } from "../databases/checkpoints.js";
 import type { SnapshotPolicy } from "../options.js";
+import { ownChunks } from "./own-chunks.js";
 import { Policy } from "./policy.js";
 
 /** The polling interval while a snapshot waits for the state machine or the disk. */
@@ -56,7 +57,7 @@ export class SnapshotKeeper {
   private compacting: Promise<void> = Promise.resolve();
 
   constructor(
-    private readonly node: Pick<NodeContext, "clock" | "core" | "fail" | "loop" | "stateMachine" | "storage">,
+    private readonly node: Omit<NodeContext, "commandCodec" | "limits" | "transport">,
     private readonly applier: Pick<Applier, "isIdle">,
     policy: Partial<SnapshotPolicy> | null,
     readonly checkpoints: Checkpoints | null = null,
@@ -157,8 +158,9 @@ export class SnapshotKeeper {
 
   /** Carries out in storage what the core has compacted. */
   noteCompacted(through: LogIndex): void {
-    const { core, storage, fail } = this.node;
-    this.compacting = storage.compact(through, core.termAt(through)).catch((error: unknown) => fail("compact", error));
+    const { core, storage, fail, watch } = this.node;
+    const compacting = watch.during("storage.compact", storage.compact(through, core.termAt(through)));
+    this.compacting = compacting.catch((error: unknown) => fail("compact", error));
   }
 
   /**
@@ -251,7 +253,7 @@ export class SnapshotKeeper {
     kind: Kind,
     compacts = true,
   ): Promise<SnapshotMeta> {
-    const { core, stateMachine, storage, clock, loop } = this.node;
+    const { core, stateMachine, storage, clock, loop, watch } = this.node;
     const { policy, checkpoints, stored } = this;
     const { last } = meta;
     const isCopy = kind === "copy";
@@ -264,7 +266,11 @@ export class SnapshotKeeper {
     this.savingIndex = last.index;
     try {
       chunks = checkpoints?.begin(last, isCopy) ?? pacedSnapshot(stateMachine.snapshot(), clock);
-      const saved = await storage.saveSnapshot(meta, this.untilDurable(chunks, last), { replaceLog: false });
+      const source = checkpoints === null || isCopy ? "snapshot" : "sync";
+      const saved = await watch.streaming(source, ownChunks(storage, chunks), "storage.saveSnapshot", (watched) =>
+        storage.saveSnapshot(meta, this.untilDurable(watched, last), { replaceLog: false }),
+      );
+      closeChunks(chunks).catch(() => undefined); // storage may have had no use for them
       this.isSnapshotDamaged = false;
       loop.publishReports(); // `SnapshotStarted` may still be queued
       // If the indexes differ, storage has saved a newer snapshot from the leader in the meantime. `SnapshotReceiver`

@@ -7,6 +7,7 @@ import type { RaftCore } from "../../../core/raft.js";
 import type { SnapshotChunk } from "../../../core/turn.js";
 import type { Applier } from "../applier.js";
 import { checkStorage, type NodeContext } from "../context.js";
+import { ownChunks } from "./own-chunks.js";
 import { SnapshotInstaller } from "./installer.js";
 import type { SnapshotKeeper } from "./keeper.js";
 
@@ -46,9 +47,9 @@ interface Reception {
   isComplete: boolean;
 }
 
-interface ReceiverContext extends Pick<NodeContext, "clock" | "fail" | "loop"> {
+interface ReceiverContext extends Pick<NodeContext, "clock" | "fail" | "loop" | "watch"> {
   readonly core: Pick<RaftCore, "term" | "heardRound" | "restoring" | "lacksSnapshot">;
-  readonly storage: Pick<Storage, "saveSnapshot" | "readSnapshot" | "append">;
+  readonly storage: Pick<Storage, "saveSnapshot" | "readSnapshot" | "append" | "space">;
   readonly stateMachine: Pick<StateMachine<never, unknown>, "reset" | "restore">;
   readonly transport: Pick<Transport, "send" | "flush">;
 }
@@ -198,15 +199,15 @@ export class SnapshotReceiver {
 
   /** Restores the state machine, after storage has replaced the log with the snapshot. */
   private async install(reception: Reception, saved: SnapshotMeta): Promise<void> {
-    const { storage, stateMachine, loop, fail } = this.node;
+    const { storage, stateMachine, loop, fail, watch } = this.node;
     try {
       if (this.hasEnded()) return; // the next start restores the snapshot
-      const snapshot = await storage.readSnapshot();
+      const snapshot = await watch.during("storage.readSnapshot", storage.readSnapshot());
       if (snapshot === null) throw new Error("storage saved a snapshot and now has none");
       if (this.hasEnded()) return;
-      await stateMachine.reset();
+      await watch.during("reset", stateMachine.reset());
       if (this.hasEnded()) return;
-      const outdated = await this.installer.restore(saved, snapshot.chunks);
+      const outdated = await this.installer.restore(saved, ownChunks(storage, snapshot.chunks, snapshot.meta.bytes));
       if (outdated !== null) fail("restore", outdated); // not fatal: the node stops applying but keeps replicating
       this.keeper.noteRestored(saved.last);
       loop.enqueue({ type: "snapshotInstalled", snapshot: saved });

@@ -9,6 +9,7 @@ import type { RaftCore } from "../../../core/raft.js";
 import type { Input } from "../../../core/turn.js";
 import type { NodeContext } from "../context.js";
 import type { BorrowedCopy, Copies } from "../databases/copies.js";
+import { ownChunks } from "./own-chunks.js";
 import type { Repairs } from "./repairs.js";
 
 /**
@@ -40,7 +41,7 @@ export class SnapshotSender {
    * @param copies null unless the state is in a database. The stored snapshot may then be a checkpoint.
    */
   constructor(
-    private readonly node: Pick<NodeContext, "clock" | "fail" | "loop" | "storage" | "transport"> & {
+    private readonly node: Pick<NodeContext, "clock" | "fail" | "loop" | "storage" | "transport" | "watch"> & {
       readonly core: Pick<RaftCore, "term" | "round" | "compactedIndex">;
     },
     private readonly repairs: Pick<Repairs, "generation" | "repairSnapshot">,
@@ -116,6 +117,7 @@ export class SnapshotSender {
    * chunk. Skips ahead if the peer already has the next bytes from an earlier transfer.
    */
   private async run(transfer: SnapshotTransfer): Promise<Ending> {
+    const { clock, storage, watch } = this.node;
     let source = null as SnapshotSource | null;
     const loan = this.copies?.lend();
     try {
@@ -130,9 +132,11 @@ export class SnapshotSender {
         await source?.close();
         const offset = transfer.sent;
         const { compactedIndex } = this.node.core;
-        const snapshot = await (loan ?? this.node.storage).readSnapshot(offset);
+        const snapshot = await (loan?.readSnapshot(offset) ??
+          watch.during("storage.readSnapshot", storage.readSnapshot(offset)));
         if (snapshot === null) return "failed";
-        source = new SnapshotSource(snapshot.meta, paced(snapshot.chunks, this.node.clock), offset);
+        const chunks = ownChunks(storage, snapshot.chunks, snapshot.meta.bytes - offset);
+        source = new SnapshotSource(snapshot.meta, paced(chunks, clock), offset, watch);
         if (this.generations.get(transfer.peer) !== this.generationOf(loan)) {
           const isNewCopy = loan !== undefined && transfer.meta === null;
           const ending = await this.startOver(transfer, snapshot.meta, this.generationOf(loan));
@@ -281,6 +285,7 @@ class SnapshotSource {
     readonly meta: SnapshotMeta,
     private readonly chunks: AsyncGenerator<Uint8Array, void>,
     private position: number,
+    private readonly watch: NodeContext["watch"],
   ) {}
 
   canReadFrom(offset: number): boolean {
@@ -291,7 +296,9 @@ class SnapshotSource {
   async *from(start: number): AsyncGenerator<Uint8Array> {
     for (const { offset, data } of [...this.kept]) yield data.subarray(Math.max(0, start - offset));
     this.hasBegun = true;
-    for (let next = await this.chunks.next(); next.done !== true; next = await this.chunks.next()) {
+    const read = (): Promise<IteratorResult<Uint8Array>> =>
+      this.watch.during("storage.readSnapshot", this.chunks.next());
+    for (let next = await read(); next.done !== true; next = await read()) {
       this.kept.push({ offset: this.position, data: next.value });
       this.position += next.value.length;
       yield next.value;

@@ -3,8 +3,10 @@ import { configurationOf } from "../../../../lib/core/configuration.js";
 import type { LogId, NodeId } from "../../../../lib/core/entry.js";
 import type { InstallSnapshot, InstallSnapshotReply, SnapshotMeta } from "../../../../lib/core/messages.js";
 import type { Input } from "../../../../lib/core/turn.js";
+import { CallWatch } from "../../../../lib/node/engine/call-watch.js";
 import { SnapshotReceiver } from "../../../../lib/node/engine/snapshots/receiver.js";
 import { ListMachine } from "../../../support/list-machine.js";
+import { ManualClock } from "../../../support/manual-clock.js";
 
 const MIB = 1 << 20;
 const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
@@ -39,6 +41,7 @@ class Bench {
         append: () => Promise.resolve(),
       },
       stateMachine: new ListMachine(),
+      watch: new CallWatch("a", new ManualClock(), () => undefined),
       transport: {
         send: (to, message) => void (message.type === "installSnapshotReply" && this.replies.push([to, message])),
         flush: () => undefined,

@@ -1,0 +1,95 @@
+import { type Clock, isPromise } from "../../base/ports.js";
+import { warn } from "../../base/warning.js";
+import type { NodeId } from "../../core/entry.js";
+import type { RaftEventBody } from "../../core/events.js";
+import { describeProblem } from "../../events/problems/rules.js";
+import { ProblemList } from "./problem-list.js";
+import type { MachineCall } from "./running-call.js";
+
+const STALL_MS = 600_000;
+const LOOK_MS = 5_000;
+
+/** Work that waits for one method at a time. */
+interface Work {
+  /** Null while the work waits for a peer. */
+  method: string | null;
+  /** By method. Time is counted in looks, so a computer that was suspended has not waited. */
+  readonly waitedMs: Map<string, number>;
+}
+
+/**
+ * Lists `callStalled`, even before the node has started. It watches the rare calls of state machine, storage and transport
+ * that have no time limit, with one timer for all. The frequent ones have `ApplyWatch` and `WriteWatch`.
+ */
+export class CallWatch {
+  /** The latest call that may change the state. */
+  latestChange: MachineCall | null = null;
+  private readonly pending = new Set<Work>();
+  private readonly problems: ProblemList;
+  /** Null while no look is planned, and one may be. */
+  private cancelLook: (() => void) | null = null;
+
+  /** @param report gives the event its term. */
+  constructor(
+    id: NodeId,
+    private readonly clock: Clock,
+    private readonly report: (event: RaftEventBody) => void,
+  ) {
+    this.problems = new ProblemList({ core: { id, term: 0 }, clock, loop: { report } }, "callStalled");
+  }
+
+  /** Watches what `method` has returned, and returns it. */
+  during<T>(method: string, result: T, work: Work = { method, waitedMs: new Map() }): T {
+    if (!isPromise(result)) return result;
+    if (method === "reset" || method === "restore") this.latestChange = { method, result };
+    const end = (): void => void this.pending.delete(work);
+    this.pending.add(work);
+    result.then(end, end);
+    this.planLook();
+    return result;
+  }
+
+  /** Watches a stream from one part to another. `method` is not charged with the time that it waits for `source`. */
+  streaming<T>(
+    source: string | null,
+    chunks: AsyncIterable<Uint8Array>,
+    method: string,
+    consume: (chunks: AsyncIterable<Uint8Array>) => Promise<T>,
+  ): Promise<T> {
+    const work: Work = { method, waitedMs: new Map() };
+    async function* watched(): AsyncGenerator<Uint8Array> {
+      work.method = source;
+      for await (const chunk of chunks) {
+        work.method = method;
+        yield chunk;
+        work.method = source;
+      }
+      work.method = method;
+    }
+    return this.during(method, consume(watched()), work);
+  }
+
+  close(): void {
+    this.cancelLook?.();
+    this.cancelLook = () => undefined;
+  }
+
+  private planLook(): void {
+    this.cancelLook ??= this.clock.schedule(LOOK_MS, () => {
+      this.cancelLook = null;
+      if (this.pending.size > 0) this.planLook();
+      this.look();
+    });
+  }
+
+  private look(): void {
+    for (const { method, waitedMs } of this.pending)
+      if (method !== null) waitedMs.set(method, (waitedMs.get(method) ?? 0) + LOOK_MS);
+    const stalled = [...this.pending].flatMap(({ waitedMs }) => [...waitedMs]).find(([, ms]) => ms >= STALL_MS);
+    for (const problem of this.problems.replace(stalled === undefined ? [] : [{ method: stalled[0] }])) {
+      const [code, message] = ["RXRAFT_CALL_STALLED", describeProblem(problem)] as const;
+      warn(code, message); // nobody may watch a node that doesn't start
+      this.report({ type: "WarningRaised", term: 0, code, message });
+    }
+  }
+}
