@@ -252,10 +252,10 @@ class Life {
   }
 
   private async until(holds: () => boolean): Promise<void> {
-    for (let tries = 1; !holds(); tries += 1) {
+    for (let pauseMs = 5; !holds(); pauseMs = Math.min(1.2 * pauseMs, 10_000)) {
       const failed = [...this.nodes.values()].find(({ metrics }) => metrics.value.runningState === "failed");
       if (failed !== undefined || this.hasEnded) throw new Error("a member has ended");
-      await this.world.sleep(tries < 500 ? 10 : 10_000);
+      await this.world.sleep(pauseMs);
     }
   }
 }

@@ -7,7 +7,7 @@ import { ROWS } from "./rows.js";
 import { REAL_WAYS, VIRTUAL_WAYS, type Way } from "./ways.js";
 
 /** The gate runs only these rows with real files, sockets and threads. */
-const IN_THE_GATE = ["stateMachine.snapshot is a generator", "stateMachine.apply is still running at stop()"];
+const IN_THE_GATE = ["stateMachine.snapshot is a generator"];
 
 afterEach(releasePorts);
 
@@ -28,19 +28,6 @@ function fits({ part, needsSessions = false }: Row, { takesAdapters, hasSessions
 async function check(row: Row, way: Way): Promise<void> {
   const outcome = (way.hasSessions ? row.withSessions : undefined) ?? row.outcome;
   const report = await live({ ...row, outcome }, way);
-  if (process.env["CELLS"])
-    require("fs").appendFileSync(
-      process.env["CELLS"],
-      JSON.stringify({
-        name: `${row.part}.${row.method} ${row.how}`,
-        way: way.name,
-        ok:
-          outcome === "right"
-            ? report.told.length === 0 && report.cutShortAt === null && report.wrongStates.length === 0
-            : report.wrongStates.length === 0 && report.told.some((t) => outcome.told.test(t)),
-        report,
-      }) + "\n",
-    );
   if (outcome === "right") expect(report).toEqual({ told: [], wrongStates: [], cutShortAt: null });
   else if ("told" in outcome)
     expect(report).toMatchObject({
