@@ -31,7 +31,9 @@ export interface DiskMachine<C, R, Q = never, A = never> {
    * refusal as its result. The batch is never empty, and its indexes may have gaps.
    *
    * The effects, the results (if there is `results`) and `mark` must be stored in one transaction. It need not be
-   * durable: a crash may lose any number of the latest transactions since `sync`, and the node then applies them again.
+   * durable: a crash may lose any number of the latest transactions since `sync`, and the node then applies them again
+   * at its next start. It can't notice a loss while it runs, as when a database server restarts and a pool reconnects. So
+   * with a server, let each transaction of `apply` and `sync` throw unless it replaces the mark that you stored last.
    */
   apply(batch: readonly Committed<C>[], mark: string): readonly R[] | Promise<readonly R[]>;
   /**
@@ -58,8 +60,8 @@ export interface DiskMachine<C, R, Q = never, A = never> {
   /**
    * Returns the whole state at the moment of the call, as bytes. The node goes on calling `apply` and `sync` while it
    * reads them, which must not change these bytes. So a generator must fix its view of the state before its first
-   * `await` or `yield`. The node can't notice a later state, or a stream that ends too early; `diskMachineSuite` does.
-   * The bytes need contain neither the mark nor the results.
+   * `await` or `yield`. The node can't notice a later state, or a stream that ends too early; `diskMachineSuite` does, if
+   * the snapshot of its fixture has several chunks. The bytes need contain neither the mark nor the results.
    *
    * The node reads one snapshot at a time. It reads to the end or calls the iterator's `return`, always after at least
    * one `next`, and before it calls `snapshot`, `restore` or `close`.

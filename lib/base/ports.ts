@@ -140,7 +140,7 @@ export interface StateMachine<C, R, Q = never, A = never> {
    * with the same setting. If `prepare` returns undefined, the node uses the original command.
    */
   prepare?(command: C): C;
-  /** Answers a query from the current state without changing it. */
+  /** Answers a query from the current state without changing it. While it awaits, the node may apply, reset or stop. */
   query?(query: Q): A | Promise<A>;
   /**
    * Returns a page of the current state as plain data, so that the members can compare it. The first call has no `from`;
@@ -157,7 +157,8 @@ export interface StateMachine<C, R, Q = never, A = never> {
   /**
    * Returns the whole state at the moment of the call, as bytes. Commands that are applied later must not change these
    * bytes. So a generator must copy the state before its first `await` or `yield`. It may overwrite a chunk once it is
-   * asked for the next. The node can't notice a later state, or a stream that ends too early; `stateMachineSuite` does.
+   * asked for the next. The node can't notice a later state, or a stream that ends too early; `stateMachineSuite` does, if
+   * the snapshot of its fixture has several chunks.
    */
   snapshot(): AsyncIterable<Uint8Array>;
   /** Replaces the whole state with the bytes of a `snapshot`. A chunk may end at any byte, and is yours to keep or change. */

@@ -42,8 +42,11 @@ export function applyBlockedError(id: NodeId): StorageFullError {
   return new StorageFullError(`the disk of ${id} is full, so it has stopped applying; deleting rows doesn't help it`);
 }
 
-/** Says why calls make no progress on a node, and what to do. The text becomes part of an error message. */
-export function diagnose(view: ClusterView): string {
+/**
+ * Says why calls make no progress on a node, and what to do. The text becomes part of an error message.
+ * @param suspect a possible cause that the view doesn't show.
+ */
+export function diagnose(view: ClusterView, suspect?: string): string {
   const { nodeId, leaderId, configuration, founding } = view;
   if (view.isRemoved === true) return REMOVED;
   const blocker = blockerIn(view);
@@ -53,7 +56,8 @@ export function diagnose(view: ClusterView): string {
   const outage = describeOutage(others, view.unreachable);
   if (leaderId !== null) {
     const advice = "check the network, the disks and the state machine, make fewer calls at once, or raise timeoutMs";
-    return `${leaderId === nodeId ? "this node" : leaderId} is the leader, but ${outage ?? `the cluster is slow; ${advice}`}`;
+    const causes = [outage, suspect].filter(Boolean).join(". Also, ") || `the cluster is slow; ${advice}`;
+    return `${leaderId === nodeId ? "this node" : leaderId} is the leader, but ${causes}`;
   }
   if (founding !== null) {
     const hasMoreToSay = founding.isManual || founding.strangers.refused.size > 0;

@@ -100,7 +100,7 @@ const CASES: readonly (readonly [string, (bench: TransportBench) => Promise<void
     "every kind of message arrives unchanged, with the id of its sender",
     async (bench) => {
       const [a, b] = await bench.connected("a", "b");
-      for (const message of sampleMessages()) {
+      for (const message of sampleMessages(Math.min(70_000, maxPayloadBytesOf(a.transport) / 2))) {
         a.transport.send("b", message);
         a.transport.flush();
         await arrived(b, (inbound) => inbound.message.type === message.type);
@@ -147,9 +147,12 @@ const CASES: readonly (readonly [string, (bench: TransportBench) => Promise<void
     "appends of a mebibyte arrive whole and in order",
     async (bench) => {
       const [a, b] = await bench.connected("a", "b");
-      const fitting = Math.floor(maxPayloadBytesOf(a.transport) / (4096 + ENTRY_OVERHEAD_BYTES));
-      const count = Math.min(256, fitting); // a node sends no more than `maxPayloadBytes`
-      const sent = [1, 2, 3, 4, 5].map((number) => appendOf(sampleEntries(number * 1000, count, 4096, number), number));
+      const most = maxPayloadBytesOf(a.transport); // a node sends no more than that
+      const bytes = Math.min(4096, most - ENTRY_OVERHEAD_BYTES);
+      const count = Math.min(256, Math.floor(most / (bytes + ENTRY_OVERHEAD_BYTES)));
+      const sent = [1, 2, 3, 4, 5].map((number) =>
+        appendOf(sampleEntries(number * 1000, count, bytes, number), number),
+      );
       for (const message of sent) a.transport.send("b", message);
       a.transport.flush();
       await arrived(b, ({ message }) => message.type === "append" && message.round === 5);
@@ -399,7 +402,7 @@ export function appendOf(entries: readonly Entry[], round = 1): Append {
 }
 
 /** At least one message of every kind. Some fields have the smallest or the largest allowed value. */
-export function sampleMessages(): readonly PeerMessage[] {
+export function sampleMessages(longestBytes = 70_000): readonly PeerMessage[] {
   const large = Number.MAX_SAFE_INTEGER;
   const last = { index: 2 ** 40, term: 7 };
   const configuration = {
@@ -410,7 +413,7 @@ export function sampleMessages(): readonly PeerMessage[] {
   const snapshot = { last, configuration, configurationIndex: 12, bytes: 5_000_000_000 };
   const mixed: Entry[] = [
     { index: large - 3, term: 2, kind: "noop", payload: EMPTY_PAYLOAD },
-    { index: large - 2, term: 300, kind: "command", payload: new Uint8Array(70_000).fill(5) },
+    { index: large - 2, term: 300, kind: "command", payload: new Uint8Array(longestBytes).fill(5) },
     { index: large - 1, term: 2 ** 45, kind: "configuration", payload: new Uint8Array(255).fill(6) },
     { index: large, term: large, kind: "command", payload: new Uint8Array(256).fill(7) },
   ];

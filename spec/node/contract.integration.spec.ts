@@ -29,6 +29,7 @@ import { settled } from "../../lib/testing/index.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { ListMachine } from "../support/list-machine.js";
 import { long } from "../support/long.js";
+import { catchWarnings } from "../support/warnings.js";
 
 type ListNode = RaftNode<string, number, string, string[]>;
 type Options = Partial<OpenNodeOptions<string, number, string, string[]>>;
@@ -102,6 +103,7 @@ describe.each([true, false])("a node with isolate: %s", (isolate) => {
   afterEach(async () => {
     jest.useRealTimers();
     jest.restoreAllMocks();
+    using _ = catchWarnings(/RXRAFT_STILL_RUNNING: .*`apply`/); // a `HeldMachine` may never be released
     await Promise.all(opened.map((each) => each.stop()));
     rmSync(directory, { recursive: true });
   });

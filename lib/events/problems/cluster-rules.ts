@@ -51,7 +51,8 @@ export const CLUSTER_PROBLEMS = {
     subject: "node",
     title: "A call doesn't finish",
     message: "<node> has waited ten minutes for `<method>`.",
-    nextStep: "Find what that method waits for, or why its stream doesn't end, and restart <node>.",
+    nextStep:
+      "If the state is very large, let it finish. Otherwise find what that method waits for, and restart <node>.",
     about:
       "The method is one of the state machine, the storage or the transport. Until it finishes, the member can't start, catch up or compact its log.",
     warning: "RXRAFT_CALL_STALLED",

@@ -13,7 +13,7 @@ const SLICE_MS = 2;
 const BUSY_NOTICE_MS = 500;
 const MAX_NEXT_BYTES = 8 << 10;
 /** This many equal pages suggest that they never end, and that the state would never be compared again. */
-const MAX_REPEATS = 1_000;
+const MAX_REPEATS = 5_000;
 
 /** The time that a job has taken so far. */
 interface Effort {

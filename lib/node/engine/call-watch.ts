@@ -26,8 +26,8 @@ export class CallWatch {
   latestChange: MachineCall | null = null;
   private readonly pending = new Set<Work>();
   private readonly problems: ProblemList;
-  /** Null while no look is planned, and one may be. */
   private cancelLook: (() => void) | null = null;
+  private isClosed = false;
 
   /** @param report gives the event its term. */
   constructor(
@@ -70,11 +70,12 @@ export class CallWatch {
   }
 
   close(): void {
+    this.isClosed = true;
     this.cancelLook?.();
-    this.cancelLook = () => undefined;
   }
 
   private planLook(): void {
+    if (this.isClosed) return;
     this.cancelLook ??= this.clock.schedule(LOOK_MS, () => {
       this.cancelLook = null;
       if (this.pending.size > 0) this.planLook();

@@ -370,7 +370,7 @@ function fitToTransport<C, R, Q, A>(
       problems.push({
         option: name,
         value: numbers[name],
-        allowed: `at most ${most}, which fits into one message of the transport; raise the transport's maxFrameBytes on every node for more`,
+        allowed: `at most ${most}, which fits into one message of the transport; raise the transport's maxFrameBytes on every node for more, or the maxPayloadBytes of your own transport`,
       });
   }
 }

@@ -97,7 +97,7 @@ export class MachineHost {
       const results = machine.apply(entries);
       const blockedMs = clock.now() - startedAt;
       const finish = (values: readonly unknown[]): void => {
-        this.postApplied((values as Partial<typeof values>).length ?? 0, blockedMs); // a generator has no length
+        this.postApplied(Number.isInteger(values.length) ? values.length : 0, blockedMs); // a generator has no length
         if (last === undefined || values.length !== count) return; // a wrong count makes the node fail
         this.appliedIndex = last.index;
         if (!this.reportsEveryBatch && runs.every((run) => run instanceof Run)) return; // nobody waits in this thread

@@ -71,7 +71,7 @@ describe("resolveOptions", () => {
     expect(resolve({ transport })).toMatchObject({ limits: { maxCommandBytes: 1000 }, core: { maxAppendBytes: 1000 } });
     expect(resolve({ transport, maxCommandBytes: 999 }).limits.maxCommandBytes).toBe(999);
     const allowed =
-      "at most 1000, which fits into one message of the transport; raise the transport's maxFrameBytes on every node for more";
+      "at most 1000, which fits into one message of the transport; raise the transport's maxFrameBytes on every node for more, or the maxPayloadBytes of your own transport";
     expect(problems({ transport, maxCommandBytes: 1001, maxAppendBytes: 2000 })).toEqual([
       { option: "maxCommandBytes", value: 1001, allowed },
       { option: "maxAppendBytes", value: 2000, allowed },

@@ -1,4 +1,4 @@
-import { concat, map, type Observable, take, throwError } from "rxjs";
+import { concat, EMPTY, map, type Observable, take, throwError } from "rxjs";
 import { msgpackCodec } from "../../../lib/index.js";
 import type { DurableWrite, Entry } from "../../../lib/core/index.js";
 import type { ExportedSnapshot, Inbound, PeerMessage } from "../../../lib/index.js";
@@ -85,7 +85,7 @@ export const STORAGE_ROWS = rowsOf("storage", {
     "is slow": [
       ({ proper, sleep }) =>
         (write: DurableWrite) =>
-          Promise.all([proper(write), sleep(30)]),
+          Promise.all([proper(write) as Promise<void>, sleep(30)]),
       "right",
     ],
     "never settles": [neverSettles, told(/diskStalled: /), LONG],
@@ -131,6 +131,13 @@ export const STORAGE_ROWS = rowsOf("storage", {
     "never settles at an install": [neverSettles, stalled("storage.saveSnapshot"), { from: "install" }],
     "stops reading early": [
       ({ proper }) =>
+        async (meta: unknown, chunks: Chunks, options: unknown) => {
+          for await (const chunk of chunks) return proper(meta, [chunk], options);
+        },
+      told(/saveSnapshot: storage has not read/),
+    ],
+    "stores only a part of what it reads": [
+      ({ proper }) =>
         (meta: unknown, chunks: Chunks, options: unknown) =>
           proper(meta, endingEarly(chunks), options),
       unnoticed(/all of `chunks`/),
@@ -151,7 +158,8 @@ export const STORAGE_ROWS = rowsOf("storage", {
     "reuses its buffer": [withChunks(inOneBuffer), "right"],
     "has a stream that ends early": [
       withChunks(endingEarly),
-      told(/readSnapshot: the snapshot has ended .* too early/),
+      told(/RXRAFT_SNAPSHOT_SHORT: storage.readSnapshot/),
+      { mayGoOnWrong: true },
     ],
     "has a stream that never ends": [withChunks(endingNever), stalled("storage.readSnapshot")],
     "never settles at an install": [neverSettles, stalled("storage.readSnapshot"), { from: "install" }],
@@ -237,6 +245,9 @@ export const TRANSPORT_ROWS = rowsOf("transport", {
       OWN_ERROR,
     ],
     "reuses its buffer": [streamed((messages) => messages.pipe(map(intoOneBuffer()))), unnoticed(/must not reuse/)],
+  },
+  connections: {
+    "ends at once": [() => EMPTY, "right"],
   },
   stop: {
     ...asynchronous("transport.stop"),

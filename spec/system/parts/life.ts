@@ -3,7 +3,7 @@ import { msgpackCodec, onDisk, openSession, type StateMachine, withSessions } fr
 import { defined } from "../../support/defined.js";
 import { catchWarnings } from "../../support/warnings.js";
 import { DiskTally, inChunks, jsonCommands, STATE_BYTES, Tally } from "./parts.js";
-import { inOneBuffer, NEVER, type Part, type Row, type Stage, STAGES, type Tools } from "./row.js";
+import { inOneBuffer, NEVER, type Method, type Part, type Row, type Stage, STAGES, type Tools } from "./row.js";
 import { type AnyNode, type Id, IDS, type Way, type World } from "./ways.js";
 
 /** What a user would have learned. */
@@ -37,7 +37,7 @@ export async function live(row: Row, way: Way): Promise<Report> {
     wrongStates: life.wrongStates,
     cutShortAt: isOver ? null : life.stage,
   };
-  await world.end(life.end());
+  await world.end(life.end().then(() => told));
   return report;
 }
 
@@ -45,10 +45,13 @@ export async function live(row: Row, way: Way): Promise<Report> {
 export function misbehave(row: Row, part: object, tools: Omit<Tools, "proper" | "part">, isDue = () => true): void {
   const members = part as Record<string, unknown>;
   const old = members[row.method];
-  const proper = (...values: unknown[]) => (typeof old === "function" ? old.apply(part, values) : old) as never;
+  const proper = (...values: unknown[]) =>
+    (typeof old === "function" ? Reflect.apply(old, part, values) : old) as never;
   const changed = row.misbehaviour({ ...tools, proper, part: part as Tally });
   members[row.method] =
-    typeof changed === "function" ? (...values: never[]): unknown => (isDue() ? changed : proper)(...values) : changed;
+    typeof changed === "function"
+      ? (...values: never[]): unknown => (isDue() ? (changed as Method) : proper)(...values)
+      : changed;
 }
 
 class Life {
@@ -135,6 +138,7 @@ class Life {
   }
 
   private async open(id: Id, onStarted?: () => void): Promise<void> {
+    if (this.hasEnded) throw new Error("the life has ended");
     const own = defined(this.machines.get(id));
     const machine: StateMachine<number, number, null, number[]> = own instanceof Tally ? own : onDisk(own);
     const stateMachine = this.way.hasSessions
@@ -143,7 +147,7 @@ class Life {
     const commandCodec = jsonCommands();
     this.adapt(id, "codec", commandCodec);
     await this.world.open({
-      options: { id, stateMachine: stateMachine as never, commandCodec },
+      options: { id, stateMachine: stateMachine, commandCodec },
       adapt: ({ storage, transport }) => {
         this.adapt(id, "storage", storage);
         // After a checkpoint at each stop, no start would need the results.

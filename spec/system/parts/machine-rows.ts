@@ -27,6 +27,7 @@ type Batch = readonly Committed<number>[];
 type Chunks = AsyncIterable<Uint8Array>;
 
 const WAITS_FOR_ITSELF = told(/one call of `apply` has run all that time.*its own node/);
+const STOPPED = told(/the node is stopped/);
 const AT_A_RESTART = { from: "restart" } as const;
 const AFTER_A_CRASH = { needsSessions: true, ...LONG } as const;
 const AT_AN_INSTALL = { from: "install" } as const;
@@ -36,15 +37,32 @@ const oneByOne: Misbehaviour =
   ({ proper, sleep }) =>
   async (batch: Batch, mark: string) => {
     const results: unknown[] = [];
-    for (const entry of batch) results.push(...(await sleep(4).then<unknown[]>(() => proper([entry], mark))));
+    for (const entry of batch) {
+      await sleep(4);
+      results.push(...(proper([entry], mark) as unknown[]));
+    }
     return results;
   };
+
+/** The node stops during the first call, which then takes another second. */
+const outlastsItsNode: Misbehaviour = ({ proper, node, sleep }) => {
+  let calls = 0;
+  return async (chunks?: Chunks) => {
+    const all = [];
+    for await (const chunk of chunks ?? []) all.push(chunk);
+    calls += 1;
+    if (calls === 1) void node().stop();
+    if (calls === 1) await sleep(1_000);
+    return proper(inChunks(Buffer.concat(all)));
+  };
+};
 
 const APPLY: Cases = {
   "is a generator": [
     ({ proper }) =>
       function* (batch: Batch, mark: string) {
-        yield* proper(batch, mark) as unknown[];
+        const results: unknown[] = proper(batch, mark);
+        yield* results;
       },
     told(/`apply` must return one result for each command/),
   ],
@@ -97,6 +115,7 @@ const QUERY: Cases = {
   rejects: [rejects, OWN_ERROR],
   "never settles": [neverSettles, told(/`query` is too slow/), LONG],
   "awaits a proposal to its node": [proposesToItsNode, "right"],
+  "is still running at stop()": [stopsItsNode, STOPPED],
 };
 
 const NOT_COMPARED = told(/RXRAFT_NOT_COMPARED: .*comparable\(\) must return/);
@@ -120,9 +139,9 @@ const COMPARABLE: Cases = {
     "right",
     { isEverywhere: true },
   ],
-  "returns the same page for ever": [
+  "has pages that never end": [
     ({ proper }) =>
-      () => ({ ...(proper() as object), next: 1 }),
+      (from = 0) => ({ data: from === 0 ? (proper() as { data: unknown }).data : "", next: from + 1 }),
     told(/RXRAFT_NOT_COMPARED: .*comparable\(\) returned/),
     { ...LONG, isEverywhere: true },
   ],
@@ -199,6 +218,16 @@ const SNAPSHOT: Cases = {
     "right",
   ],
   throws: [throws, OWN_ERROR],
+  "is still running at stop()": [
+    ({ node }) =>
+      async function* () {
+        yield await node()
+          .stop()
+          .then(() => new Uint8Array(1));
+      },
+    told(/the node is stopp|RXRAFT_STILL_RUNNING|has not closed/),
+    LONG,
+  ],
   "has a stream that fails": [
     (tools) =>
       async function* () {
@@ -235,7 +264,7 @@ const RESTORE: Cases = {
   "is a generator": [
     ({ proper }) =>
       async function* (chunks: Chunks, mark: string) {
-        yield await proper(chunks, mark);
+        yield proper(chunks, mark);
       },
     told(/restore\(\) must/),
   ],
@@ -259,27 +288,14 @@ export const MACHINE_ROWS = rowsOf("stateMachine", {
     ...RESTORE,
     "rejects at a start": [rejects, OWN_ERROR, AT_A_RESTART],
     "never settles at a start": [neverSettles, stalled("restore"), { ...AT_A_RESTART, ...LONG }],
-    "is still running at stop()": [
-      ({ proper, node, sleep }) => {
-        let isFirst = true;
-        return async (chunks: Chunks) => {
-          const all = [];
-          for await (const chunk of chunks) all.push(chunk);
-          if (isFirst) void node().stop();
-          if (isFirst) await sleep(((isFirst = false), 1_000));
-          return proper(inChunks(Buffer.concat(all)));
-        };
-      },
-      "right",
-      AT_AN_INSTALL,
-    ],
+    "is still running at stop()": [outlastsItsNode, "right", AT_AN_INSTALL],
     "keeps its chunk, and counts in it": [
       ({ part, proper }) =>
         async (chunks: Chunks) => {
           const all = [];
           for await (const chunk of chunks) all.push(chunk);
           if (all[0]?.length === STATE_BYTES) part.counts = all[0];
-          else await proper(inChunks(Buffer.concat(all)));
+          else await (proper(inChunks(Buffer.concat(all))) as Promise<void>);
         },
       "right",
     ],
@@ -287,6 +303,7 @@ export const MACHINE_ROWS = rowsOf("stateMachine", {
   reset: {
     ...asynchronous("reset"),
     "returns before it has finished": [detached, unnoticed(/must have finished its work/)],
+    "is still running at stop()": [outlastsItsNode, "right", AT_AN_INSTALL],
     "rejects before an install": [rejects, OWN_ERROR, AT_AN_INSTALL],
     "never settles before an install": [neverSettles, stalled("reset"), { ...AT_AN_INSTALL, ...LONG }],
     "awaits a read of its node": [readsItsNode, told(/start failed: .*starting/)],

@@ -47,10 +47,10 @@ test("no message is longer than twice maxPayloadBytes, and a command that is too
   await Promise.all([...nodes.map((node) => node.stop()), clock.advance(5_000)]);
 });
 
-test("a transport that carries 1 MiB passes its suite", async () => {
+test.each([4 << 10, 64 << 10, 1 << 20])("a transport that carries %i bytes passes its suite", async (limit) => {
   const cases = transportSuite(() => {
     const network = new MemoryNetwork();
-    return { create: () => limited(network, 1 << 20), addressOf: (id) => id };
+    return { create: () => limited(network, limit), addressOf: (id) => id };
   });
   for (const each of cases) await expect(each.run()).resolves.toBeUndefined();
 });

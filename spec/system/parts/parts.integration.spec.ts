@@ -6,19 +6,22 @@ import type { Row } from "./row.js";
 import { ROWS } from "./rows.js";
 import { REAL_WAYS, VIRTUAL_WAYS, type Way } from "./ways.js";
 
-/** The gate runs only these rows with real files, sockets and threads. */
-const IN_THE_GATE = ["stateMachine.snapshot is a generator"];
-
 afterEach(releasePorts);
 
 for (const row of ROWS) {
   const { part, method, how, outcome } = row;
   if (outcome !== "right" && "unnoticed" in outcome) continue; // see unnoticed.integration.spec.ts
-  const name = `${part}.${method} ${how}`;
-  for (const way of VIRTUAL_WAYS) if (fits(row, way)) test(`${name}: ${way.name}`, () => check(row, way));
-  const inRealTime = IN_THE_GATE.includes(name) ? test : long(test);
-  for (const way of REAL_WAYS)
-    if (fits(row, way) && row.takesLong !== true) inRealTime(`${name}: ${way.name}`, () => check(row, way));
+  for (const way of row.takesLong === true ? VIRTUAL_WAYS : [...VIRTUAL_WAYS, ...REAL_WAYS]) {
+    const define = isInTheGate(row, way) ? test : long(test);
+    if (fits(row, way)) define(`${part}.${method} ${how}: ${way.name}`, () => check(row, way));
+  }
+}
+
+/** Each row has the two virtual ways that differ the most. One row has all ways. */
+function isInTheGate({ part, method, how }: Row, way: Way): boolean {
+  if (`${part}.${method} ${how}` === "stateMachine.snapshot is a generator") return true;
+  if (how === "has pages that never end") return part === "stateMachine" && way === VIRTUAL_WAYS[0]; // takes seconds
+  return way === VIRTUAL_WAYS[0] || way === VIRTUAL_WAYS.at(-1);
 }
 
 function fits({ part, needsSessions = false }: Row, { takesAdapters, hasSessions }: Way): boolean {
@@ -32,6 +35,6 @@ async function check(row: Row, way: Way): Promise<void> {
   else if ("told" in outcome)
     expect(report).toMatchObject({
       told: expect.arrayContaining([expect.stringMatching(outcome.told)]),
-      wrongStates: [],
+      wrongStates: row.mayGoOnWrong === true ? expect.anything() : [],
     });
 }

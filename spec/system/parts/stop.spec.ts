@@ -30,7 +30,7 @@ async function inTheMiddleOfApply(drainTimeoutMs: number) {
   const clock = new VirtualClock();
   const { node, calls } = create({ clock, drainTimeoutMs });
   await Promise.all([node.start(), clock.advance(1_000)]);
-  await Promise.allSettled([node.propose(1 as never, { timeoutMs: 100 }), clock.advance(200)]);
+  await Promise.allSettled([node.propose(1, { timeoutMs: 100 }), clock.advance(200)]);
   expect(calls).toHaveLength(1);
   return { clock, node, calls };
 }
@@ -68,7 +68,7 @@ describe("stop() in the middle of apply", () => {
     const { node, calls } = create({ drainTimeoutMs: 50 });
     await node.start();
     await waitFor(node, ({ leadership }) => leadership?.established === true);
-    await Promise.allSettled([node.propose(1 as never, { timeoutMs: 100 })]);
+    await Promise.allSettled([node.propose(1, { timeoutMs: 100 })]);
     await eventually(() => calls.length === 1);
     jest.useFakeTimers({ doNotFake: ["performance", "nextTick"] });
     await node.stop();

@@ -19,7 +19,6 @@ import { removeInUse, temporaryDirectory } from "../../support/file-fixture.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
 import { reservePorts } from "../../support/ports.js";
 import { nodeInThreads, VirtualThread } from "../../support/threaded-cluster.js";
-import { NEVER } from "./row.js";
 import { ownStorage, ownTransport, type Sleep } from "./parts.js";
 
 export const IDS = ["a", "b", "c"] as const;
@@ -127,7 +126,10 @@ async function realWorld(isolate: boolean): Promise<World> {
       // The members share a thread with Jest, which may hold it for long.
       return openRaftNode({ ...options, ...own, electionTimeoutMinMs: 1_000, electionTimeoutMaxMs: 1_200 }, onCreated);
     },
-    run: async (work, isTold) => void (await (work === NEVER ? eventually(isTold) : work)),
+    async run(work, isTold) {
+      const outcome = outcomeOf(work);
+      await eventually(() => outcome.state !== "pending" || isTold());
+    },
     end: (stopping) => stopping,
     [Symbol.dispose]: () => removeInUse(directory),
   };

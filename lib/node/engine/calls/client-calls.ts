@@ -288,9 +288,9 @@ export class ClientCalls {
   }
 
   /** Says why calls make no progress. */
-  diagnose(): string {
+  diagnose(suspect?: string): string {
     if (this.loss !== null) return describeLostFiles(this.node.core.id);
-    return this.blocked?.message ?? this.forwarder.diagnose();
+    return this.blocked?.message ?? this.forwarder.diagnose(suspect);
   }
 
   /** The error for a call that needs the leader. */
@@ -480,17 +480,17 @@ export class ClientCalls {
    * `ProposalsDropped` event counts the rejected proposals that were already appended.
    */
   private interrupt(calls: Iterable<ClientCall<unknown>>, reason: InterruptReason, cause?: unknown): void {
-    const general = reason === "timeout" ? this.diagnose() : undefined;
     let dropped = 0;
     for (const call of calls) {
       if (call.isDone) continue;
       const stage = call instanceof Proposal ? call.stage : call.operation;
       if (call instanceof Proposal && stage === "appended") dropped += call.count;
-      const own = reason === "timeout" ? this.machineDiagnosis(call) : undefined;
-      const key = `${reason} ${stage} ${call.timeoutMs} ${own ?? ""}`;
+      const suspect = this.suspectOf(call);
+      const key = `${reason} ${stage} ${call.timeoutMs} ${suspect ?? ""}`;
       let known = this.interruptions.get(key);
       if (known === undefined || known.cause !== cause) {
-        known = { cause, error: call.errorFor(reason, cause, own ?? general) };
+        const diagnosis = suspect === SLOW_QUERY ? suspect : this.diagnose(suspect);
+        known = { cause, error: call.errorFor(reason, cause, reason === "timeout" ? diagnosis : undefined) };
         this.interruptions.set(key, known);
       }
       call.reject(known.error);
@@ -501,8 +501,11 @@ export class ClientCalls {
     loop.report({ type: "ProposalsDropped", term: core.term, count: dropped, reason: DROP_REASONS[reason] });
   }
 
-  /** Undefined unless the call has waited for the state machine. A command needs a moment to reach its own `apply`. */
-  private machineDiagnosis(call: ClientCall<unknown>): string | undefined {
+  /**
+   * What the state machine was doing during a call that has timed out. An `apply` that began in the first tenth of the time
+   * counts too, because the call's own command may have caused it.
+   */
+  private suspectOf(call: ClientCall<unknown>): string | undefined {
     if (call instanceof PendingRead && call.isQuerying) return SLOW_QUERY;
     return this.applyingSince() <= call.startedAt + call.timeoutMs / 10 ? WAITING_APPLY : undefined;
   }

@@ -337,13 +337,13 @@ export class Forwarder {
   }
 
   /** Says why calls make no progress. */
-  diagnose(): string {
+  diagnose(suspect?: string): string {
     const { id: nodeId, leaderId, configuration, founding, isRemoved } = this.node.core;
     const unreachable = Object.fromEntries(this.unreachable);
     // The metrics may be in another thread.
     const { unfitReason, isStorageFull } = this.node.core;
     const problems = problemsOf({ ...initialMetrics(nodeId), unfitReason, isStorageFull });
-    return diagnose({ nodeId, leaderId, configuration, founding, isRemoved, unreachable, problems });
+    return diagnose({ nodeId, leaderId, configuration, founding, isRemoved, unreachable, problems }, suspect);
   }
 
   /** Returns an error that names the leader, or says why there is none. */

@@ -267,8 +267,9 @@ export class SnapshotKeeper {
     try {
       chunks = checkpoints?.begin(last, isCopy) ?? pacedSnapshot(stateMachine.snapshot(), clock);
       const source = checkpoints === null || isCopy ? "snapshot" : "sync";
+      const progress = { isMidway: false };
       const saved = await watch.streaming(source, ownChunks(storage, chunks), "storage.saveSnapshot", (watched) =>
-        storage.saveSnapshot(meta, this.untilDurable(watched, last), { replaceLog: false }),
+        storage.saveSnapshot(meta, this.untilDurable(watched, last, progress), { replaceLog: false }),
       );
       closeChunks(chunks).catch(() => undefined); // storage may have had no use for them
       this.isSnapshotDamaged = false;
@@ -276,6 +277,7 @@ export class SnapshotKeeper {
       // If the indexes differ, storage has saved a newer snapshot from the leader in the meantime. `SnapshotReceiver`
       // tells the core about that snapshot.
       if (saved.last.index !== last.index) return saved;
+      if (progress.isMidway) throw new StorageError("saveSnapshot", "storage has not read the snapshot to its end");
       checkpoints?.noteStored(saved, isCopy);
       const ms = clock.now() - startedAt;
       // The core ignores a snapshot that covers no new entry.
@@ -312,8 +314,17 @@ export class SnapshotKeeper {
    * Yields `chunks`, then holds the stream open until the log is durable through `last`. Storage completes the
    * snapshot when the stream ends, and as a rule a snapshot must not be ahead of the log on disk.
    */
-  private async *untilDurable(chunks: AsyncIterable<Uint8Array>, last: LogId): AsyncGenerator<Uint8Array> {
-    yield* chunks;
+  private async *untilDurable(
+    chunks: AsyncIterable<Uint8Array>,
+    last: LogId,
+    progress: { isMidway: boolean },
+  ): AsyncGenerator<Uint8Array> {
+    progress.isMidway = true;
+    for await (const chunk of chunks) {
+      this.waits.throwIfEnded();
+      yield chunk;
+    }
+    progress.isMidway = false;
     while (this.node.core.persistedIndex < last.index && !this.mayOvertakeLog(last)) await this.waitForLog();
     while ((this.checkpoints?.openings ?? 0) > 0) await this.waits.pause(RETRY_MS);
   }

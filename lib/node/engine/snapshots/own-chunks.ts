@@ -1,11 +1,11 @@
-import { StorageError } from "../../../base/errors.js";
 import { spaceOf } from "../../../base/optional-members.js";
 import type { Storage } from "../../../base/ports.js";
+import { warn } from "../../../base/warning.js";
 
 /**
  * Copies a snapshot on its way into or out of a storage, because either side may keep, change or reuse its chunks.
  * `FileStorage`, the only storage with `space`, does none of that, and checks the length itself.
- * @param bytes the stream throws if it has fewer.
+ * @param bytes a shorter stream is no error, because a wrapper that encrypts may report the stored length.
  */
 export function ownChunks(
   storage: Pick<Storage, "space">,
@@ -18,6 +18,7 @@ export function ownChunks(
       bytes -= chunk.length;
       yield Uint8Array.prototype.slice.call(chunk); // a `Buffer` stays one, but its own `slice` would not copy
     }
-    if (bytes > 0) throw new StorageError("readSnapshot", `the snapshot has ended ${bytes} bytes too early`);
+    const message = `storage.readSnapshot has returned ${bytes} bytes fewer than \`meta.bytes\`, so a restored state may lack data; test the storage with \`storageSuite\``;
+    if (bytes > 0) warn("RXRAFT_SNAPSHOT_SHORT", message);
   })();
 }

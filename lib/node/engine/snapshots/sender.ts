@@ -135,7 +135,7 @@ export class SnapshotSender {
         const snapshot = await (loan?.readSnapshot(offset) ??
           watch.during("storage.readSnapshot", storage.readSnapshot(offset)));
         if (snapshot === null) return "failed";
-        const chunks = ownChunks(storage, snapshot.chunks, snapshot.meta.bytes - offset);
+        const chunks = ownChunks(storage, snapshot.chunks);
         source = new SnapshotSource(snapshot.meta, paced(chunks, clock), offset, watch);
         if (this.generations.get(transfer.peer) !== this.generationOf(loan)) {
           const isNewCopy = loan !== undefined && transfer.meta === null;
