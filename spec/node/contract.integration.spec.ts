@@ -223,7 +223,9 @@ describe.each([true, false])("a node with isolate: %s", (isolate) => {
       const node = await leader({ stateMachine: new HeldMachine(["apply", "query"]) });
       const calls = [node.read("all", { consistency: "stale" }), node.propose("x")].map(errorOf);
       await waitFor(node, ({ pendingProposals }) => pendingProposals === 1);
+      using warnings = catchWarnings(/RXRAFT_STILL_RUNNING: .*`apply`/);
       await node.stop();
+      expect(warnings).toHaveLength(1);
       expect(await Promise.all(calls)).toMatchObject([
         { name: "StoppedError" },
         { name: "ProposalIndeterminateError", reason: "stopped" },

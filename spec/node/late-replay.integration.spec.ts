@@ -121,9 +121,12 @@ describe("a replay in a cluster", () => {
     expect([starting.state, ends.length]).toEqual(["pending", 2]);
     await pass(1);
     expect(starting.state).toBe("resolved");
-    outcomeOf(node.stop());
+    const stopping = outcomeOf(node.stop());
     await cluster.advance(1);
-    expect(node.metrics.value.runningState).toBe("stopped");
+    expect([node.metrics.value.runningState, stopping.state]).toEqual(["stopped", "pending"]);
+    ends[1]?.();
+    await cluster.settle();
+    expect(stopping.state).toBe("resolved");
   });
 
   test("is tried again after an election timeout if there is no leader", async () => {

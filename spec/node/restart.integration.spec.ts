@@ -14,6 +14,7 @@ import { temporaryDirectory } from "../support/file-fixture.js";
 import { ListMachine } from "../support/list-machine.js";
 import { long } from "../support/long.js";
 import { MemoryCluster, outcomeOf } from "../support/memory-cluster.js";
+import { catchWarnings } from "../support/warnings.js";
 // Compiles the code of the worker thread now, and not during the first test.
 import "./isolate/fixture.js";
 
@@ -207,8 +208,10 @@ describe.each([false, true])("a node with files (isolate: %p)", (isolate) => {
         return new Promise(() => undefined);
       },
     });
+    using warnings = catchWarnings(/RXRAFT_STILL_RUNNING: .*`apply`/);
     const { metrics } = await openRaftNode({ ...alone(), stateMachine: hanging }, (created) => (node = created));
     await stopping;
+    expect(warnings).toHaveLength(1);
     expect(metrics.value).toMatchObject({ runningState: "stopped", applied: { index: 0 } });
     const stateMachine = new ListMachine();
     await using _again = await openRaftNode({ ...alone(), stateMachine });

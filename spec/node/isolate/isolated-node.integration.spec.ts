@@ -4,6 +4,7 @@ import { waitFor } from "../../../lib/index.js";
 import { openRaftNode } from "../../../lib/open/open.js";
 import { ListMachine } from "../../support/list-machine.js";
 import { long } from "../../support/long.js";
+import { catchWarnings } from "../../support/warnings.js";
 import { IsolatedNodes } from "./fixture.js";
 
 describe("a node in a thread of its own", () => {
@@ -44,6 +45,8 @@ describe("a node in a thread of its own", () => {
     controllers.forEach((controller, at) => controller.abort(at));
     const errors = await Promise.all(calls.map((call) => call.catch((error: unknown) => error)));
     expect([...new Set(errors)]).toMatchObject([{ cause: 0 }, { cause: 1 }]);
+    using _ = catchWarnings(/RXRAFT_STILL_RUNNING: .*`apply`/);
+    await node.stop();
   });
 
   it("limits commands to the size that its connections can carry", () => {
