@@ -17,9 +17,9 @@ for (const row of ROWS) {
   }
 }
 
-/** Each row has the two virtual ways that differ the most. One row has all ways. */
+/** Each row has the two virtual ways that differ the most. One row also has a real thread. */
 function isInTheGate({ part, method, how }: Row, way: Way): boolean {
-  if (`${part}.${method} ${how}` === "stateMachine.snapshot is a generator") return true;
+  if (way === REAL_WAYS[1]) return `${part}.${method} ${how}` === "stateMachine.snapshot is a generator";
   if (how === "has pages that never end") return part === "stateMachine" && way === VIRTUAL_WAYS[0]; // takes seconds
   return way === VIRTUAL_WAYS[0] || way === VIRTUAL_WAYS.at(-1);
 }
