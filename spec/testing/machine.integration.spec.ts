@@ -4,6 +4,12 @@ import type { SimulatedMachine } from "../../lib/testing/simulation/machines.js"
 import { long } from "../support/long.js";
 import { Adder, adding, addingWithoutQueries } from "./adder.js";
 
+const SLOW_SNAPSHOTS: SimulationOptions["plan"] = {
+  workload: "key-value",
+  applyLatencyMs: null,
+  snapshot: { chunkBytes: 100, chunkDelayMs: [5, 30] },
+};
+
 describe("a simulation of a machine with sessions", () => {
   long(test)("gives the same result when the same seed runs again", async () => {
     const options: SimulationOptions = { seed: 3, turns: 400, plan: { workload: "key-value" } };
@@ -24,6 +30,16 @@ describe("a simulation of a machine with sessions", () => {
     const seed = 1;
     await expect(simulate({ seed, turns: 500, machine: adding })).resolves.toMatchObject({ seed });
     await expect(simulate({ seed, turns: 300, machine: addingWithoutQueries })).resolves.toMatchObject({ seed });
+  });
+
+  long(test)("accepts a generator that reads the state before its first `yield`", async () => {
+    class Prompt extends Adder {
+      override async *snapshot(): AsyncGenerator<Uint8Array> {
+        yield new TextEncoder().encode(String(this.sum));
+      }
+    }
+    const machine = { ...adding, create: () => new Prompt() };
+    await expect(failureOf({ machine, plan: SLOW_SNAPSHOTS })).rejects.toThrow("no seed failed");
   });
 });
 
@@ -55,19 +71,13 @@ describe("a simulation of a machine fails", () => {
   long(test)("when a snapshot contains commands that were applied after the call of `snapshot()`", async () => {
     class Lazy extends Adder {
       override async *snapshot(): AsyncGenerator<Uint8Array> {
+        yield new TextEncoder().encode("0");
         yield new TextEncoder().encode(String(this.sum));
       }
     }
-    expect(
-      await failureOf({
-        machine: { ...adding, create: () => new Lazy() },
-        plan: {
-          workload: "key-value",
-          applyLatencyMs: null,
-          snapshot: { chunkBytes: 100, chunkDelayMs: [5, 30] },
-        },
-      }),
-    ).toMatch(/every server gives the same results|the machine is deterministic/);
+    expect(await failureOf({ machine: { ...adding, create: () => new Lazy() }, plan: SLOW_SNAPSHOTS })).toMatch(
+      /every server gives the same results|the machine is deterministic/,
+    );
   });
 
   long(test)("when a read returns an old state", async () => {

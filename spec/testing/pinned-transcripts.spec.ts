@@ -12,7 +12,7 @@ import { hideWordingFromTranscripts } from "../support/without-wording.js";
  * or an optimization changes the digest, find the cause first. The wording of messages is no part of it.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "6df5e050d6f9ed4b", committed: 118 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "911223e15e1316d8", committed: 118 },
   {
     seed: 12,
     turns: 500,
