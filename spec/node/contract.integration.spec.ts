@@ -38,12 +38,15 @@ type Options = Partial<OpenNodeOptions<string, number, string, string[]>>;
 class HeldMachine extends ListMachine {
   release: () => void = () => undefined;
   private readonly released = new Promise<void>((resolve) => (this.release = resolve));
+  private begin: () => void = () => undefined;
+  readonly applyHasBegun = new Promise<void>((resolve) => (this.begin = resolve));
 
   constructor(private readonly held: readonly ("apply" | "query" | "snapshot")[]) {
     super();
   }
 
   override async apply(batch: readonly Committed<string>[]): Promise<readonly number[]> {
+    this.begin();
     if (this.held.includes("apply")) await this.released;
     return super.apply(batch);
   }
@@ -220,9 +223,10 @@ describe.each([true, false])("a node with isolate: %s", (isolate) => {
     });
 
     it("ends the calls that are still pending when it stops", async () => {
-      const node = await leader({ stateMachine: new HeldMachine(["apply", "query"]) });
+      const stateMachine = new HeldMachine(["apply", "query"]);
+      const node = await leader({ stateMachine });
       const calls = [node.read("all", { consistency: "stale" }), node.propose("x")].map(errorOf);
-      await waitFor(node, ({ pendingProposals }) => pendingProposals === 1);
+      await stateMachine.applyHasBegun;
       using warnings = catchWarnings(/RXRAFT_STILL_RUNNING: .*`apply`/);
       await node.stop();
       expect(warnings).toHaveLength(1);
