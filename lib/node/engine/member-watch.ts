@@ -3,7 +3,7 @@ import { type LogIndex, type NodeId, ofNode } from "../../core/entry.js";
 import type { Finding } from "../../events/problems/rule.js";
 import type { Inspector } from "./comparison/port.js";
 import type { NodeContext } from "./context.js";
-import { LOOK_MS, MemberHistory } from "./lagging-member.js";
+import { LOOK_MS, MAX_LOOKS, MemberHistory } from "./lagging-member.js";
 import { ProblemList } from "./problem-list.js";
 import type { SnapshotSender } from "./snapshots/sender.js";
 
@@ -16,8 +16,12 @@ export class MemberWatch {
   private histories = new Map<NodeId, MemberHistory>();
   private declining: readonly NodeId[] = [];
   private lookedAt = -Infinity;
-  /** The commit index at the latest two looks of this leadership, the older first. */
-  private commits: readonly LogIndex[] = [];
+  private wasLeader = false;
+  // Followers record `ends` and `presence` too, so that a new leader knows at once who is overdue.
+  /** The end of the log at the latest looks, the oldest first. */
+  private ends: readonly LogIndex[] = [];
+  /** For how many looks each member has been reachable. */
+  private presence = new Map<NodeId, number>();
 
   constructor(
     private readonly node: Pick<NodeContext, "core" | "clock" | "loop">,
@@ -28,10 +32,10 @@ export class MemberWatch {
     this.problems = new ProblemList(node, "memberBehind");
   }
 
-  /** Call it after each turn. A leader has one for each heartbeat, so this needs no timer. */
+  /** Call it after each turn. Each heartbeat causes one, so this needs no timer. */
   settle(now: number): void {
     const isDue = now - this.lookedAt >= Math.max(LOOK_MS, this.electionTimeoutMaxMs / 2);
-    if (this.node.core.isEstablished ? isDue : this.commits.length > 0) this.look(now);
+    if (isDue || this.node.core.isLeader !== this.wasLeader) this.look(now);
   }
 
   private look(now: number): void {
@@ -44,19 +48,23 @@ export class MemberWatch {
       const look = {
         ...peer,
         isUnreachable: ofNode(unreachable, member) !== undefined,
-        isInStep: peer.matched >= (this.commits[0] ?? Infinity) && peer.state !== "snapshot",
-        lag: core.commitIndex - peer.matched,
+        isInStep: peer.matched >= (this.ends.slice(-2)[0] ?? Infinity) && peer.state !== "snapshot",
+        isFarBehind: peer.matched > 0 && peer.matched < Math.min(this.ends[0] ?? 0, core.lastIndex),
+        lag: core.lastIndex - peer.matched,
         share: this.sender.shareSentTo(member),
       };
-      const history = this.histories.get(member) ?? new MemberHistory(look);
+      const history = this.histories.get(member) ?? new MemberHistory(look, this.presence.get(member) ?? 0);
       history.add(look);
       histories.set(member, history);
       if (history.trouble !== null) findings.push({ member, trouble: history.trouble });
     }
     this.problems.replace(findings);
-    const declining = core.decliningPeers(this.lookedAt);
+    const declining = core.isEstablished ? core.decliningPeers(this.lookedAt) : [];
     if (declining.join() !== this.declining.join()) this.inspector?.noteDeclining(declining);
     [this.histories, this.declining, this.lookedAt] = [histories, declining, now];
-    this.commits = core.isEstablished ? [...this.commits.slice(-1), core.commitIndex] : [];
+    this.wasLeader = core.isLeader;
+    this.ends = [...this.ends.slice(1 - MAX_LOOKS), core.lastIndex];
+    const present = Object.keys(core.configuration.nodes).filter((id) => ofNode(unreachable, id) === undefined);
+    this.presence = new Map(present.map((id) => [id, (this.presence.get(id) ?? 0) + 1]));
   }
 }

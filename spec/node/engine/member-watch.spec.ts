@@ -105,6 +105,50 @@ describe("the leader lists a member within a minute", () => {
   });
 });
 
+test("the leader lists a majority that gets no entries, although nothing more is committed", async () => {
+  const { cluster, leader, listed } = await open();
+  cluster.network.intercept((_from, _to, message) =>
+    message.type === "append" && message.entries.length > 0 ? "drop" : "deliver",
+  );
+  await Promise.allSettled([leader.node.propose("x"), cluster.advance(45_000)]);
+  expect(listed()).toEqual([expect.stringContaining("memberBehind"), expect.stringContaining("memberBehind")]);
+});
+
+describe("a member that gains, but is still behind five minutes after its return, is listed", () => {
+  async function returning() {
+    const opened = await open({ heartbeatIntervalMs: 500, maxAppendBytes: 20 * KB, maxInflightBytes: 20 * KB });
+    const { cluster, slow, write } = opened;
+    cluster.crash(slow);
+    await write(200);
+    throttle(cluster, slow, 11 * KB);
+    await cluster.start(slow);
+    return opened;
+  }
+
+  test("until it has caught up", async () => {
+    const { cluster, write, listed, reports, behind } = await returning();
+    await write(290);
+    expect(reports()).toEqual([]);
+    await write(20);
+    expect(listed()).toEqual(behind);
+    cluster.network.intercept(null);
+    await write(15);
+    expect(listed()).toEqual([]);
+  });
+
+  test("by each leader, even if none leads for more than 24 seconds", async () => {
+    const { cluster, leader, other, slow, write } = await returning();
+    const listings: boolean[] = [];
+    for (let round = 0; round < 16; round += 1) {
+      const [from, to] = round % 2 === 0 ? [leader.id, other] : [other, leader.id];
+      await Promise.all([cluster.node(from).transferLeadership(to), cluster.advance(1_000)]);
+      await write(23, 10 * KB, to);
+      listings.push(cluster.node(to).metrics.value.problems?.some(({ subject }) => subject === slow) === true);
+    }
+    expect(listings).toEqual(listings.map((_, round) => 24 * (round + 1) > 300));
+  });
+});
+
 describe("the leader never lists a member", () => {
   test("that catches up for minutes after a restart, even if the leader changes", async () => {
     const { cluster, leader, other, slow, write, reports, lag } = await open({ maxAppendBytes: 20 * KB });
