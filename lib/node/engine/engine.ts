@@ -197,7 +197,7 @@ export class Engine {
       (range, applyMs) => this.onApplied(range, applyMs),
       (entries) => this.calls.runsOf(entries),
     );
-    this.applyWatch = new ApplyWatch(node, this.applier);
+    this.applyWatch = new ApplyWatch(node, this.applier, this.calls);
     this.hiddenStall = new ProblemList(node, "diskStalled");
     const { electionTimeoutMaxMs } = resolved.core;
     this.peers = new PeerAddresses(core.id, options.transport, clock, 2 * electionTimeoutMaxMs);

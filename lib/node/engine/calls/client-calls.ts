@@ -43,6 +43,9 @@ const MAX_RECENT_BYTES = 256 << 10;
 /** `expire` scans all pending calls. To limit that work, the next scan waits at least 1 ms for every 1,000 calls. */
 const CALLS_PER_PAUSE_MS = 1_000;
 
+/** Probes, such as that of `/readyz`, have a shorter time limit than this. */
+const LONG_WAIT_MS = 3_000;
+
 /**
  * All pending `propose` and `read` calls. Local calls come through the methods `propose` and `read`, and calls from
  * other nodes through `handleForwarded`. In each turn, `settle` processes the core's decisions about these calls. On a
@@ -52,6 +55,8 @@ export class ClientCalls {
   /** Emits when calls have timed out or were aborted. */
   readonly interrupted = new Subject<void>();
   readonly admin: AdminCalls;
+  /** When a call has last timed out after a long wait. */
+  timedOutAt = -Infinity;
 
   /** Its proposals stay within the limits of their nodes, and keep their deadlines. */
   readonly hold = new Hold();
@@ -469,6 +474,7 @@ export class ClientCalls {
       if (call.deadline <= now) late.push(call);
       else if (!call.isDone) next = Math.min(next, call.deadline);
     }
+    if (late.some((call) => !call.isDone && call.deadline - call.startedAt >= LONG_WAIT_MS)) this.timedOutAt = now;
     this.interrupt(late, "timeout");
     this.proposals.forgetDone();
     this.reads.forgetDone();
