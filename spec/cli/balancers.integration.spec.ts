@@ -1,7 +1,7 @@
 import { rmSync } from "node:fs";
 import type { RequestListener } from "node:http";
 import { join } from "node:path";
-import { distinct, lastValueFrom, map, take, toArray } from "rxjs";
+import { distinct, filter, firstValueFrom, lastValueFrom, map, take, toArray } from "rxjs";
 import { watchCluster } from "../../lib/remote/client/index.js";
 import { balancedCluster } from "../support/balanced-cluster.js";
 import { ClientFixture } from "../support/client-fixture.js";
@@ -63,6 +63,12 @@ test("a node refuses a request that names another", async () => {
   expect(await pause()).toMatch(/^409 .*"wrong_node".*"node":"a"/);
   expect(await pause()).toMatch(/^200 /);
   expect(await served.paused()).toEqual(["b"]);
+});
+
+test("the first list of a watch has no problem, although the members' own addresses are out of reach", async () => {
+  await using served = await balancedCluster();
+  const lists = watchCluster(served.url).metrics.pipe(map(({ problems }) => problems));
+  expect(await firstValueFrom(lists.pipe(filter(Boolean)))).toEqual([]);
 });
 
 test("a retry does not keep step with a round robin", async () => {

@@ -183,6 +183,12 @@ class Follower<A extends Answer> implements View<A> {
     return [...urls].filter((url) => this.options.mayUse?.(node, url, this.members) ?? true);
   }
 
+  /** A given URL that has answered, and is no member's own, may be a load balancer. So a first attempt tries it too. */
+  #guessesFor(node: NodeId): string[] {
+    const urls = [...this.#givenUrls.values()].filter((url) => !Object.values(this.members).includes(url));
+    return urls.filter((url) => this.options.mayUse?.(node, url, this.members) ?? true);
+  }
+
   #link(node: NodeId, url: string, since: Since): void {
     if (this.subscriber.closed) return;
     const link: Link<A> = { node, since, url, state: null, isConnected: false, subscription: new Subscription() };
@@ -214,9 +220,11 @@ class Follower<A extends Answer> implements View<A> {
 
   /** Emits the first answer from any URL of the node, and makes that URL the link's. */
   #reach(link: Link<A>): Observable<A> {
-    const urls = this.#urlsOf(link.node);
+    const known = this.#urlsOf(link.node);
+    const urls = known.length > 0 ? known : [link.url];
+    const guesses = link.state === null ? this.#guessesFor(link.node).filter((url) => !urls.includes(url)) : [];
     const errors: Error[] = [];
-    const attempts = (urls.length > 0 ? urls : [link.url]).map((url, i) =>
+    const attempts = [...urls, ...guesses].map((url, i) =>
       (i === 0 ? of(0) : timer(HEAD_START_MS)).pipe(
         switchMap(() => this.#ask(link.node, url)),
         tap({ next: () => (link.url = url), error: (error: Error) => (errors[i] = error) }),
@@ -225,7 +233,7 @@ class Follower<A extends Answer> implements View<A> {
     );
     return merge(...attempts).pipe(
       take(1),
-      throwIfEmpty(() => errors.at(-1)),
+      throwIfEmpty(() => errors[urls.length - 1]),
     );
   }
 
