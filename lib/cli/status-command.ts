@@ -26,7 +26,8 @@ import { CliError, EXIT, interruptedExit, type Terminal, unlessInterrupted } fro
 import { adviceOnVersions } from "./upgrade-command.js";
 import { type Survey, survey } from "./survey.js";
 import { problemsOf } from "../events/problems/fold.js";
-import { joinProblems } from "../events/problems/join.js";
+import { joinProblems, unanswered } from "../events/problems/join.js";
+import { problemOf } from "../events/problems/rules.js";
 
 /** A row of `rxraft status`. If the node is unreachable, the fields from `term` to `snapshot` are null. */
 interface NodeStatus {
@@ -197,7 +198,7 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
 function unreachable(id: string, role: string, address: string | null, http: string | null, error: string): NodeStatus {
   const unknown = { term: null, leader: null, commit: null, applied: null, lag: null, snapshot: null };
   const findings = { unfitReason: null, exposedAddress: null, changeoverDelay: null, comparison: null };
-  const problems = joinProblems([], http === null ? [] : [address === null ? http : id]);
+  const problems = http === null ? [] : [unanswered(address === null ? http : id)];
   return { id, role, ...unknown, address, http, reachable: false, error, problems, ...findings };
 }
 
@@ -220,10 +221,9 @@ function show(context: ClientContext, found: Survey): number {
   const { flags, notes } = context;
   const nodes = statusOf(found);
   const silent = nodes.filter(({ reachable, address, http }) => !reachable && address !== null && http !== null);
-  const problems = joinProblems(
-    found.allAnswers.map(({ metrics }) => metrics),
-    silent.map(({ id }) => id),
-  );
+  const answers = found.allAnswers.map(({ metrics }) => metrics);
+  const silentIds = silent.map(({ id }) => id);
+  const problems = answers.length === 0 ? [noAnswer()] : joinProblems(answers, silentIds);
   print(context, nodes, () => table(COLUMNS, nodes.map(cellsOf), context.terminal.style));
   if (flags.json !== true)
     for (const line of [
@@ -237,6 +237,10 @@ function show(context: ClientContext, found: Survey): number {
   const hasLeader = nodes.some(({ id, role }) => role === "leader" && nodes.some(({ leader }) => leader === id));
   if (flags.check === true && (problems.length > 0 || !hasLeader)) return EXIT.failed;
   return hasLeader ? EXIT.ok : EXIT.unavailable;
+}
+
+function noAnswer(): Problem {
+  return { ...problemOf("clusterUnavailable", "cluster"), message: "No member answers at the given endpoints." };
 }
 
 /** The details that a problem may not hold. */

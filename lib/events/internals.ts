@@ -68,6 +68,7 @@ interface FilledInternals {
   /** True while a node that has started empty knows a leader, but has never caught up. */
   readonly isJoining: () => boolean;
   readonly admission: WriteAdmission;
+  readonly outcomes: CallOutcomes;
   /**
    * Hold it while somebody waits for what other members write. See `Backend.deliverPromptly`. The library's own
    * permanent subscriptions must not hold it.
@@ -140,6 +141,14 @@ export interface WriteAdmission {
   sample(now: number): void;
 }
 
+export type CallKind = "writes" | "reads";
+
+/** Learns how the calls of the application and of its clients end. See `node/failing-calls.ts`. */
+export interface CallOutcomes {
+  noteSuccess(kind: CallKind): void;
+  noteFailure(kind: CallKind, error: unknown, limitMs: number): void;
+}
+
 /** Gets one call, which may come in the middle of a turn. It must neither throw nor call the node. */
 export interface ProposalListener {
   resolve(applied: Applied<unknown>): void;
@@ -185,6 +194,7 @@ export function internalsOf(owner: object): AnyInternals {
     isServing: () => false,
     isJoining: () => false,
     admission: { admit: () => null, noteAnswered: noop, noteFailed: noop, sample: noop },
+    outcomes: { noteSuccess: noop, noteFailure: noop },
     promptEntries: new Demand(noop),
     urgentCommits: new Demand(noop),
     ...metrics?.[INTERNALS],

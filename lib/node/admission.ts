@@ -11,7 +11,7 @@ import { Interruption } from "../base/call.js";
 import { OverloadedError, ProposalIndeterminateError, TimeoutError } from "../base/errors.js";
 import type { Clock } from "../base/ports.js";
 import { pause } from "../base/waits.js";
-import type { WriteAdmission } from "../events/internals.js";
+import type { CallOutcomes, WriteAdmission } from "../events/internals.js";
 import type { ProblemReporter } from "../events/problems/reporter.js";
 import type { EventStream } from "../events/stream.js";
 import type { Backend } from "./engine/backend.js";
@@ -84,6 +84,7 @@ export class Admission implements WriteAdmission {
     private readonly clock: Clock,
     private readonly stream: Pick<EventStream, "fold" | "closing" | "outbox">,
     private readonly problems: Pick<ProblemReporter, "raise">,
+    private readonly outcomes: CallOutcomes,
     backend: Pick<Backend, "announceOverload" | "onPeerOverload">,
   ) {
     stream.closing.subscribe(() => this.closed.abort(null));
@@ -110,6 +111,7 @@ export class Admission implements WriteAdmission {
   noteAnswered(startedAt: number, count = 1): void {
     this.waiting -= count;
     this.answered += count;
+    if (count > 0) this.outcomes.noteSuccess("writes");
     this.hasKeptUp ||= this.clock.now() - startedAt < KEPT_UP_MS;
     if (startedAt > this.answeredThrough) this.answeredThrough = startedAt;
     if (this.isMeasuring || this.waiting >= BURST_WRITES) this.sample(this.clock.now());
@@ -119,6 +121,7 @@ export class Admission implements WriteAdmission {
     const now = this.clock.now();
     if (this.isMeasuring && this.isQueueAtFault(error, now, limitMs)) this.beginOverload(now, limitMs, canFailOver);
     this.waiting -= 1;
+    this.outcomes.noteFailure("writes", error, limitMs);
   }
 
   noteClientTimeout(limitMs: number, isEverywhere: boolean): void {
@@ -230,7 +233,9 @@ export class Admission implements WriteAdmission {
     this.clock.yield(() => this.prolong(overload, waitMs, refused, this.arrivals - arrivals));
     const retryAfterMs = Math.ceil(Math.min(waitMs, overload.limitMs));
     const message = `${this.stream.fold.current.nodeId} gets more writes than it can answer in time, and has refused this one; retry in ${retryAfterMs} ms`;
-    throw Object.assign(new OverloadedError("the queue of writes", Infinity), { message, retryAfterMs });
+    const error = Object.assign(new OverloadedError("the queue of writes", Infinity), { message, retryAfterMs });
+    this.outcomes.noteFailure("writes", error, overload.limitMs);
+    throw error;
   }
 
   /**

@@ -15,7 +15,7 @@ import { watchJoining } from "./joining.js";
 /** The internals that need the node's private state. */
 export type InternalCalls = Pick<NodeInternals, "encoded" | "setOpening" | "whenAgreed" | "whenFormat" | "whenVersion">;
 
-interface NodeParts extends Pick<NodeInternals, "clock" | "problems" | "admission"> {
+interface NodeParts extends Pick<NodeInternals, "clock" | "problems" | "admission" | "outcomes"> {
   readonly options: Partial<Pick<NodeInternals, "peers" | "warn">>;
   readonly stateMachine: { readonly notices?: unknown };
   readonly resolved: ResolvedOptions;

@@ -3,10 +3,10 @@ import type { ReadOptions } from "../base/call.js";
 import { MIN_PENDING_UPKEEP } from "../base/caller-limit.js";
 import { OverloadedError } from "../base/errors.js";
 import type { CallSignal, Clock } from "../base/ports.js";
-import type { WriteAdmission } from "../events/internals.js";
+import type { CallOutcomes, WriteAdmission } from "../events/internals.js";
 import type { Backend } from "./engine/backend.js";
 import { type Caller, CommandBatch, type PendingTotals } from "./engine/calls/command-batch.js";
-import { PendingRead } from "./engine/calls/reads.js";
+import { NO_QUERY, PendingRead } from "./engine/calls/reads.js";
 import type { NodeLimits } from "./engine/options.js";
 
 /** A batch this large leaves at once, so that the engine can work on it while the application fills the next one. */
@@ -35,6 +35,7 @@ export class PendingCalls {
   constructor(
     private readonly limits: NodeLimits,
     private readonly clock: Clock,
+    readonly outcomes: CallOutcomes,
     private readonly backend: Required<Pick<Backend, "propose" | "beforeSending">>,
   ) {}
 
@@ -146,6 +147,21 @@ class CountedRead extends PendingRead {
 
   override answerFrom(machine: Parameters<PendingRead["answerFrom"]>[0]): unknown {
     return this.context.runInAsyncScope(() => super.answerFrom(machine));
+  }
+
+  override resolve(answer: unknown): void {
+    if (this.isCounted) this.pending.outcomes.noteSuccess("reads");
+    super.resolve(answer);
+  }
+
+  override reject(error: unknown): void {
+    if (this.isCounted) this.pending.outcomes.noteFailure("reads", error, this.timeoutMs);
+    super.reject(error);
+  }
+
+  /** Stale reads, and probes such as that of `/readyz`, may succeed while the other reads fail. */
+  private get isCounted(): boolean {
+    return !this.isDone && this.consistency !== "stale" && this.query !== NO_QUERY;
   }
 
   protected override finish(): void {

@@ -5,6 +5,8 @@ import { type Facts, type Rule, WEAKENED, whileUnfit } from "./rule.js";
 const NO_LEADER = "no leader is known; an election needs a majority of the voters";
 /** The reasons for unfitness that have a problem of their own. */
 const EXPLAINED = ["outdated", "storageFull", "outvoted", "damaged", "storageStalled", "electionsPaused"];
+/** How long `callsFailing` outlasts the last failure. */
+export const CALLS_FAILING_MS = 45_000;
 
 export const CLUSTER_PROBLEMS = {
   nodeFailed: {
@@ -43,8 +45,10 @@ export const CLUSTER_PROBLEMS = {
     title: "A state machine hangs",
     message: "The state machine of <node> doesn't finish applying its entries.",
     nextStep: "Find what its `apply` waits for, and restart <node>.",
-    about: "One call of `apply` has lasted for 45 seconds.",
+    about:
+      "One call of `apply` has lasted for 45 seconds. Or calls of `apply` have taken several seconds each for that long, while writes or reads time out.",
     blocksCalls: true,
+    stopsCalls: true,
   },
   callStalled: {
     severity: "warning",
@@ -85,6 +89,7 @@ export const CLUSTER_PROBLEMS = {
     nextStep: "Restart <member>, and find what has blocked its event loop.",
     about:
       "The leader notices a hang within about a minute. If the state machine has no `comparable`, only [watchers from outside](../operations/monitoring.md#alert-on-problems) notice it. If only the leader's has one, a paused member is listed too.",
+    stopsCalls: true,
   },
   memberBehind: {
     severity: "warning",
@@ -94,6 +99,7 @@ export const CLUSTER_PROBLEMS = {
     nextStep: "Check that <member> runs and doesn't hang. Then check its disk, and the network between it and <node>.",
     about:
       "The leader lists a member that has been silent for 30 seconds, or over 5 seconds behind for that long. These times grow with election timeouts above 5 seconds. See [A member falls behind](../operations/troubleshooting.md#a-member-falls-behind).",
+    stopsCalls: true,
     costsVote: true,
   },
   memberUnreachable: {
@@ -120,6 +126,17 @@ export const CLUSTER_PROBLEMS = {
     afterMs: 10_000,
     find: (m) => (lacksLeader(m) && isInCluster(m) ? undefined : false),
     unready: () => NO_LEADER,
+  },
+  clusterUnavailable: {
+    severity: "critical",
+    subject: "cluster",
+    title: "No member serves calls",
+    message: "Every member is down, doesn't answer, or fails its calls.",
+    nextStep:
+      "Follow the steps of the other problems. If no member answers, check that they run and that you can reach them.",
+    about:
+      "Only `watchCluster`, `rxraft status` and the dashboard list it; no member does, so the gauge lacks it. Calls fail on a member with `callsFailing`, `applyStalled`, `memberHung` or `memberBehind`. The watch waits until a member has been down for 10 seconds; the other two don't.",
+    isJoined: true,
   },
   leaderUnknown: {
     severity: "warning",
@@ -159,6 +176,17 @@ export const CLUSTER_PROBLEMS = {
       isRemoved !== true &&
       (effective.voters.includes(nodeId) || effective.nodes[nodeId]?.autoPromote === true),
     costsVote: true,
+  },
+  callsFailing: {
+    severity: "warning",
+    subject: "node",
+    title: "Calls keep failing",
+    message: "The <calls> of <node> keep failing: <cause>.",
+    nextStep: "Follow the steps of the other problems first. If there are none, remove the cause that this one names.",
+    about:
+      "For a minute, the member's writes or its linearizable reads have timed out, or were refused by rxraft, and none has succeeded. Calls that are over two minutes apart don't add up. `<cause>` is the diagnosis of the last one. A success ends the problem. Aborts, refusals by your application, waits for locks, and a few calls with a tiny time limit don't count. It doesn't make the member unready. See [Calls time out](../operations/troubleshooting.md#calls-time-out-or-are-refused).",
+    lastsMs: CALLS_FAILING_MS,
+    stopsCalls: true,
   },
   peersDiffer: {
     severity: "warning",

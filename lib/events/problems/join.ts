@@ -2,16 +2,24 @@ import { isMember } from "../../core/configuration.js";
 import { type NodeId, ofNode } from "../../core/entry.js";
 import type { Problem } from "../../core/problem.js";
 import type { RaftMetrics } from "../metrics.js";
+import { downNow } from "./downtime.js";
 import { hasEnded, isListed, problemsOf } from "./fold.js";
-import { byUrgency, problemOf } from "./rules.js";
+import { byUrgency, problemOf, ruleOf } from "./rules.js";
 
 /**
  * The problems of a whole cluster, for `rxraft status`, the dashboard and `watchCluster`. A problem that several members have is listed
  * once, with its earliest time.
  * @param answers the metrics of the nodes that have answered, of any release.
  * @param silent the members that were asked, and have not answered.
+ * @param members all members, as far as the caller knows them without an answer.
+ * @param down the members that count as down. A watcher with a clock leaves out those that may only be restarting.
  */
-export function joinProblems(answers: readonly RaftMetrics[], silent: readonly NodeId[]): Problem[] {
+export function joinProblems(
+  answers: readonly RaftMetrics[],
+  silent: readonly NodeId[],
+  members: readonly NodeId[] = [],
+  down: readonly NodeId[] = downNow(answers, silent),
+): Problem[] {
   const [leader] = answers.filter(({ role }) => role === "leader").sort((a, b) => b.term - a.term);
   const reported = answers.flatMap((metrics) => credibleProblems(metrics, leader));
   const stopped = answers
@@ -27,12 +35,30 @@ export function joinProblems(answers: readonly RaftMetrics[], silent: readonly N
       .filter((id) => !reported.some(({ code, subject }) => code === "memberHung" && subject === id))
       .map(unanswered),
   ];
+  if (isUnavailable(answers, silent, members, down, all)) all.push(problemOf("clusterUnavailable", "cluster"));
   const joined = new Map<string, Problem>();
   for (const problem of all) {
     const key = `${problem.code} ${problem.subject}`;
     if (!joined.has(key)) joined.set(key, problem);
   }
   return [...joined.values()].sort(byUrgency);
+}
+
+/** True if no member can answer calls. A member that was not asked is judged by what the others say. */
+function isUnavailable(
+  answers: readonly RaftMetrics[],
+  silent: readonly NodeId[],
+  members: readonly NodeId[],
+  down: readonly NodeId[],
+  problems: readonly Problem[],
+): boolean {
+  const ofMembers = answers.filter(({ isRemoved }) => isRemoved !== true);
+  const asked = [...ofMembers.map(({ nodeId }) => nodeId), ...silent];
+  const known = ofMembers.flatMap((each) => (hasEnded(each) ? [] : Object.keys(each.membership.effective.nodes)));
+  const stopsCalls = (problem: Problem): boolean =>
+    ruleOf(problem)?.stopsCalls ?? (problem.code === "memberUnreachable" && !asked.includes(problem.subject));
+  const out = [...down, ...problems.filter(stopsCalls).map(({ subject }) => subject)];
+  return asked.length > 0 && [...asked, ...known, ...members].every((id) => out.includes(id));
 }
 
 /** A node that is removed or cut off takes all others for unreachable, and its knowledge of the cluster is out of date. */
@@ -55,7 +81,7 @@ function missing(member: NodeId, message: string): Problem {
   return { ...problemOf("memberUnreachable", member, { member }), message };
 }
 
-function unanswered(id: NodeId): Problem {
+export function unanswered(id: NodeId): Problem {
   const nextStep = `Restart ${id} if it is down or hangs. Otherwise check its HTTP address and the network.`;
   return { ...missing(id, `${id} doesn't answer at its HTTP address, so its problems are unknown.`), nextStep };
 }

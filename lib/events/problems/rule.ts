@@ -24,6 +24,8 @@ export interface Rule {
   /** Judges an event, unless `find` has a verdict. The metrics include the event. */
   readonly on?: { readonly [K in EventType]?: (event: EventBodies[K], metrics: Facts) => Verdict };
 
+  /** No member lists it. Only `joinProblems` does. */
+  readonly isJoined?: true;
   /** A reported problem is listed only once it has lasted this long. */
   readonly afterMs?: number;
   /** A reported problem ends this long after its last report. */
@@ -35,6 +37,8 @@ export interface Rule {
   readonly unready?: (metrics: Facts) => string | null;
   /** The problem explains why calls time out on its node, so their errors quote it. Clients may read those. */
   readonly blocksCalls?: true;
+  /** Its subject can't answer calls. If that is true of all members, the cluster is unavailable. */
+  readonly stopsCalls?: true;
   /** Its subject doesn't count towards a majority. */
   readonly costsVote?: true;
   /** The exception to `costsVote`, from the metrics of the subject. */

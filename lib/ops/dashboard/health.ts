@@ -35,7 +35,7 @@ export function healthOf(cluster: ClusterView, metrics: Metrics): Health {
     if (own !== undefined && (isWitness || hasEnded(own))) answers.push(own);
     else if (isLost || absence !== null) silent.push(id);
   }
-  const problems = joinProblems(answers, silent);
+  const problems = joinProblems(answers, silent, Object.keys(cluster.configuration.nodes));
   const [tone, headline, detail] = withoutCluster(cluster, metrics) ?? ofCluster(cluster, metrics, problems);
   return { tone, headline, detail, problems };
 }

@@ -392,7 +392,10 @@ function gaugeBy(label: string, name: string, unit: string, help: string, read: 
 
 function byCode(metrics: RaftMetrics): Sample[] {
   const problems = problemsOf(metrics);
-  return CODES.map((code) => [problems.filter((problem) => problem.code === code).length, code]);
+  return CODES.filter((code) => !RULES[code].isJoined).map((code) => [
+    problems.filter((problem) => problem.code === code).length,
+    code,
+  ]);
 }
 
 function byKind({ machine, format }: Versions = NO_VERSIONS): Sample[] {

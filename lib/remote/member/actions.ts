@@ -5,7 +5,7 @@ import type { Limits } from "../../base/limits.js";
 import { isPromise } from "../../base/ports.js";
 import { within } from "../../base/waits.js";
 import { encodeCommand, msgpackCodec } from "../../base/codec/index.js";
-import type { WriteAdmission } from "../../events/internals.js";
+import type { AnyInternals } from "../../events/internals.js";
 import type { SessionResults } from "../../store/coordination/coordinator.js";
 import type { CoordinationService } from "../../store/coordination/coordination-service.js";
 import type { Reduced } from "../../store/reducer/replicated-machine.js";
@@ -34,11 +34,11 @@ export class Actions {
   constructor(
     private readonly coordinationService: CoordinationService,
     private readonly served: Served<unknown, unknown>,
-    admission: WriteAdmission,
+    private readonly internals: Pick<AnyInternals, "admission" | "outcomes">,
     private readonly rate: ActionRate | null,
     private readonly onError: ReportError,
   ) {
-    this.pending = new PendingActions(coordinationService, admission);
+    this.pending = new PendingActions(coordinationService, internals.admission);
   }
 
   async open({ secret, isRepeat }: Calls["open"][0], rights: Rights, limits: Limits): Promise<LoggedResult<Reduced>> {
@@ -181,13 +181,15 @@ export class Actions {
     // A spread before new fields would give each command a hidden class of its own.
     const stamped = Object.assign({}, command, { wallTime: this.coordinationService.clock.wallTime(), format });
     const logged = withKeyLimit(stamped as Stamped, agreed);
-    const { value } = await this.coordinationService.propose<LoggedResult<Reduced>>(
-      logged,
-      limits,
-      ofCall,
-      this.served.write,
-    );
-    return explainKeyLimit(value, agreed);
+    const { coordinationService, served, internals } = this;
+    try {
+      const { value } = await coordinationService.propose<LoggedResult<Reduced>>(logged, limits, ofCall, served.write);
+      internals.outcomes.noteSuccess("writes");
+      return explainKeyLimit(value, agreed);
+    } catch (error) {
+      internals.outcomes.noteFailure("writes", error, limits.timeoutMs); // `admission` sees no sessions and no repeats
+      throw error;
+    }
   }
 }
 

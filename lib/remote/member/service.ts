@@ -242,7 +242,7 @@ export class StoreService {
       maxActionsPerMinute === undefined ? null : new ActionRate(maxActionsPerMinute, coordinationService.clock);
     return {
       store,
-      actions: new Actions(coordinationService, store.served, this.internals.admission, rate, onError),
+      actions: new Actions(coordinationService, store.served, this.internals, rate, onError),
       reorderBuffer: new ReorderBuffer(coordinationService),
       answering,
       scheduler,

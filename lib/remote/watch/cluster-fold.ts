@@ -1,9 +1,11 @@
+import { asyncScheduler } from "rxjs";
 import { type NodeId, ofNode } from "../../core/entry.js";
 import type { RaftEvent } from "../../core/events.js";
 import type { Problem } from "../../core/problem.js";
 import type { StreamItem } from "../../events/buffer.js";
 import { MetricsFold } from "../../events/metrics-fold.js";
 import type { RaftMetrics } from "../../events/metrics.js";
+import { Downtime } from "../../events/problems/downtime.js";
 import { hasEnded } from "../../events/problems/fold.js";
 import { joinProblems } from "../../events/problems/join.js";
 import type { Answer, Report, View } from "./follow-cluster.js";
@@ -58,6 +60,7 @@ export class ClusterFold {
   /** Stays the same object until something changes. */
   metrics = NO_METRICS;
   readonly #folds = new Map<NodeId, MetricsFold>();
+  readonly #downtime = new Downtime();
   #view: View<Answer> | null = null;
 
   /** Returns the events and notices that the report amounts to, in order. */
@@ -109,7 +112,7 @@ export class ClusterFold {
   /** A member without an HTTP address was not asked, so it is listed only if the others miss it. */
   #problemsOf(
     members: readonly (readonly [NodeId, WatchedMember])[],
-    { links }: View<Answer>,
+    { links, members: urls }: View<Answer>,
   ): ClusterMetrics["problems"] {
     const before = this.metrics.problems;
     const answers: RaftMetrics[] = [];
@@ -124,7 +127,8 @@ export class ClusterFold {
     if (members.length === 0)
       silent.push(...[...links.values()].flatMap(({ node, state }) => (state instanceof Error ? node : [])));
     if (answers.length + silent.length === 0) return before; // an empty list would say that all is well
-    const joined = joinProblems(answers, silent);
+    const down = this.#downtime.update(answers, silent, asyncScheduler.now());
+    const joined = joinProblems(answers, silent, Object.keys(urls), down);
     return JSON.stringify(joined) === JSON.stringify(before) ? before : Object.freeze(joined);
   }
 

@@ -7,6 +7,7 @@ import {
   MemoryStorage,
   openReplicated,
   type RaftNode,
+  TimeoutError,
   waitFor,
 } from "../../../lib/index.js";
 import { restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
@@ -56,7 +57,7 @@ function whenHealthy(node: Pick<RaftNode<never, unknown>, "events" | "metrics">)
   );
 }
 
-export const CLUSTER_CASES: Cases<typeof CLUSTER_PROBLEMS> = {
+export const CLUSTER_CASES: Cases<Omit<typeof CLUSTER_PROBLEMS, "clusterUnavailable">> = {
   peersDiffer,
 
   async nodeFailed({ sees, seesHealth }) {
@@ -137,6 +138,20 @@ export const CLUSTER_CASES: Cases<typeof CLUSTER_PROBLEMS> = {
     await Promise.all([taking, cluster.advance(10_000)]);
     await seesHealth(nodes);
     await cluster.stop();
+  },
+
+  async callsFailing({ sees, seesHealth }) {
+    const cluster = await ledByA();
+    cluster.network.intercept((from, _to, { type }) =>
+      from === "c" && type === "forwardRequest" ? "drop" : "deliver",
+    );
+    for (let second = 0; second < 80; second += 10)
+      await expect(cluster.run(cluster.store("c").read())).rejects.toThrow(TimeoutError);
+    await sees(cluster.running, "c");
+    cluster.network.intercept(null);
+    await cluster.run(cluster.store("c").read());
+    await cluster.settle();
+    await seesHealth(cluster.running);
   },
 
   async pausedLeader({ sees, seesHealth }) {

@@ -9,7 +9,8 @@ import { PIPE_CASES } from "./pipe-cases.js";
 import { STATE_CASES } from "./state-cases.js";
 import { gaugeOf, statusOf, summaryOf } from "./views.js";
 
-const CASES: Cases<typeof RULES> = {
+/** No member lists `clusterUnavailable`, so it has a file of its own. */
+const CASES: Cases<Omit<typeof RULES, "clusterUnavailable">> = {
   ...DISK_CASES,
   ...STATE_CASES,
   ...CLUSTER_CASES,
@@ -36,7 +37,7 @@ afterEach(() => jest.restoreAllMocks());
 const metricsOf = (members: readonly Member[]) =>
   members.map((each) => ("metrics" in each ? each.metrics.value : each));
 
-describe.each(CODES)("%s", (code) => {
+describe.each(CODES.filter((code) => code !== "clusterUnavailable"))("%s", (code) => {
   const test = WITH_SQLITE.includes(code) ? itWithSqlite : it;
   test("shows in the metrics, the gauge, status and the headline, and its next step ends it", async () => {
     const steps: string[] = [];
