@@ -1,0 +1,87 @@
+/** The promise itself: an empty list of problems means that the cluster works, whatever has gone wrong. */
+import { scratchDirectories } from "../../../sqlite/support.js";
+import { defined } from "../../../support/defined.js";
+import { seeded } from "../../../support/fuzz.js";
+import { long } from "../../../support/long.js";
+import { catchWarnings } from "../../../support/warnings.js";
+import { drawPlan, type Plan, type Sample, samplesOf, type Streak } from "./scenario.js";
+import { KINDS } from "./service.js";
+
+const TWO_MINUTES = 120;
+/** The first timeout, the minute of the rule, and the time between two calls. */
+const SECONDS_TO_NOTICE = 10 + 60 + 20;
+/** It lasts until the next snapshot, which a light load doesn't cause. */
+const NEEDS_OPERATOR = ["snapshotFailed"];
+
+const emptyDirectory = scratchDirectories();
+
+/** True if the calls have failed for two minutes, and at least one more fails before the next success. */
+const isLong = (streak: Streak | null, second: number) =>
+  streak !== null && second - streak.first >= TWO_MINUTES && second <= streak.last;
+const failingIn = ({ writes, reads, second }: Sample) =>
+  [...writes, ...reads].filter(({ failures }) => isLong(failures, second));
+const isOutage = ({ writes, second }: Sample) => writes.every(({ failures }) => isLong(failures, second));
+const isCritical = ({ problems }: Sample) => problems.some(({ severity }) => severity === "critical");
+const namesIn = ({ problems }: Sample) => problems.map(({ code, subject }) => `${code} ${subject}`);
+
+function breachesIn(samples: readonly Sample[]): string[] {
+  return samples.flatMap((sample) => {
+    const [names, failing] = [namesIn(sample), failingIn(sample)];
+    // A member that has just returned can't know yet that its calls fail. Then the list may have gaps, which alerts bridge.
+    const first = sample.sinceAbsence < SECONDS_TO_NOTICE ? Math.max(0, sample.second - TWO_MINUTES) : sample.second;
+    const recent = samples.slice(first, sample.second + 1);
+    const rules = {
+      "a problem without a fault": sample.phase === "calm" && names.length > 0,
+      "calls fail, and the list is empty": failing.length > 0 && recent.every(({ problems }) => problems.length === 0),
+      "calls time out without callsFailing": failing.some(
+        ({ member, timeouts }) => isLong(timeouts, sample.second) && !names.includes(`callsFailing ${member}`),
+      ),
+      "no write succeeds, and nothing is critical": isOutage(sample) && !recent.some(isCritical),
+      "a problem stays":
+        sample === samples.at(-1) && sample.problems.some(({ code }) => !NEEDS_OPERATOR.includes(code)),
+      "calls still fail": sample === samples.at(-1) && sample.writes.some(({ failures }) => failures !== null),
+    };
+    return Object.entries(rules).flatMap(([rule, isBroken]) =>
+      isBroken ? `${sample.second} s: ${rule} [${names.join()}]` : [],
+    );
+  });
+}
+
+function titleOf({ seed, kind, faults }: Plan): string {
+  const each = faults.map(
+    ({ name, victims, on, off }) => `${name} on ${victims.join("")}${off ? ` for ${on} of ${on + off} s` : ""}`,
+  );
+  return `seed ${seed}: ${kind}, ${each.join(" and ")}`;
+}
+
+function run(plan: Plan): Promise<Sample[]> {
+  const warnings = catchWarnings(/^RXRAFT_/); // the faults provoke them
+  return samplesOf(plan, emptyDirectory).finally(() => warnings[Symbol.dispose]());
+}
+
+function listsWhatFails({ seed: first, numRuns }: ReturnType<typeof seeded>): void {
+  const plans = Array.from({ length: numRuns }, (_, at) => drawPlan(first + at));
+  const seen = { failing: 0, outages: 0 };
+
+  test.each(plans.map((plan) => [titleOf(plan), plan] as const))("%s", async (_, plan) => {
+    const samples = await run(plan);
+    seen.failing += Number(samples.some((each) => failingIn(each).length > 0));
+    seen.outages += Number(samples.some(isOutage));
+    const breaches = breachesIn(samples);
+    expect({ count: breaches.length, first: breaches.slice(0, 3) }).toEqual({ count: 0, first: [] });
+  });
+
+  test("and in many of these runs, calls have failed for two minutes, on one member or on all", () => {
+    expect(seen.failing).toBeGreaterThanOrEqual(0.3 * numRuns);
+    expect(seen.outages).toBeGreaterThanOrEqual(0.1 * numRuns);
+  });
+}
+
+describe("lasting faults are listed while calls fail, and no longer", () => listsWhatFails(seeded(10)));
+long(describe)("and so are many more", () => listsWhatFails({ ...seeded(100), seed: seeded(0).seed + 1_000_000 }));
+
+test.each(KINDS)("without a fault, the list of %s stays empty", async (kind) => {
+  const samples = await run({ ...drawPlan(seeded(0).seed), kind, faults: [] });
+  expect(samples.flatMap(namesIn)).toEqual([]);
+  expect(defined(samples.at(-1)).writes.map(({ failures }) => failures)).toEqual([null, null, null]);
+});
