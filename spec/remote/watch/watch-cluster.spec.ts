@@ -3,10 +3,9 @@ import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { runInNewContext } from "node:vm";
-import * as rxjs from "rxjs";
 import { filter, firstValueFrom, repeat, retry, Subject, Subscription, take, takeUntil, tap } from "rxjs";
 import { transpileModule } from "typescript";
-import { initialMetrics, MemoryNetwork, MemoryStorage, ofType, openReplicated } from "../../../lib/index.js";
+import { initialMetrics, MemoryNetwork, MemoryStorage, ofType, openReplicated, toAlerts } from "../../../lib/index.js";
 import { bearerTokens, opsHandler } from "../../../lib/ops/http/index.js";
 import type { WatchNotice } from "../../../lib/remote/watch/cluster-fold.js";
 import { type ClusterWatch, watchCluster, type WatchOptions } from "../../../lib/remote/watch/watch-cluster.js";
@@ -78,6 +77,7 @@ class FakeMember {
   seq = 0;
   keptAfter = 0;
   history = 0;
+  leaderId: string | null = "a";
   isDown = false;
   /** Its connections stay open, and it answers nothing. */
   isHung = false;
@@ -108,7 +108,13 @@ class FakeMember {
         after = runId === undefined && searchParams.get("since") === "now" ? this.seq : this.keptAfter;
         const initial = initialMetrics(this.id, this.runId);
         const effective = { ...initial.membership.effective, identity: { history: this.history, incarnations: {} } };
-        const metrics = { ...initial, seq: after, membership: { ...initial.membership, effective } };
+        const metrics = {
+          ...initial,
+          seq: after,
+          runningState: "running",
+          leaderId: this.leaderId,
+          membership: { ...initial.membership, effective },
+        };
         this.#send(stream, after, { type: "CurrentState", metrics });
       }
       while (after < this.seq) this.#send(stream, (after += 1), { type: "LeaseChanged" });
@@ -208,6 +214,7 @@ describe("on a virtual clock", () => {
   });
 
   test("the metrics include an event before it is emitted, and stand still in an idle cluster", async () => {
+    hosts.a.leaderId = hosts.b.leaderId = null;
     const { metrics, events } = watch();
     await after(1);
     const leaders: unknown[] = [];
@@ -410,6 +417,30 @@ describe("on a virtual clock", () => {
       expect([[...names], namesIn(cluster)]).toEqual([["memberUnreachable a", "memberUnreachable b"], []]);
     });
 
+    test("include a critical one once all members have been down for 10 seconds", async () => {
+      const cluster = watch();
+      await after(1);
+      hosts.a.cut();
+      await after(30_000);
+      hosts.b.cut();
+      await after(9_000);
+      expect(namesIn(cluster)).toEqual(["memberUnreachable a", "memberUnreachable b"]);
+      await after(2_000);
+      expect(cluster.metrics.value.problems?.[0]).toMatchObject({ code: "clusterUnavailable", severity: "critical" });
+      hosts.a = new FakeMember("a", "r2");
+      await after(2_000);
+      expect(namesIn(cluster)).toEqual(["memberUnreachable b"]);
+    });
+
+    test("have no critical one while a member may run that the watch can't ask", async () => {
+      members = { a: "http://a", b: null };
+      const cluster = watch();
+      await after(1);
+      hosts.a.cut();
+      await after(30_000);
+      expect(namesIn(cluster)).toEqual(["memberUnreachable a"]);
+    });
+
     test("leave out a member without an HTTP address, which nobody has asked", async () => {
       members = { a: "http://a", b: null };
       const cluster = watch();
@@ -426,15 +457,14 @@ describe("on a virtual clock", () => {
       expect(namesIn(cluster)).toEqual(["memberUnreachable a"]);
     });
 
-    test("let the manual's program say nothing of a rolling restart, and never say that an outage is well", async () => {
+    test("let the manual's program say nothing of a rolling restart, and page once for a crash loop", async () => {
       members = { a: "http://a", b: "http://b", c: "http://c" };
       const [{ code } = { code: "" }] = blocksOf(readFileSync("docs/operations/monitoring.md", "utf8"));
       const { outputText } = transpileModule(code.replaceAll(":8101", ""), {});
       const said: string[] = [];
       const ended = new Subject<void>();
       const watchUntilEnd = (urls: string[]) => ({ metrics: watchCluster(urls).metrics.pipe(takeUntil(ended)) });
-      const interval = (ms: number) => rxjs.interval(ms).pipe(takeUntil(ended));
-      const require = (name: string) => (name === "rxjs" ? { ...rxjs, interval } : { watchCluster: watchUntilEnd });
+      const require = () => ({ toAlerts, watchCluster: watchUntilEnd });
       const log = (text: string) => said.push(text);
       runInNewContext(
         outputText.replace(/^import (.*) from (.*);$/gm, "const $1 = require($2);").replace("export {};", ""),
@@ -455,12 +485,23 @@ describe("on a virtual clock", () => {
         await after(15_000);
       }
       await after(60_000);
-      expect(said).toEqual(["All is well."]);
+      expect(said).toEqual([]);
+      for (let crashes = 0; crashes < 25; crashes += 1) {
+        hosts.c.cut();
+        await after(20_000);
+        hosts.c = new FakeMember("c", `run at ${Date.now()}`);
+        await after(4_000);
+      }
+      expect(said).toEqual([expect.stringMatching(/^firing.*c doesn't answer.*Restart c/)]);
+      await after(65_000);
+      expect(said.splice(0).slice(1)).toEqual(["resolved: memberUnreachable (c)"]);
       for (const id of "bc") hosts[id]?.cut();
       await after(40_000);
-      await stop("a", 60_000);
-      expect(said.slice(1).join("\n")).not.toContain("All is well");
-      expect(said.at(-1)).toBe("memberUnreachable (a), memberUnreachable (b), memberUnreachable (c)");
+      await stop("a", 120_000);
+      expect(said.map((text) => text.split(".")[0]).sort()).toEqual([
+        "firing: clusterUnavailable (cluster), critical",
+        ...[..."abc"].map((id) => `firing: memberUnreachable (${id}), warning`),
+      ]);
       ended.next();
     });
   });

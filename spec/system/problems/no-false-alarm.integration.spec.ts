@@ -1,3 +1,5 @@
+import { concatMap, from, map, timer } from "rxjs";
+import { joinProblems } from "../../../lib/events/problems/join.js";
 import {
   initialMetrics,
   onSchedule,
@@ -5,11 +7,13 @@ import {
   type RaftEvent,
   type RaftMetrics,
   reduceMetrics,
+  toAlerts,
 } from "../../../lib/index.js";
 import { openTestDatabases, openTestStores } from "../../../lib/testing/index.js";
 import { itWithSqlite } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { long } from "../../support/long.js";
+import { marbles } from "../../support/marbles.js";
 import { type AnyStore, RolloutCluster } from "../../support/rollout-cluster.js";
 import { throttle } from "../../support/slow-link.js";
 
@@ -66,7 +70,9 @@ describe.each(Object.entries(STORES))("with %s", (kind, open) => {
     for (const id of "abc") await serve(await opened.release(id));
     expect(raised).toContain("warning leaderUnknown");
     expect(
-      [...raised].filter((each) => /^critical|memberBehind|memberHung|applyStalled|pipeDelayed/.test(each)),
+      [...raised].filter((each) =>
+        /^critical|callsFailing|memberBehind|memberHung|applyStalled|pipeDelayed/.test(each),
+      ),
     ).toEqual([]);
 
     raised.clear();
@@ -75,6 +81,36 @@ describe.each(Object.entries(STORES))("with %s", (kind, open) => {
     expect(done.mails).toBeGreaterThanOrEqual(6);
     expect(done.reports).toBeGreaterThanOrEqual(4);
   });
+});
+
+test("a rolling release, its rollback and a replaced member raise no alert, under calls on all members", async () => {
+  const program = { reducer, initial: 0 };
+  const cluster = await RolloutCluster.started(program);
+  const lists: ReturnType<typeof joinProblems>[] = [];
+  (function eachSecond() {
+    const answers = cluster.running.map(({ metrics }) => metrics.value);
+    lists.push(
+      joinProblems(
+        answers,
+        cluster.ids.filter((id) => !answers.some(({ nodeId }) => nodeId === id)),
+      ),
+    );
+    for (const store of cluster.running) void Promise.allSettled([store.dispatch(null), store.read()]);
+    cluster.clock.schedule(1_000, eachSecond);
+  })();
+  for (const [step, id] of [..."abccbab"].entries()) {
+    await cluster.stop(id);
+    await cluster.settle(15_000);
+    await (step < 6 ? cluster.start(id, program) : cluster.replace(id, program));
+    await cluster.settle(10_000);
+  }
+  await cluster.settle(60_000);
+  expect(lists.filter(({ length }) => length > 0).length).toBeGreaterThanOrEqual(7 * 15);
+  marbles(({ expectObservable }) => {
+    const metrics = from(lists).pipe(concatMap((problems) => timer(1_000).pipe(map(() => ({ problems })))));
+    expectObservable(metrics.pipe(toAlerts())).toBe(`${lists.length}s |`);
+  });
+  jest.restoreAllMocks();
 });
 
 // On a virtual clock, because in real time the burst blocks the thread that all members share, which causes an election.
