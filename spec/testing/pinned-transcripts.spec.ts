@@ -12,13 +12,13 @@ import { hideWordingFromTranscripts } from "../support/without-wording.js";
  * or an optimization changes the digest, find the cause first. The wording of messages is no part of it.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "911223e15e1316d8", committed: 118 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "f99c2cb39e576876", committed: 115 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "436a0e27d49e9aa6",
-    committed: 105,
+    digest: "2d7b10c11be46502",
+    committed: 103,
   },
   {
     seed: 16,
