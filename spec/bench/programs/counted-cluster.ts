@@ -28,6 +28,7 @@ export type CountedOrders = typeof ORDERS;
 const PEERS = { a: "127.0.0.1:1", b: "127.0.0.1:2", c: "127.0.0.1:3" };
 /** The cluster has so long for its election, and then again to become idle. */
 const REST_MS = 3000;
+const HEARTBEAT_MS = 100;
 const WARM_UP_SHARE = 0.25;
 
 const { build, directory, operation, place, callers } = JSON.parse(process.argv[2] ?? "") as CountedTask;
@@ -67,7 +68,7 @@ async function openCluster(): Promise<Member[]> {
 
 async function count({ calls }: { calls: number }): Promise<Costs> {
   Math.random = seededRandom(4711); // the same keys, however many numbers a build has drawn to start
-  await loop.run(() => makeCalls(WARM_UP_SHARE * calls));
+  await loop.run(() => makeCalls(WARM_UP_SHARE * calls).then(catchUp));
   await inspector.post("Profiler.takePreciseCoverage"); // resets the counts
   takeStatements();
   Object.assign(counts, zeroCounts());
@@ -75,7 +76,9 @@ async function count({ calls }: { calls: number }): Promise<Costs> {
   const metered = await loop.run(async () => {
     const [startedAt, readHeap, readFiles] = [loop.now, meterHeap(), meterFiles()];
     await makeCalls(calls);
-    return { "heap bytes": readHeap(), "virtual ms": loop.now - startedAt, ...readFiles() };
+    const elapsedMs = loop.now - startedAt;
+    await catchUp();
+    return { "heap bytes": readHeap(), "virtual ms": elapsedMs, ...readFiles() };
   });
   const { result } = await inspector.post("Profiler.takePreciseCoverage");
   const [steps, statements] = [countSteps([thread, ...loadedScripts()], result), takeStatements()];
@@ -95,6 +98,11 @@ async function makeCalls(left: number): Promise<void> {
     }
   };
   await Promise.all(members.flatMap((member) => Array.from({ length: callers / members.length }, () => run(member))));
+}
+
+/** A member without callers applies its entries at the next heartbeat. Otherwise, chance would decide if that is counted. */
+async function catchUp(): Promise<void> {
+  if (place !== "spread") await loop.sleep(HEARTBEAT_MS);
 }
 
 /** The build and its dependencies. The benchmark's own files are ES modules, so they are not among them. */
