@@ -209,7 +209,9 @@ export class RemoteSession {
     const isFresh = current && msSince(current.handle.usedAt, this.parts.clock) < current.timeoutMs / 2;
     if (isFresh && !this.#isOpening) return current;
     const admitted = this.#waiting.wait(limits);
-    if (!this.#isOpening && this.#waiting.length > 0) void this.#openForWaiting(caller, limits);
+    // A call whose time is up only waits for its timer. Openings that fail at once could keep that from firing.
+    const hasTime = this.parts.clock.now() < limits.deadline;
+    if (hasTime && !this.#isOpening && this.#waiting.length > 0) void this.#openForWaiting(caller, limits);
     return admitted;
   }
 

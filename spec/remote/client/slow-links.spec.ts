@@ -1,6 +1,7 @@
 /** The client's limits on a manual clock. `spec/store/contract/networks.long.spec.ts` has a real slow link. */
 import { NEVER, Subject } from "rxjs";
 import { Interruption } from "../../../lib/base/call.js";
+import { TimeoutError, TransportError } from "../../../lib/base/errors.js";
 import { Batcher } from "../../../lib/remote/client/batcher.js";
 import { openRemoteStore } from "../../../lib/remote/client/remote-store.js";
 import { msgpackCodec } from "../../../lib/base/codec/index.js";
@@ -111,4 +112,29 @@ test("calls that wait behind a batch share its life, but not its failure", async
   const third = await add();
   await answer(1, { error: {} });
   expect([second.mock.calls.length, third.mock.calls.length]).toEqual([2, 0]);
+});
+
+test("a dispatch whose time is up opens no further session while it waits for its timer", async () => {
+  let blockedMs = 0;
+  const clock = {
+    now: () => cluster.clock.now() + blockedMs,
+    wallTime: () => cluster.clock.wallTime(),
+    schedule: (ms: number, callback: () => void) => cluster.clock.schedule(ms, callback),
+    yield: (callback: () => void) => cluster.clock.yield(callback),
+  };
+  const link: Link = {
+    name: "refusing",
+    frames: () => NEVER,
+    async call(call) {
+      // It gives in at last, so that a client that keeps trying fails this test, and doesn't hang it.
+      if (call.type !== "open" || calls.push(call.type) > 5)
+        return cluster.member("a").service.answer(call, { id: "i".repeat(16), owner: "x" }, rightsOf("write"));
+      blockedMs = 1_000;
+      throw new TransportError("ECONNREFUSED");
+    },
+  };
+  const settings = { clock, random: () => 0, hasState: false, version: 0, requestTimeoutMs: 10_000 };
+  const store = await cluster.run(openRemoteStore<unknown, string>([link], settings));
+  await expect(cluster.run(store.dispatch("x", { timeoutMs: 1_000 }))).rejects.toThrow(TimeoutError);
+  expect(calls).toEqual(["open"]);
 });
