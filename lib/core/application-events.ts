@@ -196,11 +196,13 @@ export interface ScheduleSlot {
 export interface TableSizes {
   /** The locks that somebody holds. */
   readonly locks: number;
-  /** Holders and waiting callers. */
+  /** The holders of locks, and the callers that wait for one. */
   readonly claims: number;
+  /** The schedules that the cluster remembers. */
   readonly schedules: number;
+  /** The open sessions of members and clients. */
   readonly sessions: number;
-  /** The remembered keys of `dispatch`. */
+  /** The idempotency keys that the cluster remembers. */
   readonly keys: number;
   /** The timers and wills that have not fired yet. */
   readonly timers: number;

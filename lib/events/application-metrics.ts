@@ -3,24 +3,33 @@ import { NO_OWN_METRICS, OWN_RULES, type OwnMetrics, type Rules } from "./own-me
 
 /** The numbers of a member's locks, jobs and clients. The counters begin at 0 when the node is created. */
 export interface ApplicationMetrics extends OwnMetrics, TableSizes {
-  /** These four count for the whole cluster, as far as this node has applied the entries since its start. */
+  /** The locks that were granted in the whole cluster, as far as this node has applied the entries since its start. */
   readonly locksGranted: number;
+  /** The locks whose holder has stopped renewing them, counted like `locksGranted`. */
   readonly locksExpired: number;
+  /** The timers and wills that have fired, counted like `locksGranted`. */
   readonly timersFired: number;
+  /** Those of `timersFired` that the store has refused. */
   readonly timersFailed: number;
-  /** Dispatched actions that were refused, counted like `timersFailed`. Missing for a member of an earlier release. */
+  /**
+   * Dispatched actions that were refused, counted like `locksGranted`. Missing only in metrics that an older version of
+   * rxraft has produced.
+   */
   readonly actionsRefused?: number;
-  /** The `count` of the latest `SlotsOverdue`. */
+  /** The number of schedules that are overdue (`SlotsOverdue`). */
   readonly overdueSlots: number;
-  /** Those of the latest `PipesMeasured`. Missing until there is a pipe. */
+  /** Where each pipe stands. Missing until there is a pipe. */
   readonly pipes?: readonly PipeStatus[];
-  /** The open streams of this member's remote stores. */
+  /** The open streams of this member's clients. */
   readonly streams: number;
-  /** Counts `RequestsDenied` for each reason. */
+  /** The HTTP requests that this member has denied, for each reason. */
   readonly requestsDenied: Readonly<Record<Denial, number>>;
-  /** The writes that this member has refused because of an overload. Missing for a member of an earlier release. */
+  /**
+   * The writes that this member has refused because of an overload. Missing only in metrics that an older version of
+   * rxraft has produced.
+   */
   readonly writesShed?: number;
-  /** The `time` of the latest `BackupTaken`. Missing until this node's first backup since its start. */
+  /** When this node took its latest backup, in ms since 1970. Missing until its first backup since its start. */
   readonly lastBackupTime?: number;
 }
 

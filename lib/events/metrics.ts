@@ -14,8 +14,11 @@ import { NO_PROBLEMS, type Problem } from "../core/problem.js";
 export interface RaftMetrics {
   /** The `seq` of the last event that these metrics include; 0 before the first event. */
   readonly seq: number;
+  /** The node's `id`. */
   readonly nodeId: NodeId;
+  /** Identifies one run of the node, from `start()` to `stop()` or a crash. */
   readonly runId: string;
+  /** `initial` until `NodeStarted`. The node never leaves `stopped` or `failed`. */
   readonly runningState: "initial" | "running" | "stopped" | "failed";
   /** The error that made the node fail; null if the node has not failed. */
   readonly fatalError: string | null;
@@ -24,12 +27,15 @@ export interface RaftMetrics {
    * in metrics that an older version of rxraft has produced.
    */
   readonly problems?: readonly Problem[];
+  /** The node's role in `term`. */
   readonly role: Role;
+  /** The latest term that this node has seen. */
   readonly term: Term;
   /** The vote on disk: the node that this node voted for in `persistedTerm`. */
   readonly votedFor: NodeId | null;
   /** The term on disk. It lags behind `term` until a new term has been written. */
   readonly persistedTerm: Term;
+  /** The leader of `term`; null while this node knows none, as during an election. */
   readonly leaderId: NodeId | null;
   /**
    * True from `pauseElections()` until `resumeElections()`. Meanwhile the node leaves elections to the other voters.
@@ -57,7 +63,10 @@ export interface RaftMetrics {
    * version of rxraft has produced.
    */
   readonly unfitReason?: UnfitReason | null;
-  /** True once the files of the running node were deleted or replaced (`NodeUnfit`). An older node omits it. */
+  /**
+   * True once the files of the running node were deleted or replaced (`NodeUnfit`). Missing only in metrics that an
+   * older version of rxraft has produced.
+   */
   readonly hasLostFiles?: boolean;
   /**
    * Whether the members have equal states. Null if this node compares nothing. Missing only in metrics that an older
@@ -66,14 +75,24 @@ export interface RaftMetrics {
   readonly comparison?: Comparison | null;
   /** This node's leadership; null if this node is not the leader. */
   readonly leadership: Leadership | null;
+  /** The last entry of this node's log. It may not be on disk or committed yet. */
   readonly lastLog: LogId;
+  /** The last entry that is on this node's disk. */
   readonly persisted: LogId;
+  /** The last entry that this node knows to be committed. */
   readonly committed: LogId;
+  /** The last entry that this node has applied, or that a restored snapshot covers. Raft's own entries count too. */
   readonly applied: LogId;
+  /** The last entry that the latest snapshot covers. Its index is 0 before the first snapshot. */
   readonly snapshot: LogId;
+  /** The last entry that this node has deleted from its log. Its index is 0 while the log is complete. */
   readonly compacted: LogId;
+  /** The members of the cluster, as this node knows them. */
   readonly membership: MembershipMetrics;
-  /** Missing only in metrics that an older version of rxraft has produced. */
+  /**
+   * The versions that this node reads, and those that the cluster has agreed on. Missing only in metrics that an older
+   * version of rxraft has produced.
+   */
   readonly versions?: VersionMetrics;
   /** One entry for each peer while this node leads; otherwise empty. */
   readonly replication: Readonly<Record<NodeId, PeerMetrics>>;
@@ -111,7 +130,9 @@ export interface RaftMetrics {
   readonly lastQuorumAckAt: number | null;
   /** Locks, jobs and clients. Missing only in metrics that an older version of rxraft has produced. */
   readonly application?: ApplicationMetrics;
+  /** How often things have happened in this run. */
   readonly counters: RaftCounters;
+  /** How long disk writes, proposals and `apply` have taken in this run. */
   readonly latencies: RaftLatencies;
   /** The number of proposals made on this node that are in the leader's log but have no result yet. */
   readonly pendingProposals: number;
@@ -138,7 +159,9 @@ export const NO_VERSION_METRICS: VersionMetrics = Object.freeze({
 
 /** This node's leadership in one term. */
 export interface Leadership {
+  /** The term in which this node leads. */
   readonly term: Term;
+  /** When this node became the leader. */
   readonly sinceAt: number;
   /**
    * The index of the no-op entry with which this leader began its term (paper §8). Once this entry is committed, all
@@ -158,13 +181,17 @@ export interface Leadership {
 export interface MembershipMetrics {
   /** The configuration in force: the last one in the log, even if it is not committed yet (thesis §4.1). */
   readonly effective: Configuration;
+  /** The entry that holds `effective`. */
   readonly effectiveIndex: LogIndex;
+  /** The last configuration that is committed. It differs from `effective` only during a change. */
   readonly committed: Configuration;
+  /** The entry that holds `committed`. */
   readonly committedIndex: LogIndex;
 }
 
 /** The replication progress of one peer, as this leader knows it (paper, figure 2: "volatile state on leaders"). */
 export interface PeerMetrics {
+  /** Whether the leader looks for the end of the peer's log, streams entries to it, or sends it a snapshot. */
   readonly state: ReplicationState;
   /** The last index that is known to be on the peer's disk (`matchIndex`). */
   readonly matched: LogIndex;
@@ -180,35 +207,58 @@ export interface PeerMetrics {
 
 /** Counters that begin at 0 when the node is created. */
 export interface RaftCounters {
+  /** How often this node has become a candidate. Pre-votes don't count. */
   readonly electionsStarted: number;
+  /** The elections that this node has won. */
   readonly electionsWon: number;
+  /** The elections of this node that have ended without a win. */
   readonly electionsLost: number;
+  /** Proposals of this node that have entered the leader's log. */
   readonly proposalsAccepted: number;
   /** Proposals that this node has sent to the leader, whatever the answer was. */
   readonly proposalsForwarded: number;
+  /** Proposals that this node has refused (`ProposalRejected`). */
   readonly proposalsRejected: number;
+  /** Proposals of this node that have ended without a result (`ProposalsDropped`). */
   readonly proposalsDropped: number;
+  /** Proposals of this node that have got their results. */
   readonly proposalsCommitted: number;
+  /**
+   * The reads that this node has answered. The queries of one request count as one. A stale query that is answered at
+   * once doesn't count.
+   */
   readonly readsServed: number;
   /**
    * The number of sessions that the state machine has opened. Sessions that were restored from a snapshot don't count.
    */
   readonly sessionsOpened: number;
+  /** The sessions that were idle for too long, or evicted. */
   readonly sessionsExpired: number;
+  /** The snapshots that this node has sent, and that a peer has acknowledged. */
   readonly snapshotsSent: number;
+  /** The snapshots from a leader that this node has installed. */
   readonly snapshotsReceived: number;
+  /** Messages and connections that this node has refused (`MessageRejected`). */
   readonly messagesRejected: number;
+  /** Messages that were dropped because a queue was full. */
   readonly messagesDropped: number;
+  /** Exceptions of the reporter, and of the subscribers of the node's streams. */
   readonly subscriberErrors: number;
+  /** Uncommitted entries that this node has removed, because they conflicted with the leader's log. */
   readonly entriesTruncated: number;
+  /** How often a write has waited for the disk for `storageStallMs` (`StorageStalled`). */
   readonly storageStalls: number;
 }
 
 /** A summary of measured durations, in ms. */
 export interface LatencySummary {
+  /** The number of measurements. */
   readonly count: number;
+  /** Their sum. Divide it by `count` for the mean. */
   readonly sumMs: number;
+  /** The longest of them. */
   readonly maxMs: number;
+  /** The latest of them. */
   readonly lastMs: number;
 }
 

@@ -2,15 +2,17 @@ import type { EventBodies } from "../core/events.js";
 
 /** What a store, remote or not, knows of itself. The counters begin at 0 when it is opened. */
 export interface OwnMetrics {
-  /** Stays `stale` on a node without a store. */
+  /** `live` while the store's state follows the cluster. It stays `stale` on a node without a store. */
   readonly connection: "live" | "stale";
   /** The locks that this store holds, as of 50 ms ago at most. */
   readonly locksHeld: number;
-  /** Counts `LockLost`. */
+  /** The locks that this store has lost (`LockLost`). */
   readonly locksLost: number;
-  /** These three count the runs of this process's jobs. */
+  /** The runs of this process's jobs that have started. */
   readonly jobsStarted: number;
+  /** The runs of this process's jobs that have finished. */
   readonly jobsFinished: number;
+  /** The runs of this process's jobs that have failed. */
   readonly jobsFailed: number;
 }
 

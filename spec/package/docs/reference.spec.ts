@@ -1,9 +1,11 @@
-/** The reference of events, and lists outside docs/reference. The other pages have files `reference-*.spec.ts`. */
+/** The references of events and metrics, and lists outside docs/reference. The other pages have files `reference-*.spec.ts`. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { initialMetrics } from "../../../lib/index.js";
 import { ESSENTIAL_EVENTS, EVENT_TYPES } from "../../../lib/events/text.js";
 import { EVENT_REFERENCE, eventReference, WRITE_COMMAND } from "./event-reference.js";
 import { readDocuments, ROOT, rowsUnder } from "./markdown.js";
+import { METRICS_REFERENCE, metricsReference } from "./metrics-reference.js";
 import { codeIn } from "./reference-page.js";
 import { sourcesIn } from "./sources.js";
 import { PROBLEM_REFERENCE, problemReference } from "./problem-reference.js";
@@ -38,6 +40,38 @@ describe("the event reference", () => {
     expect(page).toMatch(/^### LogTruncated\n\nUncommitted entries .+\n\n- `after`: `LogId`\n- `removed`: `number`$/m);
     expect(page).toMatch(/^- `seq`: `number`\. The number of this event/m);
     expect(page).toMatch(/^### VoteRejection\n\n.+\n\n- `staleTerm`: /m);
+  });
+});
+
+describe("the reference of metrics.value", () => {
+  const page = readFileSync(join(ROOT, METRICS_REFERENCE), "utf8");
+  const namesIn = (value: unknown): string[] =>
+    Object.entries(typeof value === "object" ? (value ?? {}) : {}).flatMap(([name, part]) => [name, ...namesIn(part)]);
+
+  it(`is up to date; if not, run \`${WRITE_COMMAND}\``, () => {
+    expect(page).toBe(metricsReference(ROOT));
+  });
+
+  it("has every field, or leaves its type to the reference of events", () => {
+    const { application, ...metrics } = initialMetrics();
+    const listed = [...page.matchAll(/^- `(\w+)/gm)].map(([, name]) => name);
+    const missing = namesIn({ ...metrics, ...application, requestsDenied: {} }).filter(
+      (name) => !listed.includes(name),
+    );
+    const ofLogIdConfigurationAndVersions = [
+      "index",
+      "voters",
+      "votersOutgoing",
+      "learners",
+      "nodes",
+      "machine",
+      "format",
+    ];
+    expect(new Set(missing)).toEqual(new Set(ofLogIdConfigurationAndVersions));
+  });
+
+  it("says of every field what it means", () => {
+    expect(page.match(/^- `\S+`: `[^`]+`$/gm)).toBeNull();
   });
 });
 
