@@ -1,46 +1,67 @@
 /**
- * A Raft node with a state machine of your own, and its events as a stream. The guide is docs/watch/plain-node.md.
+ * Three plain Raft nodes that book seats, each with a reporter, a `scan` and the operators' routes. Start it three times,
+ * with the NODE_ID a, b and c, and the same RXRAFT_SECRET and RXRAFT_TOKEN. docs/watch/plain-node.md goes on from there.
+ *
+ *   NODE_ID=a npx tsx examples/plain-node.ts
+ *   curl -X POST http://127.0.0.1:8102/book/7
  *
  * Prints:
- *   a leads term 2
- *   booked, refused
- *   the leader has applied entry …, and 3 seats are free
+ *   …
+ *   process … is listening
+ *   …
  */
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { createServer } from "node:http";
 import { json } from "node:stream/consumers";
-import { ofType, openRaftNode, waitFor, type RaftEvent, type StateMachine } from "rxraft";
-import { map, Subject } from "rxjs";
+import { describeEvent, ofType, openRaftNode, type RaftError, type RaftEvent, type StateMachine } from "rxraft";
+import { bearerTokens, opsHandler } from "rxraft/ops";
+import { map, merge, scan, Subject } from "rxjs";
+
+const peers = {
+  a: { address: "127.0.0.1:7101", metadata: { http: "http://127.0.0.1:8101" } },
+  b: { address: "127.0.0.1:7102", metadata: { http: "http://127.0.0.1:8102" } },
+  c: { address: "127.0.0.1:7103", metadata: { http: "http://127.0.0.1:8103" } },
+};
+const id = (process.env.NODE_ID ?? "a") as keyof typeof peers;
+const authorize = bearerTokens({ admin: process.env.RXRAFT_TOKEN });
 
 let free = 10;
-const stateMachine: StateMachine<number, "booked" | "refused"> = {
+const stateMachine: StateMachine<number, string> = {
   apply: (batch) =>
     batch.map(({ command: seats }) => {
-      if (!Number.isInteger(seats) || seats < 1 || seats > free) return "refused"; // an exception would stop the node
+      if (!Number.isInteger(seats) || seats < 1 || seats > free) return `refused, ${free} free`;
       free -= seats;
-      return "booked";
+      return `booked, ${free} free`;
     }),
   snapshot: () => new Blob([JSON.stringify(free)]).stream(),
   restore: async (chunks) => void (free = (await json(chunks)) as number),
   reset: () => void (free = 10),
 };
 
-const notices = new Subject<string>(); // a stream of your application
-notices.subscribe({ next: console.log, error: console.error });
+const reporter = new Subject<RaftEvent>();
+const news = reporter.pipe(ofType("PeerUnreachable", "PeerRecovered", "ElectionStarted", "NewLeader"));
+const leaders = reporter.pipe(
+  ofType("NewLeader"),
+  scan((count) => count + 1, 0),
+);
+merge(news.pipe(map(describeEvent)), leaders.pipe(map((count) => `leaders so far: ${count}`))).subscribe({
+  next: console.log,
+  error: console.error,
+});
 
-const reporter = new Subject<RaftEvent>(); // gets every event of the node, and completes with it
-const leaders = reporter.pipe(ofType("NewLeader"));
-leaders.pipe(map(({ leaderId, term }) => `${leaderId} leads term ${term}`)).subscribe(notices);
+const secret = process.env.RXRAFT_SECRET;
+const node = await openRaftNode({ id, peers, secret, dataDir: `./data/seats-${id}`, stateMachine, reporter });
 
-const dataDir = mkdtempSync(join(tmpdir(), "seats-")); // a real node keeps its directory
-const node = await openRaftNode({ id: "a", peers: { a: "127.0.0.1:7101" }, dataDir, stateMachine, reporter });
-await waitFor(node, ({ leadership }) => leadership?.established === true, { timeoutMs: 30_000 });
+const operators = opsHandler(node, { authorize });
+const server = createServer((request, response) => {
+  const seats = request.method === "POST" && /^\/book\/(\d+)$/.exec(request.url ?? "")?.[1];
+  if (!seats) return operators(request, response);
+  node.propose(Number(seats)).then(
+    ({ value }) => response.end(`${value}\n`),
+    (error: RaftError) => response.writeHead(error.suggestedStatus ?? 500).end(`${error.message}\n`),
+  );
+});
+const { hostname, port } = new URL(peers[id].metadata.http);
+server.listen(Number(port), hostname, () => console.log(`process ${process.pid} is listening`));
 
-const [first, second] = [await node.propose(7), await node.propose(7)];
-notices.next(`${first.value}, ${second.value}`);
-
-const { role, applied } = node.metrics.value; // the scan of all events so far
-notices.next(`the ${role} has applied entry ${applied.index}, and ${free} seats are free`);
-await node.stop();
-rmSync(dataDir, { recursive: true });
+const shutDown = () => void node.stop().finally(() => server.close().closeAllConnections());
+process.on("SIGINT", shutDown).on("SIGTERM", shutDown);

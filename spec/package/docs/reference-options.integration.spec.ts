@@ -66,6 +66,7 @@ describe("the page of options", () => {
     ["Clients", "remote/client/connect.ts#ConnectOptions"],
     ["watchCluster", "remote/watch/watch-cluster.ts#WatchOptions"],
     ["Locks", "store/coordination/lock.ts#LockOptions"],
+    ["The log", "base/call.ts#CommittedOptions"],
     ["storeHandler", "ops/http/store/handler.ts#StoreHandlerOptions"],
     ["Grants", "remote/member/rights.ts#Grant"],
     ["opsHandler", "ops/http/handler.ts#OpsOptions"],

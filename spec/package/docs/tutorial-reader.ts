@@ -9,7 +9,7 @@ import { type Block, blocksOf, patternOf, ROOT } from "./markdown.js";
 
 const compilerOptions = { strict: true, module: "NodeNext", types: ["node"], skipLibCheck: true, outDir: "out" };
 
-/** Follows docs/getting-started.md in a project: saves and edits its files, runs its commands, and checks their output. */
+/** Follows the numbered steps of a page in a project: saves and edits its files, runs its commands, and checks their output. */
 export class TutorialReader {
   readonly #project: string;
   readonly #addresses = new Addresses();
@@ -18,12 +18,15 @@ export class TutorialReader {
   /** The `source` commands so far. They run again before each command. */
   #prelude = "";
   /** The numbered steps that are still to follow. */
-  readonly unread = readFileSync(join(ROOT, "docs/getting-started.md"), "utf8")
-    .split(/^## /m)
-    .filter((section) => /^\d/.test(section));
+  readonly unread: string[];
+  /** The member whose process id the page asks for. */
+  leaderId = "a";
 
-  constructor(project: string) {
+  constructor(project: string, page = "docs/getting-started.md") {
     this.#project = project;
+    this.unread = readFileSync(join(ROOT, page), "utf8")
+      .split(/^##+ /m)
+      .filter((section) => /^\d/.test(section));
     writeFileSync(join(project, "tsconfig.json"), JSON.stringify({ compilerOptions, include: ["*.ts"] }));
   }
 
@@ -36,7 +39,8 @@ export class TutorialReader {
     for (const [at, block] of blocks.entries()) {
       if (block.language === "sh") {
         const output = blocks.slice(at + 1, at + 2).filter(({ language }) => language === "text");
-        for (const command of shellCommandsOf({ path: title, text, blocks: [block, ...output] }))
+        const step = { ...block, note: block.note.replace(/^step: .*/, "") }; // only other tests must skip it
+        for (const command of shellCommandsOf({ path: title, text, blocks: [step, ...output] }))
           printed += await this.run(command);
       } else if (block.language !== "text") await this.#write(block);
     }
@@ -51,10 +55,15 @@ export class TutorialReader {
       await this.#restartMember(line, output?.split("\n") ?? ["process \\d+ is listening"]);
       return "";
     }
+    if (line.includes("npx tsx alerts")) {
+      this.#members.set("alerts", await this.#start(line));
+      return "";
+    }
     const { code, lines, stderr } = await (await this.#start(line)).ended;
     const printed = `${lines.join("\n")}\n`;
     if (code !== 0) throw new Error(`${line}\n${printed}${stderr}`);
-    if (output !== null) expect(printed).toMatch(patternOf(output));
+    // What the page shows after a kill is the output of the survivors.
+    if (output !== null && !line.startsWith("kill ")) expect(printed).toMatch(patternOf(output));
     return printed;
   }
 
@@ -103,7 +112,7 @@ export class TutorialReader {
       .replace(/npx tsx (\w+)\.ts/, `exec "${process.execPath}" out/$1.js`)
       .replace("npx rxraft", `"${process.execPath}" node_modules/rxraft/dist/cli/main.js`)
       .replace("npx esbuild", `"${ROOT}/node_modules/.bin/esbuild"`)
-      .replace("<process id>", () => String(this.member("a").process.pid));
+      .replace("<process id>", () => String(this.member(this.leaderId).process.pid));
     const env = { ...process.env, NO_COLOR: "1", PORT: undefined };
     return new Child("bash", ["-c", this.#prelude + command], { cwd: this.#project, env });
   }

@@ -460,7 +460,10 @@ describe("on a virtual clock", () => {
     test("let the manual's program say nothing of a rolling restart, and page once for a crash loop", async () => {
       members = { a: "http://a", b: "http://b", c: "http://c" };
       const [{ code } = { code: "" }] = blocksOf(readFileSync("docs/operations/monitoring.md", "utf8"));
-      const { outputText } = transpileModule(code.replaceAll(":8101", ""), {});
+      const { outputText } = transpileModule(
+        code.replaceAll(/127\.0\.0\.1:810(\d)/g, (_, n) => "abc".charAt(n - 1)),
+        {},
+      );
       const said: string[] = [];
       const ended = new Subject<void>();
       const watchUntilEnd = (urls: string[]) => ({ metrics: watchCluster(urls).metrics.pipe(takeUntil(ended)) });
