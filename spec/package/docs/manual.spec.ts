@@ -1,6 +1,7 @@
 /** Rules for the manual as a whole. */
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
+import { transformSync } from "esbuild";
 import { defined } from "../../support/defined.js";
 import { readDocuments, ROOT } from "./markdown.js";
 import { sourcesIn } from "./sources.js";
@@ -54,6 +55,28 @@ it.each(pages.filter(({ path }) => /^docs\/(watch\/|guides\/|recipes\/|getting-s
     expect(text.split("\n").filter((line) => release.test(line) || format.test(line))).toEqual([]);
   },
 );
+
+describe("the page on the plain node", () => {
+  const blocksIn = (page: string) => defined(pages.find(({ path }) => path === page)).blocks;
+  const saved = (name: string): string =>
+    defined(blocksIn("docs/watch/plain-node.md").find(({ note }) => note === `step: save ${name}`)).code;
+  const withoutLayout = (code: string): string => transformSync(code, { loader: "ts", minifyWhitespace: true }).code;
+
+  it("has the program of examples/plain-node.ts", () => {
+    const example = readFileSync(join(ROOT, "examples/plain-node.ts"), "utf8");
+    expect(withoutLayout(saved("server.ts"))).toBe(withoutLayout(example));
+  });
+
+  it("has the alerting program of the page on monitoring", () => {
+    expect(saved("alerts.ts")).toBe(blocksIn("docs/operations/monitoring.md")[0]?.code);
+  });
+});
+
+it("the shipped pages have at most 90,000 words, apart from the reference of metrics.value", () => {
+  const isShipped = /^(docs\/|examples\/|README|CHANGELOG|UPGRADE-NOTES|SECURITY)/;
+  const counted = documents.filter(({ path }) => isShipped.test(path) && !path.endsWith("metrics-value.md"));
+  expect(counted.flatMap(({ text }) => text.match(/\S+/g) ?? []).length).toBeLessThanOrEqual(90_000);
+});
 
 it("messages and comments cite only pages that exist", () => {
   const cited = [...sourcesIn("lib"), ...sourcesIn("examples")].flatMap(
