@@ -3,7 +3,7 @@ import { NO_OWN_METRICS, OWN_RULES, type OwnMetrics, type Rules } from "./own-me
 
 /** The numbers of a member's locks, jobs and clients. The counters begin at 0 when the node is created. */
 export interface ApplicationMetrics extends OwnMetrics, TableSizes {
-  /** The locks that were granted in the whole cluster, as far as this node has applied the entries since its start. */
+  /** The locks that were granted in the whole cluster. Entries that this node replays or catches up on don't count. */
   readonly locksGranted: number;
   /** The locks whose holder has stopped renewing them, counted like `locksGranted`. */
   readonly locksExpired: number;
@@ -12,7 +12,7 @@ export interface ApplicationMetrics extends OwnMetrics, TableSizes {
   /** Those of `timersFired` that the store has refused. */
   readonly timersFailed: number;
   /**
-   * Dispatched actions that were refused, counted like `locksGranted`. Missing only in metrics that an older version of
+   * Dispatched actions that were refused in the whole cluster. Entries that this node replays don't count. Missing only in metrics that an older version of
    * rxraft has produced.
    */
   readonly actionsRefused?: number;
@@ -22,7 +22,7 @@ export interface ApplicationMetrics extends OwnMetrics, TableSizes {
   readonly pipes?: readonly PipeStatus[];
   /** The open streams of this member's clients. */
   readonly streams: number;
-  /** The HTTP requests that this member has denied, for each reason. */
+  /** The requests and calls that this member's handlers have denied, for each reason. */
   readonly requestsDenied: Readonly<Record<Denial, number>>;
   /**
    * The writes that this member has refused because of an overload. Missing only in metrics that an older version of

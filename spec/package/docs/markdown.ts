@@ -55,7 +55,7 @@ export function readDocuments(): Document[] {
     "spec/README.md",
     "spec/bench/README.md",
     "spec/releases/README.md",
-    "spec/releases/first-release.md",
+    "spec/releases/early-programs.md",
     "spec/system/scenarios/README.md",
     "spec/system/simulate/README.md",
     ...["docs", "docs/watch", "docs/guides", "docs/recipes", "docs/operations", "docs/reference", "docs/about"].flatMap(

@@ -33,19 +33,19 @@ describeOnPosix("three plain nodes", () => {
     const lines = defined(outputs.at(at)).code.replaceAll(/^b\b|(?<=reach |place of |\()a\b/gm, (id) =>
       id === "a" ? reader.leaderId : winner,
     );
-    return patternOf(`…\n${lines.replaceAll("\n", "\n…\n")}\n…`);
+    return patternOf(`…\n${lines.replace(/\d+$/, "…").replaceAll("\n", "\n…\n")}\n…`);
   }
 
   it("elect a leader, and take a command", async () => {
     await reader.follow("Save the program");
     await reader.follow("Start three members");
     for (const id of IDS) await ready(id);
-    reader.leaderId = (await lineOf(reader.member("b"), /^[abc] leads/)).charAt(0);
     expect(await reader.follow("Watch the cluster")).toContain("booked, 3 free");
   });
 
   it("show the election after the leader is killed, and keep the state", async () => {
     const before = new Map(IDS.map((id) => [id, reader.member(id).lines.length]));
+    reader.leaderId = defined(reader.member("b").lines.findLast((line) => /^[abc] leads/.test(line))).charAt(0);
     await reader.follow("Kill the leader");
     const [survivor = ""] = survivors();
     const winner = (await lineOf(reader.member(survivor), /^[abc] leads/, before.get(survivor))).charAt(0);
@@ -59,10 +59,11 @@ describeOnPosix("three plain nodes", () => {
     expect(`${await lineOf(reader.member("alerts"), /./)}\n`).toMatch(shownOutput(-1));
   });
 
-  it("take the killed member back, and end cleanly at Ctrl-C", async () => {
+  it("take the killed member back, resolve the alert, and end cleanly at Ctrl-C", async () => {
     await run(`source ./.env && NODE_ID=${reader.leaderId} npx tsx server.ts`);
     await ready(reader.leaderId);
     expect(await run(`curl -X POST ${urlOf(reader.leaderId)}/book/3`)).toBe("booked, 0 free\n");
+    expect(await lineOf(reader.member("alerts"), /^resolved: memberUnreachable/)).toContain(`(${reader.leaderId})`);
     for (const id of IDS) {
       reader.member(id).process.kill("SIGINT");
       expect(await reader.member(id).ended).toMatchObject({ code: 0, stderr: "" });

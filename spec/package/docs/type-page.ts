@@ -44,7 +44,8 @@ export class TypePage {
 
   entryOf(type: NamedType): string {
     const body = ts.isTypeAliasDeclaration(type) ? this.#definitionOf(type) : this.fieldsOf(type);
-    return [`### ${type.name.getText()}`, this.commentOf(type), body].filter(Boolean).join("\n\n");
+    const comment = ts.isPropertySignature(type) ? "" : this.commentOf(type); // that of a property describes the event
+    return [`### ${type.name.getText()}`, comment, body].filter(Boolean).join("\n\n");
   }
 
   fieldsOf(owner: ts.NamedDeclaration, hasComments = true): string {

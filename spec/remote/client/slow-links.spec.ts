@@ -126,8 +126,9 @@ test("a dispatch whose time is up opens no further session while it waits for it
     name: "refusing",
     frames: () => NEVER,
     async call(call) {
+      if (call.type === "open") calls.push(call.type);
       // It gives in at last, so that a client that keeps trying fails this test, and doesn't hang it.
-      if (call.type !== "open" || calls.push(call.type) > 5)
+      if (call.type !== "open" || calls.length > 5)
         return cluster.member("a").service.answer(call, { id: "i".repeat(16), owner: "x" }, rightsOf("write"));
       blockedMs = 1_000;
       throw new TransportError("ECONNREFUSED");
