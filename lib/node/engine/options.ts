@@ -3,6 +3,7 @@ import type { PeersOption } from "../../base/peers-option.js";
 import { maxPayloadBytesOf, versioningOf } from "../../base/optional-members.js";
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { nearestName, unknownOptions } from "../../base/check.js";
+import { comparableOf } from "../../base/comparable.js";
 import { databaseOf, hasFiles } from "../../base/database.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
 import type { Clock, Codec, StateMachine, Storage, Transport } from "../../base/ports.js";
@@ -183,6 +184,8 @@ export interface ResolvedOptions {
   readonly runId: string;
   /** True if the state is in a database that has `files`. */
   readonly hasDatabaseFiles?: true;
+  /** True if the state machine has `comparable`. The node then has an `Inspector`, even with `compare: false`. */
+  readonly isComparable?: true;
 }
 
 /** Every numeric option except `seed`. */
@@ -301,6 +304,7 @@ export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): Re
     clusterId: options.clusterId ?? "rxraft",
     runId: options.runId ?? randomUuid(),
     ...(hasFiles(databaseOf(options.stateMachine)) && { hasDatabaseFiles: true }),
+    ...(comparableOf(options.stateMachine) !== null && { isComparable: true }),
   };
 }
 
