@@ -238,6 +238,7 @@ export class Engine {
       node,
       {
         inspector,
+        isComparable: resolved.isComparable === true,
         loop,
         applier,
         calls,

@@ -184,7 +184,7 @@ export interface ResolvedOptions {
   readonly runId: string;
   /** True if the state is in a database that has `files`. */
   readonly hasDatabaseFiles?: true;
-  /** True if the state machine has `comparable`. The node then has an `Inspector`, even with `compare: false`. */
+  /** True if the state machine has `comparable`. The node then has a `Comparer`, even with `compare: false`. */
   readonly isComparable?: true;
 }
 

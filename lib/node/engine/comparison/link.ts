@@ -24,8 +24,10 @@ const MAX_MESSAGE_BYTES = 64 << 10;
 const SNAPSHOT_DELAY_MS = 10_000;
 
 interface LinkParts {
-  /** Null if the state machine can't be compared. */
+  /** Null if the state machine can't be compared. A node's thread has a proxy even then. */
   readonly inspector: Inspector | null;
+  /** If false, no standing ever comes. */
+  readonly isComparable: boolean;
   readonly loop: Pick<TurnLoop, "enqueue" | "finish" | "report">;
   readonly applier: Applier;
   readonly calls: ClientCalls;
@@ -69,7 +71,7 @@ export class ComparisonLink {
     this.isEmpty = parts.inspector !== null && node.core.lastIndex === 0;
     // The first standing may come from another thread, and a learner must not get in before it.
     const { id, configuration, lastIndex } = node.core;
-    const defersLearners = parts.inspector !== null && isRestoredAlone(id, configuration, lastIndex);
+    const defersLearners = parts.isComparable && isRestoredAlone(id, configuration, lastIndex);
     const replay = { isReplayChanged: finding !== "unchanged", isSuspended: finding === "contradictory" };
     parts.sources.follow({ ...NO_STANDING, ...replay, isOutvoted: note.isOutvoted, defersLearners });
     this.refuseCallsIfUnfit();
