@@ -12,7 +12,7 @@
  */
 import { createServer } from "node:http";
 import { json } from "node:stream/consumers";
-import { describeEvent, ofType, openRaftNode, type RaftError, type RaftEvent, type StateMachine } from "rxraft";
+import { describeEvent, ofType, openRaftNode, RaftError, type RaftEvent, type StateMachine } from "rxraft";
 import { bearerTokens, opsHandler } from "rxraft/ops";
 import { map, merge, scan, Subject } from "rxjs";
 
@@ -57,7 +57,10 @@ const server = createServer((request, response) => {
   if (!seats) return operators(request, response);
   node.propose(Number(seats)).then(
     ({ value }) => response.end(`${value}\n`),
-    (error: RaftError) => response.writeHead(error.suggestedStatus ?? 500).end(`${error.message}\n`),
+    (error: unknown) => {
+      const status = error instanceof RaftError ? error.suggestedStatus : undefined;
+      response.writeHead(status ?? 500).end(`${String(error)}\n`);
+    },
   );
 });
 const { hostname, port } = new URL(peers[id].metadata.http);
