@@ -1,4 +1,3 @@
-import { rmSync } from "node:fs";
 import { connect } from "node:net";
 import { firstValueFrom } from "rxjs";
 import {
@@ -17,7 +16,7 @@ import { started } from "../store/time/support.js";
 import { Authority } from "./certificates.js";
 import { defined } from "./defined.js";
 import { stopAndCollect } from "./event-scenarios.js";
-import { temporaryDirectory } from "./file-fixture.js";
+import { removeInUse, temporaryDirectory } from "./file-fixture.js";
 import { ListMachine } from "./list-machine.js";
 import { MemoryCluster, outcomeOf } from "./memory-cluster.js";
 
@@ -56,7 +55,7 @@ export const FIELD_SCENARIOS = {
       stateMachine: new ListMachine(),
       reporter: (event) => void events.push(event),
     });
-    rmSync(dataDir, { recursive: true, maxRetries: 5 });
+    removeInUse(dataDir);
     await waitFor(node, ({ hasLostFiles }) => hasLostFiles === true);
     return events;
   },

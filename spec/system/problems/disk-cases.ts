@@ -9,7 +9,7 @@ import { DOCS, MIB, names } from "../../sqlite/disk/support.js";
 import { onVolumes } from "../../sqlite/disk/volumes.js";
 import { damage, dropLog, Members, until } from "../../sqlite/members.js";
 import { defined } from "../../support/defined.js";
-import { temporaryDirectory } from "../../support/file-fixture.js";
+import { removeInUse, temporaryDirectory } from "../../support/file-fixture.js";
 import { MemoryCluster } from "../../support/memory-cluster.js";
 import { RolloutCluster } from "../../support/rollout-cluster.js";
 import { catchWarnings } from "../../support/warnings.js";
@@ -19,7 +19,7 @@ export const DISK_CASES: Cases<typeof DISK_PROBLEMS> = {
   async filesLost({ sees, seesHealth }) {
     using warnings = catchWarnings(/RXRAFT_FILES_LOST/);
     await using sole = await soleVoter();
-    rmSync(sole.members.nodeOf("a").dataDir, { recursive: true, maxRetries: 5 });
+    removeInUse(sole.members.nodeOf("a").dataDir);
     await sees([await until(sole.db, ({ hasLostFiles }) => hasLostFiles === true)], "a");
     await saveBackup(sole.db, sole.backup, { consistency: "stale" });
     await seesHealth([await sole.restore()]);
