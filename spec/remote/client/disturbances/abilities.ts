@@ -146,7 +146,10 @@ export const ABILITIES: Readonly<Record<string, Ability>> = {
   presence: {
     options: { presence: "here" },
     use: ({ world }) => ({
-      check: ({ departures }) => expect(world.state).toMatchObject({ online: [world.conditions.user], departures }),
+      check({ errors, departures }) {
+        expect(world.state).toMatchObject({ online: [world.conditions.user], departures });
+        expect(errors.length).toBeLessThanOrEqual(1);
+      },
     }),
   },
 };
