@@ -37,13 +37,10 @@ describe("locks outlast three times the capacity if the time limit of the writes
     ["clients", "one client", 10_000, 0.2],
   ])(title, outlast);
 
-  // A short TTL is not promised, and at some phases it is lost: a single client asks one member after the other, and a
-  // client's renewal may meet the longest queue, because clients are refused only once two members agree.
-  const allowsShortTtl = (holders: Side, through: Row[1]): boolean =>
-    through === "members" || (holders === "members" && through === "clients");
+  // A single client asks one member after the other, which takes too much of a short TTL.
   const rows = (["members", "clients"] as const).flatMap((holders) =>
     (["members", "clients", "one client"] as const).flatMap((through) =>
-      [allowsShortTtl(holders, through) ? 5_000 : 20_000, 10_000, 50_000].flatMap((ttlMs) =>
+      [through === "one client" ? 20_000 : 5_000, 10_000, 50_000].flatMap((ttlMs) =>
         [0, 0.25, 0.5, 0.75].map((at): Row => [holders, through, ttlMs, at]),
       ),
     ),
