@@ -32,6 +32,8 @@ const IDLE = { share: 0.4, withinMs: 4_000 };
 const KEPT_UP_MS = 3_000;
 /** Callers that compute their limits from a deadline never have exactly the same. */
 const SIMILAR_LIMIT = 1.25;
+/** A client's renewal may take less than half the TTL, and the queue grows on until all members refuse writes. */
+const LOCK_QUEUE_SHARE = 0.25;
 /**
  * Refusals leave after a pause, which grows with their number. Callers that retry at once would otherwise keep the event
  * loop from the queue.
@@ -71,7 +73,8 @@ export class Admission implements WriteAdmission {
   private overload: Overload | null = null;
   private readonly peers: PeerOverload;
   private hasKeptUp = false;
-  private clientLockMs = Infinity;
+  /** The longest queue that the locks of clients outlast. */
+  private lockQueueMs = Infinity;
   private isInAdmittedBatch = false;
   private arrivals = 0;
   private pauseMs = PAUSE_MS.min;
@@ -132,11 +135,11 @@ export class Admission implements WriteAdmission {
   }
 
   noteClientLock(ttlMs: number): void {
-    this.clientLockMs = ttlMs;
+    this.lockQueueMs = LOCK_QUEUE_SHARE * ttlMs;
     if (ttlMs < Infinity) this.sample(this.clock.now());
     // A member that gets all the writes needs a second opinion before it refuses clients.
-    const limitMs = Math.min(ttlMs / 4, this.peers.limitMsAt(this.clock.now()));
-    if (limitMs > 0 && this.forecastMs(this.pace) > ttlMs / 3) this.peers.announce(limitMs);
+    const limitMs = Math.min(this.lockQueueMs, this.peers.limitMsAt(this.clock.now()));
+    if (limitMs > 0 && this.forecastMs(this.pace) > this.lockQueueMs) this.peers.announce(limitMs);
   }
 
   sample(now: number): void {
@@ -192,8 +195,8 @@ export class Admission implements WriteAdmission {
 
   /** The only reason to begin before a timeout. A client can't see the queue, so it would renew its lock too late. */
   private endangersLock(now: number, limitMs: number): boolean {
-    if (5 * limitMs > SIMILAR_LIMIT * this.clientLockMs || now - this.answeredThrough < limitMs / 2) return false;
-    return this.overload === null && this.forecastMs(this.pace) > this.clientLockMs / 3;
+    if (limitMs > this.lockQueueMs || now - this.answeredThrough < limitMs / 2) return false;
+    return this.overload === null && this.forecastMs(this.pace) > this.lockQueueMs;
   }
 
   /** A caller that leaves by its signal may have no patience at all. That counts only once the time limit has passed. */

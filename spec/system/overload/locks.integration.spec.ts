@@ -33,6 +33,7 @@ describe("locks outlast three times the capacity if the time limit of the writes
   const title = "held by %s, with writes through %s, a TTL of %d ms, and the phase %d";
   test.each<Row>([
     ["members", "members", 5_000, 0.5],
+    ["clients", "clients", 5_000, 0.3],
     ["members", "one client", 10_000, 0.1],
     ["clients", "one client", 10_000, 0.2],
   ])(title, outlast);
@@ -45,7 +46,9 @@ describe("locks outlast three times the capacity if the time limit of the writes
       ),
     ),
   );
-  const phases = Array.from({ length: 20 }, (_, at): Row => ["clients", "clients", 10_000, (at + 0.5) / 20]);
+  const phases = [5_000, 10_000].flatMap((ttlMs) =>
+    Array.from({ length: 20 }, (_, at): Row => ["clients", "clients", ttlMs, (at + 0.5) / 20]),
+  );
   long(test.each([...rows, ...phases]))(title, outlast);
 });
 
@@ -62,6 +65,22 @@ describe("a held lock brings no refusal to cheap writes behind costly ones", () 
     await cluster.drive(Promise.all([offer(1, 3, 0.4 * timeoutMs), offer(0.002, 10, 2 * timeoutMs)]));
     expect(outcomesOf(load.calls)).toEqual({ ok: load.calls.length });
     expect(longestMs(load.calls)).toBeGreaterThan(0.75 * timeoutMs);
+    expect(locks.map(({ held }) => held)).toEqual([true, true, true]);
+  });
+});
+
+describe("a client's lock brings no refusal to bursts that just meet a time limit of a quarter of its TTL", () => {
+  test.each<Side>(["members", "clients"])("with writes through %s", async (through) => {
+    await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
+    const writers = await cluster.writers(through);
+    const locks = await takeLocks(cluster, "clients", 10_000);
+    const [load, timeoutMs] = [new Load(cluster), 2_500];
+    for (let burst = 0; burst < 3; burst += 1) {
+      await cluster.drive(load.offer(writers, 3, 0.45 * timeoutMs, { timeoutMs }));
+      await cluster.drive(cluster.sleep(timeoutMs));
+    }
+    expect(outcomesOf(load.calls)).toEqual({ ok: load.calls.length });
+    expect(longestMs(load.calls)).toBeGreaterThan(0.9 * timeoutMs);
     expect(locks.map(({ held }) => held)).toEqual([true, true, true]);
   });
 });
