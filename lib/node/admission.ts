@@ -32,7 +32,10 @@ const IDLE = { share: 0.4, withinMs: 4_000 };
 const KEPT_UP_MS = 3_000;
 /** Callers that compute their limits from a deadline never have exactly the same. */
 const SIMILAR_LIMIT = 1.25;
-/** A client's renewal may take less than half the TTL, and the queue grows on until all members refuse writes. */
+/**
+ * A client loses its lock if a renewal takes about half the TTL. Refusals begin at this share of the TTL, because the
+ * queue grows until all members refuse writes.
+ */
 const LOCK_QUEUE_SHARE = 0.25;
 /**
  * Refusals leave after a pause, which grows with their number. Callers that retry at once would otherwise keep the event
@@ -73,7 +76,7 @@ export class Admission implements WriteAdmission {
   private overload: Overload | null = null;
   private readonly peers: PeerOverload;
   private hasKeptUp = false;
-  /** The longest queue that the locks of clients outlast. */
+  /** A longer queue endangers a client's lock. Infinity if there is no such lock, or no backlog. */
   private lockQueueMs = Infinity;
   private isInAdmittedBatch = false;
   private arrivals = 0;

@@ -38,7 +38,8 @@ describe("locks outlast three times the capacity if the time limit of the writes
     ["clients", "one client", 10_000, 0.2],
   ])(title, outlast);
 
-  // A single client asks one member after the other, which takes too much of a short TTL.
+  // A single client asks one member after the other, which takes too much of a short TTL. At the default TTL, a few
+  // other phases than these lose a lock, so the manual makes no promise for a single client.
   const rows = (["members", "clients"] as const).flatMap((holders) =>
     (["members", "clients", "one client"] as const).flatMap((through) =>
       [through === "one client" ? 20_000 : 5_000, 10_000, 50_000].flatMap((ttlMs) =>
@@ -69,16 +70,15 @@ describe("a held lock brings no refusal to cheap writes behind costly ones", () 
   });
 });
 
-describe("a client's lock brings no refusal to bursts that just meet a time limit of a quarter of its TTL", () => {
+describe("a client's lock brings no refusal to writes that just meet a time limit of a quarter of its TTL", () => {
   test.each<Side>(["members", "clients"])("with writes through %s", async (through) => {
     await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
     const writers = await cluster.writers(through);
     const locks = await takeLocks(cluster, "clients", 10_000);
     const [load, timeoutMs] = [new Load(cluster), 2_500];
-    for (let burst = 0; burst < 3; burst += 1) {
-      await cluster.drive(load.offer(writers, 3, 0.45 * timeoutMs, { timeoutMs }));
-      await cluster.drive(cluster.sleep(timeoutMs));
-    }
+    // The queue grows slowly, so that writes still arrive when others have waited for most of their limit.
+    await cluster.drive(load.offer(writers, 1.25, 3.4 * timeoutMs, { timeoutMs }));
+    await cluster.drive(cluster.sleep(timeoutMs));
     expect(outcomesOf(load.calls)).toEqual({ ok: load.calls.length });
     expect(longestMs(load.calls)).toBeGreaterThan(0.9 * timeoutMs);
     expect(locks.map(({ held }) => held)).toEqual([true, true, true]);
