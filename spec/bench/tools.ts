@@ -15,7 +15,7 @@ const go = (module: string, path: string): Recipe => ({
   script: `go build -C "$BENCH/peers/${module}" -mod=readonly -trimpath -o "$PWD/program" ${path}`,
 });
 
-/** Without a better-sqlite3 of its own, a release finds the compiled one of this repository. */
+/** Without a better-sqlite3 of its own, a release finds the one of this repository. */
 const releaseAt = (commit: string): Recipe => ({
   sources: [],
   script: `git -C "$BENCH/../.." archive --output "$PWD/release.tar" ${commit}; tar -xf release.tar
@@ -46,7 +46,7 @@ const RECIPES = {
   },
   "rxraft 0.3.0": releaseAt("63e16fed"),
   "rxraft 0.5.0": releaseAt("f1d8fada"),
-  "rxraft 0.6.0": releaseAt("7b9691c0"),
+  "rxraft 0.7.0": releaseAt("eae67f34"),
   "slow disk": { sources: ["delays"], script: 'cc -O2 -shared -fPIC -o program "$BENCH/delays/slow-disk.c" -ldl' },
   "slow link": { sources: ["delays"], script: 'cc -O2 -pthread -o program "$BENCH/delays/slow-link.c"' },
 } satisfies Record<string, Recipe>;

@@ -7,10 +7,20 @@ import { join } from "node:path";
 export const CHECKSUMS = "SHA256SUMS";
 
 /** The names don't show their order, and a copy of the repository may lack its history. */
-const RELEASES = ["84c3197", "14a46ae", "9f8f2c74", "558c4bf2", "63e16fed", "2fe6aace", "f1d8fada", "7b9691c0"];
+const RELEASES = [
+  "84c3197",
+  "14a46ae",
+  "9f8f2c74",
+  "558c4bf2",
+  "63e16fed",
+  "2fe6aace",
+  "f1d8fada",
+  "7b9691c0",
+  "eae67f34",
+];
 
 /** These releases store nothing new, so the fixtures of an earlier one have their format. */
-const WITHOUT_FIXTURES = ["7b9691c0"];
+const WITHOUT_FIXTURES = ["7b9691c0", "eae67f34"];
 
 /** The releases, the oldest first. */
 export function releases() {
