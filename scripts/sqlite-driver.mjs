@@ -1,8 +1,13 @@
 import { spawnSync } from "node:child_process";
 import { existsSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
+import chosen from "./better-sqlite3/chosen.cjs";
 
-const PACKAGE = resolve(import.meta.dirname, "../node_modules/better-sqlite3");
+/** The version of better-sqlite3 that the running Node.js gets. */
+const PACKAGE = resolve(import.meta.dirname, "../node_modules", chosen);
+
+/** Version 13 ships optimized builds for the usual systems. */
+export const COMES_COMPILED = existsSync(join(PACKAGE, "prebuilds"));
 
 /**
  * Tries better-sqlite3 in another process, because a build for another Node.js can crash the process that loads it.

@@ -31,6 +31,19 @@ describe("the loader of better-sqlite3", () => {
   });
 
   it.each([
+    [20, 12],
+    [22, 13],
+    [26, 13],
+  ])("finds, in a clone on Node.js %d, version %d", async (node, version) => {
+    const program = `
+      Object.defineProperty(process.versions, "node", { value: "${node}.0.0" });
+      console.log("version", parseInt(require("better-sqlite3/package.json").version));
+      console.log("same", require("better-sqlite3") === require("better-sqlite3-${version}"));`;
+    const { lines } = await new Child(process.execPath, ["--eval", program], { cwd: __dirname }).ended;
+    expect(lines).toEqual([`version ${version}`, "same true"]);
+  });
+
+  it.each([
     [null, 20, "run `npm install better-sqlite3@12`. If it is installed, a build such as the standalone output"],
     [null, 22, "run `npm install better-sqlite3@13`"],
     [null, 24, "rxraft/sqlite needs the package better-sqlite3, but it is in no node_modules at or above"],

@@ -43,8 +43,10 @@ test("no version of npm runs the install script of better-sqlite3; scripts/build
   const { packages }: { packages: Record<string, object> } = read("package-lock.json");
   expect(read("package.json")).toHaveProperty("allowScripts.better-sqlite3", false);
   expect(read("package.json")).toHaveProperty("peerDependenciesMeta.better-sqlite3.optional", true);
-  expect(packages["node_modules/better-sqlite3"]).toHaveProperty("gypfile", false);
-  expect(packages["node_modules/better-sqlite3"]).not.toHaveProperty("hasInstallScript");
+  for (const path of ["node_modules/better-sqlite3-12", "node_modules/better-sqlite3-13"]) {
+    expect(packages[path]).toHaveProperty("gypfile", false);
+    expect(packages[path]).not.toHaveProperty("hasInstallScript");
+  }
 });
 
 describeWithSqlite("SQLite as a machine on disk", () => {
