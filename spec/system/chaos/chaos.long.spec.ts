@@ -117,8 +117,9 @@ describeWithSqlite("npm run chaos", () => {
     async () => {
       const chaos = run("--rounds", "1", "--faults", "kill,burst");
       const code = await chaos.process.ended;
-      const { problems, faults } = chaos.report();
+      const { problems, faults, capacity, load } = chaos.report();
       expect({ code, problems, faults }).toEqual({ code: 0, problems: [], faults: { kill: 1, burst: 1 } });
+      expect(load.callsPerSecond).toBeLessThan(capacity.keys / 2);
     },
     BOUND_MS,
   );

@@ -22,8 +22,9 @@ import { machineTime } from "./machine-time.js";
 import { Network } from "./network.js";
 import type { ChaosFlags } from "./options.js";
 import { ANSWERS_WITHIN_MS } from "./overloads.js";
+import { burstCalls, loadToShare } from "./pace.js";
 import { Remotes } from "./remotes.js";
-import { type ChaosReport, Failovers } from "./report.js";
+import { capacityText, type ChaosReport, Failovers } from "./report.js";
 import { type FaultKind, type PlannedFault, schedule, type Step } from "./schedule.js";
 import { StoreClients } from "./store-clients.js";
 
@@ -76,7 +77,8 @@ export class Chaos {
   readonly #startedAt = performance.now();
   /** When a member of the store has last lagged, as a `machineTime`. */
   #laggedAt = -Infinity;
-  #loadMs = 0;
+  #capacity: ChaosReport["capacity"] = { keys: 0, store: 0, database: 0 };
+  #callsPerSecond = 0;
   #steps = 0;
   #isInterrupted = false;
 
@@ -119,7 +121,6 @@ export class Chaos {
       http: this.#http,
       seed: flags.seed,
       clients: flags.clients,
-      ratePerSecond: flags.rate,
       members: () => this.#cluster.members,
       history: this.#history,
       acknowledgements: this.#acknowledgements,
@@ -133,6 +134,7 @@ export class Chaos {
     const progress = setInterval(() => this.#showProgress(), PROGRESS_MS);
     try {
       await this.#start();
+      await this.#setLoad();
       await this.#injectFaults();
       await this.#judge();
     } catch (error) {
@@ -170,6 +172,18 @@ export class Chaos {
       this.#parts.terminal.line(`  the remote stores run, pids ${pids.join(", ")}; they have faults of their own`);
   }
 
+  /** The remote stores have a pace of their own, so the capacity is what they leave. */
+  async #setLoad(): Promise<void> {
+    const { flags, terminal } = this.#parts;
+    const paces = { keys: this.#clients.pace, store: this.#store.pace, database: this.#database.pace };
+    const begunAt = machineTime();
+    this.#capacity = await loadToShare(paces, flags.load / 100, systemClock);
+    paces.keys.callsPerSecond = Math.min(paces.keys.callsPerSecond, flags.rate);
+    await this.#settle();
+    this.#remotes.excuse(begunAt, machineTime());
+    terminal.line(`  the load is ${flags.load} % of the capacity, which is ${capacityText(this.#capacity)}`);
+  }
+
   async #injectFaults(): Promise<void> {
     const { flags, interrupt } = this.#parts;
     const time = flags.minutes === null ? new AbortController().signal : AbortSignal.timeout(flags.minutes * 60_000);
@@ -183,6 +197,7 @@ export class Chaos {
     });
     const last = isByRounds ? flags.rounds * flags.faults.length : Infinity;
     const startedAt = performance.now();
+    const answeredBefore = this.#clients.load.count("answered");
     void this.#remotes.disturb();
     while (!ending.aborted && this.#steps < last) {
       const step = steps.next().value;
@@ -193,7 +208,8 @@ export class Chaos {
     }
     this.#isInterrupted = interrupt.aborted;
     await this.#clients.stop();
-    this.#loadMs = performance.now() - startedAt;
+    const answered = this.#clients.load.count("answered") - answeredBefore;
+    this.#callsPerSecond = (answered * 1000) / (performance.now() - startedAt);
     await Promise.all([this.#store.stop(), this.#database.stop(), this.#remotes.calm()]);
   }
 
@@ -251,6 +267,7 @@ export class Chaos {
         now: () => performance.now(),
       }),
       dice,
+      burstCalls: burstCalls(this.#capacity.store),
       signal: ending,
       hold: (rangeMs) =>
         pause(
@@ -370,7 +387,6 @@ export class Chaos {
     const { flags } = this.#parts;
     const { load } = this.#clients;
     const { histogram } = this.#failovers;
-    const answered = load.count("answered");
     const events = this.#events;
     return {
       seed: flags.seed,
@@ -378,9 +394,10 @@ export class Chaos {
       seconds: (performance.now() - this.#startedAt) / 1000,
       isInterrupted: this.#isInterrupted,
       steps: this.#steps,
+      capacity: this.#capacity,
       load: {
-        callsPerSecond: this.#loadMs === 0 ? 0 : (answered * 1000) / this.#loadMs,
-        answered,
+        callsPerSecond: this.#callsPerSecond,
+        answered: load.count("answered"),
         refused: load.count("refused"),
         unknown: load.count("unknown"),
         byOperation: load.counts,

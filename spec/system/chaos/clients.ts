@@ -1,3 +1,5 @@
+import { systemClock } from "../../../lib/base/ports.js";
+import { pause } from "../../../lib/base/waits.js";
 import type { Acknowledgements } from "../../../lib/cli/check/writes.js";
 import type { HttpClient, HttpReply } from "../../../lib/cli/http-client.js";
 import type { KvResult } from "../../../lib/cli/kv-service/kv-machine.js";
@@ -10,14 +12,13 @@ import type { History } from "../../../lib/testing/linearizability.js";
 import { Dice } from "../../../lib/testing/simulation/plan.js";
 import { Ledger, type Register, Registers } from "./checks.js";
 import type { ChaosMember } from "./cluster.js";
+import { Pace } from "./pace.js";
 import type { SessionAnswer, SessionWrite } from "./sessions.js";
 
 interface ClientsParts {
   readonly http: HttpClient;
   readonly seed: number;
   readonly clients: number;
-  /** The limit of calls per second for all clients together. */
-  readonly ratePerSecond: number;
   /** Returns the current nodes. */
   readonly members: () => readonly ChaosMember[];
   readonly history: Recorded;
@@ -39,7 +40,8 @@ export class Clients {
   readonly load = new Load();
   readonly ledger = new Ledger();
   readonly registers = new Registers(REGISTERS);
-  #isStopping = false;
+  readonly pace = new Pace(systemClock);
+  readonly #stopping = new AbortController();
   #running: Promise<unknown> = Promise.resolve();
 
   constructor(parts: ClientsParts) {
@@ -52,28 +54,27 @@ export class Clients {
 
   /** Resolves once every call has ended. */
   async stop(): Promise<void> {
-    this.#isStopping = true;
+    this.#stopping.abort();
     await this.#running;
   }
 
   async #run(number: number): Promise<void> {
-    const { seed, clients, ratePerSecond, members, now, sendBySession } = this.#parts;
+    const { seed, members, now, sendBySession } = this.#parts;
+    const { signal } = this.#stopping;
     const dice = new Dice(seed, `client ${number}`);
     const { load, ledger, registers } = this;
     const parts = { ...this.#parts, name: `client ${number}`, dice, load, ledger, registers };
     const caller =
       number % SESSION_EVERY === SESSION_EVERY - 1 ? new SessionCaller(parts, sendBySession) : new Caller(parts);
     const avoidUntil = new Map<string, number>();
-    for (let calls = 0; !this.#isStopping; calls += 1) {
+    for (let calls = 0; !signal.aborted; calls += 1) {
       const startedAt = now();
       const reachable = members().filter(({ id }) => (avoidUntil.get(id) ?? 0) <= startedAt);
       const member = dice.pick(reachable.length === 0 ? members() : reachable);
       const answer = await caller.call(member, calls);
       if (isSilent(answer)) avoidUntil.set(member.id, now() + AVOID_MS);
-      const pauseMs = (clients * 1000) / ratePerSecond - (now() - startedAt);
-      await new Promise((resolve) =>
-        setTimeout(resolve, Math.max(pauseMs, answer.type === "refused" ? PAUSE_AFTER_REFUSAL_MS : 0)),
-      );
+      if (answer.type === "refused") await pause(PAUSE_AFTER_REFUSAL_MS, systemClock, signal);
+      await this.pace.after(answer.type === "answered", signal);
     }
   }
 }

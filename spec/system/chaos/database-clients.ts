@@ -1,17 +1,18 @@
 import { systemClock } from "../../../lib/base/ports.js";
-import { pause } from "../../../lib/base/waits.js";
 import { poll } from "../../../lib/cli/cluster.js";
 import { shortMessageOf, number } from "../../../lib/cli/terminal.js";
 import type { ChaosCluster, ChaosMember } from "./cluster.js";
 import { drawsIn, pipeProblems, rowProblems, type TicketRow } from "./database-checks.js";
 import type { DatabaseAnswer, DatabaseOrder } from "./database-host.js";
 import { machineTime } from "./machine-time.js";
+import { Pace } from "./pace.js";
 import { readSink } from "./pipe-sink.js";
 import { TicketLedger } from "./store-checks.js";
-import { keepDrawing, PAUSE_AFTER_FAILURE_MS, PAUSE_MS, untilAnswer } from "./ticket-calls.js";
+import { keepDrawing, pauseAfter, untilAnswer } from "./ticket-calls.js";
 
 /** Draws tickets from the SQLite database in the nodes' processes, reads them, and checks the rows and the pipe. */
 export class DatabaseClients {
+  readonly pace = new Pace(systemClock);
   readonly #ledger = new TicketLedger();
   /** The rows in the answers of draws and queries. */
   readonly #returned: TicketRow[] = [];
@@ -27,7 +28,8 @@ export class DatabaseClients {
     this.#callers = this.cluster.members.flatMap((founder, place) => {
       const member = (): ChaosMember => this.cluster.members[place] ?? founder;
       const draw = (drawer: string): Promise<DatabaseAnswer> => this.#draw(member(), drawer);
-      return [keepDrawing(`d${place + 1}`, draw, this.#ledger, this.#stopping.signal), this.#keepReading(member)];
+      const drawing = keepDrawing(`d${place + 1}`, draw, this.#ledger, this.pace, this.#stopping.signal);
+      return [drawing, this.#keepReading(member)];
     });
   }
 
@@ -95,7 +97,7 @@ export class DatabaseClients {
         this.#returned.push(...answer.rows);
         this.#ledger.history.note("query", { before, after: machineTime(), count: answer.rows[0]?.ticket ?? 0 });
       }
-      await pause(answer.type === "rows" ? PAUSE_MS : PAUSE_AFTER_FAILURE_MS, systemClock, signal);
+      await pauseAfter(answer.type === "rows", this.pace, signal);
     }
   }
 

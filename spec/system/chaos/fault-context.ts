@@ -15,6 +15,8 @@ export interface FaultContext {
   readonly admin: ClusterClient;
   /** The random choices of this fault. */
   readonly dice: Dice;
+  /** How many actions each member dispatches in a burst. */
+  readonly burstCalls: number;
   /** Aborted when the run ends. The fault then only repairs what it broke. */
   readonly signal: AbortSignal;
   /** Waits for a random time in this range, or until the run ends. */

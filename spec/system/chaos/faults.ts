@@ -83,11 +83,9 @@ const block: Fault = async (context) => {
   return done(`a subscriber blocked the event loop of ${nameOf(victim)} for ${ms} ms`);
 };
 
-const BURST_CALLS = 10_000;
-
 const burst: Fault = async (context) => {
-  const { cluster } = context;
-  const order = { type: "burst", calls: BURST_CALLS } as const;
+  const { cluster, burstCalls } = context;
+  const order = { type: "burst", calls: burstCalls } as const;
   const begunAt = machineTime();
   const answers = await Promise.all(cluster.members.map((member) => cluster.askStore(member, order)));
   const outcomes = answers.filter((answer) => answer.type === "burst");
@@ -95,7 +93,7 @@ const burst: Fault = async (context) => {
     if (answer.type !== "burst") context.problem(`a node did not survive a burst: ${JSON.stringify(answer)}`);
   for (const problem of burstProblems(outcomes)) context.problem(problem);
   const acknowledged = outcomes.reduce((sum, outcome) => sum + outcome.done, 0);
-  const text = `each node dispatched ${BURST_CALLS} actions at once; ${acknowledged} were acknowledged`;
+  const text = `each node dispatched ${burstCalls} actions at once; ${acknowledged} were acknowledged`;
   if (!isOverload(outcomes)) return done(text);
   context.noteOverload(begunAt, Math.max(...outcomes.map(({ endedAt }) => endedAt)));
   return done(`${text}, and the members were overloaded for ${seconds(machineTime() - begunAt)}`);

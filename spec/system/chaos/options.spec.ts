@@ -8,6 +8,7 @@ describe("the options of npm run chaos", () => {
       nodes: 3,
       remotes: 8,
       minutes: 5,
+      load: 30,
       rounds: null,
       faults: FAULT_KINDS,
       json: false,
@@ -29,7 +30,7 @@ describe("the options of npm run chaos", () => {
 
   it("are complete in the command that repeats the same faults", () => {
     for (const args of [
-      ["--minutes", "0.5", "--seed", "1", "--remotes", "0"],
+      ["--minutes", "0.5", "--seed", "1", "--remotes", "0", "--load", "80"],
       ["--rounds", "2", "--nodes", "5", "--faults", "kill,pause", "--seed", "9", "--clients", "3", "--rate", "50"],
     ]) {
       const flags = defined(parseFlags(args) ?? undefined);
@@ -40,6 +41,7 @@ describe("the options of npm run chaos", () => {
   it.each([
     [["--minutes", "1", "--rounds", "1"], "give --minutes or --rounds, not both"],
     [["--minutes", "0"], '--minutes: "0" is not a number above 0 and up to 100000'],
+    [["--load", "101"], '--load: "101" is not an integer from 1 to 100'],
     [["--nodes", "4"], "--nodes: 4 is even"],
     [["--nodes", "1"], '--nodes: "1" is not an integer from 3 to 9'],
     [["--faults", "kill,flood"], '--faults: "flood" is not a kind of fault'],

@@ -11,6 +11,8 @@ export interface ChaosFlags {
   readonly seed: number;
   readonly faults: readonly FaultKind[];
   readonly clients: number;
+  /** In percent of the measured capacity. */
+  readonly load: number;
   readonly rate: number;
   /** The number of processes that use the store over HTTP. */
   readonly remotes: number;
@@ -45,7 +47,8 @@ needs a quiet machine.
   --seed <number>     the seed of the schedule (default: random, printed)
   --faults <kinds>    the kinds of faults, separated by commas (default: all); ${FAULT_KINDS.join(", ")}
   --clients <count>   the number of clients (default 12)
-  --rate <count>      the limit of calls a second for all clients together (default 400)
+  --load <percent>    the load, as a share of the capacity that the run measures before its first fault (default 30)
+  --rate <count>      a further limit: the calls a second of all clients of the keys together (default 400)
   --remotes <count>   the number of remote stores (default 8)
   --data <directory>  the parent directory of data and logs (default .rxraft/chaos)
   --keep              keep data and logs even if every check passes
@@ -71,6 +74,7 @@ export function parseFlags(args: readonly string[]): ChaosFlags | null {
       seed: text,
       faults: text,
       clients: text,
+      load: text,
       rate: text,
       remotes: text,
       data: text,
@@ -93,6 +97,7 @@ export function parseFlags(args: readonly string[]): ChaosFlags | null {
     seed: integerFlag("seed", values.seed, 0, MAX_SEED, Math.floor(Math.random() * 1_000_000_000)),
     faults: values.faults === undefined ? FAULT_KINDS : namingFlag("faults", () => kindsOf(values.faults ?? "")),
     clients: integerFlag("clients", values.clients, 1, 500, 12),
+    load: integerFlag("load", values.load, 1, 100, 30),
     rate: integerFlag("rate", values.rate, 1, 100_000, 400),
     remotes: integerFlag("remotes", values.remotes, 0, 64, 8),
     data: values.data ?? ".rxraft/chaos",
@@ -104,9 +109,9 @@ export function parseFlags(args: readonly string[]): ChaosFlags | null {
 /**
  * The command that plans the same faults again. Their effect may differ, because it depends on the machine's timing.
  */
-export function commandFor({ seed, nodes, faults, clients, rate, remotes, rounds, minutes }: ChaosFlags): string {
+export function commandFor({ seed, nodes, faults, clients, load, rate, remotes, rounds, minutes }: ChaosFlags): string {
   const long = rounds === null ? `--minutes ${minutes ?? DEFAULT_MINUTES}` : `--rounds ${rounds}`;
-  return `npm run chaos -- --seed ${seed} --nodes ${nodes} ${long} --clients ${clients} --rate ${rate} --remotes ${remotes}${faults.length === FAULT_KINDS.length ? "" : ` --faults ${faults.join(",")}`}`;
+  return `npm run chaos -- --seed ${seed} --nodes ${nodes} ${long} --clients ${clients} --load ${load} --rate ${rate} --remotes ${remotes}${faults.length === FAULT_KINDS.length ? "" : ` --faults ${faults.join(",")}`}`;
 }
 
 function minutesOf(text: string | undefined): number {

@@ -2,6 +2,7 @@ import type { Acknowledgements } from "../../../lib/cli/check/writes.js";
 import { number, type Style } from "../../../lib/cli/terminal.js";
 import type { Workload } from "./comparisons.js";
 import { type HandOverSummary, MARGIN_MS } from "./hand-overs.js";
+import type { Rates } from "./pace.js";
 import type { RemoteFaultKind } from "./remote-faults.js";
 import type { FaultKind } from "./schedule.js";
 
@@ -13,6 +14,8 @@ export interface ChaosReport {
   /** True if Ctrl-C ended the run early. */
   readonly isInterrupted: boolean;
   readonly steps: number;
+  /** The calls a second that each workload has reached while all three ran without a pause. */
+  readonly capacity: Rates<Workload>;
   readonly load: {
     readonly callsPerSecond: number;
     readonly answered: number;
@@ -119,6 +122,11 @@ export function reportLines(report: ChaosReport, histogram: readonly string[], s
     ...(problems.length > MAX_PROBLEMS ? [row("", `… and ${problems.length - MAX_PROBLEMS} more`)] : []),
     verdictLine(report, style),
   ];
+}
+
+export function capacityText({ keys, store, database }: ChaosReport["capacity"]): string {
+  const whole = (rate: number): string => number(Math.round(rate));
+  return `${whole(keys)} calls a second on the keys, ${whole(store)} on the store and ${whole(database)} on the database`;
 }
 
 function untried({ kinds, faults, skipped }: ChaosReport): FaultKind[] {

@@ -5,6 +5,7 @@ import { number } from "../../../lib/cli/terminal.js";
 import { Dice } from "../../../lib/testing/simulation/plan.js";
 import type { ChaosCluster } from "./cluster.js";
 import { machineTime } from "./machine-time.js";
+import { Pace } from "./pace.js";
 import { jobProblems, type JobRecord, TicketLedger, type Tickets, timerProblems } from "./store-checks.js";
 import type { StoreAnswer } from "./store-host.js";
 import { keepDrawing, PAUSE_AFTER_FAILURE_MS, untilAnswer } from "./ticket-calls.js";
@@ -14,6 +15,7 @@ const DRAWERS = 4;
 /** Draws tickets from the store in the nodes' processes, and collects what its job and schedule do. */
 export class StoreClients {
   readonly ledger = new TicketLedger();
+  readonly pace = new Pace(systemClock);
   readonly #records: JobRecord[] = [];
   readonly #stopping = new AbortController();
   #drawers: readonly Promise<void>[] = [];
@@ -89,6 +91,6 @@ export class StoreClients {
     const dice = new Dice(this.seed, `drawer ${at}`);
     const draw = (drawer: string): Promise<StoreAnswer> =>
       this.cluster.askStore(dice.pick(this.cluster.members), { type: "draw", drawer });
-    return keepDrawing(`d${at + 1}`, draw, this.ledger, this.#stopping.signal);
+    return keepDrawing(`d${at + 1}`, draw, this.ledger, this.pace, this.#stopping.signal);
   }
 }

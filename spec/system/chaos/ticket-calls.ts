@@ -4,13 +4,13 @@ import { pause } from "../../../lib/base/waits.js";
 import { poll } from "../../../lib/cli/cluster.js";
 import { shortMessageOf } from "../../../lib/cli/terminal.js";
 import { machineTime } from "./machine-time.js";
+import type { Pace } from "./pace.js";
 import type { TicketLedger } from "./store-checks.js";
 import type { DatabaseAnswer } from "./database-host.js";
 import type { StoreAnswer } from "./store-host.js";
 
 type Answer = StoreAnswer | DatabaseAnswer;
 
-export const PAUSE_MS = 50;
 export const PAUSE_AFTER_FAILURE_MS = 500;
 
 /** Makes one draw at a time. Takes a new name after an unknown outcome, as the ledger demands. */
@@ -18,6 +18,7 @@ export async function keepDrawing(
   name: string,
   draw: (drawer: string) => Promise<Answer>,
   ledger: TicketLedger,
+  pace: Pace,
   signal: AbortSignal,
 ): Promise<void> {
   for (let unknowns = 0; !signal.aborted;) {
@@ -31,8 +32,13 @@ export async function keepDrawing(
       ledger.noteUnknown(drawer);
       unknowns += 1;
     }
-    await pause(answer.type === "drawn" ? PAUSE_MS : PAUSE_AFTER_FAILURE_MS, systemClock, signal);
+    await pauseAfter(answer.type === "drawn", pace, signal);
   }
+}
+
+export async function pauseAfter(isAnswered: boolean, pace: Pace, signal: AbortSignal): Promise<void> {
+  if (!isAnswered) await pause(PAUSE_AFTER_FAILURE_MS, systemClock, signal);
+  await pace.after(isAnswered, signal);
 }
 
 /** Asks until the answer has this type. If the signal aborts first, rejects with the reason of the last failure. */
