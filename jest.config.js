@@ -30,6 +30,7 @@ export default {
   workerGracefulExitTimeout: 30_000,
   // This only ends a test that hangs. A test that can take more sets its own limit.
   testTimeout: 240_000,
+  resolver: "<rootDir>/spec/support/resolver.cjs",
   moduleNameMapper: {
     // Jest loads all modules again for each test file. RxJS has over 200, and this bundle has them in one.
     "^rxjs$": "<rootDir>/node_modules/rxjs/dist/bundles/rxjs.umd.js",
@@ -44,7 +45,6 @@ export default {
     "^rxraft/(prometheus|opentelemetry)$": "<rootDir>/lib/ops/telemetry/$1.ts",
     // A worker thread needs JavaScript, and the file that says where it is needs `import.meta`.
     "^\\./worker-code\\.js$": "<rootDir>/spec/support/worker-code.ts",
-    "^(\\.{1,2}/.*)\\.js$": "$1",
   },
   transform: {
     "^.+\\.tsx?$": ["<rootDir>/spec/support/transformer.js", { tsconfig: "<rootDir>/tsconfig.spec.json" }],
