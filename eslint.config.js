@@ -93,6 +93,8 @@ const IMPURE_GLOBALS = [
   "requestAnimationFrame",
 ];
 
+const PROJECTS = ["tsconfig.json", "examples/tsconfig.json", "examples/todo/tsconfig.json"];
+
 export default defineConfig(
   globalIgnores(["dist/", "coverage/", "node_modules/", ".rxraft/", ".build/", "site/", ".ci/user-project/"]),
   // The files of a release are frozen, so no later rule can apply to them.
@@ -102,7 +104,7 @@ export default defineConfig(
   {
     files: ["**/*.ts", "**/*.tsx"],
     extends: [tseslint.configs.strictTypeChecked, tseslint.configs.stylisticTypeChecked],
-    languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname } },
+    languageOptions: { parserOptions: { project: PROJECTS, tsconfigRootDir: import.meta.dirname } },
     rules: {
       // Nothing floats: a promise is awaited, returned, or marked `void` where its failure is handled elsewhere.
       "@typescript-eslint/no-floating-promises": "error",
@@ -140,6 +142,9 @@ export default defineConfig(
       "@typescript-eslint/dot-notation": ["error", { allowIndexSignaturePropertyAccess: true }],
       // Fields that a caller may leave undefined are written out, one style for all.
       "@typescript-eslint/class-literal-property-style": ["error", "fields"],
+      // The project declares no enum, and this rule takes a seventh of ESLint's time. It is on where OpenTelemetry or Nest has them.
+      "@typescript-eslint/no-unsafe-enum-assignment": "off",
+      "no-restricted-syntax": ["error", { selector: "TSEnumDeclaration", message: "use a union of literals" }],
       eqeqeq: ["error", "always"],
       "no-console": "error",
       "no-restricted-exports": [
@@ -165,7 +170,7 @@ export default defineConfig(
       "spec/package/browser/**",
       "spec/support/browser.ts",
     ],
-    languageOptions: { parserOptions: { projectService: false, project: "tsconfig.browser.json" } },
+    languageOptions: { parserOptions: { project: "tsconfig.browser.json" } },
   },
 
   {
@@ -201,6 +206,11 @@ export default defineConfig(
       "spec/sqlite/*.ts",
     ],
     rules: { "@typescript-eslint/no-deprecated": "off" },
+  },
+
+  {
+    files: ["{lib,spec}/ops/telemetry/**/*.ts", "examples/**/*.ts"],
+    rules: { "@typescript-eslint/no-unsafe-enum-assignment": "error" },
   },
 
   // Programs print.

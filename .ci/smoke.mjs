@@ -1,12 +1,13 @@
 /**
  * Packs the package, installs it into a copy of .ci/user-project, and uses it with every tool that it supports.
- * Run `npm run build` first. `--newest` adds better-sqlite3 13, which needs Node.js 22, and TypeScript 7.
+ * Run `npm run build` first. From Node.js 22 on, it also uses better-sqlite3 13 and TypeScript 7.
  */
 import { buildSync } from "esbuild";
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { webcrypto } from "node:crypto";
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import { join, posix } from "node:path";
 import { test } from "node:test";
@@ -38,8 +39,9 @@ writeFileSync(
 
 const [tarball] = JSON.parse(run("npm", "pack", root, "--json", "--ignore-scripts"));
 const tools = ["jest", "ts-jest", "@types/jest", "@types/node", "@nestjs/common", "@nestjs/core", "reflect-metadata"];
-const newest = process.argv.includes("--newest") && { "better-sqlite3": "13.2.0", "@types/node": "26" };
-const versions = { ...manifest.devDependencies, ...newest };
+const node = parseInt(process.versions.node);
+const driver = createRequire(import.meta.url)("better-sqlite3/package.json").version;
+const versions = { ...manifest.devDependencies, "better-sqlite3": driver, "@types/node": node };
 const packages = [...tools, ...Object.keys(manifest.peerDependencies)]
   .map((name) => `${name}@${versions[name]}`)
   .concat(`./${tarball.filename}`, "typescript@5", "tsx@4", "webpack@5", "webpack-cli@6");
@@ -90,7 +92,7 @@ test("F2: it compiles and runs in NestJS", () => {
   passes("nest.js");
 });
 
-if (newest) {
+if (node >= 22) {
   test("a database runs with better-sqlite3 13", () => passes("database.mjs"));
 
   for (const [module, moduleResolution] of Object.entries({ nodenext: "nodenext", preserve: "bundler" }))

@@ -1,6 +1,6 @@
 // Builds earlier releases from the history of the repository, each with its own packages.
 import { exec, execFileSync, spawnSync } from "node:child_process";
-import { cpSync, existsSync, mkdirSync, renameSync, symlinkSync } from "node:fs";
+import { cpSync, existsSync, mkdirSync, readFileSync, renameSync, symlinkSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { promisify } from "node:util";
 import { manifestOf, ROOT, scratch } from "./common.mjs";
@@ -50,7 +50,7 @@ export function abilitiesOf(root) {
   };
 }
 
-/** Returns a copy of a build that can use SQLite. Only this repository's better-sqlite3 is compiled. */
+/** Returns a copy of a build that can use SQLite. Only this repository has a better-sqlite3 that loads. */
 export function withDriver(root) {
   if (root === ROOT) return root;
   const copy = scratch();
@@ -70,8 +70,17 @@ async function build(commit, root) {
   const input = execFileSync("git", ["archive", commit], { cwd: ROOT, maxBuffer: Infinity });
   // GNU tar would take the drive letter of a Windows path for a host.
   execFileSync("tar", ["-xf", "-"], { cwd, input });
-  await promisify(exec)("npm ci --silent --no-audit --no-fund --prefer-offline && npm run --silent build", { cwd });
+  if (hasOurPackages(cwd)) symlinkSync(join(ROOT, "node_modules"), join(cwd, "node_modules"), "junction");
+  else await promisify(exec)("npm ci --silent --no-audit --no-fund --prefer-offline", { cwd });
+  await promisify(exec)("npm run --silent build", { cwd });
   renameSync(cwd, root);
+}
+
+/** True if this repository locks the same version of each package of a release, apart from the driver that all share. */
+function hasOurPackages(root) {
+  const [ours, its] = [ROOT, root].map((each) => JSON.parse(readFileSync(join(each, "package-lock.json"))).packages);
+  const paths = Object.keys(its).filter((path) => path !== "" && path !== "node_modules/better-sqlite3");
+  return paths.every((path) => ours[path]?.version === its[path].version);
 }
 
 if (process.argv[1] === import.meta.filename) await builtReleases();

@@ -10,8 +10,10 @@ import { pathIn, releases, rulingsOf } from "./releases.mjs";
 
 const FORMAT = { getCurrentDirectory: () => ROOT, getCanonicalFileName: (name) => name, getNewLine: () => "\n" };
 
-// The gate leaves the programs of the oldest releases to `.ci/run all`.
-const checked = releases().slice(Number(process.env.RXRAFT_SKIP_OLDEST_PROGRAMS ?? 0));
+// The gate leaves the programs of the earlier releases to `.ci/run all`.
+const first = process.env.RXRAFT_PROGRAMS_FROM || releases()[0];
+assert.ok(releases().includes(first), `RXRAFT_PROGRAMS_FROM is ${first}, but must be one of ${releases()}`);
+const checked = releases().slice(releases().indexOf(first));
 
 // Load all programs before the first test, because --test-force-exit ends the process once the known tests are done.
 const loaded = await Promise.all(checked.map(async (name) => [name, await import(`./${name}/programs.mjs`)]));
