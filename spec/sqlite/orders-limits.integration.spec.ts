@@ -9,6 +9,7 @@ import { PackedKeys } from "../../lib/store/sessions/keys/packed-keys.js";
 import { accepted, outcomeCodec } from "../../lib/sqlite/entries/calls.js";
 import { amountOf, ReferencePage } from "../package/docs/reference-page.js";
 import { defined } from "../support/defined.js";
+import { long } from "../support/long.js";
 import { recorded } from "../support/recorded.js";
 import { OrdersLoad, PER_SECOND, USERS } from "./orders-load.js";
 import { describeWithSqlite, scratchDirectories } from "./support.js";
@@ -105,7 +106,7 @@ describeWithSqlite("the orders service at 300 writes a second", () => {
     expect(page.text).toContain(`grows by about ${gigabytes} GB a day`);
   });
 
-  it("fires its timers and calls a slow webhook as fast as orders arrive, with distant members", async () => {
+  long(it)("fires its timers and calls a slow webhook as fast as orders arrive, with distant members", async () => {
     await using load = await startAfterADay({ PAY_WITHIN_MS: "1", WEBHOOK_URL: "mock:webhook" });
     const [delaysMs, busyUsers] = [[] as number[], new Set<string>()];
     let overlaps = 0;
@@ -126,7 +127,7 @@ describeWithSqlite("the orders service at 300 writes a second", () => {
     expect(Math.max(...delaysMs)).toBeLessThan(1_500);
   });
 
-  it("fires overdue timers faster than new orders arrive", async () => {
+  long(it)("fires overdue timers faster than new orders arrive", async () => {
     await using load = await startAfterADay({ PAY_WITHIN_MS: "5000" });
     const unpaid = (): Promise<number> =>
       load.number((sql) => sql`SELECT count(*) FROM orders WHERE status = 'unpaid'`);

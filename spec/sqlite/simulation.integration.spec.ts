@@ -1,3 +1,4 @@
+import { long } from "../support/long.js";
 import { simulateDatabases } from "./simulation/simulate.js";
 import { missingIn, type SituationCounts, sumOf } from "./simulation/situations.js";
 import { describeWithSqlite } from "./support.js";
@@ -8,7 +9,11 @@ const SEEDS = [1, 3, 9, 10, 14];
 jest.setTimeout(600_000); // one test simulates all seeds
 
 describeWithSqlite("simulated SQLite members with different code", () => {
-  it("stay equal and answer rightly through every situation, and through many wrong forecasts", async () => {
+  it("stay equal and answer rightly through many wrong forecasts", async () => {
+    expect((await simulateDatabases(1)).counts["wrong forecast"]).toBeGreaterThanOrEqual(30);
+  });
+
+  long(it)("stay equal and answer rightly through every situation, and through many wrong forecasts", async () => {
     const runs: SituationCounts[] = [];
     for (const seed of SEEDS) runs.push((await simulateDatabases(seed)).counts);
     expect(missingIn(sumOf(runs))).toEqual([]);

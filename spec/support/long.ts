@@ -15,6 +15,24 @@ export function long<Define extends (...args: never[]) => unknown>(define: Defin
   }) as Define;
 }
 
+/** Like `long`, for a test that is defined several times, and runs in the gate only in some variants. */
+export function longUnless<Define extends (...args: never[]) => unknown>(isInTheGate: boolean, define: Define): Define {
+  return isInTheGate ? define : long(define);
+}
+
+/**
+ * Keeps the first row of a table in the gate, and marks the others as long.
+ *
+ *     longButFirst(it.each)([3, 5, 7])("works with %i nodes", async (nodes) => { … });
+ */
+export function longButFirst(each: jest.Each): jest.Each {
+  return (([first, ...others]: unknown[]) =>
+    (...args: Parameters<ReturnType<jest.Each>>) => {
+      each([first])(...args);
+      long(each(others))(...args);
+    }) as jest.Each;
+}
+
 /** jest.all.config.js sets this global. Its `depth` tells long-only-environment.cjs that a long test is being defined. */
 interface LongTestGlobals {
   readonly RXRAFT_LONG_TESTS?: { depth: number };

@@ -2,6 +2,7 @@ import Sequencer from "@jest/test-sequencer";
 
 /** The test files that take longest, mostly because they wait for other processes and real timers. */
 const SLOWEST = [
+  ...["system/scenarios/deleted-files", "system/parts/parts", "system/problems/problems", "ops/recovery/rejoining"],
   ...["sqlite/contract", "node/contract", "store/contract/stores", "testing/simulation"],
   ...["sqlite/disk/room", "system/scenarios/ways-back", "cli/cluster", "store/pipes/delivery"],
   ...["system/mutants/mutants.long", "system/tla/mistakes.long", "testing/simulation.long", "testing/faults.long"],

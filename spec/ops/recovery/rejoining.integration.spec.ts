@@ -4,6 +4,7 @@ import { openRaftNode, waitFor } from "../../../lib/index.js";
 import { recoverLostMajority, restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { ListMachine } from "../../support/list-machine.js";
+import { longButFirst } from "../../support/long.js";
 import { reservePorts } from "../../support/ports.js";
 
 const PATIENCE = { timeoutMs: 60_000 };
@@ -16,7 +17,7 @@ class ComparableList extends ListMachine {
   }
 }
 
-describe.each([
+longButFirst(describe.each)([
   { isolate: true, Machine: ListMachine },
   { isolate: true, Machine: ComparableList },
   { isolate: false, Machine: ListMachine },

@@ -130,7 +130,7 @@ describeWithSqlite("the file of openDatabase", () => {
     /** A jump would skip the members' timers. Rare heartbeats make an hour cheap without one. */
     const node = { heartbeatIntervalMs: 10_000, electionTimeoutMinMs: 50_000, electionTimeoutMaxMs: 60_000 };
 
-    it("waits for over an hour while the disk has room", async () => {
+    long(it)("waits for over an hour while the disk has room", async () => {
       smallDisks(() => 1_000 * MIB);
       await using members = await openTestDatabases({ ...program, node, jumps: false });
       await members.member("a").run("add", "kept", 10);
@@ -189,7 +189,7 @@ describeWithSqlite("the file of openDatabase", () => {
     ]);
   });
 
-  it("gets a new connection after large work, which frees the journals and keeps the latest writes", async () => {
+  long(it)("gets a new connection after large work, which frees the journals and keeps the latest writes", async () => {
     await using members = await openTestDatabases(program);
     const db = members.member("a");
     smallDisks(() => 1_000 * MIB); // other tests write to the real one

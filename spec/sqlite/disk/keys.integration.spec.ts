@@ -6,6 +6,7 @@ import { checkpointFrom } from "../../../lib/sqlite/disk/incoming.js";
 import { openTestDatabases } from "../../../lib/testing/test-databases.js";
 import { clusters, dropLog } from "../members.js";
 import { describeWithSqlite } from "../support.js";
+import { long } from "../../support/long.js";
 import { DOCS, MIB, names } from "./support.js";
 
 const PROGRAM = { ...DOCS, transactions: { ...DOCS.transactions, answer: () => "x".repeat(4_000) } };
@@ -31,7 +32,7 @@ describeWithSqlite("a database with 6 MiB of idempotency keys and results", () =
     await Promise.all(Array.from({ length: 1_540 }, (_, n) => a.dispatch(["answer"], { key: String(n) })));
   }
 
-  it("keeps twice their size from its rows, also after a restart, until they expire", async () => {
+  long(it)("keeps twice their size from its rows, also after a restart, until they expire", async () => {
     await using members = await open(["a"]);
     await addKeys(members);
     await members.member("a").node.takeSnapshot();
@@ -61,7 +62,7 @@ describeWithSqlite("a database with 6 MiB of idempotency keys and results", () =
       return meta.bytes - bytes;
     }
 
-    it("serves a reader that takes minutes for the keys", async () => {
+    long(it)("serves a reader that takes minutes for the keys", async () => {
       expect(await readWithPauses(20_000)).toBe(0);
     });
 
@@ -103,7 +104,7 @@ describeWithSqlite("a database with 6 MiB of idempotency keys and results", () =
     expect(mostHeld).toBeLessThan(MIB / 2);
   });
 
-  it("is refused by a member without room before the keys are sent, and taken once it has room", async () => {
+  long(it)("is refused by a member without room before the keys are sent, and taken once it has room", async () => {
     await using members = await open(["a", "b", "c"]);
     await members.member("c").run("add", "old", 10);
     await members.stop("c");

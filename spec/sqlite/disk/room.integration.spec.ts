@@ -8,6 +8,7 @@ import { SqliteMachine } from "../../../lib/sqlite/machine.js";
 import { openTestDatabases } from "../../../lib/testing/test-databases.js";
 import { clusters, until } from "../members.js";
 import { describeWithSqlite } from "../support.js";
+import { long, longButFirst } from "../../support/long.js";
 import { DOCS, MIB, names, smallDisks } from "./support.js";
 import { failInserts } from "./volumes.js";
 
@@ -60,31 +61,34 @@ describeWithSqlite("a database on a small disk", () => {
     expect(await members.member("c").read(names)).toEqual(["new"]);
   });
 
-  it.each(["remove", "purge"] as const)("lets a delete that adds pages take half of the reserve: %s", async (how) => {
-    const trigger = `CREATE TABLE tombstones (body);
+  longButFirst(it.each)(["remove", "purge"] as const)(
+    "lets a delete that adds pages take half of the reserve: %s",
+    async (how) => {
+      const trigger = `CREATE TABLE tombstones (body);
       CREATE TRIGGER bury AFTER DELETE ON docs BEGIN INSERT INTO tombstones VALUES (zeroblob(old.name)); END`;
-    sizes = [20];
-    await using members = await openTestDatabases({
-      ...PROGRAM,
-      ids: ["a"],
-      migrations: [...DOCS.migrations, trigger],
-    });
-    const a = members.member("a");
-    const sizesOfTombstones = Array.from({ length: 20 }, (_, at) => String(MIB / 4 + at));
-    for (const name of sizesOfTombstones) await a.run("add", name, 0);
-    await expect(async () => {
-      for (;;) await a.run("add", "old", MIB / 4).then(() => members.advance(1_000));
-    }).rejects.toThrow(StorageFullError);
-    let deleted = 0;
-    await expect(async () => {
-      for (const name of sizesOfTombstones) {
-        await a.run(how, name).then(() => members.advance(1_000));
-        deleted += 1;
-      }
-    }).rejects.toThrow("the database would take");
-    expect(deleted).toBeGreaterThanOrEqual(2);
-    expect(deleted).toBeLessThanOrEqual(9);
-  });
+      sizes = [20];
+      await using members = await openTestDatabases({
+        ...PROGRAM,
+        ids: ["a"],
+        migrations: [...DOCS.migrations, trigger],
+      });
+      const a = members.member("a");
+      const sizesOfTombstones = Array.from({ length: 20 }, (_, at) => String(MIB / 4 + at));
+      for (const name of sizesOfTombstones) await a.run("add", name, 0);
+      await expect(async () => {
+        for (;;) await a.run("add", "old", MIB / 4).then(() => members.advance(1_000));
+      }).rejects.toThrow(StorageFullError);
+      let deleted = 0;
+      await expect(async () => {
+        for (const name of sizesOfTombstones) {
+          await a.run(how, name).then(() => members.advance(1_000));
+          deleted += 1;
+        }
+      }).rejects.toThrow("the database would take");
+      expect(deleted).toBeGreaterThanOrEqual(2);
+      expect(deleted).toBeLessThanOrEqual(9);
+    },
+  );
 
   it("grows as long as a majority has room, whichever member is asked", async () => {
     await using members = await nearlyFull();
@@ -97,7 +101,7 @@ describeWithSqlite("a database on a small disk", () => {
     expect(await members.member("c").read(names)).toContain("new");
   });
 
-  it("lets timers wait for room, while a later one deletes rows", async () => {
+  long(it)("lets timers wait for room, while a later one deletes rows", async () => {
     await using members = await nearlyFull();
     const a = members.member("a");
     for (let count = 0; count < 5; count += 1) await a.run("plan", `grow ${count}`, 1_000, ["add", "new", MIB]);
@@ -110,7 +114,7 @@ describeWithSqlite("a database on a small disk", () => {
     expect(await a.read(names)).toEqual(["new", "new", "new", "new", "new"]);
   });
 
-  it("doesn't let a new timer wait because it has got the row of one that has waited", async () => {
+  long(it)("doesn't let a new timer wait because it has got the row of one that has waited", async () => {
     await using members = await nearlyFull();
     const a = members.member("a");
     await a.run("plan", "grow", 1_000, ["add", "new", MIB]);
@@ -120,7 +124,7 @@ describeWithSqlite("a database on a small disk", () => {
     expect(await a.read(names)).toEqual([]);
   });
 
-  it.each([
+  longButFirst(it.each)([
     ["an index", "CREATE INDEX bodies ON docs (body)"],
     ["a rebuilt table", "CREATE TABLE next AS SELECT * FROM docs; DROP TABLE docs"],
   ])("tries a migration with %s that doesn't fit once, and again when the disks are larger", async (_, text) => {
@@ -136,7 +140,7 @@ describeWithSqlite("a database on a small disk", () => {
     expect(await members.member("b").read()).toEqual({ version: 2 });
   });
 
-  it("lets a committed entry wait on the member that has no room for it, and can stop meanwhile", async () => {
+  long(it)("lets a committed entry wait on the member that has no room for it, and can stop meanwhile", async () => {
     await using members = await openTestDatabases(PROGRAM);
     await members.member("a").run("add", "first", 10);
     await members.advance(1_000);
@@ -171,17 +175,20 @@ describeWithSqlite("a database on a small disk", () => {
     expect(batches.mock.results.map(({ type }) => type)).toContain("throw");
   });
 
-  it.each([{}, { snapshotPolicy: { entries: 10_000 } }])("frees its log early for the rows, with %j", async (node) => {
-    sizes = [100, 100, 100];
-    await using members = await openTestDatabases({ ...PROGRAM, node });
-    const a = members.member("a");
-    for (let count = 0; count < 5; count += 1) await a.run("add", "x".repeat(MIB), 0);
-    await members.advance(1_000);
-    const before = a.metrics.value.snapshot.index;
-    sizes = [7, 7, 7];
-    await members.advance(2_000);
-    expect(a.metrics.value.snapshot.index).toBeGreaterThan(before);
-  });
+  longButFirst(it.each)([{}, { snapshotPolicy: { entries: 10_000 } }])(
+    "frees its log early for the rows, with %j",
+    async (node) => {
+      sizes = [100, 100, 100];
+      await using members = await openTestDatabases({ ...PROGRAM, node });
+      const a = members.member("a");
+      for (let count = 0; count < 5; count += 1) await a.run("add", "x".repeat(MIB), 0);
+      await members.advance(1_000);
+      const before = a.metrics.value.snapshot.index;
+      sizes = [7, 7, 7];
+      await members.advance(2_000);
+      expect(a.metrics.value.snapshot.index).toBeGreaterThan(before);
+    },
+  );
 
   describe("with 6 MiB of log, and a reserve of 32 MiB", () => {
     const explicit = { snapshotPolicy: { entries: 1_000_000, bytes: 1 << 30 } };

@@ -11,6 +11,7 @@ import { shrink } from "../disk/support.js";
 import { clockAhead, clusters, dropLog, until } from "../members.js";
 import { describeWithSqlite } from "../support.js";
 import { add, NOTES, texts } from "../databases.js";
+import { long } from "../../support/long.js";
 
 /** Without a time, it cancels the timer. */
 type Step = readonly [name: string, time?: number, text?: string];
@@ -39,7 +40,7 @@ describeWithSqlite("what a database remembers of its timers", () => {
   const cluster = clusters();
   afterEach(() => jest.restoreAllMocks());
 
-  it("gives the order of a reducer, although rows are replaced and their rowids are used again", async () => {
+  long(it)("gives the order of a reducer, although rows are replaced and their rowids are used again", async () => {
     type Action = ["take", Step[]] | ["add", string];
     await using databases = await openTestDatabases(PROGRAM);
     await using reducers = await openTestStores({

@@ -3,6 +3,7 @@ import { type Pipe, type PipeContext, type PipeOptions, pipeTransitions } from "
 import { NOTES, ServedCluster } from "../../ops/http/served-cluster.js";
 import { ClientFixture } from "../../support/client-fixture.js";
 import { defined } from "../../support/defined.js";
+import { longButFirst } from "../../support/long.js";
 import type { RolloutCluster } from "../../support/rollout-cluster.js";
 import { catchWarnings } from "../../support/warnings.js";
 import { type Member, numbers } from "./support.js";
@@ -123,7 +124,7 @@ it("a failing batch never grows, is halved also under a new lock, and successes 
 });
 
 describe("the problem of a stuck pipe", () => {
-  it.each([
+  longButFirst(it.each)([
     ["fails", fail, 60_000],
     ["hangs", hang, 300_000],
   ])("begins if the consumer %s, and outlasts the holder", async (_, trouble, afterMs) => {

@@ -4,6 +4,7 @@ import { MAX_KEYS } from "../../../lib/store/sessions/command-meta.js";
 import { KEY_LIMIT } from "../../../lib/store/sessions/keys/key-limits.js";
 import { openTestDatabases, openTestStores } from "../../../lib/testing/index.js";
 import { describeWithSqlite } from "../../sqlite/support.js";
+import { long } from "../../support/long.js";
 
 const openReducer = () =>
   openTestStores({
@@ -20,7 +21,7 @@ const openDatabase = () =>
   }) as unknown as ReturnType<typeof openReducer>;
 
 describe("the keys of a reducer", () => describeKeys(openReducer));
-describeWithSqlite("the keys of openDatabase", () => describeKeys(openDatabase));
+long(describeWithSqlite)("the keys of openDatabase", () => describeKeys(openDatabase));
 afterEach(() => jest.restoreAllMocks());
 
 async function expectOverload(call: Promise<unknown>, limit: number, advice: string) {

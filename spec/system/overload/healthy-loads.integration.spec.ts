@@ -3,7 +3,7 @@ import { lastValueFrom, range, toArray } from "rxjs";
 import { proposeTo } from "../../../lib/index.js";
 import { scratchDirectories } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
-import { long } from "../../support/long.js";
+import { long, longButFirst } from "../../support/long.js";
 import { BusyCluster, CAPACITY, type Kind, type Write } from "./busy-cluster.js";
 import { Load, longestMs, outcomesOf } from "./load.js";
 
@@ -32,10 +32,7 @@ describe("no write is refused", () => {
       await cluster.drive(load.loop(await cluster.writers(through), waitMs, 40_000));
     });
   const LOOPS = "if callers in a loop each wait %d ms for %s through %s";
-  test.each<Loop>([
-    [9_000, "a plain node", "members"],
-    [5_000, "transactions", "clients"],
-  ])(LOOPS, loops);
+  test.each<Loop>([[9_000, "a plain node", "members"]])(LOOPS, loops);
   long(
     test.each<Loop>([
       [3_000, "a reducer", "members"],
@@ -45,6 +42,7 @@ describe("no write is refused", () => {
       [3_000, "a reducer", "clients"],
       [7_000, "a reducer", "clients"],
       [3_000, "transactions", "clients"],
+      [5_000, "transactions", "clients"],
       [7_000, "transactions", "clients"],
     ]),
   )(LOOPS, loops);
@@ -85,7 +83,7 @@ describe("no write is refused", () => {
     expect(outcomesOf(others.calls)["OverloadedError"]).toBeGreaterThan(0);
   });
 
-  test.each<Kind>(["a reducer", "transactions"])("during an election, with %s", (kind) =>
+  longButFirst(test.each)<Kind>(["a reducer", "transactions"])("during an election, with %s", (kind) =>
     serves(kind, 5_000, async (cluster, load) => {
       const { leader, followers } = cluster;
       const looping = load.loop(
@@ -126,7 +124,7 @@ describe("no write is refused", () => {
       await cluster.drive(load.burst(cheap, 1_000, { timeoutMs: 3_000 }));
     }));
 
-  test.each<Kind>(["a reducer", "transactions"])("of proposeTo beside a short spike, with %s", (kind) =>
+  longButFirst(test.each)<Kind>(["a reducer", "transactions"])("of proposeTo beside a short spike, with %s", (kind) =>
     serves(kind, 3_000, async (cluster, load) => {
       const [one, other] = [cluster.leader, defined(cluster.followers[0])];
       const proposer = { propose: (id: number) => load.call(other.write, {}, 10_000 + id) };
@@ -136,16 +134,18 @@ describe("no write is refused", () => {
     }),
   );
 
-  test.each<Kind>(["a reducer", "transactions"])("by one slow member, whose clients fail over, with %s", (kind) =>
-    serves(kind, 1_600, async (cluster, load) => {
-      const slow = defined(cluster.followers[0]);
-      const order = [slow, ...cluster.members.filter((member) => member !== slow)];
-      const writers: Write[] = [];
-      for (let count = 0; count < 12; count += 1) writers.push(await cluster.connect(order));
-      cluster.costMs[slow.id] = 400;
-      // Every two seconds, the next client begins with the slow member.
-      for (const writer of writers) await cluster.drive(load.offer([writer], 0.5, 2_000));
-    }),
+  longButFirst(test.each)<Kind>(["a reducer", "transactions"])(
+    "by one slow member, whose clients fail over, with %s",
+    (kind) =>
+      serves(kind, 1_600, async (cluster, load) => {
+        const slow = defined(cluster.followers[0]);
+        const order = [slow, ...cluster.members.filter((member) => member !== slow)];
+        const writers: Write[] = [];
+        for (let count = 0; count < 12; count += 1) writers.push(await cluster.connect(order));
+        cluster.costMs[slow.id] = 400;
+        // Every two seconds, the next client begins with the slow member.
+        for (const writer of writers) await cluster.drive(load.offer([writer], 0.5, 2_000));
+      }),
   );
 
   test("by one slow member that an impatient client has once come to", () =>

@@ -66,11 +66,7 @@ async function goesOnAnswering(...[kind, through, factor]: Row): Promise<void> {
 
 describe("a cluster that gets more writes than it can take", () => {
   const title = "goes on answering, keeps its locks and timers, and recovers: %s through %s at %d times the capacity";
-  test.each<Row>([
-    ["a plain node", "members", 1.5],
-    ["a reducer", "clients", 1.5],
-    ["transactions", "members", 1.5],
-  ])(title, goesOnAnswering);
+  test.each<Row>([["a plain node", "members", 1.5]])(title, goesOnAnswering);
 
   long(
     test.each<Row>([
@@ -79,8 +75,10 @@ describe("a cluster that gets more writes than it can take", () => {
       ["a reducer", "members", 1.5],
       ["a reducer", "members", 3],
       ["a reducer", "members", 5],
+      ["a reducer", "clients", 1.5],
       ["a reducer", "clients", 3],
       ["a reducer", "clients", 5],
+      ["transactions", "members", 1.5],
       ["transactions", "members", 3],
       ["transactions", "clients", 1.5],
       ["transactions", "clients", 3],
@@ -251,7 +249,7 @@ describe("a cluster that gets more writes than it can take", () => {
     ]);
   });
 
-  it("lets a member to which the load moves refuse once its own writes time out", async () => {
+  long(it)("lets a member to which the load moves refuse once its own writes time out", async () => {
     await using cluster = await BusyCluster.open("transactions", emptyDirectory);
     await cluster.drive(new Load(cluster).offer([cluster.leader.write], 3, 20_000, { timeoutMs: 6_000 }));
     const after = new Load(cluster);

@@ -18,6 +18,7 @@ import { defined } from "../../support/defined.js";
 import { eventually } from "../../support/eventually.js";
 import { removeInUse as remove } from "../../support/file-fixture.js";
 import { ListMachine } from "../../support/list-machine.js";
+import { longButFirst, longUnless } from "../../support/long.js";
 
 /** A list of words, on any kind of member. */
 interface List {
@@ -121,8 +122,11 @@ async function expectNoLoss(list: List): Promise<void> {
 }
 
 function describeKind(open: Open): void {
-  describe.each([false, true])("with isolate: %s", (isolate) => {
-    it("says that its directory was deleted, refuses writes, and gives a backup", async () => {
+  // All kinds have the same storage. So for the others, the gate checks only that they lose no write.
+  const test = longUnless(open === plain, it);
+
+  longButFirst(describe.each)([true, false])("with isolate: %s", (isolate) => {
+    test("says that its directory was deleted, refuses writes, and gives a backup", async () => {
       const { list, directory, rescue } = await sole(open, isolate);
       const events: RaftEvent[] = [];
       list.node.events.subscribe((event) => events.push(event));
@@ -146,14 +150,14 @@ function describeKind(open: Open): void {
       expect((await rescue("stale")).length).toBeGreaterThanOrEqual(acknowledged);
     });
 
-    it("stops right after its directory was deleted", async () => {
+    test("stops right after its directory was deleted", async () => {
       const { list, directory } = await sole(open, isolate);
       remove(directory);
       await list.stop();
       expect(list.node.metrics.value.runningState).toBe("stopped");
     });
 
-    it("goes on in a renamed directory, and has all writes there", async () => {
+    test("goes on in a renamed directory, and has all writes there", async () => {
       const { list, directory, start } = await sole(open, isolate);
       await finishSnapshot(list);
       fs.renameSync(directory, `${directory}.new`);
@@ -162,13 +166,13 @@ function describeKind(open: Open): void {
     });
   });
 
-  it("gives a backup right after its directory was deleted", async () => {
+  test("gives a backup right after its directory was deleted", async () => {
     const { directory, rescue } = await sole(open);
     remove(directory);
     expect(await rescue()).toEqual(["first"]);
   });
 
-  it("goes on behind a symbolic link, also once that is removed, until the directory itself is deleted", async () => {
+  test("goes on behind a symbolic link, also once that is removed, until the directory itself is deleted", async () => {
     const { list, directory } = await sole(open, false, (real) => {
       fs.mkdirSync(real);
       fs.symlinkSync(real, `${real}.link`);
@@ -182,7 +186,7 @@ function describeKind(open: Open): void {
     await expectLoss(list, "was deleted");
   });
 
-  it("goes on with a relative path after chdir", async () => {
+  test("goes on with a relative path after chdir", async () => {
     const before = process.cwd();
     const { list, directory } = await sole(open, false, (path) => relative(before, path));
     fs.mkdirSync(join(directory, "far/away"), { recursive: true });
@@ -190,7 +194,7 @@ function describeKind(open: Open): void {
     await expectNoLoss(list).finally(() => process.chdir(before));
   });
 
-  it("goes on while it replaces its snapshots and deletes its log files itself", async () => {
+  test("goes on while it replaces its snapshots and deletes its log files itself", async () => {
     const { list, directory } = await sole(open);
     for (let round = 0; round < 20; round += 1) {
       await list.add(LONG);
@@ -311,7 +315,7 @@ describe("a reducer's store", () => describeKind(reducer));
 describeWithSqlite("a SQLite member", () => {
   describeKind(sqlite);
 
-  describe.each([false, true])("with isolate: %s", (isolate) => {
+  longButFirst(describe.each)([true, false])("with isolate: %s", (isolate) => {
     it.each([
       ["state", "deleted", remove],
       [DB, "deleted", remove],

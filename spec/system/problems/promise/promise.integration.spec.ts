@@ -2,7 +2,7 @@
 import { scratchDirectories } from "../../../sqlite/support.js";
 import { defined } from "../../../support/defined.js";
 import { seeded } from "../../../support/fuzz.js";
-import { long } from "../../../support/long.js";
+import { long, longButFirst } from "../../../support/long.js";
 import { catchWarnings } from "../../../support/warnings.js";
 import { drawPlan, type Plan, type Sample, samplesOf, type Streak } from "./scenario.js";
 import { KINDS } from "./service.js";
@@ -77,10 +77,11 @@ function listsWhatFails({ seed: first, numRuns }: ReturnType<typeof seeded>): vo
   });
 }
 
-describe("lasting faults are listed while calls fail, and no longer", () => listsWhatFails(seeded(10)));
+describe("a few lasting faults are listed while calls fail", () => listsWhatFails({ seed: 2, numRuns: 4 }));
+long(describe)("lasting faults are listed while calls fail, and no longer", () => listsWhatFails(seeded(10)));
 long(describe)("and so are many more", () => listsWhatFails({ ...seeded(100), seed: seeded(0).seed + 1_000_000 }));
 
-test.each(KINDS)("without a fault, the list of %s stays empty", async (kind) => {
+longButFirst(test.each)(KINDS)("without a fault, the list of %s stays empty", async (kind) => {
   const samples = await run({ ...drawPlan(seeded(0).seed), kind, faults: [] });
   expect(samples.flatMap(namesIn)).toEqual([]);
   expect(defined(samples.at(-1)).writes.map(({ failures }) => failures)).toEqual([null, null, null]);

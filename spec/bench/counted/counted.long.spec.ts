@@ -3,7 +3,6 @@ import { join, resolve } from "node:path";
 import { describeWithSqlite } from "../../sqlite/support.js";
 import { copyBuildTo } from "../../support/built-once.js";
 import { Child } from "../../support/child.js";
-import { long } from "../../support/long.js";
 import { needing } from "../../support/skipping.js";
 import { transpile } from "../../support/transpile.js";
 import { MEASURES } from "./costs.js";
@@ -68,7 +67,7 @@ describeOnLinux("npm run bench", () => {
       expectAgreement(rows, 1);
     });
 
-    long(it)("agrees with a copy of the build in all workloads", async () => {
+    it("agrees with a copy of the build in all workloads", async () => {
       expectAgreement(await countCopy([]), 8);
     });
 
