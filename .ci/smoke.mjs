@@ -1,6 +1,7 @@
 /**
  * Packs the package, installs it into a copy of .ci/user-project, and uses it with every tool that it supports.
  * Run `npm run build` first. From Node.js 22 on, it also uses better-sqlite3 13 and TypeScript 7.
+ * `--quick` leaves out the slow checks, and with them the tools that it would have to install.
  */
 import { buildSync } from "esbuild";
 import assert from "node:assert/strict";
@@ -38,13 +39,18 @@ writeFileSync(
 );
 
 const [tarball] = JSON.parse(run("npm", "pack", root, "--json", "--ignore-scripts"));
-const tools = ["jest", "ts-jest", "@types/jest", "@types/node", "@nestjs/common", "@nestjs/core", "reflect-metadata"];
 const node = parseInt(process.versions.node);
 const driver = createRequire(import.meta.url)("better-sqlite3/package.json").version;
 const versions = { ...manifest.devDependencies, "better-sqlite3": driver, "@types/node": node };
-const packages = [...tools, ...Object.keys(manifest.peerDependencies)]
-  .map((name) => `${name}@${versions[name]}`)
-  .concat(`./${tarball.filename}`, "typescript@5", "tsx@4", "webpack@5", "webpack-cli@6");
+const pinned = (name) => `${name}@${versions[name]}`;
+const tools = ["jest", "ts-jest", "@types/jest", "@nestjs/common", "@nestjs/core", "reflect-metadata"]
+  .map(pinned)
+  .concat("typescript@5", "tsx@4", "webpack@5", "webpack-cli@6");
+const isQuick = process.argv.includes("--quick");
+const slowTest = isQuick ? () => undefined : test;
+const packages = ["@types/node", ...Object.keys(manifest.peerDependencies)]
+  .map(pinned)
+  .concat(`./${tarball.filename}`, isQuick ? [] : tools);
 run("npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", "--prefer-offline", ...packages);
 
 test("F8: the tarball has only files that users need", (t) => {
@@ -74,20 +80,20 @@ test("F2: import and require give one copy of every entry point", () => passes("
 
 test("chunks that import each other load in any order", () => passes("chunks.cjs"));
 
-test("both module formats behave alike", () => passes("formats.cjs"));
+slowTest("both module formats behave alike", () => passes("formats.cjs"));
 
 test("F2: it runs in Node.js", () => passes("main.mjs"));
 
-test("F2: it runs in tsx, in a CommonJS project", () => assert.equal(npx("tsx", "tsx.cts"), "passed"));
+slowTest("F2: it runs in tsx, in a CommonJS project", () => assert.equal(npx("tsx", "tsx.cts"), "passed"));
 
-test("F2: it runs in Jest without a configuration", () => void npx("jest", `--testTimeout=${HANG_MS}`));
+slowTest("F2: it runs in Jest without a configuration", () => void npx("jest", `--testTimeout=${HANG_MS}`));
 
-test("F2: it runs in ts-jest", () => {
+slowTest("F2: it runs in ts-jest", () => {
   const transform = { "\\.ts$": ["ts-jest", { tsconfig: { target: "ES2021", types: ["node", "jest"] } }] };
   npx("jest", "--config", JSON.stringify({ transform, testRegex: "check\\.ts$", testTimeout: HANG_MS }));
 });
 
-test("F2: it compiles and runs in NestJS", () => {
+slowTest("F2: it compiles and runs in NestJS", () => {
   npx("tsc");
   passes("nest.js");
 });
@@ -118,7 +124,7 @@ for (const [format, outfile] of Object.entries({ cjs: "../esbuild.cjs", esm: "..
     passes(outfile);
   });
 
-test("F3: it runs in a bundle of webpack", () => {
+slowTest("F3: it runs in a bundle of webpack", () => {
   const flags = ["--mode=production", "--target=node", "--no-optimization-minimize", "--fail-on-warnings"];
   npx("webpack", "./main.mjs", "--output-path=../webpack", ...flags);
   passes("../webpack/main.js");

@@ -56,6 +56,11 @@ process.on("warning", ({ code, message }) => {
   if (/^RXRAFT_(STATES_DIFFER|MIGRATION_EDITED|MIGRATION_SKIPPED|DATABASE_DAMAGED)$/.test(code)) alarms.push(message);
 });
 
+// Once this process has many nodes, it is slow to start `tar`, so all fixtures are unpacked first.
+const fixtures = releases()
+  .filter(hasFixtures)
+  .flatMap((release) => readdirSync(pathIn(release, "fixtures")).map((file) => unpack(release, file)));
+
 await reserveFixturePorts();
 
 /** For each port, the end of the latest check that needs it. Fixtures of different releases share their ports. */
@@ -64,19 +69,14 @@ const portUsers = new Map();
 // The fixtures mostly wait for elections and wills.
 describe("the data", { concurrency: 8 }, () => {
   after(closeBrowser);
-  for (const release of releases().filter(hasFixtures))
-    for (const file of readdirSync(pathIn(release, "fixtures")))
-      test(`of ${release}: ${basename(file, ".tar.gz")} opens whole`, { timeout: 5 * PATIENCE_MS }, async (t) => {
-        const folder = scratch();
-        // GNU tar would take the drive letter of a Windows path for a host.
-        const input = readFileSync(pathIn(release, "fixtures", file));
-        execFileSync("tar", ["-xzf", "-", "--no-same-owner"], { cwd: folder, input });
-        const expected = JSON.parse(readFileSync(join(folder, "expected.json"), "utf8"));
-        const running = [];
-        const stopped = new Promise((resolve) => t.after(() => stopAll(running).finally(resolve)));
-        await takePorts(expected, stopped);
-        await CHECKS[expected.kind](folder, expected, running);
-      });
+  for (const { release, name, folder } of fixtures)
+    test(`of ${release}: ${name} opens whole`, { timeout: 5 * PATIENCE_MS }, async (t) => {
+      const expected = JSON.parse(readFileSync(join(folder, "expected.json"), "utf8"));
+      const running = [];
+      const stopped = new Promise((resolve) => t.after(() => stopAll(running).finally(resolve)));
+      await takePorts(expected, stopped);
+      await CHECKS[expected.kind](folder, expected, running);
+    });
 });
 
 test("only the releases in WITHOUT_FIXTURES lack fixtures, and none of them has any", () => {
@@ -85,6 +85,14 @@ test("only the releases in WITHOUT_FIXTURES lack fixtures, and none of them has 
 });
 
 test("no fixture has raised a false alarm", () => assert.deepEqual(alarms, []));
+
+function unpack(release, file) {
+  const folder = scratch();
+  // GNU tar would take the drive letter of a Windows path for a host.
+  const input = readFileSync(pathIn(release, "fixtures", file));
+  execFileSync("tar", ["-xzf", "-", "--no-same-owner"], { cwd: folder, input });
+  return { release, name: basename(file, ".tar.gz"), folder };
+}
 
 /** Waits until the ports of a fixture are free, and keeps them until `stopped`. */
 function takePorts({ peers, addedPeers, joined, nodes }, stopped) {
