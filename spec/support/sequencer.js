@@ -7,7 +7,7 @@ const SLOWEST = [
   ...["sqlite/disk/room", "system/scenarios/ways-back", "cli/cluster", "store/pipes/delivery"],
   ...["system/mutants/mutants.long", "system/tla/mistakes.long", "testing/simulation.long", "testing/faults.long"],
   ...["system/life/life.long", "system/chaos/chaos.long", "sqlite/orders.long", "sqlite/simulation.long"],
-  ...["sqlite/simulation", "system/simulate/sqlite-mutants.long"],
+  ...["sqlite/simulation", "system/simulate/sqlite-mutants.long", "system/overload/random-loads.long"],
   ...["cli/check/main.long", "remote/client/disturbances/table.long", "sqlite/kills.long"],
 ];
 

@@ -1,14 +1,14 @@
 import type { PeerMessage } from "../../lib/base/ports.js";
 import { simulate, SimulationError, type SimulationOptions } from "../../lib/testing/simulate.js";
 import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
-import { long } from "../support/long.js";
+import { long, longButFirst } from "../support/long.js";
 import { KeptSeeds } from "../support/kept-seeds.js";
 import { RANDOM_SIMULATIONS } from "./random-simulations.js";
 import { RARE_SITUATIONS } from "./rare-situations.js";
 
 const seeds = new KeptSeeds();
 
-test.each(Object.entries(RANDOM_SIMULATIONS))(
+longButFirst(test.each)(Object.entries(RANDOM_SIMULATIONS))(
   "a simulated cluster keeps every invariant after every turn, and converges once the faults end: %s",
   async (_, options) => {
     await expect(simulate({ ...options, seed: 1 })).resolves.toMatchObject({ seed: 1 });

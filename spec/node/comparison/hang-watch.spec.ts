@@ -1,5 +1,6 @@
 import type { Committed } from "../../../lib/index.js";
 import { ListMachine } from "../../support/list-machine.js";
+import { long } from "../../support/long.js";
 import { listen, type Member, ThreadedCluster } from "../../support/threaded-cluster.js";
 
 const TIMEOUTS = { heartbeatIntervalMs: 500, electionTimeoutMinMs: 2_000, electionTimeoutMaxMs: 3_000 };
@@ -75,7 +76,7 @@ test.each([0, 1])("a paused member raises nothing, even if it blocks for 15 s (%
   expect([reports(), leader.node.metrics.value.comparison?.verdict]).toEqual([[], "equal"]);
 });
 
-test("a member that applies for minutes, and misses every comparison meanwhile, raises nothing", async () => {
+long(test)("a member that applies for minutes, and misses every comparison meanwhile, raises nothing", async () => {
   const { leader, member, applyMs, pass, reports } = await open();
   applyMs.set(member.node.id, 100);
   await pass(90, 30);

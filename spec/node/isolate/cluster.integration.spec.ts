@@ -73,7 +73,7 @@ describe("three nodes in threads of their own", () => {
     },
   );
 
-  it.concurrent("send a large snapshot to a node that needs compacted entries", async () => {
+  long(it.concurrent)("send a large snapshot to a node that needs compacted entries", async () => {
     const nodes = newNodes();
     const [leader, follower] = await nodes.three();
     const words = Array.from({ length: 30 }, (_, at) => `${at} ${"z".repeat(100_000)}`);

@@ -457,56 +457,59 @@ describe("on a virtual clock", () => {
       expect(namesIn(cluster)).toEqual(["memberUnreachable a"]);
     });
 
-    test("let the manual's program say nothing of a rolling restart, and page once for a crash loop", async () => {
-      members = { a: "http://a", b: "http://b", c: "http://c" };
-      const [{ code } = { code: "" }] = blocksOf(readFileSync("docs/operations/monitoring.md", "utf8"));
-      const { outputText } = transpileModule(
-        code.replaceAll(/127\.0\.0\.1:810(\d)/g, (_, n) => "abc".charAt(n - 1)),
-        {},
-      );
-      const said: string[] = [];
-      const ended = new Subject<void>();
-      const watchUntilEnd = (urls: string[]) => ({ metrics: watchCluster(urls).metrics.pipe(takeUntil(ended)) });
-      const require = () => ({ toAlerts, watchCluster: watchUntilEnd });
-      const log = (text: string) => said.push(text);
-      runInNewContext(
-        outputText.replace(/^import (.*) from (.*);$/gm, "const $1 = require($2);").replace("export {};", ""),
-        {
-          ...{ require, exports: {}, process, Date, console: { log } },
-        },
-      );
-      const stop = async (id: string, ms: number) => {
-        hosts[id]?.emit("NodeStopped", { reason: "requested" });
-        await after(1);
-        hosts[id]?.cut();
-        await after(ms);
-      };
-      await after(6_000);
-      for (const id of "aabc") {
-        await stop(id, 15_000);
-        hosts[id] = new FakeMember(id, `run at ${Date.now()}`);
-        await after(15_000);
-      }
-      await after(60_000);
-      expect(said).toEqual([]);
-      for (let crashes = 0; crashes < 25; crashes += 1) {
-        hosts.c.cut();
-        await after(20_000);
-        hosts.c = new FakeMember("c", `run at ${Date.now()}`);
-        await after(4_000);
-      }
-      expect(said).toEqual([expect.stringMatching(/^firing.*c doesn't answer.*Restart c/)]);
-      await after(65_000);
-      expect(said.splice(0).slice(1)).toEqual(["resolved: memberUnreachable (c)"]);
-      for (const id of "bc") hosts[id]?.cut();
-      await after(40_000);
-      await stop("a", 120_000);
-      expect(said.map((text) => text.split(".")[0]).sort()).toEqual([
-        "firing: clusterUnavailable (cluster), critical",
-        ...[..."abc"].map((id) => `firing: memberUnreachable (${id}), warning`),
-      ]);
-      ended.next();
-    });
+    long(test)(
+      "let the manual's program say nothing of a rolling restart, and page once for a crash loop",
+      async () => {
+        members = { a: "http://a", b: "http://b", c: "http://c" };
+        const [{ code } = { code: "" }] = blocksOf(readFileSync("docs/operations/monitoring.md", "utf8"));
+        const { outputText } = transpileModule(
+          code.replaceAll(/127\.0\.0\.1:810(\d)/g, (_, n) => "abc".charAt(n - 1)),
+          {},
+        );
+        const said: string[] = [];
+        const ended = new Subject<void>();
+        const watchUntilEnd = (urls: string[]) => ({ metrics: watchCluster(urls).metrics.pipe(takeUntil(ended)) });
+        const require = () => ({ toAlerts, watchCluster: watchUntilEnd });
+        const log = (text: string) => said.push(text);
+        runInNewContext(
+          outputText.replace(/^import (.*) from (.*);$/gm, "const $1 = require($2);").replace("export {};", ""),
+          {
+            ...{ require, exports: {}, process, Date, console: { log } },
+          },
+        );
+        const stop = async (id: string, ms: number) => {
+          hosts[id]?.emit("NodeStopped", { reason: "requested" });
+          await after(1);
+          hosts[id]?.cut();
+          await after(ms);
+        };
+        await after(6_000);
+        for (const id of "aabc") {
+          await stop(id, 15_000);
+          hosts[id] = new FakeMember(id, `run at ${Date.now()}`);
+          await after(15_000);
+        }
+        await after(60_000);
+        expect(said).toEqual([]);
+        for (let crashes = 0; crashes < 25; crashes += 1) {
+          hosts.c.cut();
+          await after(20_000);
+          hosts.c = new FakeMember("c", `run at ${Date.now()}`);
+          await after(4_000);
+        }
+        expect(said).toEqual([expect.stringMatching(/^firing.*c doesn't answer.*Restart c/)]);
+        await after(65_000);
+        expect(said.splice(0).slice(1)).toEqual(["resolved: memberUnreachable (c)"]);
+        for (const id of "bc") hosts[id]?.cut();
+        await after(40_000);
+        await stop("a", 120_000);
+        expect(said.map((text) => text.split(".")[0]).sort()).toEqual([
+          "firing: clusterUnavailable (cluster), critical",
+          ...[..."abc"].map((id) => `firing: memberUnreachable (${id}), warning`),
+        ]);
+        ended.next();
+      },
+    );
   });
 
   test("a token that was given for HTTPS never travels over HTTP", async () => {

@@ -4,6 +4,7 @@ import { DATE_FUNCTIONS } from "../../../lib/sqlite/text/date-calls.js";
 import { replaceImpureFunctions } from "../../../lib/sqlite/statements/impure-functions.js";
 import { seeded } from "../../support/fuzz.js";
 import { describeWithSqlite } from "../support.js";
+import { long, longButFirst } from "../../support/long.js";
 
 const often = <T>(usual: fc.Arbitrary<T>, ...odd: fc.Arbitrary<T>[]) =>
   fc.oneof({ arbitrary: usual, weight: 5 * odd.length }, ...odd);
@@ -86,7 +87,7 @@ describeWithSqlite("the date functions", () => {
     expect(own).toBe(wanted);
   }
 
-  it.each(DATE_FUNCTIONS.filter((name) => name !== "timediff"))(
+  longButFirst(it.each)(DATE_FUNCTIONS.filter((name) => name !== "timediff"))(
     "give the values and types of plain SQLite: %s",
     (name) => {
       const runs = seeded(3_000);
@@ -102,7 +103,7 @@ describeWithSqlite("the date functions", () => {
     },
   );
 
-  it("agree with plain SQLite on each day of three centuries, and on days that don't exist", () => {
+  long(it)("agree with plain SQLite on each day of three centuries, and on days that don't exist", () => {
     const text = `
       WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n LIMIT 12 * 31),
         days(at) AS (SELECT printf('%d-%02d-%02d', ?, 1 + i / 31, 1 + i % 31) FROM n)

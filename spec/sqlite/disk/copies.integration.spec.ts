@@ -62,7 +62,7 @@ describeBoth("the copies of a database", (opener) => {
     expect([names, bytes.length > 6 * MIB, bytes.includes("secret")]).toEqual([["kept"], true, false]);
   });
 
-  it("share one file, each with the rows of its own moment, and shrinking waits for them", async () => {
+  long(it)("share one file, each with the rows of its own moment, and shrinking waits for them", async () => {
     const { db, file } = await withDeletedRows();
     leaveNoRoomForCompaction();
     const first = await db.node.exportSnapshot();

@@ -49,7 +49,7 @@ describeWithSqlite("a database with 6 MiB of idempotency keys and results", () =
     expect(await a.read(names)).toEqual(["with 46", "with 34"]);
   });
 
-  describe("and a copy that is read from the file itself", () => {
+  long(describe)("and a copy that is read from the file itself", () => {
     /** Resolves with the number of bytes that are missing. */
     async function readWithPauses(msForEachMib: number): Promise<number> {
       await using members = await open(["a"]);
@@ -62,7 +62,7 @@ describeWithSqlite("a database with 6 MiB of idempotency keys and results", () =
       return meta.bytes - bytes;
     }
 
-    long(it)("serves a reader that takes minutes for the keys", async () => {
+    it("serves a reader that takes minutes for the keys", async () => {
       expect(await readWithPauses(20_000)).toBe(0);
     });
 

@@ -61,7 +61,7 @@ describeWithSqlite("a database on a small disk", () => {
     expect(await members.member("c").read(names)).toEqual(["new"]);
   });
 
-  longButFirst(it.each)(["remove", "purge"] as const)(
+  long(it.each(["remove", "purge"] as const))(
     "lets a delete that adds pages take half of the reserve: %s",
     async (how) => {
       const trigger = `CREATE TABLE tombstones (body);
@@ -90,7 +90,7 @@ describeWithSqlite("a database on a small disk", () => {
     },
   );
 
-  it("grows as long as a majority has room, whichever member is asked", async () => {
+  long(it)("grows as long as a majority has room, whichever member is asked", async () => {
     await using members = await nearlyFull();
     sizes = [100, 10, 10];
     await members.advance(1_000);
@@ -124,10 +124,12 @@ describeWithSqlite("a database on a small disk", () => {
     expect(await a.read(names)).toEqual([]);
   });
 
-  longButFirst(it.each)([
-    ["an index", "CREATE INDEX bodies ON docs (body)"],
-    ["a rebuilt table", "CREATE TABLE next AS SELECT * FROM docs; DROP TABLE docs"],
-  ])("tries a migration with %s that doesn't fit once, and again when the disks are larger", async (_, text) => {
+  long(
+    it.each([
+      ["an index", "CREATE INDEX bodies ON docs (body)"],
+      ["a rebuilt table", "CREATE TABLE next AS SELECT * FROM docs; DROP TABLE docs"],
+    ]),
+  )("tries a migration with %s that doesn't fit once, and again when the disks are larger", async (_, text) => {
     await using members = await nearlyFull();
     const trials = jest.spyOn(Trial.prototype, "migrate");
     const migrations = [...DOCS.migrations, text];

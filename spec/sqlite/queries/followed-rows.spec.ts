@@ -8,6 +8,7 @@ import { pipeTransitions } from "../../../lib/index.js";
 import type { QueryContext, TransactionContext } from "../../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
 import { describeWithSqlite } from "../support.js";
+import { long } from "../../support/long.js";
 
 // An import would check the example's types with other compiler options than its own.
 const { transactions } = jest.requireActual<{
@@ -132,10 +133,12 @@ describeWithSqlite("with pureQueries, a write runs only the followed queries of 
     await expectRuns(read, insert, NAMES);
   });
 
-  it.each([
-    [1_024, ["ada"]],
-    [1_025, NAMES],
-  ])("unless their statements together filter by more than 1,024 values: %i", async (length, names) => {
+  long(
+    it.each([
+      [1_024, ["ada"]],
+      [1_025, NAMES],
+    ]),
+  )("unless their statements together filter by more than 1,024 values: %i", async (length, names) => {
     const read: Read = (orm, name) => Array.from({ length }, (_, at) => own(orm, at === 0 ? name : `user ${at}`));
     await expectRuns(read, insert, names);
   });
@@ -150,7 +153,7 @@ describeWithSqlite("with pureQueries, a write runs only the followed queries of 
 
   it("but all without the option", () => expectRuns(own, insert, NAMES, false));
 
-  it("in the orders service, beside its pipe", async () => {
+  long(it)("in the orders service, beside its pipe", async () => {
     const runs: string[] = [];
     await using test = await openTestDatabases({
       ids: ["a"],

@@ -1,6 +1,7 @@
 import { systemClock } from "../../../lib/base/ports.js";
 import { d1Of, openSqlite, type TransactionContext } from "../../../lib/open/sqlite/index.js";
 import { redacted } from "../../../lib/sqlite/text/redacted.js";
+import { long } from "../../support/long.js";
 import { catchWarnings } from "../../support/warnings.js";
 import { describeWithSqlite, scratchDirectories } from "../support.js";
 import { addSlowFunction, slowDatabases } from "../slow-databases.js";
@@ -53,7 +54,7 @@ describeWithSqlite("slow SQL", () => {
     expect(warnings.map((text) => /blocked (.) for 600 ms.*INSERT/.exec(text)?.[1]).sort()).toEqual(["a", "b", "c"]);
   });
 
-  it("gives at most 20 warnings in ten minutes", async () => {
+  long(it)("gives at most 20 warnings in ten minutes", async () => {
     using warnings = catchWarnings(/RXRAFT_SLOW_STATEMENT/);
     const d1 = d1Of(await open());
     for (let i = 0; i < 25; i += 1) await cluster.drive(d1.prepare(`SELECT slow(600) AS c${i}`).all());

@@ -120,44 +120,47 @@ describeWithSqlite("what a database remembers of its timers", () => {
     expect(await db.read(texts)).toEqual(["d", "b"]);
   });
 
-  it("is read in slices at a start, from the leader's snapshot and from a backup, and each timer fires once", async () => {
-    const [count, dueAt] = [600, Date.now() + HOUR_MS];
-    const steps = Array.from({ length: count }, (_, at): Step => [
-      `${"x".repeat(1_000)}${at}`,
-      dueAt + (at % 7),
-      `${at}`,
-    ]);
-    const members = await cluster("a", "b", "c");
-    const [a, b] = await members.databases(PROGRAM);
-    await a.run("take", steps);
-    await b.read(texts);
-    for (const db of [a, b]) await dropLog(db);
+  long(it)(
+    "is read in slices at a start, from the leader's snapshot and from a backup, and each timer fires once",
+    async () => {
+      const [count, dueAt] = [600, Date.now() + HOUR_MS];
+      const steps = Array.from({ length: count }, (_, at): Step => [
+        `${"x".repeat(1_000)}${at}`,
+        dueAt + (at % 7),
+        `${at}`,
+      ]);
+      const members = await cluster("a", "b", "c");
+      const [a, b] = await members.databases(PROGRAM);
+      await a.run("take", steps);
+      await b.read(texts);
+      for (const db of [a, b]) await dropLog(db);
 
-    const added = jest.spyOn(TimerIndex.prototype, "add");
-    const seenAtTurns = new Set<number>();
-    const noteTurn = (resume: () => void) =>
-      systemClock.yield(() => (seenAtTurns.add(added.mock.calls.length), resume()));
-    const clock = { ...systemClock, yield: noteTurn };
-    await members.wipe("c");
-    for (const snapshotsReceived of [1, 0]) {
-      await members.stop("c");
-      added.mockClear();
-      seenAtTurns.clear();
-      const c = await members.database("c", PROGRAM, { clock });
-      await c.read(texts);
-      await until(c, ({ application }) => application?.timers === count);
-      expect(c.metrics.value.counters).toMatchObject({ snapshotsReceived });
-      expect([...seenAtTurns].filter((seen) => seen > 0 && seen < count)).toHaveLength(2);
-    }
+      const added = jest.spyOn(TimerIndex.prototype, "add");
+      const seenAtTurns = new Set<number>();
+      const noteTurn = (resume: () => void) =>
+        systemClock.yield(() => (seenAtTurns.add(added.mock.calls.length), resume()));
+      const clock = { ...systemClock, yield: noteTurn };
+      await members.wipe("c");
+      for (const snapshotsReceived of [1, 0]) {
+        await members.stop("c");
+        added.mockClear();
+        seenAtTurns.clear();
+        const c = await members.database("c", PROGRAM, { clock });
+        await c.read(texts);
+        await until(c, ({ application }) => application?.timers === count);
+        expect(c.metrics.value.counters).toMatchObject({ snapshotsReceived });
+        expect([...seenAtTurns].filter((seen) => seen > 0 && seen < count)).toHaveLength(2);
+      }
 
-    const [restored, backup] = [await cluster("a"), `${members.nodeOf("a").dataDir}.backup`];
-    await saveBackup(a, backup);
-    await restoreBackup(backup, { id: "a", peers: restored.peers, dataDir: restored.nodeOf("a").dataDir });
-    const later = await restored.database("a", PROGRAM, { clock: clockAhead(2 * HOUR_MS) });
-    await until(later, ({ application }) => application?.timers === 0 && application.timersFired > 0);
-    const expected = steps.toSorted(([, one = 0], [, other = 0]) => one - other).map(([, , text]) => text);
-    expect(await later.read(texts)).toEqual(expected);
-  });
+      const [restored, backup] = [await cluster("a"), `${members.nodeOf("a").dataDir}.backup`];
+      await saveBackup(a, backup);
+      await restoreBackup(backup, { id: "a", peers: restored.peers, dataDir: restored.nodeOf("a").dataDir });
+      const later = await restored.database("a", PROGRAM, { clock: clockAhead(2 * HOUR_MS) });
+      await until(later, ({ application }) => application?.timers === 0 && application.timersFired > 0);
+      const expected = steps.toSorted(([, one = 0], [, other = 0]) => one - other).map(([, , text]) => text);
+      expect(await later.read(texts)).toEqual(expected);
+    },
+  );
 
   it("is not read from a snapshot whose file has gone, and no empty file takes its place", async () => {
     const members = await cluster("a");

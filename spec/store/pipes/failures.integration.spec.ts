@@ -3,7 +3,7 @@ import { type Pipe, type PipeContext, type PipeOptions, pipeTransitions } from "
 import { NOTES, ServedCluster } from "../../ops/http/served-cluster.js";
 import { ClientFixture } from "../../support/client-fixture.js";
 import { defined } from "../../support/defined.js";
-import { longButFirst } from "../../support/long.js";
+import { long, longButFirst } from "../../support/long.js";
 import type { RolloutCluster } from "../../support/rollout-cluster.js";
 import { catchWarnings } from "../../support/warnings.js";
 import { type Member, numbers } from "./support.js";
@@ -148,7 +148,7 @@ describe("the problem of a stuck pipe", () => {
     expect([pipeProblems(), warnings.length]).toMatchObject([[stuck, stuck], 3]);
   });
 
-  it("doesn't begin after a hiccup, with a slow consumer, or on a member that is cut off", async () => {
+  long(it)("doesn't begin after a hiccup, with a slow consumer, or on a member that is cut off", async () => {
     send = () => (calls.length < 4 ? fail() : calls.length > 4 && pause(70_000, stores.clock));
     await write(...numbers(6));
     await stores.settle(1_500);
@@ -197,7 +197,7 @@ describe("rxraft skip-transition", () => {
     });
   });
 
-  it("keeps a slow value at the head of a hanging batch, and skips the one that then hangs alone", async () => {
+  long(it)("keeps a slow value at the head of a hanging batch, and skips the one that then hangs alone", async () => {
     using _warnings = catchWarnings(/RXRAFT_PIPE_STUCK/);
     send = async (texts, { signal }) => {
       await (texts.includes("typo") ? hang() : pause(20_000, stores.clock, signal));

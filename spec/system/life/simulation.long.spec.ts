@@ -9,6 +9,11 @@ const SEEDS = 12;
 const seeds = new KeptSeeds();
 
 describe("a simulated life", () => {
+  test.each([1, 2, 3])("of seed %i keeps every invariant", async (seed) => {
+    const { failure, story } = await simulateLife(seed);
+    expect(failure === null ? null : [...story.slice(-30), failure].join("\n")).toBeNull();
+  });
+
   test("is the same for the same seed", async () => {
     expect(await simulateLife(5)).toEqual(await simulateLife(5));
   });

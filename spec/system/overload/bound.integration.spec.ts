@@ -3,7 +3,7 @@ import { IS_UPKEEP } from "../../../lib/base/caller-limit.js";
 import { OverloadedError, pipeTransitions } from "../../../lib/index.js";
 import { scratchDirectories } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
-import { long } from "../../support/long.js";
+import { long, longButFirst } from "../../support/long.js";
 import { BusyCluster, CAPACITY, type Kind } from "./busy-cluster.js";
 import { Load, longestMs, outcomesOf } from "./load.js";
 
@@ -36,11 +36,11 @@ async function staysAlive(...[kind, through, factor, seconds]: Row): Promise<voi
 
 describe("with the bound, locks, reads and timers go on from the first second", () => {
   const title = "%s through %s at %d times the capacity for %d s";
-  test.each<Row>([["a reducer", "members", 15, 5]])(title, staysAlive);
   long(
     test.each<Row>([
       ["a plain node", "members", 5, 20],
       ["a reducer", "members", 5, 20],
+      ["a reducer", "members", 15, 5],
       ["a reducer", "clients", 5, 20],
       ["transactions", "members", 3, 12],
       ["transactions", "clients", 3, 20],
@@ -69,17 +69,20 @@ describe("while the callers fill the bound", () => {
     await expect(cluster.drive(write(1))).resolves.toHaveProperty("index");
   });
 
-  it.each<Kind>(["a reducer", "transactions"])("a pipe goes on saving its progress, with %s", async (kind) => {
-    await using cluster = await BusyCluster.open(kind, emptyDirectory, BOUND);
-    const { store, write, metrics } = cluster.leader;
-    await cluster.drive(pipeTransitions(defined(store), "hook", () => undefined).started);
-    const load = new Load(cluster);
-    const backlogs: number[] = [];
-    metrics.subscribe(({ application }) => backlogs.push(application?.pipes?.[0]?.backlog ?? 0));
-    await cluster.drive(load.loop([write], (1_000 * BOUND.maxPendingProposals) / CAPACITY, 20_000));
-    expect(load.calls.length).toBeGreaterThan(10 * CAPACITY);
-    expect(Math.max(...backlogs)).toBeLessThan(3 * CAPACITY);
-  });
+  longButFirst(it.each)<Kind>(["a reducer", "transactions"])(
+    "a pipe goes on saving its progress, with %s",
+    async (kind) => {
+      await using cluster = await BusyCluster.open(kind, emptyDirectory, BOUND);
+      const { store, write, metrics } = cluster.leader;
+      await cluster.drive(pipeTransitions(defined(store), "hook", () => undefined).started);
+      const load = new Load(cluster);
+      const backlogs: number[] = [];
+      metrics.subscribe(({ application }) => backlogs.push(application?.pipes?.[0]?.backlog ?? 0));
+      await cluster.drive(load.loop([write], (1_000 * BOUND.maxPendingProposals) / CAPACITY, 20_000));
+      expect(load.calls.length).toBeGreaterThan(10 * CAPACITY);
+      expect(Math.max(...backlogs)).toBeLessThan(3 * CAPACITY);
+    },
+  );
 
   it("a database refuses a caller's command without a session too", async () => {
     await using cluster = await BusyCluster.open("transactions", emptyDirectory, BOUND);

@@ -63,14 +63,15 @@ describe("no write is refused", () => {
     }),
   );
 
-  test("if very many cheap writes follow slow ones", () =>
+  long(test)("if very many cheap writes follow slow ones", () =>
     serves("a reducer", 7_000, (cluster, load) => {
       const { write } = cluster.leader;
       const cheap: Write = () => write(-1);
       return cluster.drive(
         Promise.all([load.burst(write, 7 * CAPACITY), load.burst(cheap, 5_000), load.offer([cheap], 1, 9_000)]),
       );
-    }));
+    }),
+  );
 
   test("of an import with a long time limit, although the calls beside it fail", async () => {
     await using cluster = await BusyCluster.open("a plain node", emptyDirectory);
@@ -98,7 +99,7 @@ describe("no write is refused", () => {
     }),
   );
 
-  test("while a slow migration holds the writes back", async () => {
+  long(test)("while a slow migration holds the writes back", async () => {
     await using cluster = await BusyCluster.open("transactions", emptyDirectory);
     const load = new Load(cluster);
     const migrated = await cluster.restartWithMigration(defined(cluster.followers[0]), 1_500);
@@ -161,18 +162,21 @@ describe("no write is refused", () => {
     }));
 });
 
-it("a member that catches up refuses no client, although one that reaches only this member keeps coming back", async () => {
-  await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
-  const { leader } = cluster;
-  const late = defined(cluster.followers[0]);
-  const cornered = await cluster.connect([late]);
-  const writers: Write[] = [];
-  for (let count = 0; count < 12; count += 1) writers.push(await cluster.connect([late, leader]));
-  await cluster.restartAfter(late, () => new Load(cluster).offer([leader.write], 0.9, 50_000));
-  const [load, ofCornered] = [new Load(cluster), new Load(cluster)];
-  void ofCornered.offer([cornered], 0.05, 24_000);
-  for (const writer of writers) await cluster.drive(load.offer([writer], 0.05, 2_000));
-  await cluster.drive(cluster.sleep(30_000));
-  expect(outcomesOf(ofCornered.calls)).toHaveProperty("ProposalIndeterminateError");
-  expect([outcomesOf(load.calls), cluster.shed]).toEqual([{ ok: 24 }, 0]);
-});
+long(it)(
+  "a member that catches up refuses no client, although one that reaches only this member keeps coming back",
+  async () => {
+    await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
+    const { leader } = cluster;
+    const late = defined(cluster.followers[0]);
+    const cornered = await cluster.connect([late]);
+    const writers: Write[] = [];
+    for (let count = 0; count < 12; count += 1) writers.push(await cluster.connect([late, leader]));
+    await cluster.restartAfter(late, () => new Load(cluster).offer([leader.write], 0.9, 50_000));
+    const [load, ofCornered] = [new Load(cluster), new Load(cluster)];
+    void ofCornered.offer([cornered], 0.05, 24_000);
+    for (const writer of writers) await cluster.drive(load.offer([writer], 0.05, 2_000));
+    await cluster.drive(cluster.sleep(30_000));
+    expect(outcomesOf(ofCornered.calls)).toHaveProperty("ProposalIndeterminateError");
+    expect([outcomesOf(load.calls), cluster.shed]).toEqual([{ ok: 24 }, 0]);
+  },
+);

@@ -145,7 +145,7 @@ describe("a cluster that gets more writes than it can take", () => {
     expect(outcomesOf(load.endedBetween(40_000, 45_000))["ok"]).toBeGreaterThan(0.8 * 5 * CAPACITY);
   });
 
-  it("refuses the writes of a database if a signal ends them just before their time limit", async () => {
+  long(it)("refuses the writes of a database if a signal ends them just before their time limit", async () => {
     await using cluster = await BusyCluster.open("transactions", emptyDirectory);
     const write = (id: number) => {
       const controller = new AbortController();
@@ -165,19 +165,22 @@ describe("a cluster that gets more writes than it can take", () => {
     expect(load.calls.filter(({ error }) => isShed(error))).not.toEqual([]);
   });
 
-  it("goes on refusing while the queue drains, although the writes of another member slow that down", async () => {
-    await using cluster = await BusyCluster.open("a plain node", emptyDirectory);
-    const [load, patient] = [new Load(cluster), new Load(cluster)];
-    await cluster.drive(
-      Promise.all([
-        load.offer([defined(cluster.followers[0]).write], 2, 90_000, { timeoutMs: 3_000 }),
-        patient.offer([cluster.leader.write], 0.85, 90_000, { timeoutMs: 60_000 }),
-      ]),
-    );
-    expect(Object.keys(outcomesOf(load.endedBetween(10_000, 90_000))).sort()).toEqual(["OverloadedError", "ok"]);
-  });
+  long(it)(
+    "goes on refusing while the queue drains, although the writes of another member slow that down",
+    async () => {
+      await using cluster = await BusyCluster.open("a plain node", emptyDirectory);
+      const [load, patient] = [new Load(cluster), new Load(cluster)];
+      await cluster.drive(
+        Promise.all([
+          load.offer([defined(cluster.followers[0]).write], 2, 90_000, { timeoutMs: 3_000 }),
+          patient.offer([cluster.leader.write], 0.85, 90_000, { timeoutMs: 60_000 }),
+        ]),
+      );
+      expect(Object.keys(outcomesOf(load.endedBetween(10_000, 90_000))).sort()).toEqual(["OverloadedError", "ok"]);
+    },
+  );
 
-  it("lets a slow member refuse its own callers, while the others serve theirs and its clients", async () => {
+  long(it)("lets a slow member refuse its own callers, while the others serve theirs and its clients", async () => {
     await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
     const { leader } = cluster;
     const slow = defined(cluster.followers[0]);
@@ -191,7 +194,7 @@ describe("a cluster that gets more writes than it can take", () => {
     expect(ofSlow.calls.filter(({ error }) => isShed(error))).not.toEqual([]);
   });
 
-  it("takes callers in a loop again after the overload, although they retry at once", async () => {
+  long(it)("takes callers in a loop again after the overload, although they retry at once", async () => {
     await using cluster = await BusyCluster.open("a plain node", emptyDirectory);
     const writers = await cluster.writers("members");
     const [loop, overload] = [new Load(cluster), new Load(cluster)];
@@ -232,7 +235,7 @@ describe("a cluster that gets more writes than it can take", () => {
     expect(outcomesOf(load.endedBetween(50_000, 60_000))["ok"]).toBeGreaterThan(0.5 * 10 * CAPACITY);
   });
 
-  it("changes its members, and keeps the queue short across an election", async () => {
+  long(it)("changes its members, and keeps the queue short across an election", async () => {
     await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
     const load = new Load(cluster);
     const offering = load.offer(await cluster.writers("members"), 3, drainedAt(3) + 15_000);

@@ -12,7 +12,7 @@ import {
 import { openTestDatabases, openTestStores } from "../../../lib/testing/index.js";
 import { itWithSqlite } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
-import { long, longButFirst } from "../../support/long.js";
+import { long } from "../../support/long.js";
 import { marbles } from "../../support/marbles.js";
 import { type AnyStore, RolloutCluster } from "../../support/rollout-cluster.js";
 import { throttle } from "../../support/slow-link.js";
@@ -44,7 +44,7 @@ const STORES = {
   },
 };
 
-longButFirst(describe.each)(Object.entries(STORES))("with %s", (kind, open) => {
+long(describe.each(Object.entries(STORES)))("with %s", (kind, open) => {
   const test = kind === "SQLite" ? itWithSqlite : it;
   test("a first start, a rolling release and an idle day raise no critical problem, and leave none behind", async () => {
     const folded = new Map<string, RaftMetrics>();

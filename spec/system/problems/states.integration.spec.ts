@@ -1,6 +1,7 @@
 import { channelOf } from "../../../lib/base/side-channels.js";
 import { clusters, until } from "../../sqlite/members.js";
 import { defined } from "../../support/defined.js";
+import { long } from "../../support/long.js";
 import { RolloutCluster } from "../../support/rollout-cluster.js";
 
 const CALM = { heartbeatIntervalMs: 400, electionTimeoutMinMs: 1_500, electionTimeoutMaxMs: 2_500 };
@@ -36,7 +37,7 @@ test.each([
   expect(problemsIn(cluster).map(({ code }) => code)).toEqual(codes);
 });
 
-test("states are unchecked while the leader changes in every pass", async () => {
+long(test)("states are unchecked while the leader changes in every pass", async () => {
   const cluster = await RolloutCluster.started(PAGED, {}, ["a", "b"]);
   for (const id of "ab".repeat(125)) await cluster.lead(id).then(() => cluster.settle(2_500));
   expect(problemsIn(cluster)).toMatchObject([{ code: "statesUnchecked" }, { code: "statesUnchecked" }]);

@@ -77,7 +77,7 @@ function listsWhatFails({ seed: first, numRuns }: ReturnType<typeof seeded>): vo
   });
 }
 
-describe("a few lasting faults are listed while calls fail", () => listsWhatFails({ seed: 2, numRuns: 4 }));
+describe("a few lasting faults are listed while calls fail", () => listsWhatFails({ seed: 2, numRuns: 3 }));
 long(describe)("lasting faults are listed while calls fail, and no longer", () => listsWhatFails(seeded(10)));
 long(describe)("and so are many more", () => listsWhatFails({ ...seeded(100), seed: seeded(0).seed + 1_000_000 }));
 

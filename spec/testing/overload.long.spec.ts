@@ -1,6 +1,5 @@
 import { simulate } from "../../lib/testing/simulate.js";
 import { OVERLOAD } from "../system/mutants/overload-mutants.js";
-import { long } from "../support/long.js";
 
 /** Every run checks that no refused write is ever applied. */
 async function refusesWrites(seed: number): Promise<void> {
@@ -10,5 +9,5 @@ async function refusesWrites(seed: number): Promise<void> {
 
 describe("a simulated overload amid faults", () => {
   test("refuses writes, and applies none of them", () => refusesWrites(1));
-  long(test.each([2, 3, 4, 5, 6]))("does the same with the seed %d", refusesWrites);
+  test.each([2, 3, 4, 5, 6])("does the same with the seed %d", refusesWrites);
 });

@@ -3,7 +3,6 @@ import fc from "fast-check";
 import { firstValueFrom } from "rxjs";
 import type { QueryContext, TransactionContext } from "../../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
-import { longButFirst } from "../../support/long.js";
 import { SEED } from "../../support/seed.js";
 import { describeWithSqlite } from "../support.js";
 
@@ -178,7 +177,7 @@ async function following(schema: string) {
 }
 
 describeWithSqlite("followed queries with pureQueries show what a new run would", () => {
-  longButFirst(it.each)(SCHEMAS)("in a table with %s", async (_, isNarrowed, schema) => {
+  it.each(SCHEMAS)("in a table with %s", async (_, isNarrowed, schema) => {
     await using followed = await following(schema);
     const { test, db, client, runs, expectCurrent } = followed;
     const rows = async () => JSON.stringify(await db.read((sql) => sql`SELECT * FROM t`));

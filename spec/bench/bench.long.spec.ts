@@ -3,7 +3,6 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { VirtualClock } from "../../lib/testing/virtual-clock.js";
 import { Child } from "../support/child.js";
-import { long } from "../support/long.js";
 import { needing } from "../support/skipping.js";
 import { transpile, type Transpiled } from "../support/transpile.js";
 import { bytesBesideLog } from "./disk-usage.js";
@@ -147,7 +146,7 @@ describe("npm run bench", () => {
   beforeAll(() => (built = transpile([MAIN, "lib/index.ts", "lib/open/sqlite/open.ts"])));
   afterAll(() => built.dispose());
 
-  long(it)("measures the chosen parts without the peers, and prints their rows", async () => {
+  it("measures the chosen parts without the peers, and prints their rows", async () => {
     const build = dirname(built.file("lib/index.ts"));
     const flags = ["--no-peers", "--build", build, "--rounds", "1", "--seconds", "0.02", "--warm-up", "0.02"];
     const { code, lines } = await Child.node(built.file(MAIN), "subscriber", "dispatch", ...flags).ended;
@@ -159,7 +158,7 @@ describe("npm run bench", () => {
     ]);
   });
 
-  long(it)("measures the orders of two builds on the virtual clock", async () => {
+  it("measures the orders of two builds on the virtual clock", async () => {
     const build = dirname(built.file("lib/index.ts"));
     const flags = ["--build", build, "--against", build, "--seconds", "0.01"];
     const { code, lines } = await Child.node(built.file(MAIN), "hops", ...flags).ended;

@@ -1,7 +1,6 @@
 import { spawnSync, type SpawnSyncReturns } from "node:child_process";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { long } from "../support/long.js";
 import { describeWith } from "./programs.js";
 
 const FILES = {
@@ -41,7 +40,7 @@ describe("a run of the tests", () => {
   });
 
   describeWith("pgrep", "with tests that hang", () => {
-    long(it)("names them, even if they block their thread, and runs the other files", () => {
+    it("names them, even if they block their thread, and runs the other files", () => {
       const files = ["waits.spec", "loops.spec", "prepares.spec", "passes.spec"];
       const { status, stderr } = runJest(...files, "--maxWorkers=2");
       expect(stderr).toContain("waits for ever");
@@ -52,14 +51,14 @@ describe("a run of the tests", () => {
     });
   });
 
-  long(it)("ends and fails if a test leaves a server listening", () => {
+  it("ends and fails if a test leaves a server listening", () => {
     expect(runJest("lingers.spec", "--workerGracefulExitTimeout=100")).toMatchObject({
       status: 1,
       stderr: expect.stringMatching(/left one of these open: .*TCPServer/),
     });
   });
 
-  long(it)("names the other tiers in the last line of npm test", () => {
+  it("names the other tiers in the last line of npm test", () => {
     const { stderr } = spawnSync("npm test -- spec/support/tool.spec", { encoding: "utf8", shell: true });
     expect(stderr).toMatch(/`.ci\/run`.*`.ci\/run all`.*\n$/);
   });

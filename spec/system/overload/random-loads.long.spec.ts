@@ -2,7 +2,6 @@
 import { Admission } from "../../../lib/node/admission.js";
 import { scratchDirectories } from "../../sqlite/support.js";
 import { seeded } from "../../support/fuzz.js";
-import { long } from "../../support/long.js";
 import { BusyCluster } from "./busy-cluster.js";
 import { longestMs, outcomesOf } from "./load.js";
 import { drawPlan, type Plan, runPlan } from "./random-load.js";
@@ -43,4 +42,4 @@ function refusesNoHealthyLoad({ seed: first, numRuns }: ReturnType<typeof seeded
 }
 
 describe("a load that succeeds without shedding succeeds with it", () => refusesNoHealthyLoad(seeded(10)));
-long(describe)("and so do many more", () => refusesNoHealthyLoad({ ...seeded(60), seed: seeded(0).seed + 1_000_000 }));
+describe("and so do many more", () => refusesNoHealthyLoad({ ...seeded(60), seed: seeded(0).seed + 1_000_000 }));

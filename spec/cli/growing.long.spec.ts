@@ -11,7 +11,6 @@ import { opsHandler } from "../../lib/ops/http/index.js";
 import { describeWithSqlite } from "../sqlite/support.js";
 import { ClientFixture, type CommandResult } from "../support/client-fixture.js";
 import { defined } from "../support/defined.js";
-import { long, longButFirst } from "../support/long.js";
 import { releasePorts, reservePorts } from "../support/ports.js";
 import { catchWarnings } from "../support/warnings.js";
 
@@ -73,7 +72,7 @@ describeWithSqlite("a sole member that is restarted with three peers", () => {
     rmSync(directory, { recursive: true });
   });
 
-  longButFirst(it.each)([
+  it.each([
     ["the same addresses", () => peerOf("a")],
     ["no HTTP address", () => `a=127.0.0.1:${ports[0]}`],
     ["other addresses", () => `a=127.0.0.1:${ports[6]}/${ports[6]}`],
@@ -98,7 +97,7 @@ describeWithSqlite("a sole member that is restarted with three peers", () => {
     expect(await c.read((sql) => sql`SELECT text FROM notes`)).toEqual([{ text: "alone" }, { text: "together" }]);
   });
 
-  long(it)("keeps its quorum while the others are down, and the command can be repeated", async () => {
+  it("keeps its quorum while the others are down, and the command can be repeated", async () => {
     const a = await restartedFrom(`a=127.0.0.1:${ports[0]}`);
     expect((await add(["b", "c"])).out).toContain("voters a, learners b c");
     await a.run("add", "without b and c");

@@ -9,7 +9,6 @@ import { PackedKeys } from "../../lib/store/sessions/keys/packed-keys.js";
 import { accepted, outcomeCodec } from "../../lib/sqlite/entries/calls.js";
 import { amountOf, ReferencePage } from "../package/docs/reference-page.js";
 import { defined } from "../support/defined.js";
-import { long } from "../support/long.js";
 import { recorded } from "../support/recorded.js";
 import { OrdersLoad, PER_SECOND, USERS } from "./orders-load.js";
 import { describeWithSqlite, scratchDirectories } from "./support.js";
@@ -106,7 +105,7 @@ describeWithSqlite("the orders service at 300 writes a second", () => {
     expect(page.text).toContain(`grows by about ${gigabytes} GB a day`);
   });
 
-  long(it)("fires its timers and calls a slow webhook as fast as orders arrive, with distant members", async () => {
+  it("fires its timers and calls a slow webhook as fast as orders arrive, with distant members", async () => {
     await using load = await startAfterADay({ PAY_WITHIN_MS: "1", WEBHOOK_URL: "mock:webhook" });
     const [delaysMs, busyUsers] = [[] as number[], new Set<string>()];
     let overlaps = 0;
@@ -127,7 +126,7 @@ describeWithSqlite("the orders service at 300 writes a second", () => {
     expect(Math.max(...delaysMs)).toBeLessThan(1_500);
   });
 
-  long(it)("fires overdue timers faster than new orders arrive", async () => {
+  it("fires overdue timers faster than new orders arrive", async () => {
     await using load = await startAfterADay({ PAY_WITHIN_MS: "5000" });
     const unpaid = (): Promise<number> =>
       load.number((sql) => sql`SELECT count(*) FROM orders WHERE status = 'unpaid'`);
