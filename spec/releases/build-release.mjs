@@ -1,6 +1,16 @@
 // Builds earlier releases from the history of the repository, each with its own packages.
 import { exec, execFileSync, spawnSync } from "node:child_process";
-import { cpSync, existsSync, mkdirSync, readFileSync, renameSync, symlinkSync } from "node:fs";
+import {
+  cpSync,
+  existsSync,
+  lstatSync,
+  mkdirSync,
+  readFileSync,
+  readlinkSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+} from "node:fs";
 import { join, resolve } from "node:path";
 import { promisify } from "node:util";
 import { manifestOf, ROOT, scratch } from "./common.mjs";
@@ -25,6 +35,7 @@ export async function builtReleases() {
   const built = [];
   for (const release of given.length > 0 ? given : all) {
     const root = join(folder, release);
+    if (hasOutdatedLink(root)) rmSync(root, { recursive: true });
     if (!existsSync(root) && hasCommit(release)) await build(release, root);
     if (existsSync(root)) built.push({ release, root, ...abilitiesOf(root) });
     else console.log(`${release} is skipped, because this copy of the repository lacks that commit.`);
@@ -74,6 +85,13 @@ async function build(commit, root) {
   else await promisify(exec)("npm ci --silent --no-audit --no-fund --prefer-offline", { cwd });
   await promisify(exec)("npm run --silent build", { cwd });
   renameSync(cwd, root);
+}
+
+/** A kept build may link to the packages of another clone, or to packages that have changed since. */
+function hasOutdatedLink(root) {
+  const link = join(root, "node_modules");
+  if (!lstatSync(link, { throwIfNoEntry: false })?.isSymbolicLink()) return false;
+  return resolve(readlinkSync(link)) !== join(ROOT, "node_modules") || !hasOurPackages(root);
 }
 
 /** True if this repository locks the same version of each package of a release, apart from the driver that all share. */
