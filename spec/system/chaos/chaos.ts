@@ -181,7 +181,7 @@ export class Chaos {
     paces.keys.callsPerSecond = Math.min(paces.keys.callsPerSecond, flags.rate);
     await this.#settle();
     this.#remotes.excuse(begunAt, machineTime());
-    terminal.line(`  the load is ${flags.load} % of the capacity, which is ${capacityText(this.#capacity)}`);
+    terminal.line(`  the load is at most ${flags.load} % of the capacity, which is ${capacityText(this.#capacity)}`);
   }
 
   async #injectFaults(): Promise<void> {

@@ -32,7 +32,7 @@ const REGISTERS = 6;
 const SESSION_EVERY = 4;
 /** How long a client avoids a node that did not answer. */
 const AVOID_MS = 1000;
-const PAUSE_AFTER_REFUSAL_MS = 25;
+const PAUSE_AFTER_FAILURE_MS = 25;
 
 /** Clients that read and write through all nodes until `stop`. */
 export class Clients {
@@ -73,7 +73,7 @@ export class Clients {
       const member = dice.pick(reachable.length === 0 ? members() : reachable);
       const answer = await caller.call(member, calls);
       if (isSilent(answer)) avoidUntil.set(member.id, now() + AVOID_MS);
-      if (answer.type === "refused") await pause(PAUSE_AFTER_REFUSAL_MS, systemClock, signal);
+      if (answer.type !== "answered") await pause(PAUSE_AFTER_FAILURE_MS, systemClock, signal);
       await this.pace.after(answer.type === "answered", signal);
     }
   }

@@ -53,7 +53,7 @@ describe("the load of a run", () => {
     await Promise.all([refusal, clock.advance(10_000)]);
   });
 
-  it("has bursts that exceed the capacity of any machine", () => {
+  it("has bursts that exceed the measured capacity, however high it is", () => {
     expect([5, 1000, 50_000].map(burstCalls)).toEqual([10_000, 10_000, 500_000]);
   });
 });

@@ -57,7 +57,7 @@ export async function loadToShare<Name extends string>(
   return capacity as Rates<Name>;
 }
 
-/** How many actions each member dispatches at once. However fast the machine is, that far exceeds the capacity. */
+/** How many actions each member dispatches at once. That is at least the work of ten seconds at the measured rate. */
 export function burstCalls(capacityPerSecond: number): number {
   return Math.max(MIN_BURST_CALLS, Math.ceil(BURST_SECONDS * capacityPerSecond));
 }
