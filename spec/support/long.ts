@@ -29,7 +29,7 @@ export function longButFirst(each: jest.Each): jest.Each {
   return (([first, ...others]: unknown[]) =>
     (...args: Parameters<ReturnType<jest.Each>>) => {
       each([first])(...args);
-      long(each(others))(...args);
+      if (others.length > 0) long(each(others))(...args);
     }) as jest.Each;
 }
 

@@ -62,7 +62,7 @@ describeBoth("the copies of a database", (opener) => {
     expect([names, bytes.length > 6 * MIB, bytes.includes("secret")]).toEqual([["kept"], true, false]);
   });
 
-  long(it)("share one file, each with the rows of its own moment, and shrinking waits for them", async () => {
+  it("share one file, each with the rows of its own moment, and shrinking waits for them", async () => {
     const { db, file } = await withDeletedRows();
     leaveNoRoomForCompaction();
     const first = await db.node.exportSnapshot();
@@ -189,7 +189,7 @@ describeWithSqlite("the file of openDatabase", () => {
     ]);
   });
 
-  long(it)("gets a new connection after large work, which frees the journals and keeps the latest writes", async () => {
+  it("gets a new connection after large work, which frees the journals and keeps the latest writes", async () => {
     await using members = await openTestDatabases(program);
     const db = members.member("a");
     smallDisks(() => 1_000 * MIB); // other tests write to the real one

@@ -61,7 +61,7 @@ describeWithSqlite("a database on a small disk", () => {
     expect(await members.member("c").read(names)).toEqual(["new"]);
   });
 
-  long(it.each(["remove", "purge"] as const))(
+  longButFirst(it.each)(["remove", "purge"] as const)(
     "lets a delete that adds pages take half of the reserve: %s",
     async (how) => {
       const trigger = `CREATE TABLE tombstones (body);
@@ -90,7 +90,7 @@ describeWithSqlite("a database on a small disk", () => {
     },
   );
 
-  long(it)("grows as long as a majority has room, whichever member is asked", async () => {
+  it("grows as long as a majority has room, whichever member is asked", async () => {
     await using members = await nearlyFull();
     sizes = [100, 10, 10];
     await members.advance(1_000);
@@ -101,7 +101,7 @@ describeWithSqlite("a database on a small disk", () => {
     expect(await members.member("c").read(names)).toContain("new");
   });
 
-  long(it)("lets timers wait for room, while a later one deletes rows", async () => {
+  it("lets timers wait for room, while a later one deletes rows", async () => {
     await using members = await nearlyFull();
     const a = members.member("a");
     for (let count = 0; count < 5; count += 1) await a.run("plan", `grow ${count}`, 1_000, ["add", "new", MIB]);
@@ -124,12 +124,10 @@ describeWithSqlite("a database on a small disk", () => {
     expect(await a.read(names)).toEqual([]);
   });
 
-  long(
-    it.each([
-      ["an index", "CREATE INDEX bodies ON docs (body)"],
-      ["a rebuilt table", "CREATE TABLE next AS SELECT * FROM docs; DROP TABLE docs"],
-    ]),
-  )("tries a migration with %s that doesn't fit once, and again when the disks are larger", async (_, text) => {
+  longButFirst(it.each)([
+    ["an index", "CREATE INDEX bodies ON docs (body)"],
+    ["a rebuilt table", "CREATE TABLE next AS SELECT * FROM docs; DROP TABLE docs"],
+  ])("tries a migration with %s that doesn't fit once, and again when the disks are larger", async (_, text) => {
     await using members = await nearlyFull();
     const trials = jest.spyOn(Trial.prototype, "migrate");
     const migrations = [...DOCS.migrations, text];

@@ -153,7 +153,7 @@ describeWithSqlite("with pureQueries, a write runs only the followed queries of 
 
   it("but all without the option", () => expectRuns(own, insert, NAMES, false));
 
-  long(it)("in the orders service, beside its pipe", async () => {
+  it("in the orders service, beside its pipe", async () => {
     const runs: string[] = [];
     await using test = await openTestDatabases({
       ids: ["a"],

@@ -197,7 +197,7 @@ describe("rxraft skip-transition", () => {
     });
   });
 
-  long(it)("keeps a slow value at the head of a hanging batch, and skips the one that then hangs alone", async () => {
+  it("keeps a slow value at the head of a hanging batch, and skips the one that then hangs alone", async () => {
     using _warnings = catchWarnings(/RXRAFT_PIPE_STUCK/);
     send = async (texts, { signal }) => {
       await (texts.includes("typo") ? hang() : pause(20_000, stores.clock, signal));

@@ -123,7 +123,7 @@ describe("the results of a user's clients", () => {
   });
 });
 
-long(test)("the results of all clients are kept up to 64 MiB", () => {
+test("the results of all clients are kept up to 64 MiB", () => {
   const replica = new Replica();
   const outcomes = Array.from({ length: 10 }, (_, user) =>
     replica.repeated(action(replica.open(`u${user}`), 1, 7 * MIB)),

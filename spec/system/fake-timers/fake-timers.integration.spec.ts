@@ -5,7 +5,7 @@ import { promisify } from "node:util";
 import { openRaftNode } from "../../../lib/index.js";
 import { describeWithSqlite, scratchDirectories } from "../../sqlite/support.js";
 import { ListMachine } from "../../support/list-machine.js";
-import { long, longButFirst } from "../../support/long.js";
+import { long, longUnless } from "../../support/long.js";
 import { reservePorts } from "../../support/ports.js";
 import { transpile } from "../../support/transpile.js";
 import { ITEMS, type Kind, KINDS, live } from "./life.js";
@@ -25,13 +25,11 @@ describeWithSqlite("a large member with a dataDir", () => {
   const kinds = Object.keys(KINDS) as Kind[];
 
   describe.each([true, false])("and isolate: %s, opens, writes, is saved, stops and opens again", (isolate) => {
-    (isolate ? longButFirst(it.each)(kinds) : long(it.each(kinds)))(
-      "under the fake timers of node:test (%s)",
-      async (kind) => {
+    for (const kind of kinds)
+      longUnless(isolate && kind === "openDatabase", it)(`under the fake timers of node:test (${kind})`, async () => {
         const output = await outputOf("live-under-mock-timers.ts", kind, String(isolate), scratch());
         expect(JSON.parse(output)).toEqual(LIVED);
-      },
-    );
+      });
 
     long(it.each(kinds))("under those of Jest, which also stop nextTick and queueMicrotask (%s)", async (kind) => {
       jest.useFakeTimers();

@@ -36,11 +36,11 @@ async function staysAlive(...[kind, through, factor, seconds]: Row): Promise<voi
 
 describe("with the bound, locks, reads and timers go on from the first second", () => {
   const title = "%s through %s at %d times the capacity for %d s";
+  test.each<Row>([["a reducer", "members", 15, 5]])(title, staysAlive);
   long(
     test.each<Row>([
       ["a plain node", "members", 5, 20],
       ["a reducer", "members", 5, 20],
-      ["a reducer", "members", 15, 5],
       ["a reducer", "clients", 5, 20],
       ["transactions", "members", 3, 12],
       ["transactions", "clients", 3, 20],

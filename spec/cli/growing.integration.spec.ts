@@ -11,6 +11,7 @@ import { opsHandler } from "../../lib/ops/http/index.js";
 import { describeWithSqlite } from "../sqlite/support.js";
 import { ClientFixture, type CommandResult } from "../support/client-fixture.js";
 import { defined } from "../support/defined.js";
+import { long, longButFirst } from "../support/long.js";
 import { releasePorts, reservePorts } from "../support/ports.js";
 import { catchWarnings } from "../support/warnings.js";
 
@@ -72,7 +73,7 @@ describeWithSqlite("a sole member that is restarted with three peers", () => {
     rmSync(directory, { recursive: true });
   });
 
-  it.each([
+  longButFirst(it.each)([
     ["the same addresses", () => peerOf("a")],
     ["no HTTP address", () => `a=127.0.0.1:${ports[0]}`],
     ["other addresses", () => `a=127.0.0.1:${ports[6]}/${ports[6]}`],
@@ -97,7 +98,7 @@ describeWithSqlite("a sole member that is restarted with three peers", () => {
     expect(await c.read((sql) => sql`SELECT text FROM notes`)).toEqual([{ text: "alone" }, { text: "together" }]);
   });
 
-  it("keeps its quorum while the others are down, and the command can be repeated", async () => {
+  long(it)("keeps its quorum while the others are down, and the command can be repeated", async () => {
     const a = await restartedFrom(`a=127.0.0.1:${ports[0]}`);
     expect((await add(["b", "c"])).out).toContain("voters a, learners b c");
     await a.run("add", "without b and c");
@@ -118,7 +119,7 @@ describeWithSqlite("a sole member that is restarted with three peers", () => {
     expect((await add(["b", "c"], { wait: true })).out).toContain("voters a b c,");
   });
 
-  it("adds nobody if the command is wrong", async () => {
+  long(it)("adds nobody if the command is wrong", async () => {
     const a = await restartedFrom(peerOf("a"));
     await start("b");
     expect(await add(["b", "d"])).toMatchObject({
