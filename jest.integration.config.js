@@ -5,6 +5,6 @@ export default {
   ...config,
   testMatch: ["**/*.integration.spec.ts"],
   testPathIgnorePatterns: [],
-  // Many of these tests wait for real timers and disks. The extra workers keep the cores busy meanwhile.
-  maxWorkers: config.maxWorkers + 2,
+  // Many of these tests wait for real timers and disks. The extra worker keeps the cores busy meanwhile.
+  maxWorkers: config.maxWorkers + 1,
 };
