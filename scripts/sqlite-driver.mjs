@@ -27,9 +27,15 @@ export function compileDriver({ isOptimized, directory = PACKAGE }) {
   if (!existsSync(join(prefix, "include/node/node.h")))
     return `${prefix} has no include/node/node.h; install the headers of Node.js (on Debian: libnode-dev)`;
 
-  const { status, stdout, stderr, error } = spawnSync("npm", ["run", "build-release", "--", `--nodedir=${prefix}`], {
+  const { status, stdout, stderr, error } = spawnSync("npm", ["run", "build-release"], {
     cwd: directory,
-    env: { JOBS: "max", ...process.env, ...(isOptimized ? {} : { CFLAGS: "-O0", CXXFLAGS: "-O0" }) },
+    // node-gyp would prefer a `nodedir` of the user's .npmrc to its own flag, but this variable overrides the file.
+    env: {
+      JOBS: "max",
+      ...process.env,
+      npm_config_nodedir: prefix,
+      ...(isOptimized ? {} : { CFLAGS: "-O0", CXXFLAGS: "-O0" }),
+    },
     encoding: "utf8",
   });
   if (status !== 0)
