@@ -55,7 +55,7 @@ export class InitialStateWriter {
   }
 
   end(): void {
-    this.over.abort();
+    this.over.abort(null); // the stack of the default reason would keep the current state in memory
     this.cancelTimer();
   }
 
