@@ -23,7 +23,7 @@ export const ENTRY_MS = { min: 1_000, max: 10_000 };
 /** How many entries of one call may be under way. A further run waits for their verdicts. */
 const MAX_ATTEMPTS = 3;
 
-/** What a round builds on. */
+/** What a round builds on. The round keeps none of it, because a snapshot may replace the table while it waits. */
 export interface Ground {
   readonly table: Table;
   readonly forecast: Forecast;
@@ -64,15 +64,20 @@ export class Round {
   readonly attempts: Attempt[] = [];
   /** Above 0 if the last entry is from an earlier trial, which took so long. This trial lacks its writes, and must end. */
   reusedMs = 0;
+  private readonly isSpeculative: boolean;
+  /** True if the trial begins with entries of the tail. */
+  private readonly assumesEffects: boolean;
 
   constructor(
     private readonly parts: RoundParts,
-    private readonly ground: Ground,
-  ) {}
+    { forecast, isSpeculative }: Ground,
+  ) {
+    this.isSpeculative = isSpeculative;
+    this.assumesEffects = forecast.effects.length > 0;
+  }
 
   /** The trial must have reached the state of the forecast. */
-  tryItems(trial: Trial): void {
-    const { table, forecast, likelyStale, isSpeculative } = this.ground;
+  tryItems(trial: Trial, { table, forecast, likelyStale, isSpeculative }: Ground): void {
     const { clock, queue, slowWork, machine } = this.parts;
     const { attempts } = this;
     const endAt = clock.now() + FULL_ROUND.ms;
@@ -138,14 +143,14 @@ export class Round {
 
   /** Comes before the first entry is proposed, so that a bug stops this member, and doesn't reach the log. */
   private checkAttempts(): void {
-    const { attempts, ground } = this;
+    const { attempts } = this;
     let previous = 0;
     for (const { pending, entry, earlier } of attempts) {
       invariant(pending.number > previous, () => `work item ${pending.number} has run after item ${previous}`);
       previous = pending.number;
       // Its trial has rolled back all that came before it.
       invariant(
-        entry.kind !== "migration" || (attempts.length === 1 && ground.forecast.effects.length === 0),
+        entry.kind !== "migration" || (attempts.length === 1 && !this.assumesEffects),
         () => "a migration has shared its trial with other entries",
       );
       if (earlier === undefined) continue;
@@ -194,7 +199,7 @@ export class Round {
       if (isStale(outcome.applied.value)) return pending;
       this.noteException(outcome.attempt, outcome.applied);
       pending.resolve(outcome.applied);
-    } else if (this.ground.isSpeculative && mayComeFromSpeculation(outcome.failure)) {
+    } else if (this.isSpeculative && mayComeFromSpeculation(outcome.failure)) {
       pending.needsAppliedState = true;
       return pending;
     } else pending.reject(outcome.failure);

@@ -281,7 +281,7 @@ export class Rounds {
     const now = Math.max(this.host.stamps.next().clusterTime, ...effects.map((effect) => effect.now));
     this.machine.rehearse(now, this.bounds.maxCommandBytes, (trial) => {
       const unrepeatable = effects.find((effect) => this.clock.now() > endAt || !trial.assume(effect));
-      if (unrepeatable === undefined) round.tryItems(trial);
+      if (unrepeatable === undefined) round.tryItems(trial, ground);
       else this.tail.avoid(unrepeatable);
     });
     return round;
