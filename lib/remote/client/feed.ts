@@ -65,9 +65,12 @@ export class Feed {
     const { logins } = links;
     const { body, reader, floor } = replica.request();
     const { edition } = replica.queries.list;
-    const origin: Origin = departure;
-    const onRenewed = (serial: number): void => replica.noteRenewal(origin, serial);
-    const parts = { links, link, clock, idOf: () => reader.greeting?.stream, onRenewed };
+    const origin: Origin = { renewal: departure.serial, ...departure };
+    const onRenewing = ({ serial }: Departure): void => {
+      origin.renewal = serial;
+      if (this.stream === "waiting") replica.requireTrust(origin);
+    };
+    const parts = { links, link, clock, idOf: () => reader.greeting?.stream, onRenewing };
     let last: Received | null = null;
     const arrivals = link.frames(body.following, identity).pipe(
       tap((bytes) => (this.stream = bytes === null ? "receiving" : "waiting")),

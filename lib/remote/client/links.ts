@@ -184,10 +184,11 @@ export class Links {
   }
 
   /** One call on one link, without a time limit. Emits null at each sign of life, and then the reply. */
-  ask(link: Link, call: Call): Observable<Reply | null> {
-    return this.request((departure) =>
-      answerTo(call, link, departure.identity).pipe(map((answer) => answer && this.#replyOf(answer, departure))),
-    );
+  ask(link: Link, call: Call, onDeparture?: (departure: Departure) => void): Observable<Reply | null> {
+    return this.request((departure) => {
+      onDeparture?.(departure);
+      return answerTo(call, link, departure.identity).pipe(map((answer) => answer && this.#replyOf(answer, departure)));
+    });
   }
 
   /** Begins a request for each subscriber, once its credentials are known. */

@@ -29,8 +29,10 @@ export interface ViewRequest {
 /** The request that has brought a view. A stream has one for all its frames. */
 export interface Origin {
   login: Login;
-  /** See `Departure`. It rises once a stream is known to have the grant of a later request. */
-  serial: number;
+  /** See `Departure`. */
+  readonly serial: number;
+  /** Only for a stream: the serial of the latest request that may have given it its grant. */
+  renewal?: number;
 }
 
 /** The view and the answers that a remote store wants, and those that it has. It makes no request itself. */
@@ -41,8 +43,10 @@ export class Replica {
   readonly published = new Subject<void>();
   /** Emits a serial. A stream with a lower one may have a former grant, and must be replaced. */
   readonly superseded = new Subject<number>();
-  /** The latest request that has brought a different view, and its view now. That is not `shown` if its index was too low. */
+  /** The newest view, and the latest request whose grant it may have. It is not `shown` if its index was too low. */
   #newest: { readonly serial: number; readonly view?: unknown } = { serial: 0 };
+  /** The stream that has brought or matched the newest view. Its frames come in order, so they have no former grant. */
+  #trusted: Origin | null = null;
   /** True if the shown view may be that of a former grant. */
   #isInDoubt = false;
   readonly #codec = viewCodec<unknown>();
@@ -130,9 +134,9 @@ export class Replica {
     return isMissed;
   }
 
-  /** The request with this serial has given a stream its grant. Frames of a grant that is in doubt may still follow. */
-  noteRenewal(stream: Origin, serial: number): void {
-    if (stream.serial >= this.#newest.serial) stream.serial = Math.max(stream.serial, serial);
+  /** Replaces a stream that has not matched the newest view. It may have the right grant, but no frame to send. */
+  requireTrust(stream: Origin): void {
+    if (stream !== this.#trusted) this.superseded.next(this.#newest.serial);
   }
 
   /**
@@ -143,14 +147,15 @@ export class Replica {
   #hasNewestGrant(view: unknown, origin: Origin, isBehind: boolean): boolean {
     const { serial, view: newest } = this.#newest;
     if (!this.settings.hasState) return true; // a grant changes no answer of a query
-    const isEarlier = origin.serial < serial;
+    const isEarlier = origin !== this.#trusted && origin.serial < serial;
     if (isEarlier && isBehind) return false;
-    if (origin.serial === serial || patchBetween(newest, view).length === 0) {
-      if (isEarlier) origin.serial = serial;
-      this.#newest = { serial, view };
-      return true;
+    const agrees = origin === this.#trusted || patchBetween(newest, view).length === 0;
+    if (agrees || !isEarlier) {
+      this.#newest = { serial: Math.max(serial, origin.renewal ?? origin.serial), view };
+      if (origin.renewal !== undefined) this.#trusted = origin;
+      else if (!agrees) this.#trusted = null;
     }
-    if (!isEarlier) this.#newest = { serial: origin.serial, view };
+    if (agrees) return true;
     this.#isInDoubt ||= isBehind;
     if (isEarlier || isBehind) this.superseded.next(this.#newest.serial);
     return !isEarlier;

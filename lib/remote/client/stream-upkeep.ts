@@ -16,14 +16,13 @@ import {
   repeat,
   startWith,
   switchMap,
-  tap,
 } from "rxjs";
 import { EncodingError, TransportError } from "../../base/errors.js";
 import { judge } from "../../base/retry-rules.js";
 import type { Clock } from "../../base/ports.js";
 import { after } from "../../base/waits.js";
 import { type Call, type Link, RENEWAL_MS } from "../member/protocol.js";
-import type { Links } from "./links.js";
+import type { Departure, Links } from "./links.js";
 import type { RemoteQueries } from "./remote-queries.js";
 import { RENEWAL_PAUSE_AFTER_FAILURE_MS, RENEWAL_PAUSE_AFTER_MISS_MS, UPKEEP_MS } from "./tuning.js";
 
@@ -33,8 +32,8 @@ export interface UpkeepParts {
   readonly clock: Clock;
   /** The id in the stream's greeting. Members before 0.3.0 send none. */
   readonly idOf: () => string | undefined;
-  /** Gets the serial of each request that has renewed the stream. */
-  readonly onRenewed: (serial: number) => void;
+  /** Hears of each renewal when it leaves, because a frame with its grant may overtake its answer. */
+  readonly onRenewing: (departure: Departure) => void;
 }
 
 /** For how long a renewal is tried. The member ends the stream a whole `RENEWAL_MS` after the first try. */
@@ -89,10 +88,12 @@ export function missedLists(
 }
 
 /** Emits whether the call has met the stream's member. */
-function isTaken(call: Call, { links, link, clock, onRenewed }: UpkeepParts): Observable<boolean> {
-  return merge(links.ask(link, call), after(call.timeoutMs, clock)).pipe(
+function isTaken(call: Call, { links, link, clock, onRenewing }: UpkeepParts): Observable<boolean> {
+  return merge(
+    links.ask(link, call, call.type === "renew" ? onRenewing : undefined),
+    after(call.timeoutMs, clock),
+  ).pipe(
     first((reply) => reply !== null),
-    tap((reply) => reply?.value === true && call.type === "renew" && onRenewed(reply.serial)),
     map((reply) => {
       if (reply === undefined) throw new TransportError(`no answer within ${call.timeoutMs} ms`);
       return reply.value === true;
