@@ -51,6 +51,8 @@ export function committedEntries<C>(
     if (!Number.isInteger(from) || from < 1)
       throw new ConfigError([{ option: "from", value: from, allowed: "the index of an entry, at least 1" }]);
     const reader = { next: from };
+    /** The last entry of the latest read. The reader has those up to it in memory. */
+    let readThrough = 0;
     let isReading = false;
     let hasStopped = false;
     let isInLoopBody = false;
@@ -58,6 +60,7 @@ export function committedEntries<C>(
     const readOn = async (): Promise<void> => {
       for (let bytes = CHUNK_BYTES; reader.next <= log.appliedIndex;) {
         const entries = await log.readApplied(reader.next, bytes);
+        readThrough = reader.next + entries.length - 1;
         bytes = entries.length < MAX_CHUNK.entries ? Math.min(2 * bytes, MAX_CHUNK.bytes) : CHUNK_BYTES;
         for (const { index, term, kind, payload } of entries) {
           if (isClosed(subscriber)) return;
@@ -92,7 +95,8 @@ export function committedEntries<C>(
     signal?.addEventListener("abort", complete, { once: true });
     subscriber.add(() => signal?.removeEventListener("abort", complete));
     subscriber.add(log.hold(reader));
-    if (whenWanted !== undefined) subscriber.add(warnOfLoss(stream, () => (isInLoopBody ? reader.next : Infinity)));
+    if (whenWanted !== undefined)
+      subscriber.add(warnOfLoss(stream, reader, (compacted) => isInLoopBody && compacted > readThrough));
     subscriber.add(
       log.progress.subscribe({
         next: follow,
@@ -109,13 +113,13 @@ export function committedEntries<C>(
 }
 
 /** Every other reader gets an error at its next read. A loop that hangs never makes one. */
-function warnOfLoss(stream: EventStream, indexInLoop: () => LogIndex): Subscription {
-  const losses = stream.folds.pipe(filter(({ current }) => current.compacted.index >= indexInLoop()));
+function warnOfLoss(stream: EventStream, reader: LogReader, isLoss: (compacted: LogIndex) => boolean): Subscription {
+  const losses = stream.folds.pipe(filter(({ current }) => isLoss(current.compacted.index)));
   return losses.pipe(take(1)).subscribe({
     next: ({ current: { nodeId, compacted } }) =>
       warnerOf(stream)(
         "RXRAFT_READER_BEHIND",
-        `${nodeId} has deleted its log through entry ${compacted.index}, but a \`for await\` loop is still at entry ${indexInLoop()}, and will throw if it needs a deleted one; find what the loop waits for, or raise snapshotPolicy.catchUpBytes and keepEntries`,
+        `${nodeId} has deleted its log through entry ${compacted.index}, but a \`for await\` loop is still at entry ${reader.next}, and will throw when it reaches a deleted one that it has not read; find what the loop waits for, or raise snapshotPolicy.catchUpBytes and keepEntries`,
       ),
     error: () => undefined, // the reader gets the node's error
   });

@@ -97,6 +97,27 @@ describe.each([false, true])("a loop over committed() (isolate: %p)", (isolate) 
     expect(loop.values.map(({ index }) => index)).toEqual([3, 4, 5]);
   });
 
+  test("gets no warning while the log is compacted only through the entries that it has read", async () => {
+    using warnings = catchWarnings(/RXRAFT_READER_BEHIND/);
+    const { cluster, node, write, compacted } = await open();
+    const loop = slowLoop(node.committed());
+    await write(1);
+    await cluster.result(node.takeSnapshot());
+    for (const [through, count] of [
+      [3, 0],
+      [5, 0],
+      [6, 1],
+    ] as const) {
+      node.compactLog(through);
+      await write(0);
+      expect([compacted(), warnings.length]).toEqual([through, count]);
+    }
+    loop.release();
+    await write(0);
+    await expect(loop.ended).rejects.toThrow(StorageError);
+    expect(loop.values.map(({ index }) => index)).toEqual([3, 4, 5]);
+  });
+
   test.each(["works", "waits"])("ends when its signal aborts while it %s", async (phase) => {
     const { node, write } = await open();
     const controller = new AbortController();
