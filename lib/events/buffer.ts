@@ -1,6 +1,7 @@
 import {
   asapScheduler,
   defer,
+  EMPTY,
   Observable,
   type ObservableInput,
   type OperatorFunction,
@@ -51,7 +52,8 @@ export interface BufferEventsOptions {
 /**
  * Puts a bounded queue between the node and a slow consumer. `consume` receives all queued events as one batch and
  * returns an Observable or a promise. When this Observable or promise completes, `consume` receives the next batch, as
- * with `concatMap`. The operator emits the values of all returned Observables and promises.
+ * with `concatMap`. The operator emits the values of all returned Observables and promises. If `consume` returns
+ * nothing, the batch is done.
  *
  *     events      ─1─2─3─4─5─6────────
  *     consume     ─[1]────[2 3 4]──[5 6]
@@ -67,7 +69,7 @@ export interface BufferEventsOptions {
  *   .subscribe({ error: console.error });
  */
 export function bufferEvents<E extends object = StreamItem, R = unknown>(
-  consume: (batch: readonly (E | EventsMissed)[]) => ObservableInput<R>,
+  consume: (batch: readonly (E | EventsMissed)[]) => ObservableInput<R> | void,
   options: BufferEventsOptions,
 ): OperatorFunction<E, R>;
 /**
@@ -79,7 +81,7 @@ export function bufferEvents<E extends object = StreamItem, R = unknown>(
   options: BufferEventsOptions,
 ): OperatorFunction<EventByDefault<E>, R>;
 export function bufferEvents<E extends object, R>(
-  consume: (batch: readonly (E | EventsMissed)[]) => ObservableInput<R>,
+  consume: (batch: readonly (E | EventsMissed)[]) => ObservableInput<R> | void,
   options: BufferEventsOptions,
 ): OperatorFunction<E, R> {
   refuseUnknownOptions(options, ["capacity", "onOverflow", "scheduler"]);
@@ -93,7 +95,7 @@ export function bufferEvents<E extends object, R>(
     new Observable((subscriber) => {
       const queue = new EventQueue<E>(capacity, onOverflow === "dropNewest" ? "oldest" : "newest");
       // A scheduler runs all its due work in the context of whoever came first.
-      const nextBatch = defer(() => consume(queue.takeAll())).pipe(
+      const nextBatch = defer(() => consume(queue.takeAll()) ?? EMPTY).pipe(
         subscribeIn(currentContext()),
         subscribeOn(scheduler),
       );

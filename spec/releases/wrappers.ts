@@ -73,6 +73,8 @@ const bufferAnnotated: typeof raft.bufferEvents = <E extends raft.StreamItem, R>
 const consumeEvents: Parameters<typeof raft.bufferEvents>[0] = (batch) => from(batch.map(({ type }) => type));
 const bufferSpread = (...args: Parameters<typeof raft.bufferEvents>) => raft.bufferEvents(...args);
 store.events.pipe(bufferSpread(consumeEvents, bounds));
+const bufferAndRepeat: typeof raft.bufferEvents = (consume, options) =>
+  raft.bufferEvents((batch) => from(consume(batch)), options);
 
 // Written for 0.4.0
 

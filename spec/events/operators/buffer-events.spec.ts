@@ -43,6 +43,18 @@ describe("bufferEvents", () => {
   test("collects the events that arrive while the consumer is busy, and passes them on as one batch", () =>
     check({ events: "-1-23---4-|", gives: "----a--b---(c|)", batches: { a: "1", b: "2 3", c: "4" } }));
 
+  test("takes a batch for done if the consumer returns nothing", () => {
+    const [scheduler, source, batches] = [new VirtualTimeScheduler(), new Subject<RaftEvent>(), [] as string[]];
+    const consume = (batch: readonly StreamItem[]): void => void batches.push(written(batch));
+    const { notes } = recorded(source.pipe(bufferEvents(consume, { ...FAIL, scheduler })));
+    for (const seq of [1, 2]) {
+      source.next(event(seq, "CommitAdvanced"));
+      scheduler.flush();
+    }
+    source.complete();
+    expect([batches, notes]).toEqual([["1", "2"], ["complete"]]);
+  });
+
   test("puts the events of one turn into one batch", () =>
     check({ events: "-(123)---|", gives: "----a----|", batches: { a: "1 2 3" } }));
 
