@@ -261,30 +261,7 @@ export class Engine {
     const { discarded, repaired } = stored;
     const { core, clock, founders, savedPeers, storage, transport, stateMachine } = this.options;
     const report = (event: RaftEventBody): void => this.loop.report(event);
-    const error = (cause: unknown): void => this.fail("transport.messages", cause);
-    this.subscriptions.add(transport.messages.subscribe({ next: (inbound) => this.receive(inbound), error }));
-    this.subscriptions.add(
-      transport.connections.subscribe((change) =>
-        withoutContext(() => {
-          if (change.up) this.hints.tell(change.peer);
-          this.facts.handleConnection(change);
-          this.calls.handleConnection(change);
-          this.sender.handleConnection(change.peer, change.up);
-          this.progressed.next();
-          this.loop.enqueue({ type: "connection", ...change });
-        }),
-      ),
-    );
-    this.subscriptions.add(
-      transport.rejections.subscribe((rejection) => report({ type: "MessageRejected", term: core.term, ...rejection })),
-    );
-    this.subscriptions.add(
-      transport.drops.subscribe((count) =>
-        report({ type: "MessagesDropped", term: core.term, count, queue: "outbound" }),
-      ),
-    );
-    this.subscriptions.add(watchExposure(transport, core, this.loop));
-    this.subscriptions.add(watchCertificates(transport, core, this.loop));
+    this.followTransport();
     this.snapshots.noteReplayed({ index: applied, term: core.termAt(applied) ?? 0 }, bytes);
     this.snapshots.isSnapshotDamaged = damage !== null;
     this.applier.inherited = unfinished;
@@ -297,8 +274,7 @@ export class Engine {
           )
         : space?.usage.subscribe((usage) => this.disk?.noteLogUsage(usage)),
     );
-    if (stateMachine.notices !== undefined)
-      this.subscriptions.add(stateMachine.notices.subscribe((notice) => report({ ...notice, term: core.term })));
+    this.follow("notices", stateMachine.notices, (notice) => report({ ...notice, term: core.term }));
     if (founders !== null) {
       const mayBeCalled = transport.acceptsOtherMachines === true && storage.isInMemory !== true;
       // This input comes first, because the founding must learn of every connection.
@@ -323,6 +299,36 @@ export class Engine {
     this.disk?.survey();
     if (damage !== null)
       this.repairs.repairSnapshot(damage, "log").catch((error: unknown) => this.fail("saveSnapshot", error));
+  }
+
+  private followTransport(): void {
+    const { core, transport } = this.options;
+    this.follow("transport.messages", transport.messages, (inbound) => this.receive(inbound));
+    this.follow("transport.connections", transport.connections, (change) =>
+      withoutContext(() => {
+        if (change.up) this.hints.tell(change.peer);
+        this.facts.handleConnection(change);
+        this.calls.handleConnection(change);
+        this.sender.handleConnection(change.peer, change.up);
+        this.progressed.next();
+        this.loop.enqueue({ type: "connection", ...change });
+      }),
+    );
+    this.follow("transport.rejections", transport.rejections, (rejection) =>
+      this.report({ type: "MessageRejected", term: core.term, ...rejection }),
+    );
+    this.follow("transport.drops", transport.drops, (count) =>
+      this.report({ type: "MessagesDropped", term: core.term, count, queue: "outbound" }),
+    );
+    this.subscriptions.add(
+      watchExposure(transport, core, this.loop, (cause) => this.fail("transport.exposure", cause)),
+    );
+    this.subscriptions.add(watchCertificates(transport, core, this.loop));
+  }
+
+  /** Subscribes to a stream that the application may have built. Its error ends the node. */
+  private follow<T>(name: string, stream: Observable<T> | undefined, next: (value: T) => void): void {
+    this.subscriptions.add(stream?.subscribe({ next, error: (cause: unknown) => this.fail(name, cause) }));
   }
 
   /** Queues an input such as `stepDown`. The core gets it after all earlier proposals, and before all later ones. */

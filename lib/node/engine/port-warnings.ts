@@ -8,15 +8,21 @@ import { describeExposure } from "../../events/text.js";
 import type { TurnLoop } from "./turn-loop.js";
 
 /** Reports each change, and warns the first time that the port is open. */
-export function watchExposure(transport: Transport, core: RaftCore, loop: TurnLoop): Subscription | undefined {
+export function watchExposure(
+  transport: Transport,
+  core: RaftCore,
+  loop: TurnLoop,
+  error: (cause: unknown) => void,
+): Subscription | undefined {
   let hasWarned = false;
   const changes = exposureOf(transport)?.pipe(skipWhile((address) => address === null));
-  return changes?.subscribe((exposedAddress) => {
+  const next = (exposedAddress: string | null): void => {
     loop.report({ type: "ExposureChanged", term: core.term, exposedAddress });
     if (hasWarned || exposedAddress === null) return;
     hasWarned = true;
     warn("RXRAFT_PORT_EXPOSED", describeExposure(core.id, exposedAddress));
-  });
+  };
+  return changes?.subscribe({ next, error });
 }
 
 export function watchCertificates(transport: Transport, core: RaftCore, loop: TurnLoop): Subscription | undefined {
