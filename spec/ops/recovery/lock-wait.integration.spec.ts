@@ -27,8 +27,6 @@ import "../../support/without-disk-threads.js";
 
 const root = temporaryDirectory();
 const [dataDir, backup] = [join(root, "data"), join(root, "backup")];
-/** Longer than a stop may wait for its peers, and shorter than it waits for its storage without a warning. */
-const DRAIN_MS = 5_000;
 const ATTEMPT = { timeoutMs: 5_000, signal: undefined };
 
 afterEach(() => rmSync(dataDir, { recursive: true, force: true }));
@@ -104,11 +102,8 @@ class Life {
   }
 
   async end(): Promise<void> {
-    const stopped = Promise.all([...this.nodes.values()].map((node) => node.stop()));
-    const stopping = outcomeOf(stopped);
-    // The time must not run on while the real disk closes, or the node would warn that its storage hangs.
-    for (let ms = 0; ms < DRAIN_MS && stopping.state === "pending"; ms += 1) await this.clock.advance(1);
-    await stopped;
+    const stopping = outcomeOf(Promise.all([...this.nodes.values()].map((node) => node.stop())));
+    while (stopping.state === "pending") await this.clock.advance(1);
   }
 }
 

@@ -1,9 +1,21 @@
-import { createRaftNode, MemoryNetwork, MemoryStorage, type RaftNodeOptions, waitFor } from "../../../lib/index.js";
-import { VirtualClock } from "../../../lib/testing/index.js";
+import { rmSync } from "node:fs";
+import {
+  createRaftNode,
+  MemoryNetwork,
+  MemoryStorage,
+  onDisk,
+  ProposalIndeterminateError,
+  type RaftNodeOptions,
+  waitFor,
+} from "../../../lib/index.js";
+import { FileStorage } from "../../../lib/node/storage/file.js";
+import { TcpTransport } from "../../../lib/node/transport/tcp.js";
+import { openTestNodes, VirtualClock } from "../../../lib/testing/index.js";
 import { eventually } from "../../support/eventually.js";
+import { temporaryDirectory } from "../../support/file-fixture.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
 import { catchWarnings } from "../../support/warnings.js";
-import { Tally } from "./parts.js";
+import { DiskTally, Tally } from "./parts.js";
 
 /** A sole node whose `apply` waits for `finish`. */
 function create(options: Partial<RaftNodeOptions<number, number>>) {
@@ -73,5 +85,62 @@ describe("stop() in the middle of apply", () => {
     jest.useFakeTimers({ doNotFake: ["performance", "nextTick"] });
     await node.stop();
     expect(warnings).toHaveLength(1);
+  });
+});
+
+describe("real work goes on while a test hurries the clock:", () => {
+  /** A call that ends when the test says so. */
+  function held() {
+    const call = { hasBegun: false, end: (): void => undefined };
+    const begin = () => new Promise<void>((resolve) => Object.assign(call, { hasBegun: true, end: resolve }));
+    return { call, begin };
+  }
+
+  test.each(["apply", "close"])("a member of a test cluster waits for %s, without a warning", async (method) => {
+    const { call, begin } = held();
+    const stateMachine = (id: string) => {
+      const [machine, proper] = [new DiskTally(), new Tally()];
+      if (id !== "c") return proper;
+      if (method === "close") return onDisk(Object.assign(machine, { close: begin }));
+      return Object.assign(new Tally(), { apply: (batch: never) => begin().then(() => proper.apply(batch)) });
+    };
+    await using cluster = await openTestNodes({ stateMachine, node: { drainTimeoutMs: 20_000, compare: false } });
+    if (method === "apply") await cluster.member("a").propose(1);
+    if (method === "apply") await eventually(() => call.hasBegun);
+    const stopped = outcomeOf(cluster.stop("c"));
+    await cluster.advance(21_000);
+    expect([call.hasBegun, stopped.state]).toEqual([true, "pending"]);
+    call.end();
+    await eventually(() => stopped.state !== "pending");
+    expect(stopped.state).toBe("resolved");
+  });
+
+  test("a test cluster still closes if apply never ends", async () => {
+    using warnings = catchWarnings(/RXRAFT_STILL_RUNNING/);
+    const { call, begin } = held();
+    const stateMachine = () => Object.assign(new Tally(), { apply: begin as never });
+    const cluster = await openTestNodes({ ids: ["a"], stateMachine, node: { drainTimeoutMs: 50 } });
+    const proposed = expect(cluster.member("a").propose(1)).rejects.toThrow(ProposalIndeterminateError);
+    await eventually(() => call.hasBegun);
+    await Promise.all([cluster.close(), proposed]);
+    expect(warnings).toHaveLength(1);
+  });
+
+  test.each(["files", "TCP"])("a node on a virtual clock closes its %s without a warning", async (part) => {
+    using warnings = catchWarnings(/RXRAFT_STILL_RUNNING/);
+    const [{ call, begin }, clock, path] = [held(), new VirtualClock(), temporaryDirectory()];
+    const [storage, transport] = [new FileStorage({ path }), new TcpTransport({ listen: "127.0.0.1:0" })];
+    const [close, stop] = [storage.close.bind(storage), transport.stop.bind(transport)];
+    storage.close = () => begin().then(close);
+    transport.stop = () => begin().then(stop);
+    const { node } = create({ clock, peers: undefined, ...(part === "files" ? { storage } : { transport }) } as never);
+    await node.start();
+    const stopped = node.stop();
+    await eventually(() => call.hasBegun);
+    await clock.advance(11_000);
+    call.end();
+    await stopped;
+    rmSync(path, { recursive: true });
+    expect(warnings).toHaveLength(0);
   });
 });
