@@ -1,5 +1,5 @@
 /** Every process starts these jobs, and one at a time runs each. */
-import { concatMap, from, groupBy, lastValueFrom, mergeMap } from "rxjs";
+import { concatMap, defer, from, groupBy, lastValueFrom, mergeMap, retry } from "rxjs";
 import { onSchedule, pipeTransitions } from "rxraft";
 import { db, migrations } from "./database.js";
 import type { Order } from "./schema.js";
@@ -25,9 +25,11 @@ export const delivering = pipeTransitions(
 
 /** One call at a time would be too slow for a busy shop. So only the orders of the same user wait for each other. */
 function sendAll(orders: readonly Order[]): Promise<void> {
+  // A failed batch comes again whole, and only after a pause. So a single call first gets a few more tries.
+  const send = (order: Order) => defer(() => callWebhook(order)).pipe(retry({ count: 3, delay: 50 }));
   const calls = from(orders).pipe(
     groupBy(({ user }) => user),
-    mergeMap((ofUser) => ofUser.pipe(concatMap(callWebhook))),
+    mergeMap((ofUser) => ofUser.pipe(concatMap(send))),
   );
   return lastValueFrom(calls, { defaultValue: undefined });
 }

@@ -6,7 +6,7 @@ import { ActionRefusedError, connect } from "../../lib/remote/client/index.js";
 import { lineOf, useCopyOf } from "../package/examples/copy.js";
 import type { Child } from "../support/child.js";
 import { defined } from "../support/defined.js";
-import { keyOf, Webhook } from "./orders-webhook.js";
+import { everyTenth, keyOf, Webhook } from "./orders-webhook.js";
 import { type Id, IDS, type Order, PEERS, post, shutDown, URLS, whenReady } from "./orders.js";
 import { describeWithSqlite } from "./support.js";
 
@@ -96,6 +96,24 @@ describeWithSqlite("the orders service", () => {
     expect(webhook.calls).toEqual([key, key]);
     expect(webhook.arrivals.get(key)).toEqual({ ...order, status: "cancelled" });
     expect(await (await fetch(`${origin}/orders/${order.id}`)).json()).toEqual({ ...order, status: "cancelled" });
+    await shutDown(member);
+  });
+
+  it("repeats only the failed call, and not its batch, if the webhook fails every tenth call", async () => {
+    await using webhook = await Webhook.open(() => true);
+    const member = await start("orders", { NODE_ID: "flaky", WEBHOOK_URL: webhook.url });
+    const origin = await copy.translate(URLS.a);
+    await whenReady(origin);
+    const keys: string[] = [];
+    while (keys.length < 40) {
+      const { order } = await post(`${origin}/orders`, { item: "teapot" });
+      keys.push(keyOf((await post(`${origin}/orders/${order.id}/pay`, {})).order));
+    }
+    const outage = webhook.calls.length;
+    webhook.fails = everyTenth;
+    await webhook.whenArrived(keys);
+    const accepted = webhook.calls.filter((_, at) => at >= outage && !everyTenth(at + 1));
+    expect(accepted).toEqual(keys);
     await shutDown(member);
   });
 
