@@ -33,9 +33,9 @@ export const STATE_PROBLEMS = {
     title: "The states differ",
     message: "The members' states differ<outvoted>.",
     nextStep:
-      "Run `rxraft compare` while all members are up, to see who is right. Restart a member that runs wrong code with the right code. If it still differs, back it up with its route `POST /backup`, because `rxraft backup` prefers another member, and replace its disk.",
+      "Run `rxraft compare` while all members are up, to see which one differs. If the others have started from old copies of their directories, it may be the only one with your writes, so keep its disk. Otherwise restart a member that runs wrong code with the right code. If it still differs, back it up with its route `POST /backup`, because `rxraft backup` prefers another member, and replace its disk.",
     about:
-      "Clients may get wrong answers, and the majority may be the side that is wrong. See [The members' states differ](../operations/troubleshooting.md#the-members-states-differ).",
+      "Clients may get wrong answers, and the majority may be the side that is wrong. See [The members' states differ](../operations/troubleshooting.md#the-members-states-differ), and [Old copies of a directory](../operations/membership.md#old-copies-of-a-directory).",
     find: findDifference,
   },
   replayChanged: {
