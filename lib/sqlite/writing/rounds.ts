@@ -185,7 +185,7 @@ export class Rounds {
     const isSpeculative = forecast?.head !== table.head || likelyStale.length > 0;
     if (forecast === null || (isSpeculative && (mustReserve || pending.needsAppliedState))) return this.holdLine();
     return mustReserve
-      ? this.reserve(pending.item, table)
+      ? this.reserve(pending.item, table.head)
       : this.playRound({ table, forecast, likelyStale, isSpeculative });
   }
 
@@ -215,7 +215,7 @@ export class Rounds {
   }
 
   /** If another member was quicker, this one lines up, and reserves again once it is the writer. */
-  private async reserve(item: WorkItem, { head: after }: Table): Promise<void> {
+  private async reserve(item: WorkItem, after: string): Promise<void> {
     const basis = { after, head: this.newHead(), turn: this.slowWork.reservationFor(item) };
     const applied = await this.probe("reservation", basis);
     this.hasReserved = applied === null || !isStale(applied.value);
@@ -245,10 +245,14 @@ export class Rounds {
     }
   }
 
-  private async playRound(ground: Ground): Promise<void> {
+  /** Not `async`, because it would keep `ground` until the round ends. */
+  private playRound(ground: Ground): Promise<void> {
+    const startedAt = this.clock.now();
+    return this.proposeRound(this.tryRound(ground), startedAt);
+  }
+
+  private async proposeRound(round: Round, startedAt: number): Promise<void> {
     const { clock, last } = this;
-    const startedAt = clock.now();
-    const round = this.tryRound(ground);
     const sentAt = clock.now();
     this.speculation.noteTrial(sentAt - startedAt, round.attempts.length);
     if (round.attempts.length === 0) {
