@@ -1,3 +1,4 @@
+import { releaseFrames } from "../base/error-frames.js";
 import { messageOf, textOf } from "../base/errors.js";
 import type { LogIndex } from "../core/entry.js";
 
@@ -27,6 +28,7 @@ export class RecentExceptions {
     const characters = textOf(messageOf(error)).length; // an application may give `message` any value
     this.characters += characters - (this.kept.get(index)?.characters ?? 0);
     this.kept.set(index, { error, characters });
+    releaseFrames(error);
   }
 
   /** Drops the oldest beyond the limits. Call it before a batch, so that each of its actions finds its exception. */

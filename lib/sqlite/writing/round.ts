@@ -1,5 +1,6 @@
 import type { Applied } from "../../base/call.js";
 import { TrialTimeoutError } from "../../base/caller-limit.js";
+import { releaseFrames } from "../../base/error-frames.js";
 import { CommandTooLargeError, EncodingError, OverloadedError, ProposalIndeterminateError } from "../../base/errors.js";
 import { fieldsOf } from "../../base/fields.js";
 import type { Clock } from "../../base/ports.js";
@@ -135,6 +136,7 @@ export class Round {
       return after;
     }
     const { entry, error } = tried;
+    releaseFrames(error);
     const hasWritten = entry.kind !== "effect" || entry.writes.length > 0;
     const basis: Basis = hasWritten ? { after, head: this.parts.newHead() } : { after };
     this.attempts.push({ pending, entry, error, basis, earlier, state: "undecided" });
