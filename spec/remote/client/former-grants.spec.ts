@@ -55,7 +55,8 @@ describe.each(["before", "after"])(
       ["frame", "renew", "read"],
     ])("and they arrive in the order %s, %s, %s", async (...order) => {
       const { cluster, user, client, grants } = await open((message) => 400 * (1 + order.indexOf(message)));
-      const writing = cluster.member("a").store.dispatch("word");
+      // A frame with the former grant is then still on its way.
+      const writing = when === "after" && cluster.member("a").store.dispatch("word");
       if (when === "after") user.grant = 2;
       const reading = client.read();
       user.grant = 2;

@@ -159,7 +159,7 @@ function ofStores(kind: Kind): void {
       const { things } = cluster;
       const hasView = kind === REDUCER;
       const shown: Thing[] = hasView ? ["rows", "view"] : ["rows"];
-      const view = (state: object) => things.note("view", { ...state });
+      const view = (state: unknown) => things.note("view", { state });
       const authorize = () => things.note("client", { user: "ann", queries: ["all"], view });
       const handler = storeHandler(cluster.member().store as never, { authorize });
       const { url, server } = await listen(handler, (close) => cluster.atEnd.add(close));

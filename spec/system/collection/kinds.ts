@@ -22,7 +22,7 @@ export interface Action {
 }
 
 export interface Member {
-  readonly node: RaftNode<never, unknown>;
+  readonly node: Omit<RaftNode<never, unknown>, "committed" | "read">;
   /** Null for a plain node. */
   readonly store: { follow(name: "all"): Observable<object>; query(name: "all"): Promise<object> } | null;
   readonly streams: readonly Observable<unknown>[];
