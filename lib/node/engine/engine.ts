@@ -274,7 +274,8 @@ export class Engine {
           )
         : space?.usage.subscribe((usage) => this.disk?.noteLogUsage(usage)),
     );
-    this.follow("notices", stateMachine.notices, (notice) => report({ ...notice, term: core.term }));
+    if (stateMachine.notices !== undefined)
+      this.subscriptions.add(stateMachine.notices.subscribe((notice) => report({ ...notice, term: core.term })));
     if (founders !== null) {
       const mayBeCalled = transport.acceptsOtherMachines === true && storage.isInMemory !== true;
       // This input comes first, because the founding must learn of every connection.
@@ -327,8 +328,8 @@ export class Engine {
   }
 
   /** Subscribes to a stream that the application may have built. Its error ends the node. */
-  private follow<T>(name: string, stream: Observable<T> | undefined, next: (value: T) => void): void {
-    this.subscriptions.add(stream?.subscribe({ next, error: (cause: unknown) => this.fail(name, cause) }));
+  private follow<T>(name: string, stream: Observable<T>, next: (value: T) => void): void {
+    this.subscriptions.add(stream.subscribe({ next, error: (cause: unknown) => this.fail(name, cause) }));
   }
 
   /** Queues an input such as `stepDown`. The core gets it after all earlier proposals, and before all later ones. */
