@@ -52,8 +52,8 @@ export interface BufferEventsOptions {
 /**
  * Puts a bounded queue between the node and a slow consumer. `consume` receives all queued events as one batch and
  * returns an Observable or a promise. When this Observable or promise completes, `consume` receives the next batch, as
- * with `concatMap`. The operator emits the values of all returned Observables and promises. If `consume` returns
- * nothing, the batch is done.
+ * with `concatMap`. The operator emits the values of all returned Observables and promises. In JavaScript,
+ * `consume` may also return nothing, and the batch is then done. In TypeScript, make such a function `async`.
  *
  *     events      ─1─2─3─4─5─6────────
  *     consume     ─[1]────[2 3 4]──[5 6]
@@ -69,7 +69,7 @@ export interface BufferEventsOptions {
  *   .subscribe({ error: console.error });
  */
 export function bufferEvents<E extends object = StreamItem, R = unknown>(
-  consume: (batch: readonly (E | EventsMissed)[]) => ObservableInput<R> | void,
+  consume: (batch: readonly (E | EventsMissed)[]) => ObservableInput<R>,
   options: BufferEventsOptions,
 ): OperatorFunction<E, R>;
 /**

@@ -46,7 +46,7 @@ describe("bufferEvents", () => {
   test("takes a batch for done if the consumer returns nothing", () => {
     const [scheduler, source, batches] = [new VirtualTimeScheduler(), new Subject<RaftEvent>(), [] as string[]];
     const consume = (batch: readonly StreamItem[]): void => void batches.push(written(batch));
-    const { notes } = recorded(source.pipe(bufferEvents(consume, { ...FAIL, scheduler })));
+    const { notes } = recorded(source.pipe(bufferEvents(consume as never, { ...FAIL, scheduler })));
     for (const seq of [1, 2]) {
       source.next(event(seq, "CommitAdvanced"));
       scheduler.flush();
