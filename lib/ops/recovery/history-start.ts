@@ -1,4 +1,6 @@
 import { StorageError } from "../../base/errors.js";
+import { realClock } from "../../base/real-clock.js";
+import { pause } from "../../base/waits.js";
 import type { LogId } from "../../core/entry.js";
 
 const EPOCH_MS = Date.UTC(2020, 0);
@@ -9,6 +11,15 @@ const MARGIN_MS = 1000;
 const MAX_START_INDEX = 8.3e15;
 /** No cluster gets above this, and the log could not store much more. */
 const MAX_KNOWN: LogId = { index: 9e15, term: 2 ** 47 };
+/** `isOfLaterHistory` tells two histories apart only if 100 ms lie between them. */
+const MIN_GAP_MS = 110;
+
+/** Like `historyStart`, with the present time. If the history of `known` has only just begun, it waits a moment. */
+export async function nextHistoryStart(known: LogId): Promise<LogId> {
+  const waitMs = EPOCH_MS + Math.max(known.term, known.index / INDEXES_PER_MS) + MIN_GAP_MS - Date.now();
+  if (waitMs > 0 && waitMs <= MARGIN_MS) await pause(waitMs, realClock);
+  return historyStart(known, Date.now());
+}
 
 /**
  * Chooses the term and the index after which a new history begins. Users compare terms (fencing tokens) and indexes

@@ -31,7 +31,7 @@ import { prepareReplacement } from "../../node/storage/file/replacement.js";
 import { lastConfigurationOf } from "../../node/storage/log-summary.js";
 import { userPath } from "../../node/storage/user-path.js";
 import { openBackup } from "./backup.js";
-import { historyStart } from "./history-start.js";
+import { nextHistoryStart } from "./history-start.js";
 import { checkLockWait, longestTtlInLog, longestTtlOf, planLockWait } from "./lock-wait.js";
 import { tablesInSnapshot } from "./snapshot-tables.js";
 
@@ -163,7 +163,7 @@ export async function recoverLostMajority(dataDir: string, options: NewHistoryOp
       ...((await holdsCheckpoint(storage)) ? [KEEP_THE_DATABASE] : []),
     ];
     if (!(await confirm(statement.join("\n")))) return false;
-    const start = historyStart({ index: state.lastLog.index + 1, term: state.hardState.term }, Date.now());
+    const start = await nextHistoryStart({ index: state.lastLog.index + 1, term: state.hardState.term });
     const afterIndex = state.lastLog.index;
     const ancestry = old.identity === undefined ? [] : ancestryAfter(old.identity, afterIndex);
     const configuration = newHistory(old, id, state.incarnation, { ...locks.wait, afterIndex }, ancestry);
@@ -309,7 +309,7 @@ export async function restoreBackup<Peers extends AnyPeers = AnyPeers>(
       { ...locks.wait, afterIndex: last.index },
       ancestry,
     );
-    const start = historyStart({ index: last.index, term: Math.max(last.term, state.hardState.term) }, Date.now());
+    const start = await nextHistoryStart({ index: last.index, term: Math.max(last.term, state.hardState.term) });
     await setTerm(storage, state, start.term);
     await storage.saveSnapshot({ last: start, configuration, configurationIndex: start.index }, chunks(), {
       replaceLog: true,

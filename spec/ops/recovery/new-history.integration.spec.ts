@@ -5,7 +5,8 @@ import { dueJump } from "../../../lib/core/index-jump.js";
 import { FORMAT } from "../../../lib/core/versions.js";
 import { openRaftNode, openReplicated, type ReplicatedStore, waitFor, whileLeader } from "../../../lib/index.js";
 import { storeHandler } from "../../../lib/ops/http/index.js";
-import { historyStart } from "../../../lib/ops/recovery/history-start.js";
+import { isOfLaterHistory } from "../../../lib/core/restored.js";
+import { historyStart, nextHistoryStart } from "../../../lib/ops/recovery/history-start.js";
 import { recoverLostMajority, restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
 import { openKvServer } from "../../../lib/cli/kv-service/kv-server.js";
 import { FileStorage } from "../../../lib/node/storage/file.js";
@@ -218,6 +219,12 @@ describe("a new history", () => {
 
 describe("the start of a new history", () => {
   const known = { index: 70, term: 7 };
+
+  it("can be told from that of a history that has only just begun", async () => {
+    const first = historyStart(known, Date.now());
+    const last = { index: first.index + 50, term: first.term + 1 };
+    expect(isOfLaterHistory(await nextHistoryStart(last), last)).toBe(true);
+  });
 
   it("is above the known data if the clock is behind", () => {
     expect(historyStart(known, 0)).toEqual({ index: 1_000_070, term: 1007 });
