@@ -14,7 +14,7 @@ import { connect } from "../../../lib/remote/client/index.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
 import { describeWithSqlite } from "../../sqlite/support.js";
 import { eventually } from "../../support/eventually.js";
-import { long, longButFirst } from "../../support/long.js";
+import { long, longUnless } from "../../support/long.js";
 import { listen } from "../../support/served-store.js";
 import { Cluster, PATIENT } from "./cluster.js";
 import { DATABASE, type Kind, PLAIN_NODE, REDUCER } from "./kinds.js";
@@ -34,14 +34,16 @@ function tablesOf(kind: Kind): Thing[] {
 }
 
 function ofEveryKind(kind: Kind): void {
-  test("frees its state, its actions and their results after a later write", async () => {
+  const quickForReducers = longUnless(kind === REDUCER, test);
+
+  quickForReducers("frees its state, its actions and their results after a later write", async () => {
     await using cluster = await Cluster.of(kind);
     const survivors = cluster.things.take(...statesOf(kind), "action", "result");
     await cluster.write();
     expect(await survivors()).toEqual([]);
   });
 
-  test("frees the chunks and the state of a snapshot that it has saved", async () => {
+  long(test)("frees the chunks and the state of a snapshot that it has saved", async () => {
     await using cluster = await Cluster.of(kind);
     await cluster.member().node.takeSnapshot();
     const survivors = cluster.things.take(...statesOf(kind), "chunk");
@@ -49,7 +51,7 @@ function ofEveryKind(kind: Kind): void {
     expect(await survivors()).toEqual([]);
   });
 
-  test("frees the chunks and the state of the snapshot from which it has started", async () => {
+  quickForReducers("frees the chunks and the state of the snapshot from which it has started", async () => {
     await using cluster = await Cluster.of(kind);
     await cluster.member().node.takeSnapshot();
     await cluster.stop();
@@ -79,7 +81,7 @@ function ofEveryKind(kind: Kind): void {
     expect(await cluster.things.take("action")()).toEqual([]);
   });
 
-  test("frees a subscriber that has unsubscribed", async () => {
+  long(test)("frees a subscriber that has unsubscribed", async () => {
     await using cluster = await Cluster.of(kind);
     await whileSubscribed(cluster, () => cluster.write());
     expect(await cluster.things.take("subscriber", ...(kind === PLAIN_NODE ? [] : ["rows" as const]))()).toEqual([]);
@@ -141,7 +143,7 @@ function ofStores(kind: Kind): void {
     expect(await survivors()).toEqual([]);
   });
 
-  test("frees the earlier rows of a followed query", async () => {
+  long(test)("frees the earlier rows of a followed query", async () => {
     await using cluster = await Cluster.of(kind);
     await whileSubscribed(cluster, async () => {
       await cluster.write();
@@ -152,34 +154,31 @@ function ofStores(kind: Kind): void {
     });
   });
 
-  longButFirst(test.each)(["has stopped", "is cut off"])(
-    "frees earlier views, and all of a client that %s",
-    async (how) => {
-      await using cluster = await Cluster.of(kind);
-      const { things } = cluster;
-      const hasView = kind === REDUCER;
-      const shown: Thing[] = hasView ? ["rows", "view"] : ["rows"];
-      const view = (state: unknown) => things.note("view", { state });
-      const authorize = () => things.note("client", { user: "ann", queries: ["all"], view });
-      const handler = storeHandler(cluster.member().store as never, { authorize });
-      const { url, server } = await listen(handler, (close) => cluster.atEnd.add(close));
-      async function visit(): Promise<void> {
-        const client = things.note("client", await connect<object, never>(url, { state: hasView }));
-        let answers = 0;
-        client.follow("all").subscribe((rows) => (things.note("rows", rows as object), (answers += 1)));
-        if (hasView) client.state.subscribe((state) => things.note("view", state));
-        await eventually(() => answers === 1);
-        const survivors = things.take(...shown);
-        await cluster.write();
-        await eventually(() => answers === 2);
-        expect(await survivors()).toEqual([]);
-        if (how === "is cut off") server.close().closeAllConnections();
-        await client.stop();
-      }
-      await visit();
-      expect(await things.take("client", ...shown)()).toEqual([]);
-    },
-  );
+  long(test.each(["has stopped", "is cut off"]))("frees earlier views, and all of a client that %s", async (how) => {
+    await using cluster = await Cluster.of(kind);
+    const { things } = cluster;
+    const hasView = kind === REDUCER;
+    const shown: Thing[] = hasView ? ["rows", "view"] : ["rows"];
+    const view = (state: unknown) => things.note("view", { state });
+    const authorize = () => things.note("client", { user: "ann", queries: ["all"], view });
+    const handler = storeHandler(cluster.member().store as never, { authorize });
+    const { url, server } = await listen(handler, (close) => cluster.atEnd.add(close));
+    async function visit(): Promise<void> {
+      const client = things.note("client", await connect<object, never>(url, { state: hasView }));
+      let answers = 0;
+      client.follow("all").subscribe((rows) => (things.note("rows", rows as object), (answers += 1)));
+      if (hasView) client.state.subscribe((state) => things.note("view", state));
+      await eventually(() => answers === 1);
+      const survivors = things.take(...shown);
+      await cluster.write();
+      await eventually(() => answers === 2);
+      expect(await survivors()).toEqual([]);
+      if (how === "is cut off") server.close().closeAllConnections();
+      await client.stop();
+    }
+    await visit();
+    expect(await things.take("client", ...shown)()).toEqual([]);
+  });
 }
 
 describeWithSqlite("a database frees its keys before it restores those of the leader, while a call waits", () => {
