@@ -170,8 +170,11 @@ describe("a strict test cluster of stores", () => {
     const reducer = (words: Set<string>, word: string) => new Set(words).add(word);
     await using cluster = await openTestStores({ reducer, initial: new Set<string>(), stateCodec, node: STRICT });
     await cluster.member("a").dispatch("milk");
-    await cluster.caughtUp();
-    expect(warnings).toEqual([expect.stringMatching(/can't be compared.*`comparable`/)]);
+    await cluster.advance(5_000); // each member also warns, at its own first comparison
+    expect(warnings.toSorted()).toEqual([
+      ...["a", "b", "c"].map((id) => expect.stringContaining(`${id}: this member's state is not compared`)),
+      expect.stringMatching(/can't be compared.*`comparable`/),
+    ]);
   });
 });
 
