@@ -50,7 +50,7 @@ export const SQLITE_MUTANTS: readonly SqliteMutant[] = [
     code: `
       const { value } = outcome.applied;
       const isAccepted = attempt.entry.outcome?.ok && attempt.entry.action.length > 0;
-      if (isStale(value) && this.ground.isSpeculative && isAccepted) pending.first = attempt.entry.outcome;
+      if (isStale(value) && this.isSpeculative && isAccepted) pending.first = attempt.entry.outcome;
       if (value.value?.ok && pending.first) outcome.applied = { ...outcome.applied, value: { ...value, value: pending.first } };`,
     verdict: /not linearizable|the answer to a write agrees with the ledger|a key has one answer/,
   },
@@ -60,7 +60,7 @@ export const SQLITE_MUTANTS: readonly SqliteMutant[] = [
     code: `
       const { index, term, value } = outcome.applied;
       const hasKey = pending.item.envelope.terms?.key !== undefined;
-      if (isStale(value) && this.ground.isSpeculative && attempt.entry.outcome?.ok === false && !hasKey)
+      if (isStale(value) && this.isSpeculative && attempt.entry.outcome?.ok === false && !hasKey)
         outcome.applied = { index, term, value: { type: "applied", index, term, value: attempt.entry.outcome } };`,
     verdict: /not linearizable/,
   },
