@@ -172,7 +172,7 @@ describe("a strict test cluster of stores", () => {
     await cluster.member("a").dispatch("milk");
     await cluster.advance(5_000); // each member also warns, at its own first comparison
     expect(warnings.toSorted()).toEqual([
-      ...["a", "b", "c"].map((id) => expect.stringContaining(`${id}: this member's state is not compared`)),
+      ...["a", "b", "c"].map((id): unknown => expect.stringContaining(`${id}: this member's state is not compared`)),
       expect.stringMatching(/can't be compared.*`comparable`/),
     ]);
   });
