@@ -380,7 +380,7 @@ export interface EventBodies extends ApplicationEventBodies {
   };
   /**
    * ⊞ Waiting proposals got their results. `commitMs` is the longest time from a `propose` call until its command was
-   * applied.
+   * applied. A renewal of a lock or a will may count as soon as it is committed.
    */
   ProposalsCommitted: { readonly count: number; readonly commitMs: number };
   /** ⊞ Reads were answered. */

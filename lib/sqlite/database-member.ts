@@ -76,7 +76,9 @@ export class DatabaseMember extends Member {
     lifetime.add(machine.broken.subscribe((error) => rounds.fail(error)));
     lifetime.add(machine.diverged.subscribe((divergence) => this.reportDivergence(divergence)));
     lifetime.add(machine.diverged.pipe(exhaustMap((divergence) => this.compareAfter(divergence))).subscribe());
-    requireCoordinationService(host.node.metrics).unreadyReason = () => this.unreadyReason;
+    const coordinationService = requireCoordinationService(host.node.metrics);
+    coordinationService.unreadyReason = () => this.unreadyReason;
+    coordinationService.lacksRoom = () => machine.isOpen && machine.disk.waitedMs !== null;
   }
 
   /** Until the changeover, no leader may begin a migration. */

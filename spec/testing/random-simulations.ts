@@ -18,6 +18,11 @@ export const RANDOM_SIMULATIONS = {
     turns: 600,
     plan: { workload: "store", clockRates: [0.96, 1.04], clockJumpMs: [0, 1] },
   },
+  "locks under long queues": {
+    nodes: 3,
+    turns: 1500,
+    plan: { workload: "store", clockRates: [0.96, 1.04], clockJumpMs: [0, 1], faultGapMs: [0, 3000] },
+  },
   "corrupt disks": { turns: 800, plan: { faults: ["bit rot", "partition", "crash"], faultGapMs: [50, 500] } },
   "subscribers that block the thread or propose within an event": {
     turns: 500,

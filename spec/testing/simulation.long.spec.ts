@@ -125,6 +125,12 @@ describe("many fixed seeds", () => {
     expect(replaced).toBeGreaterThan(5);
   });
 
+  test("keep one holder while renewals are confirmed ahead of apply, and overtake expiries", async () => {
+    const { checked } = await simulateSeeds(30, "locks under long queues");
+    expect(checked["renewal confirmed ahead of apply"]).toBeGreaterThan(10);
+    expect(checked["expiry that a renewal has overtaken"]).toBeGreaterThan(10);
+  });
+
   test.each(["locks and remote stores", "subscribers that block the thread or propose within an event"] as const)(
     "keep every invariant: %s",
     async (kind) => {

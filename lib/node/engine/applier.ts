@@ -201,13 +201,16 @@ class SliceLength {
    * slice with several commands lowers the estimate by at least 1 %.
    */
   private fixedMs = 0;
+  /** Slow writes alternate with cheap renewals and repeats, so slices stay short for this many commands after a slow one. */
+  private waryFor = 0;
 
   measure(commands: number, blockedMs: number): void {
     this.fixedMs = commands === 1 ? blockedMs : Math.min(0.99 * this.fixedMs, blockedMs);
     const affordable = (commands * Math.max(SLICE_MS, 2 * this.fixedMs)) / blockedMs;
-    // Slices grow step by step, because the next commands may be slower. A renewal amid slow writes says little of them.
-    const cautious =
-      this.length < FIRST_SLICE_LENGTH ? 2 * this.length : Math.max(FIRST_SLICE_LENGTH, 4 * commands, this.length / 2);
+    this.waryFor = blockedMs - this.fixedMs >= commands * SLICE_MS ? 256 : this.waryFor - commands;
+    // Slices grow step by step, because the next commands may be slower.
+    const grown = this.waryFor > 0 ? 0 : Math.max(4 * commands, this.length / 2);
+    const cautious = this.length < FIRST_SLICE_LENGTH ? 2 * this.length : Math.max(FIRST_SLICE_LENGTH, grown);
     this.length = Math.max(1, Math.floor(Math.min(affordable, cautious)));
   }
 }

@@ -37,7 +37,7 @@ export function commandRunsOf(entries: Entries, appended: Iterable<Proposal>): C
     if (last === null || term > last.term || (term === last.term && proposed > last.index)) break;
     const index = Math.max(next, proposed);
     const count = countOfTerm(entries, index, proposed + pending, term);
-    if (count === 0 || batch === NO_CALLERS) continue;
+    if (count === 0 || batch === NO_CALLERS || batch.endsAtCommit) continue;
     addEncoded(index);
     runs.push({ index, term, batch, position: position + index - proposed, count });
     next = index + count;

@@ -50,7 +50,7 @@ export class DatabaseDisk implements OwnDisk {
   readonly upkeep: Upkeep;
   readonly copies: OpenCopies;
   /** For how long a committed entry has waited for room, and with it all later ones; null if none does. */
-  private waitedMs: number | null = null;
+  waitedMs: number | null = null;
   private readonly closing = new AbortController();
   /** The room that files which are being written may take. */
   private promisedBytes = 0;

@@ -29,7 +29,7 @@ interface PendingCall<Step, Answer> {
 /** Merges the steps of a member's callers into few entries, in the order of the calls. */
 export class EntryBatcher<Step, Answer> {
   /** The calls that wait or are proposed. */
-  pending = 0;
+  private pending = 0;
   private waiting: PendingCall<Step, Answer>[] = [];
   private due: { readonly gapMs: number; cancel(): void } | null = null;
   private flushedAt = -Infinity;

@@ -41,6 +41,8 @@ export class LockInvariants {
   readonly #queues = new Map<string, Map<string, QueuedClaim>>();
   /** The latest entry that has renewed each claim, also after the claim has ended. */
   readonly #renewals = new Map<string, LogIndex>();
+  /** The claims whose holder goes on beyond its last applied renewal. Another must be committed at or before this index. */
+  readonly #awaited = new Map<string, LogIndex>();
   /** Every grant in the log, as the claim's id and its token. */
   readonly #grants = new Set<string>();
   /** The ids of the claims that an entry of `COORDINATION_CLEANUP_FORMAT` has released. */
@@ -75,11 +77,15 @@ export class LockInvariants {
     { steps, format }: Extract<CoordinationCommand, { type: "locks" }>,
     states: readonly ClaimState[],
   ): void {
+    for (const [id, through] of this.#awaited)
+      must(index <= through, "a holder gives up first", () => `the claim ${id} was held without a committed renewal`);
     const released = new Set(steps.filter(({ type }) => type === "release").map(({ id }) => id));
     const refusals = steps.map((step, i) => {
       if (format >= COORDINATION_CLEANUP_FORMAT && this.#isLateCopy(step, states[i], index)) return true;
       if (format >= COORDINATION_CLEANUP_FORMAT && step.type === "release") this.#released.add(step.id);
       const isRefused = step.type === "claim" && !this.#accepts(step);
+      if (step.type === "claim" && !isRefused && this.#awaited.delete(step.id))
+        this.cluster.count("checked", "renewal confirmed ahead of apply");
       if (!isRefused) this.#take(step, index, states[i]?.type === "absent" && !released.has(step.id));
       return isRefused;
     });
@@ -168,7 +174,7 @@ export class LockInvariants {
   }
 
   #renew({ name, id, ttlMs }: Extract<LockStep, { type: "claim" }>, index: LogIndex, token: LogIndex | null): void {
-    const { clock, plan } = this.cluster;
+    const { clock, plan, invariants } = this.cluster;
     this.#queueOf(name).set(id, { ttlMs, index, renewedAt: clock.now(), token });
     this.#renewals.set(id, index);
     const holderOf = (): Holder | undefined => [this.#holders.get(name)].find((each) => each?.lock.proof().id === id);
@@ -177,14 +183,8 @@ export class LockInvariants {
     const limitMs = (PROMISED_SHARE * ttlMs) / (ownClock ? 1 : FAIR_CLOCK_RATES[0]) + 3 * plan.granularityMs + 1;
     (ownClock ?? clock).schedule(limitMs, () => {
       const holder = holderOf();
-      if (this.#renewals.get(id) !== index || holder === undefined) return;
-      this.cluster.guard(() =>
-        must(
-          !believesToHold(holder),
-          "a holder gives up first",
-          () => `${holder.host.name} still holds ${name}, ${limitMs.toFixed(0)} ms after its last renewal at ${index}`,
-        ),
-      );
+      if (this.#renewals.get(id) === index && holder !== undefined && believesToHold(holder))
+        this.#awaited.set(id, invariants.log.commitIndex);
     });
   }
 

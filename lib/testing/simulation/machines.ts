@@ -158,8 +158,11 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
     const { cluster, id, dice } = this.server;
     const { applyLatencyMs } = cluster.plan;
     cluster.guard(() => cluster.invariants.stateMachineSafety(id, batch));
-    if (applyLatencyMs === null) return this.#apply(batch);
-    return wait(this.clock, dice.between(applyLatencyMs)).then(() => this.#apply(batch));
+    const slowMs = cluster.stores?.slowMsOf(id, batch.length) ?? 0;
+    if (applyLatencyMs === null && slowMs === 0) return this.#apply(batch);
+    return wait(this.clock, slowMs + (applyLatencyMs === null ? 0 : dice.between(applyLatencyMs))).then(() =>
+      this.#apply(batch),
+    );
   }
 
   query(query: unknown): unknown {

@@ -49,7 +49,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
   {
     name: "counts the deadline of a lock from the answer to its renewal",
     file: "lib/store/coordination/lock.ts",
-    edits: [["this.#sent.at) this.#sent = sent;", "this.#sent.at) this.#sent = momentOf(this.#parts.clock);"]],
+    edits: [["aborted) this.#sent = sent;", "aborted) this.#sent = momentOf(this.#parts.clock);"]],
     circumstances: STORES,
     expectedFailure: /a holder gives up first/,
   },

@@ -28,7 +28,7 @@ import { addSlowFunction } from "../../sqlite/slow-databases.js";
 import { defined } from "../../support/defined.js";
 
 export type Kind = "a plain node" | "a session" | "a reducer" | "transactions" | "plain SQL";
-export type Action = ["sell" | "remind" | "fire", number];
+export type Action = ["sell" | "remind" | "fire" | "arrive" | "leave", number];
 export type Write = (id: number, options?: CallOptions & { key?: string }) => Promise<unknown>;
 
 /** The writes in a second. */
@@ -94,11 +94,13 @@ export class BusyCluster {
   readonly ran = new Set<number>();
   /** How late each timer has fired, by its time. */
   readonly lateMs = new Map<number, number>();
+  /** The numbers of the wills that have fired. */
+  readonly gone = new Set<number>();
   readonly threads = new Map(IDS.map((id) => [id, new Thread(this.clock)]));
   private readonly services = new Map<string, StoreService>();
   private readonly clients: { stop(): Promise<void> }[] = [];
   private readonly random = new Random(1);
-  private readonly disks = new Map(IDS.map((id) => [id, this.newDisk()]));
+  readonly disks = new Map(IDS.map((id) => [id, this.newDisk()]));
   private readonly directories: Record<string, string> = {};
   private readonly migrations = ["CREATE TABLE sales (id)"];
   /** The SQL function `slow`. In a batch of plain SQL, its argument names the member and the write. */
@@ -273,9 +275,11 @@ export class BusyCluster {
   }
 
   private async startStore(node: never, id: string) {
-    const reducer = (count: number, [type, value]: Action, { at }: ReducerContext<Action>) => {
+    const reducer = (count: number, [type, value]: Action, { at, whenGone }: ReducerContext<Action>) => {
       if (type === "sell") this.sell(id, value);
       else if (type === "remind") at(`${value}`, value, ["fire", value]);
+      else if (type === "arrive") whenGone(`${value}`, ["leave", value]);
+      else if (type === "leave") this.gone.add(value);
       else this.fire(value);
       return count + 1;
     };

@@ -85,6 +85,8 @@ export class Application {
     if (parts.hasState) this.#watchState();
     if (cluster.faults.isOver) return;
     this.#actLater();
+    const dice = new Dice(cluster.seed, `steady job of ${this.#name}`); // it lasts, so that it meets the long queues
+    if (dice.chance(0.5)) this.#start("whileHolding", () => this.#hold(dice, ["green", "gold", "grey"], Infinity));
     if (cluster.plan.hasQueries === true) this.#askLater(new Dice(cluster.seed, `queries of ${this.#name}`));
   }
 
@@ -195,7 +197,7 @@ export class Application {
       this.#start(kind, () => this.#read(dice).catch((error: unknown) => void this.#excuse(error)));
     else if (kind !== "job") this.#start(kind, () => this.#lock(kind, dice));
     else if (dice.chance(0.5) && !this.#hasSchedule) this.#start("onSchedule", () => this.#schedule(dice));
-    else this.#start("whileHolding", () => this.#hold(dice));
+    else this.#start("whileHolding", () => this.#hold(dice, ["blue", "job"], dice.between([0, 8000])));
   }
 
   #start(name: string, task: () => Promise<unknown>): void {
@@ -304,7 +306,7 @@ export class Application {
     await Promise.all([work, lateWork, lock.release()]);
   }
 
-  #hold(dice: Dice): Promise<void> {
+  #hold(dice: Dice, names: readonly string[], ms: number): Promise<void> {
     const { store, host } = this.parts;
     const job = async ({ lock, signal }: HoldingContext): Promise<void> => {
       this.#noteLock(lock);
@@ -315,7 +317,7 @@ export class Application {
     };
     const guarded = (context: HoldingContext): Promise<void> =>
       job(context).catch((error: unknown) => this.cluster.fail(error));
-    return this.#runFor(whileHolding(store, dice.pick(["blue", "job"]), guarded, this.#jobOptions(dice)), dice);
+    return this.#runFor(whileHolding(store, dice.pick(names), guarded, this.#jobOptions(dice)), ms);
   }
 
   /** A client may also take a schedule from the leader, which runs it without a lock. */
@@ -332,7 +334,7 @@ export class Application {
     };
     const options = { ...this.#jobOptions(dice), name, anywhere: true, handoverMs: 200 } as const;
     this.#hasSchedule = true;
-    await this.#runFor(onSchedule(store, "* * * * * *", job, options), dice);
+    await this.#runFor(onSchedule(store, "* * * * * *", job, options), dice.between([0, 8000]));
     this.#hasSchedule = false;
   }
 
@@ -345,8 +347,8 @@ export class Application {
     return { ttlMs: dice.pick(TTLS_MS), retryDelayMs: 50, onError };
   }
 
-  async #runFor(job: Job, dice: Dice): Promise<void> {
-    await pause(dice.between([0, 8000]), this.parts.host.clock, this.#ending);
+  async #runFor(job: Job, ms: number): Promise<void> {
+    await pause(ms, this.parts.host.clock, this.#ending);
     await job.stop();
   }
 

@@ -90,6 +90,15 @@ export class Stores {
     return 11 * this.holdMs;
   }
 
+  /** The extra time for a batch. Some periods of 3 s have long queues, in which each server applies at its own pace. */
+  slowMsOf(id: NodeId, entries: number): number {
+    const { seed, plan, clock, faults } = this.cluster;
+    const period = `period ${Math.floor(clock.now() / 3000)}`;
+    if (plan.faults.length === 0 || faults.isOver || period === "period 0") return 0;
+    const paces = new Dice(seed, period).pick([[0], [0], [0], [0, 0, 500], [400, 800], [1000, 2000]]);
+    return Math.min(4000, entries * new Dice(seed, `${id} in ${period}`).pick(paces));
+  }
+
   begin(): void {
     for (const client of this.#clients) client.boot();
     if (this.cluster.plan.faults.length > 0) this.#injectLater(this.#dice.pick([200, 600, 2000]));

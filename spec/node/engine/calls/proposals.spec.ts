@@ -36,7 +36,7 @@ describe("ProposalTable", () => {
       enqueue: (input: Input | (() => Input)) => void queue.push(input),
       report: (event: RaftEventBody) => void reported.push(event),
     };
-    table = new ProposalTable({ core: { term: 9 }, loop });
+    table = new ProposalTable({ core: { term: 9, commitIndex: 0, termAt: () => undefined }, loop });
   });
 
   const add = (count: number, commands = 1): Proposed[] =>

@@ -108,7 +108,6 @@ export const DISTURBANCES = {
       locks: ["LockLostError", "TimeoutError"],
       jobs: ["LockLostError", "TimeoutError"],
       schedules: ["LockLostError", "TimeoutError", "JobError"],
-      presence: ["TransportError"], // the report that its wills could not be renewed in time
     },
     strike: (world) => flood(world, 10_000),
   },
