@@ -33,7 +33,7 @@ const KEPT_UP_MS = 3_000;
 /** Callers that compute their limits from a deadline never have exactly the same. */
 const SIMILAR_LIMIT = 1.25;
 /**
- * A client loses its lock if a renewal takes about half the TTL. Refusals begin at this share of the TTL, because the
+ * A holder loses its lock if a renewal takes about half the TTL. Refusals begin at this share of the TTL, because the
  * queue grows until all members refuse writes.
  */
 const LOCK_QUEUE_SHARE = 0.25;
@@ -196,7 +196,7 @@ export class Admission implements WriteAdmission {
     return inLog * entryMs + Math.max(0, this.waiting - inLog) * writeMs;
   }
 
-  /** The only reason to begin before a timeout. A client can't see the queue, so it would renew its lock too late. */
+  /** The only reason to begin before a timeout. A renewal by `PUT /locks` waits in the queue, and would come too late. */
   private endangersLock(now: number, limitMs: number): boolean {
     if (limitMs > this.lockQueueMs || now - this.answeredThrough < limitMs / 2) return false;
     return this.overload === null && this.forecastMs(this.pace) > this.lockQueueMs;

@@ -13,12 +13,19 @@ function threadOf(clock) {
   let busyUntil = 0;
   const now = () => Math.max(clock.now(), busyUntil);
   function schedule(ms, callback) {
-    const run = () => (busyUntil > clock.now() + 1e-6 ? (cancel = clock.schedule(now() - clock.now(), run)) : callback());
+    const run = () =>
+      busyUntil > clock.now() + 1e-6 ? (cancel = clock.schedule(now() - clock.now(), run)) : callback();
     let cancel = clock.schedule(now() - clock.now() + Math.max(0, ms), run);
     return () => cancel();
   }
   const wallTime = () => Math.floor(clock.wallTime() - clock.now() + now());
-  return { now, wallTime, schedule, yield: (callback) => schedule(0, callback), block: (ms) => (busyUntil = now() + ms) };
+  return {
+    now,
+    wallTime,
+    schedule,
+    yield: (callback) => schedule(0, callback),
+    block: (ms) => (busyUntil = now() + ms),
+  };
 }
 
 /**

@@ -114,8 +114,7 @@ async function run(stage: Stage, scenario: Scenario, load: Load) {
     reads: share("acknowledged", ended(reads)),
     slowestReadSeconds:
       Math.max(...reads.map(([, tookMs, outcome]) => (outcome === "acknowledged" ? tookMs : Infinity))) / 1_000,
-    lostLocks: losses.filter(isJudged).length,
-    allLostLocks: losses.length,
+    lostLocks: losses.length,
     timerSeconds: Math.max(...times.filter(isJudged).map(lateness)) / 1_000,
     refusalMs: median(withOutcome("refused", ended(calls)).map(([, tookMs]) => tookMs)),
     recoverySeconds: troubled.reduce((latest, [dueTime]) => Math.max(latest, dueTime - endTime), 0) / 1_000,
@@ -194,7 +193,7 @@ function reportDefaults({ report }: Stage, scenario: Scenario, runs: readonly Ru
   judge("the same: calls with an unknown outcome, %", all("unknown"), atMost(2));
   judge("the same: linearizable reads that succeed, %", all("reads"), atLeast(99));
   if (kind !== "a plain node") {
-    judge("the same: lost locks", all("lostLocks"), atMost(0));
+    judge("the same: lost locks in the whole run", all("lostLocks"), atMost(0));
     judge("the same: longest delay of a timer, s", all("timerSeconds"), atMost(5));
   }
   if (through === "members") judge("the same: median time of a refusal, ms", all("refusalMs"), atMost(100));
@@ -203,7 +202,6 @@ function reportDefaults({ report }: Stage, scenario: Scenario, runs: readonly Ru
   report.figure("the same: first refusal, s", all("firstRefusalSeconds"));
   report.figure("the same: the first queue has drained, s", all("drainedSeconds"));
   report.figure("the same: unknown outcomes before that", all("earlyUnknown"));
-  report.figure("the same: lost locks in the whole run", all("allLostLocks"));
   report.figure("the same: members that have listed the problem", all("listing"));
 }
 
@@ -211,7 +209,7 @@ function reportBound({ report }: Stage, scenario: Scenario, runs: readonly Run[]
   const { title, all, atLeast, atMost } = columnsOf(scenario, runs);
   report.budget(`${title}, with the bound: acknowledged ÷ capacity`, all("goodput"), atLeast(0.9));
   report.budget("the same: slowest linearizable read, s", all("slowestReadSeconds"), atMost(3));
-  if (scenario.kind !== "a plain node") report.budget("the same: lost locks", all("allLostLocks"), atMost(0));
+  if (scenario.kind !== "a plain node") report.budget("the same: lost locks", all("lostLocks"), atMost(0));
   report.figure("the same: calls with an unknown outcome, %", all("unknown"));
   if (scenario.through === "clients") report.figure("the same: attempts for each call", all("attempts"));
   report.figure("the same: capacity, writes a second", all("capacity"));
@@ -222,8 +220,8 @@ function reportSpike({ report }: Stage, runs: readonly Run[]): void {
   const title = "a reducer in a spike of 5 s at 15 times the capacity";
   const [whole, bounded] = [columnsOf(REDUCER, runs), columnsOf(REDUCER, runs.slice(1))];
   const name = `${title}, with the bound, through members / clients: lost locks`;
-  report.budget(name, bounded.all("allLostLocks"), bounded.atMost(0));
+  report.budget(name, bounded.all("lostLocks"), bounded.atMost(0));
   report.budget("the same: slowest linearizable read, s", bounded.all("slowestReadSeconds"), bounded.atMost(3));
   report.figure(`${title}, without the bound / with it / through clients: recovery, s`, whole.all("recoverySeconds"));
-  report.figure("the same: lost locks", whole.all("allLostLocks"));
+  report.figure("the same: lost locks", whole.all("lostLocks"));
 }

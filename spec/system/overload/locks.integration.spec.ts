@@ -1,15 +1,18 @@
 import { scratchDirectories } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { long } from "../../support/long.js";
-import { BusyCluster, CAPACITY, type Write } from "./busy-cluster.js";
+import { BusyCluster } from "./busy-cluster.js";
 import { Load, longestMs, outcomesOf } from "./load.js";
+import { holdByPut } from "./put-holder.js";
 
 const emptyDirectory = scratchDirectories();
 
 type Side = "members" | "clients";
-type Row = [holders: Side, writers: Side | "one client", ttlMs: number, phase: number];
+type Row = [holders: Side | "PUT", writers: Side | "one client", ttlMs: number, phase: number];
 
-async function takeLocks(cluster: BusyCluster, holders: Side, ttlMs: number) {
+async function takeLocks(cluster: BusyCluster, holders: Row[0], ttlMs: number) {
+  if (holders === "PUT")
+    return cluster.drive(Promise.all(cluster.members.map(({ id }) => holdByPut(cluster, id, ttlMs))));
   const locks = [];
   for (const member of cluster.members) {
     const holder = holders === "members" ? defined(member.store) : await cluster.openClient(cluster.members, false);
@@ -34,21 +37,24 @@ describe("locks outlast three times the capacity if the time limit of the writes
   test.each<Row>([
     ["members", "members", 5_000, 0.5],
     ["clients", "clients", 5_000, 0.3],
-    ["members", "one client", 10_000, 0.1],
-    ["clients", "one client", 10_000, 0.2],
+    ["clients", "one client", 5_000, 0.2],
+    ["PUT", "members", 10_000, 0.5],
   ])(title, outlast);
 
-  // A single client asks one member after the other, which takes too much of a short TTL. At the default TTL, a few
-  // other phases than these lose a lock, so the manual makes no promise for a single client.
-  const rows = (["members", "clients"] as const).flatMap((holders) =>
+  // A renewal by `PUT` waits in the queue. The manual makes no promise for it below the default TTL, or with a single client.
+  const rows = (["members", "clients", "PUT"] as const).flatMap((holders) =>
     (["members", "clients", "one client"] as const).flatMap((through) =>
-      [through === "one client" ? 20_000 : 5_000, 10_000, 50_000].flatMap((ttlMs) =>
-        [0, 0.25, 0.5, 0.75].map((at): Row => [holders, through, ttlMs, at]),
+      (holders === "PUT" ? [through === "one client" ? 20_000 : 10_000, 50_000] : [5_000, 10_000, 50_000]).flatMap(
+        (ttlMs) => [0, 0.25, 0.5, 0.75].map((at): Row => [holders, through, ttlMs, at]),
       ),
     ),
   );
   const phases = [5_000, 10_000].flatMap((ttlMs) =>
-    Array.from({ length: 20 }, (_, at): Row => ["clients", "clients", ttlMs, (at + 0.5) / 20]),
+    Array.from({ length: 20 }, (_, at) => (at + 0.5) / 20).flatMap((at): Row[] => [
+      ["clients", "clients", ttlMs, at],
+      ["clients", "one client", ttlMs, at],
+      ["members", "one client", ttlMs, at],
+    ]),
   );
   long(test.each([...rows, ...phases]))(title, outlast);
 });
@@ -85,16 +91,11 @@ describe("a client's lock brings no refusal to writes that just meet a time limi
   });
 });
 
-it("a member renews its lock early only while entries wait to be applied", async () => {
+it("a queue brings no further renewals", async () => {
   await using cluster = await BusyCluster.open("a reducer", emptyDirectory);
   const { leader } = cluster;
   await cluster.drive(defined(leader.store).lock("job"));
-  const renewalsIn10s = async (writers: Write[], waitMs: number): Promise<number> => {
-    const [load, before] = [new Load(cluster), leader.metrics.value.lastLog.index];
-    await cluster.drive(Promise.all([load.loop(writers, waitMs, 10_000 - waitMs), cluster.sleep(10_000)]));
-    return leader.metrics.value.lastLog.index - before - load.calls.length;
-  };
-  expect(await renewalsIn10s([leader.write], 20_000 / CAPACITY)).toBeGreaterThanOrEqual(8);
-  await cluster.drive(cluster.sleep(1_000));
-  expect(await renewalsIn10s([], 0)).toBe(3);
+  const [load, before] = [new Load(cluster), leader.metrics.value.lastLog.index];
+  await cluster.drive(load.loop([leader.write], 1_000, 10_000));
+  expect(leader.metrics.value.lastLog.index - before - load.calls.length).toBe(3);
 });

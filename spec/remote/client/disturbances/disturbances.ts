@@ -101,13 +101,9 @@ export const DISTURBANCES = {
   },
   // Its first seconds hold up the whole log.
   "an overload": {
-    departures: expect.any(Number),
     costs: {
       query: ["TimeoutError"],
       dispatch: ["OverloadedError", "ProposalIndeterminateError"],
-      locks: ["LockLostError", "TimeoutError"],
-      jobs: ["LockLostError", "TimeoutError"],
-      schedules: ["LockLostError", "TimeoutError", "JobError"],
     },
     strike: (world) => flood(world, 10_000),
   },
