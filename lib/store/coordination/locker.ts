@@ -148,14 +148,16 @@ export class Locker {
     request: ScheduleRequest,
     { signal, timeoutMs }: Pick<Limits, "signal" | "timeoutMs">,
   ): Promise<ScheduleProgress> {
-    const deadline = this.surroundings.clock.now() + timeoutMs;
-    const limits: Limits = { operation: "schedule", deadline, timeoutMs, signal };
+    const startedAt = this.surroundings.clock.now();
+    const limits: Limits = { operation: "schedule", deadline: startedAt + timeoutMs, timeoutMs, signal };
     const attemptOnce = (attempt: Attempt): Promise<ScheduleProgress> => {
       this.#abandoned.throwIfAborted();
       return this.newCoordinator().schedule(request, attempt);
     };
     const isTemporary = (error: unknown): boolean => !this.#abandoned.aborted && judge(error) === "again";
-    return retryUntil(attemptOnce, limits, this.surroundings, { attemptMs: SCHEDULE_ATTEMPT_MS, isTemporary });
+    const isLasting = (): boolean => this.surroundings.clock.now() - startedAt > TTL_MS.default; // as behind a queue
+    const policy = { attemptMs: SCHEDULE_ATTEMPT_MS, isTemporary, isLasting };
+    return retryUntil(attemptOnce, limits, this.surroundings, policy);
   }
 
   /**
