@@ -208,10 +208,11 @@ class SliceLength {
     this.fixedMs = commands === 1 ? blockedMs : Math.min(0.99 * this.fixedMs, blockedMs);
     const affordable = (commands * Math.max(SLICE_MS, 2 * this.fixedMs)) / blockedMs;
     this.waryFor = blockedMs - this.fixedMs >= commands * SLICE_MS ? 256 : this.waryFor - commands;
-    // Slices grow step by step, because the next commands may be slower.
-    const grown = this.waryFor > 0 ? 0 : Math.max(4 * commands, this.length / 2);
-    const cautious = this.length < FIRST_SLICE_LENGTH ? 2 * this.length : Math.max(FIRST_SLICE_LENGTH, grown);
-    this.length = Math.max(1, Math.floor(Math.min(affordable, cautious)));
+    // Slices grow step by step, because the next commands may be slower. A renewal amid slow writes says little of them.
+    const cautious =
+      this.length < FIRST_SLICE_LENGTH ? 2 * this.length : Math.max(FIRST_SLICE_LENGTH, 4 * commands, this.length / 2);
+    const isWary = this.waryFor > 0 && this.fixedMs < SLICE_MS; // a fixed cost that varies would pass for slow commands
+    this.length = Math.max(1, Math.floor(Math.min(affordable, cautious, isWary ? FIRST_SLICE_LENGTH : Infinity)));
   }
 }
 

@@ -166,6 +166,11 @@ export class LockInvariants {
     else if (step.type === "release") queue.delete(step.id);
     else if (claim !== undefined && (claim.index === step.index || isGone)) {
       this.#hasLasted(claim, step.name, index);
+      must(
+        !this.#awaited.has(step.id),
+        "a holder gives up first",
+        () => `entry ${index} overtakes a confirmed renewal`,
+      );
       this.cluster.count("checked", claim.token === null ? "expiry of a waiter" : "expiry of a holder");
       queue.delete(step.id);
     } else if (claim !== undefined) this.cluster.count("checked", "expiry that a renewal has overtaken");

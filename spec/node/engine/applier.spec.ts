@@ -136,6 +136,25 @@ describe("Applier", () => {
     expect(order).toEqual(["piece 1", "piece 2", "others", "piece 3", "piece 4"]);
   });
 
+  /** The lengths of the slices of a long log, if the commands of a slice block the thread for `msOf`. */
+  async function slicesOf(count: number, msOf: (indexes: number[]) => number): Promise<number[]> {
+    const entries = Array.from({ length: count }, (_, at) => entry(at + 1));
+    const blocking = applier((batch) => (clock.block(msOf(batch.map(({ index }) => index))), double(batch)));
+    blocking.apply({ from: 1, to: count, entries });
+    while (batches.flat().length < count) await clock.advance(1);
+    return batches.map(({ length }) => length);
+  }
+
+  test("slices stay short if runs of cheap commands lie between slow ones", async () => {
+    const isSlow = (index: number): boolean => index % 200 < 100;
+    expect(Math.max(...(await slicesOf(1_000, (indexes) => 50 * indexes.filter(isSlow).length)))).toBe(16);
+  });
+
+  test("slices grow if each call has a fixed cost, even if that varies", async () => {
+    const slices = await slicesOf(5_000, () => (batches.length % 3 === 0 ? 28 : 20));
+    expect(Math.max(...slices)).toBeGreaterThan(256);
+  });
+
   test("after `close` the applier applies no more entries of a long log", async () => {
     const machine: Applier = applier(
       (batch) => {

@@ -76,7 +76,7 @@ export async function runQueue(cluster: BusyCluster, plan: QueuePlan) {
     while (defined(queue[0]).index <= applied.index && queue.length > 1)
       peakMs = Math.max(peakMs, clock.now() - defined(queue.shift()).at);
   });
-  await cluster.drive(PATTERNS[plan.pattern](new Load(cluster), writers, plan));
+  await cluster.drive<unknown>(PATTERNS[plan.pattern](new Load(cluster), writers, plan));
   do await cluster.drive(cluster.sleep(1_000));
   while (queue.length > 1);
   await cluster.drive(cluster.sleep(15_000));

@@ -17,7 +17,7 @@ import { onVolumes } from "../../sqlite/disk/volumes.js";
 import { defined } from "../../support/defined.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
 import { BusyCluster, CAPACITY, type Kind, type Member } from "./busy-cluster.js";
-import { Load } from "./load.js";
+import { Load, outcomesOf } from "./load.js";
 
 const ANN = { user: "ann", owner: "a program" };
 const CLAIM = { name: "door", id: "0123456789abcdef", ttlMs: 60_000 };
@@ -221,14 +221,14 @@ export const CASES = {
     expect([...cluster.gone]).toEqual([1]);
   },
 
-  async "the wills of a member outlast a queue that only this member has"() {
+  async "the wills of a member outlast its own import, which the others apply much sooner"() {
     await using cluster = await open();
     const slow = defined(cluster.followers[0]);
     await cluster.drive(defined(slow.store).dispatch(["arrive", 1]));
     for (const { id } of cluster.members) if (id !== slow.id) cluster.costMs[id] = 0;
-    await fillQueue(cluster, 20_000);
-    await cluster.drive(new Load(cluster).offer([cluster.leader.write], 1, 45_000));
-    expect([slow.metrics.value.unfitReason, ...cluster.gone]).toEqual(["lagging"]);
+    const calls = await cluster.drive(new Load(cluster).burst(slow.write, 30 * CAPACITY, { timeoutMs: 60_000 }));
+    await cluster.drive(cluster.sleep(15_000));
+    expect([outcomesOf(calls), [...cluster.gone]]).toEqual([{ ok: 30 * CAPACITY }, []]);
   },
 };
 

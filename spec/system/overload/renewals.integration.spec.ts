@@ -45,8 +45,8 @@ const MUTANTS: Record<Name, readonly Edit[]> = {
   "a client goes on renewing a will that is still in the queue": [
     [WILLS, "isKnown ? this.renewals : this.inquiries", "this.renewals"],
   ],
-  "the wills of a member outlast a queue that only this member has": [
-    [WILLS, "Math.max(index, this.ownRenewalIndex)", "index"],
+  "the wills of a member outlast its own import, which the others apply much sooner": [
+    [WILLS, "index: this.ownRenewalIndex", "index: this.parts.table().activeIndexOf(id)"],
   ],
 };
 
