@@ -27,7 +27,7 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     digest: "14e7393185159ebe",
     committed: 44,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "10c0162ce7c4e4c3", committed: 78 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "cc0264112edbf994", committed: 83 },
 ];
 
 beforeEach(hideWordingFromTranscripts);

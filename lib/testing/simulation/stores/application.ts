@@ -86,7 +86,8 @@ export class Application {
     if (cluster.faults.isOver) return;
     this.#actLater();
     const dice = new Dice(cluster.seed, `steady job of ${this.#name}`); // it lasts, so that it meets the long queues
-    if (dice.chance(0.5)) this.#start("whileHolding", () => this.#hold(dice, ["green", "gold", "grey"], Infinity));
+    if (stores.hasQueues && dice.chance(0.6))
+      this.#start("whileHolding", () => this.#hold(dice, ["green", "gold", "grey"], Infinity));
     if (cluster.plan.hasQueries === true) this.#askLater(new Dice(cluster.seed, `queries of ${this.#name}`));
   }
 

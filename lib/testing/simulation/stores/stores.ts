@@ -53,6 +53,8 @@ export class Stores {
   readonly keyed: DispatchedAction[] = [];
   /** The longest pause between two tasks of a client. */
   readonly gapMs: number;
+  /** Only half of the runs have long queues, because these leave less time for rollouts. */
+  readonly hasQueues: boolean;
   /** The async context of a `WebServer`. Only some runs have one, because it slows down every promise until `close`. */
   readonly visitor: AsyncLocalStorage<User> | null;
   readonly #members = new WeakMap<ServerRun, Member>();
@@ -73,6 +75,7 @@ export class Stores {
     this.states = new StoreInvariants(cluster, this.locks, initial);
     this.#transitions = new TransitionInvariants(cluster);
     this.wrongReducer = wrongId === null ? null : new WrongReducer(cluster, wrongId);
+    this.hasQueues = cluster.plan.faults.length > 0 && new Dice(cluster.seed, "queues").chance(0.5);
     this.gapMs = this.#dice.pick([200, 500, 1500]);
     const hasVisitors = cluster.plan.hasQueries === true && new Dice(cluster.seed, "visitors").chance(0.5);
     this.visitor = hasVisitors ? new AsyncLocalStorage() : null;
@@ -92,10 +95,10 @@ export class Stores {
 
   /** The extra time for a batch. Some periods of 3 s have long queues, in which each server applies at its own pace. */
   slowMsOf(id: NodeId, entries: number): number {
-    const { seed, plan, clock, faults } = this.cluster;
+    const { seed, clock, faults } = this.cluster;
     const period = `period ${Math.floor(clock.now() / 3000)}`;
-    if (plan.faults.length === 0 || faults.isOver || period === "period 0") return 0;
-    const paces = new Dice(seed, period).pick([[0], [0], [0], [0, 0, 500], [400, 800], [1000, 2000]]);
+    if (!this.hasQueues || faults.isOver || period === "period 0") return 0;
+    const paces = new Dice(seed, period).pick([[0], [0], [0, 0, 500], [400, 800], [1000, 2000]]);
     return Math.min(4000, entries * new Dice(seed, `${id} in ${period}`).pick(paces));
   }
 
