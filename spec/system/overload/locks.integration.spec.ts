@@ -44,7 +44,7 @@ describe("locks outlast three times the capacity if the time limit of the writes
   // A renewal by `PUT` waits in the queue. The manual makes no promise for it below the default TTL, or with a single client.
   const rows = (["members", "clients", "PUT"] as const).flatMap((holders) =>
     (["members", "clients", "one client"] as const).flatMap((through) =>
-      (holders === "PUT" ? [through === "one client" ? 20_000 : 10_000, 50_000] : [5_000, 10_000, 50_000]).flatMap(
+      (holders !== "PUT" ? [5_000, 10_000, 50_000] : through === "one client" ? [] : [10_000, 50_000]).flatMap(
         (ttlMs) => [0, 0.25, 0.5, 0.75].map((at): Row => [holders, through, ttlMs, at]),
       ),
     ),
