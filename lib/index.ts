@@ -26,6 +26,7 @@ export { whileHolding } from "./store/jobs/while-holding.js";
 export { onSchedule } from "./store/jobs/on-schedule.js";
 export { pipeTransitions } from "./store/pipes/pipe-transitions.js";
 export { ofType } from "./events/operators.js";
+export type { GroupedAlert } from "./events/problems/alert-groups.js";
 export { type Alert, type AlertOptions, type AlertSource, toAlerts } from "./events/problems/alerts.js";
 export { RaftError } from "./base/errors.js";
 

@@ -26,7 +26,8 @@ import { CliError, EXIT, interruptedExit, type Terminal, unlessInterrupted } fro
 import { adviceOnVersions } from "./upgrade-command.js";
 import { type Survey, survey } from "./survey.js";
 import { problemsOf } from "../events/problems/fold.js";
-import { joinProblems, unanswered } from "../events/problems/join.js";
+import { joinProblems } from "../events/problems/join.js";
+import { type Silence, unanswered } from "../events/problems/unreachable.js";
 import { problemOf } from "../events/problems/rules.js";
 
 /** A row of `rxraft status`. If the node is unreachable, the fields from `term` to `snapshot` are null. */
@@ -131,8 +132,9 @@ async function watchStatus(context: ClientContext, intervalMs: number): Promise<
  * Returns a row for each node that answered and for each member that did not, sorted by id. If no node answered,
  * returns a row for each endpoint.
  */
-export function statusOf({ answers, errors, configuration }: Survey): readonly NodeStatus[] {
-  if (configuration === null) return [...errors].map(([http, error]) => unreachable("?", "?", null, http, error));
+export function statusOf({ answers, errors, denials, configuration }: Survey): readonly NodeStatus[] {
+  if (configuration === null)
+    return [...errors].map(([http, error]) => unreachable("?", "?", null, http, error, denials));
   const term = Math.max(...[...answers.values()].map(({ metrics }) => metrics.term));
   const rows = [...answers].map(([id, { endpoint, metrics }]) =>
     reachable(id, endpoint, metrics, highestCommit(metrics, answers)),
@@ -145,7 +147,7 @@ export function statusOf({ answers, errors, configuration }: Survey): readonly N
     const role = isLeader ? "leader" : configuration.learners.includes(id) ? "learner" : "voter";
     const error =
       http === null ? "its HTTP address is unknown" : (errors.get(http) ?? "another node answers at its HTTP address");
-    rows.push(unreachable(id, role, info.address, http, error));
+    rows.push(unreachable(id, role, info.address, http, error, denials));
   }
   return rows.sort((a, b) => (a.id < b.id ? -1 : 1));
 }
@@ -195,11 +197,24 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
   };
 }
 
-function unreachable(id: string, role: string, address: string | null, http: string | null, error: string): NodeStatus {
+function unreachable(
+  id: string,
+  role: string,
+  address: string | null,
+  http: string | null,
+  error: string,
+  denials: Survey["denials"],
+): NodeStatus {
   const unknown = { term: null, leader: null, commit: null, applied: null, lag: null, snapshot: null };
   const findings = { unfitReason: null, exposedAddress: null, changeoverDelay: null, comparison: null };
-  const problems = http === null ? [] : [unanswered(address === null ? http : id)];
+  const problems = http === null ? [] : [unanswered(address === null ? http : id, silenceOf({ http, error }, denials))];
   return { id, role, ...unknown, address, http, reachable: false, error, problems, ...findings };
+}
+
+/** The text of a denial may quote the token. */
+function silenceOf({ http, error }: Pick<NodeStatus, "http" | "error">, denials: Survey["denials"]): Silence {
+  const isDenied = denials.has(http ?? "");
+  return { reason: isDenied ? "it has refused the token" : (error ?? ""), isMisconfigured: isDenied };
 }
 
 const COLUMNS = [
@@ -222,9 +237,10 @@ function show(context: ClientContext, found: Survey): number {
   const nodes = statusOf(found);
   const silent = nodes.filter(({ reachable, address, http }) => !reachable && address !== null && http !== null);
   const answers = found.allAnswers.map(({ metrics }) => metrics);
-  const silentIds = silent.map(({ id }) => id);
-  const problems = answers.length === 0 ? [noAnswer()] : joinProblems(answers, silentIds);
-  print(context, nodes, () => table(COLUMNS, nodes.map(cellsOf), context.terminal.style));
+  const silences = new Map(silent.map((node) => [node.id, silenceOf(node, found.denials)]));
+  const problems = answers.length === 0 ? [noAnswer()] : joinProblems(answers, [...silences.keys()], { silences });
+  const rows = nodes.map((node) => ({ ...node, clusterProblems: problems }));
+  print(context, rows, () => table(COLUMNS, nodes.map(cellsOf), context.terminal.style));
   if (flags.json !== true)
     for (const line of [
       ...transferNotes(found),

@@ -20,6 +20,8 @@ export interface Survey {
   readonly allAnswers: readonly NodeAnswer[];
   /** The endpoints that did not answer, each with the reason. */
   readonly errors: ReadonlyMap<string, string>;
+  /** The endpoints among those that have refused the token. */
+  readonly denials: ReadonlyMap<string, AccessError>;
   /** The latest configuration among the answers; null when no node answered. */
   readonly configuration: Configuration | null;
 }
@@ -33,7 +35,7 @@ export async function survey(cluster: ClusterClient): Promise<Survey> {
   const answers = new Map<string, NodeAnswer>();
   const byHistoryAndId = new Map<string, NodeAnswer>();
   const errors = new Map<string, string>();
-  const denials: AccessError[] = [];
+  const denials = new Map<string, AccessError>();
   const ask = async (endpoint: string): Promise<void> => {
     try {
       await cluster.learned.check(endpoint, PROBE_TIMEOUT_MS);
@@ -45,16 +47,17 @@ export async function survey(cluster: ClusterClient): Promise<Survey> {
       const members = Object.values(metrics.membership.effective.nodes).flatMap((info) => httpOf(info) ?? []);
       await Promise.all(cluster.learn(members).map(ask));
     } catch (error) {
-      if (error instanceof AccessError) denials.push(error);
+      if (error instanceof AccessError) denials.set(endpoint, error);
       errors.set(endpoint, (error as { code?: string }).code ?? shortMessageOf(error).replace(/\n.*/s, ""));
     }
   };
   await Promise.all(cluster.endpoints.map(ask));
-  if (answers.size === 0 && denials[0] !== undefined) throw denials[0];
+  const [denial] = denials.values();
+  if (answers.size === 0 && denial !== undefined) throw denial;
   let latest: RaftMetrics["membership"] | null = null;
   for (const { membership } of [...answers.values()].map(({ metrics }) => metrics))
     if (membership.effectiveIndex >= (latest?.effectiveIndex ?? 0)) latest = membership;
-  const found = { answers, errors, configuration: latest?.effective ?? null };
+  const found = { answers, errors, denials, configuration: latest?.effective ?? null };
   const hidden = await behindBalancers(found, cluster);
   const allAnswers = [...byHistoryAndId.values(), ...hidden.values()];
   return { ...found, allAnswers, answers: new Map([...answers, ...hidden]) };

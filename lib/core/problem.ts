@@ -1,4 +1,7 @@
-/** Something that is wrong now. It never holds an age, a timer's name, a path of the state or an error's text. */
+/**
+ * Something that is wrong now. It never holds an age, a timer's name, a path of the state or an error's text. Only alerts
+ * and the list of a whole cluster add why a member can't be reached.
+ */
 export interface Problem {
   /** Such as `diskFull`. A code keeps its meaning, and a minor version may add codes. */
   readonly code: string;
@@ -12,6 +15,8 @@ export interface Problem {
   readonly message: string;
   /** What to do about it. */
   readonly nextStep: string;
+  /** Only with `callsFailing`: the member still answers some calls, so it doesn't count for `clusterUnavailable`. */
+  readonly isPartial?: true;
 }
 
 export const NO_PROBLEMS: readonly Problem[] = /* @__PURE__ */ Object.freeze([]);

@@ -145,7 +145,7 @@ export type CallKind = "writes" | "reads";
 
 /** Learns how the calls of the application and of its clients end. See `node/failing-calls.ts`. */
 export interface CallOutcomes {
-  noteSuccess(kind: CallKind): void;
+  noteSuccess(kind: CallKind, count?: number): void;
   noteFailure(kind: CallKind, error: unknown, limitMs: number): void;
 }
 

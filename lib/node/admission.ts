@@ -117,7 +117,7 @@ export class Admission implements WriteAdmission {
   noteAnswered(startedAt: number, count = 1): void {
     this.waiting -= count;
     this.answered += count;
-    if (count > 0) this.outcomes.noteSuccess("writes");
+    if (count > 0) this.outcomes.noteSuccess("writes", count);
     this.hasKeptUp ||= this.clock.now() - startedAt < KEPT_UP_MS;
     if (startedAt > this.answeredThrough) this.answeredThrough = startedAt;
     if (this.isMeasuring || this.waiting >= BURST_WRITES) this.sample(this.clock.now());

@@ -1,12 +1,15 @@
 import { NO_QUERY } from "../../lib/node/engine/calls/reads.js";
 import { opsHandler } from "../../lib/ops/http/index.js";
-import type { RaftMetrics } from "../../lib/index.js";
+import { internalsOf } from "../../lib/events/internals.js";
+import { OverloadedError, type RaftMetrics, TimeoutError } from "../../lib/index.js";
 import { openTestStores } from "../../lib/testing/index.js";
+import { defined } from "../support/defined.js";
 import { MemoryCluster, type NodeSettings, outcomeOf } from "../support/memory-cluster.js";
 
 const TIMEOUTS = { heartbeatIntervalMs: 1_000, electionTimeoutMinMs: 3_000, electionTimeoutMaxMs: 4_000 };
 
-const messageIn = ({ problems }: RaftMetrics) => problems?.find(({ code }) => code === "callsFailing")?.message;
+const problemIn = ({ problems }: RaftMetrics) => problems?.find(({ code }) => code === "callsFailing");
+const messageIn = (metrics: RaftMetrics) => problemIn(metrics)?.message;
 
 async function open(settings: NodeSettings = {}) {
   const cluster = await MemoryCluster.started({ settings: { ...TIMEOUTS, ...settings } });
@@ -26,7 +29,7 @@ async function open(settings: NodeSettings = {}) {
   return { cluster, node, loseEntries, hangQueries, repeat, reports, listed: () => messageIn(node.metrics.value) };
 }
 
-test("writes that time out for a minute are listed with their diagnosis, until one succeeds", async () => {
+test("writes that time out for a minute are listed with their diagnosis, and are partial once one succeeds", async () => {
   const { cluster, node, loseEntries, repeat, reports, listed } = await open();
   loseEntries();
   await repeat(65, () => node.propose("x"));
@@ -37,6 +40,8 @@ test("writes that time out for a minute are listed with their diagnosis, until o
   expect(reports()).toHaveLength(1);
   cluster.network.intercept(null);
   await repeat(5, () => node.propose("x"));
+  expect(problemIn(node.metrics.value)).toMatchObject({ isPartial: true });
+  await repeat(45, () => node.propose("x"));
   expect(listed()).toBeUndefined();
 });
 
@@ -72,12 +77,52 @@ test("reads are listed although writes and probes succeed, and the member stays 
   const { cluster, node, hangQueries, repeat, listed } = await open();
   hangQueries();
   await repeat(75, () => Promise.all([node.read("all"), node.propose("x"), node.read(NO_QUERY as never)]));
-  expect(listed()).toMatch(/^The reads of \w keep failing: the state machine's `query` is too slow\.$/);
+  expect(listed()).toMatch(/^The reads of \w keep failing, although some calls succeed: .*`query` is too slow\.$/);
+  expect(problemIn(node.metrics.value)).toMatchObject({ isPartial: true });
   const [response] = await Promise.all([
     opsHandler(node).fetch(new Request("http://localhost/readyz")),
     cluster.advance(100),
   ]);
   expect(response.status).toBe(200);
+});
+
+test.each([
+  ["all but one in 30", (call: number) => call % 30 === 0],
+  ["all but one in 100", (call: number) => call % 100 === 99],
+  ["three in four", (call: number) => call % 4 === 0],
+  ["first three in four, and then half", (call: number) => call % (call < 100 ? 4 : 2) === 0],
+])("if %s of the reads time out, that is listed without a break", async (_, succeeds) => {
+  const { node, hangQueries, repeat, reports, listed } = await open();
+  const query = hangQueries();
+  let calls = 0;
+  const read = () => (succeeds((calls += 1)) && query.mockResolvedValueOnce([]), node.read("all"));
+  await repeat(80, read);
+  expect(listed()).toBeDefined();
+  await repeat(300, read);
+  expect(reports()).not.toContainEqual(expect.objectContaining({ problems: [] }));
+  query.mockRestore();
+  await repeat(60, () => node.read("all"));
+  expect(listed()).toBeUndefined();
+});
+
+test("reads that all fail are partial only while callers' writes succeed, and renewals don't count", async () => {
+  await using cluster = await openTestStores({ reducer: (sum: number) => sum + 1, initial: 0, node: TIMEOUTS });
+  const store = cluster.member((await cluster.leader()).node.id === "a" ? "b" : "a");
+  const client = await cluster.connect({ members: [store.node.id], state: false });
+  const locks = [await store.lock("own"), await client.lock("client's")];
+  const { outcomes } = internalsOf(store.node);
+  async function failReads(seconds: number): Promise<unknown> {
+    for (let second = 0; second < seconds; second += 5) {
+      outcomes.noteFailure("reads", new TimeoutError("read", 5_000), 5_000);
+      await cluster.advance(5_000);
+    }
+    return defined(problemIn(store.metrics.value)).isPartial;
+  }
+  expect(await failReads(80)).toBeUndefined();
+  await client.dispatch(null);
+  expect(await failReads(100)).toBe(true);
+  expect(await failReads(30)).toBeUndefined();
+  expect(locks.map(({ signal }) => signal.aborted)).toEqual([false, false]);
 });
 
 test("a stale read neither counts nor ends it", async () => {
@@ -114,12 +159,39 @@ describe("it is not listed for", () => {
     expect(reports()).toEqual([]);
   });
 
-  test("timeouts between which a call succeeds", async () => {
+  test("timeouts of a third of the calls", async () => {
     const { node, hangQueries, repeat, reports } = await open();
     const query = hangQueries();
-    for (let round = 0; round < 4; round += 1) {
-      await repeat(50, () => node.read("all"));
-      query.mockResolvedValueOnce([]);
+    await repeat(300, () => {
+      query.mockResolvedValueOnce([]).mockResolvedValueOnce([]);
+      return Promise.all([1, 2, 3].map(() => node.read("all")));
+    });
+    expect(reports()).toEqual([]);
+  });
+
+  test("a short outage that fails many calls, and an occasional timeout after it", async () => {
+    const { node, hangQueries, repeat, reports } = await open();
+    const query = hangQueries();
+    await repeat(10, () => Promise.all(Array.from({ length: 100 }, () => node.read("all"))));
+    await repeat(
+      300,
+      () => {
+        query.mockResolvedValueOnce([]).mockResolvedValueOnce([]);
+        return Promise.all([1, 2, 3].map(() => node.read("all")));
+      },
+      10,
+    );
+    expect(reports()).toEqual([]);
+  });
+
+  test("refusals of most writes under an overload, while others succeed", async () => {
+    const { cluster, node, reports } = await open();
+    const { outcomes } = internalsOf(node);
+    for (let second = 0; second < 200; second += 1) {
+      for (let call = 0; call < 10; call += 1)
+        outcomes.noteFailure("writes", new OverloadedError("the queue", 1), 10_000);
+      outcomes.noteSuccess("writes");
+      await cluster.advance(1_000);
     }
     expect(reports()).toEqual([]);
   });
@@ -160,6 +232,8 @@ test.each(["has a session", "is new"])(
     expect(messageIn(member.metrics.value)).toContain("writes");
     cluster.network.intercept(null);
     await Promise.all([client.dispatch(null), cluster.advance(10_000)]);
+    expect(problemIn(member.metrics.value)).toMatchObject({ isPartial: true });
+    await cluster.advance(45_000);
     expect(messageIn(member.metrics.value)).toBeUndefined();
   },
 );

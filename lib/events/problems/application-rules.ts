@@ -18,6 +18,7 @@ export const APPLICATION_PROBLEMS = {
   overloaded: {
     severity: "warning",
     subject: "node",
+    causeRank: 6,
     title: "Too many writes",
     message: "<node> gets more writes than it can answer in time, so they are refused or time out.",
     nextStep: "Send fewer writes, or make them cheaper. More members don't help, because each applies every write.",

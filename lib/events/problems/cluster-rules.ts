@@ -12,6 +12,7 @@ export const CLUSTER_PROBLEMS = {
   nodeFailed: {
     severity: "critical",
     subject: "node",
+    causeRank: 0,
     title: "A member has failed",
     message: "<node> was stopped by an error.",
     nextStep:
@@ -21,6 +22,7 @@ export const CLUSTER_PROBLEMS = {
   removed: {
     severity: "warning",
     subject: "node",
+    causeRank: 1,
     title: "A removed node still runs",
     message: "The cluster has removed <node>.",
     nextStep: "Stop it, or add it as a member again.",
@@ -30,6 +32,7 @@ export const CLUSTER_PROBLEMS = {
   unfit: {
     severity: "warning",
     subject: "node",
+    causeRank: 2,
     title: WEAKENED,
     message: "<node> is <unfit>.",
     nextStep: "If that lasts, lower the load, and find what blocks the event loop or slows the state machine.",
@@ -53,6 +56,7 @@ export const CLUSTER_PROBLEMS = {
   callStalled: {
     severity: "warning",
     subject: "node",
+    causeRank: 1,
     title: "A call doesn't finish",
     message: "<node> has waited ten minutes for `<method>`.",
     nextStep:
@@ -94,6 +98,7 @@ export const CLUSTER_PROBLEMS = {
   memberBehind: {
     severity: "warning",
     subject: "member",
+    causeRank: 3,
     title: "A member falls behind",
     message: "<member> <trouble> its leader <node>, so its state is old and its calls may fail.",
     nextStep: "Check that <member> runs and doesn't hang. Then check its disk, and the network between it and <node>.",
@@ -105,11 +110,12 @@ export const CLUSTER_PROBLEMS = {
   memberUnreachable: {
     severity: "warning",
     subject: "member",
+    causeRank: 1,
     title: WEAKENED,
     message: "<node> can't reach <member>.",
     nextStep: "Start <member>, or check its address and the network.",
     about:
-      "`metrics.unreachable` has [the reason](../operations/troubleshooting.md#members-cant-connect). `rxraft status` and the dashboard also list this problem for a member that doesn't answer them.",
+      "Alerts and the cluster's list add [the reason](../operations/troubleshooting.md#members-cant-connect) from `metrics.unreachable`. Watchers also list this problem for a member that they can't ask.",
     find: (m) => {
       const members = Object.keys(m.unreachable).filter((id) => !m.foreignPeers?.includes(id));
       return members.length > 0 && m.isRemoved !== true && members.map((member) => ({ member }));
@@ -118,7 +124,8 @@ export const CLUSTER_PROBLEMS = {
   noLeader: {
     severity: "critical",
     subject: "node",
-    title: "A member has no leader",
+    causeRank: 4,
+    title: "A member can't reach the leader",
     message: "<node> has no leader, so its writes fail.",
     nextStep: "Start the voters that are down, with their data, and check the network between them and <node>.",
     about:
@@ -130,17 +137,19 @@ export const CLUSTER_PROBLEMS = {
   clusterUnavailable: {
     severity: "critical",
     subject: "cluster",
+    causeRank: 8,
     title: "No member serves calls",
     message: "Every member is down, doesn't answer, or fails its calls.",
     nextStep:
       "Follow the steps of the other problems. If no member answers, check that they run and that you can reach them.",
     about:
-      "Only `watchCluster`, `rxraft status` and the dashboard list it; no member does, so the gauge lacks it. Calls fail on a member with `callsFailing`, `applyStalled`, `memberHung` or `memberBehind`. The watch waits until a member has been down for 10 seconds; the other two don't.",
+      "Only `watchCluster`, `rxraft status` and the dashboard list it; no member does, so the gauge lacks it. Calls fail on a member with `applyStalled`, `memberHung`, `memberBehind`, or a `callsFailing` without `isPartial`. The watch waits until a member has been down for 10 seconds; the other two don't.",
     isJoined: true,
   },
   leaderUnknown: {
     severity: "warning",
     subject: "node",
+    causeRank: 5,
     title: WEAKENED,
     message: "<node> has no leader yet, so its writes wait.",
     nextStep: "Wait for the election, which needs a majority of the voters.",
@@ -180,11 +189,12 @@ export const CLUSTER_PROBLEMS = {
   callsFailing: {
     severity: "warning",
     subject: "node",
+    causeRank: 7,
     title: "Calls keep failing",
-    message: "The <calls> of <node> keep failing: <cause>.",
+    message: "The <calls> of <node> keep failing<exception>: <cause>.",
     nextStep: "Follow the steps of the other problems first. If there are none, remove the cause that this one names.",
     about:
-      "For a minute, the member's writes or its linearizable reads have timed out, or were refused by rxraft, and none has succeeded. Calls that are over two minutes apart don't add up. `<cause>` is the diagnosis of the last one. A success ends the problem. Aborts, refusals by your application, waits for locks, and a few calls with a tiny time limit don't count. It doesn't make the member unready. See [Calls time out](../operations/troubleshooting.md#calls-time-out-or-are-refused).",
+      "For a minute, most of the member's writes or linearizable reads have timed out, or rxraft has refused all of them. Calls that are over two minutes apart don't add up. `<cause>` is the diagnosis of the last one. `<exception>` and `isPartial` say that writes, or some of the failing kind, still succeed. The problem ends 45 seconds after the last failure, or once two calls in three succeed. Aborts, refusals by your application, waits for locks, and a few calls with a tiny time limit don't count. It doesn't make the member unready. See [Calls time out](../operations/troubleshooting.md#calls-time-out-or-are-refused).",
     lastsMs: CALLS_FAILING_MS,
     stopsCalls: true,
   },

@@ -4,24 +4,32 @@ import type { Problem } from "../../core/problem.js";
 import type { RaftMetrics } from "../metrics.js";
 import { downNow } from "./downtime.js";
 import { hasEnded, isListed, problemsOf } from "./fold.js";
-import { byUrgency, problemOf, ruleOf } from "./rules.js";
+import { byUrgency, problemOf, stopsCalls } from "./rules.js";
+import { missing, type Silence, unanswered, withReason, withRightStep } from "./unreachable.js";
+
+interface Knowledge {
+  /** All members, as far as the caller knows them without an answer. */
+  readonly members?: readonly NodeId[];
+  /** The members that count as down. A watcher with a clock leaves out those that may only be restarting. */
+  readonly down?: readonly NodeId[];
+  readonly silences?: ReadonlyMap<NodeId, Silence>;
+}
 
 /**
  * The problems of a whole cluster, for `rxraft status`, the dashboard and `watchCluster`. A problem that several members have is listed
  * once, with its earliest time.
  * @param answers the metrics of the nodes that have answered, of any release.
  * @param silent the members that were asked, and have not answered.
- * @param members all members, as far as the caller knows them without an answer.
- * @param down the members that count as down. A watcher with a clock leaves out those that may only be restarting.
  */
 export function joinProblems(
   answers: readonly RaftMetrics[],
   silent: readonly NodeId[],
-  members: readonly NodeId[] = [],
-  down: readonly NodeId[] = downNow(answers, silent),
+  { members = [], down = downNow(answers, silent), silences = new Map() }: Knowledge = {},
 ): Problem[] {
   const [leader] = answers.filter(({ role }) => role === "leader").sort((a, b) => b.term - a.term);
-  const reported = answers.flatMap((metrics) => credibleProblems(metrics, leader));
+  const reported = answers.flatMap((each) =>
+    credibleProblems(each, leader).map((problem) => withReason(problem, each)),
+  );
   const stopped = answers
     .filter(({ runningState, isRemoved }) => runningState === "stopped" && isRemoved !== true)
     .map(({ nodeId }) => nodeId)
@@ -29,11 +37,13 @@ export function joinProblems(
   const all = [
     ...(isListed(reported, "twoClusters") ? [] : unnoticedSplit(answers.filter((each) => !hasEnded(each)))),
     ...stopped.map((id) => missing(id, `${id} is stopped.`)),
-    ...reported.sort((a, b) => (a.sinceTime || Number.MAX_VALUE) - (b.sinceTime || Number.MAX_VALUE)),
+    ...reported
+      .sort((a, b) => (a.sinceTime || Number.MAX_VALUE) - (b.sinceTime || Number.MAX_VALUE))
+      .map((problem) => withRightStep(problem, answers, silences.get(problem.subject))),
     ...silent
       .filter((id) => !answers.some(({ foreignPeers }) => foreignPeers?.includes(id)))
       .filter((id) => !reported.some(({ code, subject }) => code === "memberHung" && subject === id))
-      .map(unanswered),
+      .map((id) => unanswered(id, silences.get(id))),
   ];
   if (isUnavailable(answers, silent, members, down, all)) all.push(problemOf("clusterUnavailable", "cluster"));
   const joined = new Map<string, Problem>();
@@ -52,12 +62,13 @@ function isUnavailable(
   down: readonly NodeId[],
   problems: readonly Problem[],
 ): boolean {
-  const ofMembers = answers.filter(({ isRemoved }) => isRemoved !== true);
+  const removed = problems.filter(({ code }) => code === "removed").map(({ subject }) => subject);
+  const ofMembers = answers.filter(({ nodeId, isRemoved }) => isRemoved !== true && !removed.includes(nodeId));
   const asked = [...ofMembers.map(({ nodeId }) => nodeId), ...silent];
   const known = ofMembers.flatMap((each) => (hasEnded(each) ? [] : Object.keys(each.membership.effective.nodes)));
-  const stopsCalls = (problem: Problem): boolean =>
-    ruleOf(problem)?.stopsCalls ?? (problem.code === "memberUnreachable" && !asked.includes(problem.subject));
-  const out = [...down, ...problems.filter(stopsCalls).map(({ subject }) => subject)];
+  const isOut = (problem: Problem): boolean =>
+    stopsCalls(problem) || (problem.code === "memberUnreachable" && !asked.includes(problem.subject));
+  const out = [...down, ...problems.filter(isOut).map(({ subject }) => subject)];
   return asked.length > 0 && [...asked, ...known, ...members].every((id) => out.includes(id));
 }
 
@@ -66,7 +77,15 @@ function credibleProblems(metrics: RaftMetrics, leader: RaftMetrics | undefined)
   const problems = problemsOf(metrics);
   const isCutOff = leader !== undefined && ofNode(leader.unreachable, metrics.nodeId) !== undefined;
   if (isListed(problems, "removed")) return problems.filter(({ code }) => code === "removed");
+  if (leader !== undefined && hasMissedRemoval(metrics, leader)) return [problemOf("removed", metrics.nodeId)];
   return isCutOff ? problems.filter(({ code }) => code !== "memberUnreachable") : problems;
+}
+
+function hasMissedRemoval(node: RaftMetrics, { membership: latest }: RaftMetrics): boolean {
+  const { effective: own, effectiveIndex } = node.membership;
+  const isOlder =
+    own.identity?.history === latest.effective.identity?.history && effectiveIndex < latest.effectiveIndex;
+  return isOlder && !hasEnded(node) && isMember(own, node.nodeId) && !isMember(latest.effective, node.nodeId);
 }
 
 /** Two whole clusters may know nothing of each other. A node without data belongs to neither. */
@@ -75,13 +94,4 @@ function unnoticedSplit(answers: readonly RaftMetrics[]): Problem[] {
   const message = "The nodes that have answered belong to different clusters.";
   const nextStep = "Check their HTTP addresses. If those are right, back up both clusters, and keep only one.";
   return histories.size > 1 ? [{ ...problemOf("twoClusters", "cluster"), message, nextStep }] : [];
-}
-
-function missing(member: NodeId, message: string): Problem {
-  return { ...problemOf("memberUnreachable", member, { member }), message };
-}
-
-export function unanswered(id: NodeId): Problem {
-  const nextStep = `Restart ${id} if it is down or hangs. Otherwise check its HTTP address and the network.`;
-  return { ...missing(id, `${id} doesn't answer at its HTTP address, so its problems are unknown.`), nextStep };
 }

@@ -11,6 +11,7 @@ export const PIPE_PROBLEMS = {
   pipeStuck: {
     severity: "warning",
     subject: "pipe",
+    causeRank: 1,
     title: "A pipe is stuck",
     message: 'The pipe "<pipe>" is stuck at the transition <id>, because its consumer fails or hangs.',
     nextStep:
@@ -22,6 +23,7 @@ export const PIPE_PROBLEMS = {
   pipeAbandoned: {
     severity: "warning",
     subject: "pipe",
+    causeRank: 1,
     title: "No member runs a pipe",
     message: 'No member runs the pipe "<pipe>", so its backlog is not delivered.',
     nextStep:
@@ -32,6 +34,7 @@ export const PIPE_PROBLEMS = {
   pipeOverflow: {
     severity: "critical",
     subject: "pipe",
+    causeRank: 4,
     title: "A pipe loses transitions",
     message: 'The pipe "<pipe>" has lost transitions, because its backlog has exceeded its bound.',
     nextStep: "Repair the receiver or raise maxBacklogBytes. Then bring the receiver up to date from a query.",
@@ -42,6 +45,7 @@ export const PIPE_PROBLEMS = {
   pipeBehind: {
     severity: "warning",
     subject: "pipe",
+    causeRank: 3,
     title: "A pipe falls behind",
     message: 'The backlog of the pipe "<pipe>" has reached half of the bound beyond which it loses transitions.',
     nextStep:
@@ -59,6 +63,7 @@ export const PIPE_PROBLEMS = {
   pipeDelayed: {
     severity: "warning",
     subject: "pipe",
+    causeRank: 2,
     title: "A pipe is late",
     message: 'The pipe "<pipe>" is late: its transitions wait for many minutes.',
     nextStep:

@@ -24,6 +24,11 @@ export interface Rule {
   /** Judges an event, unless `find` has a verdict. The metrics include the event. */
   readonly on?: { readonly [K in EventType]?: (event: EventBodies[K], metrics: Facts) => Verdict };
 
+  /**
+   * For grouped alerts: the problem can follow from one of the same subject with a lower rank. A problem that is critical,
+   * or has `blocksCalls`, `stopsCalls` or `costsVote`, has rank 1 by default. Any other neither explains nor follows.
+   */
+  readonly causeRank?: number;
   /** No member lists it. Only `joinProblems` does. */
   readonly isJoined?: true;
   /** A reported problem is listed only once it has lasted this long. */

@@ -32,6 +32,19 @@ export function ruleOf({ code }: Pick<Problem, "code">): Rule | undefined {
   return Object.hasOwn(RULES, code) ? RULES[code as ProblemCode] : undefined;
 }
 
+/** A code of a later release counts as a cause. */
+export function causeRankOf(problem: Problem): number | undefined {
+  const rule = ruleOf(problem);
+  const isCause = rule?.severity !== "warning" || (rule.blocksCalls ?? rule.stopsCalls ?? rule.costsVote ?? false);
+  return rule?.causeRank ?? (isCause ? 1 : undefined);
+}
+
+/** True if the problem's subject answers no calls. */
+export function stopsCalls(problem: Problem): boolean {
+  return ruleOf(problem)?.stopsCalls === true && problem.isPartial !== true;
+}
+
+/** A finding with an `exception` makes the problem partial. */
 export function problemOf(code: ProblemCode, node: NodeId, finding: Finding = {}, sinceTime = 0): Problem {
   const { severity, subject, message, nextStep } = RULES[code];
   const values: Finding = { node, cluster: "cluster", ...finding };
@@ -44,6 +57,7 @@ export function problemOf(code: ProblemCode, node: NodeId, finding: Finding = {}
     sinceTime,
     message: filled(message),
     nextStep: filled(nextStep),
+    ...(values["exception"] && { isPartial: true }),
   });
 }
 

@@ -35,7 +35,7 @@ export function healthOf(cluster: ClusterView, metrics: Metrics): Health {
     if (own !== undefined && (isWitness || hasEnded(own))) answers.push(own);
     else if (isLost || absence !== null) silent.push(id);
   }
-  const problems = joinProblems(answers, silent, Object.keys(cluster.configuration.nodes));
+  const problems = joinProblems(answers, silent, { members: Object.keys(cluster.configuration.nodes) });
   const [tone, headline, detail] = withoutCluster(cluster, metrics) ?? ofCluster(cluster, metrics, problems);
   return { tone, headline, detail, problems };
 }
@@ -125,7 +125,7 @@ export function toneOf({ severity }: Problem): Tone {
 }
 
 function titleOf(problem: Problem): string {
-  return ruleOf(problem)?.title ?? "Something is wrong";
+  return ruleOf(problem)?.title.replace(/^A member/, () => `Node ${named(problem.subject)}`) ?? "Something is wrong";
 }
 
 function having({ nodes }: ClusterView, wanted: Status): NodeId[] {

@@ -35,6 +35,7 @@ export { type HoldingContext, whileHolding } from "../../store/jobs/while-holdin
 export { connect, type ConnectOptions } from "./connect.js";
 export type { RaftEvent } from "../../core/events.js";
 export { ofType } from "../../events/operators.js";
+export type { GroupedAlert } from "../../events/problems/alert-groups.js";
 export { type Alert, type AlertOptions, type AlertSource, toAlerts } from "../../events/problems/alerts.js";
 export type { ClusterMetrics, WatchedMember, WatchNotice } from "../watch/cluster-fold.js";
 export { type ClusterWatch, watchCluster, type WatchOptions } from "../watch/watch-cluster.js";

@@ -8,8 +8,11 @@ import type { RaftMetrics } from "../../events/metrics.js";
 import { Downtime } from "../../events/problems/downtime.js";
 import { hasEnded } from "../../events/problems/fold.js";
 import { joinProblems } from "../../events/problems/join.js";
+import type { Silence } from "../../events/problems/unreachable.js";
+import { WrongNodeError } from "./balancers.js";
 import type { Answer, Report, View } from "./follow-cluster.js";
-import { historyIn } from "./trusted-addresses.js";
+import { Refusal, TokenError } from "./refusal.js";
+import { historyIn, StrangerError } from "./trusted-addresses.js";
 
 /** The metrics of a whole cluster, as a watch sees it. */
 export interface ClusterMetrics {
@@ -128,7 +131,8 @@ export class ClusterFold {
       silent.push(...[...links.values()].flatMap(({ node, state }) => (state instanceof Error ? node : [])));
     if (answers.length + silent.length === 0) return before; // an empty list would say that all is well
     const down = this.#downtime.update(answers, silent, asyncScheduler.now());
-    const joined = joinProblems(answers, silent, Object.keys(urls), down);
+    const silences = new Map(silent.flatMap((id) => silenceOf(id, links.get(id)?.state)));
+    const joined = joinProblems(answers, silent, { members: Object.keys(urls), down, silences });
     return JSON.stringify(joined) === JSON.stringify(before) ? before : Object.freeze(joined);
   }
 
@@ -144,6 +148,14 @@ export class ClusterFold {
     const isSame = old?.connection === connection && old.problem === problem && old.metrics === metrics;
     return isSame ? old : { connection, problem, metrics };
   }
+}
+
+function silenceOf(id: NodeId, error: Answer | Error | null | undefined): [NodeId, Silence][] {
+  if (!(error instanceof Error)) return [];
+  const ofToken = `the watch's function \`token\` has failed, and metrics.members.${id}.problem has its error`;
+  const isRefused = error instanceof Refusal && !(error instanceof WrongNodeError);
+  const isMisconfigured = isRefused || error instanceof TokenError || error instanceof StrangerError;
+  return [[id, { reason: error instanceof TokenError ? ofToken : error.message, isMisconfigured }]];
 }
 
 function isOfOtherHistory(metrics: RaftMetrics | null, answer: Answer | Error | null | undefined): boolean {

@@ -162,7 +162,9 @@ export class NodeClient {
     });
     if (response.ok) return response;
     const body = (await this.#jsonOf(response).catch(() => null)) as ErrorBody;
-    throw errorOf(this.url + path, call, response.status, body);
+    const error = errorOf(this.url + path, call, response.status, body);
+    if (token) error.message = error.message.replaceAll(token, "(hidden)"); // a proxy or `authorize` may quote it
+    throw error;
   }
 
   /** @throws {Error} if the body is not JSON, or is too long. */

@@ -12,6 +12,9 @@ export class Refusal extends Error {
   }
 }
 
+/** The watch has no token to send. The message may be that of the user's function, and so may quote a credential. */
+export class TokenError extends Error {}
+
 /** True if the server does not accept the client's credentials. */
 export function isDenial(error: unknown): error is Refusal {
   return error instanceof Refusal && (error.status === 401 || error.status === 403);

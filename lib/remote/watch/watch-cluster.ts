@@ -11,7 +11,7 @@ import { Balancers } from "./balancers.js";
 import { ClusterFold, type ClusterMetrics, NO_METRICS, type WatchNotice } from "./cluster-fold.js";
 import { type Answer, followCluster, type Since, type View } from "./follow-cluster.js";
 import { NodeClient } from "./node-client.js";
-import { isDenial } from "./refusal.js";
+import { isDenial, Refusal, TokenError } from "./refusal.js";
 import { mayCarryToken } from "./privacy.js";
 import { shareEach } from "./share-each.js";
 
@@ -114,10 +114,17 @@ function urlOf(text: unknown): string | null {
 
 async function tokenFor(url: string, given: readonly string[], token: Token): Promise<string> {
   if (!mayCarryToken(url, given))
-    throw new Error(`the token would travel to ${url} without TLS; to allow this, give that URL to watchCluster`);
-  const value = typeof token === "string" ? token : await token();
-  if (isToken(value)) return value;
-  throw new Error(`the function \`token\` has returned no valid token; allowed: ${TOKEN_RULE}`);
+    throw new Refusal(
+      `the token would travel to ${url} without TLS; to allow this, give that URL to watchCluster`,
+      400,
+    );
+  try {
+    const value = typeof token === "string" ? token : await token();
+    if (isToken(value)) return value;
+    throw new Error(`the function \`token\` has returned no valid token; allowed: ${TOKEN_RULE}`);
+  } catch (cause) {
+    throw new TokenError(cause instanceof Error ? cause.message : String(cause), { cause });
+  }
 }
 
 /** Throws if every attempt has failed, and waiting is unlikely to help. An outage after the first answer may pass. */
@@ -134,6 +141,6 @@ function requireAccess({ given, links }: View<Answer>, urls: readonly string[]):
   const reasons = states.map(({ message }) => `\n  ${message}`).join("");
   throw new TransportError(
     `no member answers; check that one runs, and that the URLs have the port and the path of its opsHandler:${reasons}`,
-    { cause: states[0] },
+    { cause: states[0] instanceof TokenError ? states[0].cause : states[0] },
   );
 }

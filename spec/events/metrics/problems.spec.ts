@@ -95,7 +95,20 @@ describe("the list of problems", () => {
 describe("the problems of a cluster", () => {
   it("have each problem once, with its earliest time", () => {
     const [late, early] = [metricsOf("a", body("NodeFit"), lost("c")), metricsOf("b", lost("c"))];
-    expect(joinProblems([ofEarlierRelease(late), late, early], ["c"])).toEqual(early.problems);
+    expect(joinProblems([ofEarlierRelease(late), late, early], ["c"])).toEqual([
+      { ...early.problems?.[0], message: "b can't reach c: a secret reason." },
+    ]);
+  });
+
+  it("tell nobody to start a member that answers, and have its own reason", () => {
+    const leader = metricsOf("a", ...electedIn(1), lost("c"));
+    const refused = metricsOf("c", body("PeerUnreachable", { peer: "a", error: "give all nodes the same secret" }));
+    const stepOf = (...args: Parameters<typeof joinProblems>) => joinProblems(...args)[0]?.nextStep;
+    const silences = new Map([["c", { reason: "it has refused the token", isMisconfigured: true }]]);
+    expect(stepOf([leader, refused], [])).toMatch(/^c runs, but can't reach a: give all nodes the same secret\. Check/);
+    expect(stepOf([leader, metricsOf("c")], [])).toMatch(/^c runs\. Check/);
+    expect(stepOf([leader], ["c"], { silences })).toMatch(/^Check/);
+    expect(stepOf([leader], ["c"])).toMatch(/^Start c/);
   });
 
   it("have a member that doesn't answer, and one of an earlier release", () => {

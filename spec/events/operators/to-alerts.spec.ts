@@ -1,7 +1,16 @@
-import { map, type Observable } from "rxjs";
-import { type Alert, type AlertOptions, type AlertSource, ConfigError, toAlerts } from "../../../lib/index.js";
+import { BehaviorSubject, firstValueFrom, from, map, type Observable, of } from "rxjs";
+import {
+  type Alert,
+  type AlertOptions,
+  type AlertSource,
+  ConfigError,
+  initialMetrics,
+  toAlerts,
+} from "../../../lib/index.js";
 import { problemOf } from "../../../lib/events/problems/rules.js";
+import { body, stampedAll } from "../../support/events.js";
 import { marbles } from "../../support/marbles.js";
+import { catchWarnings } from "../../support/warnings.js";
 
 const down = problemOf("memberUnreachable", "a", { member: "c" });
 const disk = problemOf("diskLow", "c");
@@ -13,6 +22,7 @@ const METRICS = {
   q: { problems: [reworded] },
   d: { problems: [down] },
   b: { problems: [down, problemOf("diskLow", "b")] },
+  l: { problems: [problemOf("leaderUnknown", "a")] },
   u: {},
   s: { problems: [], runningState: "stopped" },
   i: { problems: [disk], runningState: "initial" },
@@ -83,9 +93,72 @@ test("by default, it fires after 30 seconds, and resolves after a minute", () =>
   expectAlerts("p 99999ms o", "30s F 129999ms R", {});
 });
 
-test("a problem that is listed for only a second at a time fires after five minutes, unless it pauses for a minute", () => {
+test("a problem that is listed for only a second at a time fires after five minutes", () => {
   expectAlerts("p 999ms o 48999ms ".repeat(8), "300s F 110999ms R", {});
-  expectAlerts("p 999ms o 59999ms ".repeat(8), "", {});
+});
+
+describe("a problem that returns after one to five minutes", () => {
+  const loop = (rounds: number, gapSeconds: number, list = "p") =>
+    `${list} 999ms o ${1_000 * gapSeconds - 1}ms `.repeat(rounds);
+
+  test.each([60, 120, 299])(
+    "fires in its fifth round, and is resolved after five quiet minutes (gaps of %i s)",
+    (gap) => {
+      expectAlerts(loop(4, gap), "", {});
+      expectAlerts(loop(8, gap), `${4 * (gap + 1)}s F ${1_000 * (3 * (gap + 1) + 301) - 1}ms R`, {});
+    },
+  );
+
+  test("begins to count anew after a longer gap", () => {
+    expectAlerts(loop(3, 100) + loop(1, 301) + loop(4, 100), "", {});
+  });
+
+  test("doesn't count the returns after shorter gaps", () => {
+    expectAlerts((loop(3, 10) + loop(1, 100)).repeat(4), "", {});
+  });
+
+  test("counts the rounds that have fired by themselves", () => {
+    const rounds = "30s F 74999ms R 34999ms F 74999ms R 34999ms F 74999ms R 34999ms F 74999ms R 4999ms";
+    expectAlerts("p 44999ms o 64999ms ".repeat(7), `${rounds} F 564999ms R`, {});
+  });
+
+  test("keeps a longer resolveAfterMs", () => {
+    expectAlerts(loop(5, 99), "400s F 600999ms R", { resolveAfterMs: 600_000 });
+  });
+
+  test("never fires if it is leaderUnknown", () => expectAlerts(loop(20, 100, "l"), "", {}));
+});
+
+test("both of two simultaneous alerts arrive if the subscriber makes the metrics emit", () => {
+  const metrics = new BehaviorSubject<AlertSource>(METRICS.o);
+  const seen: string[] = [];
+  metrics.pipe(toAlerts({ fireAfterMs: 0, resolveAfterMs: 0 })).subscribe(({ status, problem }) => {
+    seen.push(`${status} ${problem.code}`);
+    metrics.next({ problems: [] });
+  });
+  metrics.next(METRICS.b);
+  expect(seen).toEqual([
+    "firing memberUnreachable",
+    "firing diskLow",
+    "resolved memberUnreachable",
+    "resolved diskLow",
+  ]);
+});
+
+test("events in place of metrics cause one warning that says what to pass", () => {
+  using warnings = catchWarnings(/RXRAFT_ALERTS_NEED_METRICS/);
+  of(initialMetrics(), METRICS.n).pipe(toAlerts()).subscribe();
+  expect(warnings).toHaveLength(0);
+  from(stampedAll([body("NodeStarted"), body("NodeFit")]) as never[])
+    .pipe(toAlerts())
+    .subscribe();
+  expect([...warnings]).toEqual([expect.stringContaining("node.metrics.pipe(toAlerts())")]);
+});
+
+test("a member's alert says why it can't reach another, without a password", async () => {
+  const metrics = of({ problems: [down], unreachable: { c: "no route to amqp://ann:sesame@broker/c" } });
+  const { problem } = await firstValueFrom(metrics.pipe(toAlerts({ fireAfterMs: 0 })));
+  expect(problem.message).toBe("a can't reach c: no route to amqp://broker/c.");
 });
 
 test("after its resolution, a problem must last anew", () => {
@@ -109,6 +182,9 @@ test("each subscriber has its own alerts, and leaves no timer behind", () => {
   });
 });
 
-test.each([{ fireAfterMs: -1 }, { resolveAfterMs: "60s" }, { afterMs: 1 }, null])("%j is refused", (options) => {
-  expect(() => toAlerts(options as never)).toThrow(ConfigError);
-});
+test.each([{ fireAfterMs: -1 }, { resolveAfterMs: "60s" }, { afterMs: 1 }, { group: "yes" }, null])(
+  "%j is refused",
+  (options) => {
+    expect(() => toAlerts(options as never)).toThrow(ConfigError);
+  },
+);

@@ -61,7 +61,7 @@ describe("the account of a cluster", () => {
   it("does not count nodes that have lost their files towards the majority", () => {
     const cluster = new ScriptedCluster();
     for (const id of "bc") cluster.emit(id, "NodeUnfit", { reason: "damaged", hasLostFiles: true });
-    expect(accountOf(cluster.events, "").headline).toBe("A member has lost its files: writes have stopped");
+    expect(accountOf(cluster.events, "").headline).toBe("Node b has lost its files: writes have stopped");
   });
 
   it("does not take the page's own lost connections for a failure of the leader", () => {

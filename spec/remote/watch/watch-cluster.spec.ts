@@ -81,6 +81,7 @@ class FakeMember {
   isDown = false;
   /** Its connections stay open, and it answers nothing. */
   isHung = false;
+  isRefusing = false;
   readonly streams = new Set<ReadableStreamDefaultController>();
 
   constructor(
@@ -145,8 +146,8 @@ describe("on a virtual clock", () => {
       const host = hosts[url.host];
       if (host === undefined || host.isDown) throw new TypeError("fetch failed", { cause: new Error("ECONNREFUSED") });
       if (host.isHung) return new Promise(() => undefined);
-      if (validToken !== null && header("Authorization") !== `Bearer ${validToken}`)
-        return Response.json({ error: { message: "check the token" } }, { status: 401 });
+      if (host.isRefusing || (validToken !== null && header("Authorization") !== `Bearer ${validToken}`))
+        return Response.json({ error: { message: `check the token: ${header("Authorization")}` } }, { status: 401 });
       if (url.pathname === "/events")
         return host.open(url, header("Last-Event-ID"), signal ?? new AbortController().signal);
       const history = host.history === 0 ? {} : { history: host.history };
@@ -388,6 +389,27 @@ describe("on a virtual clock", () => {
       expect(namesIn(cluster)).toEqual([]);
     });
 
+    test("say why a member can't be asked, and advise a restart only if it may be down", async () => {
+      let token = () => Promise.resolve("old-token");
+      const cluster = watch("http://a", { token: () => token() });
+      const said = () => cluster.metrics.value.problems?.map(({ message, nextStep }) => `${message} ${nextStep}`)[0];
+      await after(1);
+      hosts.a.cut();
+      await after(3_000);
+      expect(said()).toMatch(/^a can't be asked over HTTP: .*ECONNREFUSED.* Restart a/);
+      hosts.a = new FakeMember("a", "r2");
+      await after(3_000);
+      token = () => Promise.reject(new Error("the password sesame has expired"));
+      await after(3_000);
+      expect(said()).toMatch(/^(?!.*(sesame|start)).*function `token` has failed.*metrics\.members\.a\.problem/is);
+      expect(cluster.metrics.value.members["a"]?.problem).toBe("the password sesame has expired");
+      token = () => Promise.resolve("old-token");
+      await after(3_000);
+      hosts.a.isRefusing = true;
+      await after(3_000);
+      expect(said()).toMatch(/^(?!.*start)a .*check the token: Bearer \(hidden\)/is);
+    });
+
     test("list once what several members have, and stay the same array while nothing changes", async () => {
       const cluster = watch();
       await after(1);
@@ -497,15 +519,15 @@ describe("on a virtual clock", () => {
           hosts.c = new FakeMember("c", `run at ${Date.now()}`);
           await after(4_000);
         }
-        expect(said).toEqual([expect.stringMatching(/^firing.*c doesn't answer.*Restart c/)]);
+        expect(said).toEqual([expect.stringMatching(/^firing: memberUnreachable c.*c can't be asked.*Restart c/s)]);
         await after(65_000);
-        expect(said.splice(0).slice(1)).toEqual(["resolved: memberUnreachable (c)"]);
+        expect(said.splice(0).slice(1)).toEqual(["resolved: memberUnreachable c"]);
         for (const id of "bc") hosts[id]?.cut();
         await after(40_000);
         await stop("a", 120_000);
-        expect(said.map((text) => text.split(".")[0]).sort()).toEqual([
-          "firing: clusterUnavailable (cluster), critical",
-          ...[..."abc"].map((id) => `firing: memberUnreachable (${id}), warning`),
+        expect(said).toEqual([
+          expect.stringMatching(/^firing: memberUnreachable b, warning.*Restart b.*Restart c/s),
+          expect.stringMatching(/^firing: memberUnreachable a, critical.*Every member is down/s),
         ]);
         ended.next();
       },

@@ -25,6 +25,12 @@ export const FAULTS = {
   "deaf member": lose((_, isInbound) => isInbound),
   "lost entries": lose((message, isInbound) => isInbound && hasEntries(message)),
   "lost forwarding": lose(({ type }) => type === "forwardRequest"),
+  /** The repeats of a request get through too, but only in the same few seconds. */
+  "most requests lost"(condition, { size, second }) {
+    if (second % 50 < 1 + 4 * size) return;
+    condition.queryMs = Infinity;
+    delay(condition, ({ type }) => (type === "forwardRequest" ? Infinity : 0));
+  },
   loss: (condition, { size, dice }) => delay(condition, () => (dice.chance(0.2 + 0.7 * size) ? Infinity : 0)),
   "delay spike": (condition, { size }) => delay(condition, () => 500 + 8_000 * size),
   "slow link": (condition, { size }) => delay(condition, (message) => (hasEntries(message) ? 30_000 * size : 0)),
@@ -76,5 +82,6 @@ export const NOT_DRAWN: Record<Exclude<FaultName, LastingFault>, string> = {
 
 export function faultsOf(kind: Kind): LastingFault[] {
   const ofMachine = ["slow apply", "endless apply", "endless query", "failing snapshot"];
-  return (Object.keys(FAULTS) as LastingFault[]).filter((name) => kind.includes("plain") || !ofMachine.includes(name));
+  const names = (Object.keys(FAULTS) as LastingFault[]).filter((name) => name !== "most requests lost"); // drawn apart
+  return names.filter((name) => kind.includes("plain") || !ofMachine.includes(name));
 }

@@ -12,6 +12,8 @@ interface DrawnFault {
   /** In seconds. Without `off`, the fault is constant. */
   readonly on: number;
   readonly off: number;
+  /** The second of the phase at which it begins. */
+  readonly from: number;
 }
 
 export interface Plan {
@@ -31,12 +33,26 @@ export function drawPlan(seed: number): Plan {
     size: dice.between([0.01, 1]),
     on: dice.whole(4, 90),
     off: dice.chance(0.6) ? 0 : dice.whole(1, 20),
+    from: 0,
   }));
-  return { seed, kind, callSeconds: dice.whole(2, 8), faults };
+  const shapes = new Dice(seed, "shapes");
+  return { seed, kind, callSeconds: dice.whole(2, 8), faults: faults.map((each, at) => shaped(each, at, shapes)) };
 }
 
-/** In seconds. */
-const PHASES = { calm: 30, faults: 300, recovery: 300 };
+/** Some faults return every one to four minutes, and some let a few calls through. A second one may come later. */
+function shaped(fault: DrawnFault, at: number, dice: Dice): DrawnFault {
+  const from = at > 0 && dice.chance(0.5) ? dice.whole(30, 120) : 0;
+  const [on, period] = [dice.whole(3, 45), dice.whole(60, 240)];
+  if (dice.chance(0.2)) return { ...fault, from, on, off: period - on };
+  if (dice.chance(0.1)) return { ...fault, from, name: "most requests lost", off: 0 };
+  return { ...fault, from };
+}
+
+/** In seconds. Each fault has at least six rounds. */
+function phasesOf({ faults }: Plan) {
+  const ends = faults.map(({ from, on, off }) => from + Math.max(300, off > 20 ? 6 * (on + off) : 0));
+  return { calm: 30, faults: Math.max(300, ...ends), recovery: 300, rest: 300 };
+}
 
 /** The first and the last second of failures without a success between them. */
 export interface Streak {
@@ -50,12 +66,15 @@ interface Calls {
   readonly failures: Streak | null;
   /** Only timeouts of one run, which has answered the watch throughout. */
   readonly timeouts: Streak | null;
+  /** The calls so far. One that is due while the member doesn't answer has failed. */
+  readonly failed: number;
+  readonly succeeded: number;
 }
 
 /** What is seen in one second. */
 export interface Sample {
   readonly second: number;
-  readonly phase: keyof typeof PHASES;
+  readonly phase: keyof ReturnType<typeof phasesOf>;
   readonly problems: readonly Problem[];
   readonly writes: readonly Calls[];
   readonly reads: readonly Calls[];
@@ -68,6 +87,7 @@ class Caller {
   private failures: Streak | null = null;
   private timeouts: Streak | null = null;
   private second = 0;
+  private readonly counts = { failed: 0, succeeded: 0 };
 
   constructor(
     private readonly host: Host,
@@ -83,9 +103,18 @@ class Caller {
       this.timeouts = isTimeout(error) && run === this.host.run ? extend(this.timeouts) : null;
     };
     const succeed = (): void => void (this.failures = this.timeouts = null);
-    if (run === null || !isAnswering) fail(null);
-    else if (isDue) run.application.yield(() => void this.call(run).then(succeed, fail));
-    return { member, failures: this.failures, timeouts: this.timeouts };
+    const count = (call: Promise<unknown>) => {
+      call.then(succeed, fail);
+      call.then(
+        () => (this.counts.succeeded += 1),
+        () => (this.counts.failed += 1),
+      );
+    };
+    if (run === null || !isAnswering) {
+      fail(null);
+      this.counts.failed += Number(isDue);
+    } else if (isDue) run.application.yield(() => count(this.call(run)));
+    return { member, failures: this.failures, timeouts: this.timeouts, ...this.counts };
   }
 }
 
@@ -106,8 +135,9 @@ export function samplesOf(plan: Plan, emptyDirectory: () => string): Promise<Sam
 
   function conditionOf(host: Host, second: number): Condition {
     const condition = new Condition();
-    for (const { name, victims, size, on, off } of plan.faults)
-      if (victims.includes(host.id) && second % (on + off) < on) FAULTS[name](condition, { size, host, dice, second });
+    for (const { name, victims, size, on, off, from } of plan.faults)
+      if (victims.includes(host.id) && second >= from && (second - from) % (on + off) < on)
+        FAULTS[name](condition, { size, host, dice, second });
     return condition;
   }
 
@@ -118,14 +148,17 @@ export function samplesOf(plan: Plan, emptyDirectory: () => string): Promise<Sam
     const silent = hosts.flatMap(({ id, isAnswering }) => (isAnswering ? [] : [id]));
     if (silent.length > 0) absentAt = second;
     const sinceAbsence = second - absentAt;
-    const problems = joinProblems(answers, silent, IDS, downtime.update(answers, silent, 1_000 * second));
+    const problems = joinProblems(answers, silent, {
+      members: IDS,
+      down: downtime.update(answers, silent, 1_000 * second),
+    });
     return { second, phase, problems, writes: writers.map(tick), reads: readers.map(tick), sinceAbsence };
   }
 
   async function run(): Promise<Sample[]> {
     await service.sleep(20_000);
-    for (const phase of ["calm", "faults", "recovery"] as const)
-      for (let second = 0; second < PHASES[phase]; second += 1) {
+    for (const phase of ["calm", "faults", "recovery", "rest"] as const)
+      for (let second = 0; second < phasesOf(plan)[phase]; second += 1) {
         const now = (host: Host) => (phase === "faults" ? conditionOf(host, second) : new Condition());
         service.enforce(new Map(hosts.map((host) => [host.id, now(host)])));
         await service.sleep(1_000);

@@ -1,0 +1,94 @@
+/** Gathers the problems of one fault in one alert. */
+import type { Problem } from "../../core/problem.js";
+import type { Alert } from "./alerts.js";
+import { type Episode, keyOf, LOOP_ROUNDS } from "./episodes.js";
+import { byUrgency, causeRankOf, ruleOf } from "./rules.js";
+
+/** The alert for a whole fault. `problem` is its likely cause, and the alert is resolved when that is over. */
+export interface GroupedAlert extends Alert {
+  /** The same in a firing and in its resolution. No two alerts with the same key are open at once. */
+  readonly key: string;
+  /** The worst severity of `problem` and `related`. */
+  readonly severity: Problem["severity"];
+  /** The other problems that were new when it fired, causes before their effects. */
+  readonly related: readonly Problem[];
+  /** True if `problem` has come and gone at least twice before, as in a crash loop. */
+  readonly isRecurring: boolean;
+}
+
+/** A release and its rollback make a problem begin twice. */
+const RECURRING_BEGINNINGS = 3;
+
+interface Group {
+  readonly alert: GroupedAlert;
+  /** The group ends with it. */
+  readonly cause: Episode;
+  /** All that the alert has named, including the cause. */
+  readonly named: readonly Episode[];
+}
+
+export class AlertGroups {
+  /** The oldest first. */
+  private groups: readonly Group[] = [];
+
+  update(episodes: readonly Episode[]): GroupedAlert[] {
+    const ended = this.groups.filter(({ cause }) => cause.stage === "over");
+    this.groups = this.groups.filter((group) => !ended.includes(group));
+    const resolved = ended.map(({ alert, cause }) => ({
+      ...alert,
+      status: "resolved" as const,
+      problem: cause.problem,
+    }));
+
+    const unnamed = episodes.filter((each) => !this.isNamed(each));
+    const listed = unnamed.filter(({ presence }) => presence === "listed");
+    const quiet = listed.filter(({ stage, problem }) => stage === "firing" && this.isExplained(problem));
+    const due = listed.filter((each) => each.stage === "firing" && !quiet.includes(each));
+    if (due.length === 0) return resolved;
+    // The new fault may be the one that has made the cluster unavailable.
+    const news = listed.filter((each) => !quiet.includes(each) || isOutage(each.problem));
+    // A loop fires as its round begins. The rest of that round is known from the earlier ones.
+    const expected = unnamed.filter((each) => !listed.includes(each) && each.rounds >= LOOP_ROUNDS - 1);
+    return [...resolved, this.open([...news.sort(byCause), ...(due.some(isLoop) ? expected.sort(byCause) : [])])];
+  }
+
+  private isNamed(episode: Episode): boolean {
+    const isSame = (each: Episode): boolean =>
+      each === episode || (isLoop(episode) && keyOf(each.problem) === keyOf(episode.problem));
+    return this.groups.some(({ named }) => named.some(isSame));
+  }
+
+  private isExplained(problem: Problem): boolean {
+    return (isOutage(problem) ? this.groups.slice(-1) : this.groups)
+      .filter(({ alert }) => alert.severity === "critical" || problem.severity !== "critical")
+      .some(({ named }) => named.some((each) => each.stage !== "over" && explains(each.problem, problem)));
+  }
+
+  private open(named: readonly Episode[]): GroupedAlert {
+    const [cause, ...others] = named as [Episode, ...Episode[]];
+    const alert: GroupedAlert = {
+      status: "firing",
+      key: keyOf(cause.problem),
+      severity: named.some(({ problem }) => problem.severity === "critical") ? "critical" : "warning",
+      problem: cause.problem,
+      related: others.map(({ problem }) => problem),
+      isRecurring: cause.beginnings >= RECURRING_BEGINNINGS,
+    };
+    this.groups = [...this.groups, { alert, cause, named }];
+    return alert;
+  }
+}
+
+const isLoop = ({ rounds }: Episode): boolean => rounds >= LOOP_ROUNDS;
+const isOutage = ({ code }: Problem): boolean => code === "clusterUnavailable";
+const isOfPipe = (problem: Problem): boolean => ruleOf(problem)?.subject === "pipe";
+
+/** A pipe may have the name of a member. */
+function explains(cause: Problem, effect: Problem): boolean {
+  const isRelated = (cause.subject === effect.subject || isOutage(effect)) && isOfPipe(cause) === isOfPipe(effect);
+  return isRelated && (causeRankOf(cause) ?? Infinity) < (causeRankOf(effect) ?? 0);
+}
+
+function byCause({ problem: a }: Episode, { problem: b }: Episode): number {
+  return (causeRankOf(a) ?? Number.MAX_VALUE) - (causeRankOf(b) ?? Number.MAX_VALUE) || byUrgency(a, b);
+}

@@ -1,0 +1,49 @@
+/** Words `memberUnreachable` with all that is known. A member's own list has no reason, because it quotes no error. */
+import { printable } from "../../base/printable.js";
+import { type NodeId, ofNode } from "../../core/entry.js";
+import type { Problem } from "../../core/problem.js";
+import type { RaftMetrics } from "../metrics.js";
+import { hasEnded } from "./fold.js";
+import { problemOf } from "./rules.js";
+
+const MAX_REASON_CHARACTERS = 400;
+
+/** Why a member could not be asked. */
+export interface Silence {
+  readonly reason: string;
+  /** True if a restart can't help, as when the member refuses the token. */
+  readonly isMisconfigured: boolean;
+}
+
+export function missing(member: NodeId, message: string): Problem {
+  return { ...problemOf("memberUnreachable", member, { member }), message };
+}
+
+export function unanswered(id: NodeId, silence?: Silence): Problem {
+  const nextStep = silence?.isMisconfigured
+    ? `Remove that cause. ${id} itself may well be healthy.`
+    : `Restart ${id} if it is down or hangs. Otherwise check its HTTP address and the network.`;
+  return { ...missing(id, because(`${id} can't be asked over HTTP`, silence?.reason)), nextStep };
+}
+
+/** Takes the metrics of the member that has listed the problem. */
+export function withReason(problem: Problem, { unreachable }: Partial<Pick<RaftMetrics, "unreachable">>): Problem {
+  const reason = problem.code === "memberUnreachable" ? ofNode(unreachable, problem.subject) : undefined;
+  return reason === undefined ? problem : { ...problem, message: because(problem.message, reason) };
+}
+
+/** Nobody needs to start a member that answers. After its restart, only it knows why its connections fail. */
+export function withRightStep(problem: Problem, answers: readonly RaftMetrics[], silence?: Silence): Problem {
+  const own = answers.find((each) => each.nodeId === problem.subject && !hasEnded(each));
+  if (problem.code !== "memberUnreachable" || (own === undefined && !silence?.isMisconfigured)) return problem;
+  const step = `Check the secret or certificate of ${problem.subject}, its Raft address and the network.`;
+  const [peer, reason] = Object.entries(own?.unreachable ?? {})[0] ?? [];
+  const state = because(`${problem.subject} runs${peer === undefined ? "" : `, but can't reach ${peer}`}`, reason);
+  return { ...problem, nextStep: own === undefined ? step : `${state} ${step}` };
+}
+
+/** A URL in the reason loses its user and password. */
+function because(sentence: string, reason = ""): string {
+  const safe = reason.replace(/\/\/[^/\s]*@/g, "//").slice(0, MAX_REASON_CHARACTERS);
+  return printable(`${sentence.replace(/\.$/, "")}${safe && ": "}${safe.replace(/\.$/, "")}.`);
+}
