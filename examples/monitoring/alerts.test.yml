@@ -20,6 +20,52 @@ tests:
               description: All members are down, or Prometheus can't reach them.
       - { eval_time: 21m, alertname: RxraftClusterDown }
 
+  - name: calls that fail on all running members are critical, but not while one member serves
+    interval: 1m
+    input_series:
+      - { series: 'rxraft_running{job="shop",node_id="a"}', values: 1x12 }
+      - { series: 'rxraft_running{job="shop",node_id="b"}', values: 1x12 }
+      - { series: 'rxraft_running{job="shop",node_id="c"}', values: 1x7 stale }
+      - { series: 'rxraft_calls_stopped{job="shop",node_id="a"}', values: 1x12 }
+      - { series: 'rxraft_calls_stopped{job="shop",node_id="b"}', values: 1x10 0 0 }
+      - { series: 'rxraft_calls_stopped{job="shop",node_id="c"}', values: 0x4 1x2 stale }
+      # The other member runs an earlier release, which lacks the gauge.
+      - { series: 'rxraft_running{job="blog",node_id="a"}', values: 1x12 }
+      - { series: 'rxraft_running{job="blog",node_id="b"}', values: 1x12 }
+      - { series: 'rxraft_calls_stopped{job="blog",node_id="a"}', values: 1x12 }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: RxraftCallsStopped }
+      - eval_time: 6m
+        alertname: RxraftCallsStopped
+        exp_alerts: &stopped
+          - exp_labels: { severity: critical, job: shop }
+            exp_annotations:
+              summary: Calls fail on all running members of shop
+              description: "`rxraft status` names the cause, and gives the next step."
+      - { eval_time: 10m, alertname: RxraftCallsStopped, exp_alerts: *stopped }
+      - { eval_time: 11m, alertname: RxraftCallsStopped }
+
+  - name: a crash loop of all members is critical, but neither that of one, nor two rolling restarts
+    interval: 1m
+    input_series:
+      - { series: 'rxraft_run_id{job="crashing",node_id="a"}', values: 1 1 2 2 3 3 4 4 5x25 }
+      - { series: 'rxraft_run_id{job="crashing",node_id="b",instance="old"}', values: 1 1 2 2 stale }
+      - { series: 'rxraft_run_id{job="crashing",node_id="b",instance="new"}', values: _x4 3 stale 4 stale 5x25 }
+      - { series: 'rxraft_run_id{job="one",node_id="a"}', values: 1+1x33 }
+      - { series: 'rxraft_run_id{job="one",node_id="b"}', values: 1x33 }
+      - { series: 'rxraft_run_id{job="rolling",node_id="a"}', values: 1 stale 2 2 2 2 stale 3x26 }
+      - { series: 'rxraft_run_id{job="rolling",node_id="b"}', values: 1 1 stale 2 2 stale 3x27 }
+    alert_rule_test:
+      - { eval_time: 7m, alertname: RxraftCrashLoop }
+      - eval_time: 9m
+        alertname: RxraftCrashLoop
+        exp_alerts:
+          - exp_labels: { severity: critical, job: crashing }
+            exp_annotations:
+              summary: All members of crashing keep restarting
+              description: Each has restarted at least four times within 20 minutes. Read the last error in their logs.
+      - { eval_time: 30m, alertname: RxraftCrashLoop }
+
   - name: a member that can't be scraped alerts, but neither a short restart nor a target of another job
     interval: 1m
     input_series:

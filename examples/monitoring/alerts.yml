@@ -29,6 +29,21 @@ groups:
         annotations:
           summary: "No member of {{ $labels.job }} reports its metrics"
           description: All members are down, or Prometheus can't reach them.
+      # The same rule as for `clusterUnavailable`. A member that is down doesn't count, because it answers no calls either.
+      - alert: RxraftCallsStopped
+        expr: count by (job) (rxraft_calls_stopped == 1) >= count by (job) (rxraft_running == 1)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Calls fail on all running members of {{ $labels.job }}"
+          description: "`rxraft status` names the cause, and gives the next step."
+      # The subquery follows a member whose address changes with each start.
+      - alert: RxraftCrashLoop
+        expr: min by (job) (changes((max by (job, node_id) (rxraft_run_id))[20m:15s])) >= 4
+        labels: { severity: critical }
+        annotations:
+          summary: "All members of {{ $labels.job }} keep restarting"
+          description: Each has restarted at least four times within 20 minutes. Read the last error in their logs.
       # A member whose application hangs can't serve its metrics, although the other members may still reach its node.
       - alert: RxraftMemberNotScraped
         expr: up == 0 and on (job) rxraft_running

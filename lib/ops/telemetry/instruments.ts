@@ -4,6 +4,7 @@ import type { StorageUsage } from "../../base/ports.js";
 import type { PipeStatus } from "../../core/application-events.js";
 import { membersOf, type Versions } from "../../core/configuration.js";
 import type { Comparison, EventOf, EventType, RaftEvent, Role } from "../../core/events.js";
+import { hashOf } from "../../core/identity.js";
 import { NO_VERSIONS } from "../../core/versions.js";
 import type { ApplicationMetrics } from "../../events/application-metrics.js";
 import type { ObservableValue, PeerMetrics, RaftCounters, RaftMetrics } from "../../events/metrics.js";
@@ -11,7 +12,7 @@ import type { ObservedNode } from "../../events/operators.js";
 import { NO_OWN_METRICS, type OwnMetrics } from "../../events/own-metrics.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { problemsOf } from "../../events/problems/fold.js";
-import { CODES, RULES } from "../../events/problems/rules.js";
+import { CODES, RULES, stopsCalls } from "../../events/problems/rules.js";
 
 /** The parts of a node that the metrics need. You can pass any `RaftNode`. */
 export type MeasuredNode = Pick<RaftNode<unknown, unknown, unknown, unknown>, "id" | "events" | "metrics">;
@@ -72,6 +73,10 @@ export const READINGS: readonly Reading[] = [
     ...gaugeBy("code", "problems", "{problem}", "The node's current problems with this code.", byCode),
     derivedLabels: { severity: (code) => RULES[code as keyof typeof RULES].severity },
   },
+  gauge("calls_stopped", "", "1 while a problem keeps the node from answering calls.", (m) =>
+    problemsOf(m).some((problem) => problem.subject === m.nodeId && stopsCalls(problem)),
+  ),
+  gauge("run_id", "", "A number that changes with each start of the node.", (m) => hashOf(m.runId)),
   gauge("outdated", "", "1 if the node needs a newer version of the state machine.", (m) => m.isOutdated),
   gaugeBy("kind", "own_version", "", "The highest version that the node reads.", (m) => byKind(m.versions?.own)),
   gaugeBy("kind", "agreed_version", "", "The version that the cluster has agreed on.", (m) =>
