@@ -5,7 +5,7 @@ import { ClientFixture } from "../../support/client-fixture.js";
 import { defined } from "../../support/defined.js";
 import { MemoryCluster, outcomeOf } from "../../support/memory-cluster.js";
 import { reservePorts } from "../../support/ports.js";
-import { statusOf, summaryOf } from "./views.js";
+import { statusOf, summaryOf, textOf } from "./views.js";
 
 const isUnavailable = (answers: readonly RaftMetrics[], silent: readonly string[] = []) =>
   joinProblems(answers, silent).some(({ code }) => code === "clusterUnavailable");
@@ -26,6 +26,14 @@ test("with apply hanging on all members, status and the dashboard have a critica
     headline: expect.stringContaining("No member serves calls"),
   });
   expect((await statusOf(metrics())).text).toMatch(/Critical: .*\(clusterUnavailable\)/);
+  const rows = JSON.parse((await statusOf(metrics(), { json: true })).output) as unknown[];
+  const row = { problems: [{ code: "applyStalled" }], clusterProblems: summaryOf(metrics()).problems };
+  expect(rows).toMatchObject([row, row, row]);
+  expect(metrics().map((each) => textOf(each).includes(`rxraft_calls_stopped{node_id="${each.nodeId}"} 1`))).toEqual([
+    true,
+    true,
+    true,
+  ]);
   defined(finishers[0])();
   await cluster.advance(1_000);
   expect(summaryOf(metrics()).problems.map(({ code }) => code)).toEqual(["applyStalled", "applyStalled"]);
@@ -50,6 +58,11 @@ test("every member must be down or failing, also one that nobody has asked", asy
   const failing = (metrics: RaftMetrics) => ({ ...metrics, problems: [problemOf("callsFailing", metrics.nodeId)] });
   expect({
     allFail: isUnavailable([a, b, c].map(failing)),
+    oneFailsOnlySome: isUnavailable([
+      failing(a),
+      failing(b),
+      { ...c, problems: [{ ...problemOf("callsFailing", "c"), isPartial: true }] },
+    ]),
     oneServes: isUnavailable([failing(a), failing(b), c]),
     oneIsSilent: isUnavailable([failing(a), failing(b)], ["c"]),
     oneIsStopped: isUnavailable([failing(a), failing(b), { ...c, runningState: "stopped" }]),
@@ -59,6 +72,7 @@ test("every member must be down or failing, also one that nobody has asked", asy
     nobodyIsAsked: isUnavailable([]),
   }).toEqual({
     allFail: true,
+    oneFailsOnlySome: false,
     oneServes: false,
     oneIsSilent: true,
     oneIsStopped: true,
@@ -67,4 +81,23 @@ test("every member must be down or failing, also one that nobody has asked", asy
     onlyRemovedServes: true,
     nobodyIsAsked: false,
   });
+});
+
+test("a member that was cut off and removed accuses nobody, and doesn't count as one that serves", async () => {
+  const cluster = await MemoryCluster.started();
+  const leader = await cluster.leader();
+  const [gone, other] = cluster.others(leader).map(({ node }) => node.id) as [string, string];
+  const metrics = () => cluster.runs.map(({ node }) => node.metrics.value);
+  const names = () => joinProblems(metrics(), []).map(({ code, subject }) => `${code} ${subject}`);
+  cluster.network.isolate(gone);
+  await cluster.advance(20_000);
+  expect(names()).toEqual([`noLeader ${gone}`, `memberUnreachable ${gone}`]);
+  expect(summaryOf(metrics()).headline).toBe(`Node ${gone} can't reach the leader: node ${leader.node.id} leads`);
+  await Promise.all([leader.node.changeMembership({ remove: [gone] }), cluster.advance(5_000)]);
+  expect(names()).toEqual([`removed ${gone}`]);
+  const failing = (each: RaftMetrics) =>
+    [leader.node.id, other].includes(each.nodeId)
+      ? { ...each, problems: [problemOf("callsFailing", each.nodeId)] }
+      : each;
+  expect(isUnavailable(metrics().map(failing))).toBe(true);
 });

@@ -12,16 +12,17 @@ import { metricsText } from "../../../lib/ops/telemetry/metrics-text.js";
 import { ClientFixture } from "../../support/client-fixture.js";
 import { defined } from "../../support/defined.js";
 
+export const textOf = (metrics: RaftMetrics): string =>
+  metricsText({ id: metrics.nodeId, events: EMPTY, metrics: new BehaviorSubject(metrics) })();
+
 /** The sum of `rxraft_problems` with this code. */
 export function gaugeOf(members: readonly RaftMetrics[], code: string): number {
   const series = new RegExp(`^rxraft_problems\\{.*code="${code}".*\\} (\\d+)$`, "m");
-  return members
-    .map((each) => metricsText({ id: each.nodeId, events: EMPTY, metrics: new BehaviorSubject(each) })())
-    .reduce((sum, text) => sum + Number(defined(series.exec(text))[1]), 0);
+  return members.map(textOf).reduce((sum, text) => sum + Number(defined(series.exec(text))[1]), 0);
 }
 
 /** Runs `rxraft status --check` against members that have these metrics. */
-export async function statusOf(members: readonly RaftMetrics[]) {
+export async function statusOf(members: readonly RaftMetrics[], flags = {}) {
   const servers = members.map((metrics) =>
     createServer((_, response) => response.setHeader("Content-Type", "application/json").end(JSON.stringify(metrics))),
   );
@@ -29,8 +30,8 @@ export async function statusOf(members: readonly RaftMetrics[]) {
   const urls = servers.map((server) => `http://127.0.0.1:${(server.address() as AddressInfo).port}`);
   const fixture = new ClientFixture();
   try {
-    const { code, notes } = await fixture.run("status", [], urls, { check: true });
-    return { code, text: notes.join("\n") };
+    const { code, notes, out } = await fixture.run("status", [], urls, { check: true, ...flags });
+    return { code, text: notes.join("\n"), output: out };
   } finally {
     fixture.close();
     for (const server of servers) server.close().closeAllConnections();

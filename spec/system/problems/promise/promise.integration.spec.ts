@@ -4,14 +4,13 @@ import { defined } from "../../../support/defined.js";
 import { seeded } from "../../../support/fuzz.js";
 import { long, longButFirst } from "../../../support/long.js";
 import { catchWarnings } from "../../../support/warnings.js";
+import { failsMostCalls, judgeAlerts, loopsIn, NEEDS_OPERATOR, nameOf } from "./alert-rules.js";
 import { drawPlan, type Plan, type Sample, samplesOf, type Streak } from "./scenario.js";
 import { KINDS } from "./service.js";
 
 const TWO_MINUTES = 120;
 /** The first timeout, the minute of the rule, and the time between two calls. */
 const SECONDS_TO_NOTICE = 10 + 60 + 20;
-/** It lasts until the next snapshot, which a light load doesn't cause. */
-const NEEDS_OPERATOR = ["snapshotFailed"];
 
 const emptyDirectory = scratchDirectories();
 
@@ -22,7 +21,7 @@ const failingIn = ({ writes, reads, second }: Sample) =>
   [...writes, ...reads].filter(({ failures }) => isLong(failures, second));
 const isOutage = ({ writes, second }: Sample) => writes.every(({ failures }) => isLong(failures, second));
 const isCritical = ({ problems }: Sample) => problems.some(({ severity }) => severity === "critical");
-const namesIn = ({ problems }: Sample) => problems.map(({ code, subject }) => `${code} ${subject}`);
+const namesIn = ({ problems }: Sample) => problems.map(nameOf);
 
 function breachesIn(samples: readonly Sample[]): string[] {
   return samples.flatMap((sample) => {
@@ -37,9 +36,8 @@ function breachesIn(samples: readonly Sample[]): string[] {
         ({ member, timeouts }) => isLong(timeouts, sample.second) && !names.includes(`callsFailing ${member}`),
       ),
       "no write succeeds, and nothing is critical": isOutage(sample) && !recent.some(isCritical),
-      "a problem stays":
-        sample === samples.at(-1) && sample.problems.some(({ code }) => !NEEDS_OPERATOR.includes(code)),
-      "calls still fail": sample === samples.at(-1) && sample.writes.some(({ failures }) => failures !== null),
+      "a problem stays": sample.phase === "rest" && sample.problems.some(({ code }) => !NEEDS_OPERATOR.includes(code)),
+      "calls still fail": sample.phase === "rest" && sample.writes.some(({ failures }) => failures !== null),
     };
     return Object.entries(rules).flatMap(([rule, isBroken]) =>
       isBroken ? `${sample.second} s: ${rule} [${names.join()}]` : [],
@@ -49,7 +47,8 @@ function breachesIn(samples: readonly Sample[]): string[] {
 
 function titleOf({ seed, kind, faults }: Plan): string {
   const each = faults.map(
-    ({ name, victims, on, off }) => `${name} on ${victims.join("")}${off ? ` for ${on} of ${on + off} s` : ""}`,
+    ({ name, victims, on, off, from }) =>
+      `${name} on ${victims.join("")}${off ? ` for ${on} of ${on + off} s` : ""}${from ? ` from ${from} s` : ""}`,
   );
   return `seed ${seed}: ${kind}, ${each.join(" and ")}`;
 }
@@ -61,19 +60,34 @@ function run(plan: Plan): Promise<Sample[]> {
 
 function listsWhatFails({ seed: first, numRuns }: ReturnType<typeof seeded>): void {
   const plans = Array.from({ length: numRuns }, (_, at) => drawPlan(first + at));
-  const seen = { failing: 0, outages: 0 };
+  const seen = { failing: 0, outages: 0, loops: 0, onlyMost: 0 };
+  const alertsOfOneFault: number[] = [];
 
   test.each(plans.map((plan) => [titleOf(plan), plan] as const))("%s", async (_, plan) => {
     const samples = await run(plan);
     seen.failing += Number(samples.some((each) => failingIn(each).length > 0));
     seen.outages += Number(samples.some(isOutage));
-    const breaches = breachesIn(samples);
+    seen.loops += Number(loopsIn(samples).length > 0);
+    seen.onlyMost += Number(failsMostCalls(samples) && samples.every((each) => failingIn(each).length === 0));
+    const alerts = judgeAlerts(plan, samples);
+    if (plan.faults.length === 1) alertsOfOneFault.push(alerts.firings.length);
+    const breaches = [...breachesIn(samples), ...alerts.breaches];
     expect({ count: breaches.length, first: breaches.slice(0, 3) }).toEqual({ count: 0, first: [] });
   });
 
   test("and in many of these runs, calls have failed for two minutes, on one member or on all", () => {
     expect(seen.failing).toBeGreaterThanOrEqual(0.3 * numRuns);
     expect(seen.outages).toBeGreaterThanOrEqual(0.1 * numRuns);
+  });
+
+  if (numRuns < 100) return;
+  test("some have had slow loops, and some have failed only most calls", () => {
+    expect(seen.loops).toBeGreaterThanOrEqual(0.03 * numRuns);
+    expect(seen.onlyMost).toBeGreaterThanOrEqual(0.03 * numRuns);
+  });
+
+  test("one fault has caused at most 1.5 grouped alerts on average", () => {
+    expect(alertsOfOneFault.reduce((sum, each) => sum + each) / alertsOfOneFault.length).toBeLessThanOrEqual(1.5);
   });
 }
 
