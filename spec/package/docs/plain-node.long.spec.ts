@@ -30,7 +30,7 @@ describeOnPosix("three plain nodes", () => {
   /** The page shows the output for the case that `a` has led, and `b` wins. */
   function shownOutput(at: number, winner = "b"): RegExp {
     const outputs = blocksOf(readFileSync(join(ROOT, PAGE), "utf8")).filter(({ language }) => language === "text");
-    const lines = defined(outputs.at(at)).code.replaceAll(/^b\b|(?<=reach |place of |\()a\b/gm, (id) =>
+    const lines = defined(outputs.at(at)).code.replaceAll(/^b\b|(?<=reach |place of |Unreachable )a\b/gm, (id) =>
       id === "a" ? reader.leaderId : winner,
     );
     return patternOf(`…\n${lines.replace(/\d+$/, "…").replaceAll("\n", "\n…\n")}\n…`);
@@ -56,14 +56,15 @@ describeOnPosix("three plain nodes", () => {
   });
 
   it("let the alerting program name the killed member, and nothing before that", async () => {
-    expect(`${await lineOf(reader.member("alerts"), /./)}\n`).toMatch(shownOutput(-1));
+    const [headline, cause] = [await lineOf(reader.member("alerts"), /./), await lineOf(reader.member("alerts"), /^ /)];
+    expect(`${headline}\n${cause}\n`).toMatch(shownOutput(-1));
   });
 
   it("take the killed member back, resolve the alert, and end cleanly at Ctrl-C", async () => {
     await run(`source ./.env && NODE_ID=${reader.leaderId} npx tsx server.ts`);
     await ready(reader.leaderId);
     expect(await run(`curl -X POST ${urlOf(reader.leaderId)}/book/3`)).toBe("booked, 0 free\n");
-    expect(await lineOf(reader.member("alerts"), /^resolved: memberUnreachable/)).toContain(`(${reader.leaderId})`);
+    expect(await lineOf(reader.member("alerts"), /^resolved: memberUnreachable/)).toContain(` ${reader.leaderId}`);
     for (const id of IDS) {
       reader.member(id).process.kill("SIGINT");
       expect(await reader.member(id).ended).toMatchObject({ code: 0, stderr: "" });
