@@ -29,7 +29,7 @@ groups:
         annotations:
           summary: "No member of {{ $labels.job }} reports its metrics"
           description: All members are down, or Prometheus can't reach them.
-      # The same rule as for `clusterUnavailable`. A member that is down doesn't count, because it answers no calls either.
+      # All members that report have `applyStalled`, or a `callsFailing` that is not partial.
       - alert: RxraftCallsStopped
         expr: count by (job) (rxraft_calls_stopped == 1) >= count by (job) (rxraft_running == 1)
         for: 1m

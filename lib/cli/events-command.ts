@@ -69,7 +69,7 @@ function wantedTypes({ flags: { type, all } }: ClientContext): readonly string[]
 
 /** @throws {CliError} when no node answers, or the address of a node in --node is unknown. */
 function requireNodes(found: Survey, { cluster, flags }: ClientContext): void {
-  const reasons = [...found.errors].map(([endpoint, reason]) => `\n  ${printable(`${endpoint}: ${reason}`)}`);
+  const reasons = [...found.errors].map(([endpoint, { reason }]) => `\n  ${printable(`${endpoint}: ${reason}`)}`);
   if (found.answers.size === 0)
     throw new CliError(
       `no node answers at ${cluster.endpoints.join(", ")}; give the HTTP address of a running node with --endpoint <host:port>${reasons.join("")}`,

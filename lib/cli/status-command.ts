@@ -132,9 +132,8 @@ async function watchStatus(context: ClientContext, intervalMs: number): Promise<
  * Returns a row for each node that answered and for each member that did not, sorted by id. If no node answered,
  * returns a row for each endpoint.
  */
-export function statusOf({ answers, errors, denials, configuration }: Survey): readonly NodeStatus[] {
-  if (configuration === null)
-    return [...errors].map(([http, error]) => unreachable("?", "?", null, http, error, denials));
+export function statusOf({ answers, errors, configuration }: Survey): readonly NodeStatus[] {
+  if (configuration === null) return [...errors].map(([http, error]) => unreachable("?", "?", null, http, error));
   const term = Math.max(...[...answers.values()].map(({ metrics }) => metrics.term));
   const rows = [...answers].map(([id, { endpoint, metrics }]) =>
     reachable(id, endpoint, metrics, highestCommit(metrics, answers)),
@@ -145,9 +144,8 @@ export function statusOf({ answers, errors, denials, configuration }: Survey): r
     // A member without an HTTP address can't be asked for its role, so check whether other nodes call it their leader.
     const isLeader = http === null && rows.some((row) => row.leader === id && row.term === term);
     const role = isLeader ? "leader" : configuration.learners.includes(id) ? "learner" : "voter";
-    const error =
-      http === null ? "its HTTP address is unknown" : (errors.get(http) ?? "another node answers at its HTTP address");
-    rows.push(unreachable(id, role, info.address, http, error, denials));
+    const reason = http === null ? "its HTTP address is unknown" : "another node answers at its HTTP address";
+    rows.push(unreachable(id, role, info.address, http, errors.get(http ?? "") ?? { reason }));
   }
   return rows.sort((a, b) => (a.id < b.id ? -1 : 1));
 }
@@ -197,24 +195,11 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
   };
 }
 
-function unreachable(
-  id: string,
-  role: string,
-  address: string | null,
-  http: string | null,
-  error: string,
-  denials: Survey["denials"],
-): NodeStatus {
+function unreachable(id: string, role: string, address: string | null, http: string | null, why: Silence): NodeStatus {
   const unknown = { term: null, leader: null, commit: null, applied: null, lag: null, snapshot: null };
   const findings = { unfitReason: null, exposedAddress: null, changeoverDelay: null, comparison: null };
-  const problems = http === null ? [] : [unanswered(address === null ? http : id, silenceOf({ http, error }, denials))];
-  return { id, role, ...unknown, address, http, reachable: false, error, problems, ...findings };
-}
-
-/** The text of a denial may quote the token. */
-function silenceOf({ http, error }: Pick<NodeStatus, "http" | "error">, denials: Survey["denials"]): Silence {
-  const isDenied = denials.has(http ?? "");
-  return { reason: isDenied ? "it has refused the token" : (error ?? ""), isMisconfigured: isDenied };
+  const problems = http === null ? [] : [unanswered(address === null ? http : id, why)];
+  return { id, role, ...unknown, address, http, reachable: false, error: why.reason, problems, ...findings };
 }
 
 const COLUMNS = [
@@ -237,7 +222,9 @@ function show(context: ClientContext, found: Survey): number {
   const nodes = statusOf(found);
   const silent = nodes.filter(({ reachable, address, http }) => !reachable && address !== null && http !== null);
   const answers = found.allAnswers.map(({ metrics }) => metrics);
-  const silences = new Map(silent.map((node) => [node.id, silenceOf(node, found.denials)]));
+  const silences = new Map(
+    silent.map(({ id, http, error }) => [id, found.errors.get(http ?? "") ?? { reason: error ?? "" }]),
+  );
   const problems = answers.length === 0 ? [noAnswer()] : joinProblems(answers, [...silences.keys()], { silences });
   const rows = nodes.map((node) => ({ ...node, clusterProblems: problems }));
   print(context, rows, () => table(COLUMNS, nodes.map(cellsOf), context.terminal.style));

@@ -2,8 +2,10 @@
 import type { Configuration } from "../core/configuration.js";
 import { ofNode } from "../core/entry.js";
 import type { RaftMetrics } from "../events/metrics.js";
+import type { Silence } from "../events/problems/unreachable.js";
 import { httpOf } from "../ops/http/member-report.js";
 import { isProblemList } from "../ops/status/problems.js";
+import { withoutToken } from "../remote/watch/privacy.js";
 import { historyIn } from "../remote/watch/trusted-addresses.js";
 import { AccessError, type ClusterClient, jsonOf, refusalError } from "./cluster-client.js";
 import type { NodeAnswer } from "./split-brain.js";
@@ -19,9 +21,7 @@ export interface Survey {
   /** Also has the nodes that share their id with a node of another history. */
   readonly allAnswers: readonly NodeAnswer[];
   /** The endpoints that did not answer, each with the reason. */
-  readonly errors: ReadonlyMap<string, string>;
-  /** The endpoints among those that have refused the token. */
-  readonly denials: ReadonlyMap<string, AccessError>;
+  readonly errors: ReadonlyMap<string, Silence>;
   /** The latest configuration among the answers; null when no node answered. */
   readonly configuration: Configuration | null;
 }
@@ -34,8 +34,8 @@ export interface Survey {
 export async function survey(cluster: ClusterClient): Promise<Survey> {
   const answers = new Map<string, NodeAnswer>();
   const byHistoryAndId = new Map<string, NodeAnswer>();
-  const errors = new Map<string, string>();
-  const denials = new Map<string, AccessError>();
+  const errors = new Map<string, Silence>();
+  const denials: AccessError[] = [];
   const ask = async (endpoint: string): Promise<void> => {
     try {
       await cluster.learned.check(endpoint, PROBE_TIMEOUT_MS);
@@ -47,17 +47,18 @@ export async function survey(cluster: ClusterClient): Promise<Survey> {
       const members = Object.values(metrics.membership.effective.nodes).flatMap((info) => httpOf(info) ?? []);
       await Promise.all(cluster.learn(members).map(ask));
     } catch (error) {
-      if (error instanceof AccessError) denials.set(endpoint, error);
-      errors.set(endpoint, (error as { code?: string }).code ?? shortMessageOf(error).replace(/\n.*/s, ""));
+      if (error instanceof AccessError) denials.push(error);
+      const text = (error as { code?: string }).code ?? shortMessageOf(error).replace(/\n.*/s, "");
+      const reason = withoutToken(text, cluster.options.http.credentials.token?.secret);
+      errors.set(endpoint, { reason, isMisconfigured: error instanceof AccessError });
     }
   };
   await Promise.all(cluster.endpoints.map(ask));
-  const [denial] = denials.values();
-  if (answers.size === 0 && denial !== undefined) throw denial;
+  if (answers.size === 0 && denials[0] !== undefined) throw denials[0];
   let latest: RaftMetrics["membership"] | null = null;
   for (const { membership } of [...answers.values()].map(({ metrics }) => metrics))
     if (membership.effectiveIndex >= (latest?.effectiveIndex ?? 0)) latest = membership;
-  const found = { answers, errors, denials, configuration: latest?.effective ?? null };
+  const found = { answers, errors, configuration: latest?.effective ?? null };
   const hidden = await behindBalancers(found, cluster);
   const allAnswers = [...byHistoryAndId.values(), ...hidden.values()];
   return { ...found, allAnswers, answers: new Map([...answers, ...hidden]) };

@@ -41,7 +41,7 @@ test("writes that time out for a minute are listed with their diagnosis, and are
   cluster.network.intercept(null);
   await repeat(5, () => node.propose("x"));
   expect(problemIn(node.metrics.value)).toMatchObject({ isPartial: true });
-  await repeat(45, () => node.propose("x"));
+  await repeat(15, () => node.propose("x"));
   expect(listed()).toBeUndefined();
 });
 
@@ -103,6 +103,16 @@ test.each([
   query.mockRestore();
   await repeat(60, () => node.read("all"));
   expect(listed()).toBeUndefined();
+});
+
+test("one success among calls that are a minute apart doesn't undo their majority", async () => {
+  const { node, hangQueries, repeat, listed } = await open();
+  const query = hangQueries();
+  await repeat(300, () => node.read("all"), 60);
+  query.mockResolvedValueOnce([]);
+  await repeat(60, () => node.read("all"), 60);
+  await repeat(15, () => node.read("all"), 15);
+  expect(listed()).toContain("although some calls succeed");
 });
 
 test("reads that all fail are partial only while callers' writes succeed, and renewals don't count", async () => {

@@ -48,14 +48,18 @@ export class AlertGroups {
     // The new fault may be the one that has made the cluster unavailable.
     const news = listed.filter((each) => !quiet.includes(each) || isOutage(each.problem));
     // A loop fires as its round begins. The rest of that round is known from the earlier ones.
-    const expected = unnamed.filter((each) => !listed.includes(each) && each.rounds >= LOOP_ROUNDS - 1);
-    return [...resolved, this.open([...news.sort(byCause), ...(due.some(isLoop) ? expected.sort(byCause) : [])])];
+    const expected = unnamed.filter((each) => !listed.includes(each) && isNearLoop(each) && due.some(isLoop));
+    // A problem that has not lasted may pass, as in a restart. So it leads only if it can be a cause of one that has.
+    const cause = news
+      .sort(byCause)
+      .find((each) => due.some((other) => other === each || mayCause(each.problem, other.problem)));
+    return [...resolved, this.open(cause as Episode, [...news, ...expected].sort(byCause))];
   }
 
   private isNamed(episode: Episode): boolean {
-    const isSame = (each: Episode): boolean =>
-      each === episode || (isLoop(episode) && keyOf(each.problem) === keyOf(episode.problem));
-    return this.groups.some(({ named }) => named.some(isSame));
+    const isSameLoop = (each: Episode): boolean =>
+      isNearLoop(each) && each.loopAt === episode.loopAt && keyOf(each.problem) === keyOf(episode.problem);
+    return this.groups.some(({ named }) => named.some((each) => each === episode || isSameLoop(each)));
   }
 
   private isExplained(problem: Problem): boolean {
@@ -64,14 +68,13 @@ export class AlertGroups {
       .some(({ named }) => named.some((each) => each.stage !== "over" && explains(each.problem, problem)));
   }
 
-  private open(named: readonly Episode[]): GroupedAlert {
-    const [cause, ...others] = named as [Episode, ...Episode[]];
+  private open(cause: Episode, named: readonly Episode[]): GroupedAlert {
     const alert: GroupedAlert = {
       status: "firing",
       key: keyOf(cause.problem),
       severity: named.some(({ problem }) => problem.severity === "critical") ? "critical" : "warning",
       problem: cause.problem,
-      related: others.map(({ problem }) => problem),
+      related: named.filter((each) => each !== cause).map(({ problem }) => problem),
       isRecurring: cause.beginnings >= RECURRING_BEGINNINGS,
     };
     this.groups = [...this.groups, { alert, cause, named }];
@@ -80,13 +83,15 @@ export class AlertGroups {
 }
 
 const isLoop = ({ rounds }: Episode): boolean => rounds >= LOOP_ROUNDS;
+const isNearLoop = ({ rounds }: Episode): boolean => rounds >= LOOP_ROUNDS - 1;
+const mayCause = (a: Problem, b: Problem): boolean => (causeRankOf(a) ?? Infinity) < (causeRankOf(b) ?? 0);
 const isOutage = ({ code }: Problem): boolean => code === "clusterUnavailable";
 const isOfPipe = (problem: Problem): boolean => ruleOf(problem)?.subject === "pipe";
 
 /** A pipe may have the name of a member. */
 function explains(cause: Problem, effect: Problem): boolean {
   const isRelated = (cause.subject === effect.subject || isOutage(effect)) && isOfPipe(cause) === isOfPipe(effect);
-  return isRelated && (causeRankOf(cause) ?? Infinity) < (causeRankOf(effect) ?? 0);
+  return isRelated && mayCause(cause, effect);
 }
 
 function byCause({ problem: a }: Episode, { problem: b }: Episode): number {

@@ -43,7 +43,6 @@ export interface AlertOptions {
 /** What `toAlerts` reads of the metrics of a member, or of `watchCluster`. */
 export interface AlertSource {
   readonly problems?: readonly Problem[] | undefined;
-  readonly unreachable?: Readonly<Record<string, string>>;
   readonly runningState?: string | undefined;
   readonly members?: Readonly<Record<string, { readonly connection: string }>> | undefined;
 }

@@ -194,7 +194,7 @@ export const CLUSTER_PROBLEMS = {
     message: "The <calls> of <node> keep failing<exception>: <cause>.",
     nextStep: "Follow the steps of the other problems first. If there are none, remove the cause that this one names.",
     about:
-      "For a minute, most of the member's writes or linearizable reads have timed out, or rxraft has refused all of them. Calls that are over two minutes apart don't add up. `<cause>` is the diagnosis of the last one. `<exception>` and `isPartial` say that writes, or some of the failing kind, still succeed. The problem ends 45 seconds after the last failure, or once two calls in three succeed. Aborts, refusals by your application, waits for locks, and a few calls with a tiny time limit don't count. It doesn't make the member unready. See [Calls time out](../operations/troubleshooting.md#calls-time-out-or-are-refused).",
+      "For a minute, most of the member's writes or linearizable reads have timed out, or were refused by rxraft. The refusals of an overload count only if no call succeeds. Calls that are over two minutes apart don't add up. `<cause>` is the diagnosis of the last one. `<exception>` and `isPartial` say that writes, or some of the failing kind, still succeed. The problem ends once calls succeed for 15 seconds, or two in three do for longer, and 45 seconds after the last failure. Aborts, refusals by your application, waits for locks, and a few calls with a tiny time limit don't count. It doesn't make the member unready. See [Calls time out](../operations/troubleshooting.md#calls-time-out-or-are-refused).",
     lastsMs: CALLS_FAILING_MS,
     stopsCalls: true,
   },

@@ -17,6 +17,8 @@ export interface Episode {
   stage: "pending" | "firing" | "over";
   /** How often the problem has begun after a long gap. The next episode goes on counting, so that a slow loop adds up. */
   rounds: number;
+  /** When the first of these rounds began. */
+  loopAt: number;
   /** How often it has begun after any gap. */
   beginnings: number;
   readonly firstAt: number;
@@ -73,7 +75,7 @@ export class Episodes {
     // Each step of each release has `leaderUnknown`.
     const before = gapMs > RETURNING_FACTOR * this.fireAfterMs || problem.code === "leaderUnknown" ? undefined : known;
     const rounds = before === undefined ? 1 : before.rounds + Number(gapMs * GAP_WEIGHT >= this.fireAfterMs);
-    const counts = { rounds, beginnings: (before?.beginnings ?? 0) + 1, lastAt: now };
+    const counts = { rounds, loopAt: before?.loopAt ?? now, beginnings: (before?.beginnings ?? 0) + 1, lastAt: now };
     if (known !== undefined && known.stage !== "over") return void Object.assign(known, counts);
     const fresh = { presence: "unknown", stage: "pending", firstAt: now, listedMs: 0, goneMs: 0 } as const;
     this.latest.delete(keyOf(problem)); // simultaneous alerts come in the order of their beginnings

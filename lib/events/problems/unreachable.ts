@@ -12,7 +12,7 @@ const MAX_REASON_CHARACTERS = 400;
 export interface Silence {
   readonly reason: string;
   /** True if a restart can't help, as when the member refuses the token. */
-  readonly isMisconfigured: boolean;
+  readonly isMisconfigured?: boolean;
 }
 
 export function missing(member: NodeId, message: string): Problem {
@@ -27,9 +27,10 @@ export function unanswered(id: NodeId, silence?: Silence): Problem {
 }
 
 /** Takes the metrics of the member that has listed the problem. */
-export function withReason(problem: Problem, { unreachable }: Partial<Pick<RaftMetrics, "unreachable">>): Problem {
+export function withReason(problem: Problem, metrics: object): Problem {
+  const { unreachable } = metrics as Partial<RaftMetrics>;
   const reason = problem.code === "memberUnreachable" ? ofNode(unreachable, problem.subject) : undefined;
-  return reason === undefined ? problem : { ...problem, message: because(problem.message, reason) };
+  return typeof reason !== "string" ? problem : { ...problem, message: because(problem.message, reason) };
 }
 
 /** Nobody needs to start a member that answers. After its restart, only it knows why its connections fail. */
@@ -39,7 +40,7 @@ export function withRightStep(problem: Problem, answers: readonly RaftMetrics[],
   const step = `Check the secret or certificate of ${problem.subject}, its Raft address and the network.`;
   const [peer, reason] = Object.entries(own?.unreachable ?? {})[0] ?? [];
   const state = because(`${problem.subject} runs${peer === undefined ? "" : `, but can't reach ${peer}`}`, reason);
-  return { ...problem, nextStep: own === undefined ? step : `${state} ${step}` };
+  return { ...problem, nextStep: `${own === undefined ? `Check that ${problem.subject} runs.` : state} ${step}` };
 }
 
 /** A URL in the reason loses its user and password. */

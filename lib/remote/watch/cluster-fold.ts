@@ -9,9 +9,8 @@ import { Downtime } from "../../events/problems/downtime.js";
 import { hasEnded } from "../../events/problems/fold.js";
 import { joinProblems } from "../../events/problems/join.js";
 import type { Silence } from "../../events/problems/unreachable.js";
-import { WrongNodeError } from "./balancers.js";
 import type { Answer, Report, View } from "./follow-cluster.js";
-import { Refusal, TokenError } from "./refusal.js";
+import { isDenial, TokenError } from "./refusal.js";
 import { historyIn, StrangerError } from "./trusted-addresses.js";
 
 /** The metrics of a whole cluster, as a watch sees it. */
@@ -153,9 +152,10 @@ export class ClusterFold {
 function silenceOf(id: NodeId, error: Answer | Error | null | undefined): [NodeId, Silence][] {
   if (!(error instanceof Error)) return [];
   const ofToken = `the watch's function \`token\` has failed, and metrics.members.${id}.problem has its error`;
-  const isRefused = error instanceof Refusal && !(error instanceof WrongNodeError);
-  const isMisconfigured = isRefused || error instanceof TokenError || error instanceof StrangerError;
-  return [[id, { reason: error instanceof TokenError ? ofToken : error.message, isMisconfigured }]];
+  const reason = error instanceof TokenError && "cause" in error ? ofToken : error.message;
+  return [
+    [id, { reason, isMisconfigured: isDenial(error) || error instanceof TokenError || error instanceof StrangerError }],
+  ];
 }
 
 function isOfOtherHistory(metrics: RaftMetrics | null, answer: Answer | Error | null | undefined): boolean {

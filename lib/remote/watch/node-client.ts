@@ -5,6 +5,7 @@ import type { StreamItem } from "../../events/buffer.js";
 import type { RaftMetrics } from "../../events/metrics.js";
 import { addressedTo, Balancers, olderNodeBehind, WrongNodeError } from "./balancers.js";
 import { historyIn, type Identity } from "./trusted-addresses.js";
+import { withoutToken } from "./privacy.js";
 import { Refusal } from "./refusal.js";
 import { MAX_MESSAGE_CHARACTERS, SseParser } from "./sse-parser.js";
 
@@ -163,8 +164,7 @@ export class NodeClient {
     if (response.ok) return response;
     const body = (await this.#jsonOf(response).catch(() => null)) as ErrorBody;
     const error = errorOf(this.url + path, call, response.status, body);
-    if (token) error.message = error.message.replaceAll(token, "(hidden)"); // a proxy or `authorize` may quote it
-    throw error;
+    throw Object.assign(error, { message: withoutToken(error.message, token) });
   }
 
   /** @throws {Error} if the body is not JSON, or is too long. */

@@ -14,3 +14,8 @@ function privacyOf(url: string): number {
   if (protocol === "https:") return PRIVACY.encrypted;
   return /^(localhost|127(\.\d+){3}|\[::1\])$/.test(hostname) ? PRIVACY.loopback : PRIVACY.network;
 }
+
+/** The answer of a proxy, or of `authorize`, may quote the token. */
+export function withoutToken(text: string, token: string | null | undefined): string {
+  return token ? text.replaceAll(token, "(hidden)") : text;
+}

@@ -12,7 +12,7 @@ export class Refusal extends Error {
   }
 }
 
-/** The watch has no token to send. The message may be that of the user's function, and so may quote a credential. */
+/** The watch has no token to send. With a `cause`, the message is that of the user's function, and so may quote a credential. */
 export class TokenError extends Error {}
 
 /** True if the server does not accept the client's credentials. */

@@ -11,7 +11,7 @@ import { Balancers } from "./balancers.js";
 import { ClusterFold, type ClusterMetrics, NO_METRICS, type WatchNotice } from "./cluster-fold.js";
 import { type Answer, followCluster, type Since, type View } from "./follow-cluster.js";
 import { NodeClient } from "./node-client.js";
-import { isDenial, Refusal, TokenError } from "./refusal.js";
+import { isDenial, TokenError } from "./refusal.js";
 import { mayCarryToken } from "./privacy.js";
 import { shareEach } from "./share-each.js";
 
@@ -114,10 +114,7 @@ function urlOf(text: unknown): string | null {
 
 async function tokenFor(url: string, given: readonly string[], token: Token): Promise<string> {
   if (!mayCarryToken(url, given))
-    throw new Refusal(
-      `the token would travel to ${url} without TLS; to allow this, give that URL to watchCluster`,
-      400,
-    );
+    throw new TokenError(`the token would travel to ${url} without TLS; to allow this, give that URL to watchCluster`);
   try {
     const value = typeof token === "string" ? token : await token();
     if (isToken(value)) return value;

@@ -107,7 +107,7 @@ describe("the problems of a cluster", () => {
     const silences = new Map([["c", { reason: "it has refused the token", isMisconfigured: true }]]);
     expect(stepOf([leader, refused], [])).toMatch(/^c runs, but can't reach a: give all nodes the same secret\. Check/);
     expect(stepOf([leader, metricsOf("c")], [])).toMatch(/^c runs\. Check/);
-    expect(stepOf([leader], ["c"], { silences })).toMatch(/^Check/);
+    expect(stepOf([leader], ["c"], { silences })).toMatch(/^Check that c runs/);
     expect(stepOf([leader], ["c"])).toMatch(/^Start c/);
   });
 

@@ -85,6 +85,11 @@ test.each<[string, Record<number, string>, string[]]>([
     ["30 warning: diskStalled a, callsFailing a", "91 resolved: diskStalled a", "91 warning: callsFailing a"],
   ],
   [
+    "a restart is not taken for the cause of a problem that it can't cause",
+    { 0: "certificateExpiring a", 25: "certificateExpiring a, memberUnreachable b", 35: "certificateExpiring a" },
+    ["30 warning: certificateExpiring a, memberUnreachable b"],
+  ],
+  [
     "a named problem that ends, and begins again later, is news",
     { 0: "diskFull a, memberUnreachable b", 40: "diskFull a", 200: "diskFull a, memberUnreachable b" },
     ["30 critical: diskFull a, memberUnreachable b", "230 warning: memberUnreachable b"],
@@ -142,4 +147,13 @@ test("a slow crash loop of all members is one critical alert, although its probl
     "360 critical loop: memberUnreachable a, memberUnreachable b, clusterUnavailable cluster",
     "955 resolved: memberUnreachable a",
   ]);
+});
+
+test.each([120, 1_000])("a crash loop from second %i on fires, although an open alert has named its member", (from) => {
+  const rounds = Array.from({ length: 6 }, (_, each) => from + 100 * each).flatMap((at) => [
+    [at, "diskFull a, memberUnreachable b"] as const,
+    [at + 5, "diskFull a"] as const,
+  ]);
+  const lines = alertsOf({ 0: "diskFull a, memberUnreachable b", 35: "diskFull a", ...Object.fromEntries(rounds) });
+  expect(lines[1]).toMatch(/ warning loop: memberUnreachable b$/);
 });

@@ -1,3 +1,10 @@
+import { once } from "node:events";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { ClusterClient } from "../../../lib/cli/cluster-client.js";
+import { HttpClient } from "../../../lib/cli/http-client.js";
+import { survey } from "../../../lib/cli/survey.js";
+import { unanswered } from "../../../lib/events/problems/unreachable.js";
 import { joinProblems } from "../../../lib/events/problems/join.js";
 import { problemOf } from "../../../lib/events/problems/rules.js";
 import type { RaftMetrics } from "../../../lib/index.js";
@@ -100,4 +107,33 @@ test("a member that was cut off and removed accuses nobody, and doesn't count as
       ? { ...each, problems: [problemOf("callsFailing", each.nodeId)] }
       : each;
   expect(isUnavailable(metrics().map(failing))).toBe(true);
+});
+
+test.each([
+  [401, /^Remove that cause/],
+  [500, /^Restart/],
+])("status has the reason of an answer with status %i, without the token", async (status, step) => {
+  const secret = "read-0123456789abcdef";
+  const cluster = await MemoryCluster.started();
+  const { node } = await cluster.leader();
+  const servers = [createServer(), createServer()] as const;
+  await Promise.all(servers.map((server) => once(server.listen(0, "127.0.0.1"), "listening")));
+  const urls = servers.map((server) => `http://127.0.0.1:${(server.address() as AddressInfo).port}`);
+  servers[0].on("request", (_, response) => response.end(JSON.stringify(node.metrics.value)));
+  servers[1].on("request", ({ headers }, response) =>
+    response
+      .writeHead(status)
+      .end(JSON.stringify({ error: { code: "internal", message: `no ${headers.authorization}` } })),
+  );
+  const http = new HttpClient(1, 5_000, { token: { secret, urls } });
+  const { errors } = await survey(
+    new ClusterClient({ http, endpoints: urls, timeoutMs: 5_000, now: Date.now }),
+  ).finally(() => {
+    http.close();
+    for (const server of servers) server.close();
+  });
+  expect(unanswered("b", errors.get(defined(urls[1])))).toMatchObject({
+    message: expect.stringContaining("no Bearer (hidden)"),
+    nextStep: expect.stringMatching(step),
+  });
 });
