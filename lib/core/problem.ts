@@ -9,7 +9,7 @@ export interface Problem {
   readonly severity: "critical" | "warning";
   /** The id of a member, the name of a pipe, job or schedule, or `cluster`. The code says which. */
   readonly subject: string;
-  /** When it began, as far as the member knows, in ms since 1970; 0 if a member of an earlier release has not said. */
+  /** When it began, as far as the member knows, in ms since 1970; 0 if no member has said. */
   readonly sinceTime: number;
   /** One sentence that says what is wrong. Its wording may change in any version. */
   readonly message: string;

@@ -12,12 +12,12 @@ export interface GroupedAlert extends Alert {
   readonly severity: Problem["severity"];
   /** The other problems that were new when it fired, causes before their effects. */
   readonly related: readonly Problem[];
-  /** True if `problem` has come and gone at least twice before, as in a crash loop. */
+  /** True if `problem` has come and gone at least three times before, as in a crash loop. */
   readonly isRecurring: boolean;
 }
 
-/** A release and its rollback make a problem begin twice. */
-const RECURRING_BEGINNINGS = 3;
+/** A release, its rollback and one crash make a problem begin three times. */
+const RECURRING_BEGINNINGS = 4;
 
 interface Group {
   readonly alert: GroupedAlert;

@@ -35,12 +35,21 @@ export function withReason(problem: Problem, metrics: object): Problem {
 
 /** Nobody needs to start a member that answers. After its restart, only it knows why its connections fail. */
 export function withRightStep(problem: Problem, answers: readonly RaftMetrics[], silence?: Silence): Problem {
-  const own = answers.find((each) => each.nodeId === problem.subject && !hasEnded(each));
-  if (problem.code !== "memberUnreachable" || (own === undefined && !silence?.isMisconfigured)) return problem;
-  const step = `Check the secret or certificate of ${problem.subject}, its Raft address and the network.`;
-  const [peer, reason] = Object.entries(own?.unreachable ?? {})[0] ?? [];
-  const state = because(`${problem.subject} runs${peer === undefined ? "" : `, but can't reach ${peer}`}`, reason);
-  return { ...problem, nextStep: `${own === undefined ? `Check that ${problem.subject} runs.` : state} ${step}` };
+  const { code, subject: id } = problem;
+  if (code !== "memberUnreachable") return problem;
+  const step = `Check the secret or certificate of ${id}, its Raft address and the network.`;
+  const own = answers.find((each) => each.nodeId === id && !hasEnded(each));
+  if (own !== undefined) {
+    const [peer, reason] = Object.entries(own.unreachable)[0] ?? [];
+    return {
+      ...problem,
+      nextStep: `${because(peer ? `${id} runs, but can't reach ${peer}` : `${id} runs`, reason)} ${step}`,
+    };
+  }
+  if (silence === undefined) return problem;
+  const asked = unanswered(id, silence);
+  const nextStep = silence.isMisconfigured ? `Check that ${id} runs. ${step}` : asked.nextStep;
+  return { ...problem, message: problem.message.replace(/\.$/, "; ") + asked.message, nextStep };
 }
 
 /** A URL in the reason loses its user and password. */

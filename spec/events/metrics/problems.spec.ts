@@ -108,6 +108,12 @@ describe("the problems of a cluster", () => {
     expect(stepOf([leader, refused], [])).toMatch(/^c runs, but can't reach a: give all nodes the same secret\. Check/);
     expect(stepOf([leader, metricsOf("c")], [])).toMatch(/^c runs\. Check/);
     expect(stepOf([leader], ["c"], { silences })).toMatch(/^Check that c runs/);
+    expect(joinProblems([leader], ["c"], { silences: new Map([["c", { reason: "ECONNREFUSED" }]]) })).toMatchObject([
+      {
+        message: "a can't reach c: a secret reason; c can't be asked over HTTP: ECONNREFUSED.",
+        nextStep: expect.stringMatching(/^Restart c if it is down or hangs/),
+      },
+    ]);
     expect(stepOf([leader], ["c"])).toMatch(/^Start c/);
   });
 
