@@ -12,7 +12,7 @@ import { ClientFixture } from "../../support/client-fixture.js";
 import { defined } from "../../support/defined.js";
 import { MemoryCluster, outcomeOf } from "../../support/memory-cluster.js";
 import { reservePorts } from "../../support/ports.js";
-import { statusOf, summaryOf, textOf } from "./views.js";
+import { statusOf, statusRowsOf, summaryOf, textOf } from "./views.js";
 
 const isUnavailable = (answers: readonly RaftMetrics[], silent: readonly string[] = []) =>
   joinProblems(answers, silent).some(({ code }) => code === "clusterUnavailable");
@@ -33,7 +33,7 @@ test("with apply hanging on all members, status and the dashboard have a critica
     headline: expect.stringContaining("No member serves calls"),
   });
   expect((await statusOf(metrics())).text).toMatch(/Critical: .*\(clusterUnavailable\)/);
-  const rows = JSON.parse((await statusOf(metrics(), { json: true })).output) as unknown[];
+  const rows = await statusRowsOf(metrics());
   const row = { problems: [{ code: "applyStalled" }], clusterProblems: summaryOf(metrics()).problems };
   expect(rows).toMatchObject([row, row, row]);
   expect(metrics().map((each) => textOf(each).includes(`rxraft_calls_stopped{node_id="${each.nodeId}"} 1`))).toEqual([

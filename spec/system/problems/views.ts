@@ -22,7 +22,17 @@ export function gaugeOf(members: readonly RaftMetrics[], code: string): number {
 }
 
 /** Runs `rxraft status --check` against members that have these metrics. */
-export async function statusOf(members: readonly RaftMetrics[], flags = {}) {
+export async function statusOf(members: readonly RaftMetrics[]) {
+  const { code, notes } = await runStatus(members, { check: true });
+  return { code, text: notes.join("\n") };
+}
+
+/** The rows that `rxraft status --json` prints. */
+export async function statusRowsOf(members: readonly RaftMetrics[]) {
+  return JSON.parse((await runStatus(members, { check: true, json: true })).out) as unknown[];
+}
+
+async function runStatus(members: readonly RaftMetrics[], flags: Record<string, boolean>) {
   const servers = members.map((metrics) =>
     createServer((_, response) => response.setHeader("Content-Type", "application/json").end(JSON.stringify(metrics))),
   );
@@ -30,8 +40,7 @@ export async function statusOf(members: readonly RaftMetrics[], flags = {}) {
   const urls = servers.map((server) => `http://127.0.0.1:${(server.address() as AddressInfo).port}`);
   const fixture = new ClientFixture();
   try {
-    const { code, notes, out } = await fixture.run("status", [], urls, { check: true, ...flags });
-    return { code, text: notes.join("\n"), output: out };
+    return await fixture.run("status", [], urls, flags);
   } finally {
     fixture.close();
     for (const server of servers) server.close().closeAllConnections();
