@@ -151,6 +151,11 @@ export const CLUSTER_CASES: Cases<Omit<typeof CLUSTER_PROBLEMS, "clusterUnavaila
     cluster.network.intercept(null);
     await cluster.run(cluster.store("c").read());
     await cluster.settle();
+    expect((await sees(cluster.running, "c")).isPartial).toBe(true); // one success proves little
+    for (let second = 0; second < 15; second += 1) {
+      await cluster.run(cluster.store("c").read());
+      await cluster.settle(1_000);
+    }
     await seesHealth(cluster.running);
   },
 
@@ -263,7 +268,7 @@ export const CLUSTER_CASES: Cases<Omit<typeof CLUSTER_PROBLEMS, "clusterUnavaila
     const cluster = await ledByA();
     cluster.crash("c");
     await cluster.settle();
-    await sees(cluster.running, "c");
+    expect((await sees(cluster.running, "c")).message).toBe("a can't reach c: peer stopped.");
     await cluster.start("c", NOTES);
     await cluster.settle();
     await seesHealth(cluster.running);

@@ -1,4 +1,5 @@
 import { CODES, type ProblemCode, RULES } from "../../../lib/events/problems/rules.js";
+import { withReason } from "../../../lib/events/problems/unreachable.js";
 import { itWithSqlite } from "../../sqlite/support.js";
 import { defined } from "../../support/defined.js";
 import { APPLICATION_CASES } from "./application-cases.js";
@@ -42,7 +43,7 @@ describe.each(CODES.filter((code) => code !== "clusterUnavailable"))("%s", (code
   test("shows in the metrics, the gauge, status and the headline, and its next step ends it", async () => {
     const steps: string[] = [];
     await CASES[code]({
-      async sees(members, subject, headline = RULES[code].title) {
+      async sees(members, subject, headline = RULES[code].title.replace("A member", `Node ${subject}`)) {
         const all = metricsOf(members);
         const listed = all.flatMap(({ problems }) => defined(problems));
         expect(listed).toContainEqual(expect.objectContaining({ code, subject, severity: RULES[code].severity }));
@@ -51,7 +52,9 @@ describe.each(CODES.filter((code) => code !== "clusterUnavailable"))("%s", (code
         const summary = summaryOf(all);
         expect(summary.headline).toContain(headline);
         const problem = defined(summary.problems.find((each) => each.code === code && each.subject === subject));
-        expect(listed).toContainEqual(problem);
+        expect(all.flatMap((own) => defined(own.problems).map((each) => withReason(each, own)))).toContainEqual(
+          problem,
+        );
         expect(problem.sinceTime).toBeGreaterThan(0);
         expect(problem.message).not.toMatch(/<\w+>/);
 
