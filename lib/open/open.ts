@@ -1,4 +1,5 @@
 import { withoutContext } from "../base/async-context.js";
+import { StoppedError } from "../base/errors.js";
 import { OWN_MACHINE } from "../base/node-hook.js";
 import { type AnyPeers, type PeersOption, withParsedPeers } from "../base/peers-option.js";
 import { type Clock, type Codec, type StateMachine, systemClock } from "../base/ports.js";
@@ -142,7 +143,9 @@ async function started<C, R, Q, A>(
     return node;
   } catch (error) {
     await node.stop().catch(() => undefined); // a second error must not hide the first
-    throw error;
+    const { fatalError } = node.metrics.value;
+    if (!(error instanceof StoppedError) || fatalError === null) throw error;
+    throw new StoppedError("failed", `the node failed while it was opened: ${fatalError}`);
   }
 }
 

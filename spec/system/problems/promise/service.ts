@@ -103,7 +103,8 @@ export class Host {
     const { service } = this;
     const isBroken = (): boolean => this.condition.isDiskFull || this.condition.isSyncFailing;
     const run = await this.open().catch((error: unknown) => {
-      if (!isBroken() && !/^RAFT_(FATAL|STORAGE)/.test((error as { code?: string }).code ?? "")) throw error;
+      const { code = "", state } = error as { code?: string; state?: string };
+      if (!isBroken() && !/^RAFT_(FATAL|STORAGE)/.test(code) && state !== "failed") throw error;
       return null;
     });
     this.run = run;
