@@ -3,11 +3,11 @@ import { CALLS_FAILING_MS } from "../events/problems/cluster-rules.js";
 
 /** Calls must fail for this long. */
 const LASTING_MS = 60_000;
-/** Most calls must fail in both halves of that time. So a short outage is not enough, however many calls it fails. */
+/** Most calls must fail in two periods that add up to this time. So a short outage is not enough, however many calls it fails. */
 const PERIODS = 2;
 /** The time limits of the failures must add up to this, so that a few impatient calls raise nothing. */
 const MIN_PATIENCE_MS = 5_000;
-/** A majority that has lasted ends only on clear evidence from this many calls, so that it doesn't flicker. */
+/** Bad periods are forgotten only after clear successes, so that the problem neither flickers nor misses a fault that pauses. */
 const ENDS = { calls: 10, successesPerFailure: 2, withoutFailureMs: 15_000 };
 
 /** The recent failures of one kind of call, and the successes between them. */
@@ -55,11 +55,11 @@ export class Failures {
   }
 
   private judgePeriod(now: number): void {
-    const [{ at, failures, successes }, hasLasted] = [this.period, this.badPeriods >= PERIODS];
+    const { at, failures, successes } = this.period;
     if (now - at < LASTING_MS / PERIODS) return;
     if (failures > successes) this.badPeriods += 1;
-    else if (hasLasted && failures + successes < ENDS.calls) return;
-    else if (!hasLasted || successes > ENDS.successesPerFailure * failures) this.badPeriods = 0;
+    else if (this.badPeriods >= PERIODS && failures + successes < ENDS.calls) return;
+    else if (successes > ENDS.successesPerFailure * failures) this.badPeriods = 0;
     this.period = { at: now, failures: 0, successes: 0 };
   }
 }

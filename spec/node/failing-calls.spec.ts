@@ -105,6 +105,15 @@ test.each([
   expect(listed()).toBeUndefined();
 });
 
+test("a fault that pauses is listed, although a few more calls succeed than fail around each pause", async () => {
+  const { node, hangQueries, repeat, listed } = await open();
+  const query = hangQueries();
+  let calls = 0;
+  const read = () => (calls++ % 9 >= 6 && query.mockResolvedValueOnce([]), node.read("all"));
+  await repeat(160, read, 8);
+  expect(listed()).toContain("although some calls succeed");
+});
+
 test("one success among calls that are a minute apart doesn't undo their majority", async () => {
   const { node, hangQueries, repeat, listed } = await open();
   const query = hangQueries();

@@ -88,8 +88,10 @@ const mayCause = (a: Problem, b: Problem): boolean => (causeRankOf(a) ?? Infinit
 const isOutage = ({ code }: Problem): boolean => code === "clusterUnavailable";
 const isOfPipe = (problem: Problem): boolean => ruleOf(problem)?.subject === "pipe";
 
-/** A pipe may have the name of a member. */
 function explains(cause: Problem, effect: Problem): boolean {
+  // Another cause is a second fault, even on a member that has failed. But such a member is also unreachable.
+  if (causeRankOf(effect) === 1 && effect.code !== "memberUnreachable") return false;
+  // A pipe may have the name of a member.
   const isRelated = (cause.subject === effect.subject || isOutage(effect)) && isOfPipe(cause) === isOfPipe(effect);
   return isRelated && mayCause(cause, effect);
 }

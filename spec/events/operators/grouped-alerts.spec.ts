@@ -46,6 +46,11 @@ test.each<[string, Record<number, string>, string[]]>([
     ["30 critical: diskFull a", "80 warning: applyStalled a", "130 warning: memberUnreachable a"],
   ],
   [
+    "also on a member that has failed, which only explains that it is unreachable",
+    { 0: "nodeFailed a", 50: "nodeFailed a, memberUnreachable a", 100: "nodeFailed a, diskStalled a" },
+    ["30 critical: nodeFailed a", "130 warning: diskStalled a"],
+  ],
+  [
     "so does a cause that comes after its effect",
     { 0: "callsFailing a", 50: "callsFailing a, applyStalled a" },
     ["30 warning: callsFailing a", "80 warning: applyStalled a"],
