@@ -16,7 +16,8 @@ itWithSqlite("if the disk fails while a database catches up after a crash, openi
   const open = ({ id, disk, directory }: (typeof hosts)[number]) => {
     const adapters = { clock, storage: new MemoryStorage(disk), transport: network.transport() };
     const node = { id, peers, seed: id.charCodeAt(0), onUnhandledError: () => undefined, ...adapters };
-    return openDatabaseIn(directory, { migrations: ["CREATE TABLE notes (id)"], transactions, node: node as never });
+    const migrations = ["CREATE TABLE notes (id)"];
+    return openDatabaseIn(directory, { migrations, transactions, queries: {}, node: node as never });
   };
   cluster.members = await cluster.drive(Promise.all(hosts.map(open)));
   await cluster.advance(5_000);
