@@ -299,6 +299,18 @@ describe("a remote state", () => {
     expect(() => store.state.value).toThrow("connected with `state: false`");
   });
 
+  test("ends all calls that are under way at once when its store stops", async () => {
+    const cluster = await StoreCluster.started();
+    const { store } = await cluster.connect({ hasState: false });
+    for (const id of cluster.ids) cluster.crash(id);
+    const calls = Promise.allSettled(Array.from({ length: 300 }, () => store.read({ timeoutMs: 60_000 })));
+    await cluster.clock.advance(100);
+    await cluster.run(store.stop());
+    expect(await cluster.run(calls, 1)).toEqual(
+      Array(300).fill({ status: "rejected", reason: expect.any(rx.StoppedError) as unknown }),
+    );
+  });
+
   test("leaves no timer when its store stops", async () => {
     const cluster = await StoreCluster.started();
     const { store } = await cluster.connect();
