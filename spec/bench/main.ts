@@ -14,6 +14,7 @@ import { comparison } from "./parts/comparison.js";
 import { counted, LAST_RELEASE } from "./parts/counted.js";
 import { data } from "./parts/data.js";
 import { delays, stalls } from "./parts/delays.js";
+import { heapFlags } from "./parts/flags.js";
 import { followed } from "./parts/followed.js";
 import { footprint } from "./parts/footprint.js";
 import { idempotency, keyedHours } from "./parts/idempotency.js";
@@ -21,7 +22,7 @@ import { hops } from "./parts/hops.js";
 import { largeCommands, library, manyKeys } from "./parts/library.js";
 import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
 import { COST_BASELINE, headline, orderCost, soak } from "./parts/orders-service.js";
-import { overload } from "./parts/overload.js";
+import { overload, spikes } from "./parts/overload.js";
 import { largeState, restart } from "./parts/recovery.js";
 import { rejoin } from "./parts/rejoin.js";
 import { requests } from "./parts/requests.js";
@@ -82,6 +83,7 @@ const PARTS = [
     title: "only on request: memory, pauses and recovery with a million idempotency keys",
   },
   { name: "overload", measure: overload, title: "only on request: more writes than a cluster can take" },
+  { name: "spikes", measure: spikes, title: "only on request: the same in spikes, with a bound, and with busy cores" },
   { name: "hours", measure: keyedHours, title: "only on request: 500 keyed writes a second for two virtual hours" },
   { name: "batch", measure: batch, title: "only on request: an order as a batch of d1Of, beside a transaction" },
   { name: "pipe", measure: pipe, title: "only on request: the cost of a pipe and of its backlog" },
@@ -89,6 +91,7 @@ const PARTS = [
   { name: "rejoin", measure: rejoin, title: "only on request: the disk space and the time to replace a SQLite member" },
   { name: "soak", measure: soak, title: "only on request: the service of the headline for 20 minutes" },
   { name: "footprint", measure: footprint, title: "only on request: its memory with an hour's keys and timers" },
+  { name: "flags", measure: heapFlags, title: "only on request: what the flags for a small container save and cost" },
   { name: "cost", measure: orderCost, title: `only on request: its CPU time for an order, beside ${COST_BASELINE}` },
   { name: "sqltimers", measure: sqlTimers, title: "only on request: memory, pauses and recovery with 270,000 timers" },
 ];

@@ -4,9 +4,8 @@ import { type Member, OrdersService } from "../orders-service/service.js";
 import { numbers } from "../report.js";
 import type { Stage } from "../stage.js";
 import { takePeakMiB } from "../usage.js";
+import { MANUAL_FLAGS } from "./flags.js";
 
-/** What the manual recommends for a small container. */
-const FLAGS = ["--max-old-space-size=256"];
 const BUDGET_MIB = 512;
 /** The cluster keeps a key for up to 61 minutes. */
 const KEY_SECONDS = 61 * 60;
@@ -55,7 +54,7 @@ export async function footprint(stage: Stage): Promise<void> {
 /** Resolves when the first timer is due. The members have just started, so the filling doesn't count. */
 async function startAfterAnHour(stage: Stage): Promise<OrdersService> {
   const { rate, expirySeconds } = stage.setting;
-  const service = await OrdersService.start(stage, { flags: FLAGS, isFilling: true });
+  const service = await OrdersService.start(stage, { flags: MANUAL_FLAGS, isFilling: true });
   const { leader } = await service.cluster.roles();
   stage.progress("making the keys");
   // The steps make the last keys. Their results are longer, and must not find the room for results used up.

@@ -52,15 +52,19 @@ function sustained(factor: number, { bound }: Scenario): Load {
 
 /** Clusters that mostly sleep run side by side. The part fails if a refused write has run. */
 export async function overload(stage: Stage): Promise<void> {
-  const bounded = [PLAIN, REDUCER, CLIENTS].map((scenario) => ({ ...scenario, bound: BOUND }));
   for (const scenario of [PLAIN, REDUCER, CLIENTS, ...DATABASES]) {
     const runs = await Promise.all(FACTORS.map((factor) => run(stage, scenario, sustained(factor, scenario))));
     reportDefaults(stage, scenario, runs);
   }
+}
+
+/** Overloads with `maxPendingProposals`, short spikes, and writes that use the processor. It fails like `overload`. */
+export async function spikes(stage: Stage): Promise<void> {
+  const bounded = [PLAIN, REDUCER, CLIENTS].map((scenario) => ({ ...scenario, bound: BOUND }));
   for (const scenario of bounded) reportBound(stage, scenario, await runInTurn(stage, scenario));
-  const spikes: Run[] = [];
-  for (const scenario of [REDUCER, ...bounded.slice(1)]) spikes.push(await run(stage, scenario, SPIKE));
-  reportSpike(stage, spikes);
+  const runs: Run[] = [];
+  for (const scenario of [REDUCER, ...bounded.slice(1)]) runs.push(await run(stage, scenario, SPIKE));
+  reportSpike(stage, runs);
   const computing = { ...REDUCER, usesProcessor: true };
   reportDefaults(stage, computing, await runInTurn(stage, computing));
 }

@@ -7,7 +7,7 @@ import type { Stage } from "../stage.js";
 import { COMPILED, type Contestant, inTurns, run, warmUp, withCpuTime } from "../turns.js";
 import { type Process, residentMiB } from "../usage.js";
 
-const CALLERS = [3, 63, 1023].map((callers) => ({ callers }));
+export const CALLERS = [3, 63, 1023].map((callers) => ({ callers }));
 const PACES = [10, 100, 1000].map((pace) => ({ pace, callers: Math.ceil(pace / 50) }));
 /** A turn at ten writes a second must have enough of them. */
 const TURN_FACTOR = 2;
@@ -60,7 +60,7 @@ async function lightLoads(stage: Stage, own: Cluster, systems: readonly System[]
   }
 }
 
-function spreadOver(cluster: Cluster): System {
+export function spreadOver(cluster: Cluster): System {
   const loaders = cluster.members.map((member) => (order: LoadOrder) => member.ask("load", order));
   return { ...onLeaderOf(cluster), load: (order) => share({ ...order, isApart: true }, loaders) };
 }
