@@ -8,9 +8,10 @@ import { seeded } from "../../support/fuzz.js";
 
 type Call = typeof call extends fc.Arbitrary<infer T> ? T : never;
 
+const MALFORMED = "with spaces";
 const tokens = fc.constantFrom("ann", "bob");
 const call = fc.record({
-  login: fc.constantFrom("ann", "bob", null, undefined, "no token"),
+  login: fc.constantFrom("ann", "bob", null, undefined, MALFORMED),
   own: fc.option(tokens, { nil: undefined }),
   csrf: fc.constantFrom("1", "2"),
 });
@@ -25,7 +26,7 @@ test("each call has the credentials of its own moment, and shares a bearer only 
       [current, headers["X-Csrf"]] = [login, csrf];
       const token = own ?? login;
       const identity = identify(own === undefined ? "caller" : "option", 0, [], own);
-      if (token === "no token") {
+      if (token === MALFORMED) {
         await expect(identity).rejects.toThrow(ConfigError);
         continue;
       }

@@ -179,6 +179,27 @@ function ofStores(kind: Kind): void {
     await visit();
     expect(await things.take("client", ...shown)()).toEqual([]);
   });
+
+  longUnless(kind === REDUCER, test)(
+    "frees what an aborted call of a client holds, while the client runs",
+    async () => {
+      await using cluster = await Cluster.of(kind);
+      const handler = storeHandler(cluster.member().store as never, {
+        authorize: () => ({ user: "ann", queries: ["all"] }),
+      });
+      const { url } = await listen(handler, (close) => cluster.atEnd.add(close));
+      await using client = await connect<object, never>(url, { state: false });
+      async function abortCall(): Promise<void> {
+        const controller = new AbortController();
+        const call = client.query("all", null, { signal: controller.signal });
+        controller.abort(cluster.things.note("reason", {}));
+        expect(await call.catch(() => "rejected")).toBe("rejected");
+      }
+      await abortCall();
+      await client.query("all", null);
+      expect(await cluster.things.take("reason")()).toEqual([]);
+    },
+  );
 }
 
 describeWithSqlite("a database frees its keys before it restores those of the leader, while a call waits", () => {

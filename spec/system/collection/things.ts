@@ -9,7 +9,7 @@ setFlagsFromString("--expose-gc");
 const collectGarbage = runInNewContext("gc") as () => void;
 
 export type Thing =
-  "state" | "table" | "chunk" | "action" | "result" | "view" | "rows" | "subscriber" | "client" | "member";
+  "state" | "table" | "chunk" | "action" | "result" | "view" | "rows" | "subscriber" | "client" | "member" | "reason";
 
 /** Work that is under way, such as a comparison of the states, may need a thing for a moment. */
 const PAUSES_MS = [0, 20, 100, 400, 1_000, 2_000, 4_000, 8_000];
