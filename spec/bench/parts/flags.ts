@@ -1,10 +1,13 @@
 import { startRxraft } from "../cluster.js";
-import { together } from "../load.js";
+import type { LoadOrder } from "../load.js";
+import { countRefusals } from "../orders-service/ledger.js";
 import { OrdersService } from "../orders-service/service.js";
+import { requireOptimizedDriver } from "../sqlite-driver.js";
 import type { Stage } from "../stage.js";
 import { type Contestant, inTurns, warmUp } from "../turns.js";
 import { type Process, residentMiB } from "../usage.js";
-import { CALLERS, spreadOver } from "./requests.js";
+import { WARM_UP_CALLERS } from "./orders-service.js";
+import { CALLERS, share, spreadOver } from "./requests.js";
 
 /** What the manual recommends for a small container. */
 export const MANUAL_FLAGS = ["--max-old-space-size=256", "--max-semi-space-size=4"];
@@ -21,9 +24,8 @@ interface System extends Contestant {
 /** The memory that the manual's flags save, and the rate that they cost. */
 export async function heapFlags(stage: Stage): Promise<void> {
   await compare(stage, "a reducer, 3 / 63 / 1,023 callers", CALLERS, startReducer);
-  await stage.optional("the orders service", () =>
-    compare(stage, "the orders service, 63 callers", [{ callers: 63 }], startOrders),
-  );
+  const drivers = await stage.optional("the orders service", () => Promise.resolve(requireOptimizedDriver()));
+  if (drivers.length > 0) await compare(stage, "the orders service, 63 callers", [{ callers: 63 }], startOrders);
 }
 
 async function compare(
@@ -46,16 +48,21 @@ async function startReducer(stage: Stage, name: string, flags: readonly string[]
 
 async function startOrders(stage: Stage, name: string, flags: readonly string[]): Promise<System> {
   const service = await OrdersService.start(stage, { flags: ["--no-memory-reducer", ...flags] });
-  const { members } = service;
-  await service.runCallers(4, stage.setting.warmUpSeconds);
+  const loaders = service.members.map((member) => (order: LoadOrder) => member.ask("load", order));
+  /** A sample also frees the records that the members keep for the benchmark. */
+  const checkSample = async (): Promise<void> => {
+    const { members } = await service.sample();
+    if (members.some(({ refusals }) => countRefusals(refusals) > 0)) throw new Error(`${name}, orders were refused`);
+  };
+  await service.runCallers(WARM_UP_CALLERS, stage.setting.warmUpSeconds);
+  await checkSample();
   return {
     name,
-    servers: members,
+    servers: service.members,
     async load(order) {
-      const share = { ...order, callers: order.callers / members.length, isApart: true };
-      const loads = await Promise.all(members.map((member) => member.ask("load", share)));
-      await service.sample(); // The members keep their records until then.
-      return together(loads);
+      const load = await share({ ...order, isApart: true }, loaders);
+      await checkSample();
+      return load;
     },
   };
 }

@@ -18,7 +18,7 @@ const PEAK_FACTOR = 2;
 /** A turn of `orderCost` lasts so many times as long as a usual one. */
 const COST_FACTOR = 6;
 const PEAK_CALLERS = 21;
-const WARM_UP_CALLERS = 4;
+export const WARM_UP_CALLERS = 4;
 
 /** The orders service at a steady rate, and then at its peak. */
 export async function headline(stage: Stage): Promise<void> {

@@ -93,7 +93,7 @@ async function startEtcdWithClients(stage: Stage): Promise<System> {
 }
 
 /** Gives each loader an equal part of the callers and of the pace, and at least one caller. */
-async function share(order: LoadOrder, loaders: readonly Contestant["load"][]): Promise<Load> {
+export async function share(order: LoadOrder, loaders: readonly Contestant["load"][]): Promise<Load> {
   const callers = Math.ceil(order.callers / loaders.length);
   const part = { ...order, callers, ...(order.pace !== undefined && { pace: order.pace / loaders.length }) };
   return together(await Promise.all(loaders.map((load) => load(part))));
