@@ -1,4 +1,4 @@
-// What is counted, and how the counts of two builds are compared. docs/about/benchmarks.md explains the measures.
+// What is counted, and how the counts of two builds are compared. spec/bench/README.md explains the measures.
 
 export const MEASURES = [
   "steps",

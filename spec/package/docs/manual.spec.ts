@@ -72,10 +72,10 @@ describe("the page on the plain node", () => {
   });
 });
 
-it("the shipped pages have at most 90,000 words, apart from the reference of metrics.value", () => {
+it("the shipped pages have at most 89,000 words, apart from the reference of metrics.value", () => {
   const isShipped = /^(docs\/|examples\/|README|CHANGELOG|UPGRADE-NOTES|SECURITY)/;
   const counted = documents.filter(({ path }) => isShipped.test(path) && !path.endsWith("metrics-value.md"));
-  expect(counted.flatMap(({ text }) => text.match(/\S+/g) ?? []).length).toBeLessThanOrEqual(90_000);
+  expect(counted.flatMap(({ text }) => text.match(/\S+/g) ?? []).length).toBeLessThanOrEqual(89_000);
 });
 
 it("messages and comments cite only pages that exist", () => {
