@@ -1,6 +1,14 @@
 import { type BurstOutcome, burstProblems, refusalProblems } from "./overloads.js";
 
-const CALM: BurstOutcome = { done: 10, failures: [], terms: [1, 1], endedAt: 0, hasLagged: false, nextError: null };
+const CALM: BurstOutcome = {
+  done: 10,
+  failures: [],
+  terms: [1, 1],
+  clues: [],
+  endedAt: 0,
+  hasLagged: false,
+  nextError: null,
+};
 const SHAKEN: BurstOutcome = { ...CALM, terms: [1, 2], nextError: "refused" };
 
 describe("a new term and a refused call after a burst", () => {
@@ -15,6 +23,12 @@ describe("a new term and a refused call after a burst", () => {
     "are accepted if a member reports %j",
     (overload) => expect(burstProblems([{ ...CALM, ...overload }, SHAKEN])).toEqual([]),
   );
+});
+
+it("the problem of a new term names the events that could explain it", () => {
+  expect(burstProblems([{ ...CALM, terms: [1, 2], clues: ["n1 was paused", "n2 has started an election"] }])).toEqual([
+    "a burst has taken the store from term 1 to 2; n1 was paused; n2 has started an election",
+  ]);
 });
 
 it("no overload excuses another kind of error", () => {

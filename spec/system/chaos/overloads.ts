@@ -9,6 +9,8 @@ export interface BurstOutcome {
   readonly failures: readonly string[];
   /** The store's term before the burst, and once the member answers again. */
   readonly terms: readonly [number, number];
+  /** The first events of that time that could explain a new term, in sentences. */
+  readonly clues: readonly string[];
   /** The `machineTime` at which its last call has ended. */
   readonly endedAt: number;
   readonly hasLagged: boolean;
@@ -35,8 +37,9 @@ export function burstProblems(outcomes: readonly BurstOutcome[]): string[] {
   const unexpected = outcomes.flatMap(({ failures }) => failures.filter((name) => !BURST_ERRORS.includes(name)));
   const problems = unexpected.map((name) => `a call of a burst failed with a ${name}`);
   if (isOverload(outcomes)) return problems;
-  for (const { terms, nextError } of outcomes) {
-    if (terms[0] !== terms[1]) problems.push(`a burst has taken the store from term ${terms[0]} to ${terms[1]}`);
+  for (const { terms, clues, nextError } of outcomes) {
+    if (terms[0] !== terms[1])
+      problems.push([`a burst has taken the store from term ${terms[0]} to ${terms[1]}`, ...clues].join("; "));
     if (nextError !== null) problems.push(`a call after a burst failed without an overload: ${nextError}`);
   }
   return problems;

@@ -1,10 +1,12 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
-import { defer, retry, throwError, timer } from "rxjs";
+import { defer, retry, take, throwError, timer } from "rxjs";
 import { shortMessageOf } from "../../../lib/cli/terminal.js";
 import {
+  describeEvent,
   type Job,
+  ofType,
   onSchedule,
   openReplicated,
   ProposalIndeterminateError,
@@ -72,6 +74,8 @@ const RETRY_MS = 250;
 const LAG_CHECK_MS = 250;
 /** Short enough that faults often meet a running slot, long enough that most slots finish. */
 const SLOT_MS = 300;
+const CLUES = ["EventLoopStalled", "StorageStalled", "NodeUnfit", "LeadershipLost", "ElectionStarted"] as const;
+const MAX_CLUES = 20;
 
 /** A store that hands out tickets, with timers, a job, a schedule and a `storeHandler`, as an application would run it. */
 export class StoreHost {
@@ -156,12 +160,18 @@ export class StoreHost {
 
   async #burst(calls: number): Promise<StoreAnswer> {
     const store = this.#store;
+    const clues: string[] = [];
+    const watching = store.node.events.pipe(ofType(...CLUES), take(MAX_CLUES)).subscribe({
+      next: (event) => clues.push(describeEvent(event)),
+      error: (error: unknown) => clues.push(shortMessageOf(error)),
+    });
     const before = await this.#term();
     const begunAt = machineTime();
     const outcomes = await Promise.allSettled(Array.from({ length: calls }, () => store.dispatch(null)));
     const failures = outcomes.flatMap((each) => (each.status === "rejected" ? (each.reason as Error).name : []));
     const endedAt = machineTime();
     const { term, nextError } = await this.#answerAgain();
+    watching.unsubscribe();
     const hasLagged = this.#laggedAt > begunAt;
     const done = calls - failures.length;
     return {
@@ -169,6 +179,7 @@ export class StoreHost {
       done,
       failures: [...new Set(failures)],
       terms: [before, term],
+      clues,
       endedAt,
       hasLagged,
       nextError,
