@@ -197,14 +197,7 @@ export default defineConfig(
 
   {
     // These files accept, export or test deprecated names.
-    files: [
-      "lib/core/leader.ts",
-      "lib/node/storage/file.ts",
-      "lib/open/sqlite/index.ts",
-      "lib/testing/index.ts",
-      "lib/node/transport/memory.ts",
-      "spec/sqlite/*.ts",
-    ],
+    files: ["lib/open/sqlite/index.ts", "spec/sqlite/*.ts"],
     rules: { "@typescript-eslint/no-deprecated": "off" },
   },
 

@@ -5,7 +5,6 @@ import type { MessageHeader, RaftMessage, SnapshotMeta } from "../core/messages.
 import type { Move } from "../core/move.js";
 import type { DurableWrite, HardState } from "../core/turn.js";
 import type { SocketAddresses } from "./address.js";
-import { lentPrepare } from "./deprecated.js";
 import { EncodingError } from "./errors.js";
 import type { FinalStateSlot } from "./final-state.js";
 
@@ -186,8 +185,8 @@ export interface Versioning<C> {
 }
 
 /** Returns the command that the node should encode. See {@link StateMachine.prepare}. */
-export function prepareCommand<C>(machine: Pick<StateMachine<C, unknown>, "prepare" | "notices">, command: C): C {
-  const prepared = typeof machine.prepare === "function" ? machine.prepare(command) : lentPrepare(machine)?.(command);
+export function prepareCommand<C>(machine: Pick<StateMachine<C, unknown>, "prepare">, command: C): C {
+  const prepared = machine.prepare?.(command);
   // Null is a valid command, so `??` would be wrong here.
   if (prepared === undefined) return command;
   return prepared;

@@ -219,8 +219,7 @@ export interface EventBodies extends ApplicationEventBodies {
   /** This node has refused an append, because its term is old or it doesn't follow this node's log (§5.3). */
   AppendRejected: {
     readonly from: NodeId;
-    /** `compacted` is deprecated, and does not occur. */
-    readonly reason: "staleTerm" | "logMismatch" | "compacted";
+    readonly reason: "staleTerm" | "logMismatch";
     readonly conflict: LogId;
   };
   /** ⊞ The commit index moved. A leader first emits the `ReplicationProgressed` events that justify the commit. */

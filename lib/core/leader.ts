@@ -90,7 +90,7 @@ export function appendOwnEntries(
  * the first command may have any size.
  */
 export function handlePropose(raft: RaftState, input: ProposeInput): void {
-  const { payloads, hasRemoteCaller = input.isAwaitedElsewhere ?? false, canForward = false } = input;
+  const { payloads, hasRemoteCaller = false, canForward = false } = input;
   const { leadership, term } = raft;
   const refusal = fullStorageRefusal(raft);
   if (refusal !== null) {

@@ -106,11 +106,6 @@ export class RaftCore {
     return output;
   }
 
-  /** @deprecated Always true: give every input a turn soon. */
-  isAwaited(_input: Input): boolean {
-    return true;
-  }
-
   /** The time at which the next turn is due even if no input arrives, monotonic ms; Infinity for never. */
   get wakeAt(): number {
     const raft = this.#raft;

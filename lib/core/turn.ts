@@ -60,8 +60,6 @@ export interface ProposeInput {
   readonly hasRemoteCaller?: boolean;
   /** True if the leader should announce the commit at once, although the commands are its own. */
   readonly isUrgent?: boolean;
-  /** @deprecated Use `hasRemoteCaller`. */
-  readonly isAwaitedElsewhere?: boolean;
   /**
    * True if the node can forward the commands to the leader. A `notLeader` refusal is then not final, so the core emits
    * no `ProposalRejected` for it.
@@ -432,8 +430,7 @@ export interface ProposalOutcome {
 export interface ReadOutcome {
   readonly id: number;
   readonly index: LogIndex;
-  /** `leaseExpired` is deprecated, and does not occur. */
-  readonly refusal: "notLeader" | "leadershipLost" | "leaseExpired" | null;
+  readonly refusal: "notLeader" | "leadershipLost" | null;
 }
 
 /** The answer to a membership change. If `refusal` is null, the final configuration is committed at `index`. */

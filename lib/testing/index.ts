@@ -1,11 +1,3 @@
-/**
- * Tools to test your service, state machine or adapter: a cluster in memory, a fake node and events for marble tests,
- * test suites for adapters and state machines, a virtual clock, reproducible simulations of clusters with faults, and a
- * linearizability checker.
- */
-// eslint-disable-next-line @typescript-eslint/triple-slash-reference -- lets users' declarations name its types
-/// <reference path="../index.ts" preserve="true" />
-export { journalModel, type JournalOperation, type KnownJournal } from "./deprecated.js";
 export { type DiskMachineFixture, diskMachineSuite } from "./disk-machine-suite.js";
 export { FakeNode, type FakeNodeOptions } from "./fake-node.js";
 export { type DiskImage, Invariants, InvariantViolation, type ObservedRun } from "./invariants.js";
@@ -64,7 +56,6 @@ export { settled, VirtualClock, type VirtualClockOptions } from "./virtual-clock
 
 // Types that the signatures above name
 export type { BodyOf } from "../events/metrics-rules.js";
-export type { JournalState } from "./deprecated.js";
 export type { InvariantsOptions } from "./invariants.js";
 export type { SearchLimits } from "./linearizability-search.js";
 export type { AnyMachine } from "./simulation/machines.js";

@@ -18,7 +18,7 @@ import type { HardState } from "../core/turn.js";
 import type { ObservedTurn } from "../node/engine/turn-loop.js";
 import { MetricsFold } from "../events/metrics-fold.js";
 import { initialMetrics, type RaftMetrics } from "../events/metrics.js";
-import type { ImageEntries } from "../node/storage/image-entries.js";
+import type { EntryList } from "../core/entry-list.js";
 import { AgreedLog, isSame, nameOf } from "./invariants/agreed-log.js";
 import {
   eventsAreGapless,
@@ -278,11 +278,6 @@ export class Invariants {
     return Math.max(0, ...this.#leaders.keys());
   }
 
-  /** @deprecated Use `transferTargetHasLed`. */
-  transfersLeadWhereTheySay(leader: NodeId): void {
-    this.transferTargetHasLed(leader);
-  }
-
   /** Call this when a node reports a successful leadership transfer. Checks that `leader` has led at least one term. */
   transferTargetHasLed(leader: NodeId): void {
     must(
@@ -377,7 +372,7 @@ export interface DiskImage {
   readonly hardState: HardState;
   readonly compacted: LogId;
   /** The log after `compacted`. */
-  readonly entries: ImageEntries;
+  readonly entries: EntryList;
   readonly lastLog: LogId;
   readonly snapshot: { readonly meta: SnapshotMeta } | null;
 }

@@ -1,7 +1,5 @@
 import { refuseUnknownOptions } from "../base/check.js";
-import { outOfRange } from "../base/deprecated.js";
-import { RaftError } from "../base/errors.js";
-import type { SearchHints } from "./deprecated.js";
+import { ConfigError, RaftError } from "../base/errors.js";
 import { failureText, HistoryShrinker } from "./linearizability-failure.js";
 import { Search, type SearchLimits } from "./linearizability-search.js";
 
@@ -141,7 +139,7 @@ function partsOf<Operation, Result>(
     const { client, start } = call;
     const end = endOf(call);
     if (!(start <= end))
-      throw outOfRange([
+      throw new ConfigError([
         { option: `the end of a call of ${client}`, value: end, allowed: `its start (${start}) or later` },
       ]);
     const part = model.partition?.(call.operation) ?? "";
@@ -168,7 +166,7 @@ function nameOf(part: string): string {
 function count(options: LinearizabilityOptions, name: keyof LinearizabilityOptions, fallback: number): number {
   const value = options[name] ?? fallback;
   if (!Number.isSafeInteger(value) || value < 0)
-    throw outOfRange([{ option: name, value, allowed: `a whole number from 0 to ${Number.MAX_SAFE_INTEGER}` }]);
+    throw new ConfigError([{ option: name, value, allowed: `a whole number from 0 to ${Number.MAX_SAFE_INTEGER}` }]);
   return value;
 }
 
@@ -209,7 +207,7 @@ export interface Call<Operation, Result> {
  * cover every result that the operation could have had: any call that is valid after `step` must also be valid after
  * `stepOpen`. In the example, a read must be able to return any revision that the write could have created.
  */
-export interface Model<State, Operation, Result> extends SearchHints<State, Operation, Result> {
+export interface Model<State, Operation, Result> {
   readonly initial: State;
   /** The state after the operation; undefined if the operation can't have this result in this state. */
   step(state: State, operation: Operation, result: Result): State | undefined;

@@ -23,8 +23,6 @@ export interface ShrunkFailure<C = unknown, R = unknown, Q = unknown, A = unknow
   readonly decisions: readonly Decision[];
   /** A summary of this simulation, with one line for each fault, operation, answer and important event. */
   readonly transcript: readonly string[];
-  /** @deprecated Use `transcript`. */
-  readonly story: readonly string[];
   readonly runs: number;
 }
 
@@ -84,7 +82,6 @@ class SimulationShrinker<C, R, Q, A> {
       error,
       decisions: error.decisions,
       transcript: error.story,
-      story: error.story,
       runs: this.#runs,
     };
   }

@@ -1,6 +1,5 @@
 import { unknownOptions } from "../base/check.js";
-import { outOfRange } from "../base/deprecated.js";
-import { type ConfigProblem, messageOf, RaftError } from "../base/errors.js";
+import { ConfigError, type ConfigProblem, messageOf, RaftError } from "../base/errors.js";
 import { isJoint, majorityOf } from "../core/configuration.js";
 import { type CompareOptions, compareOptionsOf } from "../node/engine/comparison/options.js";
 import { SimulatedCluster } from "./simulated-cluster.js";
@@ -168,11 +167,7 @@ function checkOptions(
   const { seed, nodes, turns, plan = {}, machine = WORKLOADS.journal, compare } = options;
   const problems: ConfigProblem[] = [
     ...unknownOptions(options, ["seed", "nodes", "turns", "plan", "machine", "compare", "skip", "tamper"]),
-    ...unknownOptions(
-      plan,
-      [...Object.keys(planOf(1)), "commandBytes", "endsWithMistake", "hasPipes", "lateReadMs"],
-      "plan",
-    ),
+    ...unknownOptions(plan, [...Object.keys(planOf(1)), "endsWithMistake", "hasPipes", "lateReadMs"], "plan"),
   ];
   const refuse = (option: string, value: unknown, allowed: string): void =>
     void problems.push({ option, value, allowed });
@@ -191,7 +186,7 @@ function checkOptions(
     if (everyMs !== undefined && everyMs[1] <= 0)
       refuse("plan.schedule.everyMs", everyMs, "a range whose second number is above 0");
   }
-  if (problems.length > 0) throw outOfRange(problems);
+  if (problems.length > 0) throw new ConfigError(problems);
 }
 
 /**

@@ -1,21 +1,17 @@
-/* eslint-disable @typescript-eslint/no-deprecated -- the subject of these tests */
 import { firstValueFrom, take, toArray } from "rxjs";
 import { resolveOptions } from "../../lib/node/engine/options.js";
 import {
   ConfigError,
   createRaftNode,
   EncodingError,
-  MemoryDisk,
   MemoryNetwork,
   MemoryStorage,
   msgpackCodec,
   openReplicated,
   RaftError,
   replicatedMachine,
-  StorageError,
   waitFor,
 } from "../../lib/index.js";
-import { checkLinearizable, journalModel } from "../../lib/testing/index.js";
 import { ListMachine } from "../support/list-machine.js";
 import { catchWarnings } from "../support/warnings.js";
 
@@ -118,8 +114,8 @@ test("a heartbeat that is too slow for the lease is lowered to two thirds of it"
   expect(() => createRaftNode({ ...given, ...times, heartbeatIntervalMs: 251 })).toThrow(ConfigError);
 });
 
-test.each([RangeError, ConfigError, RaftError])("a wrong fault of a MemoryNetwork is a %p", (type) => {
-  expect(() => new MemoryNetwork().setFaults({ lossRate: 2 })).toThrow(type as typeof Error);
+test.each([ConfigError, RaftError])("a wrong fault of a MemoryNetwork is a %p", (type) => {
+  expect(() => new MemoryNetwork().setFaults({ lossRate: 2 })).toThrow(type as never);
 });
 
 test("a subclass of RaftError has a name and a code, whether it sets them or not", () => {
@@ -131,28 +127,4 @@ test("a subclass of RaftError has a name and a code, whether it sets them or not
   }
   expect(new Bare("full")).toMatchObject({ name: "Bare", code: "RAFT_ERROR", message: "full" });
   expect(new WithGetter().code).toBe("QUOTA");
-});
-
-test("failSyncAtWrite fails the sync of that write, and no earlier one", async () => {
-  const disk = new MemoryDisk();
-  const storage = new MemoryStorage(disk);
-  await storage.open({ clusterId: "c", nodeId: "a" });
-  const append = (id: number): Promise<void> =>
-    storage.append({ id, hardState: { term: id, votedFor: null }, truncateAfter: null, entries: [] });
-  disk.failSyncAtWrite(2);
-  await append(1);
-  await expect(append(2)).rejects.toThrow(StorageError);
-});
-
-test.each([
-  [1, "linearizable"],
-  [0, "not linearizable"],
-])("journalModel judges a read of %d commands after one append as %s", (count, verdict) => {
-  const returned = (at: number, n: number) =>
-    ({ type: "returned", at, result: { index: 3 * n, count: n, digest: 7 * n } }) as const;
-  const result = checkLinearizable(journalModel, [
-    { client: "a", operation: { type: "append", id: 7, bytes: 8 }, start: 0, outcome: returned(1, 1) },
-    { client: "b", operation: { type: "read" }, start: 2, outcome: returned(3, count) },
-  ]);
-  expect(result.type).toBe(verdict);
 });

@@ -35,8 +35,6 @@ export interface NodeOptions<C, R, Q = never, A = never, Peers = PeersOption> ex
   readonly stateMachine: StateMachine<C, R, Q, A>;
   /** Turns commands into bytes and back. */
   readonly commandCodec: Codec<C>;
-  /** @deprecated Has no effect. Results don't travel, because each node takes them from its own state machine. */
-  readonly valueCodec?: Codec<unknown>;
   /**
    * The members of a new cluster, this node included. Maps each id to an address, or to an object with an address,
    * labels and a priority. Every node of the new cluster must have the same `peers`. Once the node has data, the
@@ -255,7 +253,6 @@ export const NODE_OPTIONS: readonly string[] = Object.keys({
   transport: true,
   stateMachine: true,
   commandCodec: true,
-  valueCodec: true,
   snapshotPolicy: true,
   compare: true,
   clusterId: true,

@@ -46,8 +46,6 @@ export interface FileStorageOptions {
    * closing record. Tests use it to count writes and to make them fail. Default: none.
    */
   readonly aroundWrite?: AroundWrite;
-  /** @deprecated Use `aroundWrite`. */
-  readonly aroundCommit?: AroundWrite;
 }
 
 /**
@@ -150,12 +148,12 @@ export class FileStorage implements Storage {
   };
 
   constructor(options: FileStorageOptions) {
-    refuseUnknownOptions(options, ["path", "aroundWrite", "aroundCommit"]);
+    refuseUnknownOptions(options, ["path", "aroundWrite"]);
     if (typeof options.path !== "string" || options.path === "")
       throw new ConfigError([{ option: "path", value: options.path, allowed: "the path of a directory" }]);
     this.#directory = resolve(userPath("path", options.path));
     this.#watch = new FileWatch(this.#directory, this.#disk.thread("log"));
-    const around = options.aroundWrite ?? options.aroundCommit ?? null;
+    const around = options.aroundWrite ?? null;
     this.#aroundWrite = (write) => this.#watch.guard(around === null ? write : () => around(write));
     this.#space = new Space(this.#directory, this.#disk);
     this.finalStateSlot = new FinalStateFile(

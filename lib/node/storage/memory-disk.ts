@@ -5,7 +5,7 @@ import { entriesOf } from "../../core/entries.js";
 import { type Entry, type Incarnation, type LogId, type LogIndex, ORIGIN } from "../../core/entry.js";
 import type { SnapshotMeta } from "../../core/messages.js";
 import type { DurableWrite, HardState } from "../../core/turn.js";
-import { ImageEntries } from "./image-entries.js";
+import { EntryList } from "../../core/entry-list.js";
 import { LogSummary } from "./log-summary.js";
 
 /** `RESOLVED.then(f)` calls `f` in the next microtask, like `queueMicrotask`, at a third of the cost. */
@@ -58,7 +58,6 @@ export class MemoryDisk {
    */
   #poison: StorageError | null = null;
   #failNextSync: string | null = null;
-  #failAtWriteId: number | null = null;
   #limitBytes: number | null = null;
   /**
    * Incremented by each crash and each close. A sync has no effect if the epoch has changed since the sync began.
@@ -87,14 +86,6 @@ export class MemoryDisk {
   /** Makes the next sync fail. The operations of this sync and all later operations are rejected. */
   failNextSync(message = "EIO: i/o error, fdatasync"): void {
     this.#failNextSync = message;
-  }
-
-  /**
-   * Makes the sync fail that carries the write with this id.
-   * @deprecated Use `failNextSync`.
-   */
-  failSyncAtWrite(id: number): void {
-    this.#failAtWriteId = id;
   }
 
   /**
@@ -189,10 +180,6 @@ export class MemoryDisk {
     if (epoch !== this.#epoch) return;
     this.#isSyncing = false;
     if (this.#isHeld) return;
-    if (this.#failAtWriteId !== null && this.#carries(this.#failAtWriteId, carried)) {
-      this.#failAtWriteId = null;
-      this.failNextSync();
-    }
     if (this.#failNextSync !== null) {
       const failure = new StorageError("append", this.#failNextSync);
       this.#failNextSync = null;
@@ -214,11 +201,6 @@ export class MemoryDisk {
       resolve();
     }
     this.#startSync();
-  }
-
-  #carries(writeId: number, carried: number): boolean {
-    const group = this.#unsynced.slice(0, carried);
-    return group.some(({ operation }) => operation.type === "append" && operation.write.id === writeId);
   }
 
   #checkSpace(operation: MemoryOperation): void {
@@ -276,7 +258,7 @@ class MemoryImage {
   compacted: LogId = ORIGIN;
   commit: StoredCommit | null = null;
   /** The entries after `compacted`. Their payloads are those that were appended, not copies. */
-  readonly entries = new ImageEntries(1);
+  readonly entries = new EntryList(1);
   /** The indexes of the entries that `corruptEntry` has damaged. */
   readonly corruptEntries = new Set<LogIndex>();
   isSnapshotCorrupt = false;

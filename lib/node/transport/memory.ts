@@ -2,8 +2,7 @@ import { type Observable, Subject } from "rxjs";
 import { refuseUnknownOptions } from "../../base/check.js";
 import { hintedCommit } from "../../base/commit-hint.js";
 import { channelOf } from "../../base/side-channels.js";
-import { outOfRange } from "../../base/deprecated.js";
-import { TransportError } from "../../base/errors.js";
+import { ConfigError, TransportError } from "../../base/errors.js";
 import {
   type Clock,
   type ConnectionChange,
@@ -46,11 +45,6 @@ const FAULTLESS: LinkFaults = Object.freeze({
   duplicateRate: 0,
   delayMs: Object.freeze([0, 0] as const),
 });
-
-/** @deprecated `setFaults({})` removes all faults. */
-export const NO_FAULTS: LinkFaults = FAULTLESS;
-
-export type { Scheduler } from "../../base/deprecated.js";
 
 /**
  * A network inside one process, for tests. It can lose, delay, reorder and duplicate messages, and it can be
@@ -267,11 +261,14 @@ function keyOf(transport: MemoryTransport): string {
 function checkFaults(faults: LinkFaults): void {
   refuseUnknownOptions(faults, ["lossRate", "duplicateRate", "delayMs"]);
   const { lossRate, duplicateRate, delayMs } = faults;
-  if (!(lossRate >= 0 && lossRate <= 1)) throw outOfRange([{ option: "lossRate", value: lossRate, allowed: "0 to 1" }]);
+  if (!(lossRate >= 0 && lossRate <= 1))
+    throw new ConfigError([{ option: "lossRate", value: lossRate, allowed: "0 to 1" }]);
   if (!(duplicateRate >= 0 && duplicateRate <= 1))
-    throw outOfRange([{ option: "duplicateRate", value: duplicateRate, allowed: "0 to 1" }]);
+    throw new ConfigError([{ option: "duplicateRate", value: duplicateRate, allowed: "0 to 1" }]);
   if (!(delayMs[0] >= 0 && delayMs[1] >= delayMs[0] && Number.isFinite(delayMs[1]))) {
-    throw outOfRange([{ option: "delayMs", value: delayMs, allowed: "two finite numbers ≥ 0, the smaller one first" }]);
+    throw new ConfigError([
+      { option: "delayMs", value: delayMs, allowed: "two finite numbers ≥ 0, the smaller one first" },
+    ]);
   }
 }
 
@@ -387,11 +384,6 @@ export class MemoryTransport implements Transport {
     this.#isStopped = true;
     this.routes.clear();
     this.guests.clear();
-  }
-
-  /** @deprecated Use `disconnect`. */
-  cutOff(): void {
-    this.disconnect();
   }
 
   stop(): Promise<void> {

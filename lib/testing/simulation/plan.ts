@@ -1,4 +1,4 @@
-import { outOfRange } from "../../base/deprecated.js";
+import { ConfigError } from "../../base/errors.js";
 import { Random } from "../../core/random.js";
 import type { NodeOptions, SnapshotPolicy } from "../../node/engine/options.js";
 import type { SessionLimits } from "../../store/sessions/session-limits.js";
@@ -79,11 +79,7 @@ export interface SimulationPlan {
   readonly snapshot: {
     readonly chunkBytes: number;
     readonly chunkDelayMs: Range;
-    /** @deprecated Has no effect. The simulated machine decides how large its snapshots are. */
-    readonly paddingBytes?: Range;
   };
-  /** @deprecated Has no effect. The simulated machine decides how large its commands are. */
-  readonly commandBytes?: Range;
   /** The kinds of operations that simulated operators perform. `operationGapMs` is the time between two operations. */
   readonly operations: readonly OperationName[];
   readonly operationGapMs: Range;
@@ -398,7 +394,7 @@ function expanded(token: string): string[] {
   const kinds: readonly string[] = [...FAULT_NAMES, ...OPERATION_NAMES, ...OTHER_DECISIONS];
   if (!isNumbered(token) && !kinds.includes(token)) {
     const allowed = `a fault, an operation, ${OTHER_DECISIONS.join(", ")}, or numbers such as f3, o7-12 or c5`;
-    throw outOfRange([{ option: "skip", value: token, allowed }]);
+    throw new ConfigError([{ option: "skip", value: token, allowed }]);
   }
   return [token];
 }
@@ -445,7 +441,7 @@ export class Dice {
   pick<T>(items: readonly T[]): T {
     const item = items[Math.floor(this.#random.next() * items.length)];
     if (item === undefined)
-      throw outOfRange([{ option: "items", value: items, allowed: "at least one item to pick from" }]);
+      throw new ConfigError([{ option: "items", value: items, allowed: "at least one item to pick from" }]);
     return item;
   }
 

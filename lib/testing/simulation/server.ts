@@ -1,5 +1,6 @@
 import { type FatalError, messageOf } from "../../base/errors.js";
 import type { Clock, PeerMessage } from "../../base/ports.js";
+import { Entries } from "../../core/entries.js";
 import { type NodeId, ORIGIN } from "../../core/entry.js";
 import type { RaftEvent } from "../../core/events.js";
 import type { NewNode } from "../../core/membership.js";
@@ -118,7 +119,7 @@ export class SimulatedServer {
     const copy = this.#newDisk(incarnation);
     Object.assign(copy.image, { identity, hardState, snapshot, compacted, commit });
     copy.image.entries.clear(compacted.index + 1);
-    copy.image.entries.append([...entries]);
+    copy.image.entries.add(Entries.of([...entries]));
     return copy;
   }
 

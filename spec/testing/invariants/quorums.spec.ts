@@ -1,7 +1,8 @@
 import { type Configuration, configurationOf, encodeConfiguration } from "../../../lib/core/configuration.js";
 import { type Entry, type NodeId, ORIGIN } from "../../../lib/core/entry.js";
 import type { RaftEventBody } from "../../../lib/core/events.js";
-import { ImageEntries } from "../../../lib/node/storage/image-entries.js";
+import { Entries } from "../../../lib/core/entries.js";
+import { EntryList } from "../../../lib/core/entry-list.js";
 import { ServerRecord, ShadowLog } from "../../../lib/testing/invariants.js";
 import { AgreedLog, decisionsOverlap, isQuorum } from "../../../lib/testing/invariants/agreed-log.js";
 import { Quorums } from "../../../lib/testing/invariants/protocol.js";
@@ -23,8 +24,8 @@ function world(entries: readonly Entry[], onDisk: Readonly<Record<NodeId, number
   const log = new AgreedLog();
   const servers = new Map<NodeId, ServerRecord>();
   for (const id of ["a", "b", "c", "d", "e"]) {
-    const held = new ImageEntries(1);
-    held.append(entries.slice(0, onDisk[id] ?? 0));
+    const held = new EntryList(1);
+    held.add(Entries.of(entries.slice(0, onDisk[id] ?? 0)));
     servers.set(
       id,
       new ServerRecord(id, {
