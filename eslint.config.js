@@ -196,12 +196,6 @@ export default defineConfig(
   },
 
   {
-    // These files accept, export or test deprecated names.
-    files: ["lib/open/sqlite/index.ts", "spec/sqlite/*.ts"],
-    rules: { "@typescript-eslint/no-deprecated": "off" },
-  },
-
-  {
     files: ["{lib,spec}/ops/telemetry/**/*.ts", "examples/**/*.ts"],
     rules: { "@typescript-eslint/no-unsafe-enum-assignment": "error" },
   },

@@ -1,4 +1,14 @@
-import { distinctUntilChanged, exhaustMap, map, merge, startWith, type Subscription } from "rxjs";
+import {
+  distinctUntilChanged,
+  exhaustMap,
+  filter,
+  map,
+  merge,
+  type Observable,
+  startWith,
+  Subject,
+  Subscription,
+} from "rxjs";
 import { bindContext } from "../base/async-context.js";
 import type { Applied, CallOptions } from "../base/call.js";
 import { type AttemptOptions, CALLER_LIMIT_MS, IS_UPKEEP } from "../base/caller-limit.js";
@@ -9,14 +19,15 @@ import {
   ConfigError,
   DivergedError,
   EncodingError,
+  RaftError,
   StoppedError,
   StorageError,
 } from "../base/errors.js";
 import { fieldsOf } from "../base/fields.js";
 import { PLAIN_SQL_FORMAT } from "../base/formats.js";
 import { type Limits, limitsOf } from "../base/limits.js";
-import { warn } from "../base/warning.js";
-import type { Lead } from "../node/comparison/context.js";
+import { warn, type Warn } from "../base/warning.js";
+import type { Lead, Migrator } from "../node/comparison/context.js";
 import type { Delay } from "../node/comparison/messages.js";
 import { requireCoordinationService } from "../store/coordination/coordination-service.js";
 import type { LogId, LogIndex } from "../core/entry.js";
@@ -27,7 +38,7 @@ import { estimateBytes } from "../store/pending-bytes.js";
 import { type Basis, isStale } from "../store/sessions/basis.js";
 import { codeOf, reasonOf } from "./base/driver.js";
 import { actionCodec, type Call, transactionIn } from "./entries/calls.js";
-import { Member, type MemberParts } from "./member.js";
+import { type MemberParts, refusalOf } from "./member.js";
 import type { SqlBatch } from "./base/plain-sql.js";
 import type { Divergence } from "./applying/apply.js";
 import { awaitedMembers, logChangeover, obstacleToChangeover } from "./migrations/changeover.js";
@@ -41,24 +52,60 @@ import type { StoredTimer } from "./timers/timer-index.js";
 import { actionOf } from "./timers/timer-rows.js";
 import type { Caller, Trial, Tried } from "./writing/trial/trial.js";
 import { WaitingTimers } from "./timers/waiting-timers.js";
+import { START_AFRESH } from "../base/development-advice.js";
+import type { CommandGate } from "../base/node-hook.js";
+import type { Comparable } from "../base/comparable.js";
+import type { NodeInternals } from "../events/internals.js";
+import { warnerOf } from "../events/warnings.js";
+import { Gate } from "../store/reducer/gate.js";
+import { DoubtWatch } from "./legacy/doubt.js";
+import type { LegacyMachine } from "./legacy/machine.js";
+import { boundResults } from "./legacy/results.js";
+import type { LoggedMigration } from "./file/own-tables.js";
 
 /** Calls wait behind the timers that fire at once. */
 const MAX_FIRED = 128;
 const COMPARE_MS = 60_000;
 
 /** A member of `openDatabase`: it runs its own calls, its migrations and the due timers, and logs what they write. */
-export class DatabaseMember extends Member {
+export class DatabaseMember implements Migrator, CommandGate {
+  readonly replacedAt = 0;
+  readonly actsEarly = true;
+  readonly internals: NodeInternals;
+  /** Closes when the node ends. */
+  private readonly lifetime = new Subscription();
+  private readonly warn: Warn;
+  private readonly gate: Gate;
+  private doubts: DoubtWatch | null = null;
+  private readonly reviewed = new Subject<void>();
+  private readonly warned = new Set<string>();
   readonly logsEffects = true;
-  readonly readsWhileWaiting = false;
   private readonly rounds: Rounds;
   private readonly migrator: SqliteMigrator;
   private readonly changeover: ChangeoverWatch;
-  private readonly waitingTimers = new WaitingTimers(this.internals.clock, () => this.parts.machine.disk.upkeep.leeway);
+  private readonly waitingTimers: WaitingTimers;
 
-  constructor(parts: MemberParts) {
-    super(parts);
+  constructor(private readonly parts: MemberParts) {
     const { host, machine, program, maxPendingBytes } = parts;
-    const { internals, lifetime } = this;
+    const { node, internals } = host;
+    const { lifetime } = this;
+    this.internals = host.internals;
+    this.warn = warnerOf(host.internals.stream);
+    this.gate = new Gate(this.internals.clock, this.internals.maxPendingProposals);
+    machine.bugs.stream = host.internals.stream;
+    machine.keyBytes = host.keyBytes;
+    machine.slow.reportTo(this.internals, this.warn);
+    lifetime.add(() => this.gate.close(node.metrics.value.runningState));
+    lifetime.add(machine.current.subscribe(() => this.gate.review()));
+    lifetime.add(machine.warnings.subscribe(({ code, message }) => this.warnOnce(code, message)));
+    lifetime.add(machine.alerts.subscribe(({ code, message }) => this.warn(code, `${node.id}: ${message}`)));
+    lifetime.add(machine.migrations.subscribe((logged) => this.warnOfEdits(logged)));
+    lifetime.add(machine.migrated.subscribe((migration) => this.report(migration)));
+    lifetime.add(machine.damage.pipe(distinctUntilChanged()).subscribe((problem) => this.reportDamage(problem)));
+    lifetime.add(machine.legacy.pipe(filter(Boolean)).subscribe((legacy) => this.watchLegacy(legacy)));
+    this.internals.ended.subscribe({ error: () => lifetime.unsubscribe(), complete: () => lifetime.unsubscribe() });
+    node.comparer.employ(this);
+    this.waitingTimers = new WaitingTimers(internals.clock, () => machine.disk.upkeep.leeway);
     const { clock, maxPendingProposals } = internals;
     const bounds = { maxPendingBytes, maxPendingProposals, maxCommandBytes: internals.encoded.maxCommandBytes };
     const hasLeader = (): boolean => internals.stream.fold.current.leaderId !== null;
@@ -99,7 +146,7 @@ export class DatabaseMember extends Member {
     return this.isMigrating && !this.hasWork;
   }
 
-  override start(): void {
+  start(): void {
     const { machine } = this.parts;
     this.requireFittingMigrations();
     this.rounds.start();
@@ -117,12 +164,12 @@ export class DatabaseMember extends Member {
     });
   }
 
-  override check(): void {
-    super.check();
+  check(): void {
+    this.parts.machine.legacy.value?.requireNoDoubt();
     this.requireFittingMigrations();
   }
 
-  override needsMigration(error: unknown): boolean {
+  needsMigration(error: unknown): boolean {
     if (!this.migrator.servesOldSchema) return false;
     // An ORM may wrap the error. SQLite has no code of its own for a missing table or column.
     return [error, fieldsOf(error)["cause"]].some((each) => codeOf(each) === "SQLITE_ERROR");
@@ -178,12 +225,12 @@ export class DatabaseMember extends Member {
       throw new ActionRefusedError(this.problem ?? migrator.failure ?? machine.refusal ?? "", {}, "store");
   }
 
-  override noteBasis(basis: Basis, wasStale: boolean, entry: LogId): void {
+  noteBasis(basis: Basis, wasStale: boolean, entry: LogId): void {
     // A replayed line is long gone.
     if (this.parts.host.node.comparer.isRunning) this.rounds.noteBasis(basis, wasStale, entry);
   }
 
-  override async fireDue(limit: number, limits: Limits): Promise<LogIndex | null> {
+  async fireDue(limit: number, limits: Limits): Promise<LogIndex | null> {
     const { host, machine } = this.parts;
     await this.whenMigrated(limits);
     this.check();
@@ -216,18 +263,14 @@ export class DatabaseMember extends Member {
     return fired.findLast((applied) => applied !== null)?.index ?? null;
   }
 
-  protected writeCall(command: unknown, options: CallOptions, timeoutMs: number): Promise<Applied<unknown>> | null {
+  private writeCall(command: unknown, options: CallOptions, timeoutMs: number): Promise<Applied<unknown>> | null {
     const call = sqlBatchIn(command) ?? transactionIn(this.parts.program, command);
     if (call === null) return null;
     const limits = limitsOf("propose", options, timeoutMs, this.internals.clock);
     return this.enqueue(command as WorkItem["envelope"], call, limits, options);
   }
 
-  protected isSameText(own: string, logged: string): boolean {
-    return isSame(own, logged);
-  }
-
-  protected diagnose(): string {
+  private diagnose(): string {
     const { host, machine } = this.parts;
     const metrics = host.node.metrics.value;
     const needsMigration = machine.pending !== null && !this.changeover.followsRestore;
@@ -237,6 +280,136 @@ export class DatabaseMember extends Member {
     if (this.hasWork)
       return `${need}${needsMigration ? ", which begins once the cluster has switched to openDatabase" : ""}; ${delay}`;
     return `${need}; ${this.migrator.delay ?? this.migrator.obstacle ?? "it is under way, so allow more time"}`;
+  }
+
+  /** An empty member gets the database, because the log may have calls that today's code would run differently. */
+  get needsSnapshot(): boolean {
+    return this.parts.machine.version > 0;
+  }
+
+  /** Members with different programs are compared too. */
+  get pageVersion(): number {
+    return this.parts.machine.version;
+  }
+
+  /** The cluster's time, or this member's own until it knows that. */
+  get now(): number {
+    const { stamps } = this.parts.host;
+    return stamps.isKnown ? stamps.next().clusterTime : this.internals.clock.wallTime();
+  }
+
+  get agreedFormat(): number {
+    return this.internals.stream.fold.current.versions.agreed.format;
+  }
+
+  /** Emits when `isWaiting` or `check` may have changed, although the database has not. */
+  get changes(): Observable<void> {
+    return this.reviewed;
+  }
+
+  /** Makes one attempt of a command of the sessions. See `Hosting.write`. */
+  write(command: unknown, options: CallOptions): Promise<Applied<unknown>> {
+    const { host } = this.parts;
+    try {
+      return this.writeCall(command, options, host.checkCall(options)) ?? host.propose(command, options);
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
+  }
+
+  /** Resolves once `isWaiting` is false. Throws like `Gate.pass`. */
+  whenMigrated(limits: Limits): Promise<void> {
+    return this.waitWhile(() => this.isWaiting, limits);
+  }
+
+  comparableAfter(): Comparable {
+    return (from) => this.parts.machine.comparable(from);
+  }
+
+  afterUpgrade(): Promise<void> {
+    return Promise.resolve();
+  }
+
+  /** Makes the member's side of the rules of `openSqlite`, once. */
+  private watchLegacy(legacy: LegacyMachine): DoubtWatch {
+    if (this.doubts !== null) return this.doubts;
+    const { host, machine, hasSnapshotPolicy } = this.parts;
+    if (hasSnapshotPolicy) this.lifetime.add(boundResults(legacy, machine.current, host.node));
+    return (this.doubts = new DoubtWatch(legacy, host, this.lifetime));
+  }
+
+  private async waitWhile(isHeld: () => boolean, limits: Limits): Promise<void> {
+    while (isHeld()) await this.gate.pass(isHeld, limits, () => this.diagnose());
+  }
+
+  /**
+   * Reports `migrationFailed` from now on.
+   * @param hasFailedTrial says whether the next migration has failed without being logged.
+   */
+  private watchMigrations(hasFailedTrial = (): boolean => false): void {
+    const { machine } = this.parts;
+    const { problems } = this.internals;
+    const report = (): void => {
+      if (machine.conflict === null && machine.refusal === null && !hasFailedTrial()) problems.clear("migrationFailed");
+      else problems.raise("migrationFailed", { version: String(machine.conflict?.version ?? machine.version + 1) });
+    };
+    this.lifetime.add(merge(machine.migrations, this.reviewed).subscribe(report));
+    this.lifetime.add(
+      machine.schemaStopsWrites.subscribe((stops) =>
+        stops ? problems.raise("schemaStopsWrites") : problems.clear("schemaStopsWrites"),
+      ),
+    );
+  }
+
+  private review(): void {
+    this.gate.review();
+    this.reviewed.next();
+  }
+
+  /** Does the leader's work after a check. @param work resolves with the reason why it must wait, if it must. */
+  private async delayOf(lead: Lead, work: Promise<string | null>): Promise<Delay | null> {
+    const reason = await work.catch((error: unknown) => {
+      if (error instanceof RaftError) return error.message;
+      throw error;
+    });
+    if (reason === null) return null;
+    lead.checkAgain();
+    return { reason, runs: null };
+  }
+
+  private warnOnce(code: `RXRAFT_${string}`, message: string): void {
+    if (!this.warned.has(message)) this.warn(code, message);
+    this.warned.add(message);
+  }
+
+  private warnOfEdits(logged: readonly LoggedMigration[]): void {
+    const { host, machine, program } = this.parts;
+    const { id } = host.node;
+    if (machine.conflict !== null)
+      return this.warnOnce("RXRAFT_MIGRATION_EDITED", `${id} logs no migration, because ${machine.conflict.message}`);
+    for (const { version, text, refusal } of logged) {
+      const own = program.migrations[version - 1] ?? text;
+      if (refusal !== null || isSame(own, text)) continue;
+      const message = `${id} ignores its migration ${version}, because the cluster has applied another text; put that back from the table raft_migrations, and add a migration. ${START_AFRESH}`;
+      this.warnOnce("RXRAFT_MIGRATION_EDITED", message);
+    }
+  }
+
+  private report({ version, index, refusal }: LoggedMigration & { readonly index: LogIndex }): void {
+    const { comparer } = this.parts.host.node;
+    if (!comparer.isRunning) return; // a replay
+    if (refusal === null) return comparer.report({ type: "StateMigrated", version, index });
+    const message = refusalOf(version, refusal);
+    comparer.report({ type: "MigrationFailed", version, reason: "threw", message });
+    if (this.parts.machine.refusal !== null) warn("RXRAFT_MIGRATION_FAILED", message);
+  }
+
+  private reportDamage(problem: string | null): void {
+    const { node } = this.parts.host;
+    node.comparer.noteDamage(problem !== null);
+    if (problem === null) return this.internals.problems.clear("databaseDamaged");
+    this.internals.problems.raise("databaseDamaged");
+    this.warn("RXRAFT_DATABASE_DAMAGED", `${node.id}: ${problem}`);
   }
 
   /** A trial that parks a timer publishes no change of the table, but it warns. */

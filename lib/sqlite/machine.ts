@@ -130,7 +130,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       (text) => this.inner().statementOf(text),
       program.orm,
     );
-    this.sql = program.logsEffects === true ? this.access.sql : this.enterLegacy().sql;
+    this.sql = this.access.sql;
   }
 
   get isOpen(): boolean {
@@ -349,8 +349,6 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       bugs: this.bugs,
       slow: this.slow,
       version: () => this.version,
-      warn: (warning) => this.warnings.next(warning),
-      answering: (read) => this.answering(read),
       reconnect: () => this.reconnect(),
       reattach: () => this.reattach(),
     });
@@ -361,7 +359,6 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   /** Is durable at once, because the code that the earlier entries need may now be deleted. */
   private changeOver(index: LogIndex, mark: string): BatchReport {
     const { file, tables } = this.opened;
-    this.legacy.value?.requireOpenDatabase();
     file.commitDurably(() => {
       tables.changeOver();
       tables.advance(mark, index);
@@ -453,7 +450,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     const tables = new OwnTables(files.file.db);
     this.logsEffects = tables.logsEffects;
     const legacy = this.legacy.value ?? (tables.needsLegacy ? this.createLegacy() : null);
-    legacy?.load(tables); // throws if `openSqlite` meets rows that have changed over
+    legacy?.load(tables);
     files.versions.lacksWritesOf = tables.lacksWritesOf;
     const connected = this.connect(files, tables);
     const effects = this.logsEffects ? this.effectsOn(connected) : null;
@@ -529,7 +526,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     this.migrations.next(migrations);
     this.show(index, news);
     this.journaling.journal.publish();
-    (this.opened.effects ?? this.legacy.value)?.warnOfSchema(this.pending !== null);
+    this.opened.effects?.warnOfSchema(this.pending !== null);
   }
 
   private show(index: LogIndex, news?: News): void {

@@ -29,7 +29,6 @@ import {
   type ReplicatedStoreParts,
 } from "../store/store.js";
 import type { UserOptions } from "../store/user-option.js";
-import { codeOf } from "./base/driver.js";
 import { isKind } from "./entries/effects.js";
 import { callOf } from "./entries/calls.js";
 import type { PlainSql, StoreCalls } from "./base/plain-sql.js";
@@ -41,7 +40,6 @@ import type {
   MemberProgram,
   Sql,
   SqliteState,
-  Transactions,
 } from "./base/program.js";
 import { asTransactionRefused } from "./base/refusal.js";
 import { actionIn } from "./entries/transitions.js";
@@ -74,33 +72,29 @@ interface SqliteParts {
   readonly machine: { readonly sql: Sql; readonly isOpen: boolean; readonly current: Observable<unknown> };
   readonly member: {
     readonly isWaiting: boolean;
-    readonly readsWhileWaiting: boolean;
     readonly changes: Observable<void>;
     check(): void;
-    needsMigration?(error: unknown): boolean;
+    needsMigration(error: unknown): boolean;
     whenMigrated(limits: Limits): Promise<void>;
     migrate(version: number, limits: Limits): Promise<void>;
   };
   readonly internals: Pick<NodeInternals, "clock" | "stream" | "failures">;
   readonly requestTimeoutMs: number;
-  readonly plainSqlOf: (store: StoreCalls) => PlainSql | null;
+  readonly plainSqlOf: (store: StoreCalls) => PlainSql;
 }
 
 /**
  * A SQLite database as a store. An action is the name of a transaction and its arguments, and `state` has only the
  * version of the schema. Everything in rxraft that takes a store or a node takes it too.
  */
-export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries> extends ReplicatedStore<
+export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = NoQueries> extends ReplicatedStore<
   SqliteState,
   ActionOf<T>,
   ResultOf<T>,
   Q
 > {
-  /**
-   * Null for `openSqlite`.
-   * @internal
-   */
-  readonly plainSql?: PlainSql | null;
+  /** @internal */
+  readonly plainSql: PlainSql;
   private readonly transactionWarnings: MisplacedUserWarnings;
 
   /** @internal */
@@ -157,8 +151,7 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
       return query === undefined ? this.state.value : query(sql);
     };
     // Every query begins with a read, so it waits here.
-    const mayWait = machine.isOpen && (given?.consistency !== "stale" || !member.readsWhileWaiting);
-    if (!member.isWaiting || !mayWait) return this.node.read(checked as never, given);
+    if (!member.isWaiting || !machine.isOpen) return this.node.read(checked as never, given);
     const limits = limitsOf("read", given, requestTimeoutMs, clock, READ_OPTIONS);
     await member.whenMigrated(limits);
     return this.node.read(checked as never, { ...given, timeoutMs: Math.max(1, limits.deadline - clock.now()) });
@@ -198,16 +191,15 @@ export class SqliteStore<T extends AnyTransactions = Transactions, Q = NoQueries
     return iterable(read, options);
   }
 
-  /** Returns no answer before the migrations. With `openSqlite`, a query that works on the earlier schema has one. */
+  /** Returns no answer before the migrations. */
   private answerNow<A>(query: (sql: Sql) => A): A[] {
     const { machine, member } = this.sqlite;
-    if (!machine.isOpen || (member.isWaiting && !member.readsWhileWaiting)) return [];
+    if (!machine.isOpen || member.isWaiting) return [];
     member.check();
     try {
       return [query(machine.sql)];
     } catch (error) {
-      if (member.isWaiting && codeOf(error) === "SQLITE_ERROR") return [];
-      if (member.needsMigration?.(error) === true) return [];
+      if (member.needsMigration(error)) return [];
       throw error;
     }
   }

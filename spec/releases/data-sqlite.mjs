@@ -1,6 +1,6 @@
 // The part of data.check.mjs that concerns rxraft/sqlite.
 import assert from "node:assert/strict";
-import * as sqlite from "rxraft/sqlite";
+import { openDatabase } from "rxraft/sqlite";
 import { library, show } from "./apps.mjs";
 import { checkDatabaseCoordination } from "./data-coordination.mjs";
 import { stopAll, strictNodesOf } from "./data-members.mjs";
@@ -9,11 +9,11 @@ const ALL_MIGRATIONS = 3;
 
 /** Checks the rows, the version, a key and the locks. The second start brings further migrations. */
 export async function checkDatabase(folder, expected, members) {
-  const { peers, version, rows, openWith = "openSqlite" } = expected;
+  const { peers, version, rows } = expected;
   const nodes = await strictNodesOf(folder, peers);
   for (const count of [version, ALL_MIGRATIONS]) {
     await Promise.all(
-      nodes.map(async (node) => members.push(await sqlite[openWith]({ node, ...library.program(count) }))),
+      nodes.map(async (node) => members.push(await openDatabase({ node, ...library.program(count) }))),
     );
     for (const db of members) {
       await db.migrate(count);

@@ -1,12 +1,5 @@
-/**
- * A SQLite database that every member of a cluster has. Needs the package better-sqlite3.
- * @module rxraft/sqlite
- */
-// eslint-disable-next-line @typescript-eslint/triple-slash-reference -- lets users' declarations name its types
-/// <reference path="../../index.ts" preserve="true" />
-export { openSqlite, type SqliteOptions } from "./open-legacy.js";
 export { type DatabaseOptions, openDatabase } from "./open.js";
-export type { Context, QueryContext, Sql, TransactionContext, Transactions } from "../../sqlite/base/program.js";
+export type { Context, QueryContext, Sql, TransactionContext } from "../../sqlite/base/program.js";
 export type { DatabaseStore, SqliteStore } from "../../sqlite/store.js";
 export { TransactionRefusedError } from "../../sqlite/base/refusal.js";
 export { d1Of } from "../../sqlite/plain/d1.js";

@@ -1,7 +1,6 @@
 import type { AnyPeers, PeersOption } from "../../base/peers-option.js";
 import type { NoQueries, Queries } from "../../store/queries/interface.js";
 import { openMember } from "./assemble.js";
-import { DatabaseMember } from "../../sqlite/database-member.js";
 import { checkOptions, type CommonOptions, type OnCreated } from "./options.js";
 import type { DatabaseTransactions, QueryContext } from "../../sqlite/base/program.js";
 import type { DatabaseStore } from "../../sqlite/store.js";
@@ -118,7 +117,7 @@ export async function openDatabaseIn<T extends DatabaseTransactions<Orm>, Q, Orm
   options: PlainSqlOptions<Q, Orm, PeersOption<string>> & { readonly transactions?: T },
   onCreated?: OnCreated,
 ): Promise<DatabaseStore<T, Q>> {
-  checkOptions(options, "openDatabase");
+  checkOptions(options);
   const { transactions = {}, since = {}, orm, timerMigrations = {}, pureQueries = false } = options;
   const program = {
     migrations: [...options.migrations],
@@ -127,12 +126,7 @@ export async function openDatabaseIn<T extends DatabaseTransactions<Orm>, Q, Orm
     orm,
     timerMigrations,
     pureQueries,
-    logsEffects: true,
   };
-  const store = await openMember(options, onCreated, {
-    program,
-    directory,
-    memberOf: (parts) => new DatabaseMember(parts),
-  });
+  const store = await openMember(options, onCreated, program, directory);
   return store as unknown as DatabaseStore<T, Q>;
 }

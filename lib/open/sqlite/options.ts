@@ -1,4 +1,4 @@
-/** The options that `openDatabase` and `openSqlite` share, and their checks. */
+/** The checks of the options of `openDatabase`. */
 import type { PeersOption } from "../../base/peers-option.js";
 import { unknownOptions } from "../../base/check.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
@@ -27,19 +27,26 @@ export interface CommonOptions<Peers = PeersOption> {
   readonly onCreated?: OnCreated;
 }
 
-const NAMES = ["node", "migrations", "transactions", "since", "queries", "sessions", "onCreated"];
+const NAMES = [
+  "node",
+  "migrations",
+  "transactions",
+  "since",
+  "queries",
+  "sessions",
+  "onCreated",
+  "orm",
+  "timerMigrations",
+  "pureQueries",
+];
 
 /** The values inside `node` are checked when the node is created. @throws {ConfigError} */
-export function checkOptions(options: unknown, of: "openDatabase" | "openSqlite"): void {
-  const problems = unknownOptions(
-    options,
-    of === "openDatabase" ? [...NAMES, "orm", "timerMigrations", "pureQueries"] : NAMES,
-  );
+export function checkOptions(options: unknown): void {
+  const problems = unknownOptions(options, NAMES);
   if (isRecord(options)) {
     const { node, queries, sessions = {}, onCreated, orm, pureQueries = false } = options;
     // `transactions: undefined` stays an error, because it usually comes from a wrong import.
-    const program = of === "openDatabase" ? { transactions: {}, ...options } : options;
-    problems.push(...programProblems(program, of === "openSqlite"), ...queryProblems(queries));
+    problems.push(...programProblems({ transactions: {}, ...options }), ...queryProblems(queries));
     problems.push(...unknownOptions(sessions, Object.keys(DEFAULT_SESSION_LIMITS), "sessions"));
     for (const [option, value] of Object.entries({ onCreated, orm }))
       if (value !== undefined && typeof value !== "function") problems.push({ option, value, allowed: "a function" });
@@ -51,10 +58,12 @@ export function checkOptions(options: unknown, of: "openDatabase" | "openSqlite"
   if (problems.length > 0) throw new ConfigError(problems);
 }
 
-function programProblems(
-  { migrations, transactions, since = {}, timerMigrations = {} }: Readonly<Record<string, unknown>>,
-  needsSince: boolean,
-): ConfigProblem[] {
+function programProblems({
+  migrations,
+  transactions,
+  since = {},
+  timerMigrations = {},
+}: Readonly<Record<string, unknown>>): ConfigProblem[] {
   const problems: ConfigProblem[] = [];
   const check = (option: string, value: unknown, isRight: boolean, allowed: string): void => {
     if (!isRight) problems.push({ option, value, allowed });
@@ -72,7 +81,7 @@ function programProblems(
   if (!isRecord(transactions)) return problems;
   for (const [name, value] of Object.entries(transactions))
     check(`transactions.${name}`, value, typeof value === "function", "a function ({ sql }, ...args) => result");
-  if (needsSince || !isRecord(since)) problems.push(...unknownOptions(since, Object.keys(transactions), "since"));
+  if (!isRecord(since)) problems.push(...unknownOptions(since, Object.keys(transactions), "since"));
   for (const [name, value] of Object.entries(isRecord(since) ? since : {}))
     check(`since.${name}`, value, value === undefined || isCount(value), "the number of a migration");
   return problems;

@@ -25,8 +25,6 @@ export interface InnerMachine {
   /** Runs a statement of a query. */
   read(run: () => Executed): Executed;
   statementOf(text: string): Statement;
-  /** @param isMigrating true if this member has a migration that is still to come. */
-  warnOfSchema(isMigrating: boolean): void;
 }
 
 export interface BatchReport {

@@ -1,4 +1,4 @@
-/** What an application gives to `openDatabase` and `openSqlite`. */
+/** What an application gives to `openDatabase`. */
 
 /** Runs one statement and returns its rows. In sql`… ${value}`, the value is a parameter, never a part of the text. */
 export type Sql = <Row>(text: TemplateStringsArray, ...values: unknown[]) => Row[];
@@ -39,10 +39,8 @@ type TransactionsWith<C> = Readonly<Record<string, (context: C, ...args: never[]
 
 export type DatabaseTransactions<Orm = unknown> = TransactionsWith<TransactionContext<Orm>>;
 export type AnyTransactions = TransactionsWith<never>;
-/** Those of `openSqlite`. */
-export type Transactions = TransactionsWith<Context>;
 
-/** The program of either function, as a member keeps it. */
+/** The program, as a member keeps it. */
 export interface MemberProgram {
   readonly migrations: readonly string[];
   readonly transactions: AnyTransactions;
@@ -50,18 +48,6 @@ export interface MemberProgram {
   readonly orm?: ((connection: never) => unknown) | undefined;
   readonly timerMigrations?: Readonly<Record<number, (action: never, name: string) => unknown>>;
   readonly pureQueries?: boolean;
-  /** True for `openDatabase`. */
-  readonly logsEffects?: boolean;
-}
-
-/** The program of `openSqlite`. */
-export interface Program<T extends Transactions = Transactions> {
-  /** The SQL that leads to version 1, 2, 3 … Add to the end. The log gets each text once every member has it. */
-  readonly migrations: readonly string[];
-  /** Synchronous functions, by name. One that throws has no effect. Arguments and results are plain data. */
-  readonly transactions: T;
-  /** The version that has brought each transaction. Default 1. For a new transaction, add a migration, if only "". */
-  readonly since?: { readonly [Name in keyof NoInfer<T>]?: number };
 }
 
 export type ArgumentsOf<F> = F extends (context: never, ...args: infer Args) => unknown ? Args : never;

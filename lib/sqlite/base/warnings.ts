@@ -16,10 +16,6 @@ export function timerWaits(reason: string): Warning {
   return { code: "RXRAFT_TIMER_WAITS", message };
 }
 
-export function legacyHazard(hazard: string): Warning {
-  return { code: "RXRAFT_SQL_HAZARD", message: `with openSqlite, ${hazard}; change to openDatabase` };
-}
-
 /** An imported database has only the count of its migrations, which a person has given. */
 export function migrationSkipped(inherited: number, declared: number): Warning {
   const message = `the database began with ${inherited} migrations, but the program has ${declared}, so its next one would never run; if --migrations of rxraft import was too high, fill the list up to ${inherited} with empty texts`;

@@ -37,20 +37,11 @@ export interface Migration {
   readonly text: string;
 }
 
-/** A call that runs nothing. Members with fewer migrations than `version` stop at it. */
-export function emptyCall(version: number): Call {
-  return { name: null, args: [], version, now: 0, seed: "" };
-}
-
 /**
  * Makes the call for an action, which may come from the network. The machine's `prepare` fills in `now` and `seed`.
  * @throws {EncodingError | ConfigError} unless the action names a transaction that this member can run.
  */
-export function callOf(
-  { transactions, since = {}, migrations, logsEffects }: MemberProgram,
-  action: unknown,
-  user = "",
-): Call {
+export function callOf({ transactions, since = {}, migrations }: MemberProgram, action: unknown, user = ""): Call {
   const [name, ...args] = Array.isArray(action) ? (action as unknown[]) : [];
   if (typeof name !== "string")
     throw new EncodingError('an action is the name of a transaction and its arguments, such as ["add", "milk"]');
@@ -60,10 +51,7 @@ export function callOf(
     throw new ConfigError([{ option: "name", value: name.slice(0, 100), allowed }]);
   }
   const declared = (Object.hasOwn(since, name) ? since[name] : undefined) ?? 1;
-  const version = logsEffects === true ? Math.min(declared, migrations.length) : declared;
-  if (version <= migrations.length) return { name, args, version, now: 0, seed: "", ...(user !== "" && { user }) };
-  const allowed = `at most the number of migrations, ${migrations.length}; add a migration, if only ""`;
-  throw new ConfigError([{ option: `since.${name}`, value: version, allowed }]);
+  return { name, args, version: Math.min(declared, migrations.length), now: 0, seed: "", ...(user !== "" && { user }) };
 }
 
 /** A member's own store proposes actions. All other commands are entries already. */

@@ -92,13 +92,6 @@ export class VersionWatch {
     return `it may need SQLite ${own}, and the version on ${silent.join(", ") || "the other members"} is unknown; upgrade rxraft and better-sqlite3 there, or remove a member that is gone for good`;
   }
 
-  /** Like `obstacleTo`, for a migration that nobody has tried. So this member may be the one on which it fails. */
-  obstacleToUntried(migration: string): string | null {
-    const all = this.cluster === null ? [] : [[this.cluster.self, this.own] as const, ...this.told];
-    const older = all.filter(([, version]) => all.some(([, other]) => isOlder(version, other)));
-    return older.length > 0 ? this.obstacleBy(older, migration) : null;
-  }
-
   noteEntry(version: string): void {
     if (version !== this.own) this.ofEntries = version;
   }

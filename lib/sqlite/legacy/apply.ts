@@ -80,7 +80,7 @@ function runCall(place: ApplyContext, call: Call, index: LogIndex, now: number):
   const outcome = outcomeOf(place, index, now, () => {
     requireVersion(place, call.version);
     const context = { sql: connection.transactionSql, now, seed, user };
-    return invoke(transaction, program.logsEffects === true ? withoutTimers(context) : context, args);
+    return invoke(transaction, withoutTimers(context), args);
   });
   if (!outcome.ok && name !== null)
     place.bugs.note(place.exceptions.get(index), `the transaction ${name}`, "action", index);

@@ -5,7 +5,6 @@ import { replaceImpureFunctions } from "../statements/impure-functions.js";
 import type { Sql } from "../base/program.js";
 import { ownSql, rowsOf, sqlTag } from "../base/sql-tag.js";
 import { checkBeginning, statementsOf } from "../text/syntax.js";
-import { reportingHazards } from "./hazards.js";
 import type { SlowStatements } from "../statements/slow-statements.js";
 
 /** `strict` from the first logged migration on. */
@@ -29,7 +28,6 @@ interface Attempt {
 
 /** Runs the application's SQL on a connection, under the rules that keep the members equal. */
 export class Connection {
-  readonly querySql: Sql;
   readonly transactionSql: Sql;
   private readonly sql: Sql;
   private running: Attempt | null = null;
@@ -40,30 +38,17 @@ export class Connection {
     readonly rules: Rules,
     calendar: Database,
     slow: SlowStatements,
-    onHazard: (hazard: string) => void,
   ) {
     if (rules === "strict") replaceImpureFunctions(db, calendar, () => this.running?.now ?? null);
     else replaceFunctionsAsTheExample(db);
     this.sql = ownSql(db);
-    const querySql = sqlTag((text) => {
-      checkBeginning(text, "query");
-      const statement = db.prepare(text);
-      if (!statement.readonly) throw new Error("a query can't write; use a transaction");
-      return statement;
-    });
     const unwatched = sqlTag((text) => {
       if (rules === "strict") checkBeginning(text, "transaction");
       else checkAsTheExample(text);
       return db.prepare(text);
     });
-    this.querySql = reportingHazards(
-      (text, ...values) => slow.time("statement", text, () => querySql(text, ...values)),
-      onHazard,
-    );
-    this.transactionSql = reportingHazards(
-      (text, ...values) => this.watched(() => slow.time("statement", text, () => unwatched(text, ...values))),
-      onHazard,
-    );
+    this.transactionSql = (text, ...values) =>
+      this.watched(() => slow.time("statement", text, () => unwatched(text, ...values)));
   }
 
   /**

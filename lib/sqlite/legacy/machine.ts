@@ -1,6 +1,5 @@
 import { randomUUID } from "node:crypto";
 import type { Statement } from "better-sqlite3";
-import { StorageError } from "../../base/errors.js";
 import type { Clock, Committed } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
 import { invariant } from "../../core/invariant.js";
@@ -9,13 +8,9 @@ import { prepared } from "../statements/runner.js";
 import { type Call, isCall, isMigration, type Migration } from "../entries/calls.js";
 import type { BatchReport, Connected, InnerMachine } from "../applying/inner-machine.js";
 import type { OwnTables } from "../file/own-tables.js";
-import type { Sql } from "../base/program.js";
-import { definitionsOf } from "../text/schema.js";
-import { legacyHazard, type Warning } from "../base/warnings.js";
 import { applyCalls, type ApplyContext, applyMigration } from "./apply.js";
 import { Connection, type Rules } from "./connection.js";
 import { doubtAbout } from "./doubt.js";
-import { hazardsIn } from "./hazards.js";
 import type { SlowStatements } from "../statements/slow-statements.js";
 
 interface LegacyParts extends Pick<ApplyContext, "program" | "exceptions" | "bugs"> {
@@ -25,9 +20,6 @@ interface LegacyParts extends Pick<ApplyContext, "program" | "exceptions" | "bug
   readonly compares: boolean;
   /** The number of migrations before the batch. */
   readonly version: () => number;
-  readonly warn: (warning: Warning) => void;
-  /** Runs a query, unless the member is in doubt. */
-  readonly answering: <T>(read: () => T) => T;
   /** Gives the file a new connection. `reattach` must follow. */
   readonly reconnect: () => void;
   /** Takes the connection into use. */
@@ -49,23 +41,19 @@ export class LegacyMachine implements InnerMachine {
 
   constructor(private readonly parts: LegacyParts) {}
 
-  /** The tag for the queries of `openSqlite`. */
-  readonly sql: Sql = (text, ...values) => this.parts.answering(() => this.place.connection.querySql(text, ...values));
-
   /**
    * Reads what new rows say, also after the changeover.
-   * @throws {StorageError} if they have changed over, and the program has not.
    */
   load(tables: OwnTables): void {
     this.doubtedAt = this.parts.compares ? tables.doubtedAt : null;
-    if (tables.logsEffects) this.requireOpenDatabase();
-    else this.rules = tables.migrations.some(({ refusal }) => refusal === null) ? "strict" : "example";
+    if (!tables.logsEffects)
+      this.rules = tables.migrations.some(({ refusal }) => refusal === null) ? "strict" : "example";
   }
 
   connect(connected: Connected): void {
     const { program, exceptions, bugs, slow } = this.parts;
     const { file, calendar } = connected;
-    const connection = new Connection(file.db, this.rules, calendar, slow, (hazard) => this.warnOfHazard(hazard));
+    const connection = new Connection(file.db, this.rules, calendar, slow);
     this.context = { program, exceptions, bugs, connection, ...connected };
   }
 
@@ -88,11 +76,6 @@ export class LegacyMachine implements InnerMachine {
     return prepared(this.place.file.db, text).statement;
   }
 
-  warnOfSchema(): void {
-    if (this.rules !== "strict") return;
-    for (const hazard of hazardsIn(definitionsOf(this.place.file.db))) this.warnOfHazard(hazard);
-  }
-
   /** @throws {DivergedError} while this member may lack acknowledged writes. */
   requireNoDoubt(): void {
     if (this.doubtedAt !== null) throw doubtAbout(this.doubtedAt);
@@ -105,14 +88,6 @@ export class LegacyMachine implements InnerMachine {
 
   storeEndOfDoubt(tables: OwnTables): void {
     if (this.doubtedAt === null && tables.doubtedAt !== null) tables.doubtedAt = null;
-  }
-
-  requireOpenDatabase(): void {
-    if (this.parts.program.logsEffects === true) return;
-    throw new StorageError(
-      "open",
-      "the cluster has switched to openDatabase, whose log openSqlite can't apply; call openDatabase with the same options",
-    );
   }
 
   /** The first migration already follows the strict rules. */
@@ -141,10 +116,6 @@ export class LegacyMachine implements InnerMachine {
     for (const outcome of outcomes) this.newResultBytes += (outcome.ok ? outcome.result : outcome.message)?.length ?? 0;
     const changesOnlyRows = batch.every(({ command }) => isCall(command) && command.name !== null);
     return { outcomes, changesOnlyRows, hasLoggedMigration: false };
-  }
-
-  private warnOfHazard(hazard: string): void {
-    if (this.parts.program.logsEffects !== true) this.parts.warn(legacyHazard(hazard));
   }
 
   private get place(): ApplyContext & Connected {

@@ -35,7 +35,7 @@ const SCRIPT = { bounds: { rows: 0, bytes: 0 }, isScript: true };
 export function d1Of<T extends AnyTransactions, Q>(db: DatabaseStore<T, Q>, options: UserOptions = {}): D1Binding {
   const plainSql = plainSqlOf(db);
   if (plainSql === null) {
-    const allowed = "what openDatabase resolves with; a client and a store of openSqlite run no plain SQL";
+    const allowed = "what openDatabase resolves with; a client runs no plain SQL";
     throw new ConfigError([{ option: "db", value: db, allowed }]);
   }
   refuseUnknownOptions(options, ["user"]);

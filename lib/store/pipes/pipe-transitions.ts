@@ -135,7 +135,7 @@ function pipeServiceOf(store: unknown): PipeService {
   const { metrics, served } = Object(store) as Partial<ReplicatedStore<unknown, unknown>>;
   const coordination = served && metrics && coordinationServiceOf(metrics);
   if (coordination?.pipes && !coordination.isWrapped) return coordination.pipes;
-  const allowed = "a store that openReplicated or openDatabase has resolved with; connect and openSqlite have no pipes";
+  const allowed = "a store that openReplicated or openDatabase has resolved with; connect has no pipes";
   throw new ConfigError([{ option: "store", value: store, allowed }]);
 }
 
