@@ -54,8 +54,6 @@ interface NodeStatus {
   readonly problems: readonly Problem[];
   /** The address of the Raft port, if the node says that it is open without a secret or certificates. */
   readonly exposedAddress: string | null;
-  /** Says why the cluster still follows the rules of `openSqlite`, if the node runs `openDatabase`. */
-  readonly changeoverDelay: string | null;
   /** Only with SQLite: the size of the database, the free space of its disk, and whether that is full. */
   readonly disk?: {
     readonly databaseBytes: number;
@@ -180,7 +178,6 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
     unfitReason: metrics.unfitReason ?? null,
     ...(metrics.hasLostFiles === true && { hasLostFiles: true }),
     exposedAddress: metrics.exposedAddress ?? null,
-    changeoverDelay: metrics.changeoverDelay ?? null,
     ...(databaseBytes !== undefined && {
       disk: {
         databaseBytes,
@@ -197,7 +194,7 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
 
 function unreachable(id: string, role: string, address: string | null, http: string | null, why: Silence): NodeStatus {
   const unknown = { term: null, leader: null, commit: null, applied: null, lag: null, snapshot: null };
-  const findings = { unfitReason: null, exposedAddress: null, changeoverDelay: null, comparison: null };
+  const findings = { unfitReason: null, exposedAddress: null, comparison: null };
   const problems = http === null ? [] : [unanswered(address === null ? http : id, why)];
   return { id, role, ...unknown, address, http, reachable: false, error: why.reason, problems, ...findings };
 }
@@ -249,7 +246,7 @@ function noAnswer(): Problem {
 /** The details that a problem may not hold. */
 function factsOf(nodes: readonly NodeStatus[], notes: Terminal): string[] {
   const comparison = verdictAmong(nodes.map((node) => node.comparison));
-  const ofSqlite = new Set(nodes.flatMap((node) => [node.changeoverDelay ?? [], node.sqliteConflict ?? []].flat()));
+  const ofSqlite = new Set(nodes.flatMap((node) => node.sqliteConflict ?? []));
   return [
     ...(comparison === null ? [] : [verdictLine(comparison, Date.now())]),
     ...[...ofSqlite].map((text) => `${capitalized(printable(text))}.`),

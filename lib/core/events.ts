@@ -454,11 +454,6 @@ export interface EventBodies extends ApplicationEventBodies {
   };
   /** This node's option `initial` is not the one that the cluster began with, and no migration explains that. */
   InitialIgnored: { readonly message: string };
-  /** This member runs `openDatabase`, but the cluster still follows the rules of `openSqlite`. */
-  ChangeoverDelayed: {
-    /** Names the members that the cluster waits for. */
-    readonly message: string;
-  };
   /** After the entry at `index`, the log holds what transactions wrote, and `openSqlite` no longer opens the database. */
   ChangedOver: { readonly index: LogIndex };
   /**

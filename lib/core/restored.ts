@@ -1,5 +1,4 @@
-import type { Configuration } from "./configuration.js";
-import type { LogId, LogIndex, NodeId } from "./entry.js";
+import type { LogId, LogIndex } from "./entry.js";
 
 /**
  * A restore or a recovery goes on at the number of microseconds since 2020 (`ops/recovery/history-start.ts`), which
@@ -21,11 +20,4 @@ export function isRestoredIndex(index: LogIndex): boolean {
 export function isOfLaterHistory(entry: LogId, earlier: LogId): boolean {
   const terms = entry.term - earlier.term;
   return entry.term >= FIRST_RESTORED_TERM && terms >= (entry.index - earlier.index >= 100_000 ? 100 : 10_000);
-}
-
-/** True if `id` is the only voter of such a history, and every other member has still to join and become a voter. */
-export function isRestoredAlone(id: NodeId, configuration: Configuration, lastIndex: LogIndex): boolean {
-  const { voters, votersOutgoing, learners, nodes } = configuration;
-  if (!isRestoredIndex(lastIndex) || voters.length !== 1 || voters[0] !== id || votersOutgoing.length > 0) return false;
-  return learners.every((learner) => nodes[learner]?.autoPromote === true);
 }

@@ -240,11 +240,6 @@ export interface VersionReportInput {
   readonly own: Versions;
   /** The versions that the sender asks the cluster to agree on; 0 for no wish. */
   readonly wanted: Versions;
-  /**
-   * In a leader's own report: its learners get no data yet, so they hold no version back.
-   * @internal
-   */
-  readonly defersLearners?: boolean;
 }
 
 /**

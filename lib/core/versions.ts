@@ -82,8 +82,7 @@ export function foundingVersions(raft: RaftState, founders: Configuration): Vers
 export function raisedVersions(raft: RaftState): Versions | null {
   const current = versionsOf(raft.configuration);
   if (!isMoreWanted(raft, current)) return null;
-  const isAlone = freshReport(raft, raft.id)?.defersLearners === true;
-  const members = membersOf(raft.configuration).filter((id) => !isAlone || isVoter(raft.configuration, id));
+  const members = membersOf(raft.configuration);
   const possible = lowestOf(members.map((id) => readBy(raft, id)));
   const wishes = members.map((id) => freshReport(raft, id)?.wanted ?? NO_VERSIONS);
   const raise = (kind: keyof Versions): number =>

@@ -299,15 +299,10 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof typeof APPLICATION_R
   MessageRejected(draft) {
     draft.counters.messagesRejected += 1;
   },
-  ChangeoverDelayed(draft, event) {
-    draft.changeoverDelay = event.message;
-  },
   SqliteVersionsChanged(draft, event) {
     draft.sqliteConflict = event.isConflict ? event.message : null;
   },
-  ChangedOver(draft) {
-    draft.changeoverDelay = null;
-  },
+  ChangedOver: changesNothing,
   CertificateExpiryChanged(draft, event) {
     draft.certificateExpiryTime = event.expiryTime;
   },

@@ -109,11 +109,6 @@ export interface RaftMetrics {
    */
   readonly exposedAddress?: string | null;
   /**
-   * Says why the cluster of this member of `openDatabase` still follows the rules of `openSqlite`; otherwise null.
-   * Missing only in metrics that an older version of rxraft has produced.
-   */
-  readonly changeoverDelay?: string | null;
-  /**
    * Names the members' versions of SQLite while they differ (`SqliteVersionsChanged`); otherwise null.
    * Missing only in metrics that an older version of rxraft has produced.
    */
@@ -319,7 +314,6 @@ export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
     certificateExpiryTime: null,
     exposedAddress: null,
     sqliteConflict: null,
-    changeoverDelay: null,
     foreignPeers: null,
     lastQuorumAckAt: null,
     application: NO_APPLICATION_METRICS,

@@ -295,7 +295,6 @@ const KINDS = /* @__PURE__ */ ((): { readonly [K in EventType]: Kind<EventOf<K>>
   StateMigrated: ["info", (e, node) => `${node} migrated its state to version ${e.version} at entry ${e.index}`],
   MigrationFailed: [(e) => (e.reason === "timedOut" ? "warn" : "error"), (e) => e.message],
   TimersNotMigrated: ["warn", (e) => e.message],
-  ChangeoverDelayed: ["warn", (e) => e.message],
   ChangedOver: ["info", (e) => `the database logs what its transactions write, after entry ${e.index}`],
   TransactionDiverged: ["error", (e) => e.message],
   SqliteVersionsChanged: [(e) => (e.isConflict ? "warn" : "info"), (e) => e.message],

@@ -1,14 +1,4 @@
-import {
-  distinctUntilChanged,
-  exhaustMap,
-  filter,
-  map,
-  merge,
-  type Observable,
-  startWith,
-  Subject,
-  Subscription,
-} from "rxjs";
+import { distinctUntilChanged, exhaustMap, map, merge, type Observable, startWith, Subject, Subscription } from "rxjs";
 import { bindContext } from "../base/async-context.js";
 import type { Applied, CallOptions } from "../base/call.js";
 import { type AttemptOptions, CALLER_LIMIT_MS, IS_UPKEEP } from "../base/caller-limit.js";
@@ -19,7 +9,6 @@ import {
   ConfigError,
   DivergedError,
   EncodingError,
-  RaftError,
   StoppedError,
   StorageError,
 } from "../base/errors.js";
@@ -27,22 +16,20 @@ import { fieldsOf } from "../base/fields.js";
 import { PLAIN_SQL_FORMAT } from "../base/formats.js";
 import { type Limits, limitsOf } from "../base/limits.js";
 import { warn, type Warn } from "../base/warning.js";
-import type { Lead, Migrator } from "../node/comparison/context.js";
-import type { Delay } from "../node/comparison/messages.js";
+import type { Migrator } from "../node/comparison/context.js";
 import { requireCoordinationService } from "../store/coordination/coordination-service.js";
 import type { LogId, LogIndex } from "../core/entry.js";
 import { InvariantError } from "../core/invariant.js";
 import { applyBlockedError, diagnoseMetrics } from "../events/diagnosis.js";
 import { isOutvoted } from "../events/verdict.js";
 import { estimateBytes } from "../store/pending-bytes.js";
-import { type Basis, isStale } from "../store/sessions/basis.js";
+import type { Basis } from "../store/sessions/basis.js";
 import { codeOf, reasonOf } from "./base/driver.js";
 import { actionCodec, type Call, transactionIn } from "./entries/calls.js";
 import { type MemberParts, refusalOf } from "./member.js";
 import type { SqlBatch } from "./base/plain-sql.js";
 import type { Divergence } from "./applying/apply.js";
-import { awaitedMembers, logChangeover, obstacleToChangeover } from "./migrations/changeover.js";
-import { ChangeoverWatch } from "./migrations/changeover-watch.js";
+import { obstacleToChangeover } from "./migrations/changeover.js";
 import { isSame } from "./migrations/checks/edited-list.js";
 import type { WorkItem } from "./writing/work-queue.js";
 import { SqliteMigrator } from "./migrations/migrator.js";
@@ -58,9 +45,6 @@ import type { Comparable } from "../base/comparable.js";
 import type { NodeInternals } from "../events/internals.js";
 import { warnerOf } from "../events/warnings.js";
 import { Gate } from "../store/reducer/gate.js";
-import { DoubtWatch } from "./legacy/doubt.js";
-import type { LegacyMachine } from "./legacy/machine.js";
-import { boundResults } from "./legacy/results.js";
 import type { LoggedMigration } from "./file/own-tables.js";
 
 /** Calls wait behind the timers that fire at once. */
@@ -70,19 +54,16 @@ const COMPARE_MS = 60_000;
 /** A member of `openDatabase`: it runs its own calls, its migrations and the due timers, and logs what they write. */
 export class DatabaseMember implements Migrator, CommandGate {
   readonly replacedAt = 0;
-  readonly actsEarly = true;
+  readonly hasWork = false;
   readonly internals: NodeInternals;
   /** Closes when the node ends. */
   private readonly lifetime = new Subscription();
   private readonly warn: Warn;
   private readonly gate: Gate;
-  private doubts: DoubtWatch | null = null;
   private readonly reviewed = new Subject<void>();
   private readonly warned = new Set<string>();
-  readonly logsEffects = true;
   private readonly rounds: Rounds;
   private readonly migrator: SqliteMigrator;
-  private readonly changeover: ChangeoverWatch;
   private readonly waitingTimers: WaitingTimers;
 
   constructor(private readonly parts: MemberParts) {
@@ -102,7 +83,6 @@ export class DatabaseMember implements Migrator, CommandGate {
     lifetime.add(machine.migrations.subscribe((logged) => this.warnOfEdits(logged)));
     lifetime.add(machine.migrated.subscribe((migration) => this.report(migration)));
     lifetime.add(machine.damage.pipe(distinctUntilChanged()).subscribe((problem) => this.reportDamage(problem)));
-    lifetime.add(machine.legacy.pipe(filter(Boolean)).subscribe((legacy) => this.watchLegacy(legacy)));
     this.internals.ended.subscribe({ error: () => lifetime.unsubscribe(), complete: () => lifetime.unsubscribe() });
     node.comparer.employ(this);
     this.waitingTimers = new WaitingTimers(internals.clock, () => machine.disk.upkeep.leeway);
@@ -110,9 +90,9 @@ export class DatabaseMember implements Migrator, CommandGate {
     const bounds = { maxPendingBytes, maxPendingProposals, maxCommandBytes: internals.encoded.maxCommandBytes };
     const hasLeader = (): boolean => internals.stream.fold.current.leaderId !== null;
     const rounds = (this.rounds = new Rounds(host, machine, clock, hasLeader, bounds));
-    this.changeover = new ChangeoverWatch(parts, internals, lifetime);
+    lifetime.add(machine.changedOver.subscribe((index) => this.noteChangeover(index)));
     const hooks = {
-      changesOverAtOnce: () => this.changeover.isImmediate,
+      changesOverAtOnce: () => obstacleToChangeover(machine) === null,
       requireTrusted: () => this.requireTrusted(),
       onChange: () => this.review(),
     };
@@ -128,22 +108,15 @@ export class DatabaseMember implements Migrator, CommandGate {
     coordinationService.lacksRoom = () => machine.isOpen && machine.disk.waitedMs !== null;
   }
 
-  /** Until the changeover, no leader may begin a migration. */
   get newestMigration(): number {
     return this.parts.machine.version;
   }
 
-  get hasWork(): boolean {
-    return this.changeover.needsAllMembers;
-  }
-
-  get defersLearners(): boolean {
-    return this.changeover.followsRestore;
-  }
-
-  /** Until the changeover, only the calls that need a migration wait for it, as with `openSqlite`. */
+  /** True while the changeover or a migration holds back all transactions and queries. */
   get isWaiting(): boolean {
-    return this.isMigrating && !this.hasWork;
+    const { machine } = this.parts;
+    if (this.migrator.servesOldSchema || this.problem !== null) return false;
+    return machine.logsEffects ? machine.pending !== null : obstacleToChangeover(machine) === null;
   }
 
   start(): void {
@@ -158,14 +131,9 @@ export class DatabaseMember implements Migrator, CommandGate {
     this.lifetime.add(machine.current.subscribe(wake));
     this.lifetime.add(machine.sqliteVersions.compared.subscribe(() => this.migrator.wake()));
     this.watchMigrations(() => this.migrator.failure !== null);
-    this.changeover.start(() => {
-      this.migrator.wake();
-      this.review();
-    });
   }
 
   check(): void {
-    this.parts.machine.legacy.value?.requireNoDoubt();
     this.requireFittingMigrations();
   }
 
@@ -175,19 +143,13 @@ export class DatabaseMember implements Migrator, CommandGate {
     return [error, fieldsOf(error)["cause"]].some((each) => codeOf(each) === "SQLITE_ERROR");
   }
 
-  act(lead: Lead): Promise<Delay | null> {
-    this.changeover.awaited = awaitedMembers(lead);
-    const obstacle = obstacleToChangeover(lead, this.parts.machine);
-    return this.delayOf(
-      lead,
-      obstacle === null ? logChangeover(this.parts.host).then(() => null) : Promise.resolve(obstacle),
-    );
+  act(): Promise<null> {
+    return Promise.resolve(null);
   }
 
   holds(command: unknown): boolean {
-    if (sqlBatchIn(command) !== null) return this.holdsBatches || this.agreedFormat < PLAIN_SQL_FORMAT;
-    const call = this.isMigrating ? transactionIn(this.parts.program, command) : null;
-    return call !== null && (this.isWaiting || call.version > this.parts.machine.version);
+    if (sqlBatchIn(command) !== null) return this.isWaiting || this.agreedFormat < PLAIN_SQL_FORMAT;
+    return this.isWaiting && transactionIn(this.parts.program, command) !== null;
   }
 
   async whenOpen(command: unknown, limits: Limits): Promise<void> {
@@ -198,7 +160,7 @@ export class DatabaseMember implements Migrator, CommandGate {
 
   /** Waits for the changeover, and for this member's migrations. Throws like `Gate.pass` and `check`. */
   async whenTakingBatches(limits: Limits): Promise<void> {
-    await this.waitWhile(() => this.holdsBatches, limits);
+    await this.waitWhile(() => this.isWaiting, limits);
     this.check();
   }
 
@@ -219,7 +181,7 @@ export class DatabaseMember implements Migrator, CommandGate {
     const { machine } = this.parts;
     const { migrator } = this;
     if (machine.version < version) migrator.tryAgain();
-    const isComing = (): boolean => this.isMigrating || (migrator.servesOldSchema && migrator.failure === null);
+    const isComing = (): boolean => this.isWaiting || (migrator.servesOldSchema && migrator.failure === null);
     await this.waitWhile(() => machine.version < version && isComing(), limits);
     if (machine.version < version)
       throw new ActionRefusedError(this.problem ?? migrator.failure ?? machine.refusal ?? "", {}, "store");
@@ -273,12 +235,9 @@ export class DatabaseMember implements Migrator, CommandGate {
   private diagnose(): string {
     const { host, machine } = this.parts;
     const metrics = host.node.metrics.value;
-    const needsMigration = machine.pending !== null && !this.changeover.followsRestore;
+    const needsMigration = machine.logsEffects;
     const need = `the call needs ${needsMigration ? `migration ${machine.version + 1}` : "the switch to openDatabase"}`;
     if (metrics.leaderId === null) return diagnoseMetrics(metrics);
-    const delay = this.changeover.delay ?? "that is under way";
-    if (this.hasWork)
-      return `${need}${needsMigration ? ", which begins once the cluster has switched to openDatabase" : ""}; ${delay}`;
     return `${need}; ${this.migrator.delay ?? this.migrator.obstacle ?? "it is under way, so allow more time"}`;
   }
 
@@ -330,14 +289,6 @@ export class DatabaseMember implements Migrator, CommandGate {
     return Promise.resolve();
   }
 
-  /** Makes the member's side of the rules of `openSqlite`, once. */
-  private watchLegacy(legacy: LegacyMachine): DoubtWatch {
-    if (this.doubts !== null) return this.doubts;
-    const { host, machine, hasSnapshotPolicy } = this.parts;
-    if (hasSnapshotPolicy) this.lifetime.add(boundResults(legacy, machine.current, host.node));
-    return (this.doubts = new DoubtWatch(legacy, host, this.lifetime));
-  }
-
   private async waitWhile(isHeld: () => boolean, limits: Limits): Promise<void> {
     while (isHeld()) await this.gate.pass(isHeld, limits, () => this.diagnose());
   }
@@ -364,17 +315,6 @@ export class DatabaseMember implements Migrator, CommandGate {
   private review(): void {
     this.gate.review();
     this.reviewed.next();
-  }
-
-  /** Does the leader's work after a check. @param work resolves with the reason why it must wait, if it must. */
-  private async delayOf(lead: Lead, work: Promise<string | null>): Promise<Delay | null> {
-    const reason = await work.catch((error: unknown) => {
-      if (error instanceof RaftError) return error.message;
-      throw error;
-    });
-    if (reason === null) return null;
-    lead.checkAgain();
-    return { reason, runs: null };
   }
 
   private warnOnce(code: `RXRAFT_${string}`, message: string): void {
@@ -412,6 +352,14 @@ export class DatabaseMember implements Migrator, CommandGate {
     this.warn("RXRAFT_DATABASE_DAMAGED", `${node.id}: ${problem}`);
   }
 
+  /** After the checkpoint, no start replays a call of `openSqlite`, whose code may now be deleted. */
+  private noteChangeover(index: LogIndex): void {
+    const { host, machine } = this.parts;
+    if (machine.version === 0 || !host.node.comparer.isRunning) return;
+    host.node.comparer.report({ type: "ChangedOver", index });
+    this.internals.clock.yield(() => void host.node.takeSnapshot().catch(() => undefined)); // `SnapshotFailed` reports it
+  }
+
   /** A trial that parks a timer publishes no change of the table, but it warns. */
   private watchParkedTimers(): Subscription {
     const { timers, warnings } = this.parts.machine;
@@ -436,14 +384,8 @@ export class DatabaseMember implements Migrator, CommandGate {
     if (machine.isOpen && machine.disk.isApplyBlocked) throw applyBlockedError(host.node.id);
     if (this.holds(envelope)) await this.whenOpen(envelope, limits);
     this.check();
-    if (!machine.logsEffects && !isSqlBatch(call)) {
-      // Until the changeover, every member runs the call.
-      if (call.version > machine.version) throw new ActionRefusedError(machine.refusal ?? "", {}, "store");
-      const timeoutMs = Math.max(1, Math.ceil(limits.deadline - this.internals.clock.now()));
-      const doubts = this.watchLegacy(machine.enterLegacy());
-      const applied = await doubts.propose(envelope, { ...options, timeoutMs }, timeoutMs);
-      return isStale(applied.value) ? this.enqueue(envelope, call, limits, options) : applied;
-    }
+    const obstacle = obstacleToChangeover(machine);
+    if (obstacle !== null) throw new ActionRefusedError(obstacle, {}, "store");
     if (!host.stamps.isReady) await host.stamps.whenReady(limits);
     const input = isSqlBatch(call) ? call.statements : [call.name, ...call.args];
     const run = (trial: Trial, kept?: Tried): Tried => {
@@ -474,15 +416,6 @@ export class DatabaseMember implements Migrator, CommandGate {
     if (!this.needsMigration(tried.error)) return tried;
     const reason = this.migrator.delay ?? this.migrator.failure ?? "a migration is under way";
     throw this.unfittingMigrations(`the call has failed (${reasonOf(tried.error)}), and ${reason}`);
-  }
-
-  private get holdsBatches(): boolean {
-    return this.isMigrating || (!this.parts.machine.logsEffects && this.problem === null);
-  }
-
-  private get isMigrating(): boolean {
-    if (this.migrator.servesOldSchema) return false;
-    return (this.parts.machine.pending !== null || this.changeover.isImmediate) && this.problem === null;
   }
 
   /** Why this member's code doesn't fit the database; null if it does, or will. */

@@ -28,7 +28,7 @@ import { TableTracker } from "./queries/table-tracker.js";
 import { type StoredTimer, TimerIndex } from "./timers/timer-index.js";
 import { TimerRows } from "./timers/timer-rows.js";
 import type { Trial } from "./writing/trial/trial.js";
-import { type Entry, entryOf, isCall, isMigration, type Migration } from "./entries/calls.js";
+import { type Entry, entryOf, isMigration, type Migration } from "./entries/calls.js";
 import { DatabaseFile } from "./file/file.js";
 import type { BatchReport, Connected, Files, InnerMachine } from "./applying/inner-machine.js";
 import type { Rules } from "./legacy/connection.js";
@@ -51,8 +51,6 @@ interface MachineParts {
   readonly directory: string;
   readonly program: MemberProgram;
   readonly clock: Pick<Clock, "now" | "wallTime" | "schedule" | "yield">;
-  /** False if no comparison could end a doubt. */
-  readonly compares?: boolean;
   /** What the member knows of its cluster. No applied entry may depend on it. */
   readonly cluster?: { now(): number; agreedFormat(): number };
 }
@@ -109,7 +107,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   /** The tag of all queries. It outlasts a restore. */
   readonly sql: Sql;
   /** Null until the rules of `openSqlite` are needed. */
-  readonly legacy = new BehaviorSubject<LegacyMachine | null>(null);
+  private legacy: LegacyMachine | null = null;
   /** True from the changeover on. */
   logsEffects = false;
   /** Null if the program's migrations continue the logged ones. */
@@ -123,7 +121,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     const { program } = parts;
     this.access = new Access(
       this.tracker.tracking((text, values, shape) =>
-        this.answering(({ read }) =>
+        this.reading(({ read }) =>
           this.inner().read(() => this.slow.time("statement", text, () => read(text, values, shape))),
         ),
       ),
@@ -154,7 +152,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   }
 
   get rules(): Rules | "effects" {
-    return this.logsEffects ? "effects" : (this.legacy.value?.rules ?? "example");
+    return this.logsEffects ? "effects" : (this.legacy?.rules ?? "example");
   }
 
   get hasTimersTable(): boolean {
@@ -195,8 +193,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   }
 
   prepare(command: Logged): Logged {
-    const entry = entryOf(this.parts.program, command);
-    return isCall(entry) ? this.enterLegacy().prepare(entry) : entry;
+    return entryOf(this.parts.program, command);
   }
 
   /** Lets `work` try transactions, and rolls them back. Call it only after the changeover. */
@@ -264,7 +261,6 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
         const { tables } = this.opened;
         tables.mark = mark;
         tables.dropResults(keepResultsAfter);
-        this.legacy.value?.storeEndOfDoubt(tables);
       });
     // This checkpoint can wait, so it must not end the backup of a full disk.
     if (this.logsEffects && this.disk.copies.isFrozen) this.reading(store);
@@ -332,19 +328,16 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
    * The door to `legacy/`. A new database of `openDatabase` passes it only if something comes before its changeover: an
    * entry of a member that runs `openSqlite`, or a stale read of the node itself.
    */
-  enterLegacy(): LegacyMachine {
-    if (this.legacy.value !== null) return this.legacy.value;
+  private enterLegacy(): LegacyMachine {
+    if (this.legacy !== null) return this.legacy;
     const legacy = this.createLegacy();
     if (this.place?.effects === null) legacy.connect(this.place);
     return legacy;
   }
 
   private createLegacy(): LegacyMachine {
-    const { program, clock, compares = false } = this.parts;
     const legacy = new LegacyMachine({
-      program,
-      clock,
-      compares,
+      program: this.parts.program,
       exceptions: this.exceptions,
       bugs: this.bugs,
       slow: this.slow,
@@ -352,8 +345,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       reconnect: () => this.reconnect(),
       reattach: () => this.reattach(),
     });
-    this.legacy.next(legacy);
-    return legacy;
+    return (this.legacy = legacy);
   }
 
   /** Is durable at once, because the code that the earlier entries need may now be deleted. */
@@ -440,7 +432,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   private reattach(): void {
     const { file, effects } = this.opened;
     const connected = this.connect(this.opened, new OwnTables(file.db));
-    (effects ?? this.legacy.value)?.connect(connected);
+    (effects ?? this.legacy)?.connect(connected);
     this.place = { effects, ...connected };
   }
 
@@ -449,7 +441,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     this.tracker.invalidateAll();
     const tables = new OwnTables(files.file.db);
     this.logsEffects = tables.logsEffects;
-    const legacy = this.legacy.value ?? (tables.needsLegacy ? this.createLegacy() : null);
+    const legacy = this.legacy ?? (tables.needsLegacy ? this.createLegacy() : null);
     legacy?.load(tables);
     files.versions.lacksWritesOf = tables.lacksWritesOf;
     const connected = this.connect(files, tables);
@@ -504,11 +496,6 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   private commit(): void {
     this.withRoom(() => this.transaction?.commit());
-  }
-
-  private answering<T>(read: (place: Opened) => T): T {
-    this.legacy.value?.requireNoDoubt();
-    return this.reading(read);
   }
 
   private reading<T>(read: (place: Opened) => T): T {

@@ -7,7 +7,6 @@ export interface MemberParts {
   readonly machine: SqliteMachine;
   readonly program: MemberProgram;
   readonly maxPendingBytes: number;
-  readonly hasSnapshotPolicy: boolean;
 }
 
 export function refusalOf(version: number, refusal: string): string {

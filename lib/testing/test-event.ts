@@ -194,7 +194,6 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
   StateMigrated: { version: 1, index: 9 },
   MigrationFailed: { version: 1, reason: "threw", message: "migration 1 has changed nothing: on a, it has failed" },
   TimersNotMigrated: { version: 1, count: 1, message: "migration 1 leaves the actions of waiting timers as they are" },
-  ChangeoverDelayed: { message: "the cluster has not switched to openDatabase, because it waits for b" },
   SqliteVersionsChanged: {
     isConflict: true,
     message: "the members run different versions of SQLite: 3.51.2 on a, 3.53.0 on b",

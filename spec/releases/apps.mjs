@@ -178,7 +178,6 @@ export const library = {
         sql`INSERT INTO books (title, cover, price, at, seed, who) VALUES (${title}, ${cover}, ${0.1}, ${now}, ${seed}, ${user}) RETURNING id, title, hex(cover) AS cover, price, at, seed, who`[0],
       ...(count > 1 && { lend: ({ sql }, book) => sql`INSERT INTO loans (book) VALUES (${book}) RETURNING *`[0] }),
     },
-    since: count > 1 ? { lend: 2 } : {},
   }),
   rows: (sql) => ({
     add: sql`SELECT id, title, hex(cover) AS cover, price, at, seed, who FROM books ORDER BY id`,

@@ -28,8 +28,6 @@ const JUDGED_AFTER: readonly EventType[] = [
   "StorageMeasured",
   "ApplyingStopped",
   "ComparisonChanged",
-  "ChangeoverDelayed",
-  "ChangedOver",
   "SqliteVersionsChanged",
   "PipesMeasured",
   "ProblemsReported",

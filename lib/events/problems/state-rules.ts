@@ -77,7 +77,7 @@ export const STATE_PROBLEMS = {
     message: "The <change> waits for <condition>.",
     nextStep: "Finish the rollout with that step, or roll it back. Remove a member that is gone for good.",
     about:
-      "An `upgrade` waits for members with an older [version](../operations/upgrading.md#the-versions-of-a-cluster) of your program or of rxraft, and so do its migrations; only the leader lists that. A `migration` waits while its trial keeps timing out. The `changeover` is that from `openSqlite` to `openDatabase`.",
+      "An `upgrade` waits for members with an older [version](../operations/upgrading.md#the-versions-of-a-cluster) of your program or of rxraft, and so do its migrations; only the leader lists that. A `migration` waits while its trial keeps timing out.",
     afterMs: 600_000,
   },
   sqliteVersionsDiffer: {

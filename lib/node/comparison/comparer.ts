@@ -6,7 +6,7 @@ import type { Limits } from "../../base/limits.js";
 import { within } from "../../base/waits.js";
 import type { warn as warnProcess } from "../../base/warning.js";
 import { digestOf } from "../../base/codec/digest.js";
-import { type Versions, voteResult } from "../../core/configuration.js";
+import { type Versions } from "../../core/configuration.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import type { Comparison, Difference, EventBodies } from "../../core/events.js";
 import type { SharedDigest } from "../engine/comparison/note.js";
@@ -47,8 +47,6 @@ const MAX_WAITING_CALLS = 100;
  * when this member has missed one. `ReplayCheck` judges the replay of the start.
  */
 export class Comparer implements Inspector {
-  /** The latest index at which a majority has had this member's state, and nobody has differed. */
-  confirmedAt: LogIndex = 0;
   private readonly context: Context;
   private readonly sampler: StateSampler;
   private comparisonLeader: ComparisonLeader | null = null;
@@ -248,8 +246,7 @@ export class Comparer implements Inspector {
     if (this.replay.isCovered && !this.replay.isSuspended) this.acceptReplay();
     if (counters.snapshotsReceived > (this.installsBefore ?? Infinity)) this.checkAnew();
     if ((this.context.migrator?.timelessAt ?? 0) > this.replay.equalAt && !this.hasLackedTime) this.reportLackOfTime();
-    if (this.needsSnapshot !== this.standing?.needsSnapshot || this.defersLearners !== this.standing.defersLearners)
-      this.tellStanding();
+    if (this.needsSnapshot !== this.standing?.needsSnapshot) this.tellStanding();
     if (leaderId !== this.leaderId) this.followLeader(leaderId);
     if (this.cancelAsk === null && this.comparisonLeader === null && leaderId !== null && this.wantsCheck)
       this.askLater();
@@ -290,10 +287,6 @@ export class Comparer implements Inspector {
   /** A snapshot would keep the state of a changed replay for good. */
   private get needsSnapshot(): boolean {
     return this.replay.changedAt === null && this.context.migrator?.needsSnapshot === true;
-  }
-
-  private get defersLearners(): boolean {
-    return this.context.migrator?.defersLearners === true;
   }
 
   private followLeader(leaderId: NodeId | null): void {
@@ -371,10 +364,6 @@ export class Comparer implements Inspector {
       this.checkedAt = heard.index;
       this.askMs = FIRST_ASK_MS;
     }
-    const isEqual = (member: NodeId): boolean =>
-      comparison.difference === null && heard.members.includes(member) && !Object.hasOwn(comparison.unchecked, member);
-    if (isEqual(id) && voteResult(this.context.fold.current.membership.effective, isEqual) === "won")
-      this.confirmedAt = heard.index;
     const isBinding = majority.length > 1 && this.replay.guardsPast && migrator?.hasOwnComparable !== true;
     if (majority.includes(id) && digest?.index === heard.index && this.replay.changedAt === null)
       order({ type: "remember", digest: { ...digest, isBinding } });
@@ -441,7 +430,7 @@ export class Comparer implements Inspector {
   private tellStanding(): void {
     const { fold, order } = this.context;
     const { difference, outvoted, changedReplays } = this.known.comparison;
-    const { isOutvoted, needsSnapshot, defersLearners, differedThrough } = this;
+    const { isOutvoted, needsSnapshot, differedThrough } = this;
     const { voters } = fold.current.membership.effective;
     const majority = isOutvoted ? voters.filter((id) => !outvoted.includes(id) && !changedReplays.includes(id)) : [];
     const standing = {
@@ -453,7 +442,6 @@ export class Comparer implements Inspector {
       doStatesDiffer: difference !== null,
       differedThrough,
       needsSnapshot,
-      defersLearners,
     };
     const isNews = digestOf(standing).text !== digestOf(this.standing).text;
     this.standing = standing;

@@ -17,9 +17,6 @@ const HOLD_REST_FACTOR = 10;
 /** That rest doubles with each further trial that times out. */
 const MAX_DOUBLINGS = 5;
 
-/** A pass asks a member only if it has answered for all pages so far. After this time, a silent one gets a new chance. */
-const RESTART_MS = 5_000;
-
 /** How often a page is repeated for a member that has missed it. One that misses the first may never answer at all. */
 const RETRIES = { ofFirstPage: 1, ofLaterPage: 3 };
 
@@ -39,8 +36,6 @@ export class ComparisonLeader {
   /** The index at which the latest pass has begun. */
   private checkedAt: LogIndex = 0;
   private isAsked = true;
-  /** True if a member has started since the running pass began. */
-  private hasNewRun = false;
   /** The tickets of the members that wait for a verdict: of the running pass, and of the next. */
   private serving = new Map<NodeId, number>();
   private waiting = new Map<NodeId, number>();
@@ -84,7 +79,6 @@ export class ComparisonLeader {
     this.isAsked = true;
     if (ticket > 0) this.waiting.set(from, ticket);
     if (this.phase === "idle" || ticket > 0 || this.runs.get(from) !== runId) this.wake();
-    this.hasNewRun ||= this.runs.get(from) !== runId;
     this.runs.set(from, runId);
   }
 
@@ -110,21 +104,18 @@ export class ComparisonLeader {
     await this.rest(PAGE_REST_MS);
     for (;;) {
       while (!this.isDue) await this.sleep("idle", Infinity);
-      this.isAsked = this.hasNewRun = false;
+      this.isAsked = false;
       [this.serving, this.waiting] = [this.waiting, new Map<NodeId, number>()];
       const pass = await this.checkAllPages();
-      if (pass === null) continue;
       this.serving.clear();
       await this.letMigratorAct(pass);
       await this.rest(PASS_REST_MS);
     }
   }
 
-  /** Resolves with null if it gives up, because a member has started that the migrator may be waiting for. */
-  private async checkAllPages(): Promise<Pass | null> {
+  private async checkAllPages(): Promise<Pass> {
     const { inquiry } = this;
-    const { clock, resolved, migrator } = this.context;
-    const startedAt = clock.now();
+    const { resolved } = this.context;
     const { applied, membership } = this.context.fold.current;
     const pass = new Pass(membership.effective, this.known.comparison, resolved.core.id);
     let values: Verdict["values"] = {};
@@ -138,15 +129,8 @@ export class ComparisonLeader {
         if (check.next !== undefined || pass.suspectsOf(check).length > 0) this.announce(pass);
       }
       if (pass.suspectsOf(check).length > 0) await this.confirm(pass, check, from);
-      const actsEarly = migrator?.actsEarly === true && migrator.hasWork;
-      if (actsEarly && from === undefined) await this.letMigratorAct(pass, pass.verdict(check.next === undefined));
       if (check.next === undefined) break;
       this.onPageDone();
-      const lacksMember = pass.heard.length < pass.members.length && clock.now() - startedAt > RESTART_MS;
-      if (actsEarly && this.serving.size === 0 && (this.hasNewRun || lacksMember)) {
-        this.isAsked = true;
-        return null;
-      }
       from = check.next;
     }
     this.conclude(pass, values);
@@ -208,13 +192,11 @@ export class ComparisonLeader {
     this.inquiry.announce(pass.members, { comparison, heard, majority: [], tickets: {}, values: {}, delay });
   }
 
-  private async letMigratorAct(pass: Pass, comparison = this.known.comparison): Promise<void> {
+  private async letMigratorAct(pass: Pass): Promise<void> {
     const { migrator } = this.context;
     if (migrator === null) return;
     const lead: Lead = {
       ...this.known,
-      comparison,
-      loggingEffects: pass.heard.filter((id) => pass.answers.get(id)?.logsEffects === true),
       silent: pass.members.filter((id) => !pass.heard.includes(id)),
       problem: problemIn(pass.answers),
       isIncomparable: [...pass.answers.values()].some(({ page }) => page.kind === "incomparable"),

@@ -36,20 +36,14 @@ export interface Migrator {
   readonly isOfReducer?: boolean;
   /** True if the store has the option `comparable`. An edit of that changes the digest too, although the state is right. */
   readonly hasOwnComparable?: boolean;
-  /** See `CheckAnswer.logsEffects`. */
-  readonly logsEffects?: boolean;
   /** Only pages of the same version are compared. Default: the `version` of the program. */
   readonly pageVersion?: number;
-  /** True if it also acts after the first page, because all pages of a database may take hours. */
-  readonly actsEarly?: boolean;
   /** True if it needs checks, even on a node that compares nothing. */
   readonly hasWork: boolean;
   /** The commands that pass a trial; undefined while no trial can come. */
   readonly renewals?: readonly CommandPattern[] | undefined;
   /** See `Standing.needsSnapshot`. */
   readonly needsSnapshot: boolean;
-  /** See `Standing.defersLearners`. */
-  readonly defersLearners?: boolean;
   /** The entry that has replaced the whole state in this run; 0 for none. The replay before it no longer matters. */
   readonly replacedAt: LogIndex;
   /** The latest action of this run for which the reducer has read a `now` that the log lacks; 0 for none. */
@@ -80,8 +74,6 @@ export interface Lead {
   readonly isIncomparable: boolean;
   /** The newest migration of each member that has answered. */
   readonly migrations: ReadonlyMap<NodeId, number>;
-  /** The members that have answered with `logsEffects`. */
-  readonly loggingEffects: readonly NodeId[];
   /** Stands for the runs of all members, so it changes when one restarts. */
   readonly runs: string;
   /** The previous result of `act`, maybe on an earlier leader. */

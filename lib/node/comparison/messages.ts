@@ -41,8 +41,6 @@ export interface CheckAnswer {
   readonly migration: number;
   /** The `version` of the member's program. Missing before 0.5.0. */
   readonly version?: number;
-  /** True if the member runs `openDatabase`. */
-  readonly logsEffects?: boolean;
   readonly isOutvoted: boolean;
   readonly isReplayChanged: boolean;
   /** See `Note`. Both are missing in the answers of 0.2.0. */

@@ -93,8 +93,7 @@ export class StateSampler {
     this.firstIndex = Math.min(this.firstIndex, index);
     const migration = migrator?.newestMigration ?? 0;
     const version = resolved.core.versions?.machine ?? 0;
-    const abilities = { migration, version, ...(migrator?.logsEffects === true && { logsEffects: true }) };
-    return { index, runId: run, ...abilities, ...this.standing(), page } satisfies CheckAnswer;
+    return { index, runId: run, migration, version, ...this.standing(), page } satisfies CheckAnswer;
   }
 
   private async pageOf(

@@ -227,7 +227,7 @@ export class Engine {
     });
     this.sources = new SnapshotSources(node, resolved, this.snapshots, this.sender, this.admin);
     const { applier, calls, snapshots: keeper, sources } = this;
-    this.upgrades = new Upgrades(node, resolved.core.versions ?? NO_VERSIONS, () => this.calls.diagnose(), sources);
+    this.upgrades = new Upgrades(node, resolved.core.versions ?? NO_VERSIONS, () => this.calls.diagnose());
     const { inspector = null, note } = options;
     const isStrict = resolved.compare?.strict === true;
     const onNote = (): void => {

@@ -65,8 +65,6 @@ export interface PlainSqlOptions<Q = NoQueries, Orm = never, Peers = PeersOption
    * Where rxraft can't be certain of a statement's rows, it falls back to the whole table; see docs/reference/sql.md.
    */
   readonly pureQueries?: boolean | undefined;
-  /** The option of `openSqlite`. It counts only until such a cluster has switched to `openDatabase`. */
-  readonly since?: Readonly<Record<string, number | undefined>>;
 }
 
 /**
@@ -118,11 +116,10 @@ export async function openDatabaseIn<T extends DatabaseTransactions<Orm>, Q, Orm
   onCreated?: OnCreated,
 ): Promise<DatabaseStore<T, Q>> {
   checkOptions(options);
-  const { transactions = {}, since = {}, orm, timerMigrations = {}, pureQueries = false } = options;
+  const { transactions = {}, orm, timerMigrations = {}, pureQueries = false } = options;
   const program = {
     migrations: [...options.migrations],
     transactions,
-    since,
     orm,
     timerMigrations,
     pureQueries,

@@ -2,7 +2,6 @@
 import type { PeersOption } from "../../base/peers-option.js";
 import { unknownOptions } from "../../base/check.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
-import { isCount } from "../../base/fields.js";
 import { isRecord } from "../../core/is-record.js";
 import type { OpenNodeOptions } from "../open.js";
 import { queryProblems } from "../../store/queries/runner.js";
@@ -31,7 +30,7 @@ const NAMES = [
   "node",
   "migrations",
   "transactions",
-  "since",
+
   "queries",
   "sessions",
   "onCreated",
@@ -61,7 +60,6 @@ export function checkOptions(options: unknown): void {
 function programProblems({
   migrations,
   transactions,
-  since = {},
   timerMigrations = {},
 }: Readonly<Record<string, unknown>>): ConfigProblem[] {
   const problems: ConfigProblem[] = [];
@@ -81,9 +79,6 @@ function programProblems({
   if (!isRecord(transactions)) return problems;
   for (const [name, value] of Object.entries(transactions))
     check(`transactions.${name}`, value, typeof value === "function", "a function ({ sql }, ...args) => result");
-  if (!isRecord(since)) problems.push(...unknownOptions(since, Object.keys(transactions), "since"));
-  for (const [name, value] of Object.entries(isRecord(since) ? since : {}))
-    check(`since.${name}`, value, value === undefined || isCount(value), "the number of a migration");
   return problems;
 }
 

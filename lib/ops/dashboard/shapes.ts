@@ -122,7 +122,6 @@ const metrics = like(initialMetrics(), {
   certificateExpiryTime: optional(orNull(number)),
   exposedAddress: optional(orNull(isText)),
   sqliteConflict: optional(orNull(isText)),
-  changeoverDelay: optional(orNull(isText)),
   foreignPeers: optional(orNull(names)),
   lastQuorumAckAt: orNull(number),
   application: optional(

@@ -44,7 +44,6 @@ export type AnyTransactions = TransactionsWith<never>;
 export interface MemberProgram {
   readonly migrations: readonly string[];
   readonly transactions: AnyTransactions;
-  readonly since?: Readonly<Record<string, number | undefined>>;
   readonly orm?: ((connection: never) => unknown) | undefined;
   readonly timerMigrations?: Readonly<Record<number, (action: never, name: string) => unknown>>;
   readonly pureQueries?: boolean;

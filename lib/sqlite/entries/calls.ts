@@ -41,7 +41,7 @@ export interface Migration {
  * Makes the call for an action, which may come from the network. The machine's `prepare` fills in `now` and `seed`.
  * @throws {EncodingError | ConfigError} unless the action names a transaction that this member can run.
  */
-export function callOf({ transactions, since = {}, migrations }: MemberProgram, action: unknown, user = ""): Call {
+export function callOf({ transactions, migrations }: MemberProgram, action: unknown, user = ""): Call {
   const [name, ...args] = Array.isArray(action) ? (action as unknown[]) : [];
   if (typeof name !== "string")
     throw new EncodingError('an action is the name of a transaction and its arguments, such as ["add", "milk"]');
@@ -50,8 +50,7 @@ export function callOf({ transactions, since = {}, migrations }: MemberProgram, 
     const allowed = "a name in this member's `transactions`; if it is new, finish the rollout to all members first";
     throw new ConfigError([{ option: "name", value: name.slice(0, 100), allowed }]);
   }
-  const declared = (Object.hasOwn(since, name) ? since[name] : undefined) ?? 1;
-  return { name, args, version: Math.min(declared, migrations.length), now: 0, seed: "", ...(user !== "" && { user }) };
+  return { name, args, version: Math.min(1, migrations.length), now: 0, seed: "", ...(user !== "" && { user }) };
 }
 
 /** A member's own store proposes actions. All other commands are entries already. */
@@ -64,12 +63,6 @@ export function transactionIn(program: MemberProgram, sessionCommand: unknown): 
   const { type, command } = fieldsOf(sessionCommand);
   const entry = type === "command" || type === "plain" ? entryOf(program, command) : null;
   return isCall(entry) && entry.name !== null ? entry : null;
-}
-
-/** The version that a command needs, of the database and of the program. */
-export function versionOf(program: MemberProgram, command: unknown): number {
-  const entry = entryOf(program, command);
-  return isCall(entry) ? entry.version : 0;
 }
 
 export function isCall(command: unknown): command is Call {

@@ -47,7 +47,6 @@ interface Additions {
   readonly inherited?: number;
   readonly lacks_writes_of?: string | null;
   readonly journal?: string;
-  readonly doubted_at?: LogIndex | null;
 }
 
 /** A migration of the log, and what has become of it. */
@@ -113,24 +112,14 @@ export class OwnTables {
     return layout === LAYOUT;
   }
 
-  /** True if `openSqlite` has made the schema and the changeover is still to come, or if it has left a doubt. */
+  /** True if `openSqlite` has made the schema and the changeover is still to come. */
   get needsLegacy(): boolean {
-    return (!this.logsEffects && this.version > 0) || this.doubtedAt !== null;
+    return !this.logsEffects && this.version > 0;
   }
 
   /** The number of migrations before the changeover. */
   get inherited(): number {
     return this.additions.inherited ?? Infinity;
-  }
-
-  /** See `legacy/doubt.ts`. */
-  get doubtedAt(): LogIndex | null {
-    return this.additions.doubted_at ?? null;
-  }
-
-  set doubtedAt(index: LogIndex | null) {
-    if (this.additions.doubted_at === undefined) this.db.exec("ALTER TABLE raft ADD doubted_at INTEGER");
-    this.sql`UPDATE raft SET doubted_at = ${index}`;
   }
 
   /** See `MemberFacts`. */

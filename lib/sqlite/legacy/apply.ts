@@ -14,7 +14,8 @@ import type { OwnTables } from "../file/own-tables.js";
 import type { MemberProgram } from "../base/program.js";
 import { definitionsOf } from "../text/schema.js";
 import type { Connection } from "./connection.js";
-import { isDoubtful } from "./doubt.js";
+
+const MISSES_SCHEMA = /no such (table|column)|has no column named|has \d+ columns but/;
 
 export interface ApplyContext {
   readonly program: MemberProgram;
@@ -25,24 +26,15 @@ export interface ApplyContext {
   readonly bugs: BugWarnings;
 }
 
-/** @param mayDoubt true if the member has a migration that is still to come, and takes part in comparisons. */
-export function applyCalls(
-  place: ApplyContext,
-  batch: readonly Committed<unknown>[],
-  mark: string,
-  mayDoubt: boolean,
-): Reduced[] {
-  const { program, connection, tables } = place;
+export function applyCalls(place: ApplyContext, batch: readonly Committed<unknown>[], mark: string): Reduced[] {
+  const { connection, tables } = place;
   return commitBatch(connection.db, batch, {
     run(entry) {
       const { index, command } = entry;
       if (!isCall(command)) return { ok: false, message: "the entry is malformed, or outdated" };
       return runCall(place, command, index, connection.rules === "example" ? command.now : stampOf(entry));
     },
-    record({ index, command }, outcome) {
-      tables.addResult(index, outcome);
-      if (mayDoubt && isCall(command) && isDoubtful(program, command, outcome)) tables.doubtedAt = index;
-    },
+    record: ({ index }, outcome) => tables.addResult(index, outcome),
     finish: () => (tables.mark = mark),
   });
 }
@@ -80,22 +72,17 @@ function runCall(place: ApplyContext, call: Call, index: LogIndex, now: number):
   const outcome = outcomeOf(place, index, now, () => {
     requireVersion(place, call.version);
     const context = { sql: connection.transactionSql, now, seed, user };
-    return invoke(transaction, withoutTimers(context), args);
+    return invoke(transaction, context, args);
   });
+  // Code for a later schema would refuse a write that was acknowledged. The node stops instead, and keeps its log.
+  const isMigrating = connection.rules === "strict" && tables.version < program.migrations.length;
+  if (!outcome.ok && isMigrating && MISSES_SCHEMA.test(outcome.message))
+    throw new Error(
+      `entry ${index} of openSqlite fails with today's code (${outcome.message}); start once with the transactions and migrations that wrote it`,
+    );
   if (!outcome.ok && name !== null)
     place.bugs.note(place.exceptions.get(index), `the transaction ${name}`, "action", index);
   return outcome;
-}
-
-/** A program that uses the context of `openDatabase` too early gets a clear error. */
-function withoutTimers(context: object): object {
-  const refuse = (): never => {
-    throw new Error(
-      "`orm`, `client` and timers work only once every member runs openDatabase; finish that rollout first",
-    );
-  };
-  const names = ["orm", "client", "at", "whenGone", "cancel"];
-  return Object.defineProperties(context, Object.fromEntries(names.map((name) => [name, { get: refuse }])));
 }
 
 /** A member that runs the example migrates with the first call that needs it, from the text in its own program. */

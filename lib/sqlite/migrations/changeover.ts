@@ -1,8 +1,6 @@
 /** When and how a cluster changes from the rules of `openSqlite` to those of `openDatabase`. */
 import { BASIS_FORMAT } from "../../base/formats.js";
 import { limitsOf } from "../../base/limits.js";
-import type { NodeId } from "../../core/entry.js";
-import type { Lead } from "../../node/comparison/context.js";
 import { NO_HEAD } from "../../store/sessions/basis.js";
 import type { Host } from "../../store/sessions/hosting.js";
 import type { SqliteMachine } from "../machine.js";
@@ -13,25 +11,11 @@ export const FIRST_HEAD = "@0";
 
 const CALL_MS = 3_000;
 
-/** Says why the leader must not log the changeover yet; null if it may. */
-export function obstacleToChangeover(lead: Lead, machine: SqliteMachine): string | null {
-  const awaited = awaitedMembers(lead);
-  if (awaited.length > 0)
-    return `it waits for ${awaited.join(", ")}; start each of them with openDatabase, or remove a member that is gone for good`;
-  return obstacleInData(lead.comparison, machine);
-}
-
-/** The members that are not known to run `openDatabase`. */
-export function awaitedMembers({ silent, migrations, loggingEffects }: Lead): NodeId[] {
-  return [...new Set([...silent, ...migrations.keys()])].filter((id) => !loggingEffects.includes(id)).sort();
-}
-
-/** Says what prevents the changeover even if no member is missing; null if nothing does. */
-export function obstacleInData(comparison: Lead["comparison"] | null, machine: SqliteMachine): string | null {
-  if (comparison?.verdict === "differ") return "the members differ; run `rxraft compare`, and replace the wrong member";
-  // Afterwards, every member with that text would refuse all calls.
-  if (machine.refusal !== null) return `migration ${machine.version + 1} was refused; correct or remove it`;
-  return machine.hasTimersTable ? "rxraft needs the name raft_timers; rename that table with openSqlite" : null;
+/** Says what prevents the changeover; null if nothing does. The rows can still be read and backed up. */
+export function obstacleToChangeover(machine: SqliteMachine): string | null {
+  return !machine.logsEffects && machine.isOpen && machine.hasTimersTable
+    ? "rxraft needs the name raft_timers; take a backup, export it, rename that table, and import the file"
+    : null;
 }
 
 /** An older rxraft stops at this entry, and so never meets one with a basis. A second changeover is stale. */

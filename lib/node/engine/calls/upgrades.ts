@@ -38,7 +38,6 @@ export class Upgrades {
     private readonly node: Pick<NodeContext, "clock" | "core" | "limits" | "loop" | "transport">,
     private readonly own: Versions,
     private readonly diagnoseCluster: () => string,
-    private readonly sources: { readonly defersLearners: boolean },
   ) {}
 
   /** Resolves with the agreed versions, once they include the needed ones. */
@@ -120,8 +119,7 @@ export class Upgrades {
     }
     this.last = { to: leaderId, at: now, wanted };
     if (!core.isLeader) return this.send(leaderId, wanted);
-    const { defersLearners } = this.sources;
-    loop.enqueue({ type: "versionReport", from: core.id, own: this.own, wanted, defersLearners });
+    loop.enqueue({ type: "versionReport", from: core.id, own: this.own, wanted });
   }
 
   /** The next step for each number, so that a call which needs a high version does not hold up the others. */

@@ -4,7 +4,6 @@ import type { ForwardReply, ForwardRequest } from "../../../base/ports.js";
 import { requestOn } from "../../../base/side-channels.js";
 import { isMember } from "../../../core/configuration.js";
 import type { LogIndex, NodeId, Term } from "../../../core/entry.js";
-import { isRestoredAlone } from "../../../core/restored.js";
 import type { Applier } from "../applier.js";
 import type { ClientCalls } from "../calls/client-calls.js";
 import type { NodeContext } from "../context.js";
@@ -69,11 +68,8 @@ export class ComparisonLink {
     this.startedAt = node.clock.now();
     parts.sources.isDigestOfEarlierRelease = note.digest?.isBinding === undefined;
     this.isEmpty = parts.inspector !== null && node.core.lastIndex === 0;
-    // The first standing may come from another thread, and a learner must not get in before it.
-    const { id, configuration, lastIndex } = node.core;
-    const defersLearners = parts.isComparable && isRestoredAlone(id, configuration, lastIndex);
     const replay = { isReplayChanged: finding !== "unchanged", isSuspended: finding === "contradictory" };
-    parts.sources.follow({ ...NO_STANDING, ...replay, isOutvoted: note.isOutvoted, defersLearners });
+    parts.sources.follow({ ...NO_STANDING, ...replay, isOutvoted: note.isOutvoted });
     this.refuseCallsIfUnfit();
   }
 

@@ -52,7 +52,6 @@ type ReportedKind =
   | "MigrationFailed"
   | "TimersNotMigrated"
   | "InitialIgnored"
-  | "ChangeoverDelayed"
   | "ChangedOver"
   | "TransactionDiverged"
   | "WarningRaised";
@@ -99,6 +98,4 @@ export interface Standing {
   readonly differedThrough: LogIndex;
   /** True if `initial` is not in the log, so that only snapshots keep it from mattering. */
   readonly needsSnapshot: boolean;
-  /** True while a restored sole voter must log something before the other members may have its state. */
-  readonly defersLearners: boolean;
 }

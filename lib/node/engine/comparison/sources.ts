@@ -22,7 +22,6 @@ export const NO_STANDING: Standing = Object.freeze({
   doStatesDiffer: false,
   differedThrough: 0,
   needsSnapshot: false,
-  defersLearners: false,
 });
 
 /**
@@ -33,7 +32,6 @@ export const NO_STANDING: Standing = Object.freeze({
  * - A new member whose replay has led to another state gets a snapshot in place of its log.
  * - A leader whose own replay has changed takes no snapshot for any of this, because that would make its state last.
  * - If `initial` is not in the log, each member keeps a snapshot, and an empty member gets one.
- * - A restored sole voter sends no snapshot while it `defersLearners`. Its log begins with one, so nobody joins.
  * - An outvoted leader hands over, so that its state doesn't spread. If nobody can take over, the cluster may need the
  *   peer for its majority. So the leader sends its state after all, unless it is `strict`.
  */
@@ -44,8 +42,6 @@ export class SnapshotSources {
   private givesEmptyPeersSnapshots = false;
   /** For each peer whose snapshot is being prepared: a token of the latest request. */
   private readonly requests = new Map<NodeId, object>();
-  /** The arguments of `send` that wait for the end of `defersLearners`. */
-  private readonly deferred = new Map<NodeId, LogIndex>();
 
   constructor(
     private readonly node: Pick<NodeContext, "clock" | "core" | "loop">,
@@ -62,13 +58,6 @@ export class SnapshotSources {
     this.keeper.policy?.keepReplay(this.keptReplayBytes);
     this.giveEmptyPeersSnapshots(mayTake && (standing.differedThrough > 0 || standing.needsSnapshot));
     if (mayTake && standing.needsSnapshot && core.snapshot === null) void this.takeSnapshot();
-    if (standing.defersLearners) return;
-    for (const [peer, atLeast] of this.deferred) this.send(peer, atLeast);
-    this.deferred.clear();
-  }
-
-  get defersLearners(): boolean {
-    return this.standing.defersLearners;
   }
 
   get isSuspended(): boolean {
@@ -98,7 +87,6 @@ export class SnapshotSources {
    * @param atLeast the last entry that the peer may have, if the snapshot is to replace its state.
    */
   send(peer: NodeId, atLeast = 0): void {
-    if (this.defersLearners) return void this.deferred.set(peer, atLeast);
     const request = {};
     this.requests.set(peer, request);
     if (this.standing.isOutvoted || this.givesEmptyPeersSnapshots || atLeast > 0)
@@ -109,7 +97,6 @@ export class SnapshotSources {
   /** Called when this node no longer leads. */
   cancelAll(): void {
     if (this.requests.size > 0) this.requests.clear();
-    if (this.deferred.size > 0) this.deferred.clear();
   }
 
   /** How much log this member keeps for a restart with the right code, if its disk has room. */
