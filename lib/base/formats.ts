@@ -29,8 +29,6 @@ export const COORDINATION_FORMAT = 2;
 export const COORDINATION_CLEANUP_FORMAT = 3;
 /** Entries other than actions change the state of a store: `initial`, and migrations. */
 export const EVOLUTION_FORMAT = 3;
-/** Followers forward whole batches of commands. */
-export const JOINING_FORMAT = 3;
 /** A reducer may return objects without a prototype. An older action that returns one stays refused. */
 export const PROTOTYPE_FORMAT = 3;
 /** Stamps, timers and wills. */
@@ -50,8 +48,6 @@ export const SCHEMA_RULES_FORMAT = 5;
 export const CLEAN_STOP_FORMAT = 5;
 /** Pipes, and their journal. The first pipe raises the format to this one. */
 export const PIPE_FORMAT = 5;
-/** Transactions without an action: the batches of plain SQL. The first that writes raises the format to this one. */
-export const PLAIN_SQL_FORMAT = 5;
 
 /**
  * A command with an idempotency key names a limit on the bytes of all keys, which replaces the limit on their number. No

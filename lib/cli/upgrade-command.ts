@@ -1,4 +1,3 @@
-import { EVOLUTION_FORMAT } from "../base/formats.js";
 import type { Versions } from "../core/configuration.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { type ClientCommand, print } from "./client-command.js";
@@ -22,22 +21,13 @@ export const upgradeCommand: ClientCommand = {
 export function adviceOnVersions(nodes: readonly RaftMetrics[]): string | null {
   const term = Math.max(...nodes.map((node) => node.term));
   const leader = nodes.find((node) => node.role === "leader" && node.term === term);
-  if (leader === undefined) return null;
-  if (leader.versions === undefined)
-    return nodes.some(({ versions }) => versions !== undefined)
-      ? `An upgrade is under way. Not upgraded yet: ${nodes
-          .flatMap((node) => (node.versions ? [] : node.nodeId))
-          .sort()
-          .join(", ")}.`
-      : null;
+  if (leader?.versions === undefined) return null;
   const { own, agreed, heldBackBy } = leader.versions;
   const inUse = `The cluster uses version ${agreed.machine} of the application and format ${agreed.format} of rxraft.`;
   if (!hasNewerMember(nodes, agreed)) return null;
   if (heldBackBy.length > 0) return `${inUse} Not upgraded yet, or silent: ${heldBackBy.join(", ")}.`;
   if (own.format <= agreed.format) return null;
-  const advice = `${inUse} Every member reads format ${own.format}; run \`rxraft upgrade\` once you no longer want to go back.`;
-  const gainsInitial = agreed.format < EVOLUTION_FORMAT && own.format >= EVOLUTION_FORMAT;
-  return gainsInitial ? `${advice} For a store, that makes \`initial\` a fact of the cluster.` : advice;
+  return `${inUse} Every member reads format ${own.format}; run \`rxraft upgrade\` once you no longer want to go back.`;
 }
 
 /** SQL migrations don't raise the agreed version, so the members of a database are compared with each other. */

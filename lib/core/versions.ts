@@ -17,6 +17,12 @@ import type { VersionReportInput } from "./turn.js";
  */
 export const FORMAT = 6;
 
+/**
+ * Every release that may share a cluster with this one reads this format. So a member writes it at once, and
+ * asks the leader to record it. A cluster of a lower format must be stopped for its upgrade.
+ */
+export const MIN_FORMAT = 6;
+
 export const NO_VERSIONS: Versions = Object.freeze({ machine: 0, format: 0 });
 
 /** A server that has something to report does so at least this often, or with each heartbeat if those are rarer. */

@@ -32,7 +32,7 @@ export interface NodeInternals extends FilledInternals {
   readonly stream: ApplicationStream;
   /** True if the state machine has `notices`, as one from `withSessions` has. */
   readonly hasSessions: boolean;
-  /** Like `whenFormat`, for a version of the application. */
+  /** Waits until the cluster has agreed on a version of the application. Returns null if it has already. */
   readonly whenVersion: (version: number, limits: Limits) => Promise<unknown> | null;
   /** Lets the members compare their states at once. Missing if the state machine has no `comparable`. */
   readonly compareNow?: ((limits: Limits) => Promise<Compared>) | undefined;
@@ -61,8 +61,6 @@ interface FilledInternals {
   readonly warn: Warn;
   /** Waits until the cluster has the version and the migration that a command needs. Returns null if it has already. */
   readonly whenAgreed: (command: unknown, limits: Limits) => Promise<unknown> | null;
-  /** Waits until the cluster has agreed on a format of rxraft. Returns null if it has already. */
-  readonly whenFormat: (format: number, limits: Limits) => Promise<unknown> | null;
   /** False if the node would refuse even a stale read. Asks no other thread, and copies no metrics. */
   readonly isServing: () => boolean;
   /** True while a node that has started empty knows a leader, but has never caught up. */
@@ -190,7 +188,6 @@ export function internalsOf(owner: object): AnyInternals {
     problems: { raise: noop, clear: noop },
     warn,
     whenAgreed: () => null,
-    whenFormat: () => null,
     isServing: () => false,
     isJoining: () => false,
     admission: { admit: () => null, noteAnswered: noop, noteFailed: noop, sample: noop },

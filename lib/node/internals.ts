@@ -13,7 +13,7 @@ import type { ResolvedOptions } from "./engine/options.js";
 import { watchJoining } from "./joining.js";
 
 /** The internals that need the node's private state. */
-export type InternalCalls = Pick<NodeInternals, "encoded" | "setOpening" | "whenAgreed" | "whenFormat" | "whenVersion">;
+export type InternalCalls = Pick<NodeInternals, "encoded" | "setOpening" | "whenAgreed" | "whenVersion">;
 
 interface NodeParts extends Pick<NodeInternals, "clock" | "problems" | "admission" | "outcomes"> {
   readonly options: Partial<Pick<NodeInternals, "peers" | "warn">>;

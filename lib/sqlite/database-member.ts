@@ -13,7 +13,6 @@ import {
   StorageError,
 } from "../base/errors.js";
 import { fieldsOf } from "../base/fields.js";
-import { PLAIN_SQL_FORMAT } from "../base/formats.js";
 import { type Limits, limitsOf } from "../base/limits.js";
 import { warn, type Warn } from "../base/warning.js";
 import type { Migrator } from "../node/comparison/context.js";
@@ -148,14 +147,11 @@ export class DatabaseMember implements Migrator, CommandGate {
   }
 
   holds(command: unknown): boolean {
-    if (sqlBatchIn(command) !== null) return this.isWaiting || this.agreedFormat < PLAIN_SQL_FORMAT;
-    return this.isWaiting && transactionIn(this.parts.program, command) !== null;
+    return this.isWaiting && (sqlBatchIn(command) ?? transactionIn(this.parts.program, command)) !== null;
   }
 
-  async whenOpen(command: unknown, limits: Limits): Promise<void> {
-    if (sqlBatchIn(command) === null) return this.waitWhile(() => this.holds(command), limits);
-    await this.whenTakingBatches(limits);
-    await this.internals.whenFormat(PLAIN_SQL_FORMAT, limits);
+  whenOpen(command: unknown, limits: Limits): Promise<void> {
+    return this.waitWhile(() => this.holds(command), limits);
   }
 
   /** Waits for the changeover, and for this member's migrations. Throws like `Gate.pass` and `check`. */
@@ -255,10 +251,6 @@ export class DatabaseMember implements Migrator, CommandGate {
   get now(): number {
     const { stamps } = this.parts.host;
     return stamps.isKnown ? stamps.next().clusterTime : this.internals.clock.wallTime();
-  }
-
-  get agreedFormat(): number {
-    return this.internals.stream.fold.current.versions.agreed.format;
   }
 
   /** Emits when `isWaiting` or `check` may have changed, although the database has not. */
@@ -386,7 +378,7 @@ export class DatabaseMember implements Migrator, CommandGate {
     this.check();
     const obstacle = obstacleToChangeover(machine);
     if (obstacle !== null) throw new ActionRefusedError(obstacle, {}, "store");
-    if (!host.stamps.isReady) await host.stamps.whenReady(limits);
+    if (!host.stamps.isKnown) await host.stamps.whenReady(limits);
     const input = isSqlBatch(call) ? call.statements : [call.name, ...call.args];
     const run = (trial: Trial, kept?: Tried): Tried => {
       this.requireTrusted();

@@ -25,8 +25,6 @@ interface EffectsParts extends Pick<
   readonly clock: Pick<Clock, "schedule">;
   readonly timers: TimerIndex;
   readonly onSchemaChecked: (stopsWrites: boolean) => void;
-  /** 0 until the member knows it. No applied entry may depend on it. */
-  readonly agreedFormat: () => number;
   /** Runs a use of the connection. */
   readonly reading: <T>(read: () => T) => T;
   readonly warn: (warning: Warning) => void;
@@ -61,13 +59,11 @@ export class EffectsMachine implements InnerMachine {
 
   /** Lets `work` try transactions, and rolls them back. */
   rehearse<T>(now: number, maxEntryBytes: number, work: (trial: Trial) => T): T {
-    const { reading, agreedFormat } = this.parts;
+    const { reading } = this.parts;
     const { upkeep } = this.place.disk;
     const room = reading(() => upkeep.makeRoom());
     const admission = reading(() => upkeep.beginTrial(room));
-    const trial = reading(
-      () => new Trial(this.place, now, maxEntryBytes, admission, agreedFormat(), this.needingSavepoint),
-    );
+    const trial = reading(() => new Trial(this.place, now, maxEntryBytes, admission, this.needingSavepoint));
     try {
       return withLongStacks(() => work(trial));
     } finally {
@@ -112,9 +108,9 @@ export class EffectsMachine implements InnerMachine {
 
   warnOfSchema(isMigrating: boolean): void {
     if (isMigrating) return;
-    const { program, agreedFormat, warn } = this.parts;
+    const { program, warn } = this.parts;
     const { file, tables } = this.place;
-    const [refused] = refusedTimesIn(definitionsOf(file.db), agreedFormat() || SCHEMA_RULES_FORMAT);
+    const [refused] = refusedTimesIn(definitionsOf(file.db), SCHEMA_RULES_FORMAT);
     if (refused !== undefined) warn({ code: "RXRAFT_SQL_HAZARD", message: refused.message });
     this.parts.onSchemaChecked(refused !== undefined);
     const [declared, { inherited }] = [program.migrations.length, tables];

@@ -52,7 +52,7 @@ interface MachineParts {
   readonly program: MemberProgram;
   readonly clock: Pick<Clock, "now" | "wallTime" | "schedule" | "yield">;
   /** What the member knows of its cluster. No applied entry may depend on it. */
-  readonly cluster?: { now(): number; agreedFormat(): number };
+  readonly cluster?: { now(): number };
 }
 
 interface Opened extends Connected {
@@ -458,7 +458,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   }
 
   private effectsOn(connected: Connected): EffectsMachine {
-    const { program, clock, cluster } = this.parts;
+    const { program, clock } = this.parts;
     return new EffectsMachine(
       {
         program,
@@ -469,7 +469,6 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
         onSchemaChecked: (stopsWrites) => this.schemaStopsWrites.next(stopsWrites),
         journal: this.journaling,
         timers: this.timers,
-        agreedFormat: () => cluster?.agreedFormat() ?? 0,
         reading: (read) => this.reading(read),
         warn: (warning) => this.warnings.next(warning),
         onCommitFailed: (error) =>

@@ -126,7 +126,7 @@ async function checkStore(folder, expected, stores) {
     const { value } = await first.node.propose({ type: "openSchedule", name, slot: 1 });
     assert.equal(value.slot, slot, `the slot of ${name}`);
   }
-  checkVersions(first.metrics.value, versions);
+  await checkVersions(() => first.metrics.value, versions);
   if (locks !== undefined) await checkStoreCoordination(first, expected, { isLast: false });
   if (expected.interrupted) await checkInterrupted(first, expected.interrupted);
   assert.equal(show(await read(first)), state, "the state after the repeated keys");
@@ -143,10 +143,12 @@ async function checkStore(folder, expected, stores) {
   initial.check();
 }
 
-/** Opening the data raises no version, so that a node can go back. */
-function checkVersions(metrics, expected) {
-  const { machine, format } = metrics.versions.agreed;
-  if (expected !== undefined) assert.deepEqual({ machine, format }, expected, "the agreed versions");
+/** Opening the data raises a format below 6 to 6, and no other version. */
+async function checkVersions(metricsOf, expected) {
+  await until("format 6", async () => (await metricsOf()).versions.agreed.format >= 6);
+  const { machine, format } = (await metricsOf()).versions.agreed;
+  if (expected !== undefined)
+    assert.deepEqual({ machine, format }, { ...expected, format: Math.max(6, expected.format) }, "the agreed versions");
 }
 
 async function read({ node }) {
@@ -194,7 +196,7 @@ async function checkService(folder, expected, runs) {
     if (expected.expiries !== undefined) await checkExpiries(runs[0].port, expected);
     for (const { port } of runs) assert.deepEqual(await until("the keys", () => allKeys(port)), keys);
     const [{ port }] = runs;
-    if (!isLast) checkVersions((await call(port, "GET", "/metrics.json")).json, versions);
+    if (!isLast) await checkVersions(async () => (await call(port, "GET", "/metrics.json")).json, versions);
     for (const [name, claim] of expected.released ?? [])
       assert.equal((await lockRoutes(port, "/store").put(name, { claim })).error?.code, "lost", "a released claim");
     if (locks !== undefined) await checkServiceCoordination(port, expected, { isLast });

@@ -37,9 +37,9 @@ export class KeyExpiry {
   ): Promise<Applied<KvResult>> {
     const [stamps, turns] = [this.#stamps, this.#turns];
     const limits = this.coordinationService.limitsOf("propose", { timeoutMs, signal });
-    if (turns.has(socket) || !stamps.isReady) {
+    if (turns.has(socket) || !stamps.isKnown) {
       const ready = async (): Promise<void> =>
-        ttlMs === undefined || stamps.isReady ? undefined : stamps.whenReady(limits);
+        ttlMs === undefined || stamps.isKnown ? undefined : stamps.whenReady(limits);
       const turn = turns.get(socket)?.then(ready, ready) ?? ready();
       turns.set(socket, turn);
       try {

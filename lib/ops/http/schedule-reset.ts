@@ -17,10 +17,6 @@ export async function resetSchedule(name: string, { node, limits }: OpsService, 
   );
   const coordinationService = coordinationServiceOf(node.metrics);
   if (coordinationService === undefined) throw unknown;
-  if (coordinationService.format < COORDINATION_CLEANUP_FORMAT)
-    throw refusal(
-      `a reset needs format ${COORDINATION_CLEANUP_FORMAT} of rxraft; run rxraft upgrade, or give the schedule a new name`,
-    );
   // A wrapper or a codec of the application knows the command of a reset only if a schedule has used its kind.
   if (coordinationService.isWrapped) {
     const row = coordinationService.tables.schedules.get(name);

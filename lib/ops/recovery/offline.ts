@@ -24,7 +24,7 @@ import { jumpMarker } from "../../core/index-jump.js";
 import { isRecord } from "../../core/is-record.js";
 import { type NewNode, planChange, sizeFault } from "../../core/membership.js";
 import { withMove } from "../../core/move.js";
-import { FORMAT, versionsOf, withVersions } from "../../core/versions.js";
+import { FORMAT, MIN_FORMAT, versionsOf, withVersions } from "../../core/versions.js";
 import { FileStorage } from "../../node/storage/file.js";
 import { IDENTITY_FILE, randomIncarnation, readIdentity, writeMove } from "../../node/storage/file/directory.js";
 import { prepareReplacement } from "../../node/storage/file/replacement.js";
@@ -285,8 +285,8 @@ export async function restoreBackup<Peers extends AnyPeers = AnyPeers>(
   if (owner !== null) await withStorage(dataDir, owner, async (_, state) => requireEmpty(dataDir, state));
   const { info, agreedFormat, clusterId: savedId, ancestry, state: chunks } = await openBackup(file);
   const tables = await tablesInSnapshot(chunks());
-  // Agreeing on the format anew would need every member. An older backup shows it only by its data.
-  const versions = { machine: 0, format: Math.min(FORMAT, Math.max(agreedFormat, tables.format)) };
+  // Agreeing on the format anew would need every member.
+  const versions = { machine: 0, format: Math.min(FORMAT, Math.max(agreedFormat, MIN_FORMAT)) };
   const locks = planLockWait(options.lockWaitMs, longestTtlOf(tables));
   const { last, takenAt } = info;
   const statement = [

@@ -1,8 +1,6 @@
 import { watchForCheckpoint } from "../../base/checkpoint.js";
 import { ByteReader } from "../../base/chunks.js";
 import { EncodingError, OutdatedError } from "../../base/errors.js";
-import { BASIS_FORMAT, CLEAN_STOP_FORMAT, KEY_BYTES_FORMAT } from "../../base/formats.js";
-import { hasCleanStops } from "../../store/coordination/schedule-table.js";
 import { decodeSection } from "../../store/coordination/section.js";
 import type { CoordinationView } from "../../store/coordination/tables.js";
 import { decodeTable } from "../../store/sessions/table-codec.js";
@@ -10,11 +8,9 @@ import { decodeTable } from "../../store/sessions/table-codec.js";
 /** What a recovery learns from rxraft's own tables, with which a snapshot begins. */
 export interface SnapshotTables {
   readonly claims: CoordinationView["claims"];
-  /** No member with a lower format of rxraft can read the snapshot. */
-  readonly format: number;
 }
 
-const NO_TABLES: SnapshotTables = { claims: [], format: 0 };
+const NO_TABLES: SnapshotTables = { claims: [] };
 
 /** Finds nothing in the snapshot of a machine that rxraft doesn't know. */
 export async function tablesInSnapshot(chunks: AsyncIterable<Uint8Array>): Promise<SnapshotTables> {
@@ -38,18 +34,10 @@ async function tablesOf(reader: ByteReader): Promise<SnapshotTables> {
     const version = prefix.readUInt32BE(4);
     if (version === 1) return NO_TABLES;
     const { claims = [] } = (await decodeSection(reader)) as Partial<CoordinationView>;
-    return { claims, format: version };
+    return { claims };
   }
-  const {
-    claims = [],
-    format = 0,
-    head,
-    schedules,
-    keys,
-  } = await decodeTable(new ByteReader(rejoined(prefix, reader.rest())));
-  if (keys?.maxBytes !== undefined) return { claims, format: KEY_BYTES_FORMAT };
-  if (hasCleanStops(schedules)) return { claims, format: CLEAN_STOP_FORMAT };
-  return { claims, format: head === undefined ? format : BASIS_FORMAT };
+  const { claims = [] } = await decodeTable(new ByteReader(rejoined(prefix, reader.rest())));
+  return { claims };
 }
 
 async function* rejoined(first: Uint8Array, rest: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {

@@ -175,17 +175,15 @@ export class Actions {
     limits: Limits,
     ofCall: AttemptOptions = {},
   ): Promise<LoggedResult<Reduced>> {
-    const agreed = this.coordinationService.node.metrics.value.versions?.agreed.format ?? 0;
-    const isNewest = command.type === "command" && agreed >= PROTOTYPE_FORMAT;
-    const format = isNewest ? PROTOTYPE_FORMAT : COORDINATION_FORMAT;
+    const format = command.type === "command" ? PROTOTYPE_FORMAT : COORDINATION_FORMAT;
     // A spread before new fields would give each command a hidden class of its own.
     const stamped = Object.assign({}, command, { wallTime: this.coordinationService.clock.wallTime(), format });
-    const logged = withKeyLimit(stamped as Stamped, agreed);
+    const logged = withKeyLimit(stamped as Stamped);
     const { coordinationService, served, internals } = this;
     try {
       const { value } = await coordinationService.propose<LoggedResult<Reduced>>(logged, limits, ofCall, served.write);
       internals.outcomes.noteSuccess("writes");
-      return explainKeyLimit(value, agreed);
+      return explainKeyLimit(value);
     } catch (error) {
       internals.outcomes.noteFailure("writes", error, limits.timeoutMs); // `admission` sees no sessions and no repeats
       throw error;

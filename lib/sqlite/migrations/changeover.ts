@@ -1,6 +1,5 @@
 /** When and how a cluster changes from the rules of `openSqlite` to those of `openDatabase`. */
 import { BASIS_FORMAT } from "../../base/formats.js";
-import { limitsOf } from "../../base/limits.js";
 import { NO_HEAD } from "../../store/sessions/basis.js";
 import type { Host } from "../../store/sessions/hosting.js";
 import type { SqliteMachine } from "../machine.js";
@@ -20,8 +19,6 @@ export function obstacleToChangeover(machine: SqliteMachine): string | null {
 
 /** An older rxraft stops at this entry, and so never meets one with a basis. A second changeover is stale. */
 export async function logChangeover(host: Host): Promise<void> {
-  const { whenFormat, clock } = host.internals;
-  await whenFormat(BASIS_FORMAT, limitsOf("upgrade", {}, CALL_MS, clock));
   const command: Changeover = { kind: "changeover" };
   const basis = { after: NO_HEAD, head: FIRST_HEAD };
   await host.submit({ type: "plain", format: BASIS_FORMAT, command, basis }, { timeoutMs: CALL_MS, traceparent: null });

@@ -126,7 +126,7 @@ export class SqliteMigrator {
       this.versionsWaitedMs += VERSIONS_MS.poll;
     }
     const limits = limitsOf("upgrade", {}, STEP_MS, host.internals.clock);
-    if (!host.stamps.isReady) await host.stamps.whenReady(limits);
+    if (!host.stamps.isKnown) await host.stamps.whenReady(limits);
     requireTrusted();
     let tried: { version: number; timers: number; hazards?: readonly string[]; mustWait?: boolean } = {
       version: 0,

@@ -2,7 +2,6 @@
  * Defers the foreign keys of a batch. SQLite would check them at the commit, but a trial never commits, and applied
  * entries share theirs. So the trial looks for violations itself, and the other members only repeat the switches.
  */
-import { DEFERRAL_FORMAT } from "../../base/formats.js";
 import { codeOf, type Database, reasonOf } from "../base/driver.js";
 import type { Recording } from "./recording.js";
 import type { StatementRunner } from "./runner.js";
@@ -51,11 +50,6 @@ export function deferForeignKeys(db: Database, isOn: boolean): void {
 /** `RESTRICT` fails with the code of a trigger, so only the text tells it from the application's `RAISE`. */
 export function isOfForeignKey(error: unknown): boolean {
   return codeOf(error).startsWith("SQLITE_CONSTRAINT") && reasonOf(error).endsWith("FOREIGN KEY constraint failed");
-}
-
-export function withUpgradeAdvice(cause: unknown): Error {
-  const advice = `foreign keys can't be deferred before format ${DEFERRAL_FORMAT}, so write the parents first, or upgrade all members, and run \`rxraft upgrade\``;
-  return Object.assign(new Error(`${reasonOf(cause)}; ${advice}`, { cause }), { code: codeOf(cause) });
 }
 
 function requireParents(db: Database, written: ReadonlySet<string>): void {

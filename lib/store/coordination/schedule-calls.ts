@@ -25,24 +25,22 @@ export async function recordStep(
   const { type, name, slot, attempt, term } = step as typeof step & Partial<ScheduleProgress>;
   const numbers = type === "startSlot" ? { attempt, term } : type === "takeSlot" ? { term } : {};
   const known = { step: { type, name, slot, ...numbers }, ...(claim && { claim }), ...(next && { next }) };
-  const { format } = coordinationService;
-  const stamp = format === COORDINATION_CLEANUP_FORMAT ? { format, user } : { format };
   const { progress, limit } = await coordinationService.apply(
-    { type: "slots", ...stamp, ...(known as ScheduleRequest) },
+    { type: "slots", format: COORDINATION_CLEANUP_FORMAT, user, ...(known as ScheduleRequest) },
     limits,
   );
-  if (progress === null) throw tooManySchedules(limit ?? "all", format === COORDINATION_CLEANUP_FORMAT);
+  if (progress === null) throw tooManySchedules(limit ?? "all");
   return progress;
 }
 
-/** Resolves with null if there is no such schedule, or if a member or a wrapper may not know the command. */
+/** Resolves with null if there is no such schedule, or if a wrapper may not know the command. */
 export async function recordCleanStop(
   coordinationService: CoordinationService,
   name: string,
   { slot, attempt, term }: ScheduleProgress,
   limits: Limits,
 ): Promise<ScheduleProgress | null> {
-  if (coordinationService.agreedFormat < CLEAN_STOP_FORMAT || coordinationService.isWrapped) return null;
+  if (coordinationService.isWrapped) return null;
   const step = { type: "stopSlot", name, slot, attempt, term } as const;
   return (await coordinationService.apply({ type: "slots", format: CLEAN_STOP_FORMAT, step }, limits)).progress;
 }
@@ -57,12 +55,11 @@ function refuseIfFarAhead({ name, slot }: ScheduleStep, { clock, node, tables }:
   ]);
 }
 
-function tooManySchedules(limit: keyof Capacity, canMakeRoom: boolean): OverloadedError {
-  const advice = canMakeRoom ? "stop a schedule" : "run rxraft upgrade, so that the cluster forgets unused names";
+function tooManySchedules(limit: keyof Capacity): OverloadedError {
   return new OverloadedError(
     limit === "all" ? "schedules" : "schedules of one user",
     MAX_SCHEDULES[limit],
-    advice,
+    "stop a schedule",
     "cluster",
   );
 }

@@ -2,7 +2,6 @@ import { filter, firstValueFrom, type Observable } from "rxjs";
 import { calendarOf, jumpedMs } from "../../base/calendar.js";
 import { StoppedError } from "../../base/errors.js";
 import { fieldsOf, isCount } from "../../base/fields.js";
-import { TIME_FORMAT } from "../../base/formats.js";
 import type { Limits } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
 import { within } from "../../base/waits.js";
@@ -35,23 +34,17 @@ export class Stamps {
   readonly calendar: Clock;
   /** `now` and the monotonic time, when `now` was last seen ahead of the stamps. */
   private ahead = { now: 0, at: Infinity };
-  private wasReady = false;
 
   /** @param now the `now` of the state machine. */
   constructor(
     private readonly metrics: LiveValue<RaftMetrics>,
-    private readonly internals: Pick<NodeInternals, "clock" | "time" | "whenFormat" | "seed">,
+    private readonly internals: Pick<NodeInternals, "clock" | "time" | "seed">,
     private readonly now: () => number,
   ) {
     this.calendar = calendarOf(this.internals.clock);
     this.changes = this.internals.time.offsetMs.pipe(filter((offsetMs) => offsetMs !== null));
     // The others must learn of this member's slowed time before it stamps anything. The stream ends with the node.
     this.changes.subscribe(() => this.slowedAt(this.calendar.now()));
-  }
-
-  /** True from the moment at which this member may write stamps. */
-  get isReady(): boolean {
-    return (this.wasReady ||= this.isKnown && (this.metrics.value.versions?.agreed.format ?? 0) >= TIME_FORMAT);
   }
 
   get isKnown(): boolean {
@@ -63,11 +56,10 @@ export class Stamps {
     this.internals.time.follow();
   }
 
-  /** Waits for the time, and raises the cluster's format. @throws {TimeoutError | StoppedError} or the signal's reason. */
+  /** Waits for the time. @throws {TimeoutError | StoppedError} or the signal's reason. */
   async whenReady(limits: Limits): Promise<void> {
-    const { clock, whenFormat } = this.internals;
+    const { clock } = this.internals;
     this.follow();
-    await whenFormat(TIME_FORMAT, limits);
     const known = firstValueFrom(this.changes, { defaultValue: null });
     const diagnose = (): string => `the cluster's time is not known yet; ${diagnoseMetrics(this.metrics.value)}`;
     if ((await within(known, limits, clock, diagnose)) === null)

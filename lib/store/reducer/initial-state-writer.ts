@@ -1,9 +1,7 @@
 import { distinctUntilChanged, map, takeWhile, tap } from "rxjs";
 import { RaftError } from "../../base/errors.js";
-import { EVOLUTION_FORMAT } from "../../base/formats.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
-import { versionsOf } from "../../core/versions.js";
 import type { LiveValue, RaftMetrics } from "../../events/metrics.js";
 
 /** A follower logs its `initial` if the leader has not done so within this time. The leader may have a higher version. */
@@ -47,11 +45,9 @@ export class InitialStateWriter {
   /** Without a leader, a call should get its usual error. */
   get holdsActions(): boolean {
     if (this.isOver) return false;
-    const { leaderId, membership } = this.parts.metrics.value;
+    const { leaderId } = this.parts.metrics.value;
     if (this.parts.isRequired) return true;
-    const mayHaveFormat =
-      membership.effectiveIndex === 0 || versionsOf(membership.effective).format >= EVOLUTION_FORMAT;
-    return leaderId !== null && mayHaveFormat && !this.hasFailed;
+    return leaderId !== null && !this.hasFailed;
   }
 
   end(): void {
@@ -63,9 +59,8 @@ export class InitialStateWriter {
     return this.over.signal.aborted;
   }
 
-  private roleIn({ leaderId, leadership, applied, versions }: RaftMetrics): "leader" | "follower" | null {
-    if (leaderId === null || !(this.parts.isRequired || (versions?.agreed.format ?? 0) >= EVOLUTION_FORMAT))
-      return null;
+  private roleIn({ leaderId, leadership, applied }: RaftMetrics): "leader" | "follower" | null {
+    if (leaderId === null) return null;
     return leadership !== null && applied.index >= leadership.noopIndex ? "leader" : "follower";
   }
 

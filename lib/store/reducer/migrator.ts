@@ -113,10 +113,8 @@ export class ReducerMigrator implements Migrator {
 
   get hasWork(): boolean {
     const { origin, pending, newest } = this.parts.machine.evolution;
-    const { machine, format } = this.parts.comparer.agreed;
-    return (
-      this.version !== null && (pending !== null || machine < newest || (origin === null && format >= EVOLUTION_FORMAT))
-    );
+    const { machine } = this.parts.comparer.agreed;
+    return this.version !== null && (pending !== null || machine < newest || origin === null);
   }
 
   get renewals(): Migrator["renewals"] {
@@ -219,9 +217,8 @@ export class ReducerMigrator implements Migrator {
   }
 
   async act(lead: Lead): Promise<Delay | null> {
-    const { comparer, internals, machine } = this.parts;
-    const { origin, pending, newest, migratesTimers } = machine.evolution;
-    const format = migratesTimers ? TIMER_EDITS_FORMAT : EVOLUTION_FORMAT;
+    const { internals, machine } = this.parts;
+    const { origin, pending, newest } = machine.evolution;
     this.warnOfTimers();
     if (lead.delay?.runs === lead.runs) return lead.delay;
     const waitFor = (reason: string | null): Delay | null =>
@@ -232,10 +229,9 @@ export class ReducerMigrator implements Migrator {
     this.triedAt = null;
     if (obstacle !== null) return waitFor(obstacle);
     try {
-      if (origin === null && comparer.agreed.format >= EVOLUTION_FORMAT) await this.logState(lead, limits);
+      if (origin === null) await this.logState(lead, limits);
       else if (pending === null) await internals.whenVersion(newest, limits);
       else if (lacking.length > 0) return waitFor(`${lacking.join(", ")} did not report it; upgrade each of them`);
-      else if (comparer.agreed.format < format) await internals.whenFormat(format, limits);
       else return await this.migrate(lead, pending);
       return null;
     } catch (error) {
@@ -287,7 +283,6 @@ export class ReducerMigrator implements Migrator {
     const { version: stateVersion = 0 } = program;
     machine.evolution.requireRightBeginning();
     if (!isLeader) await node.read(NO_QUERY, { timeoutMs: limits.timeoutMs });
-    if (this.version === null) await internals.whenFormat(EVOLUTION_FORMAT, limits);
     if (this.version === null) await internals.whenVersion(stateVersion, limits);
     if (this.version !== null) return;
     const { state } = this.encoded(program.initial, []);

@@ -143,11 +143,8 @@ export async function open<C, R>(
  * commands.
  */
 function stampOf(node: Pick<ObservedNode, "metrics">): { readonly format?: typeof COORDINATION_FORMAT } {
-  const isAgreed = (node.metrics.value.versions?.agreed.format ?? 0) >= COORDINATION_FORMAT;
   const coordinationService = coordinationServiceOf(node.metrics);
-  return isAgreed && coordinationService?.node === node && !coordinationService.isWrapped
-    ? { format: COORDINATION_FORMAT }
-    : {};
+  return coordinationService?.node === node && !coordinationService.isWrapped ? { format: COORDINATION_FORMAT } : {};
 }
 
 const FIX_CODEC =
@@ -288,7 +285,7 @@ export class ClientSession<C, R> {
       builtAt = clock.now();
       const numbered = this.numbered(sequence, commandOf());
       const format = numbered.format === PROTOTYPE_FORMAT ? PROTOTYPE_FORMAT : COORDINATION_FORMAT;
-      const command = terms ? withKeyLimit({ ...numbered, format, terms }, this.agreedFormat) : numbered;
+      const command = terms ? withKeyLimit({ ...numbered, format, terms }) : numbered;
       return (write?.(command, attempt) ?? node.propose(command, attempt)) as Promise<Applied<SessionResult<R>>>;
     };
     try {
@@ -342,18 +339,11 @@ export class ClientSession<C, R> {
     this.keepAlive.stop();
   }
 
-  /** Spares each command the copy that `metrics.value` makes. */
-  private get agreedFormat(): number {
-    const { internals, node } = this.parts;
-    return (internals.stream?.fold.current ?? node.metrics.value).versions?.agreed.format ?? 0;
-  }
-
   private currentFormat(): 0 | 1 | 2 | 3 {
     const { format = 0, node } = this.parts;
     if (this.format >= Math.max(format, COORDINATION_FORMAT)) return this.format;
-    const usable = Math.min(format, this.agreedFormat);
-    if (stampOf(node).format === undefined) return (this.format = usable > 0 ? 1 : 0);
-    return (this.format = usable >= PROTOTYPE_FORMAT ? PROTOTYPE_FORMAT : COORDINATION_FORMAT);
+    if (stampOf(node).format === undefined) return (this.format = format > 0 ? 1 : 0);
+    return (this.format = format >= PROTOTYPE_FORMAT ? PROTOTYPE_FORMAT : COORDINATION_FORMAT);
   }
 
   private async finish(limits: Limits): Promise<void> {
@@ -412,7 +402,7 @@ export class ClientSession<C, R> {
     terms: CommandMeta | undefined,
   ): Applied<R> {
     if (value.type === "applied") return { index: value.index, term: value.term, value: value.value };
-    const unmet = terms && errorOfMetaRefusal(explainKeyLimit(value, this.agreedFormat), terms);
+    const unmet = terms && errorOfMetaRefusal(explainKeyLimit(value), terms);
     if (unmet) throw unmet;
     if (value.type !== "refused")
       throw new ProposalRejectedError(`the command was answered with '${value.type}'`, NEEDS_SESSIONS);

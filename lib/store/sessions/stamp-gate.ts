@@ -13,7 +13,7 @@ export function stampGate(
   needsStamp: (command: unknown) => boolean,
 ): CommandGate {
   const lacksStamp = (command: unknown): boolean =>
-    !stamps.isReady &&
+    !stamps.isKnown &&
     isSessionCommand(command) &&
     ("command" in command ? needsStamp(command.command) : command.type === "openSession" && needsStamp(undefined));
   return {

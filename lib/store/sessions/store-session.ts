@@ -4,7 +4,6 @@ import { SessionExpiredError, TimeoutError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Clock, Codec } from "../../base/ports.js";
 import { encodeCommand, isOwnCodec } from "../../base/codec/index.js";
-import { type CoordinationService, requireCoordinationService } from "../coordination/coordination-service.js";
 import { isStamped } from "../coordination/stamps.js";
 import { invariant } from "../../core/invariant.js";
 import type { NodeLimits } from "../../node/engine/options.js";
@@ -88,7 +87,6 @@ export class StoreSession<A, R, T> {
       const now = clock.now();
       const limits = limitsOf("dispatch", options, requestTimeoutMs, { now: () => now }, OPTIONS);
       const terms = this.termsOf(options, payload);
-      const coordinationService = terms && requireCoordinationService(this.node.metrics);
       this.pendingBytes.add(payload.length - this.headBytes);
       const refusal = this.parts.internals.admission.admit(now, limits.timeoutMs);
       if (refusal) {
@@ -97,8 +95,7 @@ export class StoreSession<A, R, T> {
       }
       const context = currentContext();
       const call = { payload, copy, terms, limits, startedAt: now, context, isHandedOver: false, resolve, reject };
-      if (coordinationService === undefined) this.begin(call, now);
-      else this.beginWhenReady(call, coordinationService);
+      this.begin(call, now);
     });
   }
 
@@ -116,18 +113,6 @@ export class StoreSession<A, R, T> {
     const conditions = conditionsOf(options);
     const terms = conditions && hashed(conditions, payload.subarray(this.headBytes));
     return user === "" ? terms : { user, ...terms };
-  }
-
-  /** Terms need a format that the cluster may not have agreed on yet. */
-  private beginWhenReady(call: Dispatch<A, T>, coordinationService: CoordinationService): void {
-    const fail = (error: unknown): void => this.fail(call, error);
-    try {
-      const agreeing = coordinationService.whenReady(call.limits);
-      if (agreeing === null) this.begin(call);
-      else agreeing.then(() => this.begin(call), fail);
-    } catch (error) {
-      fail(error);
-    }
   }
 
   private begin(call: Dispatch<A, T>, now?: number): void {

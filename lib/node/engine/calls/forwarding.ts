@@ -9,7 +9,6 @@ import {
   StorageFullError,
   TimeoutError,
 } from "../../../base/errors.js";
-import { JOINING_FORMAT } from "../../../base/formats.js";
 import {
   type ConnectionChange,
   type ForwardOutcome,
@@ -23,7 +22,6 @@ import type { EventBodies } from "../../../core/events.js";
 import { hashOf } from "../../../core/identity.js";
 import { Queue } from "../../../core/queue.js";
 import type { RaftCore } from "../../../core/raft.js";
-import { versionsOf } from "../../../core/versions.js";
 import { diagnose, REMOVED } from "../../../events/diagnosis.js";
 import type { NodeContext } from "../context.js";
 import type { Hold } from "./migration-hold.js";
@@ -249,9 +247,8 @@ export class Forwarder {
 
   /** How many bytes of commands a request with this call may have; 0 if it must travel alone. */
   private roomBeside(call: Forwardable): number {
-    const { core, transport } = this.node;
+    const { transport } = this.node;
     if (!(call instanceof Proposal) || call.traceparent !== null) return 0;
-    if (versionsOf(core.configuration).format < JOINING_FORMAT) return 0;
     return Math.min(MAX_JOINED.bytes, (transport.maxPayloadBytes ?? Infinity) - 1);
   }
 

@@ -7,7 +7,7 @@ import { replyOn, requestOn } from "../../../base/side-channels.js";
 import { isMember, isVersions, type Versions } from "../../../core/configuration.js";
 import { isValidId, type NodeId } from "../../../core/entry.js";
 import type { TurnOutput } from "../../../core/turn.js";
-import { covers, NO_VERSIONS, REPORT_INTERVAL_MS, versionsOf } from "../../../core/versions.js";
+import { covers, MIN_FORMAT, NO_VERSIONS, REPORT_INTERVAL_MS, versionsOf } from "../../../core/versions.js";
 import type { NodeContext } from "../context.js";
 
 /** Asks the cluster to agree on at least these versions. */
@@ -69,7 +69,7 @@ export class Upgrades {
   settle({ messages }: TurnOutput, now: number): void {
     const { core } = this.node;
     const agreed = versionsOf(core.committedMembership.configuration);
-    if (agreed !== this.agreed) {
+    if (agreed !== this.agreed || this.isBelowMinimum) {
       this.agreed = agreed;
       this.wanted = null;
       for (const [call, needed] of this.waiting) if (covers(agreed, needed)) call.resolve(agreed);
@@ -130,7 +130,11 @@ export class Upgrades {
         if (needed[kind] > this.agreed[kind]) lowest = Math.min(lowest, needed[kind]);
       return lowest === Infinity ? 0 : lowest;
     };
-    return { machine: next("machine"), format: next("format") };
+    return { machine: next("machine"), format: this.isBelowMinimum ? MIN_FORMAT : next("format") };
+  }
+
+  private get isBelowMinimum(): boolean {
+    return this.agreed.format < MIN_FORMAT && this.node.core.committedMembership.index > 0;
   }
 
   private send(to: NodeId, wanted: Versions): void {

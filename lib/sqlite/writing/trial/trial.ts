@@ -23,12 +23,7 @@ import type { SqlBatch } from "../../base/plain-sql.js";
 import type { AnyTransactions, TransactionContext } from "../../base/program.js";
 import { definitionsOf } from "../../text/schema.js";
 import { type ApplyContext, repeatWrites } from "../../applying/apply.js";
-import {
-  deferForeignKeys,
-  Deferral,
-  isOfForeignKey,
-  withUpgradeAdvice,
-} from "../../statements/deferred-foreign-keys.js";
+import { deferForeignKeys, Deferral, isOfForeignKey } from "../../statements/deferred-foreign-keys.js";
 import { type Circumstances, type Effect, TIMER_WRITES, type TriedMigration } from "../../entries/effects.js";
 import { requireFinished } from "../../statements/orm-connection.js";
 import { RebuildLosses } from "../../migrations/checks/rebuild-losses.js";
@@ -83,7 +78,6 @@ export class Trial {
     readonly now: number,
     private readonly maxEntryBytes: number,
     private readonly admission: Admission,
-    private readonly agreedFormat: number,
     private readonly needingSavepoint: Set<string>,
   ) {
     this.schema = place.tables.version;
@@ -138,9 +132,7 @@ export class Trial {
     const tried = this.record([], (recording) => runStatements(batch, recording), circumstances);
     // A batch that works without deferring needs neither the newer format nor the check, which reads whole tables.
     if (tried.entry.outcome.ok || !isOfForeignKey(tried.error) || !this.isOpen || !mayDefer(batch)) return tried;
-    if (this.agreedFormat >= DEFERRAL_FORMAT) return this.deferredBatch(batch);
-    const error = withUpgradeAdvice(tried.error);
-    return { entry: { ...tried.entry, outcome: { ok: false, message: error.message } }, error };
+    return this.deferredBatch(batch);
   }
 
   /**
@@ -376,9 +368,7 @@ export class Trial {
 
   private circumstances(dependsOnFormat: boolean): Circumstances {
     const always = { now: this.now, seed: randomUUID(), schema: this.schema, sqlite: this.place.runner.sqliteVersion };
-    return dependsOnFormat && this.agreedFormat >= SCHEMA_RULES_FORMAT
-      ? { format: SCHEMA_RULES_FORMAT, ...always }
-      : always;
+    return dependsOnFormat ? { format: SCHEMA_RULES_FORMAT, ...always } : always;
   }
 
   /** A refusal would be logged, and an idempotency key would remember it. */

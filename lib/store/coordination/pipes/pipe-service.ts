@@ -71,8 +71,7 @@ export class PipeService {
 
   /** True while a pipe is one entry away from its start. This member's actions then wait, so that it misses none. */
   get holdsActions(): boolean {
-    if (this.unstarted.size === 0 || this.coordination.agreedFormat < PIPE_FORMAT || this.obstacle !== null)
-      return false;
+    if (this.unstarted.size === 0 || this.obstacle !== null) return false;
     return [...this.unstarted.values()].some(({ hasFailed }) => !hasFailed);
   }
 
@@ -127,11 +126,10 @@ export class PipeService {
     return status;
   }
 
-  /** Raises the cluster's format first. @throws {LockLostError} or the errors of the node's `propose`. */
+  /** @throws {LockLostError} or the errors of the node's `propose`. */
   private async propose(step: PipeStep, attempt: Attempt): Promise<void> {
     const limits = this.coordination.limitsOf("propose", attempt);
     const command: PipeCommand = { type: "pipe", format: PIPE_FORMAT, ...step };
-    await this.internals.whenFormat(PIPE_FORMAT, limits);
     const { type, reason } = fieldsOf((await this.coordination.propose(command, limits)).value);
     if (reason === "lockLost") throw new LockLostError(step.lock?.name ?? "", "the cluster has ended its claim");
     if (type !== "applied")

@@ -3,7 +3,6 @@ import { isCount } from "../../../base/fields.js";
 import { KEY_BYTES_FORMAT } from "../../../base/formats.js";
 import { describeBytes } from "../../../events/words.js";
 import type { Capacity } from "../../coordination/user-counts.js";
-import { MAX_KEYS } from "../command-meta.js";
 import type { LoggedResult, Stamped } from "../session-command.js";
 
 /** What this release writes into the log. It holds 2.4 million keys if each key and each user is a UUID. */
@@ -15,10 +14,10 @@ export function capacityOf(maxBytes: number): Capacity {
   return { all: maxBytes, ofUser: Math.floor(maxBytes / 20) };
 }
 
-/** Adds the limit to a command that has a key, if the cluster's format allows that. */
-export function withKeyLimit<T extends Stamped>(command: T, agreedFormat: number): T {
+/** Adds the limit to a command that has a key. */
+export function withKeyLimit<T extends Stamped>(command: T): T {
   const { terms } = command;
-  if (terms?.key === undefined || agreedFormat < KEY_BYTES_FORMAT) return command;
+  if (terms?.key === undefined) return command;
   const key = { name: terms.key.name, hash: terms.key.hash, maxBytes: KEY_LIMIT.maxBytes };
   return { ...command, format: KEY_BYTES_FORMAT, terms: { ...terms, key } };
 }
@@ -30,14 +29,10 @@ export function keyLimitOf({ format, terms }: Stamped): number | undefined {
 }
 
 /** If a key has found no room, adds what its error should say. */
-export function explainKeyLimit<R>(result: LoggedResult<R>, agreedFormat: number): LoggedResult<R> {
+export function explainKeyLimit<R>(result: LoggedResult<R>): LoggedResult<R> {
   if (result.type !== "refused" || (result.reason !== "keys" && result.reason !== "keysOfUser")) return result;
   const { type, reason } = result;
   const whose = reason === "keys" ? "all" : "ofUser";
-  if (agreedFormat < KEY_BYTES_FORMAT) {
-    const advice = "retry later, or raise the limit: upgrade all members, and run `rxraft upgrade`";
-    return { type, reason, limit: MAX_KEYS[whose], advice };
-  }
   const limit = capacityOf(KEY_LIMIT.maxBytes)[whose];
   const advice = `that is ${describeBytes(limit)}, so use shorter keys, or retry when the oldest have expired`;
   return { type, reason, limit, advice };
