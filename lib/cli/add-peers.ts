@@ -11,10 +11,8 @@ import { CliError, EXIT } from "./terminal.js";
 export type Nodes = Readonly<Record<NodeId, NodeInfo>>;
 
 /** Returns what the answering member's `peers` has for `id`. @throws {CliError} if it has nothing of use. */
-export function peerOf({ node, peers }: MembersReport, id: NodeId): NodeInfo {
+export function peerOf({ node, peers = {} }: MembersReport, id: NodeId): NodeInfo {
   const longForm = `give the addresses: rxraft member add ${id} <host:port> --http <address>`;
-  if (peers === undefined)
-    throw new CliError(`${node} runs an older rxraft, which doesn't tell its \`peers\`; upgrade it, or ${longForm}`);
   const peer = ofNode(peers, id);
   if (peer === undefined) {
     const listed = Object.keys(peers).join(", ") || "none";

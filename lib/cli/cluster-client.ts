@@ -93,15 +93,13 @@ export class ClusterClient {
   }
 
   /**
-   * Opens a stream at any node that has it. A node of an earlier release refuses the parameters, and is passed over.
+   * Opens a stream at any node that has it.
    * @throws {CliError} like `anyNode`, or when the response is an error.
    */
   async stream(path: string, call: HttpCall): Promise<AsyncIterable<Uint8Array>> {
     const reply = await this.#retry(false, async (endpoint, until) => {
       const reply = await this.#attempt(endpoint, "GET", path, { ...call, isStreamed: true }, until);
-      if (reply.stream !== undefined) return { ...reply, stream: this.#demotingOnFailure(endpoint, reply.stream) };
-      if (reply.status !== 400 || refusalOf(reply).code !== "bad_parameter") return reply;
-      throw new UnsentError(`${endpoint}: the node may run an older rxraft: ${refusalOf(reply).message}`);
+      return reply.stream === undefined ? reply : { ...reply, stream: this.#demotingOnFailure(endpoint, reply.stream) };
     });
     if (reply.stream === undefined) throw refusalError(reply);
     return reply.stream;
@@ -174,13 +172,7 @@ export class ClusterClient {
     await this.#refuseOtherNode(id, endpoint);
     const call = { ...given, node: id, timeoutMs: this.options.timeoutMs + REPLY_MARGIN_MS };
     const isWrite = method !== "GET" && call.isStreamed !== true;
-    let attempts = 0;
-    const ask = async (_: string, until: number): Promise<HttpReply> => {
-      // An attempt may have revealed a balancer, through which a node of an earlier release can't be changed.
-      const better = attempts++ > 0 && this.named.balancers.has(endpoint) ? await this.#find(id, until) : null;
-      return this.#send(better ?? endpoint, method, path, call);
-    };
-    return this.#retry(isWrite, ask, endpoint);
+    return this.#retry(isWrite, () => this.#send(endpoint, method, path, call), endpoint);
   }
 
   /**

@@ -73,10 +73,7 @@ function bestOf({ answers }: Survey): Member | null {
     .sort((a, b) => b.metrics.term - a.metrics.term);
   const best = led.find(({ metrics }) => metrics.nodeId === led[0]?.metrics.leaderId) ?? led[0];
   if (best === undefined) return null;
-  if (best.metrics.comparison !== undefined)
-    return { node: best.metrics.nodeId, endpoint: best.endpoint, sqliteConflict: best.metrics.sqliteConflict ?? null };
-  const problem = `node ${best.metrics.nodeId} runs an older rxraft, which compares nothing; upgrade all members`;
-  throw new CliError(printable(problem), EXIT.unchecked);
+  return { node: best.metrics.nodeId, endpoint: best.endpoint, sqliteConflict: best.metrics.sqliteConflict ?? null };
 }
 
 async function compareAt({ node, endpoint }: Member, cluster: ClusterClient, timeoutMs: number): Promise<Compared> {

@@ -1,5 +1,4 @@
-import type { RaftMetrics } from "../events/metrics.js";
-import { GivenIdentities, historyIn, type Identity, StrangerError } from "../remote/watch/trusted-addresses.js";
+import { GivenIdentities, type Identity, StrangerError } from "../remote/watch/trusted-addresses.js";
 import { jsonOf } from "./cluster-client.js";
 import type { HttpReply } from "./http-client.js";
 
@@ -47,11 +46,10 @@ export class LearnedAddresses {
     });
   }
 
-  /** Earlier releases name their history only in the metrics, and the first has no `/discovery.json`. */
   async identityAt(endpoint: string, timeoutMs: number): Promise<Identity> {
-    const reply = await this.get(endpoint, "/discovery.json", timeoutMs);
-    const { clusterId, history } = (reply.status === 404 ? {} : Object(jsonOf(reply))) as Identity;
-    if (history !== undefined) return { ...(clusterId !== undefined && { clusterId }), history };
-    return { history: historyIn(jsonOf(await this.get(endpoint, "/metrics.json", timeoutMs)) as RaftMetrics) };
+    const { clusterId, history = 0 } = Object(
+      jsonOf(await this.get(endpoint, "/discovery.json", timeoutMs)),
+    ) as Identity;
+    return { ...(clusterId !== undefined && { clusterId }), history };
   }
 }

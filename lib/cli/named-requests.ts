@@ -1,13 +1,6 @@
 import { firstValueFrom } from "rxjs";
-import type { MembersReport } from "../ops/http/member-report.js";
-import {
-  addressedTo,
-  Balancers,
-  MAX_MISSES_AT_ONE_NODE,
-  olderNodeBehind,
-  WrongNodeError,
-} from "../remote/watch/balancers.js";
-import { jsonOf, refusalOf } from "./cluster-client.js";
+import { addressedTo, Balancers, WrongNodeError } from "../remote/watch/balancers.js";
+import { refusalOf } from "./cluster-client.js";
 import { type HttpCall, type HttpReply, UnsentError } from "./http-client.js";
 
 type Send = (endpoint: string, method: string, path: string, call: HttpCall) => Promise<HttpReply>;
@@ -24,7 +17,6 @@ export class NamedRequests {
   constructor(private readonly sendOnce: Send) {}
 
   /**
-   * A node of an earlier release may answer a GET that is meant for another, so check who has answered.
    * @throws {UnsentError} if the endpoint does not lead to `call.node`. Also throws what `HttpClient.send` throws.
    */
   async send(endpoint: string, method: string, path: string, { node, ...call }: NamedCall): Promise<HttpReply> {
@@ -32,25 +24,9 @@ export class NamedRequests {
     const attempt = async (): Promise<HttpReply> =>
       unlessMissed(await this.sendOnce(endpoint, method, addressedTo(node, path), call), method);
     const search = this.balancers.reach(endpoint, attempt, call.timeoutMs);
-    const reply = await firstValueFrom(search).catch((error: unknown) => {
+    return firstValueFrom(search).catch((error: unknown) => {
       throw error instanceof WrongNodeError ? new UnsentError(error) : error;
     });
-    if (reply.status !== 400 || refusalOf(reply).code !== "bad_parameter") return reply;
-    if (method !== "GET")
-      await this.#requireAlone(node, endpoint, call).catch((error: unknown) => {
-        throw new UnsentError(error);
-      });
-    return this.sendOnce(endpoint, method, path, call);
-  }
-
-  /** An earlier release can't check a name. So it gets a change only if no other node shows up at its endpoint. */
-  async #requireAlone(node: string, endpoint: string, { timeoutMs = Infinity }: HttpCall): Promise<void> {
-    for (let i = 0; i < MAX_MISSES_AT_ONE_NODE; i += 1) {
-      const reply = await this.sendOnce(endpoint, "GET", "/members", { headers: { Connection: "close" }, timeoutMs });
-      const sender = (jsonOf(reply) as MembersReport).node;
-      this.balancers.note(endpoint, sender);
-      if (sender !== node || this.balancers.has(endpoint)) throw new Error(olderNodeBehind("this address", node));
-    }
   }
 }
 

@@ -17,7 +17,7 @@ export interface MembersReport {
   readonly effective: ConfigurationReport;
   /** The latest configuration that the node knows to be committed. */
   readonly committed: ConfigurationReport;
-  /** The node's option `peers`; empty without it. Missing in the answer of an older rxraft. */
+  /** The node's option `peers`; empty without it. */
   readonly peers?: Readonly<Record<NodeId, NewNode>>;
 }
 
@@ -97,5 +97,5 @@ export function httpUrlOf(info: NodeInfo, scheme: "http" | "https"): string | nu
   return origin + pathname.replace(/\/$/, "");
 }
 
-/** With the value `true`, asks a follower to forward a request, instead of naming the leader. Earlier releases ignore it. */
+/** With the value `true`, asks a follower to forward a request, instead of naming the leader. */
 export const FORWARD_HEADER = "x-raft-forward";

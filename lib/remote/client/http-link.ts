@@ -238,7 +238,7 @@ export class HttpLink implements Link {
       return await this.#request("/stream", query, "text/event-stream", { signal, body, identity });
     } catch (error) {
       if (body === undefined || !isOnlyView(following) || signal.aborted || error instanceof UnsentError) throw error;
-      // A CSRF middleware and a member of 0.1.0 refuse a POST. A GET brings the same view, although all of it.
+      // A CSRF middleware refuses a POST. A GET brings the same view, although all of it.
       return this.#requestStream(signal, identity);
     }
   }

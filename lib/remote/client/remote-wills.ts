@@ -1,6 +1,6 @@
 import { filter, firstValueFrom, type Observable, of } from "rxjs";
 import { Interruption, listen } from "../../base/call.js";
-import { AccessError, EncodingError, TransportError } from "../../base/errors.js";
+import { AccessError, TransportError } from "../../base/errors.js";
 import { judge } from "../../base/retry-rules.js";
 import type { Limits } from "../../base/limits.js";
 import type { CallSignal } from "../../base/ports.js";
@@ -117,8 +117,7 @@ export class RemoteWills {
     try {
       return (await this.parts.links.call("stay", { session, secret, user: owner.user }, attempt)).value;
     } catch (error) {
-      // A member of 0.1.0 doesn't know the call, and has no wills.
-      if (error instanceof EncodingError || isLoginChanged(error)) return [false, 0];
+      if (isLoginChanged(error)) return [false, 0];
       throw error;
     }
   }

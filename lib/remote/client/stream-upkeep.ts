@@ -17,7 +17,7 @@ import {
   startWith,
   switchMap,
 } from "rxjs";
-import { EncodingError, TransportError } from "../../base/errors.js";
+import { TransportError } from "../../base/errors.js";
 import { judge } from "../../base/retry-rules.js";
 import type { Clock } from "../../base/ports.js";
 import { after } from "../../base/waits.js";
@@ -30,7 +30,7 @@ export interface UpkeepParts {
   readonly links: Links;
   readonly link: Link;
   readonly clock: Clock;
-  /** The id in the stream's greeting. Members before 0.3.0 send none. */
+  /** The id in the stream's greeting. */
   readonly idOf: () => string | undefined;
   /** Hears of each renewal when it leaves, because a frame with its grant may overtake its answer. */
   readonly onRenewing: (departure: Departure) => void;
@@ -49,7 +49,7 @@ export function failedRenewals(parts: UpkeepParts): Observable<unknown> {
     switchMap((taken) => (taken ? of(true) : againIn(RENEWAL_PAUSE_AFTER_MISS_MS))),
     catchError((error: unknown) => {
       if (judge(error) === "again") return againIn(RENEWAL_PAUSE_AFTER_FAILURE_MS);
-      return of(error instanceof EncodingError && idOf() === undefined); // a member of 0.1.0 needs no renewals
+      return of(false);
     }),
   );
   return after(RENEWAL_MS, clock).pipe(

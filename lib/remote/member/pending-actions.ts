@@ -8,8 +8,6 @@ import type { DispatchRequest } from "./protocol.js";
 
 /** An action with a longer limit keeps its place for this long. A later repeat lines up again. */
 const MAX_PENDING_MS = 60_000;
-/** The same, after its attempt, for the action of a client up to 0.4.0. Those don't tell their limit. */
-const UNTOLD_PENDING_MS = 10_000;
 /** A call with this time limit makes only one attempt, whose time it divides among the members. */
 const ONE_ATTEMPT_MS = 2_000;
 /** With less than this share of its time left, a call has all but failed on this member, or on all. */
@@ -49,11 +47,11 @@ export class PendingActions<R> {
    */
   resultOf(call: DispatchRequest, limits: Limits, propose: (pendingMs: number) => Promise<R>): Promise<R> {
     const { clock, node } = this.service;
-    const result = this.pending.get(keyOf(call))?.result ?? this.begin(call, limits, propose);
+    const result = this.pending.get(keyOf(call))?.result ?? this.begin(call, propose);
     return within(result, limits, clock, () => diagnoseMetrics(node.metrics.value));
   }
 
-  private begin(call: DispatchRequest, attempt: Limits, propose: (pendingMs: number) => Promise<R>): Promise<R> {
+  private begin(call: DispatchRequest, propose: (pendingMs: number) => Promise<R>): Promise<R> {
     const { clock } = this.service;
     const { limitMs = Infinity } = call;
     const startedAt = clock.now();
@@ -63,7 +61,7 @@ export class PendingActions<R> {
     const refusal = admission?.admit(startedAt, limitMs, true);
     if (refusal) return refusal.catch((error: unknown) => refuseForCluster(error as OverloadedError));
     const key = keyOf(call);
-    const pendingMs = Math.min(call.limitMs ?? attempt.timeoutMs + UNTOLD_PENDING_MS, MAX_PENDING_MS);
+    const pendingMs = Math.min(limitMs, MAX_PENDING_MS);
     const result = propose(pendingMs).finally(() => this.pending.delete(key));
     this.pending.set(key, { startedAt, result });
     const noteAnswered = (): void => admission?.noteAnswered(startedAt);

@@ -3,13 +3,13 @@ import type { NodeId } from "../../core/entry.js";
 import { Refusal } from "./refusal.js";
 
 /** A random balancer of three nodes picks the same wrong one this often in 1 of 3,000 searches. */
-export const MAX_MISSES_AT_ONE_NODE = 8;
+const MAX_MISSES_AT_ONE_NODE = 8;
 /** A random balancer of seven nodes misses one of them this often in 1 of 20,000 searches. */
 const MAX_MISSES = 64;
 /** The pause is random, or concurrent searches would keep step with a round robin, and each would always miss. */
 const MAX_PAUSE_MS = 100;
 
-/** Adds the parameter with which every other node refuses the request. Releases before 0.3.0 answer `bad_parameter`. */
+/** Adds the parameter with which every other node refuses the request. */
 export function addressedTo(node: NodeId, path: string): string {
   return `${path}${path.includes("?") ? "&" : "?"}node=${encodeURIComponent(node)}`;
 }
@@ -23,10 +23,6 @@ export class WrongNodeError extends Refusal {
   ) {
     super(message, 409);
   }
-}
-
-export function olderNodeBehind(url: string, node: NodeId): string {
-  return `${url} leads to other nodes than ${node}, and one with an older rxraft could act in its place; use the own address of ${node}`;
 }
 
 /** Learns which URLs lead to several nodes, and reaches a certain node through them. */

@@ -1,10 +1,9 @@
-import { catchError, defer, map, Observable, of, switchMap, take, throwError, timeout } from "rxjs";
+import { defer, map, Observable, switchMap, take, throwError, timeout } from "rxjs";
 import { isMemberFailure } from "../member/failure-codes.js";
 import type { NodeId } from "../../core/entry.js";
 import type { StreamItem } from "../../events/buffer.js";
-import type { RaftMetrics } from "../../events/metrics.js";
-import { addressedTo, Balancers, olderNodeBehind, WrongNodeError } from "./balancers.js";
-import { historyIn, type Identity } from "./trusted-addresses.js";
+import { addressedTo, Balancers, WrongNodeError } from "./balancers.js";
+import { type Identity } from "./trusted-addresses.js";
 import { withoutToken } from "./privacy.js";
 import { Refusal } from "./refusal.js";
 import { MAX_MESSAGE_CHARACTERS, SseParser } from "./sse-parser.js";
@@ -23,7 +22,7 @@ export interface Discovery extends Identity {
   readonly members: Readonly<Record<NodeId, string | null>>;
   /** Present if the client may see the node's transitions. The node has all of them after this index. */
   readonly transitionsAfter?: number;
-  /** The node knows the time of each action after this index. Missing in 0.3.0. */
+  /** The node knows the time of each action after this index. */
   readonly transitionsDatedAfter?: number;
   /** Present if the handler is mounted with the Fetch API. It then answers no page at another port of localhost. */
   readonly usesFetch?: true;
@@ -68,12 +67,6 @@ export class NodeClient {
         if (isDiscovery(body)) return body;
         throw new Error(`the server at ${this.url} is not an rxraft node`);
       }),
-      // Earlier releases name their history only in the metrics.
-      switchMap((discovery) =>
-        discovery.history !== undefined
-          ? of(discovery)
-          : this.get("/metrics.json").pipe(map((body) => ({ ...discovery, history: historyIn(body as RaftMetrics) }))),
-      ),
     );
   }
 
@@ -118,20 +111,10 @@ export class NodeClient {
     );
   }
 
-  /** A node of an earlier release can't check a name. It gets reads without one, because their answers name the sender. */
   #send(path: string, call: Call): Observable<Response> {
     const { node, balancers = new Balancers() } = this.options;
     if (node === undefined) return this.#sendOnce(path, call);
-    return balancers
-      .reach(this.url, () => this.#sendOnce(addressedTo(node, path), call))
-      .pipe(
-        catchError((error: unknown) => {
-          if (!(error instanceof BadParameter)) throw error;
-          if (call.method === "POST" && balancers.has(this.url))
-            throw new Refusal(olderNodeBehind(this.url, node), 400);
-          return this.#sendOnce(path, call);
-        }),
-      );
+    return balancers.reach(this.url, () => this.#sendOnce(addressedTo(node, path), call));
   }
 
   /**
@@ -210,14 +193,11 @@ type ErrorBody = {
   };
 } | null;
 
-class BadParameter extends Refusal {}
-
 function errorOf(url: string, { method = "GET" }: Call, status: number, body: ErrorBody): Error {
   const message = body?.error?.message ?? `${url} answered with status ${status}`;
   const { code, node = null } = body?.error ?? {};
   const isFromProxy = status > 500 && !isMemberFailure(code);
   if (code === "wrong_node" || (isFromProxy && method === "GET")) return new WrongNodeError(message, node);
-  if (code === "bad_parameter") return new BadParameter(message, status);
   // The node may have acted before it failed, or before a proxy gave up.
   const isOutcomeUnknown = status === 500 || isFromProxy;
   return isOutcomeUnknown ? new Error(message) : new Refusal(message, status, body?.error?.leader?.id);

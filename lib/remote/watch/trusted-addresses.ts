@@ -6,7 +6,6 @@ import type { RaftMetrics } from "../../events/metrics.js";
  * its node has the identity of a URL that the user has given.
  */
 export interface Identity {
-  /** Missing in the answers of releases before 0.2.0. */
   readonly clusterId?: string;
   /** See `ClusterIdentity.history`. 0 or missing while the node has no data. */
   readonly history?: number;
