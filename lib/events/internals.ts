@@ -18,8 +18,7 @@ export type ApplicationStream = Pick<EventStream, "fold" | "published" | "closin
 
 /**
  * What stores and jobs need of a real node beyond its public interface. It is attached to the node's `metrics`, so that
- * it is also found through a store or a wrapper of the node. Older copies of rxraft read it too, so no field may be
- * removed or renamed.
+ * it is also found through a store or a wrapper of the node.
  *
  * Look it up only where a store, a job or a handler is made, and pass each part what it needs.
  */
@@ -76,7 +75,7 @@ interface FilledInternals {
   readonly urgentCommits: Demand;
 }
 
-/** The internals of any node. It may be one of an older copy of rxraft, or a recorded or fake one. */
+/** The internals of any node. It may be a recorded or fake one. */
 export type AnyInternals = Partial<NodeInternals> & FilledInternals;
 
 /** The time that a majority of the voters' clocks has reached. */
@@ -100,8 +99,6 @@ export interface Compared {
 /** `propose` in two steps, for a caller that encodes the command itself and needs no promise. */
 export interface EncodedProposals {
   readonly maxCommandBytes: number;
-  /** Missing in a node of an older copy of rxraft, which refuses the option `commitTimeoutMs`. */
-  readonly takesCommitTimeout?: true;
   /** False while something, such as tracing, has replaced the node's `propose` and must see every proposal. */
   isAllowed(): boolean;
   /** See `StateMachine.prepare`. */
@@ -131,10 +128,10 @@ export interface WriteAdmission {
   admit(now: number, limitMs: number, canFailOver?: boolean): Promise<never> | null;
   noteAnswered(startedAt: number, count?: number): void;
   noteFailed(error: unknown, limitMs: number, canFailOver?: boolean): void;
-  /** A client's repeat has run out of time here, or on all members that it reaches. Missing in an older copy of rxraft. */
-  noteClientTimeout?(limitMs: number, isEverywhere: boolean): void;
-  /** Takes the shortest TTL of the clients' locks during a backlog, and otherwise Infinity. Missing in an older copy. */
-  noteClientLock?(ttlMs: number): void;
+  /** A client's repeat has run out of time here, or on all members that it reaches. */
+  noteClientTimeout(limitMs: number, isEverywhere: boolean): void;
+  /** Takes the shortest TTL of the clients' locks during a backlog, and otherwise Infinity. */
+  noteClientLock(ttlMs: number): void;
   /** Measures the pace, as each write and each answer does. */
   sample(now: number): void;
 }
@@ -190,7 +187,14 @@ export function internalsOf(owner: object): AnyInternals {
     whenAgreed: () => null,
     isServing: () => false,
     isJoining: () => false,
-    admission: { admit: () => null, noteAnswered: noop, noteFailed: noop, sample: noop },
+    admission: {
+      admit: () => null,
+      noteAnswered: noop,
+      noteFailed: noop,
+      noteClientTimeout: noop,
+      noteClientLock: noop,
+      sample: noop,
+    },
     outcomes: { noteSuccess: noop, noteFailure: noop },
     promptEntries: new Demand(noop),
     urgentCommits: new Demand(noop),

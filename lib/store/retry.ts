@@ -63,7 +63,7 @@ export class Retrier {
     private readonly node: RetriedNode,
     private readonly clock: Clock,
     private readonly attemptTimeoutMs: number,
-    private readonly proposals?: Pick<EncodedProposals, "takesCommitTimeout">,
+    private readonly proposals?: EncodedProposals,
   ) {}
 
   /**
@@ -150,7 +150,7 @@ export class Retrier {
     this.interrupts.add(interrupt);
     const stopListening = listen(signal, () => interruption.abort(signal?.reason));
     const leftMs = Math.max(1, deadline - this.clock.now()); // the deadline may have just passed
-    const mayLast = leftMs > timeoutMs && this.proposals?.takesCommitTimeout;
+    const mayLast = leftMs > timeoutMs && this.proposals !== undefined;
     try {
       return await call({
         timeoutMs: Math.min(timeoutMs, leftMs),

@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { filter, firstValueFrom, type Observable } from "rxjs";
-import { maxPayloadBytesOf } from "../base/optional-members.js";
 import type { ConnectionChange, Inbound, PeerMessage, Transport } from "../base/ports.js";
 import { configurationOf } from "../core/configuration.js";
 import { EMPTY_PAYLOAD, ENTRY_OVERHEAD_BYTES, type Entry, type NodeId } from "../core/entry.js";
@@ -100,7 +99,7 @@ const CASES: readonly (readonly [string, (bench: TransportBench) => Promise<void
     "every kind of message arrives unchanged, with the id of its sender",
     async (bench) => {
       const [a, b] = await bench.connected("a", "b");
-      for (const message of sampleMessages(Math.min(70_000, maxPayloadBytesOf(a.transport) / 2))) {
+      for (const message of sampleMessages(Math.min(70_000, (a.transport.maxPayloadBytes ?? Infinity) / 2))) {
         a.transport.send("b", message);
         a.transport.flush();
         await arrived(b, (inbound) => inbound.message.type === message.type);
@@ -147,7 +146,7 @@ const CASES: readonly (readonly [string, (bench: TransportBench) => Promise<void
     "appends of a mebibyte arrive whole and in order",
     async (bench) => {
       const [a, b] = await bench.connected("a", "b");
-      const most = maxPayloadBytesOf(a.transport); // a node sends no more than that
+      const most = a.transport.maxPayloadBytes ?? Infinity; // a node sends no more than that
       const bytes = Math.min(4096, most - ENTRY_OVERHEAD_BYTES);
       const count = Math.min(256, Math.floor(most / (bytes + ENTRY_OVERHEAD_BYTES)));
       const sent = [1, 2, 3, 4, 5].map((number) =>

@@ -1,15 +1,10 @@
 import { Registry } from "prom-client";
-import { firstValueFrom, of } from "rxjs";
-import { attachInternals, ownInternalsOf } from "../../lib/events/internals.js";
-import { msgpackCodec, openSession, replicatedMachine, whileLeader, withSessions } from "../../lib/index.js";
-import { requireCoordinationService } from "../../lib/store/coordination/coordination-service.js";
+import { of } from "rxjs";
 import { onSchedule } from "../../lib/store/jobs/on-schedule.js";
 import { traceProposals } from "../../lib/ops/telemetry/opentelemetry.js";
 import { registerMetrics } from "../../lib/ops/telemetry/prometheus.js";
-import { openTestNodes, openTestStores } from "../../lib/testing/index.js";
+import { openTestStores } from "../../lib/testing/index.js";
 import * as errors from "../../lib/base/errors.js";
-import { defined } from "../support/defined.js";
-import { StoreCluster } from "../support/store-cluster.js";
 
 /** Loads a module of the library anew, as a second bundle would. */
 function copyOf(path: string): unknown {
@@ -75,38 +70,5 @@ describe("a node of another copy of the package", () => {
     const other = copyOf("ops/telemetry/opentelemetry") as { traceProposals: typeof traceProposals };
     traceProposals(node);
     expect(() => other.traceProposals(node)).toThrow("not traced yet");
-  });
-});
-
-describe("a node of an older copy of the package", () => {
-  test("serves a session and a job, although it has only the first internals", async () => {
-    const cluster = await openTestNodes({
-      ids: ["a"],
-      stateMachine: () =>
-        withSessions(
-          replicatedMachine((sum: number, by: number) => sum + by, 0),
-          { resultCodec: msgpackCodec() },
-        ),
-    });
-    const node = await cluster.leader();
-    const { clock, lease, failures, hasSessions, restart } = ownInternalsOf(node);
-    const metrics = Object.create(node.metrics) as typeof node.metrics;
-    attachInternals(metrics, { clock, lease, failures, hasSessions, restart } as never);
-    const { id, events, serverMetrics } = node;
-    const older = { id, events, metrics, serverMetrics, propose: node.propose.bind(node) };
-
-    const session = await openSession(older, { clock });
-    await session.propose(5);
-    expect(await node.read(undefined)).toBe(5);
-    expect(await firstValueFrom(whileLeader(older, ({ term }) => of(term)))).toBe(node.metrics.value.term);
-    await cluster.close();
-  });
-
-  test("takes the actions of clients, although it can't tell which are settled", async () => {
-    const cluster = await StoreCluster.started();
-    const { results } = requireCoordinationService(cluster.member("a").store.metrics);
-    Object.assign(defined(results), { isSettled: undefined });
-    const { store } = await cluster.connect({ members: ["a"] });
-    expect(await cluster.run(store.dispatch("word"))).toMatchObject({ value: 1 });
   });
 });

@@ -1,4 +1,3 @@
-import { hasInbound, hasOnlyInbound, maxPayloadBytesOf, socketAddressesOf } from "../../base/optional-members.js";
 import type { Transport } from "../../base/ports.js";
 import type { RaftCore } from "../../core/raft.js";
 import type { NodeContext } from "./context.js";
@@ -10,10 +9,10 @@ import type { NodeContext } from "./context.js";
 export function addressedTransport(transport: Transport, core: RaftCore): NodeContext["transport"] {
   return {
     send: (to, message) => transport.send(to, core.address(to, message)),
-    maxPayloadBytes: maxPayloadBytesOf(transport),
-    socketAddresses: socketAddressesOf(transport),
-    hasInbound: (peer) => hasInbound(transport, peer),
-    hasOnlyInbound: (peer) => hasOnlyInbound(transport, peer),
+    maxPayloadBytes: transport.maxPayloadBytes ?? Infinity,
+    socketAddresses: transport.socketAddresses,
+    hasInbound: (peer) => transport.hasInbound?.(peer) === true,
+    hasOnlyInbound: (peer) => transport.hasOnlyInbound?.(peer) === true,
     flush: () => transport.flush(),
   };
 }

@@ -1,6 +1,5 @@
 import { type Observable, Subject, Subscription } from "rxjs";
 import { withoutContext } from "../../base/async-context.js";
-import { fullOf, savesCommit, spaceOf } from "../../base/optional-members.js";
 import { hintedCommit, isAnsweringHint } from "../../base/commit-hint.js";
 import { databaseOf, hasFiles } from "../../base/database.js";
 import { CorruptLogError, OutdatedError, StorageError } from "../../base/errors.js";
@@ -265,8 +264,8 @@ export class Engine {
     this.snapshots.noteReplayed({ index: applied, term: core.termAt(applied) ?? 0 }, bytes);
     this.snapshots.isSnapshotDamaged = damage !== null;
     this.applier.inherited = unfinished;
-    this.subscriptions.add(fullOf(storage)?.subscribe((error) => this.handleSpace(error)));
-    const space = spaceOf(storage);
+    this.subscriptions.add(storage.full?.subscribe((error) => this.handleSpace(error)));
+    const space = storage.space;
     this.subscriptions.add(
       this.disk === null
         ? (space?.usageAndMargin ?? space?.usage)?.subscribe((usage) =>
@@ -394,7 +393,7 @@ export class Engine {
   saveCommit(isFinal: boolean, maxApplied = Infinity): void {
     const { core, storage } = this.options;
     this.savedCommit = core.commitIndex;
-    if (core.commitIndex === 0 || !savesCommit(storage)) return;
+    if (core.commitIndex === 0 || storage.saveCommit === undefined) return;
     const seen = Math.min(core.appliedIndex, maxApplied);
     const applied = isFinal && seen < core.commitIndex ? seen : undefined;
     storage.saveCommit(core.committed, isFinal, this.comparison.noteText, applied);

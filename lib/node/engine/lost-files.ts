@@ -1,4 +1,3 @@
-import { lossWatchOf } from "../../base/optional-members.js";
 import { StorageError } from "../../base/errors.js";
 import { warn } from "../../base/warning.js";
 import { describeLostFiles } from "../../events/diagnosis.js";
@@ -22,7 +21,7 @@ export class LostFiles {
   ) {}
 
   watch(): void {
-    lossWatchOf(this.node.storage)?.watchForLoss((problem) => this.note(problem));
+    this.node.storage.lossWatch?.watchForLoss((problem) => this.note(problem));
   }
 
   /** @param problem names the file. Callers don't get it, because they may be remote. */
@@ -39,7 +38,7 @@ export class LostFiles {
 
   /** Calls `fail`, unless lost files explain the error. A busy node meets such an error before the next check. */
   unlessExplained(operation: string, error: unknown, fail: () => void): void {
-    const watch = lossWatchOf(this.node.storage);
+    const watch = this.node.storage.lossWatch;
     const isMissing =
       error instanceof StorageError && (error.cause as { code?: unknown } | undefined)?.code === "ENOENT";
     const isOfStorage = STORAGE_OPERATIONS.includes(operation) || (operation === "apply" && isMissing);

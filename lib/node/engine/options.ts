@@ -1,6 +1,5 @@
 import { isObject } from "../../base/fields.js";
 import type { PeersOption } from "../../base/peers-option.js";
-import { maxPayloadBytesOf, versioningOf } from "../../base/optional-members.js";
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { nearestName, unknownOptions } from "../../base/check.js";
 import { comparableOf } from "../../base/comparable.js";
@@ -289,7 +288,7 @@ export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): Re
   checkIdentity(options, problems);
   const compare = compareOptionsOf(options, problems);
   if (problems.length > 0) throw new ConfigError(problems);
-  const versions = { machine: versioningOf(options.stateMachine ?? {})?.version ?? 0, format: FORMAT };
+  const versions = { machine: options.stateMachine?.versioning?.version ?? 0, format: FORMAT };
   const seed = options.seed ?? Math.floor(Math.random() * 2 ** 32);
   const state = databaseOf(options.stateMachine) === null ? {} : { isStateOnDisk: true };
   return {
@@ -363,7 +362,7 @@ function fitToTransport<C, R, Q, A>(
   problems: ConfigProblem[],
 ): void {
   const transport: Partial<Transport> | null | undefined = options.transport; // not checked yet
-  const most = maxPayloadBytesOf(transport ?? {});
+  const most = transport?.maxPayloadBytes ?? Infinity;
   for (const name of ["maxCommandBytes", "maxAppendBytes"] as const) {
     if (numbers[name] <= most) continue;
     if (options[name] === undefined) numbers[name] = most;

@@ -1,4 +1,3 @@
-import { peersSlotOf } from "../../base/optional-members.js";
 import { withoutContext } from "../../base/async-context.js";
 import { messageOf } from "../../base/errors.js";
 import type { RecoveredState } from "../../base/ports.js";
@@ -35,7 +34,7 @@ export class PeersWatch {
     this.problems = new ProblemList(node, CODE);
     const known = saved ?? baselineFromLog(stored, peers, node.core);
     this.baseline = known ?? addressesOf(peers);
-    this.isGuess = known === null && stored.lastLog.index > 0 && peersSlotOf(node.storage) !== undefined;
+    this.isGuess = known === null && stored.lastLog.index > 0 && node.storage.peersSlot !== undefined;
   }
 
   /** Call it after each turn. */
@@ -74,13 +73,11 @@ export class PeersWatch {
     const { core, loop, storage } = this.node;
     if (saved?.size === baseline.size && [...baseline].every(([id, address]) => saved.get(id) === address)) return;
     this.saved = baseline;
-    peersSlotOf(storage)
-      ?.savePeers(baseline)
-      .catch((error: unknown) => {
-        this.saved = null;
-        const message = `this node can't record its \`peers\`, so it may miss an edit of them: ${messageOf(error)}`;
-        if (this.state !== "closed") loop.report({ type: "PeersIgnored", term: core.term, message });
-      });
+    storage.peersSlot?.savePeers(baseline).catch((error: unknown) => {
+      this.saved = null;
+      const message = `this node can't record its \`peers\`, so it may miss an edit of them: ${messageOf(error)}`;
+      if (this.state !== "closed") loop.report({ type: "PeersIgnored", term: core.term, message });
+    });
   }
 
   /** An operator may have applied the edits while this node was down. After a linearizable read, it knows that. */

@@ -1,6 +1,5 @@
 /** What is wrong with the Raft port is an event, and also a process warning, because a program may not log its events. */
 import { skipWhile, type Subscription } from "rxjs";
-import { certificateExpiryOf, exposureOf } from "../../base/optional-members.js";
 import type { Transport } from "../../base/ports.js";
 import { warn } from "../../base/warning.js";
 import type { RaftCore } from "../../core/raft.js";
@@ -15,7 +14,7 @@ export function watchExposure(
   error: (cause: unknown) => void,
 ): Subscription | undefined {
   let hasWarned = false;
-  const changes = exposureOf(transport)?.pipe(skipWhile((address) => address === null));
+  const changes = transport.exposure?.pipe(skipWhile((address) => address === null));
   const next = (exposedAddress: string | null): void => {
     loop.report({ type: "ExposureChanged", term: core.term, exposedAddress });
     if (hasWarned || exposedAddress === null) return;
@@ -26,7 +25,7 @@ export function watchExposure(
 }
 
 export function watchCertificates(transport: Transport, core: RaftCore, loop: TurnLoop): Subscription | undefined {
-  return certificateExpiryOf(transport)?.subscribe(({ expiryTime, warning }) => {
+  return transport.certificateExpiryChanges?.subscribe(({ expiryTime, warning }) => {
     loop.report({ type: "CertificateExpiryChanged", term: core.term, expiryTime, warning });
     if (warning !== null) warn("RXRAFT_CERTIFICATE_EXPIRES", warning);
   });

@@ -1,4 +1,4 @@
-import { finalStateOf, savesCommit } from "../../base/optional-members.js";
+import { finalStateOf } from "../../base/optional-members.js";
 import { isCheckpoint, watchForCheckpoint } from "../../base/checkpoint.js";
 import { begun, closeChunks, MACHINE_PACE_BYTES, noChunks, paced } from "../../base/chunks.js";
 import { type Database, databaseOf } from "../../base/database.js";
@@ -100,7 +100,7 @@ export class Replay {
     }
     // Entry 1 is the first configuration, which leaves the state as it is.
     const goesOn = state.lastLog.index > Math.max(1, this.committed);
-    return goesOn && savesCommit(storage) && state.commit?.isFinal !== true ? "uncertain" : "complete";
+    return goesOn && storage.saveCommit !== undefined && state.commit?.isFinal !== true ? "uncertain" : "complete";
   }
 
   /**

@@ -38,7 +38,7 @@ export class PendingActions<R> {
     if (limitMs <= ONE_ATTEMPT_MS) leftMs = attempt.timeoutMs / 4; // the client keeps a fifth of the time for itself
     if (limitMs > MAX_PENDING_MS) leftMs = (call.leftMs ?? Infinity) - attempt.timeoutMs;
     if (leftMs < LAST_SHARE.here * limitMs)
-      this.admission.noteClientTimeout?.(limitMs, leftMs < LAST_SHARE.everywhere * limitMs);
+      this.admission.noteClientTimeout(limitMs, leftMs < LAST_SHARE.everywhere * limitMs);
   }
 
   /**
@@ -74,7 +74,7 @@ export class PendingActions<R> {
   }
 
   private isSettled({ session, secret, sequence }: DispatchRequest): boolean {
-    return this.service.results?.isSettled?.(session, secret, sequence) === true;
+    return this.service.results?.isSettled(session, secret, sequence) === true;
   }
 }
 

@@ -1,7 +1,6 @@
 /**
  * The part of better-sqlite3's interface that ORMs use, on top of the running transaction or query. Calling a missing
- * method throws, but a missing property would silently pass for false. So all properties are here. A wrapper may
- * assign any of them.
+ * method throws, but a missing property would silently pass for false. So all properties are here.
  */
 import type { ColumnDefinition, Statement } from "better-sqlite3";
 import { isPromise } from "../../base/ports.js";
@@ -29,24 +28,12 @@ export class OrmConnection {
     return this.target.isInTransaction();
   }
 
-  set inTransaction(value: unknown) {
-    override(this, "inTransaction", value);
-  }
-
   get readonly(): boolean {
     return !this.target.isInTransaction();
   }
 
-  set readonly(value: unknown) {
-    override(this, "readonly", value);
-  }
-
   get name(): never {
     throw new TypeError("the connection of `orm` has no file name, because nothing else may open the file");
-  }
-
-  set name(value: unknown) {
-    override(this, "name", value);
   }
 
   prepare(text: string): OrmStatement {
@@ -88,16 +75,8 @@ class OrmStatement {
     return this.target.describe(this.source).reader;
   }
 
-  set reader(value: unknown) {
-    override(this, "reader", value);
-  }
-
   get readonly(): boolean {
     return this.target.describe(this.source).readonly;
-  }
-
-  set readonly(value: unknown) {
-    override(this, "readonly", value);
   }
 
   columns(): ColumnDefinition[] {
@@ -121,11 +100,6 @@ class OrmStatement {
   get(...values: unknown[]): unknown {
     return this.target.execute(this.source, bound(values), { isRaw: this.isRaw, isFirstEnough: true }).rows[0];
   }
-}
-
-/** Hides a getter behind an ordinary property. */
-function override(owner: object, name: string, value: unknown): void {
-  Object.defineProperty(owner, name, { value, writable: true, enumerable: true, configurable: true });
 }
 
 /** A statement of an ORM can be awaited, and does nothing until then. */

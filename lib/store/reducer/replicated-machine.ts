@@ -5,7 +5,6 @@ import { PROTOTYPE_FORMAT } from "../../base/formats.js";
 import type { Codec, Committed, StateMachine } from "../../base/ports.js";
 import { type Warn, warn } from "../../base/warning.js";
 import type { LogIndex } from "../../core/entry.js";
-import { ownInternalsOf } from "../../events/internals.js";
 import { warnerOf } from "../../events/warnings.js";
 import type { EntryContext } from "../context.js";
 import type { PipeStep } from "../coordination/pipes/commands.js";
@@ -156,8 +155,7 @@ export function storeMachine<S, A>(
       evolves: true,
       needsStamp: hasContext ? () => true : null,
       shortened: shortenedForKey,
-      gateFor: ({ node, commandCodec, versionOf }) => {
-        const internals = ownInternalsOf(node); // `withSessions` of an older copy of rxraft passes none
+      gateFor: ({ node, internals, commandCodec, versionOf }) => {
         warner = warnerOf(internals.stream);
         bugs.stream = internals.stream;
         return evolution.isLogged

@@ -1,4 +1,3 @@
-import { versioningOf } from "../../base/optional-members.js";
 import { comparableOf } from "../../base/comparable.js";
 import { DATABASE, databaseOf } from "../../base/database.js";
 import type { DivergedError } from "../../base/errors.js";
@@ -52,7 +51,7 @@ export class CheckedMembers {
     const comparable = comparableOf(machine);
     if (this.#check === null || comparable === null) return nodeOnAdapters(options);
     const database = databaseOf(machine);
-    const run = this.#check.begin(id, versioningOf(machine)?.version ?? 0);
+    const run = this.#check.begin(id, machine.versioning?.version ?? 0);
     const aheadThrough = this.#stored.get(id) ?? 0;
     const checked = new CheckedApply(machine, comparable, this.#check, run, { aheadThrough, areStatesWatched: true });
     const wrapper: StateMachine<C, R, Q, A> = {

@@ -1,4 +1,4 @@
-import { finalStateOf, spaceOf } from "../../../base/optional-members.js";
+import { finalStateOf } from "../../../base/optional-members.js";
 import { begun, closeChunks, MACHINE_PACE_BYTES, paced } from "../../../base/chunks.js";
 import { CorruptLogError, StorageError } from "../../../base/errors.js";
 import type { FinalStateSlot } from "../../../base/final-state.js";
@@ -33,7 +33,7 @@ export async function saveFinalState(
   const giveUp = (): void => waits.end(new StorageError("stop", "the final state takes too much time or space"));
   const deadline = clock.now() + LIMIT_MS;
   const cancelTimer = clock.schedule(LIMIT_MS, giveUp);
-  const maxBytes = SHARE_OF_FREE_SPACE * (spaceOf(storage)?.freeBytes ?? Infinity);
+  const maxBytes = SHARE_OF_FREE_SPACE * (storage.space?.freeBytes ?? Infinity);
 
   // No pauses: the clock of a test may stand still, and a node that stops has no other work.
   async function* bounded(chunks: AsyncIterator<Uint8Array>): AsyncGenerator<Uint8Array> {

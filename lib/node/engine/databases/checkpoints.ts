@@ -1,4 +1,3 @@
-import { spaceOf } from "../../../base/optional-members.js";
 import { CHECKPOINT_HEADER } from "../../../base/checkpoint.js";
 import { closeChunks, pacedSnapshot } from "../../../base/chunks.js";
 import type { Database, SnapshotKind } from "../../../base/database.js";
@@ -105,7 +104,7 @@ export class Checkpoints {
     let bytes = 0;
     for await (const chunk of chunks) {
       bytes += chunk.length;
-      if (bytes > UNCHECKED_BYTES && (spaceOf(this.node.storage)?.freeBytes ?? Infinity) < HEADROOM_BYTES)
+      if (bytes > UNCHECKED_BYTES && (this.node.storage.space?.freeBytes ?? Infinity) < HEADROOM_BYTES)
         throw new StorageFullError(`a copy of the database does not fit; it was given up after ${bytes} bytes`);
       yield chunk;
     }

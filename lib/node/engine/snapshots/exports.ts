@@ -1,4 +1,3 @@
-import { lossWatchOf } from "../../../base/optional-members.js";
 import { closeChunks, pacedSnapshot } from "../../../base/chunks.js";
 import { CorruptLogError, StoppedError, StorageError, StorageFullError } from "../../../base/errors.js";
 import type { Clock, ExportedSnapshot } from "../../../base/ports.js";
@@ -66,7 +65,7 @@ export class SnapshotExports {
   private async open(): Promise<OpenedExport> {
     const stored = await this.fromDisk().catch(async (error: unknown) => {
       if (!(error instanceof StorageError)) throw error;
-      await lossWatchOf(this.node.storage)?.checkAfterError();
+      await this.node.storage.lossWatch?.checkAfterError();
       if (this.keeper.lostFiles === null) throw error;
       return this.fromDisk();
     });

@@ -1,4 +1,3 @@
-import { spaceOf } from "../../../base/optional-members.js";
 import { closeChunks, pacedSnapshot } from "../../../base/chunks.js";
 import type { LogPressure } from "../../../base/database-files.js";
 import { messageOf, type OutdatedError, StoppedError, StorageError, StorageFullError } from "../../../base/errors.js";
@@ -63,7 +62,7 @@ export class SnapshotKeeper {
     readonly checkpoints: Checkpoints | null = null,
   ) {
     this.applied = node.core.snapshot?.last ?? { index: 0, term: 0 };
-    this.policy = policy === null ? null : new Policy(policy, node.core, spaceOf(node.storage), checkpoints);
+    this.policy = policy === null ? null : new Policy(policy, node.core, node.storage.space, checkpoints);
     this.waits = new Waits(node.clock);
   }
 
@@ -336,6 +335,6 @@ export class SnapshotKeeper {
    */
   private mayOvertakeLog({ term }: LogId): boolean {
     const { core, storage } = this.node;
-    return core.isStorageFull && spaceOf(storage) !== undefined && core.termAt(core.persistedIndex) === term;
+    return core.isStorageFull && storage.space !== undefined && core.termAt(core.persistedIndex) === term;
   }
 }

@@ -1,4 +1,3 @@
-import { spaceOf } from "../../../base/optional-members.js";
 import type { Storage } from "../../../base/ports.js";
 import { warn } from "../../../base/warning.js";
 
@@ -12,7 +11,7 @@ export function ownChunks(
   chunks: AsyncIterable<Uint8Array>,
   bytes = 0,
 ): AsyncIterable<Uint8Array> {
-  if (spaceOf(storage) !== undefined) return chunks;
+  if (storage.space !== undefined) return chunks;
   return (async function* () {
     for await (const chunk of chunks) {
       bytes -= chunk.length;
