@@ -214,7 +214,7 @@ export type { CommittedMembership } from "./node/engine/calls/admin-calls.js";
 export type { CompareOptions } from "./node/engine/comparison/options.js";
 export type { SnapshotPolicy } from "./node/engine/options.js";
 export type { MemoryOperation } from "./node/storage/memory-disk.js";
-export type { AnyPeers, PeersOption } from "./base/peers-option.js";
+export type { PeersById, PeersOption } from "./base/peers-option.js";
 export type { WithContext } from "./open/open.js";
 export type { RemoteMetrics, Serving, StoreMetrics } from "./store/interface.js";
 export type { LockingStore } from "./store/jobs/while-holding.js";

@@ -5,26 +5,9 @@ import type { NewNode } from "../core/membership.js";
 import { nodesOf, parsePeers } from "./address-text.js";
 import { ConfigError, messageOf } from "./errors.js";
 
-/**
- * Lets a call pass a string as `peers`, or an environment variable. Programs read `peers` as an object from the types of
- * the options, and from the parameters of our functions, so a plain union would break them. Only a call infers `Given`
- * as a string. Anywhere else it is `AnyPeers` or `any`, and this type is only the object.
- * @hidden
- */
-export type PeersOption<Given = never> =
-  | Readonly<Record<NodeId, NewNode>>
-  | (Given extends { readonly charAt: unknown }
-      ? unknown extends Given
-        ? never
-        : Given | undefined
-      : Readonly<Record<NodeId, NewNode>>);
-
-/**
- * A string fits this type, but no part of it has `charAt`. Were `PeersOption` to test for `string`, the compiler
- * would allow for a string inside a wrapper of the type `typeof openRaftNode`.
- * @hidden
- */
-export type AnyPeers = Iterable<string> | Readonly<Record<NodeId, NewNode>> | undefined;
+export type PeersById = Readonly<Record<NodeId, NewNode>>;
+/** The members by their ids, or one string like `--peers`. It may be an environment variable. */
+export type PeersOption = PeersById | string | undefined;
 
 /** Returns the options with `peers` as an object, and leaves all other checks to the caller. @throws {ConfigError} */
 export function withParsedPeers<Options extends { readonly peers?: object }>(

@@ -52,8 +52,8 @@ export interface BufferEventsOptions {
 /**
  * Puts a bounded queue between the node and a slow consumer. `consume` receives all queued events as one batch and
  * returns an Observable or a promise. When this Observable or promise completes, `consume` receives the next batch, as
- * with `concatMap`. The operator emits the values of all returned Observables and promises. In JavaScript,
- * `consume` may also return nothing, and the batch is then done. In TypeScript, make such a function `async`.
+ * with `concatMap`. The operator emits the values of all returned Observables and promises.
+ * `consume` may also return nothing, and the batch is then done.
  *
  *     events      ─1─2─3─4─5─6────────
  *     consume     ─[1]────[2 3 4]──[5 6]
@@ -69,18 +69,6 @@ export interface BufferEventsOptions {
  *   .subscribe({ error: console.error });
  */
 export function bufferEvents<E extends object = StreamItem, R = unknown>(
-  consume: (batch: readonly (E | EventsMissed)[]) => ObservableInput<R>,
-  options: BufferEventsOptions,
-): OperatorFunction<E, R>;
-/**
- * @hidden A program that takes the types of the parameters gets this last signature. The type parameters must equal those
- * above, or a wrapper of the type `typeof bufferEvents` can't infer its parameters.
- */
-export function bufferEvents<E extends object = StreamItem, R = unknown>(
-  consume: (batch: readonly (EventByDefault<E> | EventsMissed)[]) => ObservableInput<R>,
-  options: BufferEventsOptions,
-): OperatorFunction<EventByDefault<E>, R>;
-export function bufferEvents<E extends object, R>(
   consume: (batch: readonly (E | EventsMissed)[]) => ObservableInput<R> | void,
   options: BufferEventsOptions,
 ): OperatorFunction<E, R> {
@@ -135,9 +123,6 @@ export function bufferEvents<E extends object, R>(
       );
     });
 }
-
-/** `E`, which is a `StreamItem` where the compiler knows no more of it than `object`. */
-type EventByDefault<E> = E & (E extends unknown ? (object extends E ? StreamItem : unknown) : never);
 
 /** A bounded queue. A single `EventsMissed` takes the place of all items that were dropped since the last `takeAll`. */
 class EventQueue<E extends object> {

@@ -1,7 +1,7 @@
 import { withoutContext } from "../base/async-context.js";
 import { StoppedError } from "../base/errors.js";
 import { OWN_MACHINE } from "../base/node-hook.js";
-import { type AnyPeers, type PeersOption, withParsedPeers } from "../base/peers-option.js";
+import { type PeersById, type PeersOption, withParsedPeers } from "../base/peers-option.js";
 import { type Clock, type Codec, type StateMachine, systemClock } from "../base/ports.js";
 import { realClock } from "../base/real-clock.js";
 import { type Warn, warn } from "../base/warning.js";
@@ -34,7 +34,7 @@ import { waitingRead } from "../store/waiting-read.js";
 import type { SecretSource, TlsSource } from "../node/transport/tcp.js";
 
 /** The options of a node. The default codec is MessagePack. */
-export type RaftNodeOptions<C, R, Q = never, A = never, Peers = PeersOption> = Omit<
+export type RaftNodeOptions<C, R, Q = never, A = never, Peers = PeersById> = Omit<
   NodeOptions<C, R, Q, A, Peers>,
   "commandCodec"
 > &
@@ -48,8 +48,8 @@ export type RaftNodeOptions<C, R, Q = never, A = never, Peers = PeersOption> = O
  * node.events.pipe(ofType('NewLeader')).subscribe({ next: console.log, error: console.error });
  * await node.start();
  */
-export function createRaftNode<C, R, Q = never, A = never, Peers extends AnyPeers = AnyPeers>(
-  options: RaftNodeOptions<C, R, Q, A, PeersOption<Peers>>,
+export function createRaftNode<C, R, Q = never, A = never>(
+  options: RaftNodeOptions<C, R, Q, A, PeersOption>,
 ): RaftNode<C, R, Q, A> {
   return nodeOnAdapters(withParsedPeers<RaftNodeOptions<C, R, Q, A>>(options));
 }
@@ -73,7 +73,7 @@ function mayReplayLater({ stateMachine }: { readonly stateMachine: object }): bo
 }
 
 /** The options of a node that stores its data in files and communicates over TCP. `Peers` may be `string`. */
-export interface OpenNodeOptions<C, R, Q = never, A = never, Peers = PeersOption> extends Omit<
+export interface OpenNodeOptions<C, R, Q = never, A = never, Peers = PeersById> extends Omit<
   RaftNodeOptions<C, R, Q, A>,
   "storage" | "transport" | "peers"
 > {
@@ -121,8 +121,8 @@ export interface OpenNodeOptions<C, R, Q = never, A = never, Peers = PeersOption
  * @param onCreated receives the node before it starts. Subscribe in this callback to get every event.
  * @throws {ConfigError} if an option is wrong. Also throws the errors of `start()`. After an error, nothing stays open.
  */
-export async function openRaftNode<C, R, Q = never, A = never, Peers extends AnyPeers = AnyPeers>(
-  options: OpenNodeOptions<C, R, Q, A, PeersOption<Peers>>,
+export async function openRaftNode<C, R, Q = never, A = never>(
+  options: OpenNodeOptions<C, R, Q, A, PeersOption>,
   onCreated?: (node: RaftNode<C, R, Q, A>) => void,
 ): Promise<RaftNode<C, R, Q, A>> {
   checkOnCreated(onCreated);
@@ -204,11 +204,11 @@ function addressOf(node: NewNode | undefined): string {
  * The node options of a replicated store. `stateMachine` is omitted, because the store supplies its own. `commandCodec`
  * encodes actions.
  */
-type StoreNodeOptions<S, A, Peers = PeersOption> =
+type StoreNodeOptions<S, A, Peers = PeersById> =
   | Omit<OpenNodeOptions<A, Reduced, void, S, Peers>, "stateMachine">
   | Omit<RaftNodeOptions<A, Reduced, void, S, Peers>, "stateMachine">;
 
-export interface OpenReplicatedOptions<S, A, R = never, Q = NoQueries, Peers = PeersOption> {
+export interface OpenReplicatedOptions<S, A, R = never, Q = NoQueries, Peers = PeersById> {
   readonly node: StoreNodeOptions<S, A, Peers>;
   readonly reducer: Reducer<S, A>;
   /** The state before the first action. The cluster logs it once; later, only `migrations` change it. */
@@ -279,15 +279,8 @@ export type WithContext<Options, S, A> = Omit<Options, "context" | "reducer"> & 
 };
 
 /** With `context: true`, the reducer has a third parameter. */
-export function openReplicated<
-  S,
-  A,
-  R = never,
-  Q = NoQueries,
-  V extends number = number,
-  Peers extends AnyPeers = string,
->(
-  options: WithContext<OpenReplicatedOptions<S, A, R, Q, PeersOption<Peers>>, S, A> & LastMigration<S, V>,
+export function openReplicated<S, A, R = never, Q = NoQueries, V extends number = number>(
+  options: WithContext<OpenReplicatedOptions<S, A, R, Q, PeersOption>, S, A> & LastMigration<S, V>,
   onCreated?: (node: ReplicatedNode<S, A>) => void,
 ): Promise<ReplicatedStore<S, A, R, Q>>;
 /**
@@ -305,36 +298,13 @@ export function openReplicated<
  * @throws {DivergedError} if the reducer was edited so that it decides past actions anew, and the other members serve.
  * @throws {ConfigError} if an option is wrong, or a migration is missing or fails. Also throws the errors of `start()`.
  */
-export function openReplicated<
-  S,
-  A,
-  R = never,
-  Q = NoQueries,
-  V extends number = number,
-  Peers extends AnyPeers = string,
->(
-  options: OpenReplicatedOptions<S, A, R, Q, PeersOption<Peers>> & LastMigration<S, V>,
-  onCreated?: (node: ReplicatedNode<S, A>) => void,
-): Promise<ReplicatedStore<S, A, R, Q>>;
-/**
- * `Parameters<typeof openReplicated<S, A>>` reads the last signature, so `peers` is an object here. A wrapper gets the
- * types of its parameters only if all signatures have the same type parameters.
- * @hidden
- */
-export function openReplicated<
-  S,
-  A,
-  R = never,
-  Q = NoQueries,
-  V extends number = number,
-  // eslint-disable-next-line @typescript-eslint/no-unnecessary-type-parameters -- see above
-  _Peers extends AnyPeers = string,
->(
-  options: OpenReplicatedOptions<S, A, R, Q> & LastMigration<S, V>,
+export function openReplicated<S, A, R = never, Q = NoQueries, V extends number = number>(
+  options: OpenReplicatedOptions<S, A, R, Q, PeersOption> & LastMigration<S, V>,
   onCreated?: (node: ReplicatedNode<S, A>) => void,
 ): Promise<ReplicatedStore<S, A, R, Q>>;
 export function openReplicated<S, A, R, Q>(
-  options: OpenReplicatedOptions<S, A, R, Q> | WithContext<OpenReplicatedOptions<S, A, R, Q>, S, A>,
+  options:
+    OpenReplicatedOptions<S, A, R, Q, PeersOption> | WithContext<OpenReplicatedOptions<S, A, R, Q, PeersOption>, S, A>,
   onCreated?: (node: ReplicatedNode<S, A>) => void,
 ): Promise<ReplicatedStore<S, A, R, Q>> {
   return openStore(options as OpenReplicatedOptions<S, A, R, Q>, onCreated);
@@ -366,7 +336,7 @@ export async function openStore<S, A, R, Q>(
 
 /** The options that every kind of store has. */
 interface CommonStoreOptions<S, A> extends Pick<OpenReplicatedOptions<S, A>, "sessions" | "onCreated"> {
-  readonly node: StoreNodeOptions<S, SessionCommand<A>, PeersOption<string>>;
+  readonly node: StoreNodeOptions<S, SessionCommand<A>, PeersOption>;
   readonly queries?: Queries | undefined;
 }
 

@@ -1,5 +1,5 @@
 import { isObject } from "../../base/fields.js";
-import type { PeersOption } from "../../base/peers-option.js";
+import type { PeersById } from "../../base/peers-option.js";
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { nearestName, unknownOptions } from "../../base/check.js";
 import { comparableOf } from "../../base/comparable.js";
@@ -15,7 +15,7 @@ import { type CompareOptions, compareOptionsOf, type ResolvedCompareOptions } fr
 import type { TurnObserver } from "./turn-loop.js";
 
 /** The options of a node. Numeric options must be in the ranges that `RANGES` lists. */
-export interface NodeOptions<C, R, Q = never, A = never, Peers = PeersOption> extends Partial<
+export interface NodeOptions<C, R, Q = never, A = never, Peers = PeersById> extends Partial<
   Omit<CoreOptions, "id" | "seed" | "versions" | "isStateOnDisk">
 > {
   /** The id of this server, unique in the cluster. A data directory is tied to the id that created it. */

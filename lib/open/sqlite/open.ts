@@ -1,4 +1,4 @@
-import type { AnyPeers, PeersOption } from "../../base/peers-option.js";
+import type { PeersById, PeersOption } from "../../base/peers-option.js";
 import type { NoQueries, Queries } from "../../store/queries/interface.js";
 import { openMember } from "./assemble.js";
 import { checkOptions, type CommonOptions, type OnCreated } from "./options.js";
@@ -10,7 +10,7 @@ export interface DatabaseOptions<
   T = DatabaseTransactions,
   Q = NoQueries,
   Orm = never,
-  Peers = PeersOption,
+  Peers = PeersById,
 > extends PlainSqlOptions<Q, Orm, Peers> {
   /**
    * Synchronous functions, by name. One that throws has no effect. Arguments and results are plain data. A transaction
@@ -23,7 +23,7 @@ export interface DatabaseOptions<
 }
 
 /** All options but `transactions`, which a program may leave out if it writes only through `d1Of`. */
-export interface PlainSqlOptions<Q = NoQueries, Orm = never, Peers = PeersOption> extends CommonOptions<Peers> {
+export interface PlainSqlOptions<Q = NoQueries, Orm = never, Peers = PeersById> extends CommonOptions<Peers> {
   /**
    * The SQL that leads to version 1, 2, 3 … Add to the end. The first member that has a migration applies it for all.
    *
@@ -99,11 +99,8 @@ export function openDatabase<
   // The compiler checks the transactions once before it has looked at `orm`. Only `never` fits them all.
   Orm = never,
   List extends Iterable<string> = Iterable<string>,
-  Peers extends AnyPeers = AnyPeers,
 >(
-  options:
-    | DatabaseOptions<T, Q, Orm, PeersOption<Peers>>
-    | (PlainSqlOptions<Q, Orm, PeersOption<Peers>> & NoTransactions<List>),
+  options: DatabaseOptions<T, Q, Orm, PeersOption> | (PlainSqlOptions<Q, Orm, PeersOption> & NoTransactions<List>),
   onCreated?: OnCreated,
 ): Promise<DatabaseStore<T, Q>> {
   return openDatabaseIn<T, Q, Orm>(undefined, options, onCreated);
@@ -112,7 +109,7 @@ export function openDatabase<
 /** Like `openDatabase`. A test cluster passes the directory of the database, and adapters in `node`. */
 export async function openDatabaseIn<T extends DatabaseTransactions<Orm>, Q, Orm>(
   directory: string | undefined,
-  options: PlainSqlOptions<Q, Orm, PeersOption<string>> & { readonly transactions?: T },
+  options: PlainSqlOptions<Q, Orm, PeersOption> & { readonly transactions?: T },
   onCreated?: OnCreated,
 ): Promise<DatabaseStore<T, Q>> {
   checkOptions(options);

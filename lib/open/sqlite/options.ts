@@ -1,5 +1,5 @@
 /** The checks of the options of `openDatabase`. */
-import type { PeersOption } from "../../base/peers-option.js";
+import type { PeersById } from "../../base/peers-option.js";
 import { unknownOptions } from "../../base/check.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
 import { isRecord } from "../../core/is-record.js";
@@ -14,7 +14,7 @@ import type { SqliteState } from "../../sqlite/base/program.js";
 
 export type OnCreated = (node: ReplicatedNode<SqliteState, unknown>) => void;
 
-export interface CommonOptions<Peers = PeersOption> {
+export interface CommonOptions<Peers = PeersById> {
   /** The options of `openRaftNode`. The database is the file `state/db.sqlite` in `dataDir`. */
   readonly node: Omit<
     OpenNodeOptions<SessionCommand<Entry>, SessionResult<Reduced>, never, never, Peers>,

@@ -27,9 +27,8 @@ import type { PipeSettings } from "./start.js";
 export interface PipeContext extends HoldingContext {
   /**
    * 1 at first, and one more whenever this process repeats the batch or its first part. Each process counts for itself.
-   * A pipe always sets it.
    */
-  readonly attempt?: number;
+  readonly attempt: number;
 }
 
 interface DeliveryParts extends PipeSettings, Decoding {
