@@ -1,11 +1,9 @@
 import { rmSync } from "node:fs";
-import type { RequestListener } from "node:http";
 import { join } from "node:path";
 import { distinct, filter, firstValueFrom, lastValueFrom, map, take, toArray } from "rxjs";
 import { watchCluster } from "../../lib/remote/client/index.js";
 import { balancedCluster } from "../support/balanced-cluster.js";
 import { ClientFixture } from "../support/client-fixture.js";
-import { defined } from "../support/defined.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { ask } from "../support/http-request.js";
 import { long } from "../support/long.js";
@@ -75,24 +73,4 @@ test("a retry does not keep step with a round robin", async () => {
   await using served = await balancedCluster();
   served.handlers.fill((_, response) => response.writeHead(503).end('{"error":{"code":"no_leader","message":""}}'), 1);
   expect(await command.client([served.url]).anyNode("POST", "/snapshot")).toMatchObject({ status: 200 });
-});
-
-test("a node of an earlier release is changed at its own address, but not through a balancer", async () => {
-  await using served = await balancedCluster();
-  const older =
-    (handler: RequestListener): RequestListener =>
-    (request, response) =>
-      handler(Object.assign(request, { url: request.url?.replace("node=", "unknown=") }), response);
-  served.handlers.splice(0, 3, ...served.handlers.map(older));
-  const call = { node: "b", body: '{"paused":true}' };
-  await expect(command.client([]).named.send(served.url, "POST", "/elections", call)).rejects.toThrow("older rxraft");
-  expect(await served.paused()).toEqual([]);
-  const { url } = await served.listen(defined(served.handlers[1]));
-  const { voters, nodes } = served.member.metrics.value.membership.effective;
-  const b = { ...defined(nodes["b"]), metadata: { http: url } };
-  await served.member.node.changeMembership({ voters, learners: [], nodes: { ...nodes, b } });
-  // The command's first request meets b, so it takes the balancer for the address of b.
-  while (!(await ask(`${served.url}/members`)).includes('"node":"a"'));
-  expect(await command.run("pause", ["b"], [served.url])).toMatchObject({ code: 0 });
-  expect(await served.paused()).toEqual(["b"]);
 });

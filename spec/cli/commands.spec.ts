@@ -112,14 +112,6 @@ describe("the commands for a running cluster", () => {
     expect((await run("status")).notes.join()).toContain("Warning: The Raft port is open on a: anybody");
   });
 
-  it("status tells once of an unfinished changeover", async () => {
-    const changeoverDelay = "the cluster has not switched to openDatabase, because it waits for c";
-    const warnings = async () => (await run("status")).notes.filter((note) => note.includes("switched"));
-    expect(await warnings()).toEqual([]);
-    for (const { node } of [a, b]) node.set({ changeoverDelay });
-    expect(await warnings()).toEqual(["The cluster has not switched to openDatabase, because it waits for c."]);
-  });
-
   it("status names a running transfer, but none to a member that is down", async () => {
     const transfers = async () => (await run("status")).notes.filter((note) => note.startsWith("Transfer"));
     const peer = { state: "snapshot", matched: 0, next: 1, inFlight: 0, lastContactAt: null, rttMs: null } as const;

@@ -1,7 +1,6 @@
 import type { ClientFlags } from "../../lib/cli/client-command.js";
 import { pipeNote } from "../../lib/cli/pipe-note.js";
 import { plainStyle } from "../../lib/cli/terminal.js";
-import { ownInternalsOf } from "../../lib/events/internals.js";
 import { opsHandler } from "../../lib/ops/http/index.js";
 import { NOTES, ServedCluster } from "../ops/http/served-cluster.js";
 import { type Member, numbers, Receiver } from "../store/pipes/support.js";
@@ -141,16 +140,14 @@ describe("rxraft reset-pipe", () => {
     expect(await resetAtLaggingMember()).toMatchObject({ error: { code: "no_pipe" } });
   });
 
-  it("answers an unknown name with 404, and neither asks for a format nor logs an entry", async () => {
+  it("answers an unknown name with 404, and logs no entry", async () => {
     await write(1);
     const { metrics } = stores.store("b");
     const { lastLog } = metrics.value;
-    const whenFormat = jest.spyOn(ownInternalsOf({ metrics }), "whenFormat");
     const reply = await served.during(
       fixture.http.send("POST", `${served.url("b")}/reset-pipe`, { body: '{"name":"x"}' }),
     );
     expect([reply.status, JSON.parse(reply.body.toString())]).toMatchObject([404, { error: { code: "no_pipe" } }]);
-    expect(whenFormat).not.toHaveBeenCalled();
     expect(metrics.value.lastLog).toEqual(lastLog);
   });
 

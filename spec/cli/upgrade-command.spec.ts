@@ -36,19 +36,8 @@ describe("the status of an upgrade", () => {
     });
   });
 
-  it("names the older nodes while one of them leads", () => {
-    const { versions: _, ...older } = leader(0);
-    expect(adviceOnVersions([older, initialMetrics("b")])).toContain("Not upgraded yet: a.");
-  });
-
   it("says when `rxraft upgrade` is due, and nothing after it", () => {
     expect(adviceOnVersions([leader(0)])).toContain("run `rxraft upgrade`");
     expect(adviceOnVersions([leader(1)])).toBeNull();
-  });
-
-  it("says what format 3 does for a store", () => {
-    expect(adviceOnVersions([leader(2, [], 3)])).toMatch(/run `rxraft upgrade`.*makes `initial` a fact of the cluster/);
-    for (const other of [leader(1, [], 2), leader(3, [], 4)])
-      expect(adviceOnVersions([other])).not.toContain("initial");
   });
 });

@@ -81,18 +81,6 @@ describe("rxraft watch", () => {
     }
   });
 
-  it("passes over a node of an earlier release", async () => {
-    const old = createServer(({ url }, response) => {
-      if (url === "/members") return void response.end('{"effective":{"members":[]}}');
-      response.writeHead(400).end('{"error":{"code":"bad_parameter","message":"unknown parameter"}}');
-    }).listen(0, "127.0.0.1");
-    await once(old, "listening");
-    const running = command.run("watch", [], [`127.0.0.1:${(old.address() as AddressInfo).port}`, http.url("")]);
-    await printed("listed");
-    expect((await interrupted(running)).code).toBe(130);
-    old.close();
-  });
-
   it.each([
     [5_000, { "Rxraft-Pulse": "true" }],
     [40_000, {}],

@@ -1,7 +1,7 @@
 import { firstValueFrom, map } from "rxjs";
 import { connect } from "../../lib/remote/client/index.js";
 import { storeHandler } from "../../lib/ops/http/index.js";
-import { openDatabase, openSqlite, type Sql } from "../../lib/open/sqlite/index.js";
+import { openDatabase, type Sql } from "../../lib/open/sqlite/index.js";
 import { describeStore } from "../store/contract/contract.js";
 import { type OpenStore, PROGRAM, type Stage, type StoreSettings } from "../store/contract/stage.js";
 import { long } from "../support/long.js";
@@ -61,9 +61,8 @@ function open(members: Members, id: "a" | "b", settings: Partial<StoreSettings> 
 
 // The gate tries only the actions and locks of a member with `openDatabase`.
 describeWithSqlite("SQLite, with openDatabase", () => describeStores(openDatabase));
-long(describeWithSqlite)("SQLite, with openSqlite", () => describeStores(openSqlite));
 
-function describeStores(opener: typeof openSqlite): void {
+function describeStores(opener: typeof openDatabase): void {
   const cluster = clusters(opener);
 
   const openMember: OpenStore = async (settings) => {

@@ -21,7 +21,7 @@ describeWithSqlite(`three SQLite members with ${CLIENTS} remote clients`, () => 
   const runs: Child[] = [];
   afterAll(() => Promise.all(runs.map((run) => run.kill())));
 
-  it.each(["openDatabase", "openSqlite"])(
+  it.each(["openDatabase"])(
     `survive ${KILLS} kills (RXRAFT_KILLS) with %s, are equal, and no row is lost or doubled`,
     async (opener) => {
       const script = await bundle(join(__dirname, "member.ts"), build(), dirname(build()));

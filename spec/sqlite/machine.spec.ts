@@ -7,21 +7,22 @@ import { systemClock } from "../../lib/index.js";
 import { loadDriver } from "../../lib/sqlite/base/driver.js";
 import type { Entry } from "../../lib/sqlite/entries/calls.js";
 import { type Query, SqliteMachine } from "../../lib/sqlite/machine.js";
-import type { Program } from "../../lib/sqlite/base/program.js";
+import type { Context, MemberProgram } from "../../lib/sqlite/base/program.js";
 import { diskMachineSuite } from "../../lib/testing/index.js";
 import { long } from "../support/long.js";
 import { describeWithSqlite, scratchDirectories } from "./support.js";
 
-const program: Program = {
+const program: MemberProgram = {
   migrations: [
     "CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT UNIQUE, at INTEGER, seed TEXT)",
     "ALTER TABLE notes ADD COLUMN picture BLOB",
   ],
   transactions: {
-    add: ({ sql, now, seed }, ...texts: string[]) =>
+    add: ({ sql, now, seed }: Context, ...texts: string[]) =>
       texts.flatMap((text) => sql`INSERT INTO notes (text, at, seed) VALUES (${text}, ${now}, ${seed}) RETURNING id`),
-    draw: ({ sql }, bytes: number) => sql`UPDATE notes SET picture = zeroblob(${bytes}) RETURNING length(picture)`,
-    limit: ({ sql }) => sql`PRAGMA max_page_count = 1`,
+    draw: ({ sql }: Context, bytes: number) =>
+      sql`UPDATE notes SET picture = zeroblob(${bytes}) RETURNING length(picture)`,
+    limit: ({ sql }: Context) => sql`PRAGMA max_page_count = 1`,
   },
 };
 

@@ -6,19 +6,17 @@ import { createInterface } from "node:readline";
 import { exhaustMap, skip } from "rxjs";
 import { waitFor } from "rxraft";
 import { storeHandler } from "rxraft/ops";
-import { openDatabase, openSqlite } from "rxraft/sqlite";
+import { openDatabase } from "rxraft/sqlite";
 
 /** After so many batches, the member drops its log. So the kills also hit checkpoints, transfers and restores. */
 const COMPACT_EVERY = 60;
 const PATIENT = { timeoutMs: 300_000 };
 
-const { node, port, opener } = JSON.parse(process.argv[2] ?? "") as {
-  node: Parameters<typeof openSqlite>[0]["node"];
+const { node, port } = JSON.parse(process.argv[2] ?? "") as {
+  node: Parameters<typeof openDatabase>[0]["node"];
   port: number;
-  opener: string;
 };
-const open = opener === "openSqlite" ? openSqlite : (openDatabase as typeof openSqlite);
-const db = await open({
+const db = await openDatabase({
   node,
   // Nothing is unique, so a command that took effect twice leaves two rows.
   migrations: ["CREATE TABLE rows (id INTEGER PRIMARY KEY, key TEXT, user TEXT, seed TEXT, at DEFAULT (julianday()))"],

@@ -5,19 +5,17 @@ import { type Clock, type RaftMetrics, systemClock, waitFor } from "../../lib/in
 import {
   type DatabaseOptions,
   type DatabaseStore,
+  type DatabaseTransactions,
   openDatabase,
-  openSqlite,
   type SqliteStore,
 } from "../../lib/open/sqlite/index.js";
 import { defined } from "../support/defined.js";
 import { describeWithSqlite, scratchDirectories } from "./support.js";
 
-export type Options = Parameters<typeof openSqlite>[0];
-type Transactions = Options["transactions"];
-type Program<T extends Transactions, Q> = Omit<Parameters<typeof openSqlite<T, Q>>[0], "node">;
-type DatabaseTransactions = DatabaseOptions["transactions"];
+export type Options = DatabaseOptions;
+type Program<T extends DatabaseTransactions, Q> = Omit<DatabaseOptions<T, Q>, "node">;
 type DatabaseProgram<T, Q> = Omit<DatabaseOptions<T, Q>, "node">;
-export type Context = Parameters<Transactions[string]>[0];
+export type { Context } from "../../lib/open/sqlite/index.js";
 
 /** Only a lone member can't lose an election to a busy machine. */
 const QUICK = { electionTimeoutMinMs: 150, electionTimeoutMaxMs: 300, heartbeatIntervalMs: 30 };
@@ -31,7 +29,7 @@ export class Members {
   constructor(
     private readonly directory: string,
     readonly peers: Readonly<Record<string, string>>,
-    private readonly opener = openSqlite,
+    private readonly opener = openDatabase,
   ) {}
 
   nodeOf(id: string) {
@@ -45,15 +43,15 @@ export class Members {
   }
 
   /** Stops the member first, if it runs. */
-  open<T extends Transactions, Q>(id: string, program: Program<T, Q>, node: Partial<Options["node"]> = {}) {
-    return this.start(id, () => this.opener({ ...program, node: { ...this.nodeOf(id), ...node } }));
+  open<T extends DatabaseTransactions, Q>(id: string, program: Program<T, Q>, node: Partial<Options["node"]> = {}) {
+    return this.start(id, () => this.opener<T, Q>({ ...program, node: { ...this.nodeOf(id), ...node } }));
   }
 
-  async openAll<T extends Transactions, Q>(program: Program<T, Q>, node: Partial<Options["node"]> = {}) {
+  async openAll<T extends DatabaseTransactions, Q>(program: Program<T, Q>, node: Partial<Options["node"]> = {}) {
     const ids = Object.keys(this.peers);
     await this.stop(...ids);
     const stores = await Promise.all(ids.map((id) => this.open(id, program, node)));
-    return stores as [SqliteStore<T, Q>, SqliteStore<T, Q>, SqliteStore<T, Q>];
+    return stores as [DatabaseStore<T, Q>, DatabaseStore<T, Q>, DatabaseStore<T, Q>];
   }
 
   /** Like `open`, but always with `openDatabase`. */
@@ -93,7 +91,7 @@ export class Members {
 }
 
 /** Returns a function that makes clusters. Their members stop after each test, and their warnings go to `warnings`. */
-export function clusters(opener = openSqlite): { (...ids: string[]): Promise<Members>; readonly warnings: string[] } {
+export function clusters(opener = openDatabase): { (...ids: string[]): Promise<Members>; readonly warnings: string[] } {
   const emptyDirectory = scratchDirectories();
   const all: Members[] = [];
   const warnings: string[] = [];
@@ -117,9 +115,8 @@ export function clusters(opener = openSqlite): { (...ids: string[]): Promise<Mem
 }
 
 /** Defines the same tests for both functions. */
-export function describeBoth(name: string, defineTests: (open: typeof openSqlite) => void): void {
-  for (const open of [openDatabase as typeof openSqlite, openSqlite])
-    describeWithSqlite(`${name}, with ${open.name}`, () => defineTests(open));
+export function describeBoth(name: string, defineTests: (open: typeof openDatabase) => void): void {
+  describeWithSqlite(name, () => defineTests(openDatabase));
 }
 
 export function clockAhead(ms: number): Clock {

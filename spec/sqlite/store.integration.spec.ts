@@ -4,9 +4,9 @@ import { createServer } from "node:http";
 import { expectTypeOf } from "expect-type";
 import { firstValueFrom, lastValueFrom, map, take, toArray } from "rxjs";
 import { connect, type StoreOf } from "../../lib/remote/client/index.js";
-import { ActionRefusedError, ConfigError, EncodingError, StoppedError, type Store } from "../../lib/index.js";
+import { ConfigError, EncodingError, StoppedError, type Store } from "../../lib/index.js";
 import { storeHandler } from "../../lib/ops/http/index.js";
-import { openSqlite, type Sql } from "../../lib/open/sqlite/index.js";
+import { type Sql } from "../../lib/open/sqlite/index.js";
 import { long } from "../support/long.js";
 import { recorded } from "../support/recorded.js";
 import { urlOf } from "../support/served-store.js";
@@ -69,7 +69,7 @@ describeBoth("a SQLite store", (opener) => {
     const d = await members.open("d", PROGRAM, { peers: undefined as never, listen });
     const tables = (sql: Sql) => sql`SELECT name FROM sqlite_schema WHERE name = 'notes'`;
     // With `openDatabase`, a live query waits for the migrations.
-    const answers = opener === openSqlite ? [[], ["one"]] : [["one"]];
+    const answers = [["one"]];
     const emitted = lastValueFrom(
       d.live((sql) => tables(sql).flatMap(() => texts(sql))).pipe(take(answers.length), toArray()),
     );
@@ -134,13 +134,7 @@ describeBoth("a SQLite store", (opener) => {
       );
     expect(
       await problems({ migrations: ["", 7, "a\0b"], transactions: { add: "INSERT" }, since: { ad: 2 }, dataDir: "" }),
-    ).toEqual([
-      "dataDir",
-      "migrations[1]",
-      "migrations[2]",
-      "transactions.add",
-      ...(opener === openSqlite ? ["since.ad"] : []),
-    ]);
+    ).toEqual(["dataDir", "migrations[1]", "migrations[2]", "transactions.add"]);
     expect(await problems({ migrations: "CREATE", transactions: undefined })).toEqual(["migrations", "transactions"]);
     expect(await problems({ since: { add: 1.5 }, node: undefined })).toEqual(["since.add", "node"]);
     expect(await problems({ node: { ...node, dataDir: undefined } })).toEqual(["dataDir"]);
@@ -233,19 +227,6 @@ describeBoth("a SQLite store", (opener) => {
       await stage.client.dispatch(["add", "one"]);
       await expect(stage.client.dispatch(["add", "one"])).rejects.toThrow(/^the store refused the action: UNIQUE/);
       await expect(stage.db.dispatch(["add", "one"])).rejects.toThrow(/^the store refused the action: UNIQUE/);
-    });
-
-    // With `openDatabase`, every call needs all migrations; see database/releases.integration.spec.ts.
-    if (opener !== openSqlite) return;
-
-    it("tells it that the migration of its transaction is refused", async () => {
-      await using stage = await served({
-        ...PROGRAM,
-        migrations: [...PROGRAM.migrations, "nonsense"],
-        since: { star: 2 },
-      });
-      await expect(stage.client.dispatch(["star"])).rejects.toThrow(ActionRefusedError);
-      expect(await stage.client.dispatch(["add", "one"])).toMatchObject({ value: 1 });
     });
   });
 });

@@ -1,7 +1,5 @@
-import { rmSync } from "node:fs";
 import type { Sql } from "../../lib/open/sqlite/index.js";
 import { long } from "../support/long.js";
-import { openSqlite as openExample } from "./example-0.1.0/database.js";
 import { clockAhead, clusters, type Context, dropLog, lead } from "./members.js";
 import { describeWithSqlite } from "./support.js";
 
@@ -47,24 +45,5 @@ describeWithSqlite("the time of a SQLite store", () => {
     const second = await (await members.open("a", PROGRAM)).run("note");
     expect(hoursAhead(first)).toBe(8);
     expect(second).toBeGreaterThanOrEqual(first);
-  });
-
-  long(it)("is the proposer's clock in the log of the example, also in a replay, and until a migration", async () => {
-    const members = await cluster("a", "b");
-    const copyOn = (id: string, node = {}) =>
-      members.start(id, () => openExample({ ...PROGRAM, node: { ...members.nodeOf(id), ...node } }));
-    const [a, b] = await Promise.all([copyOn("a"), copyOn("b")]);
-    const now = jest.spyOn(Date, "now").mockReturnValue(Date.now() - 8 * HOUR_MS);
-    const logged = [await a.run("note").finally(() => now.mockRestore())];
-    logged.push(await (await members.open("a", PROGRAM, AHEAD)).run("note"), await b.run("note"));
-    expect(logged.map(hoursAhead)).toEqual([-8, 8, 0]);
-
-    await members.stop("b");
-    for (const suffix of ["", "-wal"]) rmSync(members.fileOf("b") + suffix, { force: true });
-    const [migrated, replayed] = await members.openAll(MIGRATED);
-    await migrated.migrate(2);
-    await migrated.run("note");
-    const all = await replayed.read(times);
-    expect([all.slice(0, 3), all.slice(3).map(hoursAhead)]).toEqual([logged, [0, 0]]);
   });
 });

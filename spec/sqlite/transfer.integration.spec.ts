@@ -198,16 +198,6 @@ describeWithSqlite("rxraft import and rxraft export", () => {
     expect(await importFile(target, `${backup}2`, { migrations: 2 }, io)).toBe(0);
   });
 
-  it("export a backup of openSqlite, in which raft_timers is the application's table", async () => {
-    const migrations = [`${SCHEMA}; CREATE TABLE raft_timers (x)`];
-    const db = await (await newCluster("a")).open("a", { migrations, transactions: { add } });
-    await db.run("add", "second");
-    await saveBackup(db, backup);
-    await runExport();
-    expect(exported("SELECT name FROM sqlite_schema")).toEqual(["notes", "raft_timers"]);
-    expect(exported("SELECT text FROM notes")).toEqual(["first", "second"]);
-  });
-
   it.each<[string, () => unknown, RegExp]>([
     ["a damaged backup", () => flipBit(backup, 5000), /is damaged or incomplete/],
     ["a file that is no backup", () => (backup = source), /is not a backup/],

@@ -1,8 +1,7 @@
 import { firstValueFrom, take, toArray } from "rxjs";
-import { openSqlite, type TransactionContext, TransactionRefusedError } from "../../lib/open/sqlite/index.js";
+import { type TransactionContext, TransactionRefusedError } from "../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../lib/testing/index.js";
 import { recorded } from "../support/recorded.js";
-import { clusters } from "./members.js";
 import { describeWithSqlite } from "./support.js";
 import { catchWarnings } from "../support/warnings.js";
 
@@ -123,26 +122,5 @@ describeWithSqlite("the transitions of openDatabase", () => {
       accepted,
       { ...accepted, refusal: UNIQUE },
     ]);
-  });
-});
-
-describeWithSqlite("the transitions of openSqlite", () => {
-  const cluster = clusters(openSqlite);
-
-  it("have each migration and each call with its outcome, which `actions()` and the metrics have too", async () => {
-    const db = await (await cluster("a")).open("a", { migrations: [NOTES], transactions: { add } });
-    const [transitions, actions] = [recorded(db.transitions), firstValueFrom(db.actions().pipe(take(2), toArray()))];
-    await db.run("add", "tea");
-    await expect(db.run("add", "tea")).rejects.toThrow(TransactionRefusedError);
-    const call = { ...LOGGED, origin: "dispatch", action: ["add", "tea"] };
-    const migration = {
-      id: expect.stringMatching(/^\d+:[1-9]$/),
-      index: expect.any(Number),
-      origin: "migration",
-      statements: [{ text: NOTES, values: [] }],
-    };
-    expect(transitions.notes).toEqual([migration, call, { ...call, refusal: UNIQUE }]);
-    expect((await actions).map(({ refusal }) => refusal)).toEqual([undefined, UNIQUE]);
-    expect(db.metrics.value.application?.actionsRefused).toBe(1);
   });
 });

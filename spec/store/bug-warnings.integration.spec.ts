@@ -46,15 +46,9 @@ const throwing = (value: unknown) => (): never => {
 const readMissingRow = (key = "email"): unknown => (undefined as never)[key];
 const recurse = (): number => recurse() + 1;
 
-async function openLegacy() {
-  const db = await (await cluster("a")).open("a", program, node);
-  return { member: () => db, [Symbol.asyncDispose]: () => db.stop() };
-}
-
 for (const [name, describeKind, open] of [
   ["a reducer", describe, openReducer],
   ["openDatabase", describeWithSqlite, openDatabase],
-  ["openSqlite", describeWithSqlite, openLegacy],
 ] as const)
   describeKind(`an exception in an action of ${name}`, () => {
     it("is reported with its stack, once for each place, and without data in the event", async () => {

@@ -253,7 +253,11 @@ export class MemoryCluster<C = string, R = number> {
 function firstEntry(ids: readonly NodeId[]): Entry {
   const configuration = configurationOf(Object.fromEntries(ids.map((id) => [id, `${id}:1`])));
   const incarnations = Object.fromEntries(ids.map((id, place) => [id, place + 1]));
-  const payload = encodeConfiguration({ ...configuration, identity: { history: 1, incarnations } });
+  const payload = encodeConfiguration({
+    ...configuration,
+    identity: { history: 1, incarnations },
+    versions: { machine: 0, format: 6 },
+  });
   return { index: 1, term: 1, kind: "configuration", payload };
 }
 

@@ -24,8 +24,8 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "14e7393185159ebe",
-    committed: 44,
+    digest: "9de148a0c8bd2e2a",
+    committed: 43,
   },
   { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "cc0264112edbf994", committed: 83 },
 ];

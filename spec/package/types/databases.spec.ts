@@ -9,8 +9,6 @@ import {
   type DatabaseTransactions,
   openDatabase,
   type QueryContext,
-  type Sql,
-  type SqliteStore,
   type TransactionContext,
 } from "../../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
@@ -92,25 +90,6 @@ describe("openDatabase", () => {
     const _untyped = async (): Promise<unknown> =>
       (await openDatabase({ ...common, transactions: JSON.parse("") })).run("add", 1);
     expectTypeOf([_wrapped, _derived, _generic, _untyped]).items.toBeFunction();
-    expectTypeOf<Parameters<typeof openDatabase>[0]>().toExtend<
-      DatabaseOptions<DatabaseTransactions, unknown, unknown>
-    >();
-  });
-
-  it("takes a program of openSqlite, which had to derive its types", () => {
-    type Options = Parameters<typeof openDatabase>[0];
-    type Context = Parameters<Options["transactions"][string]>[0];
-    const old = {
-      add: ({ sql }: Context, name: string) => sql<Author>`${name}`,
-      draw: ({ seed }: { sql: Sql; seed: string }) => seed,
-    };
-    const _program = async (node: Options["node"]) => {
-      const options = { node, migrations: [""], transactions: old, since: { draw: 1 } };
-      const db: SqliteStore<typeof old> = await openDatabase(options, ({ events }) => events.subscribe());
-      const explicit: Awaited<ReturnType<typeof openDatabase<typeof old>>> = await openDatabase<typeof old>(options);
-      return [await db.run("add", "Bell"), await explicit.run("draw")] as const;
-    };
-    expectTypeOf(_program).returns.resolves.toEqualTypeOf<readonly [Author[], string]>();
   });
 });
 

@@ -1,4 +1,4 @@
-import type { Context, Sql } from "./machine.js";
+import type { Context, Sql } from "../../../lib/open/sqlite/index.js";
 
 /** Each transaction but `add` has another outcome under the rules of `rxraft/sqlite`. */
 export const PROGRAM = {

@@ -7,9 +7,9 @@ import { requireCoordinationService } from "../../../lib/store/coordination/coor
 import { StatementRunner } from "../../../lib/sqlite/statements/runner.js";
 import { VersionWatch } from "../../../lib/sqlite/file/version-watch.js";
 import { openTestDatabases } from "../../../lib/testing/test-databases.js";
-import { clusters, until } from "../members.js";
+import { clusters } from "../members.js";
 import { describeWithSqlite } from "../support.js";
-import { failureOf, NOTES, PROGRAM, texts } from "../databases.js";
+import { NOTES, PROGRAM, texts } from "../databases.js";
 
 describeWithSqlite("members with different versions of SQLite", () => {
   const cluster = clusters();
@@ -202,24 +202,6 @@ describeWithSqlite("members with different versions of SQLite", () => {
     it("don't wait in a new cluster", async () => {
       await using members = await openTestDatabases({ ...PROGRAM, migrations });
       expect([await members.member("a").read(tags), warnings]).toEqual([[], []]);
-    });
-
-    it("also wait with openSqlite", async () => {
-      const members = await cluster("a", "b", "c");
-      await (await members.openAll(PROGRAM))[0].migrate(1);
-      version = "3.2";
-      const program = { ...PROGRAM, migrations };
-      const [a, b] = [await members.open("a", program), await members.open("b", program)];
-      for (const db of [a, b]) await until(db, (now) => /migration 2 waits.* on c,/.test(now.sqliteConflict ?? ""));
-      version = "3.1";
-      await members.open("c", program);
-      // Until the leader has checked c, it names another reason.
-      for (let reason = ""; !reason.includes("not known to work");)
-        expect((reason = String(await failureOf(a.migrate(2, { timeoutMs: 200 }))))).toContain("TimeoutError");
-      await a.run("add", "meanwhile");
-      expect(await a.read()).toEqual({ version: 1 });
-      version = "3.2";
-      await (await members.open("c", program)).migrate(2);
     });
   });
 });

@@ -1,7 +1,5 @@
-import { firstValueFrom } from "rxjs";
 import { type TransactionContext, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
 import { restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
-import { Member } from "../../../lib/sqlite/member.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
 import { clusters } from "../members.js";
 import { describeWithSqlite } from "../support.js";
@@ -37,27 +35,11 @@ function signUp({ sql }: TransactionContext): string {
 
 const open = (...migrations: string[]) =>
   openTestDatabases({ ids: ["a"], migrations, transactions: { signUp, execute } });
-const agreedFormat = () => jest.spyOn(Member.prototype, "agreedFormat", "get");
 
 describeWithSqlite("the schema of openDatabase", () => {
   const cluster = clusters();
   const { warnings } = cluster;
   afterEach(() => jest.restoreAllMocks());
-
-  it.each([
-    [INDEX, 5, "while the index by_month depends on it"],
-    ["ALTER TABLE invoices ADD month AS (strftime('%m', due))", 5, "while the table invoices depends on it"],
-    ["CREATE TRIGGER t AFTER INSERT ON users BEGIN SELECT time('now', 'localtime'); END", 5, "stay in UTC"],
-    [CHECK, 4, "run `rxraft upgrade`"],
-  ])("refuses a new migration that would stop inserts: %s, in format %d", async (text, format, advice) => {
-    agreedFormat().mockReturnValue(format);
-    await using test = await open(FIRST);
-    await test.member("a").run("signUp");
-    const migrated = (await test.restart("a", { migrations: [FIRST, text] })).migrate(2);
-    await expect(migrated).rejects.toThrow(TransactionRefusedError);
-    await expect(migrated).rejects.toThrow(advice);
-    expect(await (await test.restart("a", { migrations: [FIRST] })).run("signUp")).toBe("done");
-  });
 
   it("takes such a migration if a later one mends it", async () => {
     await using test = await open(FIRST);
@@ -103,22 +85,6 @@ describeWithSqlite("the schema of openDatabase", () => {
       expect(await test.member("a").run("signUp")).toBe("done");
     },
   );
-
-  it("applies an entry by the rules of its own format, and shows the new format to earlier releases", async () => {
-    await using test = await open(FIRST, CHECK);
-    const [db, client] = [test.member("a"), await test.connect()];
-    await db.migrate(2);
-    agreedFormat().mockReturnValueOnce(4);
-    expect(await db.run("signUp")).toContain("'now' in strftime()");
-    const { index, value } = await client.dispatch(["signUp"], { key: "k" });
-    expect(value).toBe("done");
-    expect(await client.dispatch(["signUp"], { key: "k" })).toMatchObject({ index });
-    expect((await firstValueFrom(db.node.committed({ from: index }))).command).toHaveProperty("format", 6);
-    expect(await db.read((sql) => sql`SELECT id FROM users`)).toEqual([{ id: 1 }]);
-    const { index: withoutKey } = await client.dispatch(["signUp"]);
-    expect((await firstValueFrom(db.node.committed({ from: withoutKey }))).command).toHaveProperty("format", 5);
-    expect(warnings).toEqual([]);
-  });
 
   it("takes the output of .schema as a migration", async () => {
     await using test = await open(PRINTED);

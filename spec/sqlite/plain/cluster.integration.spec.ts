@@ -147,19 +147,4 @@ describeWithSqlite("plain SQL in a cluster", () => {
     await (await test.restart("a", { migrations: [NOTES, create, "DROP TABLE tags"] })).read();
     await expect(b.exec(create)).rejects.toThrow(TransactionRefusedError);
   });
-
-  it("reads beside members of openSqlite, and writes once they have changed over", async () => {
-    const members = await cluster("a", "b");
-    const [, b] = await members.openAll(PROGRAM);
-    expect(() => d1Of(b as never)).toThrow(ConfigError);
-    await b.run("add", "old");
-    const a = await members.database("a", PROGRAM);
-    const written = insert(d1Of(a), "plain");
-    await a.run("add", "declared");
-    expect(await d1Of(a).prepare("SELECT count(*) FROM notes").raw()).toEqual([[2]]);
-    await expect(d1Of(a).exec("SELECT nope")).rejects.toThrow(TransactionRefusedError);
-    const changed = await members.database("b", PROGRAM);
-    await written;
-    expect(await changed.read(texts)).toEqual(["old", "declared", "plain"]);
-  });
 });

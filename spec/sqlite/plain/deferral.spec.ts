@@ -1,6 +1,5 @@
 import { firstValueFrom } from "rxjs";
 import { d1Of, type QueryContext, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
-import { Member } from "../../../lib/sqlite/member.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
 import { describeWithSqlite } from "../support.js";
 
@@ -105,12 +104,5 @@ describeWithSqlite("PRAGMA defer_foreign_keys", () => {
     const db = cluster.member("a");
     const [{ index }] = await Promise.all([firstValueFrom(db.transitions), batch(texts)]);
     expect((await firstValueFrom(db.node.committed({ from: index }))).command).toHaveProperty("format", format);
-  });
-
-  it("asks for an upgrade below its format, but only if the batch needs it", async () => {
-    jest.spyOn(Member.prototype, "agreedFormat", "get").mockReturnValue(5);
-    await batch([ON, user(1), post(1)]);
-    await expectViolation(batch([ON, post(2), user(2)]), /rxraft upgrade/);
-    await expectPosts(1);
   });
 });

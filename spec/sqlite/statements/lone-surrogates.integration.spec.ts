@@ -3,9 +3,8 @@ import { firstValueFrom } from "rxjs";
 import { d1Of, type Sql } from "../../../lib/open/sqlite/index.js";
 import { Trial } from "../../../lib/sqlite/writing/trial/trial.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
-import { clusters } from "../members.js";
 import { describeWithSqlite } from "../support.js";
-import { add, execute, NOTES, PROGRAM } from "../databases.js";
+import { add, execute, NOTES } from "../databases.js";
 
 const CUT = "a😀".slice(0, 2);
 const [OLD, NEW] = ["61EDA0BD", "61EFBFBD"];
@@ -25,7 +24,6 @@ const open = (...more: string[]) =>
   });
 
 describeWithSqlite("text that is cut inside an emoji", () => {
-  const cluster = clusters();
   afterEach(() => jest.restoreAllMocks());
 
   it("is stored with U+FFFD, however it is passed", async () => {
@@ -136,10 +134,5 @@ describeWithSqlite("text that is cut inside an emoji", () => {
     await using test = await open(ROWS);
     const rows = await test.member("a").read((sql) => sql`SELECT sum(text = ${CUT}) FROM notes`);
     expect(rows).toEqual([{ "sum(text = ?)": 2 }]);
-  });
-
-  it("is warned of by openSqlite, whose entries can't change", async () => {
-    await (await (await cluster("a")).open("a", PROGRAM)).run("add", CUT);
-    expect(cluster.warnings).toEqual([expect.stringMatching(/^RXRAFT_SQL_HAZARD: .*half a surrogate pair/)]);
   });
 });

@@ -1,10 +1,9 @@
-import { systemClock } from "../../../lib/base/ports.js";
-import { d1Of, openSqlite, type TransactionContext } from "../../../lib/open/sqlite/index.js";
+import { d1Of, type TransactionContext } from "../../../lib/open/sqlite/index.js";
 import { redacted } from "../../../lib/sqlite/text/redacted.js";
 import { long } from "../../support/long.js";
 import { catchWarnings } from "../../support/warnings.js";
 import { describeWithSqlite, scratchDirectories } from "../support.js";
-import { addSlowFunction, slowDatabases } from "../slow-databases.js";
+import { slowDatabases } from "../slow-databases.js";
 import { add, execute, failureOf, NOTES } from "../databases.js";
 import type { VirtualDatabases } from "../virtual-databases.js";
 
@@ -77,26 +76,6 @@ describeWithSqlite("slow SQL", () => {
     await open(`${NOTES}; INSERT INTO notes (text) VALUES (slow(2000))`);
     expect(cluster.computedMs).toBeGreaterThanOrEqual(6_000);
     expect(cluster.members.flatMap(({ metrics }) => metrics.value.problems)).toEqual([]);
-  });
-});
-
-describeWithSqlite("slow SQL of openSqlite", () => {
-  const emptyDirectory = scratchDirectories();
-
-  it("is named too", async () => {
-    using warnings = catchWarnings(/RXRAFT_SLOW_STATEMENT/);
-    let blockedMs = 0;
-    addSlowFunction((ms) => (blockedMs += ms));
-    const clock = { ...systemClock, timesStatements: true, now: () => systemClock.now() + blockedMs };
-    // eslint-disable-next-line @typescript-eslint/no-deprecated -- it is the subject of this test
-    await using db = await openSqlite({
-      node: { id: "a", peers: { a: "127.0.0.1:0" }, dataDir: emptyDirectory(), clock, requestTimeoutMs: 200_000 },
-      migrations: [NOTES],
-      transactions: { execute },
-    });
-    await db.run("execute", "SELECT slow(600) AS one");
-    await db.read((sql) => sql`SELECT slow(${600}) AS two`);
-    expect(namesIn(warnings)).toEqual(["SELECT slow(?) AS one", "SELECT slow(?) AS two"]);
   });
 });
 

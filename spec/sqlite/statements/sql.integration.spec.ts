@@ -4,7 +4,7 @@ import Database from "better-sqlite3";
 import { CommandTooLargeError, StorageError, StorageFullError } from "../../../lib/index.js";
 import { type Sql, type TransactionContext, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
-import { clusters, type Context } from "../members.js";
+import { clusters } from "../members.js";
 import { describeWithSqlite } from "../support.js";
 import { add, execute, NOTES, PROGRAM, texts } from "../databases.js";
 
@@ -46,23 +46,6 @@ describeWithSqlite("the SQL of openDatabase", () => {
       expect.stringMatching(/^RXRAFT_SQL_HAZARD: the table t has 'now' in date/),
       expect.stringMatching(/^RXRAFT_LIKELY_BUG: .*\n.*'now' in date/),
     ]);
-  });
-
-  it("stores big integers, -0 and a buffer that changes later as openSqlite does", async () => {
-    const store = ({ sql }: Context) => {
-      const bytes = Buffer.from("ab");
-      for (const value of [2n ** 60n + 1n, 1n, 1, -0, Infinity, NaN, undefined, "a\0b", bytes, Buffer.alloc(0)])
-        sql`INSERT INTO notes (text) VALUES (${value})`;
-      bytes.fill(0);
-    };
-    const stored = (sql: Sql) => sql`SELECT typeof(text), hex(text), iif(typeof(text) = 'real', text, 0) FROM notes`;
-    const program = { migrations: [NOTES], transactions: { store } };
-    const [legacy, db] = [
-      await (await cluster("a")).open("a", program),
-      await (await cluster("a")).database("a", program),
-    ];
-    await Promise.all([legacy.run("store"), db.run("store")]);
-    expect(await db.read(stored)).toEqual(await legacy.read(stored));
   });
 
   it("gives an integer above 2^53 as a bigint, also to clients, and smaller ones as numbers", async () => {

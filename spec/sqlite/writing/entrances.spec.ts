@@ -1,6 +1,6 @@
 import { openSession } from "../../../lib/index.js";
 import { Node } from "../../../lib/node/node.js";
-import { Member } from "../../../lib/sqlite/member.js";
+import { DatabaseMember as Member } from "../../../lib/sqlite/database-member.js";
 import { PROGRAM, texts } from "../databases.js";
 import { clusters } from "../members.js";
 import { describeWithSqlite } from "../support.js";

@@ -1,15 +1,6 @@
 import { NEVER } from "rxjs";
 import { KvMachine } from "../../../lib/cli/kv-service/kv-machine.js";
-import {
-  type Job,
-  JobError,
-  msgpackCodec,
-  onSchedule,
-  type ScheduleOptions,
-  sessionCodec,
-} from "../../../lib/index.js";
-import { tablesInSnapshot } from "../../../lib/ops/recovery/snapshot-tables.js";
-import { CoordinationService } from "../../../lib/store/coordination/coordination-service.js";
+import { type Job, JobError, onSchedule, type ScheduleOptions } from "../../../lib/index.js";
 import { type CoordinationCommand, isScheduleRequest } from "../../../lib/store/coordination/tables.js";
 import { type Client, StoreCluster } from "../../support/store-cluster.js";
 
@@ -104,12 +95,6 @@ describe("a schedule that is stopped during a run", () => {
     await rollOut(maxAttempts + 1, { maxAttempts });
     expect([attempts, errors]).toEqual([upTo(maxAttempts), ["gaveUp"]]);
   });
-
-  it("counts the stops before format 5", async () => {
-    jest.spyOn(CoordinationService.prototype, "agreedFormat", "get").mockReturnValue(4);
-    await rollOut(6);
-    expect([attempts, errors]).toEqual([upTo(5), ["gaveUp"]]);
-  });
 });
 
 describe("the entry of a clean stop", () => {
@@ -133,14 +118,6 @@ describe("the entry of a clean stop", () => {
     expect(stopsIn(machineAfter(stop(), stop()))).toBe(1);
     expect(stopsIn(machineAfter(stop({ slot: 1 }), stop({ attempt: 2 }), stop({ term: 2 })))).toBeUndefined();
     expect(stopsIn(machineAfter(stop(), finish, stop({ attempt: 0 })))).toBeUndefined();
-  });
-
-  it("stops an earlier release, as does the snapshot after it", async () => {
-    const [machine, copy] = [machineAfter(stop()), new KvMachine()];
-    expect(sessionCodec(msgpackCodec()).encode(stop() as never)[0]).toBe(15);
-    expect((await tablesInSnapshot(machine.snapshot())).format).toBe(5);
-    await copy.restore(machine.snapshot());
-    expect(stopsIn(copy)).toBe(1);
   });
 
   it.each([null, {}, { ...attempt, term: -1 }])("is not made from a client's %j", (stopped) => {

@@ -1,6 +1,6 @@
 import Database from "better-sqlite3";
 import { filter, from, map } from "rxjs";
-import { ConfigError, pipeTransitions, StorageFullError } from "../../../lib/index.js";
+import { pipeTransitions, StorageFullError } from "../../../lib/index.js";
 import { type Sql, type TransactionContext, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
 import { saveBackup } from "../../../lib/ops/recovery/index.js";
 import { exportDatabase } from "../../../lib/ops/sqlite-files/export.js";
@@ -172,10 +172,5 @@ describeWithSqlite("a pipe of a database", () => {
     await db.run("measure", "x".repeat(40_000));
     await members.advance(3_000);
     expect([load.mock.results[0]?.type, db.metrics.value.application?.pipes?.[0]?.backlog]).toEqual(["throw", 1]);
-  });
-
-  it("is refused for openSqlite", async () => {
-    const db = await (await cluster("a")).open("a", DOCS);
-    expect(() => pipeTransitions(db, "hook", () => undefined)).toThrow(ConfigError);
   });
 });

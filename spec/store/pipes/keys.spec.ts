@@ -1,5 +1,5 @@
 import { systemClock } from "../../../lib/base/ports.js";
-import { type HoldingContext, msgpackCodec, type pipeTransitions } from "../../../lib/index.js";
+import { msgpackCodec } from "../../../lib/index.js";
 import { statusOf } from "../../../lib/store/coordination/pipes/backlogs.js";
 import { Journal } from "../../../lib/store/coordination/pipes/journal.js";
 import { pipedTransitionOf } from "../../../lib/store/pipes/piped-transition.js";
@@ -25,11 +25,6 @@ describeKinds("the keys", (kind) => {
     expect(new Set(values.map(({ key }) => key?.split("-")[0])).size).toBe(4);
     expect([...new Set(values.map(({ key }) => key))]).toEqual(Array(4).fill(expect.stringMatching(/^[\da-f-]+$/)));
   });
-});
-
-it("a test can call a consumer without a key and an attempt", () => {
-  const consume: Parameters<typeof pipeTransitions<number>>[2] = ([first], { attempt = 1 }) => [first?.action, attempt];
-  expect(consume([{ id: "9:1", index: 9, origin: "dispatch", action: 5 }], {} as HoldingContext)).toEqual([5, 1]);
 });
 
 it("a key stays the same in later releases, and an overflow has another than its last transition", () => {

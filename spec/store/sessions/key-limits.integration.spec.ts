@@ -1,6 +1,5 @@
 import { OverloadedError } from "../../../lib/index.js";
 import type { QueryContext, TransactionContext } from "../../../lib/open/sqlite/index.js";
-import { MAX_KEYS } from "../../../lib/store/sessions/command-meta.js";
 import { KEY_LIMIT } from "../../../lib/store/sessions/keys/key-limits.js";
 import { openTestDatabases, openTestStores } from "../../../lib/testing/index.js";
 import { describeWithSqlite } from "../../sqlite/support.js";
@@ -46,35 +45,5 @@ function describeKeys(open: typeof openReducer): void {
     await test.advance(5 * 60_000);
     await store.dispatch(["add"], { key, user: "bob" });
     expect(await store.query("count")).toBe(21);
-  });
-
-  it("are limited by their number in an older cluster, until its upgrade", async () => {
-    jest.replaceProperty(MAX_KEYS, "all", 1);
-    const format = jest.replaceProperty(
-      jest.requireActual<{ FORMAT: number }>("../../../lib/core/versions.js"),
-      "FORMAT",
-      5,
-    );
-    await using test = await open();
-    const first = await test.member("a").dispatch(["add"], { key: "1" });
-    await test.member("a").node.takeSnapshot();
-    format.restore();
-    for (const id of "abc") await (await test.restart(id)).read();
-    const ann = await test.connect(ANN);
-    for (const store of [test.member("b"), ann])
-      await expectOverload(store.dispatch(["add"], { key: "2" }), 1, "`rxraft upgrade`");
-
-    await test.member("b").node.upgrade();
-    const second = await test.member("b").dispatch(["add"], { key: "2" });
-    await ann.dispatch(["add"], { key: "2" });
-    await test.member("b").node.takeSnapshot();
-    for (const id of "abc") {
-      const store = await test.restart(id);
-      expect([await store.dispatch(["add"], { key: "1" }), await store.dispatch(["add"], { key: "2" })]).toEqual([
-        first,
-        second,
-      ]);
-      expect(await store.query("count")).toBe(3);
-    }
   });
 }

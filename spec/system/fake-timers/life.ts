@@ -1,7 +1,7 @@
 /** The life of a large member. It sets no timer of its own, so it runs under any fake timers. */
 import { join } from "node:path";
 import { openRaftNode, openReplicated, type RaftNode, waitFor } from "../../../lib/index.js";
-import { openDatabase, openSqlite, type Sql } from "../../../lib/open/sqlite/index.js";
+import { openDatabase, type Sql } from "../../../lib/open/sqlite/index.js";
 import { checkBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
 import { ListMachine } from "../../support/list-machine.js";
 
@@ -72,21 +72,6 @@ export const KINDS = {
     return {
       node: db.node,
       add: (item) => db.dispatch(["add", item, TEXT], { key: `item ${item}` }),
-      count: () => db.read(countRows),
-      stop: () => db.stop(),
-    };
-  },
-
-  async openSqlite(node: NodeOptions): Promise<Member> {
-    // eslint-disable-next-line @typescript-eslint/no-deprecated -- programs still call it
-    const db = await openSqlite({
-      node,
-      migrations,
-      transactions: { add: ({ sql }, text: string) => void sql`INSERT INTO items (text) VALUES (${text})` },
-    });
-    return {
-      node: db.node,
-      add: (item) => db.dispatch(["add", TEXT], { key: `item ${item}` }),
       count: () => db.read(countRows),
       stop: () => db.stop(),
     };

@@ -203,7 +203,7 @@ export const CASES = {
     expect(lock.held).toBe(false);
     const service = requireCoordinationService(full.metrics);
     const limits = service.limitsOf("lock", { timeoutMs: 1_000, signal: undefined });
-    const renewing = service.propose({ type: "locks", format: service.format, steps: [] }, limits, RENEWAL);
+    const renewing = service.propose({ type: "locks", format: 3, steps: [] }, limits, RENEWAL);
     await expect(renewing).rejects.toThrow(StorageFullError);
     await volumes.leave({}, 20_000);
   },

@@ -1,5 +1,4 @@
 import { channelOf } from "../../../lib/base/side-channels.js";
-import { clusters, until } from "../../sqlite/members.js";
 import { defined } from "../../support/defined.js";
 import { long } from "../../support/long.js";
 import { RolloutCluster } from "../../support/rollout-cluster.js";
@@ -10,7 +9,6 @@ const PAGED = {
   ...SUM,
   comparable: (data: number, from: unknown = 1) => ({ data, ...(from !== 30 && { next: Number(from) + 1 }) }),
 };
-const sqliteCluster = clusters();
 
 const problemsIn = ({ running }: RolloutCluster) => running.flatMap(({ metrics }) => defined(metrics.value.problems));
 
@@ -78,16 +76,4 @@ test("an `up` that throws is a problem of the first member that has it", async (
   await cluster.start("b", SUM);
   await cluster.settle();
   expect(problemsIn(cluster)).toEqual([]);
-});
-
-test("a migration of openSqlite that fails is a problem until it is taken back", async () => {
-  jest.spyOn(process, "emitWarning").mockImplementation(() => undefined);
-  const members = await sqliteCluster("a");
-  const open = (...more: string[]) =>
-    members.open("a", { migrations: ["CREATE TABLE t (x)", ...more], transactions: { nothing: () => 0 } });
-  await (await open()).migrate(1);
-  await until(await open("DROP TABLE missing"), ({ problems }) => problems?.[0]?.code === "migrationFailed");
-  const db = await open();
-  await db.run("nothing");
-  expect(db.metrics.value.problems).not.toContainEqual(expect.objectContaining({ code: "migrationFailed" }));
 });

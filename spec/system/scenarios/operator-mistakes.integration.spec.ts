@@ -296,7 +296,8 @@ describe("a sole founder", () => {
   const durable = (storage: MemoryStorage): Storage => Object.assign(storage, { isInMemory: false });
   const reachable = (transport: Transport): Transport => Object.assign(transport, { acceptsOtherMachines: true });
   /** Unlike `createRaftNode`, this takes a test's clock for the machine's. */
-  const asInProduction: typeof createRaftNode = (options) => createNode({ ...options, commandCodec: msgpackCodec() });
+  const asInProduction: typeof createRaftNode = (options) =>
+    createNode({ ...options, commandCodec: msgpackCodec() } as never);
   /** Some of these nodes have an open port. */
   let warnings: jest.SpyInstance;
   beforeEach(() => (warnings = jest.spyOn(process, "emitWarning").mockImplementation()));

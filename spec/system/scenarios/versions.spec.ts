@@ -1,6 +1,5 @@
 import { FORMAT } from "../../../lib/core/versions.js";
 import {
-  ActionRefusedError,
   ConfigError,
   createRaftNode,
   MemoryDisk,
@@ -211,19 +210,6 @@ describe("the version of a reducer", () => {
 });
 
 describe("the format of rxraft", () => {
-  it("rises only by upgrade(), and only once every member has reported it", async () => {
-    await found({ c: { isSilent: true } });
-    expect(agreed("a")).toEqual({ machine: 0, format: 0 });
-    await expect(during(store("b").node.upgrade())).rejects.toThrow(
-      `format ${FORMAT} of rxraft on every member, but c did not`,
-    );
-    await start("c");
-    await clock.advance(10_000);
-    expect(agreed("a")).toEqual({ machine: 0, format: 0 });
-    expect(await during(store("b").node.upgrade())).toEqual({ machine: 0, format: FORMAT });
-    expect(IDS.map(agreed)).toEqual(IDS.map(() => ({ machine: 0, format: FORMAT })));
-  });
-
   it("keeps a learner from voting until it has reported the format", async () => {
     await found();
     await start("d", { joins: true, isSilent: true });
@@ -233,19 +219,6 @@ describe("the format of rxraft", () => {
     await start("d", { joins: true });
     await clock.advance(2000);
     expect(leader().metrics.value.membership.committed.voters).toContain("d");
-  });
-
-  it("lets the state hold a Buffer only from format 1 on, also in a replay", async () => {
-    using _warnings = catchWarnings(/RXRAFT_LIKELY_BUG/);
-    await found({ c: { isSilent: true } });
-    const refused = during(store("a").dispatch("buffer"));
-    await expect(refused).rejects.toThrow(ActionRefusedError);
-    await expect(refused).rejects.toThrow("rxraft upgrade");
-    await start("c");
-    await during(store("a").node.upgrade());
-    await during(store("a").dispatch("buffer"));
-    await start("b");
-    expect(await during(store("b").read())).toStrictEqual([Buffer.from("c0ffee", "hex")]);
   });
 
   it("restores a Buffer from a snapshot, and keeps allowing it for an action without the format", async () => {
