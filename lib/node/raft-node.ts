@@ -46,9 +46,6 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * Restores the state from storage and connects to the cluster. Resolves when the node is running, and has applied the
    * entries that it knew to be committed; `stop()` ends that replay. The cluster may not have a leader yet. A
    * node can be started only once: create a new node to start again.
-   *
-   * If your `apply` throws during the replay, or is pending for 2 s, `start()` resolves early, and the node finishes the
-   * replay afterwards. After an exception it begins anew, and fails if `apply` throws again. This doesn't hold for `onDisk`.
    * @throws the error of storage, state machine or transport. The node has then failed and can't be started again.
    * @throws {StoppedError} if the node was started or stopped before.
    */

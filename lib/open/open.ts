@@ -2,7 +2,7 @@ import { withoutContext } from "../base/async-context.js";
 import { StoppedError } from "../base/errors.js";
 import { OWN_MACHINE } from "../base/node-hook.js";
 import { type PeersById, type PeersOption, withParsedPeers } from "../base/peers-option.js";
-import { type Clock, type Codec, type StateMachine, systemClock } from "../base/ports.js";
+import { type Clock, type Codec, type StateMachine } from "../base/ports.js";
 import { realClock } from "../base/real-clock.js";
 import { type Warn, warn } from "../base/warning.js";
 import { defaultCommandCodec, msgpackCodec } from "../base/codec/index.js";
@@ -10,7 +10,6 @@ import { ownInternalsOf } from "../events/internals.js";
 import { secureRandom } from "../store/coordination/clock-and-random.js";
 import type { NewNode } from "../core/membership.js";
 import { DEFAULT_LIMITS, memoryShares, type NodeOptions } from "../node/engine/options.js";
-import { localStarter } from "../node/engine/starter.js";
 import { reportWarning } from "../events/warnings.js";
 import { createNode, type ReadWrapper } from "../node/node.js";
 import type { RaftNode } from "../node/raft-node.js";
@@ -62,13 +61,14 @@ export function nodeOnAdapters<C, R, Q, A>(
 ): RaftNode<C, R, Q, A> {
   checkCreateOptions(options);
   const complete = { ...options, commandCodec: options.commandCodec ?? defaultCommandCodec<C>() };
-  const starter = mayReplayLater(options) ? localStarter(systemClock) : undefined;
   const hasOwnClock = isOwnClock(options.clock);
-  return createNode({ ...complete, ...migrationFor(complete), wrapRead, starter, hasOwnClock }, engineMachine);
+  return createNode(
+    { ...complete, ...migrationFor(complete), wrapRead, isPlain: isPlain(options), hasOwnClock },
+    engineMachine,
+  );
 }
 
-/** See `Replay`. A store must have its whole state when it opens. */
-function mayReplayLater({ stateMachine }: { readonly stateMachine: object }): boolean {
+function isPlain({ stateMachine }: { readonly stateMachine: object }): boolean {
   return !(OWN_MACHINE in stateMachine);
 }
 
@@ -112,11 +112,7 @@ export interface OpenNodeOptions<C, R, Q = never, A = never, Peers = PeersById> 
 /**
  * Creates and starts a node that stores its data in files and communicates over TCP.
  *
- * It resolves after the replay of the log. If `apply` throws during the replay, or is pending for 2 s, it may need
- * something that the program creates only after the start. So the call then resolves early, and the node finishes the
- * replay afterwards. Until then, a stale read may see a state from the middle of the replay, and a second exception
- * makes the node fail. There is no early start with `onDisk`, after `rxraft recover --lost-majority`, or when the
- * snapshot is damaged.
+ * It resolves after the replay of the log.
  *
  * @param onCreated receives the node before it starts. Subscribe in this callback to get every event.
  * @throws {ConfigError} if an option is wrong. Also throws the errors of `start()`. After an error, nothing stays open.
@@ -177,7 +173,7 @@ async function nodeIn<C, R, Q, A>(
   if (isolate) {
     const { createIsolatedNode } = await import("../node/isolate/node-thread.js");
     await migrateBeforeThread({ ...options, dataDir }, migration);
-    const own = { commandCodec, dataDir, listen, wrapRead, mayReplayLater: mayReplayLater(options) };
+    const own = { commandCodec, dataDir, listen, wrapRead, hasPlainMachine: isPlain(options) };
     return createIsolatedNode({ ...options, ...migration, ...own });
   }
   const [{ FileStorage }, { TcpTransport }] = await Promise.all([
@@ -186,8 +182,7 @@ async function nodeIn<C, R, Q, A>(
   ]);
   const storage = new FileStorage({ path: dataDir });
   const transport = TcpTransport.inRealTime({ listen, secret: options.secret, ...(tls === undefined ? {} : { tls }) });
-  const starter = mayReplayLater(options) ? localStarter(realClock) : undefined;
-  const time = { clock: clockOf(options), starter, hasOwnClock: isOwnClock(options.clock) };
+  const time = { clock: clockOf(options), isPlain: isPlain(options), hasOwnClock: isOwnClock(options.clock) };
   return createNode({ ...options, ...migration, ...time, commandCodec, storage, transport, wrapRead });
 }
 

@@ -175,18 +175,18 @@ interface Threads {
   readonly worker: VirtualThread;
   readonly bounds?: Partial<BacklogBounds> | undefined;
   /** True for a node of `openRaftNode`, and false for that of a store. */
-  readonly mayReplayLater?: boolean;
+  readonly hasPlainMachine?: boolean;
   readonly onTerminated?: () => void;
 }
 
 /** Creates a node with the thread backend. Storage and transport belong to the worker. */
 export function nodeInThreads<C, R, Q, A>(options: NodeOptions<C, R, Q, A>, threads: Threads): RaftNode<C, R, Q, A> {
-  const { application, worker, mayReplayLater = false } = threads;
+  const { application, worker, hasPlainMachine = false } = threads;
   const { peers, storage, transport } = options;
   const resolved = resolveOptions(options);
   const bounds = { ...backlogBounds(resolved.limits), ...threads.bounds };
   const spawn = (memory: SharedArrayBuffer): NodeThread => {
-    const setup = { resolved, peers, bounds, memory, mayReplayLater };
+    const setup = { resolved, peers, bounds, memory, hasPlainMachine };
     worker.yield(() =>
       new WorkerNode(worker.portTo(application), setup, { storage, transport, clock: worker }).start(),
     );

@@ -8,12 +8,6 @@ import { commandsOf, type DecodedBatch, type CommandRun, commandRunsOf } from ".
 import { APPLY_RUNS, type NodeContext } from "./context.js";
 import { MAX_BUSY_MS } from "./turn-loop.js";
 
-/** A call of the state machine that has returned a promise. */
-export interface PendingSlice {
-  readonly entries: Entries;
-  readonly results: Promise<readonly unknown[]>;
-}
-
 /**
  * Applies committed entries to the state machine, in log order. The core hands out one batch at a time. If the entries
  * are in memory and the state machine returns its results synchronously, no promise is created. Entries that are no
@@ -32,9 +26,7 @@ export class Applier {
   /** When the call of `apply` began whose promise is pending; Infinity if there is none. */
   runningSince = Infinity;
   /** Called with each slice that the state machine applies asynchronously. */
-  onPending: ((slice: PendingSlice) => void) | null = null;
-  /** A slice that another applier has begun. The next batch starts with its entries, and waits for its results. */
-  inherited: PendingSlice | null = null;
+  onPending: ((results: Promise<readonly unknown[]>) => void) | null = null;
   /** Ends a slice at `index`, and calls back before the state machine gets the next entry. */
   stop: { readonly index: LogIndex; readonly onReached: () => void } | null = null;
 
@@ -59,7 +51,7 @@ export class Applier {
 
   /** The last entry that the state machine has got; Infinity if it gets no more. */
   get begunThrough(): LogIndex {
-    return this.isClosed ? Infinity : ((this.inherited?.entries ?? this.entries).last?.index ?? 0);
+    return this.isClosed ? Infinity : (this.entries.last?.index ?? 0);
   }
 
   /** Resolves when no batch is being applied. */
@@ -72,8 +64,7 @@ export class Applier {
     let done: Promise<void> | undefined;
     try {
       const entries = entriesOf(effect);
-      const isOneSlice =
-        entries !== null && entries.length <= this.sliceLengthAt(effect.from) && this.inherited === null;
+      const isOneSlice = entries !== null && entries.length <= this.sliceLengthAt(effect.from);
       done = isOneSlice ? this.applyEntries(entries) : this.applyInSlices(effect, entries ?? Entries.NONE);
       done = done?.catch((error: unknown) => this.handleError(error));
     } catch (error) {
@@ -110,13 +101,11 @@ export class Applier {
   }
 
   private async applyInSlices({ from, to }: ApplyEffect, loaded: Entries): Promise<void> {
-    const { node, inherited } = this;
+    const { node } = this;
     const { clock } = node;
-    this.inherited = null;
-    if (inherited !== null) await this.applyEntries(inherited.entries, inherited.results);
     let heldSince = clock.now();
     let ahead: Promise<Entry[]> | null = null;
-    for (let next = from + (inherited?.entries.length ?? 0); next <= to;) {
+    for (let next = from; next <= to;) {
       if (next > (loaded.last?.index ?? 0)) {
         loaded = Entries.of(await (ahead ?? readEntries(node, next, to, this.maxApplyBytes)));
         // The disk reads the next entries while the state machine applies these.
@@ -142,14 +131,14 @@ export class Applier {
     return stop === null || stop.index < first ? slices.length : Math.min(slices.length, stop.index - first + 1);
   }
 
-  private applyEntries(entries: Entries, begun?: PendingSlice["results"]): Promise<void> | undefined {
+  private applyEntries(entries: Entries): Promise<void> | undefined {
     const { clock, stateMachine } = this.node;
     const startedAt = clock.now();
     this.entries = entries;
     const runs = this.divide(entries);
     const count = runs.reduce((sum, run) => sum + run.count, 0);
     this.isInside = true;
-    const results = begun ?? (count === 0 ? [] : this.applyRuns(runs));
+    const results = count === 0 ? [] : this.applyRuns(runs);
     this.isInside = false;
     const blockedMs = clock.now() - startedAt;
     const finish = (values: readonly unknown[], applyMs: number): void => {
@@ -161,7 +150,7 @@ export class Applier {
     if (isPromise(results)) {
       this.runningSince = startedAt;
       this.node.watch.latestChange = { method: "apply", result: results };
-      this.onPending?.({ entries, results });
+      this.onPending?.(results);
       return results.then((values) => finish(values, clock.now() - startedAt));
     }
     finish(results, blockedMs);

@@ -256,14 +256,13 @@ export class Engine {
    * Subscribes to the streams of transport, storage and state machine. Then runs the first turn, which publishes
    * `NodeStarted`.
    */
-  begin({ applied, bytes, outdated, damage, unfinished }: Replay, stored: RecoveredState): void {
+  begin({ applied, bytes, outdated, damage }: Replay, stored: RecoveredState): void {
     const { discarded, repaired } = stored;
     const { core, clock, founders, savedPeers, storage, transport, stateMachine } = this.options;
     const report = (event: RaftEventBody): void => this.loop.report(event);
     this.followTransport();
     this.snapshots.noteReplayed({ index: applied, term: core.termAt(applied) ?? 0 }, bytes);
     this.snapshots.isSnapshotDamaged = damage !== null;
-    this.applier.inherited = unfinished;
     this.subscriptions.add(storage.full?.subscribe((error) => this.handleSpace(error)));
     const space = storage.space;
     this.subscriptions.add(

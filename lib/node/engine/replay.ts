@@ -10,7 +10,7 @@ import { Entries } from "../../core/entries.js";
 import type { LogIndex } from "../../core/entry.js";
 import { dueJump } from "../../core/index-jump.js";
 import type { Recall } from "../../events/internals.js";
-import { Applier, type PendingSlice } from "./applier.js";
+import { Applier } from "./applier.js";
 import { NO_NOTE, type Note, parseNote } from "./comparison/note.js";
 import type { Inspector, ReplayFinding } from "./comparison/port.js";
 import type { NodeContext } from "./context.js";
@@ -18,7 +18,6 @@ import { checkpointOf, neededResultsAfter } from "./databases/checkpoints.js";
 import { type Base, judgeStart, needsDatabase, requireOwner, type Start } from "./databases/start.js";
 import { restoreMachine } from "./restore.js";
 import { ownChunks } from "./snapshots/own-chunks.js";
-import { type Starter, watchSlice } from "./starter.js";
 import type { FinalStateSlot } from "../../base/final-state.js";
 import { finalMetaIn, restoreFinalState } from "./comparison/final-state.js";
 
@@ -27,14 +26,11 @@ import { finalMetaIn, restoreFinalState } from "./comparison/final-state.js";
  * the stored commit index. This happens before the engine begins, so no caller sees the steps in between.
  *
  * A database (`onDisk`) takes the same steps, but leaves out what it has already. So only its wrappers are rebuilt.
- *
- * An application's `apply` may need what exists only after `start()`, such as the variable that holds the node. So if it
- * throws or doesn't return, the replay stays `unfinished`, and the engine does the rest.
  */
 export class Replay {
   /** The last entry that is known to be committed. */
   committed: LogIndex = 0;
-  /** Below `committed` only if the state machine is outdated, or if the replay was interrupted or is unfinished. */
+  /** Below `committed` only if the state machine is outdated, or if the replay was interrupted. */
   applied: LogIndex = 0;
   /** The size of the entries that were applied after the snapshot. */
   bytes = 0;
@@ -48,12 +44,6 @@ export class Replay {
   database: Database | null = null;
   /** What kind of snapshot the storage holds; known only if the state is in a database. */
   base: Base = "nothing";
-
-  /** Null unless the engine must go on with the replay. Its results come only after `release`. */
-  unfinished: PendingSlice | null = null;
-  release = (): void => undefined;
-  /** True if the engine must begin the replay anew. */
-  hasThrown = false;
 
   /** What the previous run remembers of its checks. */
   note: Note = NO_NOTE;
@@ -69,7 +59,6 @@ export class Replay {
       readonly inspector?: Inspector | null;
     },
     private readonly maxApplyBytes: number,
-    private readonly starter: Starter | null = null,
   ) {}
 
   /** @throws {CorruptLogError} if the log lacks the stored commit. Also throws the errors of storage and machine. */
@@ -85,9 +74,7 @@ export class Replay {
     await this.reset();
     if (state.snapshot !== null && this.damage === null && !isRebuilt) await this.restore(state);
     if (this.outdated === null && this.applied < this.committed) {
-      // A jump and a repair take a snapshot of the whole log before the node goes on.
-      const mustFinish = database !== null || this.damage !== null || dueJump(state) !== null;
-      if (!this.isInterrupted) await (mustFinish || this.starter === null ? this.applyLog(null) : this.tryLog(state));
+      if (!this.isInterrupted) await this.applyLog();
       if (this.isInterrupted) return "interrupted";
     }
     if (this.damage !== null && this.outdated !== null) throw this.damage;
@@ -246,34 +233,14 @@ export class Replay {
     this.applied = index;
     this.bytes = 0;
     if (index >= this.committed) return;
-    const applying = this.applyLog(null);
+    const applying = this.applyLog();
     this.endApplying = () => undefined; // the start is too far to be interrupted
     await applying;
   }
 
-  /** Applies the log. After an exception, goes back to the snapshot, because a batch may be half applied. */
-  private async tryLog(state: RecoveredState): Promise<void> {
-    const { applied } = this;
-    try {
-      await this.applyLog(this.starter);
-    } catch (error) {
-      if (error instanceof StorageError || error instanceof CorruptLogError) throw error;
-      // If the cause stays, the second replay meets it too, and the node fails with it.
-      this.hasThrown = true;
-      this.applied = applied;
-      this.bytes = 0;
-      await this.reset();
-      if (state.snapshot !== null) await this.restore(state);
-      if (this.damage !== null) throw this.damage;
-      this.leave({ entries: Entries.NONE, results: Promise.resolve([]) });
-    }
-  }
-
-  /** @param starter null to wait for the state machine, however long it takes. */
-  private applyLog(starter: Starter | null): Promise<void> {
+  private applyLog(): Promise<void> {
     return new Promise((resolve, reject) => {
       const fail = (_: string, error: unknown): void => {
-        if (this.unfinished !== null) return; // the engine gets the error
         if (error instanceof OutdatedError) this.outdated = error;
         else reject(error as Error);
       };
@@ -284,20 +251,12 @@ export class Replay {
           index: this.note.digest.index,
           onReached: () => void (this.resuming ??= this.resumeComparison(this.note)),
         };
-      let stopWatching = (): void => undefined;
       this.endApplying = () => {
-        stopWatching();
         applier.close();
         resolve();
       };
-      applier.onPending = (slice) => {
-        if (starter === null) void this.node.watch.during(this.database ? "apply or results" : "apply", slice.results);
-        else
-          stopWatching = watchSlice(slice, starter, () => {
-            this.leave(slice);
-            this.endApplying();
-          });
-      };
+      applier.onPending = (results) =>
+        void this.node.watch.during(this.database ? "apply or results" : "apply", results);
       applier.apply({ from: this.applied + 1, to: this.committed, entries: null });
       applier.whenIdle().then(resolve, reject);
     });
@@ -309,13 +268,7 @@ export class Replay {
     return resuming;
   }
 
-  private leave({ entries, results }: PendingSlice): void {
-    const released = new Promise<void>((resolve) => (this.release = resolve));
-    this.unfinished = { entries, results: released.then(() => results) };
-  }
-
   private count(entries: Entries): void {
-    if (this.unfinished !== null) return; // the engine counts them
     this.applied = entries.last?.index ?? this.applied;
     this.bytes += entries.bytes;
   }

@@ -38,11 +38,6 @@ export class ApplicationWatch {
     });
   }
 
-  /** Resolves when the application has handled all that is posted before this thread next pauses. */
-  whenAnswered(): Promise<void> {
-    return new Promise((resolve) => this.parts.clock.yield(() => this.#ping(resolve)));
-  }
-
   handlePong(): void {
     this.#pings.shift()?.();
   }

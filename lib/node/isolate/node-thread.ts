@@ -22,7 +22,7 @@ export interface IsolatedNodeOptions<C, R, Q, A>
   readonly tls?: TlsSource;
   /** Default: see `backlogBounds`. */
   readonly bounds?: BacklogBounds;
-  readonly mayReplayLater?: WorkerSetup["mayReplayLater"];
+  readonly hasPlainMachine?: WorkerSetup["hasPlainMachine"];
 }
 
 /** The data with which a worker thread starts. */
@@ -44,13 +44,13 @@ export interface WorkerData extends WorkerSetup {
 export function createIsolatedNode<C, R, Q = never, A = never>(
   options: IsolatedNodeOptions<C, R, Q, A>,
 ): RaftNode<C, R, Q, A> {
-  const { listen, secret, tls, peers, mayReplayLater } = options;
+  const { listen, secret, tls, peers, hasPlainMachine } = options;
   const dataDir = resolvePath(options.dataDir);
   // These adapters are never opened. They check their options here, and say how long a message may be.
   const transport = new TcpTransport({ listen, secret, ...(tls === undefined ? {} : { tls }) });
   const resolved = resolveOptions({ ...options, storage: new FileStorage({ path: dataDir }), transport });
   const { bounds = backlogBounds(resolved.limits) } = options;
-  const setup = { resolved, peers, bounds, mayReplayLater, dataDir, listen, timeOrigin: performance.timeOrigin };
+  const setup = { resolved, peers, bounds, hasPlainMachine, dataDir, listen, timeOrigin: performance.timeOrigin };
   const spawn = (memory: SharedArrayBuffer): NodeThread => startWorker({ ...setup, memory }, secret, tls);
   return createThreadedNode(options, { resolved, clock: realClock, spawn });
 }

@@ -91,7 +91,9 @@ function virtualWorld(hasThread: boolean): World {
       const all = { ...options, ...adapters, ...timing, clock, peers: { a: "a", b: "b", c: "c" }, seed: ++seed };
       const [application, worker] = [new VirtualThread(clock), new VirtualThread(clock)];
       const isThreaded = hasThread && options.id === "a";
-      const node = isThreaded ? nodeInThreads(all, { application, worker, mayReplayLater: true }) : createRaftNode(all);
+      const node = isThreaded
+        ? nodeInThreads(all, { application, worker, hasPlainMachine: true })
+        : createRaftNode(all);
       onCreated(node);
       return node.start();
     },
