@@ -17,6 +17,7 @@ const RELEASES = [
   "f1d8fada",
   "7b9691c0",
   "eae67f34",
+  "63525528",
 ];
 
 /** These releases store nothing new, so the fixtures of an earlier one have their format. */
