@@ -1,7 +1,7 @@
 import { firstValueFrom, map } from "rxjs";
 import { connect } from "../../lib/remote/client/index.js";
 import { storeHandler } from "../../lib/ops/http/index.js";
-import { openDatabase, type Sql } from "../../lib/open/sqlite/index.js";
+import { type Sql } from "../../lib/open/sqlite/index.js";
 import { describeStore } from "../store/contract/contract.js";
 import { type OpenStore, PROGRAM, type Stage, type StoreSettings } from "../store/contract/stage.js";
 import { long } from "../support/long.js";
@@ -59,11 +59,9 @@ function open(members: Members, id: "a" | "b", settings: Partial<StoreSettings> 
   );
 }
 
-// The gate tries only the actions and locks of a member with `openDatabase`.
-describeWithSqlite("SQLite, with openDatabase", () => describeStores(openDatabase));
-
-function describeStores(opener: typeof openDatabase): void {
-  const cluster = clusters(opener);
+// The gate tries only the actions and locks of a member.
+describeWithSqlite("SQLite", () => {
+  const cluster = clusters();
 
   const openMember: OpenStore = async (settings) => {
     const members = await cluster("a", "b");
@@ -96,4 +94,4 @@ function describeStores(opener: typeof openDatabase): void {
     };
     return { other: await connected({}), store: await connected(settings), [Symbol.asyncDispose]: dispose };
   });
-}
+});

@@ -5,8 +5,8 @@ import { StorageError, StorageFullError } from "../../lib/index.js";
 import { saveBackup } from "../../lib/ops/recovery/index.js";
 import type { Sql } from "../../lib/open/sqlite/index.js";
 import { long } from "../support/long.js";
-import { clusters, type Context, damage, describeBoth, dropLog, lead, until } from "./members.js";
-import { scratchDirectories } from "./support.js";
+import { clusters, type Context, damage, dropLog, lead, until } from "./members.js";
+import { describeWithSqlite, scratchDirectories } from "./support.js";
 
 const PROGRAM = {
   migrations: ["CREATE TABLE docs (id INTEGER PRIMARY KEY, body CHECK (unixepoch() > 0))"],
@@ -18,8 +18,8 @@ const PROGRAM = {
 };
 const total = (sql: Sql) => sql<{ n: number }>`SELECT sum(length(body)) AS n FROM docs`[0]?.n;
 
-describeBoth("the disk of a SQLite store", (opener) => {
-  const [cluster, emptyDirectory] = [clusters(opener), scratchDirectories()];
+describeWithSqlite("the disk of a SQLite store", () => {
+  const [cluster, emptyDirectory] = [clusters(), scratchDirectories()];
   afterEach(() => jest.restoreAllMocks());
 
   /** The comparison would meet the damage first. */

@@ -7,14 +7,12 @@ import {
   type DatabaseStore,
   type DatabaseTransactions,
   openDatabase,
-  type SqliteStore,
 } from "../../lib/open/sqlite/index.js";
 import { defined } from "../support/defined.js";
-import { describeWithSqlite, scratchDirectories } from "./support.js";
+import { scratchDirectories } from "./support.js";
 
 export type Options = DatabaseOptions;
 type Program<T extends DatabaseTransactions, Q> = Omit<DatabaseOptions<T, Q>, "node">;
-type DatabaseProgram<T, Q> = Omit<DatabaseOptions<T, Q>, "node">;
 export type { Context } from "../../lib/open/sqlite/index.js";
 
 /** Only a lone member can't lose an election to a busy machine. */
@@ -29,7 +27,6 @@ export class Members {
   constructor(
     private readonly directory: string,
     readonly peers: Readonly<Record<string, string>>,
-    private readonly opener = openDatabase,
   ) {}
 
   nodeOf(id: string) {
@@ -44,30 +41,13 @@ export class Members {
 
   /** Stops the member first, if it runs. */
   open<T extends DatabaseTransactions, Q>(id: string, program: Program<T, Q>, node: Partial<Options["node"]> = {}) {
-    return this.start(id, () => this.opener<T, Q>({ ...program, node: { ...this.nodeOf(id), ...node } }));
+    return this.start(id, () => openDatabase<T, Q>({ ...program, node: { ...this.nodeOf(id), ...node } }));
   }
 
   async openAll<T extends DatabaseTransactions, Q>(program: Program<T, Q>, node: Partial<Options["node"]> = {}) {
     const ids = Object.keys(this.peers);
     await this.stop(...ids);
     const stores = await Promise.all(ids.map((id) => this.open(id, program, node)));
-    return stores as [DatabaseStore<T, Q>, DatabaseStore<T, Q>, DatabaseStore<T, Q>];
-  }
-
-  /** Like `open`, but always with `openDatabase`. */
-  database<T extends DatabaseTransactions, Q>(
-    id: string,
-    program: DatabaseProgram<T, Q>,
-    node: Partial<Options["node"]> = {},
-  ) {
-    return this.start(id, () => openDatabase<T, Q>({ ...program, node: { ...this.nodeOf(id), ...node } }));
-  }
-
-  async databases<T extends DatabaseTransactions, Q>(
-    program: DatabaseProgram<T, Q>,
-    node: Partial<Options["node"]> = {},
-  ) {
-    const stores = await Promise.all(Object.keys(this.peers).map((id) => this.database(id, program, node)));
     return stores as [DatabaseStore<T, Q>, DatabaseStore<T, Q>, DatabaseStore<T, Q>];
   }
 
@@ -91,7 +71,7 @@ export class Members {
 }
 
 /** Returns a function that makes clusters. Their members stop after each test, and their warnings go to `warnings`. */
-export function clusters(opener = openDatabase): { (...ids: string[]): Promise<Members>; readonly warnings: string[] } {
+export function clusters(): { (...ids: string[]): Promise<Members>; readonly warnings: string[] } {
   const emptyDirectory = scratchDirectories();
   const all: Members[] = [];
   const warnings: string[] = [];
@@ -109,21 +89,16 @@ export function clusters(opener = openDatabase): { (...ids: string[]): Promise<M
   const create = async (...ids: string[]): Promise<Members> => {
     const ports = await findFree(ids.length);
     const peers = Object.fromEntries(ids.map((id, at) => [id, `127.0.0.1:${defined(ports[at])}`]));
-    return defined(all[all.push(new Members(emptyDirectory(), peers, opener)) - 1]);
+    return defined(all[all.push(new Members(emptyDirectory(), peers)) - 1]);
   };
   return Object.assign(create, { warnings });
-}
-
-/** Defines the same tests for both functions. */
-export function describeBoth(name: string, defineTests: (open: typeof openDatabase) => void): void {
-  describeWithSqlite(name, () => defineTests(openDatabase));
 }
 
 export function clockAhead(ms: number): Clock {
   return { ...systemClock, wallTime: () => Date.now() + ms };
 }
 
-type Watched = Pick<SqliteStore, "node">["node"];
+type Watched = DatabaseStore["node"];
 
 export function until({ node }: { node: Pick<Watched, "metrics"> }, isWanted: (metrics: RaftMetrics) => boolean) {
   return waitFor(node, isWanted, PATIENT);

@@ -31,7 +31,7 @@ describeWithSqlite("the prepared statements of the orders service", () => {
     const orm = jest.fn((connection: never) => withPrepared(drizzle(connection)) as never);
     const program = { orm, transactions, queries, pureQueries: true };
     const open = (members: Members, id: string, ...later: string[]) =>
-      members.database(id, { ...program, migrations: [...MIGRATIONS, ...later] });
+      members.open(id, { ...program, migrations: [...MIGRATIONS, ...later] });
     const ids: string[] = [];
     async function buy(db: Awaited<ReturnType<typeof open>>, item: string): Promise<void> {
       const placed = await db.run("place", item);

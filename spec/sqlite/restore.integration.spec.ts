@@ -7,18 +7,18 @@ import type { Sql } from "../../lib/open/sqlite/index.js";
 import { SqliteMachine } from "../../lib/sqlite/machine.js";
 import { defined } from "../support/defined.js";
 import { PROGRAM, texts } from "./databases.js";
-import { clusters, describeBoth } from "./members.js";
-import { scratchDirectories } from "./support.js";
+import { clusters } from "./members.js";
+import { describeWithSqlite, scratchDirectories } from "./support.js";
 
-describeBoth("a snapshot that replaces a new member's wrong rows", (opener) => {
-  const cluster = clusters(opener);
+describeWithSqlite("a snapshot that replaces a new member's wrong rows", () => {
+  const cluster = clusters();
   const emptyDirectory = scratchDirectories();
 
   it("refreshes the followed queries, although it has the same index", async () => {
     const members = await cluster("a");
     const queries = { texts: ({ sql }: { sql: Sql }) => texts(sql) };
     // No entry may be applied between the copy and the restore. So the member makes no comparisons, and an earlier
-    // run has made the migration, after which `openSqlite` logs an entry of its own in the background.
+    // run has made the migration.
     const open = () => members.open("a", { ...PROGRAM, queries }, { snapshotPolicy: null, compare: false });
     await (await open()).run("add", "first");
     const opening = jest.spyOn(SqliteMachine.prototype, "open");

@@ -6,12 +6,13 @@ import { firstValueFrom, lastValueFrom, map, take, toArray } from "rxjs";
 import { connect, type StoreOf } from "../../lib/remote/client/index.js";
 import { ConfigError, EncodingError, StoppedError, type Store } from "../../lib/index.js";
 import { storeHandler } from "../../lib/ops/http/index.js";
-import { type Sql } from "../../lib/open/sqlite/index.js";
+import { openDatabase, type Sql } from "../../lib/open/sqlite/index.js";
 import { long } from "../support/long.js";
 import { recorded } from "../support/recorded.js";
 import { urlOf } from "../support/served-store.js";
 import { rejectionsReported } from "../support/unhandled.js";
-import { clusters, type Context, describeBoth, dropLog, PATIENT } from "./members.js";
+import { clusters, type Context, dropLog, PATIENT } from "./members.js";
+import { describeWithSqlite } from "./support.js";
 
 const PROGRAM = {
   migrations: ["CREATE TABLE notes (text TEXT UNIQUE, at INTEGER, seed TEXT, user TEXT)"],
@@ -24,8 +25,8 @@ const PROGRAM = {
 const notes = (sql: Sql) => sql<{ text: string; at: number; user: string }>`SELECT * FROM notes ORDER BY rowid`;
 const texts = (sql: Sql) => notes(sql).map(({ text }) => text);
 
-describeBoth("a SQLite store", (opener) => {
-  const cluster = clusters(opener);
+describeWithSqlite("a SQLite store", () => {
+  const cluster = clusters();
 
   long(it)("emits a live query on every member when its answer changes, with the same time and seed", async () => {
     const all = await (await cluster("a", "b", "c")).openAll(PROGRAM, { isolate: true });
@@ -67,15 +68,10 @@ describeBoth("a SQLite store", (opener) => {
     await dropLog(a);
 
     const d = await members.open("d", PROGRAM, { peers: undefined as never, listen });
-    const tables = (sql: Sql) => sql`SELECT name FROM sqlite_schema WHERE name = 'notes'`;
-    // With `openDatabase`, a live query waits for the migrations.
-    const answers = [["one"]];
-    const emitted = lastValueFrom(
-      d.live((sql) => tables(sql).flatMap(() => texts(sql))).pipe(take(answers.length), toArray()),
-    );
+    const emitted = firstValueFrom(d.live(texts)); // waits for the migrations
     const { notes: states } = recorded(d.state);
     await a.node.changeMembership({ voters: ["d"], nodes: { d: listen } });
-    expect([await emitted, states]).toEqual([answers, [{ version: 0 }, { version: 1 }]]);
+    expect([await emitted, states]).toEqual([["one"], [{ version: 0 }, { version: 1 }]]);
     expect(d.metrics.value.counters.snapshotsReceived).toBe(1);
     await a.stop();
     expect(await d.run("add", "two")).toBe(2);
@@ -129,14 +125,17 @@ describeBoth("a SQLite store", (opener) => {
   it("lists its wrong options, and creates nothing", async () => {
     const node = (await cluster("a")).nodeOf("a");
     const problems = (options: object) =>
-      opener({ node, ...PROGRAM, ...options }).catch((error: unknown) =>
+      openDatabase({ node, ...PROGRAM, ...options }).catch((error: unknown) =>
         (error as ConfigError).problems.map(({ option }) => option),
       );
-    expect(
-      await problems({ migrations: ["", 7, "a\0b"], transactions: { add: "INSERT" }, since: { ad: 2 }, dataDir: "" }),
-    ).toEqual(["dataDir", "migrations[1]", "migrations[2]", "transactions.add"]);
+    expect(await problems({ migrations: ["", 7, "a\0b"], transactions: { add: "INSERT" }, dataDir: "" })).toEqual([
+      "dataDir",
+      "migrations[1]",
+      "migrations[2]",
+      "transactions.add",
+    ]);
     expect(await problems({ migrations: "CREATE", transactions: undefined })).toEqual(["migrations", "transactions"]);
-    expect(await problems({ since: { add: 1.5 }, node: undefined })).toEqual(["since.add", "node"]);
+    expect(await problems({ node: undefined })).toEqual(["node"]);
     expect(await problems({ node: { ...node, dataDir: undefined } })).toEqual(["dataDir"]);
     expect(await problems({ node: { ...node, isolat: true } })).toEqual(["isolat"]);
     expect(existsSync(node.dataDir)).toBe(false);
@@ -167,7 +166,7 @@ describeBoth("a SQLite store", (opener) => {
         transactions: { add: PROGRAM.transactions.add },
       };
       const db = await members.start("a", () =>
-        opener({
+        openDatabase({
           ...program,
           node: members.nodeOf("a"),
           queries: {

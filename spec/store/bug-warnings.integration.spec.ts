@@ -5,7 +5,7 @@ import { ActionRefusedError, type RaftEvent, type ReducerContext, ResultLostErro
 import type { TransactionContext } from "../../lib/open/sqlite/index.js";
 import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
 import { add, NOTES, PROGRAM, texts } from "../sqlite/databases.js";
-import { clusters, describeBoth } from "../sqlite/members.js";
+import { clusters } from "../sqlite/members.js";
 import { describeWithSqlite } from "../sqlite/support.js";
 import { catchWarnings } from "../support/warnings.js";
 
@@ -166,11 +166,9 @@ it("reports a bug in `result`, whose action takes effect", async () => {
   expect(warnings).toEqual([expect.stringContaining("has taken effect without a result")]);
 });
 
-describeBoth("an error of SQLite", (open) => {
-  const ofKind = clusters(open);
-
+describeWithSqlite("an error of SQLite", () => {
   it("is reported with the transaction's line, unless a constraint has refused the row", async () => {
-    const members = await ofKind("a");
+    const members = await cluster("a");
     const transactions = {
       twice: ({ sql }: Pick<TransactionContext, "sql">) => sql`INSERT INTO notes (id) VALUES (1), (1)`,
       faulty({ sql }: Pick<TransactionContext, "sql">, step: number) {
@@ -182,7 +180,7 @@ describeBoth("an error of SQLite", (open) => {
     const db = await members.open("a", { migrations: [NOTES], transactions });
     await expect(db.run("twice")).rejects.toThrow(ActionRefusedError);
     for (const step of [1, 2, 3, 1]) await expect(db.run("faulty", step)).rejects.toThrow(ActionRefusedError);
-    expect(ofKind.warnings).toEqual(
+    expect(warnings).toEqual(
       ["no such column", "syntax error", "sqlite_version"].map((text): unknown =>
         expect.stringMatching(`the transaction faulty [^]*${text}[^]*bug-warnings.integration.spec`),
       ),

@@ -70,13 +70,13 @@ describeWithSqlite("a database's developer is told to start afresh", () => {
     ["replaced on another branch", [NOTES, THEIRS]],
   ])("if a migration was %s, and the error prints no SQL", async (_, migrations) => {
     const members = await cluster("a");
-    await (await members.database("a", { ...PROGRAM, migrations: [NOTES, MINE] })).read();
-    const opening = members.database("a", { ...PROGRAM, migrations });
+    await (await members.open("a", { ...PROGRAM, migrations: [NOTES, MINE] })).read();
+    const opening = members.open("a", { ...PROGRAM, migrations });
     await expectAdvice(opening, ConfigError, AFRESH);
     expect(inspect(await failureOf(opening), { depth: null })).not.toContain("CREATE TABLE");
 
     await members.wipe("a");
-    expect(await (await members.database("a", { ...PROGRAM, migrations })).read()).toEqual({
+    expect(await (await members.open("a", { ...PROGRAM, migrations })).read()).toEqual({
       version: migrations.length,
     });
   });
@@ -84,12 +84,12 @@ describeWithSqlite("a database's developer is told to start afresh", () => {
   it("if the directory has the log or the snapshot of a reducer", async () => {
     const members = await cluster("a");
     await (await restart(members)).dispatch(1);
-    await expectAdvice(members.database("a", PROGRAM), EncodingError, AFRESH);
+    await expectAdvice(members.open("a", PROGRAM), EncodingError, AFRESH);
     await members.wipe("a");
     const store = await restart(members);
     await store.dispatch(1);
     await store.node.takeSnapshot();
-    await expect(members.database("a", PROGRAM)).rejects.toMatchObject({
+    await expect(members.open("a", PROGRAM)).rejects.toMatchObject({
       code: "SQLITE_NOTADB",
       message: expect.stringMatching(AFRESH),
     });
@@ -97,11 +97,11 @@ describeWithSqlite("a database's developer is told to start afresh", () => {
 
   it("if a reducer opens its directory, or if only the SQLite file was deleted", async () => {
     const members = await cluster("a");
-    const db = await members.database("a", PROGRAM, { snapshotPolicy: { keepEntries: 0 } }); // a whole log rebuilds it
+    const db = await members.open("a", PROGRAM, { snapshotPolicy: { keepEntries: 0 } }); // a whole log rebuilds it
     await db.run("add", "one");
     await db.node.takeSnapshot();
     await expectAdvice(restart(members), StorageError, AFRESH);
     rmSync(dirname(members.fileOf("a")), { recursive: true });
-    await expectAdvice(members.database("a", PROGRAM), StorageError, AFRESH);
+    await expectAdvice(members.open("a", PROGRAM), StorageError, AFRESH);
   });
 });

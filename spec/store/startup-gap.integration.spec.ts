@@ -4,7 +4,7 @@ import { ConfigError, ofType, type RaftNode } from "../../lib/index.js";
 import { StartupGap } from "../../lib/store/startup-gap.js";
 import { recorded } from "../support/recorded.js";
 import { StoreCluster } from "../support/store-cluster.js";
-import { clusters, type Context, describeBoth } from "../sqlite/members.js";
+import { clusters, type Context } from "../sqlite/members.js";
 import { describeWithSqlite } from "../sqlite/support.js";
 
 describe("the transitions of a restarted reducer", () => {
@@ -138,8 +138,8 @@ describe("the transitions of a member that applies entries before its program ge
   });
 });
 
-describeBoth("the transitions of a restarted database", (open) => {
-  const cluster = clusters(open);
+describeWithSqlite("the transitions of a restarted database", () => {
+  const cluster = clusters();
   const add = ({ sql }: Context) => void sql`INSERT INTO notes VALUES ('tea')`;
   const program = { migrations: ["CREATE TABLE notes (text)"], transactions: { add } };
 
@@ -197,14 +197,14 @@ describeWithSqlite("the transitions of a database after an open that has failed"
   it.each([false, true])("begin with a snapshot only if a crash came before it (isolate: %p)", async (isolate) => {
     const members = await cluster("a");
     const originsAfterFailure = async (): Promise<unknown[]> => {
-      await expect(members.database("a", wrong, { isolate })).rejects.toThrow(ConfigError);
-      const db = await members.database("a", program, { isolate });
+      await expect(members.open("a", wrong, { isolate })).rejects.toThrow(ConfigError);
+      const db = await members.open("a", program, { isolate });
       const { notes } = recorded(db.transitions, ({ origin }) => origin);
       await db.run("add");
       return notes;
     };
-    await (await members.database("a", program)).run("add");
-    await members.database("a", program);
+    await (await members.open("a", program)).run("add");
+    await members.open("a", program);
     const file = `${members.nodeOf("a").dataDir}/commit`;
     const ofCrash = readFileSync(file);
     await members.stop("a");

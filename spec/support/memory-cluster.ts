@@ -3,6 +3,7 @@ import { msgpackCodec } from "../../lib/base/codec/index.js";
 import { configurationOf, decodeConfiguration, encodeConfiguration } from "../../lib/core/configuration.js";
 import type { Entry, LogIndex, NodeId } from "../../lib/core/entry.js";
 import type { EventOf, EventType, RaftEvent } from "../../lib/core/events.js";
+import { FORMAT } from "../../lib/core/versions.js";
 import type { RaftNode } from "../../lib/node/raft-node.js";
 import { createRaftNode, type RaftNodeOptions } from "../../lib/open/open.js";
 import { MemoryDisk, MemoryStorage } from "../../lib/node/storage/memory.js";
@@ -256,7 +257,7 @@ function firstEntry(ids: readonly NodeId[]): Entry {
   const payload = encodeConfiguration({
     ...configuration,
     identity: { history: 1, incarnations },
-    versions: { machine: 0, format: 6 },
+    versions: { machine: 0, format: FORMAT },
   });
   return { index: 1, term: 1, kind: "configuration", payload };
 }

@@ -1,5 +1,6 @@
 import { configurationOf, encodeConfiguration } from "../../lib/core/configuration.js";
 import type { Entry, NodeId } from "../../lib/core/entry.js";
+import { FORMAT } from "../../lib/core/versions.js";
 import { MemoryDisk } from "../../lib/node/storage/memory.js";
 import { MemoryCluster } from "./memory-cluster.js";
 
@@ -35,6 +36,7 @@ export async function restore(cluster: MemoryCluster, id: NodeId): Promise<void>
     voters: [id],
     learners: cluster.ids.filter((each) => each !== id),
     identity: { history: 99, incarnations: { [id]: image.incarnation } },
+    versions: { machine: 0, format: FORMAT },
   });
   const entries: Entry[] = [{ index: 1, term: 1, kind: "configuration", payload }];
   const hardState = { term: 1, votedFor: null };

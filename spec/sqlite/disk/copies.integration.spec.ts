@@ -8,7 +8,7 @@ import * as compaction from "../../../lib/sqlite/disk/compaction.js";
 import { openTestDatabases } from "../../../lib/testing/test-databases.js";
 import { long } from "../../support/long.js";
 import { execute } from "../databases.js";
-import { clusters, describeBoth, dropLog } from "../members.js";
+import { clusters, dropLog } from "../members.js";
 import { describeWithSqlite, scratchDirectories } from "../support.js";
 import { bytesIn, contentsOf, DOCS, MIB, names, rows, shrink, smallDisks } from "./support.js";
 
@@ -19,8 +19,8 @@ function leaveNoRoomForCompaction(): void {
   jest.spyOn(fs, "statfsSync").mockImplementation(() => ({ bsize: MIB, blocks: 1_000, bavail: 30 }) as fs.StatsFs);
 }
 
-describeBoth("the copies of a database", (opener) => {
-  const [cluster, emptyDirectory] = [clusters(opener), scratchDirectories()];
+describeWithSqlite("the copies of a database", () => {
+  const [cluster, emptyDirectory] = [clusters(), scratchDirectories()];
 
   async function withDeletedRows(keptBytes = 100) {
     const members = await cluster("a");

@@ -15,7 +15,7 @@ describeWithSqlite("a member that is killed at each step on its files", () => {
   ])("loses nothing in a %s, and leaves no file behind", async (work, expectedLeftovers) => {
     const script = await bundle(join(__dirname, "killed-member.ts"), build(), dirname(build()));
     const members = await cluster("a", "b", "c");
-    const [a, b, first] = await members.databases(DOCS);
+    const [a, b, first] = await members.openAll(DOCS);
     await first.run("add", "first", 10);
     const sideFiles = () => readdirSync(dirname(members.fileOf("c"))).filter((name) => !name.startsWith("db.sqlite"));
     const leftovers = new Set<string>();
@@ -29,7 +29,7 @@ describeWithSqlite("a member that is killed at each step on its files", () => {
       const { code, signal, stderr } = await Child.node(script, JSON.stringify({ ...DOCS, node, work, step })).ended;
       expect([signal ?? code, stderr]).toEqual([code === 0 ? 0 : "SIGKILL", ""]);
       leftovers.add(sideFiles()[0]?.split("-")[0] ?? "nothing");
-      const c = await members.database("c", DOCS);
+      const c = await members.open("c", DOCS);
       expect([await c.read(rows), sideFiles()]).toEqual([await a.read(rows), []]);
       if (code === 0) break;
     }

@@ -234,7 +234,7 @@ describeWithSqlite("a database on a small disk", () => {
 
   it("warns while a second database fits, reports that it is full, and still grants locks", async () => {
     sizes = [40];
-    const db = await (await cluster("a")).database("a", PROGRAM);
+    const db = await (await cluster("a")).open("a", PROGRAM);
     for (let count = 0; count < 15; count += 1) await db.run("add", "old", MIB);
     const { storage, isStorageFull } = await until(db, (now) => (now.storage?.databaseBytes ?? 0) > 15 * MIB);
     expect([cluster.warnings, isStorageFull]).toEqual([[expect.stringMatching(/^RXRAFT_DISK_LOW: a: /)], false]);

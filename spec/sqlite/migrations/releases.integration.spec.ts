@@ -65,7 +65,7 @@ describeWithSqlite("a release with openDatabase", () => {
 
   it("does not start with an edited migration, unless only its comments and white space differ", async () => {
     const members = await cluster("a");
-    const open = (text: string) => members.database("a", { ...PROGRAM, migrations: [text] });
+    const open = (text: string) => members.open("a", { ...PROGRAM, migrations: [text] });
     await (await open(NOTES)).run("add", "one");
     await expect(open(NOTES.replace("text", "title"))).rejects.toThrow("has applied other statements as migration 1");
     expect(await (await open(`-- the notes\r\n${NOTES.replaceAll(" ", "\r\n\t")};\r\n`)).read(texts)).toEqual(["one"]);
@@ -73,19 +73,19 @@ describeWithSqlite("a release with openDatabase", () => {
 
   it("refuses a database whose own tables are of a newer rxraft", async () => {
     const members = await cluster("a");
-    await (await members.database("a", PROGRAM)).migrate(1);
+    await (await members.open("a", PROGRAM)).migrate(1);
     await members.stop("a");
     new Database(members.fileOf("a")).exec("DROP TRIGGER raft_guard; UPDATE raft SET layout = 3").close();
-    await expect(members.database("a", PROGRAM)).rejects.toThrow(OutdatedError);
+    await expect(members.open("a", PROGRAM)).rejects.toThrow(OutdatedError);
   });
 
   async function withWrongMember(node: { compare?: false }) {
     const members = await cluster("a", "b", "c");
-    const [a, , c] = await members.databases(PROGRAM, node);
+    const [a, , c] = await members.openAll(PROGRAM, node);
     await c.run("add", "first");
     await members.stop("c");
     new Database(members.fileOf("c")).exec("DELETE FROM notes").close();
-    return { a, c: await members.database("c", PROGRAM, node) };
+    return { a, c: await members.open("c", PROGRAM, node) };
   }
 
   long(it)("lets healthy members roll back and report what a member with other rows has logged", async () => {

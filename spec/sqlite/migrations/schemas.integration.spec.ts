@@ -67,14 +67,14 @@ describeWithSqlite("the schema of openDatabase", () => {
   it("only warns of it after the restore of an older backup, but refuses one that comes later", async () => {
     const [source, members] = [await cluster("old"), await cluster("a")];
     const program = (...later: string[]) => ({ migrations: [FIRST, ...later], transactions: { signUp } });
-    const old = await source.database("old", program());
+    const old = await source.open("old", program());
     await old.run("signUp");
     const file = `${source.nodeOf("old").dataDir}.backup`;
     await saveBackup(old, file);
     await restoreBackup(file, { id: "a", peers: members.peers, dataDir: members.nodeOf("a").dataDir });
-    await (await members.database("a", program(INDEX))).migrate(2);
+    await (await members.open("a", program(INDEX))).migrate(2);
     await members.stop("a");
-    const next = await members.database("a", program(INDEX, "DROP INDEX by_month", `${INDEX} WHERE due > ''`));
+    const next = await members.open("a", program(INDEX, "DROP INDEX by_month", `${INDEX} WHERE due > ''`));
     await expect(next.migrate(4)).rejects.toThrow(TransactionRefusedError);
   });
 

@@ -9,9 +9,9 @@ describeWithSqlite("a stale query of openDatabase", () => {
   it("waits for the migration that creates its table", async () => {
     const members = await cluster("a", "b");
     const program = { ...PROGRAM, queries: { texts: ({ sql }: QueryContext) => texts(sql) } };
-    const a = await members.database("a", program);
+    const a = await members.open("a", program);
     const early = a.query("texts", undefined, { consistency: "stale", ...PATIENT });
-    const [answer] = await Promise.all([early, members.database("b", program)]);
+    const [answer] = await Promise.all([early, members.open("b", program)]);
     expect(answer).toEqual([]);
   });
 });

@@ -12,7 +12,7 @@ const LARGEST = "9223372036854775807";
 
 describeWithSqlite("the SQL of openDatabase", () => {
   const cluster = clusters();
-  const alone = async (...migrations: string[]) => (await cluster("a")).database("a", { ...PROGRAM, migrations });
+  const alone = async (...migrations: string[]) => (await cluster("a")).open("a", { ...PROGRAM, migrations });
 
   it("gives every member the rows that the caller has seen, whatever the clock and chance have said", async () => {
     await using test = await openTestDatabases({
@@ -62,7 +62,7 @@ describeWithSqlite("the SQL of openDatabase", () => {
 
   it("refuses a statement of which JavaScript has dropped a piece", async () => {
     const clear = ({ sql }: TransactionContext) => sql`DELETE FROM notes WHERE id > ${0} AND text LIKE 'C:\uploads%'`;
-    const db = await (await cluster("a")).database("a", { migrations: [NOTES], transactions: { add, clear } });
+    const db = await (await cluster("a")).open("a", { migrations: [NOTES], transactions: { add, clear } });
     await db.run("add", "thesis");
     await expect(db.run("clear")).rejects.toThrow("has a backslash");
     expect(await db.read(texts)).toEqual(["thesis"]);
@@ -74,7 +74,7 @@ describeWithSqlite("the SQL of openDatabase", () => {
       expect(() => context.sql`INSERT INTO notes (text) VALUES (changes())`).toThrow("differs between members");
       for (const text of ["SAVEPOINT own", "DELETE FROM notes", "ROLLBACK TO own"]) execute(context, text);
     };
-    const db = await (await cluster("a")).database("a", { migrations: [NOTES], transactions: { partly } });
+    const db = await (await cluster("a")).open("a", { migrations: [NOTES], transactions: { partly } });
     await db.run("partly");
     expect(await db.read(texts)).toEqual(["kept"]);
   });

@@ -130,7 +130,7 @@ describeWithSqlite("what a database remembers of its timers", () => {
         `${at}`,
       ]);
       const members = await cluster("a", "b", "c");
-      const [a, b] = await members.databases(PROGRAM);
+      const [a, b] = await members.openAll(PROGRAM);
       await a.run("take", steps);
       await b.read(texts);
       for (const db of [a, b]) await dropLog(db);
@@ -145,7 +145,7 @@ describeWithSqlite("what a database remembers of its timers", () => {
         await members.stop("c");
         added.mockClear();
         seenAtTurns.clear();
-        const c = await members.database("c", PROGRAM, { clock });
+        const c = await members.open("c", PROGRAM, { clock });
         await c.read(texts);
         await until(c, ({ application }) => application?.timers === count);
         expect(c.metrics.value.counters).toMatchObject({ snapshotsReceived });
@@ -155,7 +155,7 @@ describeWithSqlite("what a database remembers of its timers", () => {
       const [restored, backup] = [await cluster("a"), `${members.nodeOf("a").dataDir}.backup`];
       await saveBackup(a, backup);
       await restoreBackup(backup, { id: "a", peers: restored.peers, dataDir: restored.nodeOf("a").dataDir });
-      const later = await restored.database("a", PROGRAM, { clock: clockAhead(2 * HOUR_MS) });
+      const later = await restored.open("a", PROGRAM, { clock: clockAhead(2 * HOUR_MS) });
       await until(later, ({ application }) => application?.timers === 0 && application.timersFired > 0);
       const expected = steps.toSorted(([, one = 0], [, other = 0]) => one - other).map(([, , text]) => text);
       expect(await later.read(texts)).toEqual(expected);
@@ -165,7 +165,7 @@ describeWithSqlite("what a database remembers of its timers", () => {
   it("is not read from a snapshot whose file has gone, and no empty file takes its place", async () => {
     const members = await cluster("a");
     const open = jest.spyOn(SqliteMachine.prototype, "open");
-    await members.databases(PROGRAM);
+    await members.openAll(PROGRAM);
     const { disk } = open.mock.contexts[0] as SqliteMachine;
     await expect(disk.adopt({ index: 9, term: 2 })).rejects.toMatchObject({ code: "ENOENT" });
     expect(readdirSync(dirname(members.fileOf("a"))).filter((name) => name.startsWith("received"))).toEqual([]);
@@ -173,11 +173,11 @@ describeWithSqlite("what a database remembers of its timers", () => {
 
   it("leaves no file behind if a crash has interrupted the reading of a snapshot", async () => {
     const members = await cluster("a");
-    await members.databases(PROGRAM);
+    await members.openAll(PROGRAM);
     await members.stop("a");
     const directory = dirname(members.fileOf("a"));
     writeFileSync(join(directory, "received-9-2.sqlite-wal"), "");
-    await members.databases(PROGRAM);
+    await members.openAll(PROGRAM);
     expect(readdirSync(directory).filter((name) => name.startsWith("received"))).toEqual([]);
   });
 });

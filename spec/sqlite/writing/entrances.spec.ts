@@ -1,13 +1,13 @@
 import { openSession } from "../../../lib/index.js";
 import { Node } from "../../../lib/node/node.js";
-import { DatabaseMember as Member } from "../../../lib/sqlite/database-member.js";
+import { DatabaseMember } from "../../../lib/sqlite/database-member.js";
 import { PROGRAM, texts } from "../databases.js";
 import { clusters } from "../members.js";
 import { describeWithSqlite } from "../support.js";
 
 describeWithSqlite("a call of a database", () => {
   const cluster = clusters();
-  const open = async () => (await cluster("a")).database("a", PROGRAM);
+  const open = async () => (await cluster("a")).open("a", PROGRAM);
   const callsIn = (calls: readonly (readonly unknown[])[]) =>
     calls.flatMap(([envelope]) => (envelope as { command?: unknown[] }).command ?? []);
   afterEach(() => jest.restoreAllMocks());
@@ -15,9 +15,9 @@ describeWithSqlite("a call of a database", () => {
   it("goes from the store to the member without passing the node", async () => {
     const db = await open();
     await db.run("add", "opens the session");
-    const { write } = Member.prototype;
+    const { write } = DatabaseMember.prototype;
     const stacks: string[] = [];
-    jest.spyOn(Member.prototype, "write").mockImplementation(function (this: Member, command, options) {
+    jest.spyOn(DatabaseMember.prototype, "write").mockImplementation(function (this: DatabaseMember, command, options) {
       if (callsIn([[command]]).length > 0) stacks.push(String(new Error().stack));
       return write.call(this, command, options);
     });

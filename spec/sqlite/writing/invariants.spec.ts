@@ -96,12 +96,12 @@ long(describeWithSqlite)("a broken invariant in the application's thread", () =>
 
   it("stops the node's own thread too, and the member starts again with its rows", async () => {
     const members = await cluster("a");
-    const db = await members.database("a", PROGRAM, { isolate: true });
+    const db = await members.open("a", PROGRAM, { isolate: true });
     await db.run("add", "first");
     const fault = failureOf(lastValueFrom(db.metrics));
     jest.spyOn(Trial.prototype, "isOpen", "get").mockReturnValueOnce(false);
     await expect(db.run("add", "second")).rejects.toThrow(StoppedError);
     expectBroken(await fault, "transaction", "a trial has lost its transaction");
-    expect(await (await members.database("a", PROGRAM)).read(texts)).toEqual(["first"]);
+    expect(await (await members.open("a", PROGRAM)).read(texts)).toEqual(["first"]);
   });
 });

@@ -204,7 +204,7 @@ describeWithSqlite("the rounds of openDatabase", () => {
   long(it)("find the same verdicts when a crashed member replays stale entries", async () => {
     const { next, program } = counting();
     const members = await cluster("a", "b", "c");
-    const all = await members.databases(program);
+    const all = await members.openAll(program);
     for (const db of all) await db.run("next").then(() => db.node.takeSnapshot());
     const results = await Promise.all(all.map((db) => db.dispatch(["next"], { key: db.node.id })));
     // Goes on until a call has run twice, and so has left a stale entry.
@@ -227,7 +227,7 @@ describeWithSqlite("the rounds of openDatabase", () => {
     await members.stop("a", "b", "c");
     for (const path of directories) rmSync(path, { recursive: true });
     for (const path of directories) renameSync(`${path}.crashed`, path);
-    const restarted = await members.databases(program);
+    const restarted = await members.openAll(program);
     expect(await Promise.all(restarted.map((db) => db.dispatch(["next"], { key: db.node.id })))).toEqual(results);
     expect(await actionsOf(restarted[0])).toEqual(before);
     for (const db of restarted) await db.run("next");
@@ -237,7 +237,7 @@ describeWithSqlite("the rounds of openDatabase", () => {
   long(it)("try no call on an old database during a backup or a snapshot transfer", async () => {
     const { program } = counting();
     const members = await cluster("a", "b", "c");
-    const [a, , behind] = await members.databases(program);
+    const [a, , behind] = await members.openAll(program);
     const results = [await behind.run("next")];
     let isWriting = true;
     const write = async (db: typeof a) => {
@@ -247,7 +247,7 @@ describeWithSqlite("the rounds of openDatabase", () => {
     const writing = write(a);
     await saveBackup(a, join(emptyDirectory(), "backup"), PATIENT);
     await members.wipe("c");
-    const c = await members.database("c", program);
+    const c = await members.open("c", program);
     results.push(...(await Promise.all(upTo(5).map(() => c.run("next")))));
     isWriting = false;
     await writing;

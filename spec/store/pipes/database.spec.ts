@@ -62,7 +62,7 @@ describeWithSqlite("a pipe of a database", () => {
 
   it("has a table only from its start, which no transaction can write, and which an export leaves out", async () => {
     const members = await cluster("a");
-    const db = await members.database("a", PROGRAM);
+    const db = await members.open("a", PROGRAM);
     expect(await db.read(journals)).toEqual([]);
     const index = await pipeTransitions(db, "hook", () => undefined).started;
     expect(await db.read(journals)).toEqual([{ name: `raft_journal_${index}` }]);

@@ -16,9 +16,7 @@ describeKinds("on files, a pipe", (kind) => {
   async function open(members: Members, id: string) {
     const node = members.nodeOf(id);
     const opening =
-      kind === "reducer"
-        ? members.start(id, () => openReplicated({ ...REDUCER, node }))
-        : members.database(id, DATABASE);
+      kind === "reducer" ? members.start(id, () => openReplicated({ ...REDUCER, node })) : members.open(id, DATABASE);
     return (await opening) as unknown as Member;
   }
 

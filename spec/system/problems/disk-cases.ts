@@ -110,7 +110,7 @@ async function soleVoter() {
   const directory = temporaryDirectory();
   const backup = join(directory, "backup");
   const members = new Members(directory, { a: `127.0.0.1:${defined((await findFree(1))[0])}` });
-  const open = () => members.database("a", DOCS, { compare: false, storageStallMs: 300_000 });
+  const open = () => members.open("a", DOCS, { compare: false, storageStallMs: 300_000 });
   const db = await open();
   await db.run("add", "kept", MIB);
   async function restore() {

@@ -2,16 +2,17 @@ import { statSync } from "node:fs";
 import Database from "better-sqlite3";
 import { firstValueFrom } from "rxjs";
 import { ActionRefusedError } from "../../lib/index.js";
-import { type Sql, TransactionRefusedError } from "../../lib/open/sqlite/index.js";
+import { openDatabase, type Sql, TransactionRefusedError } from "../../lib/open/sqlite/index.js";
 import { long } from "../support/long.js";
-import { clusters, type Context, describeBoth } from "./members.js";
+import { clusters, type Context } from "./members.js";
+import { describeWithSqlite } from "./support.js";
 
 const ITEMS = "CREATE TABLE items (price); INSERT INTO items VALUES (5)";
 const prices = (sql: Sql) => sql<{ price: number }>`SELECT price FROM items`.map(({ price }) => price);
 const only = (...migrations: string[]) => ({ migrations, transactions: {} });
 
-describeBoth("a database across releases", (open) => {
-  const cluster = clusters(open);
+describeWithSqlite("a database across releases", () => {
+  const cluster = clusters();
 
   long(it)("gives a replaced member all rows, although the code that wrote them is gone", async () => {
     const members = await cluster("a", "b", "c");
@@ -105,8 +106,8 @@ describeBoth("a database across releases", (open) => {
       sessions: { maxSessions: 9 },
       onCreated,
     };
-    const db = await members.start("a", () => open(options, onCreated));
-    expect(onCreated.mock.calls.map(([node]) => node === db.node)).toEqual([true, true]);
+    const db = await members.start("a", () => openDatabase(options));
+    expect(onCreated.mock.calls.map(([node]) => node === db.node)).toEqual([true]);
     const error = await db.run("wrong").catch((thrown: unknown) => thrown);
     expect(error).toBeInstanceOf(TransactionRefusedError);
     expect(error).toBeInstanceOf(ActionRefusedError);
