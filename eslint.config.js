@@ -97,8 +97,6 @@ const PROJECTS = ["tsconfig.json", "examples/tsconfig.json", "examples/todo/tsco
 
 export default defineConfig(
   globalIgnores(["dist/", "coverage/", "node_modules/", ".rxraft/", ".build/", "site/", ".ci/user-project/"]),
-  // The files of a release are frozen, so no later rule can apply to them.
-  globalIgnores(["spec/releases/*/", "spec/releases/wrappers.ts"]),
   { linterOptions: { reportUnusedDisableDirectives: "error" } },
   js.configs.recommended,
   {

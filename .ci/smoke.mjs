@@ -59,7 +59,7 @@ test("F8: the tarball has only files that users need", (t) => {
   const wanted = [
     /^dist\/.+\.(js|d\.ts)$/,
     /^(dist\/cjs\/)?package\.json$/,
-    /^(README\.md|CHANGELOG\.md|UPGRADE-NOTES\.md|SECURITY\.md|LICENSE)$/,
+    /^(README\.md|CHANGELOG\.md|SECURITY\.md|LICENSE)$/,
     /^docs\/.+\.(md|png|svg)$/,
     /^examples\/(.+\.(cjs|html|json|md|sh|sql|ts|tsx|yml)|deployment\/Dockerfile.*)$/,
   ];

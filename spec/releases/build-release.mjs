@@ -1,4 +1,5 @@
 // Builds earlier releases from the history of the repository, each with its own packages.
+// Usage: node spec/releases/build-release.mjs [commit]...
 import { exec, execFileSync, spawnSync } from "node:child_process";
 import {
   cpSync,
@@ -13,52 +14,23 @@ import {
 } from "node:fs";
 import { join, resolve } from "node:path";
 import { promisify } from "node:util";
-import { manifestOf, ROOT, scratch } from "./common.mjs";
+import { ROOT, scratch } from "./common.mjs";
 import { releases } from "./releases.mjs";
 
-/** Its nodes speak another protocol, so they can't share a cluster with later ones. */
-const FIRST_RELEASE = "84c3197";
-
-/**
- * Builds the releases that the command line names, or all that can share a cluster with this build. The word `newest`
- * names the latest release. The folder in `RXRAFT_BUILDS` keeps the builds for the next call.
- * @returns `{ release, root }` for each, with its abilities.
- */
-export async function builtReleases() {
-  const all = releases().filter((release) => release !== FIRST_RELEASE);
-  const given = process.argv.slice(2).map((name) => (name === "newest" ? all.at(-1) : name));
-  if (!given.every((release) => all.includes(release))) {
-    console.error(`usage: node ${process.argv[1]} [${all.join(" | ")} | newest]...`);
-    process.exit(2);
-  }
-  const folder = resolve(process.env.RXRAFT_BUILDS ?? scratch());
-  const built = [];
-  for (const release of given.length > 0 ? given : all) {
-    const root = join(folder, release);
-    if (hasOutdatedLink(root)) rmSync(root, { recursive: true });
-    if (!existsSync(root) && hasCommit(release)) await build(release, root);
-    if (existsSync(root)) built.push({ release, root, ...abilitiesOf(root) });
-    else console.log(`${release} is skipped, because this copy of the repository lacks that commit.`);
-  }
-  return built;
+/** Builds the last release, from which a cluster can be upgraded member by member. Returns `{ release, root }`. */
+export async function builtLastRelease() {
+  const release = releases().at(-1);
+  return { release, root: await builtCommit(release) };
 }
 
-/**
- * Locks came with the client. Wills, TTLs, watches and comparisons came with queries, as did `rxraft/sqlite`.
- * Commit hints and `rxraft/react` came with `openDatabase`. Plain SQL came with pipes, which have no entry point.
- * A token for each call and `skip-transition` came with problems. The problems of a watch came with load shedding.
- */
-export function abilitiesOf(root) {
-  const { exports, version } = manifestOf(root);
-  const isAtLeast = (first) => version.localeCompare(first, "en", { numeric: true }) >= 0;
-  return {
-    hasClient: "./client" in exports,
-    hasQueries: "./sqlite" in exports,
-    hasDatabase: "./react" in exports,
-    hasPipes: isAtLeast("0.4.0"),
-    hasProblems: isAtLeast("0.5.0"),
-    hasLoadShedding: isAtLeast("0.6.0"),
-  };
+/** Builds a commit, and returns the folder of its checkout. The folder in `RXRAFT_BUILDS` keeps it for the next call. */
+export async function builtCommit(commit) {
+  const root = join(resolve(process.env.RXRAFT_BUILDS ?? scratch()), commit);
+  if (hasOutdatedLink(root)) rmSync(root, { recursive: true });
+  if (existsSync(root)) return root;
+  if (!hasCommit(commit)) throw new Error(`this clone lacks the commit ${commit}; run \`git fetch --unshallow\``);
+  await build(commit, root);
+  return root;
 }
 
 /** Returns a copy of a build that can use SQLite. Only this repository has a better-sqlite3 that loads. */
@@ -101,4 +73,7 @@ function hasOurPackages(root) {
   return paths.every((path) => ours[path]?.version === its[path].version);
 }
 
-if (process.argv[1] === import.meta.filename) await builtReleases();
+if (process.argv[1] === import.meta.filename) {
+  const commits = process.argv.slice(2);
+  for (const commit of commits.length > 0 ? commits : releases().slice(-1)) await builtCommit(commit);
+}

@@ -1,5 +1,5 @@
 // What clients of a release do with its members. clients.mjs runs each case with one of the two at this build, and
-// gives it the library of each build as `own` and `other`. Add cases, but never change one to suit a later release.
+// gives it the library of each build as `own` and `other`. Change a case only for a break in the change log.
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { cliOf, FinalError, lockRoutes, PATIENCE_MS, request, scratch, sleep, start, until } from "./common.mjs";
@@ -143,145 +143,113 @@ export const OF_AN_UPGRADE = {
   },
 };
 
-/** Cases against three nodes of `rxraft serve`. `needs` tells which builds of client and member can do them. */
-export const OF_THE_SERVICE = [
-  {
-    needs: () => true,
-    cases: {
-      async "the command reads and writes keys"({ cli, json }) {
-        const { revision } = await json("put", "door", "open", "--if-absent");
-        assert.equal((await cli("put", "door", "shut", "--if-revision", String(revision + 1))).code, 1);
-        assert.deepEqual(
-          [
-            (await cli("get", "door")).out.trim(),
-            (await cli("list")).out.includes("door"),
-            (await cli("del", "door")).code,
-            (await cli("get", "door")).code,
-          ],
-          ["open", true, 0, 1],
-        );
-      },
-      async "the command shows and administers the cluster"({ cli, json, ports }) {
-        for (const args of [["status"], ["member", "list"]]) assert.match((await cli(...args)).out, /^a .*\nb .*\nc /m);
-        assert.equal(
-          JSON.parse((await cli("events", "--type", "NewLeader", "--since", "start", "--count", "1", "--json")).out)
-            .type,
-          "NewLeader",
-        );
-        const { to } = await json("transfer");
-        assert.equal((await request(ports["abc".indexOf(to)], "GET", "/metrics.json")).json.role, "leader");
-        for (const args of [
-          ["snapshot", "--compact"],
-          ["backup", join(scratch(), "backup")],
-        ])
-          await json(...args);
-      },
-    },
+/** Cases against three nodes of `rxraft serve`. */
+export const OF_THE_SERVICE = {
+  async "the command reads and writes keys"({ cli, json }) {
+    const { revision } = await json("put", "door", "open", "--if-absent");
+    assert.equal((await cli("put", "door", "shut", "--if-revision", String(revision + 1))).code, 1);
+    assert.deepEqual(
+      [
+        (await cli("get", "door")).out.trim(),
+        (await cli("list")).out.includes("door"),
+        (await cli("del", "door")).code,
+        (await cli("get", "door")).code,
+      ],
+      ["open", true, 0, 1],
+    );
   },
-  {
-    needs: (client) => client.hasClient,
-    cases: {
-      async "watchCluster follows all members"({ own, ports }) {
-        const [watch, seen] = [own.watchCluster([`http://127.0.0.1:${ports[0]}`], { since: "start" }), new Set()];
-        let failure;
-        const subscription = watch.events.subscribe({
-          next: ({ nodeId }) => seen.add(nodeId),
-          error: (error) => (failure = new FinalError("the watch has failed", { cause: error })),
-        });
-        await until("the events of all three, and a leader", () => {
-          if (failure) throw failure;
-          return seen.size === 3 && watch.metrics.value.leaderId !== null;
-        });
-        subscription.unsubscribe();
-      },
-    },
+  async "the command shows and administers the cluster"({ cli, json, ports }) {
+    for (const args of [["status"], ["member", "list"]]) assert.match((await cli(...args)).out, /^a .*\nb .*\nc /m);
+    assert.equal(
+      JSON.parse((await cli("events", "--type", "NewLeader", "--since", "start", "--count", "1", "--json")).out).type,
+      "NewLeader",
+    );
+    const { to } = await json("transfer");
+    assert.equal((await request(ports["abc".indexOf(to)], "GET", "/metrics.json")).json.role, "leader");
+    for (const args of [
+      ["snapshot", "--compact"],
+      ["backup", join(scratch(), "backup")],
+    ])
+      await json(...args);
   },
-  {
-    needs: (client, member) => client.hasClient && member.hasClient,
-    cases: {
-      async "rxraft lock runs a command, waits, and gives up"({ cli, json, ports }) {
-        const { code, out } = await cli(
-          "lock",
-          "deploy",
-          "--",
-          "sh",
-          "-c",
-          "echo $RXRAFT_LOCK_NAME $RXRAFT_FENCING_TOKEN; exit 7",
-        );
-        assert.deepEqual([code, /^deploy \d+\n$/.test(out)], [7, true]);
-        const routes = lockRoutes(ports[1], "/store");
-        await routes.put("deploy", { claim: "curl-claim-0123456789", ttlMs: 600_000, owner: "curl" });
-        assert.equal((await cli("lock", "deploy", "--no-wait", "--", "true")).code, 75);
-        const waiting = cli("lock", "deploy", "--", "true");
-        await until("the queue", async () => (await routes.list()).some(({ queueLength }) => queueLength === 1));
-        assert.equal((await json("locks")).locks.find(({ name }) => name === "deploy").holder.owner, "curl");
-        await routes.release("deploy", "curl-claim-0123456789");
-        assert.equal((await waiting).code, 0);
-        assert.ok((await json("upgrade")).format >= 2);
-      },
-      "jobs, schedules and node-cron": ({ own, other }) => shareJobs([own, other]),
-    },
+  async "watchCluster follows all members"({ own, ports }) {
+    const [watch, seen] = [own.watchCluster([`http://127.0.0.1:${ports[0]}`], { since: "start" }), new Set()];
+    let failure;
+    const subscription = watch.events.subscribe({
+      next: ({ nodeId }) => seen.add(nodeId),
+      error: (error) => (failure = new FinalError("the watch has failed", { cause: error })),
+    });
+    await until("the events of all three, and a leader", () => {
+      if (failure) throw failure;
+      return seen.size === 3 && watch.metrics.value.leaderId !== null;
+    });
+    subscription.unsubscribe();
   },
-  {
-    needs: (_, member) => member.hasClient,
-    cases: {
-      "curl's routes": ({ ports }) => useLockRoutes(lockRoutes(ports[2], "/store")),
-    },
+  async "rxraft lock runs a command, waits, and gives up"({ cli, json, ports }) {
+    const { code, out } = await cli(
+      "lock",
+      "deploy",
+      "--",
+      "sh",
+      "-c",
+      "echo $RXRAFT_LOCK_NAME $RXRAFT_FENCING_TOKEN; exit 7",
+    );
+    assert.deepEqual([code, /^deploy \d+\n$/.test(out)], [7, true]);
+    const routes = lockRoutes(ports[1], "/store");
+    await routes.put("deploy", { claim: "curl-claim-0123456789", ttlMs: 600_000, owner: "curl" });
+    assert.equal((await cli("lock", "deploy", "--no-wait", "--", "true")).code, 75);
+    const waiting = cli("lock", "deploy", "--", "true");
+    await until("the queue", async () => (await routes.list()).some(({ queueLength }) => queueLength === 1));
+    assert.equal((await json("locks")).locks.find(({ name }) => name === "deploy").holder.owner, "curl");
+    await routes.release("deploy", "curl-claim-0123456789");
+    assert.equal((await waiting).code, 0);
+    assert.ok((await json("upgrade")).format >= 2);
   },
-  {
-    needs: (client, member) => client.hasQueries && member.hasQueries,
-    cases: {
-      async "rxraft watch sees a key with a TTL come and go"({ json, ports, clientRoot }) {
-        await json("put", "workers/1", "up");
-        const watch = start([cliOf(clientRoot), "watch", "workers/", "--json", "--endpoint", `127.0.0.1:${ports[1]}`]);
-        await until("the listing", () => watch.out.includes('"listed"'));
-        await json("del", "workers/1");
-        const { expiresAt } = await json("put", "workers/2", "up", "--ttl-s", "1");
-        await until("the expiry", () => watch.out.includes('"expire"')).finally(() => watch.stop());
-        const lines = watch.out
-          .trim()
-          .split("\n")
-          .map((line) => JSON.parse(line));
-        assert.deepEqual(
-          [lines.map(({ type }) => type).join(), lines[4].expiresAt, expiresAt > 0],
-          ["reset,put,listed,delete,put,expire", expiresAt, true],
-        );
-      },
-      async "rxraft compare and rxraft reset-schedule"({ cli, json, own }) {
-        assert.equal((await cli("compare")).code, 0);
-        await own.cronCoordinator(await own.open({ state: false })).shouldRun("reset:2026-03-01T03:00:00.000Z");
-        assert.deepEqual(
-          [(await json("reset-schedule", "node-cron/reset")).name, (await cli("reset-schedule", "unknown")).code],
-          ["node-cron/reset", 1],
-        );
-      },
-    },
+  "jobs, schedules and node-cron": ({ own, other }) => shareJobs([own, other]),
+  "curl's routes": ({ ports }) => useLockRoutes(lockRoutes(ports[2], "/store")),
+  async "rxraft watch sees a key with a TTL come and go"({ json, ports, clientRoot }) {
+    await json("put", "workers/1", "up");
+    const watch = start([cliOf(clientRoot), "watch", "workers/", "--json", "--endpoint", `127.0.0.1:${ports[1]}`]);
+    await until("the listing", () => watch.out.includes('"listed"'));
+    await json("del", "workers/1");
+    const { expiresAt } = await json("put", "workers/2", "up", "--ttl-s", "1");
+    await until("the expiry", () => watch.out.includes('"expire"')).finally(() => watch.stop());
+    const lines = watch.out
+      .trim()
+      .split("\n")
+      .map((line) => JSON.parse(line));
+    assert.deepEqual(
+      [lines.map(({ type }) => type).join(), lines[4].expiresAt, expiresAt > 0],
+      ["reset,put,listed,delete,put,expire", expiresAt, true],
+    );
   },
-  {
-    needs: (_, member) => member.hasQueries,
-    cases: {
-      async "curl resumes a watch on another node, and names a lock in the query"({ ports }) {
-        await request(ports[0], "PUT", "/kv/sse/1", "one");
-        const { id, events } = await watchUpTo(ports[0], "listed");
-        await request(ports[0], "DELETE", "/kv/sse/1");
-        await request(ports[0], "PUT", "/kv/sse/2?ttlMs=1", "two");
-        assert.deepEqual(
-          [events, (await watchUpTo(ports[1], "expire", { "Last-Event-ID": id })).events],
-          [
-            ["reset", "put sse/1 one", "listed"],
-            ["delete sse/1", "put sse/2 two", "expire sse/2"],
-          ],
-        );
-        const claim = (method) =>
-          request(ports[2], method, "/store/locks?name=s3%3A%2F%2Fa&claim=named-claim-0123456789");
-        assert.deepEqual(
-          [(await claim("PUT")).json.name, (await claim("DELETE")).status, (await claim("PUT")).json.error.code],
-          ["s3://a", 204, "lost"],
-        );
-      },
-    },
+  async "rxraft compare and rxraft reset-schedule"({ cli, json, own }) {
+    assert.equal((await cli("compare")).code, 0);
+    await own.cronCoordinator(await own.open({ state: false })).shouldRun("reset:2026-03-01T03:00:00.000Z");
+    assert.deepEqual(
+      [(await json("reset-schedule", "node-cron/reset")).name, (await cli("reset-schedule", "unknown")).code],
+      ["node-cron/reset", 1],
+    );
   },
-];
+  async "curl resumes a watch on another node, and names a lock in the query"({ ports }) {
+    await request(ports[0], "PUT", "/kv/sse/1", "one");
+    const { id, events } = await watchUpTo(ports[0], "listed");
+    await request(ports[0], "DELETE", "/kv/sse/1");
+    await request(ports[0], "PUT", "/kv/sse/2?ttlMs=1", "two");
+    assert.deepEqual(
+      [events, (await watchUpTo(ports[1], "expire", { "Last-Event-ID": id })).events],
+      [
+        ["reset", "put sse/1 one", "listed"],
+        ["delete sse/1", "put sse/2 two", "expire sse/2"],
+      ],
+    );
+    const claim = (method) => request(ports[2], method, "/store/locks?name=s3%3A%2F%2Fa&claim=named-claim-0123456789");
+    assert.deepEqual(
+      [(await claim("PUT")).json.name, (await claim("DELETE")).status, (await claim("PUT")).json.error.code],
+      ["s3://a", 204, "lost"],
+    );
+  },
+};
 
 /** Reads a watch up to the event `last`, as EventSource would. */
 async function watchUpTo(port, last, headers = {}) {

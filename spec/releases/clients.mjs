@@ -1,49 +1,49 @@
 /**
- * Clients and members are upgraded at different times, so each build must understand the other. The clients of an
- * earlier release call members of this build, and the reverse. Usage: node spec/releases/clients.mjs [release | newest]...
+ * Clients and members are upgraded at different times, so each build must understand the other. The clients of the last
+ * release call members of this build, and the reverse. Usage: node spec/releases/clients.mjs
  */
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { abilitiesOf, builtReleases, withDriver } from "./build-release.mjs";
+import { builtLastRelease, withDriver } from "./build-release.mjs";
 import { OF_AN_OVERLOAD } from "./busy-cases.mjs";
 import { OF_A_STORE, OF_AN_UPGRADE, OF_THE_SERVICE } from "./client-cases.mjs";
 import { cliOf, FinalError, finish, freePorts, PATIENCE_MS, ROOT, scratch, serve, start, until } from "./common.mjs";
 import { Lanes } from "./lanes.mjs";
 import { load } from "./load.mjs";
-import { OF_AN_UPGRADE_OF_ORDERS, OF_ORDERS, OF_ORDERS_FOR_NEWER_CLIENTS } from "./orders-cases.mjs";
-import { OF_A_WATCH_WITH_PROBLEMS, OF_AN_UPGRADE_OF_PIPES, OF_PIPES, OF_PIPES_WITH_PROBLEMS } from "./pipes-cases.mjs";
+import { OF_AN_UPGRADE_OF_ORDERS, OF_ORDERS } from "./orders-cases.mjs";
+import { OF_AN_UPGRADE_OF_PIPES, OF_PIPES } from "./pipes-cases.mjs";
 import { OF_AN_UPGRADE_OF_ROOMS, OF_ROOMS } from "./rooms-cases.mjs";
 
-const NEW = { release: "this build", root: ROOT, ...abilitiesOf(ROOT) };
+const OLD = await builtLastRelease();
+const NEW = { release: "this build", root: ROOT };
 const SHOP = { script: "shop-member.mjs", cases: OF_A_STORE, upgrades: OF_AN_UPGRADE };
 const ROOMS = { script: "rooms-member.mjs", cases: OF_ROOMS, upgrades: OF_AN_UPGRADE_OF_ROOMS };
+const ORDERS = { script: "orders-member.mjs", cases: OF_ORDERS, upgrades: OF_AN_UPGRADE_OF_ORDERS };
+const PIPES = { script: "pipes-member.mjs", cases: OF_PIPES, upgrades: OF_AN_UPGRADE_OF_PIPES };
 const BUSY = { script: "busy-member.mjs", cases: OF_AN_OVERLOAD, upgrades: {} };
 const LIMIT = { timeout: 5 * PATIENCE_MS };
 const IN_TURN = { concurrency: 1 };
 
-const directions = (await builtReleases()).flatMap((old) => [
-  [old, NEW],
-  [NEW, old],
-]);
+const DIRECTIONS = [
+  [OLD, NEW],
+  [NEW, OLD],
+];
 
 const lanes = new Lanes({ min: 3, max: 12 });
 
 // Each group has members of its own. Those that wait longest for timers begin first, and the others run meanwhile.
 describe("clients and members of different builds", { concurrency: true }, () => {
-  const both = (ability) => (client, member) => client[ability] && member[ability];
-  describeEach("the queries", both("hasQueries"), (client, member) => testStore(client, member, ROOMS));
-  describeEach("a database", (client, member) => client.hasQueries && member.hasDatabase, testDatabase);
-  describeEach("a database with pipes", both("hasPipes"), testPipes);
-  describeEach("a store", both("hasClient"), (client, member) => testStore(client, member, SHOP));
-  // Clients before 0.5.0 don't tell their time limit, so they are never refused.
-  const canBeRefused = (client, member) => client.hasProblems && member.hasLoadShedding;
-  describeEach("an overloaded store", canBeRefused, (client, member) => testStore(client, member, BUSY));
-  describeEach("the service", () => true, testService);
+  describeEach("the queries", (client, member) => testStore(client, member, ROOMS));
+  describeEach("a database", (client, member) => testDatabase(client, member, ORDERS));
+  describeEach("a database with pipes", (client, member) => testDatabase(client, member, PIPES));
+  describeEach("a store", (client, member) => testStore(client, member, SHOP));
+  describeEach("an overloaded store", (client, member) => testStore(client, member, BUSY));
+  describeEach("the service", testService);
 });
 
-function describeEach(what, isPossible, defineTests) {
-  for (const [client, member] of directions.filter((pair) => isPossible(...pair)))
+function describeEach(what, defineTests) {
+  for (const [client, member] of DIRECTIONS)
     describe(`clients of ${client.release} call ${what} of ${member.release}`, IN_TURN, () => {
       before(() => lanes.enter());
       after(() => lanes.leave());
@@ -51,19 +51,7 @@ function describeEach(what, isPossible, defineTests) {
     });
 }
 
-function testDatabase(client, member) {
-  const cases = { ...OF_ORDERS, ...(client.hasDatabase && OF_ORDERS_FOR_NEWER_CLIENTS) };
-  const program = { script: "orders-member.mjs", cases, upgrades: OF_AN_UPGRADE_OF_ORDERS };
-  testStore(client, { ...member, root: withDriver(member.root) }, program);
-}
-
-function testPipes(client, member) {
-  const cases = {
-    ...OF_PIPES,
-    ...(client.hasProblems && member.hasProblems && OF_PIPES_WITH_PROBLEMS),
-    ...(client.hasLoadShedding && member.hasProblems && OF_A_WATCH_WITH_PROBLEMS),
-  };
-  const program = { script: "pipes-member.mjs", cases, upgrades: OF_AN_UPGRADE_OF_PIPES };
+function testDatabase(client, member, program) {
   testStore(client, { ...member, root: withDriver(member.root) }, program);
 }
 
@@ -102,20 +90,17 @@ function testService(client, member) {
   });
   after(() => Promise.all(runs.map((run) => run.stop("SIGKILL"))));
 
-  for (const { needs, cases } of OF_THE_SERVICE)
-    if (needs(client, member))
-      for (const [name, check] of Object.entries(cases))
-        test(name, LIMIT, (t) => {
-          const ports = runs.map(({ port }) => port);
-          const urls = ports.map((port) => `http://127.0.0.1:${port}/store`);
-          return check({ ...clientsOf(t, client, member, urls, `127.0.0.1:${ports[0]}`), ports });
-        });
+  for (const [name, check] of Object.entries(OF_THE_SERVICE))
+    test(name, LIMIT, (t) => {
+      const ports = runs.map(({ port }) => port);
+      const urls = ports.map((port) => `http://127.0.0.1:${port}/store`);
+      return check({ ...clientsOf(t, client, member, urls, `127.0.0.1:${ports[0]}`), ports });
+    });
 }
 
 /** `own` is the library of the client's build, and `other` that of the member's. Their stores stop after the test. */
 function clientsOf(t, client, member, urls, endpoint) {
-  function libraryOf({ root, hasClient }) {
-    if (!hasClient) return null;
+  function libraryOf({ root }) {
     const library = load(root, "rxraft/client");
     async function open(options) {
       const defaults = { token: "service", timeoutMs: PATIENCE_MS, requestTimeoutMs: PATIENCE_MS };

@@ -1,5 +1,4 @@
-// Folders, ports, processes and HTTP for the checks. The frozen programs of the releases import this file by name, so
-// an export may be added, but none may change its meaning.
+// Folders, ports, processes and HTTP for the checks.
 import { spawn } from "node:child_process";
 import { randomInt } from "node:crypto";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -21,7 +20,7 @@ const LOCK_PORT = 20899;
 
 const children = new Set();
 const folders = [];
-let nextPort = Number(process.env.RXRAFT_PORT_OFFSET ?? randomInt(SPARE_PORTS.length));
+let nextPort = randomInt(SPARE_PORTS.length);
 process.on("exit", () => {
   for (const child of children) child.kill("SIGKILL");
   for (const folder of folders) rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
@@ -51,13 +50,6 @@ export async function freePorts(count) {
     if (ports.length === count) return ports;
   }
   throw new Error(`fewer than ${count} ports are free from ${SPARE_PORTS[0]} to ${SPARE_PORTS.at(-1)}`);
-}
-
-/** The environment for a process that runs beside others, and takes up to `count` ports that none of them takes. */
-export function envWithPorts(count) {
-  const offset = nextPort;
-  nextPort += count;
-  return { ...process.env, RXRAFT_PORT_OFFSET: String(offset) };
 }
 
 /**

@@ -14,7 +14,7 @@ export class DatabaseCluster extends ThreeNodes {
   #writers = [];
   #isWriting = true;
 
-  /** @param program what the next process runs: the function `open`, the `count` of its migrations, and any `sink` */
+  /** @param program what the next process runs: the `count` of its migrations, and any `sink` */
   constructor(program) {
     super();
     this.program = program;
@@ -37,7 +37,7 @@ export class DatabaseCluster extends ThreeNodes {
     await this.runs[id].stop(signal);
     await this.writesThrough(othersOf(id));
     if (isEmptied) rmSync(join(this.folder, id), { recursive: true });
-    if (migrates && this.program.open === "openDatabase") this.program.count++;
+    if (migrates) this.program.count++;
     await this.up(id, root);
     await this.writesThrough();
   }

@@ -1,9 +1,9 @@
 /**
  * The application of rolling-database.mjs, on the library of any release. An order takes the next number, so two members
- * that wrote on the same rows would clash. From the second migration on, it has random bytes and a timer. With `sink`, a
+ * that wrote on the same rows would clash. It has random bytes and a timer. With `sink`, a
  * pipe appends to that file, and each order has its item as its user. Every tenth is then plain SQL.
  *
- * Usage: node spec/releases/database-member.mjs <built checkout> <JSON of id, nodes, dataDir, open, count and sink>
+ * Usage: node spec/releases/database-member.mjs <built checkout> <JSON of id, nodes, dataDir, count and sink>
  */
 import { appendFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -13,15 +13,15 @@ const { pipeTransitions } = load(process.argv[2], "rxraft");
 const { opsHandler, storeHandler } = load(process.argv[2], "rxraft/ops");
 const sqlite = load(process.argv[2], "rxraft/sqlite");
 
-const { id, nodes, dataDir, open, count, sink } = JSON.parse(process.argv[3]);
+const { id, nodes, dataDir, count, sink } = JSON.parse(process.argv[3]);
 const peers = Object.fromEntries(
   Object.entries(nodes).map(([id, [raft, http]]) => [
     id,
     { address: "127.0.0.1:" + raft, metadata: { http: "127.0.0.1:" + http } },
   ]),
 );
-const reporter = ({ type }) => /^(ChangedOver|StatesDiffer|TransactionDiverged)$/.test(type) && console.log(type);
-const db = await sqlite[open]({
+const reporter = ({ type }) => /^(StatesDiffer|TransactionDiverged)$/.test(type) && console.log(type);
+const db = await sqlite.openDatabase({
   node: {
     id,
     peers,
@@ -33,16 +33,13 @@ const db = await sqlite[open]({
   },
   migrations: [
     "CREATE TABLE orders (number INTEGER, item TEXT PRIMARY KEY, code TEXT, at TEXT DEFAULT CURRENT_TIMESTAMP, due INTEGER DEFAULT 0)",
-    "",
     "ALTER TABLE orders ADD note TEXT",
     "CREATE INDEX numbers ON orders (number)",
   ].slice(0, count),
   transactions: {
     place(context, item) {
-      const { sql, seed, now } = context;
+      const { sql, now } = context;
       const [{ last }] = sql`SELECT count(*) AS last FROM orders`;
-      if (count === 1)
-        return sql`INSERT INTO orders (number, item, code) VALUES (${last + 1}, ${item}, ${seed}) RETURNING number, item, code, at`[0];
       context.at(item, now + 1000, ["confirm", item]);
       return sql`INSERT INTO orders (number, item, code, due) VALUES (${last + 1}, ${item}, hex(randomblob(4)) || ${Math.random()}, 1) RETURNING number, item, code, at`[0];
     },

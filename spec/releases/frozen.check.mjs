@@ -1,9 +1,9 @@
-// The other checks prove nothing if the files of a release are adapted to later code.
+// The check of the data proves nothing if the fixtures of a release are adapted to later code.
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { CHECKSUMS, checksumsOf, pathIn, releases } from "./releases.mjs";
+import { CHECKSUMS, checksumsOf, hasFixtures, pathIn, releases } from "./releases.mjs";
 
-for (const release of releases())
+for (const release of releases().filter(hasFixtures))
   test(`the files of ${release} are as they were recorded`, () =>
     assert.equal(checksumsOf(release), readFileSync(pathIn(release, CHECKSUMS), "utf8")));

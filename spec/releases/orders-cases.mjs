@@ -37,10 +37,6 @@ export const OF_ORDERS = {
     ]);
     await until("the event", () => events.out.includes("BackupTaken")).finally(() => events.stop());
   },
-};
-
-/** Cases for clients that are at least as new as `openDatabase`. */
-export const OF_ORDERS_FOR_NEWER_CLIENTS = {
   async "200 queries travel together, each with its own answer or error, also large ones"({ own, port }) {
     const [store, before] = [
       await own.open({ token: "bob", state: false }),

@@ -51,10 +51,6 @@ export const OF_PIPES = {
     const [{ shrunk }] = await rxraft("snapshot", "--shrink");
     assert.deepEqual([dropped > 0, runningOn, shrunk.afterBytes > 0], [true, ["a"], true]);
   },
-};
-
-/** For clients and members from 0.5.0 on. The last case leaves the pipe `audit` failing, without a backlog. */
-export const OF_PIPES_WITH_PROBLEMS = {
   async "a burst of one user's actions with a new token for each keeps its order"({ own }) {
     const store = await own.open({ state: false });
     const tokens = Array.from({ length: 20 }, (_, i) => `hal.${i}`);
@@ -103,13 +99,10 @@ export const OF_PIPES_WITH_PROBLEMS = {
     assert.equal((await rxraft("skip-transition", "audit", id)).id, id);
     await until("an empty backlog", async () => (await audit()).backlog === 0);
   },
-};
-
-/** For clients from 0.6.0 on, and members from 0.5.0 on. The cases above have dropped a timer. */
-export const OF_A_WATCH_WITH_PROBLEMS = {
+  // The cases above have dropped a timer, which is a problem.
   async "watchCluster lists a member's problem"({ own, port }) {
     const problems = own.watchCluster([`http://127.0.0.1:${port}/raft`]).metrics.pipe(
-      mergeMap((metrics) => metrics.problems ?? []),
+      mergeMap((metrics) => metrics.problems),
       filter(({ code }) => code === "timerDropped"),
     );
     const { severity, subject } = await firstValueFrom(problems.pipe(timeout(PATIENCE_MS)));

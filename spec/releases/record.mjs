@@ -1,10 +1,9 @@
-// Records the build as a release, and freezes its folder. Usage: node spec/releases/record.mjs <release>
+// Records the data of this build as a release, and freezes its folder. Usage: node spec/releases/record.mjs <release>
 import { execFileSync } from "node:child_process";
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { closeBrowser } from "./browser.mjs";
 import { reserveFixturePorts, scratch } from "./common.mjs";
-import { publicNames } from "./names.mjs";
 import { CHECKSUMS, checksumsOf, hasFixtures, pathIn } from "./releases.mjs";
 import { SERVICE_FIXTURES } from "./service-fixtures.mjs";
 import { STORE_FIXTURES } from "./store-fixtures.mjs";
@@ -12,12 +11,9 @@ import { STORE_FIXTURES } from "./store-fixtures.mjs";
 const [release] = process.argv.slice(2);
 if (release === undefined) refuse("usage: node spec/releases/record.mjs <release>");
 if (existsSync(pathIn(release, CHECKSUMS))) refuse(`${release} is recorded and frozen; name a new release`);
-for (const file of ["programs.mjs", "types.ts"])
-  if (!existsSync(pathIn(release, file))) refuse(`write ${pathIn(release, file)} first, because recording freezes it`);
+if (!hasFixtures(release)) refuse(`${release} needs no fixtures, because WITHOUT_FIXTURES in releases.mjs lists it`);
 
-writeFileSync(pathIn(release, "names.json"), `${JSON.stringify(await publicNames({ isBrief: true }), null, 2)}\n`);
-if (hasFixtures(release)) await recordFixtures();
-else console.log(`${release} gets no fixtures, because WITHOUT_FIXTURES in releases.mjs lists it.`);
+await recordFixtures();
 writeFileSync(pathIn(release, CHECKSUMS), checksumsOf(release));
 
 async function recordFixtures() {

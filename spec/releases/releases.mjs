@@ -1,7 +1,7 @@
-// Each folder beside this file belongs to one release.
+// Each folder beside this file has the fixtures of one release.
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
-import { existsSync, readdirSync, readFileSync, statSync } from "node:fs";
+import { readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 
 export const CHECKSUMS = "SHA256SUMS";
@@ -27,7 +27,7 @@ const WITHOUT_FIXTURES = ["7b9691c0", "eae67f34"];
 export function releases() {
   const folders = readdirSync(import.meta.dirname, { withFileTypes: true }).filter((entry) => entry.isDirectory());
   const names = folders.map(({ name }) => name);
-  assert.deepEqual(names.sort(), RELEASES.toSorted(), `RELEASES in releases.mjs must list the folders ${names}`);
+  assert.deepEqual(names.sort(), RELEASES.filter(hasFixtures).sort(), `releases.mjs must list the folders ${names}`);
   return RELEASES;
 }
 
@@ -37,15 +37,6 @@ export function hasFixtures(release) {
 
 export function pathIn(release, ...parts) {
   return join(import.meta.dirname, release, ...parts);
-}
-
-/**
- * The differences from a release that are no breaks. `programs` maps the name of a program to the reason why it no longer
- * works. `internals` maps a type to its members that were never meant for users.
- */
-export function rulingsOf(release) {
-  const file = pathIn(release, "rulings.json");
-  return existsSync(file) ? JSON.parse(readFileSync(file, "utf8")) : { programs: {}, internals: {} };
 }
 
 /** The checksums of the files of a release, in the format of `sha256sum`. */

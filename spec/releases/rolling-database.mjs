@@ -6,20 +6,22 @@ import { withDriver } from "./build-release.mjs";
 import { PATIENCE_MS, ROOT, scratch, until } from "./common.mjs";
 import { DatabaseCluster } from "./database-cluster.mjs";
 import { load } from "./load.mjs";
+import { checkFormat, checkUpgrade, lowerFormatOf, MIN_FORMAT } from "./rolling-format.mjs";
 import { checkPipe } from "./rolling-pipe.mjs";
 import { IDS } from "./three-nodes.mjs";
 
 /**
  * No call of a running member fails, no row is lost or doubled, and each timer fires once. A client of the release keeps
- * its lock, its key and its query. A release without `openDatabase` runs `openSqlite`, and changes over at the end.
+ * its lock, its key and its query.
+ * @param founder an earlier build that creates the cluster, which then runs the release at a lower format
  */
-export async function rollDatabase({ root, hasDatabase, hasPipes }, say) {
+export async function rollDatabase(root, say, { founder } = {}) {
   const oldRoot = withDriver(root);
-  const sink = hasPipes ? join(scratch(), "piped") : undefined;
-  const cluster = new DatabaseCluster(
-    hasDatabase ? { open: "openDatabase", count: 2, sink } : { open: "openSqlite", count: 1 },
-  );
-  await cluster.start(oldRoot);
+  // A pipe would raise the lower format.
+  const sink = founder === undefined ? join(scratch(), "piped") : undefined;
+  const cluster = new DatabaseCluster({ count: 1, sink });
+  await cluster.start(founder === undefined ? oldRoot : withDriver(founder));
+  if (founder !== undefined) await cluster.restartAll(oldRoot);
   const urls = IDS.map((id) => `${cluster.urlOf(id)}/store`);
   const client = await load(root, "rxraft/client").connect(urls, {
     timeoutMs: PATIENCE_MS,
@@ -32,8 +34,12 @@ export async function rollDatabase({ root, hasDatabase, hasPipes }, say) {
   const keyed = await placeKeyed();
 
   cluster.beginWrites(client);
+  await cluster.writesThrough();
+  const oldFormat = founder === undefined ? null : await lowerFormatOf(cluster);
   await upgrade(cluster, oldRoot);
-  if (!hasDatabase) await changeOver(cluster);
+  await checkFormat(cluster, MIN_FORMAT);
+  if (oldFormat !== null) say(`the format has risen from ${oldFormat} to ${MIN_FORMAT} by itself`);
+  await checkUpgrade(cluster);
   await cluster.endWrites();
 
   assert.deepEqual(await placeKeyed(), keyed);
@@ -44,7 +50,7 @@ export async function rollDatabase({ root, hasDatabase, hasPipes }, say) {
   }
   assert.deepEqual(errors, []);
   await cluster.checkEqual();
-  if (hasPipes) {
+  if (sink !== undefined) {
     const { json: rows } = await cluster.send("a", "GET", "/orders");
     say(await checkPipe(sink, rows.map(({ item }) => item).reverse()));
   }
@@ -65,14 +71,6 @@ async function upgrade(cluster, oldRoot) {
   await cluster.makeLeader("b");
   await cluster.restart("a", ROOT);
   await cluster.restart("c", ROOT, { signal: "SIGKILL" });
-  await until("the upgrade", () => cluster.send("a", "POST", "/upgrade", {}));
-}
-
-async function changeOver(cluster) {
-  cluster.program.open = "openDatabase";
-  for (const id of IDS) await cluster.restart(id, ROOT);
-  await until("the changeover", () => IDS.every((id) => cluster.runs[id].out.includes("ChangedOver")));
-  await cluster.restart("a", ROOT, { migrates: true });
 }
 
 /** Returns the member's rows, the newest first. */

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
-import { until } from "./common.mjs";
+import { connect } from "rxraft/client";
+import { PATIENCE_MS, until } from "./common.mjs";
 import { IDS } from "./three-nodes.mjs";
 
 const NAME = "rolling";
@@ -48,4 +49,17 @@ export class OldLock {
       return answer.status < 500 && answer;
     });
   }
+}
+
+/** A client of this build takes a lock. On a store, the lock fences an action, which its key applies only once. */
+export async function checkNewLock(cluster) {
+  const patient = { timeoutMs: PATIENCE_MS };
+  const urls = IDS.map((id) => `${cluster.urlOf(id)}/store`);
+  const remote = await connect(urls, { state: false, ...patient });
+  const lock = await remote.lock("door", { ...patient, ttlMs: 3_600_000 });
+  if (cluster.kind === "store") {
+    const dispatch = () => remote.dispatch({ key: "accepted", value: "x" }, { ...patient, key: "once", lock });
+    assert.deepEqual(await dispatch(), await dispatch());
+  }
+  await remote.stop();
 }

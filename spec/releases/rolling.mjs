@@ -1,54 +1,55 @@
 /**
- * Upgrades three processes of an earlier release to this build, one by one, while clients write through all of them.
- * It does so for `rxraft serve`, a store and a database. Usage: node spec/releases/rolling.mjs [release | newest]...
+ * Upgrades three processes of the last release to this build, one by one, while clients write through all of them.
+ * It does so for `rxraft serve`, a store and a database. Usage: node spec/releases/rolling.mjs [--all]
  *
  * While the versions are mixed, each must lead once, and must accept the writes that the other forwards. Each upgraded
  * node must catch up from a snapshot. A node that goes back must read the snapshot and the log that this build has
- * written, and must lead. Then the format rises. In the end, all nodes must hold every acknowledged write.
+ * written, and must lead. In the end, all nodes must hold every acknowledged write.
+ *
+ * `--all` adds clusters that run the last release at a lower format, because nobody has run `rxraft upgrade`.
  */
 import assert from "node:assert/strict";
-import { builtReleases } from "./build-release.mjs";
+import { parseArgs } from "node:util";
+import { builtCommit, builtLastRelease } from "./build-release.mjs";
 import { PATIENCE_MS, ROOT } from "./common.mjs";
 import { Lanes } from "./lanes.mjs";
 import { RollingCluster } from "./rolling-cluster.mjs";
 import { rollDatabase } from "./rolling-database.mjs";
-import {
-  checkFirstLock,
-  checkOldBuild,
-  checkRefusals,
-  checkUpgrade,
-  COMPARISON_FORMAT,
-  LOCK_FORMAT,
-  OldSession,
-} from "./rolling-format.mjs";
+import { checkFormat, checkUpgrade, lowerFormatOf, MIN_FORMAT } from "./rolling-format.mjs";
 import { checkCommitHints } from "./rolling-hints.mjs";
-import { OldLock } from "./rolling-lock.mjs";
+import { checkNewLock, OldLock } from "./rolling-lock.mjs";
 import { OldWatch } from "./rolling-watch.mjs";
 import { IDS, othersOf } from "./three-nodes.mjs";
 
-const lanes = new Lanes({ min: 2, max: 4 });
-const checks = (await builtReleases()).flatMap(checksOf).sort((a, b) => b.seconds - a.seconds);
-await Promise.all(checks.map(run));
+/** The releases that create the clusters with a lower format. Their formats are 0, 2 and 4. */
+const FOUNDERS = { service: "14a46ae", store: "9f8f2c74", database: "63e16fed" };
 
-/** `seconds` is a rough duration, by which the longest checks begin first. */
-function checksOf(old) {
-  // Secrets came with the same release as the client.
-  const { release, root, hasClient: hasSecret, hasQueries, hasDatabase } = old;
-  const checks = [];
-  const add = (name, seconds, work) => checks.push({ name: `${release}, ${name}`, seconds, work });
-  add(hasSecret ? "service with a secret" : "service", 30, (say) =>
-    roll(new RollingCluster("service", { hasSecret }), root, say),
-  );
-  add("store", 35, (say) => roll(new RollingCluster("store"), root, say));
-  if (hasQueries) add("database", 45, (say) => rollDatabase(old, say));
-  if (hasDatabase) {
-    add("hints to this build", 20, (say) => checkCommitHints(root, { intact: root, behind: ROOT }, say));
-    add("hints from this build", 20, (say) => checkCommitHints(root, { intact: ROOT, behind: root }, say));
-  }
-  return checks;
+const { values: flags } = parseArgs({ options: { all: { type: "boolean" } } });
+const { root: oldRoot } = await builtLastRelease();
+const lanes = new Lanes({ min: 2, max: 4 });
+
+/** The longest checks begin first. */
+const checks = {
+  database: (say) => rollDatabase(oldRoot, say),
+  store: (say) => roll(new RollingCluster("store"), say),
+  "service with a secret": (say) => roll(new RollingCluster("service", { hasSecret: true }), say),
+  ...(flags.all && (await checksOfLowerFormats())),
+  "hints to this build": (say) => checkCommitHints(oldRoot, { intact: oldRoot, behind: ROOT }, say),
+  "hints from this build": (say) => checkCommitHints(oldRoot, { intact: ROOT, behind: oldRoot }, say),
+};
+await Promise.all(Object.entries(checks).map(run));
+
+async function checksOfLowerFormats() {
+  const roots = {};
+  for (const [kind, commit] of Object.entries(FOUNDERS)) roots[kind] = await builtCommit(commit);
+  return {
+    "database of a lower format": (say) => rollDatabase(oldRoot, say, { founder: roots.database }),
+    "store of a lower format": (say) => rollLowerFormat(new RollingCluster("store"), roots.store, say),
+    "service of a lower format": (say) => rollLowerFormat(new RollingCluster("service"), roots.service, say),
+  };
 }
 
-async function run({ name, work }) {
+async function run([name, work]) {
   await lanes.enter();
   const limit = setTimeout(() => assert.fail(`${name}: the check has not ended within five minutes`), 5 * PATIENCE_MS);
   try {
@@ -60,36 +61,42 @@ async function run({ name, work }) {
   lanes.leave();
 }
 
-async function roll(cluster, oldRoot, say) {
+async function roll(cluster, say) {
   await cluster.start(oldRoot);
-  // 14a46ae has no versions. It is format 0, and can't notice a higher one.
-  const oldFormat = (await cluster.metricsOf("a")).versions?.agreed.format ?? 0;
-  const lock = oldFormat >= LOCK_FORMAT ? await OldLock.take(cluster) : null;
-  const session = oldFormat < LOCK_FORMAT && cluster.kind === "store" ? await OldSession.open(cluster) : null;
-  const compares = oldFormat >= COMPARISON_FORMAT;
-  const watch = compares && cluster.kind === "service" ? await OldWatch.start(cluster, oldRoot) : null;
-  const checkMixed = () => Promise.all([lock?.check(), watch?.check(), compares && checkNoDifference(cluster)]);
+  const oldFormat = (await cluster.metricsOf("a")).versions.agreed.format;
+  const lock = await OldLock.take(cluster);
+  const watch = cluster.kind === "service" ? await OldWatch.start(cluster, oldRoot) : null;
+  await thereAndBack(cluster, say, () => Promise.all([lock.check(), watch?.check(), checkNoDifference(cluster)]));
+  await checkNewLock(cluster);
+  await checkFormat(cluster, oldFormat);
+  say(`the format was ${oldFormat}, and is ${await checkUpgrade(cluster)} after \`rxraft upgrade\``);
+  await lock.checkHandOver();
+  await watch?.checkAndStop();
+  say(await cluster.finish());
+}
+
+/** This takes no lock and sets no TTL before the upgrade, because the last release would raise the format for them. */
+async function rollLowerFormat(cluster, founder, say) {
+  await cluster.start(founder);
+  await cluster.restartAll(oldRoot);
+  await cluster.writesThrough(IDS);
+  const oldFormat = await lowerFormatOf(cluster);
+  await thereAndBack(cluster, say, () => Promise.all([checkFormat(cluster, MIN_FORMAT), checkNoDifference(cluster)]));
+  say(`the format has risen from ${oldFormat} to ${MIN_FORMAT} by itself`);
+  await checkNewLock(cluster);
+  say(await cluster.finish());
+}
+
+/** Upgrades all members. Then one goes back, and is upgraded again. `checkMixed` runs under each leader on the way. */
+async function thereAndBack(cluster, say, checkMixed) {
   for (const id of IDS) {
-    await upgrade(cluster, id, () => (lock === null ? id === "b" && checkRefusals(cluster) : checkMixed()));
+    await upgrade(cluster, id, checkMixed);
     say(`${id} is upgraded; its snapshot ends at ${(await cluster.metricsOf(id)).snapshot.index}`);
   }
-  await rollBack(cluster, "b", oldRoot, checkMixed);
+  await rollBack(cluster, "b", checkMixed);
   say(`b is rolled back; its snapshot ends at ${(await cluster.metricsOf("b")).snapshot.index}`);
   await cluster.runs.b.stop();
   await cluster.up("b", ROOT);
-  const holder = await checkFirstLock(cluster, oldFormat);
-  const format = await checkUpgrade(cluster);
-  say(`b is upgraded again; the format was ${oldFormat}, and is ${format}`);
-  await session?.writeLast();
-  await session?.checkExpiry();
-  if (oldFormat > 0 && format > oldFormat) {
-    await checkOldBuild(cluster, oldRoot, oldFormat);
-    say("the old build has met the new format, and has done no harm");
-  }
-  await lock?.checkHandOver();
-  await watch?.checkAndStop();
-  await holder.stop();
-  say(await cluster.finish());
 }
 
 async function upgrade(cluster, id, checkMixed) {
@@ -97,11 +104,11 @@ async function upgrade(cluster, id, checkMixed) {
   await cluster.writesThrough(othersOf(id));
   for (const other of othersOf(id)) await cluster.compact(other);
   await cluster.up(id, ROOT);
-  // c is the last node of the earlier release.
+  // c is the last node of the last release.
   await leadInTurn(cluster, new Set([id, "c"]), checkMixed);
 }
 
-async function rollBack(cluster, id, oldRoot, checkMixed) {
+async function rollBack(cluster, id, checkMixed) {
   await cluster.compact(id);
   await cluster.writesThrough(IDS);
   await cluster.runs[id].stop();

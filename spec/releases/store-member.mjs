@@ -26,8 +26,6 @@ const store = await openReplicated({
   sessions: { sessionTimeoutMs: 6000 },
 });
 onSchedule(store, "* * * * * *", () => undefined, { name: "tick" });
-const expiredSessions = [];
-store.node.events.subscribe((event) => event.type === "SessionExpired" && expiredSessions.push(event.session));
 
 const ROUTES = {
   "PUT kv": (value, key) => store.dispatch({ key, value }).then(() => ({ revision: 1 })),
@@ -40,13 +38,9 @@ const ROUTES = {
       next: null,
     };
   },
-  "POST lock": (options, name) => store.lock(name, JSON.parse(options)).then((lock) => lock.release()),
-  "POST dispatch": (args) => store.dispatch(...JSON.parse(args)),
-  "POST propose": (command) => store.node.propose(JSON.parse(command)),
-  "GET expired": () => expiredSessions,
 };
 const ops = opsHandler(store.node, { authorize: () => "admin" });
-const remote = storeHandler?.(store, { authorize: () => "write", basePath: "/store" }) ?? ops;
+const remote = storeHandler(store, { authorize: () => "write", basePath: "/store" });
 
 createServer(async (request, response) => {
   const [, first, second] = request.url.split(/[/?]/);

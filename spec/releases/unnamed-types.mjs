@@ -2,7 +2,7 @@
 import { join, relative, resolve } from "node:path";
 import ts from "typescript";
 import { ROOT } from "./common.mjs";
-import { compileExports } from "./names-in-types.mjs";
+import { compileExports } from "./exports.mjs";
 
 /** Types through which only rxraft's own parts work together. Don't add one: tag the member that has it `@internal`. */
 const WIRING = [
