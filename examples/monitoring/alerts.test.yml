@@ -29,7 +29,7 @@ tests:
       - { series: 'rxraft_calls_stopped{job="shop",node_id="a"}', values: 1x12 }
       - { series: 'rxraft_calls_stopped{job="shop",node_id="b"}', values: 1x10 0 0 }
       - { series: 'rxraft_calls_stopped{job="shop",node_id="c"}', values: 0x4 1x2 stale }
-      # The other member runs an earlier release, which lacks the gauge.
+      # The other member doesn't report the gauge.
       - { series: 'rxraft_running{job="blog",node_id="a"}', values: 1x12 }
       - { series: 'rxraft_running{job="blog",node_id="b"}', values: 1x12 }
       - { series: 'rxraft_calls_stopped{job="blog",node_id="a"}', values: 1x12 }

@@ -454,7 +454,7 @@ export interface EventBodies extends ApplicationEventBodies {
   };
   /** This node's option `initial` is not the one that the cluster began with, and no migration explains that. */
   InitialIgnored: { readonly message: string };
-  /** After the entry at `index`, the log holds what transactions wrote, and `openSqlite` no longer opens the database. */
+  /** The database came from an earlier release whose log held the calls of transactions. After the entry at `index`, the log holds what they wrote. */
   ChangedOver: { readonly index: LogIndex };
   /**
    * A logged statement of `openDatabase` has had another outcome here than on the member that ran the transaction, so the

@@ -13,7 +13,7 @@ import type { VersionReportInput } from "./turn.js";
 
 /**
  * The highest format of rxraft that this build reads. Raise it for every new message, field, record or command, and
- * list what it adds in base/formats.ts and in UPGRADE-NOTES.md.
+ * list what it adds in base/formats.ts and in CHANGELOG.md.
  */
 export const FORMAT = 6;
 

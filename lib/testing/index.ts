@@ -1,3 +1,10 @@
+/**
+ * Tools to test your service, state machine or adapter: a cluster in memory, a fake node and events for marble tests,
+ * test suites for adapters and state machines, a virtual clock, reproducible simulations of clusters with faults, and a
+ * linearizability checker.
+ */
+// eslint-disable-next-line @typescript-eslint/triple-slash-reference -- lets users' declarations name its types
+/// <reference path="../index.ts" preserve="true" />
 export { type DiskMachineFixture, diskMachineSuite } from "./disk-machine-suite.js";
 export { FakeNode, type FakeNodeOptions } from "./fake-node.js";
 export { type DiskImage, Invariants, InvariantViolation, type ObservedRun } from "./invariants.js";

@@ -84,8 +84,7 @@ export const APPLICATION_PROBLEMS = {
     title: "Many idempotency keys",
     message:
       "The idempotency keys of the last hour take about half of their limit or more. At the limit, writes with a new key are refused.",
-    nextStep:
-      "Run `rxraft upgrade` if you haven't since the last release of rxraft, because it may raise the limit. Otherwise use shorter or fewer keys.",
+    nextStep: "Use shorter or fewer keys.",
     about:
       "The warning comes this early because nothing frees a key before its hour has passed. The problem ends below 47 % of [the limit](limits.md#sessions-and-idempotency-keys).",
   },

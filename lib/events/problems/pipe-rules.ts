@@ -76,8 +76,7 @@ export const PIPE_PROBLEMS = {
     subject: "pipe",
     title: "A pipe has not started",
     message: 'The pipe "<pipe>" has not started, and will get no transition from before its start.',
-    nextStep:
-      "Remove the obstacle that the pipe's line in `rxraft status` names. During an upgrade, finish the rollout.",
+    nextStep: "Remove the obstacle that the pipe's line in `rxraft status` names.",
     about:
       "The start of [a new pipe](../guides/following-changes.md#add-change-or-retire-a-pipe) has failed, or takes more than a few seconds.",
     // Without a leader, a member may only not know yet that the pipe has started.

@@ -1,3 +1,9 @@
+/**
+ * A SQLite database that every member of a cluster has. Needs the package better-sqlite3.
+ * @module rxraft/sqlite
+ */
+// eslint-disable-next-line @typescript-eslint/triple-slash-reference -- lets users' declarations name its types
+/// <reference path="../../index.ts" preserve="true" />
 export { type DatabaseOptions, openDatabase } from "./open.js";
 export type { Context, QueryContext, Sql, TransactionContext } from "../../sqlite/base/program.js";
 export type { DatabaseStore, SqliteStore } from "../../sqlite/store.js";

@@ -8,6 +8,10 @@ import { sourcesIn } from "./sources.js";
 
 const documents = readDocuments();
 const pages = documents.filter(({ path }) => path.startsWith("docs/"));
+const shippedPages = documents.filter(({ path }) => /^(docs\/|examples\/|README|CHANGELOG|SECURITY)/.test(path));
+
+/** The programs, scripts and configurations among the examples. */
+const EXAMPLE_FILE = /(\.(tsx?|cjs|html|sql|sh|yml)|Dockerfile)$/;
 
 it("docs/README.md lists every page", () => {
   const contents = defined(pages.find(({ path }) => path === "docs/README.md"));
@@ -15,7 +19,7 @@ it("docs/README.md lists every page", () => {
   expect(pages.filter((page) => page !== contents && !isListed(page.path)).map(({ path }) => path)).toEqual([]);
 });
 
-describe("only the upgrade notes and the change log name earlier releases", () => {
+describe("only the page on upgrading and the change log name earlier releases or openSqlite", () => {
   const changeLog = defined(documents.find(({ path }) => path === "CHANGELOG.md"));
   const { version } = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8")) as { readonly version: string };
   const versions = [...changeLog.text.matchAll(/(?<=^## )\d+\.\d+\.\d+/gm)]
@@ -27,12 +31,15 @@ describe("only the upgrade notes and the change log name earlier releases", () =
     .map((name) => name.slice(0, 7));
   /** The benchmarks name raft-wal, whose versions look like ours. */
   const namesRelease = (line: string): boolean =>
+    /\bopenSqlite\b/.test(line) ||
     commits.some((commit) => line.includes(commit)) ||
     [...line.matchAll(/(?<![\d.]|raft-wal )\d+(?:\.\d+)+/g)].some(([number]) => versions.includes(number));
 
   it.each([
     ["Members of 0.3.0.", true],
     ["`14a46ae` ignores it", true],
+    ["a transaction of `openSqlite`", true],
+    ["[the steps](upgrading.md#from-opensqlite)", false],
     ["10.0.1.0 and 0.1.0.7", false],
     ["hashicorp/raft 1.7.2 with raft-wal 0.3.0", false],
   ])("'%s' names one: %s", (line, expected) => {
@@ -40,8 +47,8 @@ describe("only the upgrade notes and the change log name earlier releases", () =
   });
 
   it.each([
-    ...documents.filter(({ path }) => /^(docs\/|examples\/|README|SECURITY)/.test(path)),
-    ...sourcesIn("examples"),
+    ...shippedPages.filter(({ path }) => !["CHANGELOG.md", "docs/operations/upgrading.md"].includes(path)),
+    ...sourcesIn("examples", EXAMPLE_FILE),
   ])("$path names none", ({ text }) => {
     expect(text.split("\n").filter(namesRelease)).toEqual([]);
   });
@@ -72,10 +79,11 @@ describe("the page on the plain node", () => {
   });
 });
 
-it("the shipped pages have at most 89,000 words, apart from the reference of metrics.value", () => {
-  const isShipped = /^(docs\/|examples\/|README|CHANGELOG|UPGRADE-NOTES|SECURITY)/;
-  const counted = documents.filter(({ path }) => isShipped.test(path) && !path.endsWith("metrics-value.md"));
-  expect(counted.flatMap(({ text }) => text.match(/\S+/g) ?? []).length).toBeLessThanOrEqual(89_000);
+it("the shipped pages have at most 84,000 words, apart from the change log and the reference of metrics.value", () => {
+  const counted = shippedPages.filter(
+    ({ path }) => !["CHANGELOG.md", "docs/reference/metrics-value.md"].includes(path),
+  );
+  expect(counted.flatMap(({ text }) => text.match(/\S+/g) ?? []).length).toBeLessThanOrEqual(84_000);
 });
 
 it("messages and comments cite only pages that exist", () => {

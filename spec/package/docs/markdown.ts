@@ -47,7 +47,6 @@ export function readDocuments(): Document[] {
   return [
     "README.md",
     "CHANGELOG.md",
-    "UPGRADE-NOTES.md",
     "CONTRIBUTING.md",
     "SECURITY.md",
     "lib/README.md",
@@ -55,7 +54,6 @@ export function readDocuments(): Document[] {
     "spec/README.md",
     "spec/bench/README.md",
     "spec/releases/README.md",
-    "spec/releases/early-programs.md",
     "spec/system/scenarios/README.md",
     "spec/system/simulate/README.md",
     ...["docs", "docs/watch", "docs/guides", "docs/recipes", "docs/operations", "docs/reference", "docs/about"].flatMap(

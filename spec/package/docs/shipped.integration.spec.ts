@@ -40,8 +40,8 @@ describe("the package", () => {
     expect(pages.map(({ path }) => path).filter((path) => !shipped.has(path))).toEqual([]);
   });
 
-  it.each(["CHANGELOG.md", "UPGRADE-NOTES.md"])("has %s", (path) => {
-    expect([...shipped]).toContain(path);
+  it("has the change log", () => {
+    expect([...shipped]).toContain("CHANGELOG.md");
   });
 
   it("has no data, secrets or dependencies of the examples", () => {
