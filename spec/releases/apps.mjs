@@ -165,7 +165,7 @@ export function openBoard(node, { version = 1, title = "as founded", movesTimers
   );
 }
 
-/** The options of `openSqlite` with `count` migrations. `rows` gives what the transactions have returned. */
+/** The program that `openSqlite` ran, with `count` migrations. `rows` gives what the transactions have returned. */
 export const library = {
   program: (count) => ({
     migrations: [

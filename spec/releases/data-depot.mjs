@@ -20,7 +20,7 @@ export async function checkDepot(folder, expected, running) {
     assert.deepEqual(await store.query("items"), items, "the items after the repeated keys");
     if (isLast) break;
 
-    assert.equal(store.metrics.value.versions.agreed.format, Math.max(6, format), "the agreed format");
+    assert.equal(store.metrics.value.versions.agreed.format, format, "the agreed format");
     const [name, options] = ["later", { key: "later" }];
     keys.push({ name, options, outcome: await outcomeOf(store, name, options) });
     items.push(isEdited ? "LATER" : name);

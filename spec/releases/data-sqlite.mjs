@@ -1,4 +1,4 @@
-// The part of data.check.mjs that concerns rxraft/sqlite.
+// The part of data.check.mjs that concerns the calls that `openSqlite` has logged. They open with `openDatabase`.
 import assert from "node:assert/strict";
 import { openDatabase } from "rxraft/sqlite";
 import { library, show } from "./apps.mjs";

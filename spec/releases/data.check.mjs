@@ -33,6 +33,7 @@ import {
 } from "./data-coordination.mjs";
 import { checkDepot } from "./data-depot.mjs";
 import { restoreAnyBackup, stopAll, STRICT, watchInitial } from "./data-members.mjs";
+import { checkEditedLog, checkOwnTimers } from "./data-open-sqlite.mjs";
 import { checkShop } from "./data-shop.mjs";
 import { checkDatabase } from "./data-sqlite.mjs";
 import { checkTill } from "./data-till.mjs";
@@ -42,6 +43,8 @@ const CHECKS = {
   store: checkStore,
   board: checkBoard,
   sqlite: checkDatabase,
+  ownTimers: checkOwnTimers,
+  editedLog: checkEditedLog,
   shop: checkShop,
   till: checkTill,
   depot: checkDepot,
