@@ -73,7 +73,7 @@ function bestOf({ answers }: Survey): Member | null {
     .sort((a, b) => b.metrics.term - a.metrics.term);
   const best = led.find(({ metrics }) => metrics.nodeId === led[0]?.metrics.leaderId) ?? led[0];
   if (best === undefined) return null;
-  return { node: best.metrics.nodeId, endpoint: best.endpoint, sqliteConflict: best.metrics.sqliteConflict ?? null };
+  return { node: best.metrics.nodeId, endpoint: best.endpoint, sqliteConflict: best.metrics.sqliteConflict };
 }
 
 async function compareAt({ node, endpoint }: Member, cluster: ClusterClient, timeoutMs: number): Promise<Compared> {

@@ -25,7 +25,6 @@ import { byHistory, warnOfSplit } from "./split-brain.js";
 import { CliError, EXIT, interruptedExit, type Terminal, unlessInterrupted } from "./terminal.js";
 import { adviceOnVersions } from "./upgrade-command.js";
 import { type Survey, survey } from "./survey.js";
-import { problemsOf } from "../events/problems/fold.js";
 import { joinProblems } from "../events/problems/join.js";
 import { type Silence, unanswered } from "../events/problems/unreachable.js";
 import { problemOf } from "../events/problems/rules.js";
@@ -47,7 +46,7 @@ interface NodeStatus {
   readonly reachable: boolean;
   /** The reason why the node is not reachable; null if it is reachable. */
   readonly error: string | null;
-  /** Why the node is unfit; null if it is fit, is not reachable, or is too old to say. */
+  /** Why the node is unfit; null if it is fit, or is not reachable. */
   readonly unfitReason: UnfitReason | null;
   readonly hasLostFiles?: boolean;
   /** What the node lists. For a member that was asked in vain, `memberUnreachable`. */
@@ -139,11 +138,13 @@ export function statusOf({ answers, errors, configuration }: Survey): readonly N
   for (const [id, info] of Object.entries(configuration.nodes)) {
     if (answers.has(id)) continue;
     const http = httpOf(info);
-    // A member without an HTTP address can't be asked for its role, so check whether other nodes call it their leader.
-    const isLeader = http === null && rows.some((row) => row.leader === id && row.term === term);
+    const silence = errors.get(http ?? "");
+    // Such a member may run, but can't be asked for its role. So check whether other nodes call it their leader.
+    const mayLead = http === null || silence?.isEarlierRelease === true;
+    const isLeader = mayLead && rows.some((row) => row.leader === id && row.term === term);
     const role = isLeader ? "leader" : configuration.learners.includes(id) ? "learner" : "voter";
     const reason = http === null ? "its HTTP address is unknown" : "another node answers at its HTTP address";
-    rows.push(unreachable(id, role, info.address, http, errors.get(http ?? "") ?? { reason }));
+    rows.push(unreachable(id, role, info.address, http, silence ?? { reason }));
   }
   return rows.sort((a, b) => (a.id < b.id ? -1 : 1));
 }
@@ -155,11 +156,10 @@ function highestCommit(own: RaftMetrics, answers: Survey["answers"]): number {
 }
 
 function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: number): NodeStatus {
-  const { role, term, leaderId, committed, applied, snapshot, membership, runningState } = metrics;
+  const { role, term, leaderId, committed, applied, snapshot, membership, runningState, isRemoved } = metrics;
   const member = ofNode(membership.effective.nodes, id);
   const { databaseBytes, freeBytes = null, marginBytes } = metrics.storage ?? {};
-  const pipes = metrics.application?.pipes ?? [];
-  const isRemoved = metrics.isRemoved === true;
+  const pipes = metrics.application.pipes ?? [];
   const standing = isRemoved ? "removed" : member === undefined ? `${role} (not a member)` : role;
   return {
     id,
@@ -174,10 +174,10 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
     http: endpoint,
     reachable: true,
     error: null,
-    problems: problemsOf(metrics),
-    unfitReason: metrics.unfitReason ?? null,
-    ...(metrics.hasLostFiles === true && { hasLostFiles: true }),
-    exposedAddress: metrics.exposedAddress ?? null,
+    problems: metrics.problems,
+    unfitReason: metrics.unfitReason,
+    ...(metrics.hasLostFiles && { hasLostFiles: true }),
+    exposedAddress: metrics.exposedAddress,
     ...(databaseBytes !== undefined && {
       disk: {
         databaseBytes,
@@ -186,9 +186,9 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
         ...(marginBytes !== undefined && { marginBytes }),
       },
     }),
-    ...(typeof metrics.sqliteConflict === "string" && { sqliteConflict: metrics.sqliteConflict }),
+    ...(metrics.sqliteConflict !== null && { sqliteConflict: metrics.sqliteConflict }),
     ...(pipes.length > 0 && { pipes }),
-    comparison: member === undefined || isRemoved ? null : (metrics.comparison ?? null),
+    comparison: member === undefined || isRemoved ? null : metrics.comparison,
   };
 }
 

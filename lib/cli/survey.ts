@@ -5,6 +5,7 @@ import type { RaftMetrics } from "../events/metrics.js";
 import type { Silence } from "../events/problems/unreachable.js";
 import { httpOf } from "../ops/http/member-report.js";
 import { isProblemList } from "../ops/status/problems.js";
+import { EarlierReleaseError, refuseEarlierRelease } from "../remote/watch/earlier-release.js";
 import { withoutToken } from "../remote/watch/privacy.js";
 import { historyIn } from "../remote/watch/trusted-addresses.js";
 import { AccessError, type ClusterClient, jsonOf, refusalError } from "./cluster-client.js";
@@ -50,7 +51,8 @@ export async function survey(cluster: ClusterClient): Promise<Survey> {
       if (error instanceof AccessError) denials.push(error);
       const text = (error as { code?: string }).code ?? shortMessageOf(error).replace(/\n.*/s, "");
       const reason = withoutToken(text, cluster.options.http.credentials.token?.secret);
-      errors.set(endpoint, { reason, isMisconfigured: error instanceof AccessError });
+      const isEarlierRelease = error instanceof EarlierReleaseError;
+      errors.set(endpoint, { reason, isMisconfigured: error instanceof AccessError, isEarlierRelease });
     }
   };
   await Promise.all(cluster.endpoints.map(ask));
@@ -84,12 +86,13 @@ async function behindBalancers(
   );
 }
 
+/** @throws {EarlierReleaseError} or why the endpoint does not answer with metrics. */
 export async function metricsAt(endpoint: string, { named }: ClusterClient, node?: string): Promise<RaftMetrics> {
   const reply = await named.send(endpoint, "GET", "/metrics.json", { node, timeoutMs: PROBE_TIMEOUT_MS });
   const metrics = jsonOf(reply) as Partial<RaftMetrics> | null;
   if (metrics?.membership === undefined || metrics.nodeId === undefined) throw refusalError(reply);
-  if (metrics.problems !== undefined && !isProblemList(metrics.problems))
-    throw new CliError(`${endpoint} has sent a malformed list of problems`);
+  refuseEarlierRelease(metrics);
+  if (!isProblemList(metrics.problems)) throw new CliError(`${endpoint} has sent a malformed list of problems`);
   named.balancers.note(endpoint, metrics.nodeId);
   return metrics as RaftMetrics;
 }

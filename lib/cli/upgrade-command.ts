@@ -21,7 +21,7 @@ export const upgradeCommand: ClientCommand = {
 export function adviceOnVersions(nodes: readonly RaftMetrics[]): string | null {
   const term = Math.max(...nodes.map((node) => node.term));
   const leader = nodes.find((node) => node.role === "leader" && node.term === term);
-  if (leader?.versions === undefined) return null;
+  if (leader === undefined) return null;
   const { own, agreed, heldBackBy } = leader.versions;
   const inUse = `The cluster uses version ${agreed.machine} of the application and format ${agreed.format} of rxraft.`;
   if (!hasNewerMember(nodes, agreed)) return null;
@@ -32,7 +32,7 @@ export function adviceOnVersions(nodes: readonly RaftMetrics[]): string | null {
 
 /** SQL migrations don't raise the agreed version, so the members of a database are compared with each other. */
 function hasNewerMember(nodes: readonly RaftMetrics[], agreed: Versions): boolean {
-  const all = nodes.flatMap(({ versions }) => versions?.own ?? []);
+  const all = nodes.map(({ versions }) => versions.own);
   const isDatabase = nodes.some(({ storage }) => storage?.databaseBytes !== undefined);
   const machine = isDatabase ? Math.min(...all.map((own) => own.machine)) : agreed.machine;
   return all.some((own) => own.format > agreed.format || own.machine > machine);

@@ -11,11 +11,8 @@ export interface ApplicationMetrics extends OwnMetrics, TableSizes {
   readonly timersFired: number;
   /** Those of `timersFired` that the store has refused. */
   readonly timersFailed: number;
-  /**
-   * Dispatched actions that were refused in the whole cluster. Entries that this node replays don't count. Missing only in metrics that an older version of
-   * rxraft has produced.
-   */
-  readonly actionsRefused?: number;
+  /** Dispatched actions that were refused in the whole cluster. Entries that this node replays don't count. */
+  readonly actionsRefused: number;
   /** The number of schedules that are overdue (`SlotsOverdue`). */
   readonly overdueSlots: number;
   /** Where each pipe stands. Missing until there is a pipe. */
@@ -24,11 +21,8 @@ export interface ApplicationMetrics extends OwnMetrics, TableSizes {
   readonly streams: number;
   /** The requests and calls that this member's handlers have denied, for each reason. */
   readonly requestsDenied: Readonly<Record<Denial, number>>;
-  /**
-   * The writes that this member has refused because of an overload. Missing only in metrics that an older version of
-   * rxraft has produced.
-   */
-  readonly writesShed?: number;
+  /** The writes that this member has refused because of an overload. */
+  readonly writesShed: number;
   /** When this node took its latest backup, in ms since 1970. Missing until its first backup since its start. */
   readonly lastBackupTime?: number;
 }
@@ -70,7 +64,7 @@ export const APPLICATION_RULES: Rules<ApplicationMetrics, Exclude<keyof Applicat
     fullness,
   }),
   SlotsOverdue: (_, { count }) => ({ overdueSlots: count }),
-  ActionsRefused: ({ actionsRefused = 0 }, { count }) => ({ actionsRefused: actionsRefused + count }),
+  ActionsRefused: ({ actionsRefused }, { count }) => ({ actionsRefused: actionsRefused + count }),
   TimersFired: ({ timersFired, timersFailed }, { count, failed }) => ({
     timersFired: timersFired + count,
     timersFailed: timersFailed + failed,
@@ -83,7 +77,7 @@ export const APPLICATION_RULES: Rules<ApplicationMetrics, Exclude<keyof Applicat
   RequestsDenied: ({ requestsDenied }, { reason, count }) => ({
     requestsDenied: Object.freeze({ ...requestsDenied, [reason]: (requestsDenied[reason] ?? 0) + count }),
   }),
-  WritesShed: ({ writesShed = 0 }, { count }) => ({ writesShed: writesShed + count }),
+  WritesShed: ({ writesShed }, { count }) => ({ writesShed: writesShed + count }),
   BackupTaken: (_, { time }) => ({ lastBackupTime: time }),
 };
 

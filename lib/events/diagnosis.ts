@@ -12,7 +12,6 @@ import type { NodeId } from "../core/entry.js";
 import type { Founding } from "../core/founding.js";
 import type { RaftMetrics } from "./metrics.js";
 import type { Problem } from "../core/problem.js";
-import { problemsOf } from "./problems/fold.js";
 import { describeProblem, problemOf, ruleOf } from "./problems/rules.js";
 import { list } from "./words.js";
 
@@ -48,7 +47,7 @@ export function applyBlockedError(id: NodeId): StorageFullError {
  */
 export function diagnose(view: ClusterView, suspect?: string): string {
   const { nodeId, leaderId, configuration, founding } = view;
-  if (view.isRemoved === true) return REMOVED;
+  if (view.isRemoved) return REMOVED;
   const blocker = blockerIn(view);
   if (blocker !== undefined) return describeProblem(blocker);
   const { voters, votersOutgoing } = founding?.configuration ?? configuration;
@@ -81,11 +80,11 @@ export function diagnose(view: ClusterView, suspect?: string): string {
  * cluster have not answered.
  */
 export function diagnoseMetrics(metrics: RaftMetrics, lastError?: unknown): string {
-  const { nodeId, leaderId, unreachable, membership } = metrics;
-  if (metrics.isRemoved === true) return REMOVED;
-  if (metrics.hasLostFiles === true) return describeLostFiles(nodeId);
+  const { nodeId, leaderId, unreachable, membership, isRemoved, problems } = metrics;
+  if (isRemoved) return REMOVED;
+  if (metrics.hasLostFiles) return describeLostFiles(nodeId);
   const configuration = membership.effective;
-  const view = { nodeId, leaderId, unreachable, configuration, founding: null, problems: problemsOf(metrics) };
+  const view = { nodeId, leaderId, unreachable, configuration, isRemoved, problems, founding: null };
   const current = diagnose(view);
   if (leaderId === null && isMember(configuration, nodeId)) return current;
   if (lastError instanceof TimeoutError || lastError instanceof ProposalIndeterminateError)

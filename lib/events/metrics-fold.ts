@@ -1,18 +1,16 @@
 import { type OperatorFunction, pipe, scan, skipWhile } from "rxjs";
 import type { LogId, NodeId } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
-import { NO_APPLICATION_METRICS } from "./application-metrics.js";
 import { ruleFor } from "./metrics-rules.js";
 import {
   initialMetrics,
   type LatencySummary,
-  NO_VERSION_METRICS,
   type PeerMetrics,
   type RaftCounters,
   type RaftLatencies,
   type RaftMetrics,
 } from "./metrics.js";
-import { problemsOf, unlessSame } from "./problems/fold.js";
+import { unlessSame } from "./problems/fold.js";
 
 /**
  * Computes a node's metrics from its events. `apply` adds one event to a mutable draft. `snapshot` creates the frozen
@@ -75,7 +73,7 @@ type Mutable<T> = { -readonly [K in keyof T]: T[K] };
  * peers. Their values are frozen, and the rules replace the whole value.
  */
 export interface MetricsDraft extends Omit<
-  Mutable<Required<RaftMetrics>>,
+  Mutable<RaftMetrics>,
   "replication" | "counters" | "latencies" | "pendingProposals"
 > {
   readonly peers: Map<NodeId, Mutable<PeerMetrics>>;
@@ -92,7 +90,7 @@ function draftOf(metrics: RaftMetrics): MetricsDraft {
     runId: metrics.runId,
     runningState: metrics.runningState,
     fatalError: metrics.fatalError,
-    problems: metrics.problems ?? problemsOf(metrics),
+    problems: metrics.problems,
     role: metrics.role,
     term: metrics.term,
     votedFor: metrics.votedFor,
@@ -100,12 +98,12 @@ function draftOf(metrics: RaftMetrics): MetricsDraft {
     leaderId: metrics.leaderId,
     electionsPaused: metrics.electionsPaused,
     isOutdated: metrics.isOutdated,
-    isRemoved: metrics.isRemoved ?? false,
+    isRemoved: metrics.isRemoved,
     isStorageFull: metrics.isStorageFull,
-    storage: metrics.storage ?? null,
-    unfitReason: metrics.unfitReason ?? null,
-    hasLostFiles: metrics.hasLostFiles ?? false,
-    comparison: metrics.comparison ?? null,
+    storage: metrics.storage,
+    unfitReason: metrics.unfitReason,
+    hasLostFiles: metrics.hasLostFiles,
+    comparison: metrics.comparison,
     leadership: metrics.leadership,
     lastLog: metrics.lastLog,
     persisted: metrics.persisted,
@@ -114,14 +112,14 @@ function draftOf(metrics: RaftMetrics): MetricsDraft {
     snapshot: metrics.snapshot,
     compacted: metrics.compacted,
     membership: metrics.membership,
-    versions: metrics.versions ?? NO_VERSION_METRICS,
+    versions: metrics.versions,
     unreachable: metrics.unreachable,
-    certificateExpiryTime: metrics.certificateExpiryTime ?? null,
-    exposedAddress: metrics.exposedAddress ?? null,
-    sqliteConflict: metrics.sqliteConflict ?? null,
-    foreignPeers: metrics.foreignPeers ?? null,
+    certificateExpiryTime: metrics.certificateExpiryTime,
+    exposedAddress: metrics.exposedAddress,
+    sqliteConflict: metrics.sqliteConflict,
+    foreignPeers: metrics.foreignPeers,
     lastQuorumAckAt: metrics.lastQuorumAckAt,
-    application: metrics.application ?? NO_APPLICATION_METRICS,
+    application: metrics.application,
     eventLoopStallMaxMs: metrics.eventLoopStallMaxMs,
     peers: new Map(Object.entries(replication).map(([id, peer]) => [id, { ...peer }])),
     counters: { ...counters },

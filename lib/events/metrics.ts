@@ -22,11 +22,8 @@ export interface RaftMetrics {
   readonly runningState: "initial" | "running" | "stopped" | "failed";
   /** The error that made the node fail; null if the node has not failed. */
   readonly fatalError: string | null;
-  /**
-   * What is wrong now, the most urgent first. It stays the same array until a problem begins, changes or ends. Missing only
-   * in metrics that an older version of rxraft has produced.
-   */
-  readonly problems?: readonly Problem[];
+  /** What is wrong now, the most urgent first. It stays the same array until a problem begins, changes or ends. */
+  readonly problems: readonly Problem[];
   /** The node's role in `term`. */
   readonly role: Role;
   /** The latest term that this node has seen. */
@@ -47,32 +44,20 @@ export interface RaftMetrics {
    */
   readonly isOutdated: boolean;
   /**
-   * True from `RemovedFromCluster` until a leader contacts the node again. `membership` may still list the node, because
-   * its log has ended before its removal. Missing only in metrics that an older version of rxraft has produced.
+   * True from `RemovedFromCluster` until a leader contacts the node again. `membership` may still list the node,
+   * because its log has ended before its removal.
    */
-  readonly isRemoved?: boolean;
+  readonly isRemoved: boolean;
   /** True from `StorageFull` until `StorageFreed`. The node refuses commands meanwhile, or the growth of its database. */
   readonly isStorageFull: boolean;
-  /**
-   * The sizes of the log, the snapshots and the state. Null unless the node has a data directory. Missing only in
-   * metrics that an older version of rxraft has produced.
-   */
-  readonly storage?: EventBodies["StorageMeasured"] | null;
-  /**
-   * Why the node is unfit, from `NodeUnfit` until `NodeFit`; null while it is fit. Missing only in metrics that an older
-   * version of rxraft has produced.
-   */
-  readonly unfitReason?: UnfitReason | null;
-  /**
-   * True once the files of the running node were deleted or replaced (`NodeUnfit`). Missing only in metrics that an
-   * older version of rxraft has produced.
-   */
-  readonly hasLostFiles?: boolean;
-  /**
-   * Whether the members have equal states. Null if this node compares nothing. Missing only in metrics that an older
-   * version of rxraft has produced.
-   */
-  readonly comparison?: Comparison | null;
+  /** The sizes of the log, the snapshots and the state. Null unless the node has a data directory. */
+  readonly storage: EventBodies["StorageMeasured"] | null;
+  /** Why the node is unfit, from `NodeUnfit` until `NodeFit`; null while it is fit. */
+  readonly unfitReason: UnfitReason | null;
+  /** True once the files of the running node were deleted or replaced (`NodeUnfit`). */
+  readonly hasLostFiles: boolean;
+  /** Whether the members have equal states. Null if this node compares nothing. */
+  readonly comparison: Comparison | null;
   /** This node's leadership; null if this node is not the leader. */
   readonly leadership: Leadership | null;
   /** The last entry of this node's log. It may not be on disk or committed yet. */
@@ -89,42 +74,27 @@ export interface RaftMetrics {
   readonly compacted: LogId;
   /** The members of the cluster, as this node knows them. */
   readonly membership: MembershipMetrics;
-  /**
-   * The versions that this node reads, and those that the cluster has agreed on. Missing only in metrics that an older
-   * version of rxraft has produced.
-   */
-  readonly versions?: VersionMetrics;
+  /** The versions that this node reads, and those that the cluster has agreed on. */
+  readonly versions: VersionMetrics;
   /** One entry for each peer while this node leads; otherwise empty. */
   readonly replication: Readonly<Record<NodeId, PeerMetrics>>;
   /** Peers to which the connection was lost or could not be made, each with the reason. */
   readonly unreachable: Readonly<Record<NodeId, string>>;
-  /**
-   * When the first certificate of the Raft port expires, in ms since 1970; null without certificates. Missing only in
-   * metrics that an older version of rxraft has produced.
-   */
-  readonly certificateExpiryTime?: number | null;
-  /**
-   * The address of the Raft port, if it is open to other machines without a secret or certificates; otherwise null.
-   * Missing only in metrics that an older version of rxraft has produced.
-   */
-  readonly exposedAddress?: string | null;
-  /**
-   * Names the members' versions of SQLite while they differ (`SqliteVersionsChanged`); otherwise null.
-   * Missing only in metrics that an older version of rxraft has produced.
-   */
-  readonly sqliteConflict?: string | null;
-  /**
-   * The peers that still run the old cluster beside this restored node (`HistoryConflictChanged`); otherwise null.
-   * Missing only in metrics that an older version of rxraft has produced.
-   */
-  readonly foreignPeers?: readonly NodeId[] | null;
+  /** When the first certificate of the Raft port expires, in ms since 1970; null without certificates. */
+  readonly certificateExpiryTime: number | null;
+  /** The address of the Raft port, if it is open to other machines without a secret or certificates; otherwise null. */
+  readonly exposedAddress: string | null;
+  /** Names the members' versions of SQLite while they differ (`SqliteVersionsChanged`); otherwise null. */
+  readonly sqliteConflict: string | null;
+  /** The peers that still run the old cluster beside this restored node (`HistoryConflictChanged`); otherwise null. */
+  readonly foreignPeers: readonly NodeId[] | null;
   /**
    * The leader sends heartbeats to all peers in rounds. This is the start time of the latest round that a quorum has
    * answered. Null before the first such round, and while this node does not lead.
    */
   readonly lastQuorumAckAt: number | null;
-  /** Locks, jobs and clients. Missing only in metrics that an older version of rxraft has produced. */
-  readonly application?: ApplicationMetrics;
+  /** Locks, jobs and clients. */
+  readonly application: ApplicationMetrics;
   /** How often things have happened in this run. */
   readonly counters: RaftCounters;
   /** How long disk writes, proposals and `apply` have taken in this run. */
@@ -146,7 +116,7 @@ export interface VersionMetrics {
 }
 
 /** The versions before `NodeStarted`. */
-export const NO_VERSION_METRICS: VersionMetrics = Object.freeze({
+const NO_VERSION_METRICS: VersionMetrics = Object.freeze({
   own: NO_VERSIONS,
   agreed: NO_VERSIONS,
   heldBackBy: Object.freeze([]),

@@ -10,8 +10,8 @@ type Judged = Pick<RaftMetrics, "nodeId" | "comparison" | "unfitReason">;
 export type Doubt = "outvoted" | "changedReplay" | "disputed";
 
 /** Returns null if nothing speaks against the member's state. */
-export function doubtOf(id: NodeId, findings: Findings | null | undefined): Doubt | null {
-  if (findings === null || findings === undefined) return null;
+export function doubtOf(id: NodeId, findings: Findings | null): Doubt | null {
+  if (findings === null) return null;
   const { difference, outvoted, changedReplays } = findings;
   if (outvoted.includes(id)) return "outvoted";
   if (changedReplays.includes(id)) return "changedReplay";

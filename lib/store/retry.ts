@@ -166,7 +166,7 @@ export class Retrier {
 
   /** True if a retry on this node may succeed. */
   private isTemporary(error: unknown, isUncertain: boolean): boolean {
-    if (this.node.metrics.value.hasLostFiles === true) return false;
+    if (this.node.metrics.value.hasLostFiles) return false;
     // The refusal by a full or stalled disk tells the caller that the command has no effect. But if an earlier attempt
     // had an unknown outcome, the command may have taken effect, so keep retrying instead of throwing this error.
     if (error instanceof StorageFullError || error instanceof StorageError)

@@ -64,7 +64,7 @@ export const APPLICATION_PROBLEMS = {
       "Find it in the event SlotsOverdue, and start or restart its process. If it is retired, run `rxraft reset-schedule`.",
     about:
       "A slot has not started a minute after its time. See [A job doesn't run](../operations/troubleshooting.md#a-job-doesnt-run-or-a-lock-is-stuck).",
-    find: ({ application }) => (application?.overdueSlots ?? 0) > 0,
+    find: ({ application }) => application.overdueSlots > 0,
     on: { SlotsOverdue: ({ count }) => count > 0 },
   },
   tableNearLimit: {
@@ -99,9 +99,8 @@ export const APPLICATION_PROBLEMS = {
 } satisfies Record<string, Rule>;
 
 /** Any write may change the tables, so a problem that is listed is not built again. */
-function judgeTables({ application, problems }: Facts): Verdict {
-  const fullness = application?.fullness ?? 0;
+function judgeTables({ application: { fullness }, problems }: Facts): Verdict {
   if (fullness <= NEAR_LIMIT.ends) return false;
-  const isNew = fullness > NEAR_LIMIT.begins && problems?.some(({ code }) => code === "tableNearLimit") !== true;
+  const isNew = fullness > NEAR_LIMIT.begins && !problems.some(({ code }) => code === "tableNearLimit");
   return isNew ? true : undefined;
 }

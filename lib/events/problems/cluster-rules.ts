@@ -26,7 +26,7 @@ export const CLUSTER_PROBLEMS = {
     title: "A removed node still runs",
     message: "The cluster has removed <node>.",
     nextStep: "Stop it, or add it as a member again.",
-    find: (m) => m.isRemoved === true,
+    find: (m) => m.isRemoved,
     unready: () => "the cluster has removed this node; stop it, or add it as a member again",
   },
   unfit: {
@@ -118,7 +118,7 @@ export const CLUSTER_PROBLEMS = {
       "Alerts and the cluster's list add [the reason](../operations/troubleshooting.md#members-cant-connect) from `metrics.unreachable`. Watchers also list this problem for a member that they can't ask.",
     find: (m) => {
       const members = Object.keys(m.unreachable).filter((id) => !m.foreignPeers?.includes(id));
-      return members.length > 0 && m.isRemoved !== true && members.map((member) => ({ member }));
+      return members.length > 0 && !m.isRemoved && members.map((member) => ({ member }));
     },
   },
   noLeader: {
@@ -154,7 +154,7 @@ export const CLUSTER_PROBLEMS = {
     message: "<node> has no leader yet, so its writes wait.",
     nextStep: "Wait for the election, which needs a majority of the voters.",
     about: "It is normal for a moment after a start, and during an election.",
-    find: (m) => lacksLeader(m) && isInCluster(m) && !m.problems?.some(({ code }) => code === "noLeader"),
+    find: (m) => lacksLeader(m) && isInCluster(m) && !m.problems.some(({ code }) => code === "noLeader"),
     unready: () => NO_LEADER,
   },
   noCluster: {
@@ -182,7 +182,7 @@ export const CLUSTER_PROBLEMS = {
     // A voter that has lost its data is still listed, but has the role of a learner.
     find: ({ role, nodeId, isRemoved, membership: { effective } }) =>
       role === "learner" &&
-      isRemoved !== true &&
+      !isRemoved &&
       (effective.voters.includes(nodeId) || effective.nodes[nodeId]?.autoPromote === true),
     costsVote: true,
   },
@@ -242,7 +242,7 @@ export const CLUSTER_PROBLEMS = {
 
 /** A node that is removed, or has lost its files, seeks no leader. */
 function lacksLeader({ runningState, leaderId, isRemoved, hasLostFiles }: Facts): boolean {
-  return runningState === "running" && leaderId === null && isRemoved !== true && hasLostFiles !== true;
+  return runningState === "running" && leaderId === null && !isRemoved && !hasLostFiles;
 }
 
 function isInCluster({ membership, nodeId }: Facts): boolean {

@@ -1,4 +1,3 @@
-import { isOnlyVoter } from "../../core/configuration.js";
 import { type Facts, type Rule, whileUnfit } from "./rule.js";
 
 /** A stall may last behind these reasons for unfitness. The engine reports it then, and also that of a sole voter. */
@@ -13,7 +12,7 @@ export const DISK_PROBLEMS = {
     nextStep:
       "If the other members have a leader, restart <node> with an empty directory. Otherwise don't stop it yet, because it may have the last copy of the data: first run `rxraft backup <file> --consistency stale`, or saveBackup() with that consistency.",
     about: "See [Deleted files](../operations/disks.md#deleted-files).",
-    find: (m) => m.hasLostFiles === true,
+    find: (m) => m.hasLostFiles,
     unready: whileUnfit,
     blocksCalls: true,
     costsVote: true,
@@ -25,9 +24,6 @@ export const DISK_PROBLEMS = {
     message: "The database of <node> is damaged.",
     nextStep: "If the other members have a leader, restart <node> with an empty directory. Otherwise restore a backup.",
     about: "See [Replace a lost or damaged disk](../operations/membership.md#replace-a-lost-or-damaged-disk).",
-    // The member reports it. These two are for members of earlier releases.
-    find: (m) => (m.unfitReason === "damaged" && m.hasLostFiles !== true) || undefined,
-    on: { NodeFit: (_, m) => (isOnlyVoter(m.membership.effective, m.nodeId) ? undefined : false) },
     unready: whileUnfit,
     blocksCalls: true,
   },

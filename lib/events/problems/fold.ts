@@ -47,7 +47,7 @@ export function problemFoldFor(type: EventType): ProblemFold | null {
   );
   if (rows.length === 0) return null;
   return (metrics, event, wallTime) => {
-    let { problems = NO_PROBLEMS } = metrics;
+    let { problems } = metrics;
     if (hasEnded(metrics)) return afterTheEnd(metrics, wallTime);
     for (const { code, find, on } of rows) {
       const verdict = find?.(metrics) ?? on?.(event as never, metrics);
@@ -58,15 +58,12 @@ export function problemFoldFor(type: EventType): ProblemFold | null {
   };
 }
 
-/**
- * The problems of any metrics. Those of an earlier release have no list, and those that a test has built may have an
- * empty one. So this adds what their other fields show.
- */
+/** The problems that the other fields show, for metrics that were recorded without their list. */
 export function problemsOf(metrics: Facts): readonly Problem[] {
-  let { problems = NO_PROBLEMS } = metrics;
   if (hasEnded(metrics)) return afterTheEnd(metrics, 0);
+  let problems = NO_PROBLEMS;
   for (const code of CODES) {
-    const verdict = !isListed(problems, code) && RULES[code].find?.(metrics);
+    const verdict = RULES[code].find?.(metrics);
     if (verdict) problems = withProblems(problems, code, problemsIn(verdict, code, metrics, 0));
   }
   return problems;
@@ -84,8 +81,8 @@ export function withProblems(all: readonly Problem[], code: string, found: reado
 }
 
 /** Returns `previous` if it has the same items as `next`. */
-export function unlessSame(next: readonly Problem[], previous: readonly Problem[] | undefined): readonly Problem[] {
-  return next.length === previous?.length && next.every((each, i) => each === previous[i]) ? previous : next;
+export function unlessSame(next: readonly Problem[], previous: readonly Problem[]): readonly Problem[] {
+  return next.length === previous.length && next.every((each, i) => each === previous[i]) ? previous : next;
 }
 
 export function isListed(problems: readonly Problem[], code: ProblemCode): boolean {
@@ -98,7 +95,7 @@ export function hasEnded({ runningState }: Facts): boolean {
 }
 
 /** No later event could end a problem, so only a failure stays. */
-function afterTheEnd({ problems = NO_PROBLEMS, runningState, nodeId }: Facts, wallTime: number): readonly Problem[] {
+function afterTheEnd({ problems, runningState, nodeId }: Facts, wallTime: number): readonly Problem[] {
   if (runningState === "stopped") return NO_PROBLEMS;
   return isListed(problems, "nodeFailed") ? problems : Object.freeze([problemOf("nodeFailed", nodeId, {}, wallTime)]);
 }

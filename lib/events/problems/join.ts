@@ -3,7 +3,7 @@ import { type NodeId, ofNode } from "../../core/entry.js";
 import type { Problem } from "../../core/problem.js";
 import type { RaftMetrics } from "../metrics.js";
 import { downNow } from "./downtime.js";
-import { hasEnded, isListed, problemsOf } from "./fold.js";
+import { hasEnded, isListed } from "./fold.js";
 import { byUrgency, problemOf, stopsCalls } from "./rules.js";
 import { missing, type Silence, unanswered, withReason, withRightStep } from "./unreachable.js";
 
@@ -18,7 +18,7 @@ interface Knowledge {
 /**
  * The problems of a whole cluster, for `rxraft status`, the dashboard and `watchCluster`. A problem that several members have is listed
  * once, with its earliest time.
- * @param answers the metrics of the nodes that have answered, of any release.
+ * @param answers the metrics of the nodes that have answered.
  * @param silent the members that were asked, and have not answered.
  */
 export function joinProblems(
@@ -31,7 +31,7 @@ export function joinProblems(
     credibleProblems(each, leader).map((problem) => withReason(problem, each)),
   );
   const stopped = answers
-    .filter(({ runningState, isRemoved }) => runningState === "stopped" && isRemoved !== true)
+    .filter(({ runningState, isRemoved }) => runningState === "stopped" && !isRemoved)
     .map(({ nodeId }) => nodeId)
     .filter((id) => leader === undefined || isMember(leader.membership.effective, id));
   const all = [
@@ -63,7 +63,7 @@ function isUnavailable(
   problems: readonly Problem[],
 ): boolean {
   const removed = problems.filter(({ code }) => code === "removed").map(({ subject }) => subject);
-  const ofMembers = answers.filter(({ nodeId, isRemoved }) => isRemoved !== true && !removed.includes(nodeId));
+  const ofMembers = answers.filter(({ nodeId, isRemoved }) => !isRemoved && !removed.includes(nodeId));
   const asked = [...ofMembers.map(({ nodeId }) => nodeId), ...silent];
   const known = ofMembers.flatMap((each) => (hasEnded(each) ? [] : Object.keys(each.membership.effective.nodes)));
   const isOut = (problem: Problem): boolean =>
@@ -74,7 +74,7 @@ function isUnavailable(
 
 /** A node that is removed or cut off takes all others for unreachable, and its knowledge of the cluster is out of date. */
 function credibleProblems(metrics: RaftMetrics, leader: RaftMetrics | undefined): readonly Problem[] {
-  const problems = problemsOf(metrics);
+  const { problems } = metrics;
   const isCutOff = leader !== undefined && ofNode(leader.unreachable, metrics.nodeId) !== undefined;
   if (isListed(problems, "removed")) return problems.filter(({ code }) => code === "removed");
   if (leader !== undefined && hasMissedRemoval(metrics, leader)) return [problemOf("removed", metrics.nodeId)];

@@ -7,7 +7,7 @@ export function watchLasting(
   reporter: Pick<ProblemReporter, "raise" | "clear">,
   { fold }: Pick<EventStream, "fold">,
 ): () => void {
-  let seen: Pick<Facts, "problems" | "versions"> = {};
+  let seen: Partial<Pick<Facts, "problems" | "versions">> = {};
   let leaderlessSince: number | undefined;
   return () => {
     const { problems, versions } = fold.current;
@@ -27,5 +27,5 @@ export function watchLasting(
 
 /** The members for which an upgrade waits. One that is down reports no version, although it may well have the newest. */
 function membersToUpgrade({ versions, unreachable }: Facts): readonly string[] {
-  return versions?.heldBackBy.filter((id) => !Object.hasOwn(unreachable, id)) ?? [];
+  return versions.heldBackBy.filter((id) => !Object.hasOwn(unreachable, id));
 }

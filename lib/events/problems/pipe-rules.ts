@@ -56,7 +56,7 @@ export const PIPE_PROBLEMS = {
       pipesWhere(metrics, (pipe) =>
         isBehind(
           pipe,
-          metrics.problems?.some(({ code, subject }) => code === "pipeBehind" && subject === pipe.name),
+          metrics.problems.some(({ code, subject }) => code === "pipeBehind" && subject === pipe.name),
         ),
       ),
   },
@@ -97,5 +97,5 @@ export function findingOf({ name, nextId = "" }: PipeStatus): Finding {
 }
 
 function pipesWhere({ application }: Facts, isAffected: (pipe: PipeStatus) => boolean): Finding[] | false {
-  return application?.pipes?.some(isAffected) === true && application.pipes.filter(isAffected).map(findingOf);
+  return application.pipes?.some(isAffected) === true && application.pipes.filter(isAffected).map(findingOf);
 }

@@ -19,7 +19,7 @@ export interface Rule {
   /** For the reference: what the two sentences don't say, such as thresholds, and where the manual says more. */
   readonly about?: string;
 
-  /** Judges the metrics, also those of a member of an earlier release. `JUDGED_AFTER` in `fold.ts` says when. */
+  /** Judges the metrics. `JUDGED_AFTER` in `fold.ts` says when. */
   readonly find?: (metrics: Facts) => Verdict;
   /** Judges an event, unless `find` has a verdict. The metrics include the event. */
   readonly on?: { readonly [K in EventType]?: (event: EventBodies[K], metrics: Facts) => Verdict };

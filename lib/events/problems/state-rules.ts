@@ -102,7 +102,7 @@ export const STATE_PROBLEMS = {
     about:
       "Three [comparisons](../about/design.md#comparing-states) in a row have left this running member out, or were cut short by a change of leader.",
     afterMs: 600_000,
-    find: (m) => (m.isOutdated || m.isRemoved === true ? false : undefined),
+    find: (m) => (m.isOutdated || m.isRemoved ? false : undefined),
   },
 } satisfies Record<string, Rule>;
 

@@ -13,6 +13,8 @@ export interface Silence {
   readonly reason: string;
   /** True if a restart can't help, as when the member refuses the token. */
   readonly isMisconfigured?: boolean;
+  /** True if the member has answered, but with the metrics of a release that is not supported. */
+  readonly isEarlierRelease?: boolean;
 }
 
 export function missing(member: NodeId, message: string): Problem {
@@ -20,10 +22,14 @@ export function missing(member: NodeId, message: string): Problem {
 }
 
 export function unanswered(id: NodeId, silence?: Silence): Problem {
-  const nextStep = silence?.isMisconfigured
-    ? `Remove that cause. ${id} itself may well be healthy.`
-    : `Restart ${id} if it is down or hangs. Otherwise check its HTTP address and the network.`;
-  return { ...missing(id, because(`${id} can't be asked over HTTP`, silence?.reason)), nextStep };
+  const message = because(`${id} can't be asked over HTTP`, silence?.reason);
+  return { ...missing(id, message), nextStep: stepAfter(id, silence) };
+}
+
+function stepAfter(id: NodeId, silence: Silence | undefined): string {
+  if (silence?.isEarlierRelease) return `Start ${id} with this release of rxraft.`;
+  if (silence?.isMisconfigured) return `Remove that cause. ${id} itself may well be healthy.`;
+  return `Restart ${id} if it is down or hangs. Otherwise check its HTTP address and the network.`;
 }
 
 /** Takes the metrics of the member that has listed the problem. */

@@ -86,7 +86,7 @@ function pipesOf(cluster: ClusterView, metrics: Scene["metrics"]): PipeStatus[] 
   const reports = [...metrics].map(([node, { applied, application }]) => ({
     node,
     applied: applied.index,
-    pipes: application?.pipes,
+    pipes: application.pipes,
   }));
   const heard = reports.filter(({ node }) => cluster.nodes.get(node)?.isWitness === true);
   return pipesAmong(heard.length > 0 ? heard : reports);

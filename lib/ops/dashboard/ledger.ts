@@ -75,7 +75,7 @@ export class Ledger {
     this.#run.lastSeq = seq;
     this.#run.last = fact;
     // So the output of `rxraft events` has the tables of a new cluster.
-    if (isLoaded && item.claims + item.schedules === 0 && application?.streams === 0)
+    if (isLoaded && item.claims + item.schedules === 0 && application.streams === 0)
       this.anchor({ type: "rows", runId, seq, rows: {} });
     else if (this.#early !== null) this.anchor(this.#early);
     this.#shrink();

@@ -1,6 +1,5 @@
 import type { ComponentChildren, VNode } from "preact";
 import { ofNode } from "../../core/entry.js";
-import { problemsOf } from "../../events/problems/fold.js";
 import { list } from "../../events/words.js";
 import type { NodeId, RaftMetrics } from "../../index.js";
 import { count, duration } from "../status/words.js";
@@ -89,7 +88,7 @@ function* notesOf(id: NodeId, node: NodeView, cluster: ClusterView, own: RaftMet
   const unreachable = Object.keys(own.unreachable);
   if (unreachable.length > 0) yield `Can't reach ${list(unreachable.map(named))}.`;
   if (own.electionsPaused) yield "Its elections are paused.";
-  for (const { code, subject, message } of problemsOf(own))
+  for (const { code, subject, message } of own.problems)
     if (subject === id && !SAID_BY_ROLE.includes(code)) yield withNames(message, [id]);
 }
 

@@ -10,6 +10,7 @@ import { MAX_MESSAGE_CHARACTERS } from "../../remote/watch/sse-parser.js";
 import { count, duration } from "../status/words.js";
 import { countThrough, endOf, type Fact, isEvent, isLink, type Item, type Moment, stateItem } from "./facts.js";
 import { History } from "./history.js";
+import { completedMetrics } from "./recorded-metrics.js";
 import { isMetrics, isName } from "./shapes.js";
 
 export interface Span {
@@ -185,12 +186,18 @@ function parse(line: string): Readonly<Record<string, unknown>> {
 
 /** Adds a line to the history. The item in the line is validated by `History.add`. */
 function addLine(history: History, line: Readonly<Record<string, unknown>>): void {
-  const { nodeId, node, item, timeMs, metrics, ledger } = line;
+  const { nodeId, node, item, timeMs, ledger } = line;
+  const metrics = completedMetrics(line["metrics"]);
   // Skip the `EventsMissed` lines of `rxraft events --json`. The `seq` of the node's next event reveals the same gap.
   if (line["type"] === "EventsMissed") return;
   if (isName(nodeId)) history.add(nodeId, line as unknown as Item, null);
   else if (isName(node) && isRecord(ledger)) history.ledgerOf(node)?.load(ledger);
   else if (isName(node) && isTime(timeMs) && (metrics === undefined || isMetrics(metrics)))
-    history.add(node, item as Item, null, { timeMs, metrics });
+    history.add(node, completedItem(item), null, { timeMs, metrics });
   else throw new Error("it is not an event of rxraft");
+}
+
+function completedItem(item: unknown): Item {
+  const isState = isRecord(item) && item["type"] === "CurrentState";
+  return (isState ? { ...item, metrics: completedMetrics(item["metrics"]) } : item) as Item;
 }

@@ -87,12 +87,10 @@ const ROLES: readonly unknown[] = ["follower", "preCandidate", "candidate", "lea
 const metrics = like(initialMetrics(), {
   role: (value) => ROLES.includes(value),
   fatalError: orNull(isText),
-  problems: optional(isProblemList),
-  isRemoved: optional(like(false)),
-  unfitReason: optional(orNull(isText)),
-  hasLostFiles: optional(like(false)),
-  comparison: optional(orNull(comparison)),
-  versions: optional(like(initialMetrics().versions, { heldBackBy: names })),
+  problems: isProblemList,
+  unfitReason: orNull(isText),
+  comparison: orNull(comparison),
+  versions: like(initialMetrics().versions, { heldBackBy: names }),
   votedFor: orNull(isName),
   leaderId: orNull(isName),
   leadership: orNull(like({ established: true, leaseValid: true })),
@@ -104,34 +102,25 @@ const metrics = like(initialMetrics(), {
   }),
   replication: byNode(shape({ state: isText, matched: number, next: number, rttMs: orNull(number) })),
   unreachable: byNode(isText),
-  storage: optional(
-    orNull(
-      shape({
-        logBytes: number,
-        snapshotBytes: number,
-        stateBytes: number,
-        databaseBytes: optional(number),
-        freeBytes: optional(number),
-        isLogFull: optional(like(false)),
-        marginBytes: optional(number),
-        isGrowthRefused: optional(like(false)),
-        isApplyBlocked: optional(like(false)),
-      }),
-    ),
-  ),
-  certificateExpiryTime: optional(orNull(number)),
-  exposedAddress: optional(orNull(isText)),
-  sqliteConflict: optional(orNull(isText)),
-  foreignPeers: optional(orNull(names)),
-  lastQuorumAckAt: orNull(number),
-  application: optional(
-    like(NO_APPLICATION_METRICS, {
-      actionsRefused: optional(number),
-      writesShed: optional(number),
-      lastBackupTime: optional(number),
-      pipes: optional(listOf(pipe)),
+  storage: orNull(
+    shape({
+      logBytes: number,
+      snapshotBytes: number,
+      stateBytes: number,
+      databaseBytes: optional(number),
+      freeBytes: optional(number),
+      isLogFull: optional(like(false)),
+      marginBytes: optional(number),
+      isGrowthRefused: optional(like(false)),
+      isApplyBlocked: optional(like(false)),
     }),
   ),
+  certificateExpiryTime: orNull(number),
+  exposedAddress: orNull(isText),
+  sqliteConflict: orNull(isText),
+  foreignPeers: orNull(names),
+  lastQuorumAckAt: orNull(number),
+  application: like(NO_APPLICATION_METRICS, { lastBackupTime: optional(number), pipes: optional(listOf(pipe)) }),
 });
 
 const claimant = { owner: isText, user: orNull(isText) };

@@ -279,7 +279,7 @@ function notLeader(node: ServedNode, leaderId: string | null): HttpProblem {
     return new HttpProblem(
       503,
       "no_leader",
-      node.metrics.value.isRemoved === true ? REMOVED : "no leader is known at the moment; retry later",
+      node.metrics.value.isRemoved ? REMOVED : "no leader is known at the moment; retry later",
       { "Retry-After": "1" },
       { leader: null },
     );

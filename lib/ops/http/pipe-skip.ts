@@ -77,7 +77,7 @@ export async function skipTransition(skip: PipeSkip, { node, limits }: OpsServic
 function isHeld({ name }: PipeSkip, { coordination }: PipeService): boolean {
   const holder = coordination.tables.locks.holderOf(lockOfPipe(name));
   if (holder !== undefined && holder.id !== STAND_IN.id) return true;
-  const { problems = [] } = coordination.node.metrics.value;
+  const { problems } = coordination.node.metrics.value;
   return problems.some(({ code, subject }) => code === "pipeStuck" && subject === name);
 }
 

@@ -4,7 +4,6 @@ import { applicationOf, rowsOf } from "../../store/coordination/overview.js";
 import { isJoint } from "../../core/configuration.js";
 import { NO_QUERY } from "../../node/engine/calls/reads.js";
 import type { RaftMetrics } from "../../events/metrics.js";
-import { problemsOf } from "../../events/problems/fold.js";
 import { ruleOf } from "../../events/problems/rules.js";
 import { badParameter, choiceParam, HttpProblem, paramsOf } from "./exchange.js";
 import type { ServedNode, Routes } from "./handler.js";
@@ -59,7 +58,7 @@ export const STATUS_ROUTES: Routes = {
       const reason = await readiness.obstacle();
       const { role, term, leaderId } = node.metrics.value;
       const status = reason === null ? "ready" : "not ready";
-      const problems = [...new Set(problemsOf(node.metrics.value).map(({ code }) => code))];
+      const problems = [...new Set(node.metrics.value.problems.map(({ code }) => code))];
       exchange.json(
         { status, reason, role, term, leaderId, ...(problems.length > 0 && { problems }) },
         reason === null ? 200 : 503,
@@ -106,10 +105,7 @@ export class Readiness {
     const { runningState } = metrics;
     if (this.#isShuttingDown) return "the node is shutting down";
     if (runningState !== "running") return `the node is not running (state: ${runningState})`;
-    // Only the other fields count, because a test may have changed them in a copy of real metrics.
-    const [reason] = problemsOf({ ...metrics, problems: [] }).flatMap(
-      (problem) => ruleOf(problem)?.unready?.(metrics) ?? [],
-    );
+    const [reason] = metrics.problems.flatMap((problem) => ruleOf(problem)?.unready?.(metrics) ?? []);
     if (reason !== undefined) return reason;
     this.#reading ??= this.#read().finally(() => (this.#reading = null));
     return this.#reading;

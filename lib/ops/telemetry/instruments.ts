@@ -5,13 +5,11 @@ import type { PipeStatus } from "../../core/application-events.js";
 import { membersOf, type Versions } from "../../core/configuration.js";
 import type { Comparison, EventOf, EventType, RaftEvent, Role } from "../../core/events.js";
 import { hashOf } from "../../core/identity.js";
-import { NO_VERSIONS } from "../../core/versions.js";
 import type { ApplicationMetrics } from "../../events/application-metrics.js";
 import type { ObservableValue, PeerMetrics, RaftCounters, RaftMetrics } from "../../events/metrics.js";
 import type { ObservedNode } from "../../events/operators.js";
 import { NO_OWN_METRICS, type OwnMetrics } from "../../events/own-metrics.js";
 import type { RaftNode } from "../../node/raft-node.js";
-import { problemsOf } from "../../events/problems/fold.js";
 import { CODES, RULES, stopsCalls } from "../../events/problems/rules.js";
 
 /** The parts of a node that the metrics need. You can pass any `RaftNode`. */
@@ -74,21 +72,21 @@ export const READINGS: readonly Reading[] = [
     derivedLabels: { severity: (code) => RULES[code as keyof typeof RULES].severity },
   },
   gauge("calls_stopped", "", "1 while a problem keeps the node from answering calls.", (m) =>
-    problemsOf(m).some((problem) => problem.subject === m.nodeId && stopsCalls(problem)),
+    m.problems.some((problem) => problem.subject === m.nodeId && stopsCalls(problem)),
   ),
   gauge("run_id", "", "A number that changes with each start of the node.", (m) => hashOf(m.runId)),
   gauge("outdated", "", "1 if the node needs a newer version of the state machine.", (m) => m.isOutdated),
-  gaugeBy("kind", "own_version", "", "The highest version that the node reads.", (m) => byKind(m.versions?.own)),
+  gaugeBy("kind", "own_version", "", "The highest version that the node reads.", (m) => byKind(m.versions.own)),
   gaugeBy("kind", "agreed_version", "", "The version that the cluster has agreed on.", (m) =>
-    byKind(m.versions?.agreed),
+    byKind(m.versions.agreed),
   ),
   gauge("storage_full", "", "1 while the disk is full.", (m) => m.isStorageFull),
-  gauge("unfit", "", "1 while the node is unfit to lead and to serve.", (m) => (m.unfitReason ?? null) !== null),
+  gauge("unfit", "", "1 while the node is unfit to lead and to serve.", (m) => m.unfitReason !== null),
   gauge(
     "port_exposed",
     "",
     "1 while the Raft port is open to other machines without a secret or certificates.",
-    (m) => (m.exposedAddress ?? null) !== null,
+    (m) => m.exposedAddress !== null,
   ),
   gauge(
     "certificate.expiry_timestamp",
@@ -139,7 +137,7 @@ export const READINGS: readonly Reading[] = [
     "backup.last_timestamp",
     "s",
     "When the node gave out its latest whole backup, in Unix time; 0 if it has given none since its start.",
-    (m) => (m.application?.lastBackupTime ?? 0) / 1000,
+    (m) => (m.application.lastBackupTime ?? 0) / 1000,
   ),
   gauge("proposals.pending", "{proposal}", "Accepted proposals without a result yet.", (m) => m.pendingProposals),
   gaugeBy("peer", "peer.unreachable", "", "1 if the connection to the peer has failed.", (m) =>
@@ -218,7 +216,7 @@ export const READINGS: readonly Reading[] = [
     "overdueSlots",
   ),
   gaugeBy("pipe", "pipe.waiting", "", "1 while the pipe waits for its start.", ({ application }) =>
-    (application?.pipes ?? []).map(({ name, startIndex }) => [Number(startIndex === null), name]),
+    (application.pipes ?? []).map(({ name, startIndex }) => [Number(startIndex === null), name]),
   ),
   ofPipes("backlog.transitions", "{transition}", "Transitions that the pipe has still to deliver.", (p) => p.backlog),
   ofPipes("backlog.size", "By", "The size of the backlog.", (p) => p.backlogBytes),
@@ -243,8 +241,7 @@ export const READINGS: readonly Reading[] = [
     unit: "{request}",
     help: "Requests and calls that the handlers of this member have denied.",
     label: "reason",
-    read: ({ application }) =>
-      Object.entries(application?.requestsDenied ?? {}).map(([reason, count]) => [count, reason]),
+    read: ({ application }) => Object.entries(application.requestsDenied).map(([reason, count]) => [count, reason]),
   },
   ofApplication("gauge", "store.live", "", "1 while the store of this process is live.", "connection"),
   ofApplication("gauge", "locks.held", "{lock}", "Locks that this store holds.", "locksHeld"),
@@ -369,7 +366,6 @@ function compared(
   return { type: "gauge", name: `comparison.${name}`, unit, help, read };
 }
 
-/** Has no value for a test's double, whose metrics may lack `application`. */
 function ofApplication(
   type: Reading["type"],
   name: string,
@@ -378,7 +374,7 @@ function ofApplication(
   field: Exclude<keyof ApplicationMetrics, "requestsDenied" | "pipes">,
 ): Reading {
   const read: Reading["read"] = ({ application }) => {
-    const value = application?.[field];
+    const value = application[field];
     return value === undefined ? [] : [[typeof value === "number" ? value : Number(value === "live")]];
   };
   return { type, name, unit, help, read, isOwn: field in NO_OWN_METRICS };
@@ -387,7 +383,7 @@ function ofApplication(
 /** A gauge with a series for each pipe that has started. */
 function ofPipes(name: string, unit: string, help: string, of: (pipe: PipeStatus) => number): Reading {
   return gaugeBy("pipe", `pipe.${name}`, unit, help, ({ application }) =>
-    (application?.pipes ?? []).filter(({ startIndex }) => startIndex !== null).map((pipe) => [of(pipe), pipe.name]),
+    (application.pipes ?? []).filter(({ startIndex }) => startIndex !== null).map((pipe) => [of(pipe), pipe.name]),
   );
 }
 
@@ -395,15 +391,14 @@ function gaugeBy(label: string, name: string, unit: string, help: string, read: 
   return { type: "gauge", name, unit, help, label, read };
 }
 
-function byCode(metrics: RaftMetrics): Sample[] {
-  const problems = problemsOf(metrics);
+function byCode({ problems }: RaftMetrics): Sample[] {
   return CODES.filter((code) => !RULES[code].isJoined).map((code) => [
     problems.filter((problem) => problem.code === code).length,
     code,
   ]);
 }
 
-function byKind({ machine, format }: Versions = NO_VERSIONS): Sample[] {
+function byKind({ machine, format }: Versions): Sample[] {
   return [
     [machine, "machine"],
     [format, "format"],

@@ -9,6 +9,7 @@ import { Downtime } from "../../events/problems/downtime.js";
 import { hasEnded } from "../../events/problems/fold.js";
 import { joinProblems } from "../../events/problems/join.js";
 import type { Silence } from "../../events/problems/unreachable.js";
+import { EarlierReleaseError } from "./earlier-release.js";
 import type { Answer, Report, View } from "./follow-cluster.js";
 import { isDenial, TokenError } from "./refusal.js";
 import { historyIn, StrangerError } from "./trusted-addresses.js";
@@ -153,9 +154,8 @@ function silenceOf(id: NodeId, error: Answer | Error | null | undefined): [NodeI
   if (!(error instanceof Error)) return [];
   const ofToken = `the watch's function \`token\` has failed, and metrics.members.${id}.problem has its error`;
   const reason = error instanceof TokenError && "cause" in error ? ofToken : error.message;
-  return [
-    [id, { reason, isMisconfigured: isDenial(error) || error instanceof TokenError || error instanceof StrangerError }],
-  ];
+  const isMisconfigured = isDenial(error) || error instanceof TokenError || error instanceof StrangerError;
+  return [[id, { reason, isMisconfigured, isEarlierRelease: error instanceof EarlierReleaseError }]];
 }
 
 function isOfOtherHistory(metrics: RaftMetrics | null, answer: Answer | Error | null | undefined): boolean {

@@ -21,6 +21,7 @@ import {
 import { type NodeId, ofNode } from "../../core/entry.js";
 import type { StreamItem } from "../../events/buffer.js";
 import type { Balancers } from "./balancers.js";
+import { EarlierReleaseError } from "./earlier-release.js";
 import { GivenIdentities, type Identity, StrangerError } from "./trusted-addresses.js";
 import { type Batch, type Discovery, SILENCE_MS } from "./node-client.js";
 
@@ -195,7 +196,9 @@ class Follower<A extends Answer> implements View<A> {
     this.links.set(node, link);
     this.subscriber.add(link.subscription);
     const sessions = defer(() => this.#reach(link)).pipe(
-      tap((answer) => this.#note(link, answer)),
+      tap((answer) => {
+        if (!isOfEarlierRelease(link)) this.#note(link, answer);
+      }),
       switchMap((answer) => this.#follow(link, answer)),
       tap({ error: (error: Error) => this.#note(link, error) }),
       retry({ delay: () => this.#pause() }),
@@ -213,6 +216,7 @@ class Follower<A extends Answer> implements View<A> {
     link.state = state;
     if (state instanceof Error) {
       link.isConnected = false;
+      if (isOfEarlierRelease(link)) this.positions.delete(link.node); // so that its next stream begins with its metrics
       this.subscriber.next({ type: "disconnected", node: link.node, error: state });
     }
     this.#reconcile();
@@ -258,12 +262,14 @@ class Follower<A extends Answer> implements View<A> {
     const { stream, isFiltered = false } = this.options;
     let silentPolls = 0;
     const events = stream(link, this.positions.get(node) ?? "", answer).pipe(
+      filter(({ items }) => items.length > 0 || !isOfEarlierRelease(link)),
       tap(({ items, id }) => {
         for (const item of items) if (item.type !== "EventsMissed") requireNode(node, url, senderOf(item));
         silentPolls = 0;
         this.#remember(node, id);
         if (!link.isConnected) {
           link.isConnected = true;
+          if (isOfEarlierRelease(link)) link.state = answer;
           this.subscriber.next({ type: "connected", node, answer });
           this.#reconcile();
         }
@@ -302,13 +308,15 @@ class Follower<A extends Answer> implements View<A> {
   }
 }
 
+/** Such a node answers and opens its stream like any other. Only the first item of a stream shows that it was upgraded. */
+function isOfEarlierRelease({ state }: Link<Answer>): boolean {
+  return state instanceof EarlierReleaseError;
+}
+
 function senderOf(item: Exclude<StreamItem, { type: "EventsMissed" }>): NodeId {
   return item.type === "CurrentState" ? item.metrics.nodeId : item.nodeId;
 }
 
 function requireNode(node: NodeId, url: string, sender: NodeId): void {
-  if (sender !== node)
-    throw new Error(
-      `${sender} answers at ${url} instead of ${node}; correct the address, or upgrade the rxraft of ${sender} if this is a load balancer`,
-    );
+  if (sender !== node) throw new Error(`${sender} answers at ${url} instead of ${node}; correct the address`);
 }

@@ -3,6 +3,7 @@ import { isMemberFailure } from "../member/failure-codes.js";
 import type { NodeId } from "../../core/entry.js";
 import type { StreamItem } from "../../events/buffer.js";
 import { addressedTo, Balancers, WrongNodeError } from "./balancers.js";
+import { refuseEarlierRelease } from "./earlier-release.js";
 import { type Identity } from "./trusted-addresses.js";
 import { withoutToken } from "./privacy.js";
 import { Refusal } from "./refusal.js";
@@ -97,6 +98,7 @@ export class NodeClient {
   async *#batchesOf(response: Response, parser: SseParser): AsyncGenerator<Batch> {
     for await (const text of this.#textOf(response)) {
       const items = parser.push(text).map(({ data }) => JSON.parse(data) as StreamItem);
+      for (const item of items) if (item.type === "CurrentState") refuseEarlierRelease(item.metrics);
       yield { items, id: parser.lastEventId };
     }
     throw new Error(`${this.url} has ended its event stream`);

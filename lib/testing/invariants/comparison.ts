@@ -39,8 +39,8 @@ export class ComparisonInvariants {
     cluster.count("checked", "verdict of all members");
   }
 
-  #isRight(comparison: Comparison | null | undefined, index: LogIndex): boolean {
-    if (comparison === undefined || comparison === null) return false;
+  #isRight(comparison: Comparison | null, index: LogIndex): boolean {
+    if (comparison === null) return false;
     const { verdict, equalIndex, outvoted } = comparison;
     const isFound = this.cluster.stores?.wrongReducer?.isFoundBy(comparison, index);
     return isFound ?? (verdict === "equal" && equalIndex >= index && outvoted.length === 0);

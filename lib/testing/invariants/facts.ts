@@ -115,8 +115,7 @@ class RunFacts {
     if (this.#folded === null || index < this.#through) return;
     const [folded, actual] = [textOf(this.#folded), textOf(this.#tablesAt(index))];
     must(folded === actual, FOLDS, () => `${this.id} has ${actual} at entry ${index}; its events give ${folded}`);
-    const { application } = this.node.metrics.value;
-    if (application !== undefined) this.#countsAreRight({ ...application, index });
+    this.#countsAreRight({ ...this.node.metrics.value.application, index });
   }
 
   /** 0 for a node that has stopped applying, or has ended. The facts of its last batch may never come. */

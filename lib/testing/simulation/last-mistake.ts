@@ -135,7 +135,7 @@ async function restoredNode(cluster: SimulatedCluster, dice: Dice): Promise<void
   node.events.subscribe({ error: (error: unknown) => cluster.fail(error) });
   await pass(cluster, 3);
   must(
-    (node.metrics.value.foreignPeers ?? null) !== null,
+    node.metrics.value.foreignPeers !== null,
     "a restored node notices the old cluster",
     () => `${id} leads a new history beside the members of the old one, and reports nothing`,
   );

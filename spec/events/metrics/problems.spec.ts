@@ -1,10 +1,9 @@
 import { distinctUntilChanged, map } from "rxjs";
 import { diagnoseMetrics } from "../../../lib/events/diagnosis.js";
-import { problemsOf } from "../../../lib/events/problems/fold.js";
 import { joinProblems } from "../../../lib/events/problems/join.js";
 import { problemOf } from "../../../lib/events/problems/rules.js";
 import type { RaftEventBody } from "../../../lib/core/events.js";
-import { initialMetrics, type Problem, type RaftMetrics, reduceMetrics } from "../../../lib/index.js";
+import { initialMetrics, type Problem, reduceMetrics } from "../../../lib/index.js";
 import { NOTES } from "../../ops/http/served-cluster.js";
 import { defined } from "../../support/defined.js";
 import { body, electedIn, stamped, stampedAll } from "../../support/events.js";
@@ -21,7 +20,6 @@ const metricsOf = (nodeId: string, ...events: RaftEventBody[]) =>
     .reduce(reduceMetrics, initialMetrics());
 const namesOf = (problems: readonly Problem[] | undefined) =>
   defined(problems).map(({ code, subject }) => `${code} ${subject}`);
-const ofEarlierRelease = ({ problems: _problems, ...metrics }: RaftMetrics): RaftMetrics => metrics;
 const lost = (peer: string) => body("PeerUnreachable", { peer, error: "a secret reason" });
 
 describe("the list of problems", () => {
@@ -40,7 +38,7 @@ describe("the list of problems", () => {
     node.turn(body("CommitAdvanced"), body("NodeFit"));
     node.turn(body("LeaderLost"), body("NewLeader"));
     node.turn(body("StorageFull"));
-    expect(node.metrics.value.problems?.[1]).toBe(first);
+    expect(node.metrics.value.problems[1]).toBe(first);
     node.turn(body("StorageFreed"), body("PeerRecovered", { peer: "b" }));
     expect(lists).toEqual([[], ["memberUnreachable b"], ["diskFull a", "memberUnreachable b"], []]);
   });
@@ -48,18 +46,18 @@ describe("the list of problems", () => {
   it("is frozen plain data with the time of its event, and without the error's text", () => {
     const { problems } = metricsOf("a", lost("b"), body("NodeFit"));
     expect(problems).toMatchObject([{ sinceTime: stamped(lost("b"), 3).wallTime }]);
-    expect([problems, problems?.[0]].map(Object.isFrozen)).toEqual([true, true]);
+    expect([problems, problems[0]].map(Object.isFrozen)).toEqual([true, true]);
     expect(JSON.stringify(problems)).not.toContain("secret");
   });
 
   it("has at most 16 problems of a code, and moves the next one up", () => {
     const peers = Array.from({ length: 20 }, (_, i) => lost(`n${10 + i}`));
     expect(metricsOf("a", ...peers).problems).toHaveLength(16);
-    expect(metricsOf("a", ...peers, body("PeerRecovered", { peer: "n10" })).problems?.[15]?.subject).toBe("n26");
+    expect(metricsOf("a", ...peers, body("PeerRecovered", { peer: "n10" })).problems[15]?.subject).toBe("n26");
   });
 
   it("takes a name as text", () => {
-    expect(metricsOf("a", lost("<node>$&")).problems?.[0]?.message).toBe("a can't reach <node>$&.");
+    expect(metricsOf("a", lost("<node>$&")).problems[0]?.message).toBe("a can't reach <node>$&.");
   });
 
   it("is empty after a stop, and has only the failure after a failure", () => {
@@ -71,12 +69,6 @@ describe("the list of problems", () => {
     const later = { ...problemOf("diskFull", "a"), code: "constructor" };
     const metrics = metricsOf("a", body("ProblemsReported", { code: later.code, problems: [later] }), body("NodeFit"));
     expect(joinProblems([metrics], [])).toEqual([later]);
-  });
-
-  it("is found from the other metrics of an earlier release, also when its events follow", () => {
-    const old = ofEarlierRelease(metricsOf("a", body("StorageFull")));
-    expect(problemsOf(old)).toMatchObject([{ code: "diskFull", sinceTime: 0 }]);
-    expect(namesOf(reduceMetrics(old, stamped(body("CommitAdvanced"), 4)).problems)).toEqual(["diskFull a"]);
   });
 
   it("blames no waiting pipe while the member has no leader", () => {
@@ -95,8 +87,8 @@ describe("the list of problems", () => {
 describe("the problems of a cluster", () => {
   it("have each problem once, with its earliest time", () => {
     const [late, early] = [metricsOf("a", body("NodeFit"), lost("c")), metricsOf("b", lost("c"))];
-    expect(joinProblems([ofEarlierRelease(late), late, early], ["c"])).toEqual([
-      { ...early.problems?.[0], message: "b can't reach c: a secret reason." },
+    expect(joinProblems([late, early], ["c"])).toEqual([
+      { ...early.problems[0], message: "b can't reach c: a secret reason." },
     ]);
   });
 
@@ -117,9 +109,9 @@ describe("the problems of a cluster", () => {
     expect(stepOf([leader], ["c"])).toMatch(/^Start c/);
   });
 
-  it("have a member that doesn't answer, and one of an earlier release", () => {
-    const old = ofEarlierRelease(metricsOf("b", body("StorageFull")));
-    expect(namesOf(joinProblems([metricsOf("a"), old], ["c"]))).toEqual(["diskFull b", "memberUnreachable c"]);
+  it("have a member that doesn't answer", () => {
+    const full = metricsOf("b", body("StorageFull"));
+    expect(namesOf(joinProblems([metricsOf("a"), full], ["c"]))).toEqual(["diskFull b", "memberUnreachable c"]);
   });
 
   it("blame the member that is cut off, and not the majority", () => {

@@ -163,18 +163,6 @@ describe("the effect of each kind of event on the metrics", () => {
     expect(after(...LEADING, body("NodeUnfit", {}), body("NodeFit", {})).unfitReason).toBeNull();
   });
 
-  test("metrics of a version that knows no fitness go on as those of a fit node", () => {
-    const { unfitReason: _, ...old } = after(...LEADING);
-    const next = defined(stampedAll([...LEADING, body("StorageFreed", {})]).at(-1));
-    expect(reduceMetrics(old, next)).toMatchObject({ role: "leader", unfitReason: null });
-  });
-
-  test("metrics of a version that knows no application go on from zero", () => {
-    const { application: _, ...old } = after(...LEADING);
-    const next = defined(stampedAll([...LEADING, body("JobEnded", { outcome: "failed" })]).at(-1));
-    expect(reduceMetrics(old, next).application).toMatchObject({ jobsFailed: 1, jobsFinished: 0, locks: 0 });
-  });
-
   test("a node that has stopped is stale, and has no locks of its own and no streams", () => {
     const busy = [body("ConnectionChanged", {}), body("OwnLocksChanged", {}), body("StreamsChanged", {})];
     const { application } = after(...LEADING, ...busy, body("NodeStopped", {}));

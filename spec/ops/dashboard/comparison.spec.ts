@@ -103,14 +103,6 @@ describe("the page", () => {
     expect(accountOf(cluster.events, history).verdict).toContain("Checked 3 s ago");
   });
 
-  it("takes the metrics of an older release, which have no verdict", () => {
-    const { comparison: _, ...older } = { ...initialMetrics("a", "run"), runningState: "running" as const };
-    const history = new History();
-    history.add("a", stateItem(older), 0);
-    const last = defined(framesOf(history).at(-1));
-    expect([history.skipped, comparisonOf(last, history.metricsAt(last))]).toEqual([0, null]);
-  });
-
   it("skips a malformed verdict or difference", () => {
     const history = new History();
     const verdict = event(1, "ComparisonChanged");

@@ -103,6 +103,14 @@ test("asks a node that is loading its tables again, but not one of an older rele
   expect(await updatesWithin(20_000)).toMatchObject([{ node: "a", tables: { type: "rows" } }]);
 });
 
+test("shows a member of an earlier release as disconnected, and passes on none of its metrics", async () => {
+  await open();
+  updates = [];
+  streams.get("b")?.write(`id: run:2\ndata: {"type":"CurrentState","metrics":{"nodeId":"b","role":"leader"}}\n\n`);
+  await jest.advanceTimersByTimeAsync(1);
+  expect(updates).toEqual([{ type: "disconnected", node: "b", reason: "it runs an earlier release of rxraft" }]);
+});
+
 test("is loading until each node's past events have arrived, and not again for later ones", async () => {
   hosts["b"] = { seq: 3 };
   const source = await open();

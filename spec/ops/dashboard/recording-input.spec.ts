@@ -1,6 +1,8 @@
 import fc from "fast-check";
+import { problemOf } from "../../../lib/events/problems/rules.js";
+import { initialMetrics, type RaftMetrics } from "../../../lib/index.js";
 import { framesOf } from "../../../lib/ops/dashboard/cluster.js";
-import { sentenceOf } from "../../../lib/ops/dashboard/facts.js";
+import { endOf, sentenceOf } from "../../../lib/ops/dashboard/facts.js";
 import { incidentsOf } from "../../../lib/ops/dashboard/incidents.js";
 import { openRecording, type Recording, saveRecording } from "../../../lib/ops/dashboard/recording.js";
 import { ENCODINGS } from "../../support/encodings.js";
@@ -22,6 +24,49 @@ it.each(ENCODINGS)("a recording and the output of rxraft events open in %s", asy
     expect(encoded.history.facts).toEqual(plain.history.facts);
     expect([encoded.history.problems, encoded.endMs]).toEqual([plain.history.problems, plain.endMs]);
   }
+});
+
+describe("the metrics in a recording of an earlier release", () => {
+  const fields =
+    "seq nodeId runId fatalError role term votedFor persistedTerm leaderId electionsPaused leadership lastLog persisted committed applied snapshot compacted membership replication unreachable lastQuorumAckAt counters latencies pendingProposals eventLoopStallMaxMs";
+  const initial = initialMetrics("a", "run");
+  const ofEveryRelease = Object.fromEntries(
+    Object.entries(initial).filter(([name]) => fields.split(" ").includes(name)),
+  );
+  const storage = { logBytes: 1, snapshotBytes: 0, stateBytes: 0, databaseBytes: 1, freeBytes: 0 };
+
+  /** Opens a recording with these metrics in each place that a line has for them. */
+  async function read(recorded: object): Promise<RaftMetrics[]> {
+    const metrics = { ...ofEveryRelease, runningState: "running", leaderId: "a", ...recorded };
+    const lines = [
+      { timeMs: START_MS, node: "a", item: { type: "CurrentState", seq: 0, metrics } },
+      { timeMs: START_MS, node: "b", item: { type: "EventsMissed", from: 1, to: 2 }, metrics },
+    ];
+    const { history } = await open(lines.map((line) => JSON.stringify(line)).join("\n"));
+    expect(history.skipped).toBe(0);
+    return [...history.metricsAt(endOf(START_MS)).values()];
+  }
+
+  it("get the fields that they lack", async () => {
+    const { writesShed: _shed, actionsRefused: _refused, ...application } = initial.application;
+    const running = { ...initial, runningState: "running", leaderId: "a" };
+    expect(await read({})).toEqual([running, running]);
+    const withLocks = { ...running, application: { ...initial.application, locks: 3 } };
+    expect(await read({ application: { ...application, locks: 3 } })).toEqual([withLocks, withLocks]);
+  });
+
+  it.each([
+    [false, "diskLow"],
+    [true, "diskFull"],
+  ])("get the problems that their other fields show: with isLogFull %s, %s", async (isLogFull, code) => {
+    const expected = { problems: [{ code, subject: "a", sinceTime: 0 }] };
+    expect(await read({ isStorageFull: true, storage: { ...storage, isLogFull } })).toMatchObject([expected, expected]);
+  });
+
+  it("keep their own list of problems", async () => {
+    const problems = [problemOf("overloaded", "a")];
+    expect(await read({ isStorageFull: true, problems })).toMatchObject([{ problems }, { problems }]);
+  });
 });
 
 /** Opens a file, and computes what the page shows of it. */

@@ -82,6 +82,8 @@ class FakeMember {
   /** Its connections stay open, and it answers nothing. */
   isHung = false;
   isRefusing = false;
+  /** Its metrics lack the fields that later releases have added. */
+  isEarlierRelease = false;
   readonly streams = new Set<ReadableStreamDefaultController>();
 
   constructor(
@@ -115,6 +117,7 @@ class FakeMember {
           runningState: "running",
           leaderId: this.leaderId,
           membership: { ...initial.membership, effective },
+          ...(this.isEarlierRelease && { problems: undefined, application: undefined }),
         };
         this.#send(stream, after, { type: "CurrentState", metrics });
       }
@@ -230,6 +233,23 @@ describe("on a virtual clock", () => {
     hosts.b.cut();
     await after(1);
     expect(metrics.value).toMatchObject({ leaderId: null, members: { b: { metrics: { leaderId: "a" } } } });
+  });
+
+  test("a member of an earlier release is stale, with that reason, until it is upgraded", async () => {
+    hosts.b.isEarlierRelease = true;
+    const { metrics } = watch();
+    expect(await after(1)).toEqual([connected("a"), unreachable("b", "it runs an earlier release of rxraft")]);
+    const settled = metrics.value;
+    expect(settled).toMatchObject({
+      members: { a: { connection: "live" }, b: { connection: "stale", metrics: null } },
+      problems: [{ code: "memberUnreachable", subject: "b", nextStep: "Start b with this release of rxraft." }],
+    });
+    expect(await after(20_000)).toEqual([]);
+    expect(metrics.value).toBe(settled);
+
+    hosts.b = new FakeMember("b", "r2");
+    expect(await after(2_000)).toEqual([connected("b")]);
+    expect(metrics.value).toMatchObject({ members: { b: { connection: "live", problem: null } }, problems: [] });
   });
 
   test("since: start begins with the kept events, and says which are gone", async () => {

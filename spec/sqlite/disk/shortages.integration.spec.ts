@@ -1,5 +1,4 @@
 import { firstValueFrom } from "rxjs";
-import { problemsOf } from "../../../lib/events/problems/fold.js";
 import { pipeTransitions, StorageFullError } from "../../../lib/index.js";
 import { defined } from "../../support/defined.js";
 import { summaryOf } from "../../system/problems/views.js";
@@ -150,15 +149,5 @@ describeWithSqlite("volumes that run out of space", () => {
     await volumes.advance(4_000);
     expect(volumes.codes()[2]).toContain("diskLow");
     expect(volumes.codes().flat()).not.toContain("databaseFull");
-  });
-
-  it.each([
-    [false, "diskLow"],
-    [true, "diskFull"],
-  ])("show in the metrics of 0.4.0, with isLogFull %s", async (isLogFull, code) => {
-    await using volumes = await onVolumes(["a"]);
-    const { problems: _, ...old } = volumes.cluster.member("a").metrics.value;
-    const storage = { logBytes: 1, snapshotBytes: 0, stateBytes: 0, databaseBytes: MIB, freeBytes: 0, isLogFull };
-    expect(problemsOf({ ...old, storage, isStorageFull: true })).toMatchObject([{ code }]);
   });
 });
