@@ -1,6 +1,7 @@
 import { Readable } from "node:stream";
 import { BehaviorSubject, EMPTY, type Observable, Subject } from "rxjs";
 import type { Applied, CallOptions, MembershipOptions, ReadOptions } from "../../lib/base/call.js";
+import { problemsOf } from "../../lib/events/problems/fold.js";
 import type { ExportedSnapshot } from "../../lib/base/ports.js";
 import type { Versions } from "../../lib/core/configuration.js";
 import type { EventBodies, EventType, RaftEvent } from "../../lib/core/events.js";
@@ -159,9 +160,10 @@ export class FakeKvNode implements KvNode {
     return EMPTY;
   }
 
-  /** Replaces some fields of the metrics. */
+  /** Replaces some fields of the metrics. The problems follow from the fields, unless they are given. */
   set(change: Partial<RaftMetrics>): void {
-    this.metrics.next({ ...this.metrics.value, ...change });
+    const metrics = { ...this.metrics.value, ...change };
+    this.metrics.next({ ...metrics, problems: change.problems ?? problemsOf(metrics) });
   }
 
   /** Publishes an event with the next sequence number. */

@@ -29,7 +29,7 @@ export class ComparisonInvariants {
     const index = invariants.log.commitIndex;
     const deadline = clock.now() + VERDICT_MS + (cluster.stores?.retrialMs ?? 0);
     const late = (): SimulatedCluster["members"] =>
-      cluster.members.filter(({ run }) => !this.#isRight(run?.node.metrics.value.comparison, index));
+      cluster.members.filter(({ run }) => !this.#isRight(run?.node.metrics.value.comparison ?? null, index));
     await cluster.runUntil(() => late().length === 0 || clock.now() > deadline);
     for (const { id, run } of late()) {
       const comparison = run?.node.metrics.value.comparison;

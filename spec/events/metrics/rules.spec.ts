@@ -2,7 +2,6 @@ import { configurationOf } from "../../../lib/core/configuration.js";
 import type { EventType, RaftEventBody } from "../../../lib/core/events.js";
 import { reduceMetrics } from "../../../lib/events/metrics-fold.js";
 import { initialMetrics, type RaftMetrics } from "../../../lib/events/metrics.js";
-import { defined } from "../../support/defined.js";
 import { body, deposedIn, electedIn, event, EVENT_TYPES, stampedAll, THREE_VOTERS } from "../../support/events.js";
 
 const log = (index: number, term = 1) => ({ index, term });

@@ -149,7 +149,7 @@ test.each([
   ["did not answer", () => (hosts["b"] = "frozen")],
   ["events don't arrive", () => (hosts["b"] = { seq: 2 })],
   ["another cluster", () => (hosts["b"] = { history: 2 })],
-  ["load balancer", () => (hosts["b"] = { node: "a" })],
+  ["instead of b", () => (hosts["b"] = { node: "a" })],
   ["JSON", () => streams.get("b")?.write("id: run:2\ndata: {\n\n")],
 ])("a lost connection is named once (%s), and resumed after its last event", async (reason, fail) => {
   await open();
