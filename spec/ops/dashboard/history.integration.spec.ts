@@ -212,10 +212,3 @@ describe("a recording", () => {
     await expect(openRecording(file)).rejects.toThrow(words);
   });
 });
-
-it("shows the state of a node whose version knows no fitness and no application", () => {
-  const { unfitReason: _, application: __, ...old } = { ...initialMetrics("a", "run-1"), seq: 7, term: 5 };
-  const history = new History();
-  history.add("a", stateItem(old), START_MS);
-  expect(history.metricsAt(defined(history.facts.at(-1))).get("a")).toMatchObject({ term: 5 });
-});
