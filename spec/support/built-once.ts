@@ -28,7 +28,8 @@ export function outputOfBundler(...args: string[]): string {
   return readFileSync(file, "utf8");
 }
 
-function builtOnce(name: string, build: (path: string) => unknown): string {
+/** Returns the path of a file or folder that `build` has made for this run. */
+export function builtOnce(name: string, build: (path: string) => unknown): string {
   const path = join(defined(process.env["RXRAFT_BUILDS_OF_RUN"]), name);
   if (existsSync(path)) return path;
 

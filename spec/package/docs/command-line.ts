@@ -6,8 +6,22 @@ export async function usageError(args: readonly string[]): Promise<string | null
   return taken ? null : printed;
 }
 
+/** The commands that a help lists, with their subcommands in place of a command that has some. */
+export async function commandsBelow(parent: string): Promise<string[]> {
+  const list = /^Commands:\n([^]*?)(\n\n|$(?![^]))/m.exec(await helpOf(parent))?.[1];
+  if (list === undefined) return [parent];
+  const names = (list.match(/(?<=^ {2})[\w-]+/gm) ?? []).filter((name) => name !== "help");
+  return (await Promise.all(names.map((name) => commandsBelow(`${parent} ${name}`.trim())))).flat();
+}
+
+/** Each flag of a command's help, such as `--limit <keys>`, with its description. */
+export async function flagsOf(command: string): Promise<Map<string, string>> {
+  const flags = (await helpOf(command)).matchAll(/^ {2}(--[\w-]+(?: <.+?>)?)(.*(?:\n {3}.*)*)/gm);
+  return new Map([...flags].map(([, flag = "", description = ""]) => [flag, description.replaceAll(/\s+/g, " ")]));
+}
+
 /** The help of a command such as `member add`, or with an empty text that of `rxraft`. */
-export async function helpOf(command: string): Promise<string> {
+async function helpOf(command: string): Promise<string> {
   return (await parsed([...wordsOf(command), "--help"])).printed;
 }
 

@@ -1,12 +1,11 @@
-import { readFileSync, readdirSync } from "node:fs";
-import { join } from "node:path";
 import { describeWithSqlite, skipsSqlite } from "../../sqlite/support.js";
 import { long } from "../../support/long.js";
 import { describeOnPosix } from "../../support/platform.js";
 import { needing } from "../../support/skipping.js";
 import { isInstalled, isSetUp, problemWith, shellCommandsOf } from "./commands.js";
 import { EXAMPLE_CLIENTS } from "./example-clients.js";
-import { ROOT, patternOf, programsOf, readDocuments, type Program } from "./markdown.js";
+import { patternOf, programsOf, readDocuments, type Program } from "./markdown.js";
+import { readExamples, startAll } from "./programs.js";
 import { Terminal } from "./terminal.js";
 import { openUserProject, type UserProject } from "./user-project.js";
 
@@ -25,8 +24,6 @@ const runnable = skipsSqlite()
 const sessions = otherDocuments
   .map(({ path, commands }) => ({ path, commands: commands.filter(({ line }) => !isSetUp(line)) }))
   .filter(({ commands }) => commands.length > 0);
-/** How many programs run at a time. Most of them wait for an election, so they need little processor time. */
-const PROGRAMS_AT_ONCE = 4;
 
 /** The three nodes of `npm start`. Documents use them without starting them. */
 const PEERS = "a=127.0.0.1:7101/8101,b=127.0.0.1:7102/8102,c=127.0.0.1:7103/8103";
@@ -83,42 +80,3 @@ describe("the set-up commands of the documentation", () => {
     .filter(isSetUp);
   it.each([...new Set(lines)])("exist: %s", async (line) => expect(await problemWith(line)).toBeNull());
 });
-
-/** The files of `examples/`. Each begins with a comment whose last part is `Prints:` and the output. */
-function readExamples(): Program[] {
-  return readdirSync(join(ROOT, "examples"))
-    .filter((name) => name.endsWith(".ts"))
-    .map((name) => {
-      const source = readFileSync(join(ROOT, "examples", name), "utf8");
-      const output = /^ \* Prints:\n((?: \*.*\n)+?) \*\/$/m.exec(source)?.[1];
-      if (output === undefined) throw new Error(`examples/${name} doesn't say what it prints`);
-      return {
-        name: `examples/${name}:1`,
-        source,
-        output: output
-          .trimEnd()
-          .split("\n")
-          .map((line) => line.replace(/^ \* {0,5}/, ""))
-          .join("\n"),
-      };
-    });
-}
-
-/** Runs all programs in order, a few at a time. Returns a promise of each program's output. */
-function startAll<T>(
-  all: readonly Program[],
-  execute: (program: Program) => Promise<T>,
-): ReadonlyMap<Program, Promise<T>> {
-  const lanes = Array.from({ length: PROGRAMS_AT_ONCE }, () => Promise.resolve());
-  return new Map(
-    all.map((program, i) => {
-      const lane = i % PROGRAMS_AT_ONCE;
-      const output = (lanes[lane] ?? Promise.resolve()).then(() => execute(program));
-      lanes[lane] = output.then(
-        () => undefined,
-        () => undefined,
-      );
-      return [program, output];
-    }),
-  );
-}

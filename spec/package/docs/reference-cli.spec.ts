@@ -1,26 +1,12 @@
 /** docs/reference/cli.md has every command and every flag of `rxraft`, and no other. */
 import { CLIENT_COMMANDS } from "../../../lib/cli/program.js";
 import { EXIT } from "../../../lib/cli/terminal.js";
-import { helpOf } from "./command-line.js";
+import { commandsBelow, flagsOf } from "./command-line.js";
 import { amountOf, codeIn, ReferencePage } from "./reference-page.js";
 
 const page = new ReferencePage("cli.md");
 const commands = page.text.match(/(?<=^### rxraft ).+/gm) ?? [];
 const COMMON = "Flags of all client commands";
-
-/** The commands that a help lists, with their subcommands in place of a command that has some. */
-async function commandsBelow(parent: string): Promise<string[]> {
-  const list = /^Commands:\n([^]*?)(\n\n|$(?![^]))/m.exec(await helpOf(parent))?.[1];
-  if (list === undefined) return [parent];
-  const names = (list.match(/(?<=^ {2})[\w-]+/gm) ?? []).filter((name) => name !== "help");
-  return (await Promise.all(names.map((name) => commandsBelow(`${parent} ${name}`.trim())))).flat();
-}
-
-/** Each flag of a command's help, such as `--limit <keys>`, with its description. */
-async function flagsOf(command: string): Promise<Map<string, string>> {
-  const flags = (await helpOf(command)).matchAll(/^ {2}(--[\w-]+(?: <.+?>)?)(.*(?:\n {3}.*)*)/gm);
-  return new Map([...flags].map(([, flag = "", description = ""]) => [flag, description.replaceAll(/\s+/g, " ")]));
-}
 
 describe("the page of commands", () => {
   it("has a section for every command, and names it in the overview", async () => {

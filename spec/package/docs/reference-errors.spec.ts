@@ -3,24 +3,19 @@ import { CODES, RULES } from "../../../lib/events/problems/rules.js";
 import { EVENT_TYPES } from "../../../lib/events/text.js";
 import * as errors from "../../../lib/base/errors.js";
 import { TransactionRefusedError } from "../../../lib/sqlite/base/refusal.js";
+import { errorCodes, warningCodes } from "./codes.js";
 import { codeIn, ReferencePage } from "./reference-page.js";
-import { sourcesIn } from "./sources.js";
 
 const page = new ReferencePage("errors.md");
 
 describe("the page of errors", () => {
   it("lists every error that rxraft throws, with its code", () => {
-    const classes = Object.entries({ ...errors, TransactionRefusedError }).filter(
-      ([name]) => name.endsWith("Error") && name !== "RaftError",
-    );
-    // Empty arrays satisfy every constructor.
-    const codeOf = (type: unknown): string => new (type as new (...args: unknown[]) => errors.RaftError)([], []).code;
     expect(
       page
         .rows("thrown")
         .map(({ thrown, code }) => [...codeIn(thrown), ...codeIn(code)])
         .toSorted(),
-    ).toEqual(classes.map(([name, type]) => [name, codeOf(type)]).toSorted());
+    ).toEqual(errorCodes());
   });
 
   it("gives each error its HTTP statuses", () => {
@@ -41,9 +36,7 @@ describe("the page of errors", () => {
   });
 
   it("lists exactly the codes of the warnings", () => {
-    const variables = ["RXRAFT_CA", "RXRAFT_ENDPOINT", "RXRAFT_TOKEN"];
-    const codes = new Set(sourcesIn("lib").flatMap(({ text }) => text.match(/(?<=")RXRAFT_[A-Z_]+(?=")/g) ?? []));
-    expect(page.names("code")).toEqual([...codes].filter((code) => !variables.includes(code)).toSorted());
+    expect(page.names("code")).toEqual(warningCodes());
   });
 
   it("links the warning with which a problem begins to that problem", () => {

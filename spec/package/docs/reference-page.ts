@@ -9,8 +9,11 @@ export type Row = Readonly<Record<string, string>>;
 export class ReferencePage {
   readonly text: string;
 
-  constructor(private readonly name: string) {
-    this.text = readFileSync(join(ROOT, "docs/reference", name), "utf8");
+  constructor(
+    private readonly name: string,
+    root = ROOT,
+  ) {
+    this.text = readFileSync(join(root, "docs/reference", name), "utf8");
   }
 
   /** The rows of all tables whose first column has this header. With a heading, only up to the next heading. */

@@ -12,6 +12,21 @@ import { ROOT, type Program } from "./markdown.js";
 const tsc = join(ROOT, "node_modules/typescript-7/bin/tsc");
 const run = promisify(execFile);
 
+/** Strict options, so that the types of rxraft work for strict users, too. */
+const USER_OPTIONS = {
+  target: "ES2022",
+  module: "NodeNext",
+  lib: ["ES2023", "ESNext.Disposable"],
+  types: ["node"],
+  strict: true,
+  noUncheckedIndexedAccess: true,
+  exactOptionalPropertyTypes: true,
+  experimentalDecorators: true, // for NestJS
+  skipLibCheck: true,
+  rootDir: "src",
+  outDir: "out",
+};
+
 /** The RXRAFT_TOKEN of the programs that serve their store. */
 export const EXAMPLE_TOKEN = "example-0123456789abcdef";
 
@@ -19,6 +34,8 @@ export const EXAMPLE_TOKEN = "example-0123456789abcdef";
 export interface UserProject {
   /** The compiler's errors in the programs, each with its document and line. */
   readonly compilerErrors: readonly string[];
+  /** The first line of each error in one program. */
+  compilerErrorsOf(program: Program): readonly string[];
   /** The script of the `rxraft` command. */
   readonly rxraft: string;
   /**
@@ -42,17 +59,14 @@ export async function openUserProject(programs: readonly Program[]): Promise<Use
   mkdirSync(join(project, "src"));
   for (const program of programs)
     writeFileSync(join(project, "src", `${fileNameOf(program)}.ts`), await new Addresses().translate(program.source));
-  writeFileSync(join(project, "tsconfig.json"), JSON.stringify(userConfiguration()));
-  const compilerErrors = await run(process.execPath, [tsc, "-p", project, "--pretty", "false"]).then(
-    () => [],
-    (failure: unknown) => errorsIn(failure, programs),
-  );
+  const compilerErrors = await compile(project);
   await installBundledRxjs(project); // only now, because the bundle has no types
 
   const scriptOf = (program: Program): string => join(project, "out", `${fileNameOf(program)}.js`);
   const emptyDirectory = (): string => mkdtempSync(join(project, "run-"));
   return {
-    compilerErrors,
+    compilerErrors: compilerErrors.map((error) => withDocument(error, programs)),
+    compilerErrorsOf: (program) => compilerErrors.filter((error) => error.includes(`src/${fileNameOf(program)}.ts(`)),
     rxraft,
     execute: (program, use) => execute(program, scriptOf(program), emptyDirectory, use),
     emptyDirectory,
@@ -117,35 +131,25 @@ async function execute(
   return ends.map(({ lines }) => `${lines.join("\n")}\n`);
 }
 
-/** Strict options, so that the types of rxraft work for strict users, too. */
-function userConfiguration(): object {
-  const compilerOptions = {
-    target: "ES2022",
-    module: "NodeNext",
-    lib: ["ES2023", "ESNext.Disposable"],
-    types: ["node"],
-    strict: true,
-    noUncheckedIndexedAccess: true,
-    exactOptionalPropertyTypes: true,
-    experimentalDecorators: true, // for NestJS
-    skipLibCheck: true,
-    rootDir: "src",
-    outDir: "out",
-  };
-  return { compilerOptions, include: ["src"] };
+/** Compiles the folder `src` of a project into `out`, and returns the lines of the compiler's errors. */
+export async function compile(project: string, moreOptions: object = {}): Promise<string[]> {
+  const configuration = { compilerOptions: { ...USER_OPTIONS, ...moreOptions }, include: ["src"] };
+  writeFileSync(join(project, "tsconfig.json"), JSON.stringify(configuration));
+  try {
+    await run(process.execPath, [tsc, "-p", project, "--pretty", "false"]);
+    return [];
+  } catch (failure) {
+    const output = (failure as { readonly stdout?: unknown }).stdout;
+    if (typeof output !== "string" || output.trim() === "") throw failure;
+    return output.trim().split("\n");
+  }
 }
 
-function errorsIn(failure: unknown, programs: readonly Program[]): string[] {
-  const output = (failure as { readonly stdout?: unknown }).stdout;
-  if (typeof output !== "string" || output.trim() === "") throw failure;
-  return output
-    .trim()
-    .split("\n")
-    .map((line) => {
-      const [text, file, at = "", message = ""] = /^.*?([\w-]+)\.ts\((\d+),\d+\): error (.*)/.exec(line) ?? [line];
-      const program = programs.find((each) => fileNameOf(each) === file);
-      return program === undefined ? text : `${program.name.replace(/:\d+$/, "")}:${at}: ${message}`;
-    });
+/** Names the document in place of the program's file. */
+function withDocument(error: string, programs: readonly Program[]): string {
+  const [text, file, at = "", message = ""] = /^.*?([\w-]+)\.ts\((\d+),\d+\): error (.*)/.exec(error) ?? [error];
+  const program = programs.find((each) => fileNameOf(each) === file);
+  return program === undefined ? text : `${program.name.replace(/:\d+$/, "")}:${at}: ${message}`;
 }
 
 function fileNameOf({ name }: Program): string {

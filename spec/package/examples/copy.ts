@@ -17,7 +17,7 @@ export interface Copy {
 }
 
 /** Call it in a `describe`. The result is ready when the tests begin. Each `x.ts` is compiled to `<outDir>/x.js`. */
-export function useCopyOf(folder: string, outDir = "."): Copy {
+export function useCopyOf(folder: string, outDir = ".", root = ROOT): Copy {
   const addresses = new Addresses();
   const children: Child[] = [];
   let project: string;
@@ -37,7 +37,7 @@ export function useCopyOf(folder: string, outDir = "."): Copy {
     project = await emptyProject();
     await installBundledRxjs(project);
     mkdirSync(join(copy.directory, outDir), { recursive: true });
-    for (const file of readdirSync(join(ROOT, "examples", folder), { withFileTypes: true })) {
+    for (const file of readdirSync(join(root, "examples", folder), { withFileTypes: true })) {
       if (file.name === "drizzle")
         cpSync(join(file.parentPath, file.name), join(copy.directory, file.name), { recursive: true });
       if (!file.isFile() || file.name === "tsconfig.json") continue;
