@@ -22,10 +22,7 @@ export const BUFFER_FORMAT = 1;
 /** Locks, idempotency keys, the sessions of remote stores, and expiry by a stopwatch. */
 export const COORDINATION_FORMAT = 2;
 
-/**
- * A released claim never returns, and a full table of schedules makes room. No lock or schedule raises the format to
- * this one: an entry has it once the cluster has agreed on it.
- */
+/** A released claim never returns, and a full table of schedules makes room. */
 export const COORDINATION_CLEANUP_FORMAT = 3;
 /** Entries other than actions change the state of a store: `initial`, and migrations. */
 export const EVOLUTION_FORMAT = 3;
@@ -41,20 +38,20 @@ export const TIMER_EDITS_FORMAT = 4;
 
 /**
  * For `openDatabase`, the name of a table is neither a constraint nor a function, and a migration skips the tables that
- * SQLite creates by itself. No call raises the format to this one. To the sessions, it is like `PROTOTYPE_FORMAT`.
+ * SQLite creates by itself. To the sessions, it is like `PROTOTYPE_FORMAT`.
  */
 export const SCHEMA_RULES_FORMAT = 5;
-/** Schedules count their clean stops. No stop raises the format to this one. */
+/** Schedules count their clean stops. */
 export const CLEAN_STOP_FORMAT = 5;
-/** Pipes, and their journal. The first pipe raises the format to this one. */
+/** Pipes, and their journal. */
 export const PIPE_FORMAT = 5;
 
 /**
- * A command with an idempotency key names a limit on the bytes of all keys, which replaces the limit on their number. No
- * key raises the format to this one. Otherwise, such a command is like one of `PROTOTYPE_FORMAT`.
+ * A command with an idempotency key names a limit on the bytes of all keys, which replaces the limit on their number.
+ * Otherwise, such a command is like one of `PROTOTYPE_FORMAT`.
  */
 export const KEY_BYTES_FORMAT = 6;
-/** A batch of plain SQL may defer its foreign keys. No batch raises the format to this one. */
+/** A batch of plain SQL may defer its foreign keys. */
 export const DEFERRAL_FORMAT = 6;
 
 /** True if the sessions treat a `command` of this format by the rules of format 3. */

@@ -18,8 +18,8 @@ import type { VersionReportInput } from "./turn.js";
 export const FORMAT = 6;
 
 /**
- * Every release that may share a cluster with this one reads this format. So a member writes it at once, and
- * asks the leader to record it. A cluster of a lower format must be stopped for its upgrade.
+ * The lowest format that this build needs for writing. A member asks for it by itself, and holds its proposals until the
+ * cluster has it. So no other writer asks for the format.
  */
 export const MIN_FORMAT = 6;
 
@@ -46,6 +46,10 @@ export class VersionState {
 
 export function versionsOf({ versions }: Configuration): Versions {
   return versions ?? NO_VERSIONS;
+}
+
+export function hasMinFormat(configuration: Configuration): boolean {
+  return versionsOf(configuration).format >= MIN_FORMAT;
 }
 
 /** True if `versions` is at least `needed` in both numbers. */

@@ -14,6 +14,18 @@ export const STATE_PROBLEMS = {
     unready: whileUnfit,
     blocksCalls: true,
   },
+  upgradeBlocked: {
+    severity: "critical",
+    subject: "node",
+    title: "Writes wait for an upgrade",
+    message: "<node> takes no writes, because it waits for <members> to run this release of rxraft.",
+    nextStep:
+      "Stop the members of the earlier release, and start all members with this one. Remove a member that is gone for good.",
+    about:
+      "A cluster [from an earlier release](../operations/upgrading.md#from-an-earlier-release) needs every member for its upgrade, also each learner. Until then, this member writes nothing that the others could misread. A member with a database may answer no queries either.",
+    afterMs: 5_000,
+    blocksCalls: true,
+  },
   suspended: {
     severity: "critical",
     subject: "node",

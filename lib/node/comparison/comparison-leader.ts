@@ -1,6 +1,7 @@
 import { Waits } from "../../base/waits.js";
 import { digestOf } from "../../base/codec/digest.js";
 import type { LogIndex, NodeId, Term } from "../../core/entry.js";
+import { hasMinFormat } from "../../core/versions.js";
 import { placeOf } from "../../events/comparison-text.js";
 import type { Context, Lead, TrialFailure } from "./context.js";
 import { HangWatch } from "./hang-watch.js";
@@ -193,8 +194,9 @@ export class ComparisonLeader {
   }
 
   private async letMigratorAct(pass: Pass): Promise<void> {
-    const { migrator } = this.context;
-    if (migrator === null) return;
+    const { fold, migrator } = this.context;
+    // The entry after a trial doesn't pass the `FormatHold`. The entry that raises the format causes another pass.
+    if (migrator === null || !hasMinFormat(fold.current.membership.effective)) return;
     const lead: Lead = {
       ...this.known,
       silent: pass.members.filter((id) => !pass.heard.includes(id)),

@@ -22,7 +22,7 @@ import type { AdminCalls } from "./calls/admin-calls.js";
 import { ClientCalls } from "./calls/client-calls.js";
 import { FoundCalls } from "./calls/found-calls.js";
 import type { AppliedRange } from "./calls/proposals.js";
-import { Upgrades } from "./calls/upgrades.js";
+import { MIN_VERSIONS, Upgrades } from "./calls/upgrades.js";
 import { ClockPoll } from "./clock-poll.js";
 import { ComparisonLink } from "./comparison/link.js";
 import type { Note } from "./comparison/note.js";
@@ -184,7 +184,8 @@ export class Engine {
     const { loop } = this;
     const node = { core, clock, storage, transport, stateMachine, commandCodec, limits, loop, fail, watch };
     const applyingSince = (): number => (options.isStore ? Infinity : this.applier.runningSince);
-    this.calls = new ClientCalls(node, resolved, this.writes, applyingSince);
+    const diagnoseFormat = (): string => this.upgrades.diagnose(MIN_VERSIONS);
+    this.calls = new ClientCalls(node, resolved, this.writes, applyingSince, diagnoseFormat);
     this.admin = this.calls.admin;
     this.files = new LostFiles(node, () => this.withdraw());
     this.clocks = new ClockPoll(node);

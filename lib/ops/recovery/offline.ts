@@ -24,7 +24,7 @@ import { jumpMarker } from "../../core/index-jump.js";
 import { isRecord } from "../../core/is-record.js";
 import { type NewNode, planChange, sizeFault } from "../../core/membership.js";
 import { withMove } from "../../core/move.js";
-import { FORMAT, MIN_FORMAT, versionsOf, withVersions } from "../../core/versions.js";
+import { FORMAT, MIN_FORMAT, versionsOf } from "../../core/versions.js";
 import { FileStorage } from "../../node/storage/file.js";
 import { IDENTITY_FILE, randomIncarnation, readIdentity, writeMove } from "../../node/storage/file/directory.js";
 import { prepareReplacement } from "../../node/storage/file/replacement.js";
@@ -257,8 +257,8 @@ export interface RestoreOptions<Peers = PeersById> extends NewHistoryOptions {
  * Starts a new cluster from a backup. **Every write after the backup is lost.** Call it on one node only. The other
  * nodes join when they start with empty directories. The restore is atomic: a crash never leaves a partial state.
  *
- * The cluster keeps the format of the backup. After a restore, the agreed version `machine` shows 0 until all members
- * have joined, but actions of any version that the cluster had already used work at once.
+ * After a restore, the agreed version `machine` shows 0 until all members have joined,
+ * but actions of any version that the cluster had already used work at once.
  *
  * @throws {StorageError} if the backup is damaged, or the directory has data or is in use.
  * @throws {ConfigError} if an option is wrong.
@@ -282,8 +282,7 @@ export async function restoreBackup(file: string, options: RestoreOptions<PeersO
   if (owner !== null) await withStorage(dataDir, owner, async (_, state) => requireEmpty(dataDir, state));
   const { info, agreedFormat, clusterId: savedId, ancestry, state: chunks } = await openBackup(file);
   const tables = await tablesInSnapshot(chunks());
-  // Agreeing on the format anew would need every member.
-  const versions = { machine: 0, format: Math.min(FORMAT, Math.max(agreedFormat, MIN_FORMAT)) };
+  const versions = { machine: 0, format: Math.min(FORMAT, agreedFormat) };
   const locks = planLockWait(options.lockWaitMs, longestTtlOf(tables));
   const { last, takenAt } = info;
   const statement = [
@@ -332,7 +331,8 @@ function requireEmpty(dataDir: string, { lastLog }: RecoveredState): void {
 
 /**
  * Builds the first configuration of the recovered cluster, with a new identity. `id` is the only voter. The other
- * former voters are learners until they catch up. The agreed versions stay, because the data may need them.
+ * former voters are learners until they catch up. The agreed versions stay, because the data may need them. The format
+ * rises to `MIN_FORMAT` here, because agreeing on it would need every member.
  */
 function newHistory(
   old: Configuration,
@@ -351,7 +351,9 @@ function newHistory(
     ancestry,
     ...(lockWait.ms > 0 && { lockWait }),
   };
-  return withVersions({ voters: [id], votersOutgoing: [], learners, nodes, identity }, versionsOf(old));
+  const { machine, format } = versionsOf(old);
+  const versions = { machine, format: Math.max(format, MIN_FORMAT) };
+  return { voters: [id], votersOutgoing: [], learners, nodes, identity, versions };
 }
 
 function howOthersJoin(learners: readonly NodeId[]): string[] {

@@ -5,6 +5,7 @@ import { DivergedError } from "../../../lib/index.js";
 import { openTestDatabases } from "../../../lib/testing/test-databases.js";
 import { NOTES, SHOUTED_NOTES } from "../../ops/http/served-cluster.js";
 import { PROGRAM } from "../../sqlite/databases.js";
+import { earlierMembers } from "../../support/earlier-members.js";
 import { type Program, RolloutCluster } from "../../support/rollout-cluster.js";
 import type { Cases } from "./case.js";
 import { catchWarnings } from "../../support/warnings.js";
@@ -46,6 +47,21 @@ export const STATE_CASES: Cases<typeof STATE_PROBLEMS> = {
     await cluster.settle();
     await sees(cluster.running, "c");
     await seesHealth(await restarted(cluster, "c", next));
+  },
+
+  async upgradeBlocked({ sees, seesHealth }) {
+    const cluster = new RolloutCluster();
+    const earlier = earlierMembers(cluster.network, "c");
+    await restarted(cluster, "abc", NOTES);
+    await cluster.lead("a");
+    await cluster.settle();
+    const others = [cluster.store("a"), cluster.store("b")];
+    expect((await sees(others, "b")).message).toContain("waits for c to");
+    await expect(cluster.run(cluster.store("b").dispatch(["ann", "hi"]))).rejects.toThrow("waits for c to");
+    earlier.delete("c");
+    await restarted(cluster, "c", NOTES);
+    await cluster.dispatch(["ann", "hi"]);
+    await seesHealth(cluster.running);
   },
 
   async suspended({ sees, seesHealth }) {

@@ -8,7 +8,10 @@ import { isMember, isVersions, type Versions } from "../../../core/configuration
 import { isValidId, type NodeId } from "../../../core/entry.js";
 import type { TurnOutput } from "../../../core/turn.js";
 import { covers, MIN_FORMAT, NO_VERSIONS, REPORT_INTERVAL_MS, versionsOf } from "../../../core/versions.js";
+import { list } from "../../../events/words.js";
+import { RULES } from "../../../events/problems/rules.js";
 import type { NodeContext } from "../context.js";
+import { ProblemList } from "../problem-list.js";
 
 /** Asks the cluster to agree on at least these versions. */
 export interface UpgradeRequest {
@@ -19,11 +22,13 @@ export interface UpgradeRequest {
   readonly timeoutMs: number;
 }
 
+export const MIN_VERSIONS: Versions = Object.freeze({ machine: 0, format: MIN_FORMAT });
+
 const MAX_REPORT_BYTES = 64 << 10;
 
 /**
- * Tells the leader which versions this node reads, and which ones its callers wait for. The leader's core decides
- * (`core/versions.ts`). If callers wait, the leader answers with the members that hold them back.
+ * Tells the leader which versions this node reads, and which ones it waits for: `MIN_FORMAT`, and those that its callers
+ * need. The leader's core decides (`core/versions.ts`). The leader answers with the members that hold them back.
  */
 export class Upgrades {
   private readonly waiting = new Map<PendingCall<Versions>, Versions>();
@@ -33,12 +38,17 @@ export class Upgrades {
   private last: { readonly to: NodeId; readonly at: number; readonly wanted: Versions } | null = null;
   /** The current leader's latest answer. */
   private heldBackBy: readonly NodeId[] | null = null;
+  /** Since when this member has had a leader, but not `MIN_FORMAT`; Infinity unless it waits for that. */
+  private blockedSince = Infinity;
+  private readonly problems: ProblemList;
 
   constructor(
     private readonly node: Pick<NodeContext, "clock" | "core" | "limits" | "loop" | "transport">,
     private readonly own: Versions,
     private readonly diagnoseCluster: () => string,
-  ) {}
+  ) {
+    this.problems = new ProblemList(node, "upgradeBlocked");
+  }
 
   /** Resolves with the agreed versions, once they include the needed ones. */
   async agreeOn({ needed, operation, timeoutMs }: UpgradeRequest, signal: CallSignal | undefined): Promise<Versions> {
@@ -69,7 +79,7 @@ export class Upgrades {
   settle({ messages }: TurnOutput, now: number): void {
     const { core } = this.node;
     const agreed = versionsOf(core.committedMembership.configuration);
-    if (agreed !== this.agreed || this.isBelowMinimum) {
+    if (agreed !== this.agreed) {
       this.agreed = agreed;
       this.wanted = null;
       for (const [call, needed] of this.waiting) if (covers(agreed, needed)) call.resolve(agreed);
@@ -79,6 +89,7 @@ export class Upgrades {
     if (founder !== undefined && messages.some(({ to, message }) => to === founder && message.type === "introduction"))
       this.send(founder, NO_VERSIONS);
     this.reportIfDue(now);
+    this.reportBlocked(now);
   }
 
   /** Takes a report, or the leader's answer. Ignores what it can't read: silence raises no version. */
@@ -110,7 +121,8 @@ export class Upgrades {
     const { leaderId } = core;
     if (leaderId !== this.last?.to) this.last = this.heldBackBy = null;
     if (leaderId === null) return;
-    const wanted = (this.wanted ??= this.nextWanted());
+    this.wanted ??= this.nextWanted();
+    const wanted = this.lacksMinFormat ? { ...this.wanted, format: MIN_FORMAT } : this.wanted;
     const lastWanted = this.last?.wanted ?? NO_VERSIONS;
     if (covers(wanted, lastWanted) && covers(lastWanted, wanted)) {
       const hasWish = !covers(NO_VERSIONS, wanted);
@@ -130,11 +142,32 @@ export class Upgrades {
         if (needed[kind] > this.agreed[kind]) lowest = Math.min(lowest, needed[kind]);
       return lowest === Infinity ? 0 : lowest;
     };
-    return { machine: next("machine"), format: this.isBelowMinimum ? MIN_FORMAT : next("format") };
+    return { machine: next("machine"), format: next("format") };
   }
 
-  private get isBelowMinimum(): boolean {
+  /** An empty node doesn't know the format of its cluster yet. */
+  private get lacksMinFormat(): boolean {
     return this.agreed.format < MIN_FORMAT && this.node.core.committedMembership.index > 0;
+  }
+
+  private reportBlocked(now: number): void {
+    const { core } = this.node;
+    const { leaderId } = core;
+    if (!this.lacksMinFormat || leaderId === null) {
+      this.blockedSince = Infinity;
+      if (!this.problems.isEmpty) this.problems.replace([]);
+      return;
+    }
+    this.blockedSince = Math.min(this.blockedSince, now);
+    if (now - this.blockedSince < (RULES.upgradeBlocked.afterMs ?? 0)) return;
+    const awaited = this.membersBelow(MIN_VERSIONS) ?? [leaderId];
+    this.problems.replace(awaited.length === 0 ? [] : [{ members: list(awaited) }]);
+  }
+
+  /** Null if the leader has not answered. */
+  private membersBelow(needed: Versions): readonly NodeId[] | null {
+    const { core } = this.node;
+    return core.isLeader ? core.membersBelow(needed) : this.heldBackBy;
   }
 
   private send(to: NodeId, wanted: Versions): void {
@@ -142,7 +175,8 @@ export class Upgrades {
     this.node.transport.send(to, requestOn("versions", payload, REPORT_INTERVAL_MS));
   }
 
-  private diagnose(needed: Versions): string {
+  /** Says why the cluster has not agreed on these versions. */
+  diagnose(needed: Versions): string {
     const { core } = this.node;
     const what =
       needed.machine > this.agreed.machine
@@ -151,7 +185,7 @@ export class Upgrades {
     const need = `the call needs ${what} on every member`;
     // A new cluster agrees on its versions too, so name them only if a member may lack them.
     if (core.leaderId === null || !isMember(core.configuration, core.id)) return this.diagnoseCluster();
-    const members = core.isLeader ? core.membersBelow(needed) : this.heldBackBy;
+    const members = this.membersBelow(needed);
     if (members === null)
       return `${need}, but the leader ${core.leaderId} does not answer; upgrade its rxraft, or check the connection`;
     if (members.length === 0) return this.diagnoseCluster();
