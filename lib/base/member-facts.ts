@@ -12,6 +12,8 @@ export interface MemberFacts {
   readonly lacksWritesOf?: string;
   /** True if it has a migration that waits for the SQLite of other members. */
   readonly isMigrationWaiting?: boolean;
+  /** True if it can apply the changeover. A member that runs `openSqlite` would fail at that entry. */
+  readonly runsOpenDatabase?: boolean;
   /** How large the rows of its database may become. */
   readonly capacityBytes?: number;
   /** How much its disk can give to the journals of one transaction. */
@@ -28,6 +30,7 @@ const CHECKS: Record<keyof MemberFacts, (value: unknown) => boolean> = {
   sqlite: isVersion,
   lacksWritesOf: isVersion,
   isMigrationWaiting: (value) => typeof value === "boolean",
+  runsOpenDatabase: (value) => typeof value === "boolean",
   capacityBytes: isCount,
   workBytes: isCount,
   refusedBytes: isCount,

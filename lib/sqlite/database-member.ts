@@ -1,8 +1,9 @@
-import { distinctUntilChanged, exhaustMap, map, merge, type Observable, startWith, Subject, Subscription } from "rxjs";
+import { type Observable, Subject, Subscription } from "rxjs";
 import { bindContext } from "../base/async-context.js";
 import type { Applied, CallOptions } from "../base/call.js";
 import { type AttemptOptions, CALLER_LIMIT_MS, IS_UPKEEP } from "../base/caller-limit.js";
 import { encodeCommand } from "../base/codec/index.js";
+import type { Comparable } from "../base/comparable.js";
 import {
   ActionRefusedError,
   CommandTooLargeError,
@@ -14,41 +15,45 @@ import {
 } from "../base/errors.js";
 import { fieldsOf } from "../base/fields.js";
 import { type Limits, limitsOf } from "../base/limits.js";
-import { warn, type Warn } from "../base/warning.js";
-import type { Migrator } from "../node/comparison/context.js";
-import { requireCoordinationService } from "../store/coordination/coordination-service.js";
+import type { CommandGate } from "../base/node-hook.js";
 import type { LogId, LogIndex } from "../core/entry.js";
 import { InvariantError } from "../core/invariant.js";
 import { applyBlockedError, diagnoseMetrics } from "../events/diagnosis.js";
+import type { NodeInternals } from "../events/internals.js";
+import { describeProblem, problemOf } from "../events/problems/rules.js";
 import { isOutvoted } from "../events/verdict.js";
+import { list } from "../events/words.js";
+import type { Migrator } from "../node/comparison/context.js";
+import { requireCoordinationService } from "../store/coordination/coordination-service.js";
 import { estimateBytes } from "../store/pending-bytes.js";
+import { Gate } from "../store/reducer/gate.js";
 import type { Basis } from "../store/sessions/basis.js";
+import type { Host } from "../store/sessions/hosting.js";
 import { codeOf, reasonOf } from "./base/driver.js";
-import { actionCodec, type Call, transactionIn } from "./entries/calls.js";
-import { type MemberParts, refusalOf } from "./member.js";
 import type { SqlBatch } from "./base/plain-sql.js";
-import type { Divergence } from "./applying/apply.js";
-import { obstacleToChangeover } from "./migrations/changeover.js";
-import { isSame } from "./migrations/checks/edited-list.js";
-import type { WorkItem } from "./writing/work-queue.js";
+import type { MemberProgram } from "./base/program.js";
+import { actionCodec, type Call, transactionIn } from "./entries/calls.js";
+import type { SqliteMachine } from "./machine.js";
+import { MemberReports } from "./member-reports.js";
+import { membersBeforeChangeover, obstacleToChangeover } from "./migrations/changeover.js";
 import { SqliteMigrator } from "./migrations/migrator.js";
-import { Rounds } from "./writing/rounds.js";
-import { isSqlBatch, sqlBatchIn } from "./writing/trial/sql-batch.js";
 import type { StoredTimer } from "./timers/timer-index.js";
 import { actionOf } from "./timers/timer-rows.js";
-import type { Caller, Trial, Tried } from "./writing/trial/trial.js";
 import { WaitingTimers } from "./timers/waiting-timers.js";
-import { START_AFRESH } from "../base/development-advice.js";
-import type { CommandGate } from "../base/node-hook.js";
-import type { Comparable } from "../base/comparable.js";
-import type { NodeInternals } from "../events/internals.js";
-import { warnerOf } from "../events/warnings.js";
-import { Gate } from "../store/reducer/gate.js";
-import type { LoggedMigration } from "./file/own-tables.js";
+import { Rounds } from "./writing/rounds.js";
+import { isSqlBatch, sqlBatchIn } from "./writing/trial/sql-batch.js";
+import type { Caller, Trial, Tried } from "./writing/trial/trial.js";
+import type { WorkItem } from "./writing/work-queue.js";
 
 /** Calls wait behind the timers that fire at once. */
 const MAX_FIRED = 128;
-const COMPARE_MS = 60_000;
+
+interface MemberParts {
+  readonly host: Host;
+  readonly machine: SqliteMachine;
+  readonly program: MemberProgram;
+  readonly maxPendingBytes: number;
+}
 
 /** A member of `openDatabase`: it runs its own calls, its migrations and the due timers, and logs what they write. */
 export class DatabaseMember implements Migrator, CommandGate {
@@ -57,10 +62,9 @@ export class DatabaseMember implements Migrator, CommandGate {
   readonly internals: NodeInternals;
   /** Closes when the node ends. */
   private readonly lifetime = new Subscription();
-  private readonly warn: Warn;
   private readonly gate: Gate;
   private readonly reviewed = new Subject<void>();
-  private readonly warned = new Set<string>();
+  private readonly reports: MemberReports;
   private readonly rounds: Rounds;
   private readonly migrator: SqliteMigrator;
   private readonly waitingTimers: WaitingTimers;
@@ -68,40 +72,27 @@ export class DatabaseMember implements Migrator, CommandGate {
   constructor(private readonly parts: MemberParts) {
     const { host, machine, program, maxPendingBytes } = parts;
     const { node, internals } = host;
+    const { clock, maxPendingProposals } = internals;
     const { lifetime } = this;
-    this.internals = host.internals;
-    this.warn = warnerOf(host.internals.stream);
-    this.gate = new Gate(this.internals.clock, this.internals.maxPendingProposals);
-    machine.bugs.stream = host.internals.stream;
+    this.internals = internals;
+    this.gate = new Gate(clock, maxPendingProposals);
     machine.keyBytes = host.keyBytes;
-    machine.slow.reportTo(this.internals, this.warn);
     lifetime.add(() => this.gate.close(node.metrics.value.runningState));
     lifetime.add(machine.current.subscribe(() => this.gate.review()));
-    lifetime.add(machine.warnings.subscribe(({ code, message }) => this.warnOnce(code, message)));
-    lifetime.add(machine.alerts.subscribe(({ code, message }) => this.warn(code, `${node.id}: ${message}`)));
-    lifetime.add(machine.migrations.subscribe((logged) => this.warnOfEdits(logged)));
-    lifetime.add(machine.migrated.subscribe((migration) => this.report(migration)));
-    lifetime.add(machine.damage.pipe(distinctUntilChanged()).subscribe((problem) => this.reportDamage(problem)));
-    this.internals.ended.subscribe({ error: () => lifetime.unsubscribe(), complete: () => lifetime.unsubscribe() });
+    this.reports = new MemberReports(parts, lifetime);
+    internals.ended.subscribe({ error: () => lifetime.unsubscribe(), complete: () => lifetime.unsubscribe() });
     node.comparer.employ(this);
-    this.waitingTimers = new WaitingTimers(internals.clock, () => machine.disk.upkeep.leeway);
-    const { clock, maxPendingProposals } = internals;
+    this.waitingTimers = new WaitingTimers(clock, () => machine.disk.upkeep.leeway);
     const bounds = { maxPendingBytes, maxPendingProposals, maxCommandBytes: internals.encoded.maxCommandBytes };
     const hasLeader = (): boolean => internals.stream.fold.current.leaderId !== null;
     const rounds = (this.rounds = new Rounds(host, machine, clock, hasLeader, bounds));
     lifetime.add(machine.changedOver.subscribe((index) => this.noteChangeover(index)));
-    const hooks = {
-      changesOverAtOnce: () => obstacleToChangeover(machine) === null,
-      requireTrusted: () => this.requireTrusted(),
-      onChange: () => this.review(),
-    };
+    const hooks = { requireTrusted: () => this.requireTrusted(), onChange: () => this.review() };
     this.migrator = new SqliteMigrator({ host, machine, program, lifetime, rounds, ...hooks });
     lifetime.add(() => rounds.end(new StoppedError(host.node.metrics.value.runningState)));
     lifetime.add(machine.applyBlocked.subscribe(() => rounds.rejectAll(applyBlockedError(host.node.id))));
     lifetime.add(machine.timers.removals.subscribe((rowid) => this.waitingTimers.forget(rowid)));
     lifetime.add(machine.broken.subscribe((error) => rounds.fail(error)));
-    lifetime.add(machine.diverged.subscribe((divergence) => this.reportDivergence(divergence)));
-    lifetime.add(machine.diverged.pipe(exhaustMap((divergence) => this.compareAfter(divergence))).subscribe());
     const coordinationService = requireCoordinationService(host.node.metrics);
     coordinationService.unreadyReason = () => this.unreadyReason;
     coordinationService.lacksRoom = () => machine.isOpen && machine.disk.waitedMs !== null;
@@ -122,17 +113,18 @@ export class DatabaseMember implements Migrator, CommandGate {
     const { machine } = this.parts;
     this.requireFittingMigrations();
     this.rounds.start();
-    this.lifetime.add(this.watchParkedTimers());
     const wake = (): void => {
       this.migrator.wake();
       this.rounds.wake();
     };
     this.lifetime.add(machine.current.subscribe(wake));
     this.lifetime.add(machine.sqliteVersions.compared.subscribe(() => this.migrator.wake()));
-    this.watchMigrations(() => this.migrator.failure !== null);
+    this.reports.start(() => this.migrator.failure !== null, this.reviewed);
   }
 
+  /** @throws if this member must answer no query. */
   check(): void {
+    this.requireNoDoubt();
     this.requireFittingMigrations();
   }
 
@@ -231,9 +223,10 @@ export class DatabaseMember implements Migrator, CommandGate {
   private diagnose(): string {
     const { host, machine } = this.parts;
     const metrics = host.node.metrics.value;
-    const needsMigration = machine.logsEffects;
-    const need = `the call needs ${needsMigration ? `migration ${machine.version + 1}` : "the switch to openDatabase"}`;
     if (metrics.leaderId === null) return diagnoseMetrics(metrics);
+    const members = list(membersBeforeChangeover(host, machine));
+    if (members !== "") return describeProblem(problemOf("upgradeBlocked", host.node.id, { members }));
+    const need = `the call needs ${machine.logsEffects ? `migration ${machine.version + 1}` : "the switch to openDatabase"}`;
     return `${need}; ${this.migrator.delay ?? this.migrator.obstacle ?? "it is under way, so allow more time"}`;
   }
 
@@ -285,63 +278,9 @@ export class DatabaseMember implements Migrator, CommandGate {
     while (isHeld()) await this.gate.pass(isHeld, limits, () => this.diagnose());
   }
 
-  /**
-   * Reports `migrationFailed` from now on.
-   * @param hasFailedTrial says whether the next migration has failed without being logged.
-   */
-  private watchMigrations(hasFailedTrial = (): boolean => false): void {
-    const { machine } = this.parts;
-    const { problems } = this.internals;
-    const report = (): void => {
-      if (machine.conflict === null && machine.refusal === null && !hasFailedTrial()) problems.clear("migrationFailed");
-      else problems.raise("migrationFailed", { version: String(machine.conflict?.version ?? machine.version + 1) });
-    };
-    this.lifetime.add(merge(machine.migrations, this.reviewed).subscribe(report));
-    this.lifetime.add(
-      machine.schemaStopsWrites.subscribe((stops) =>
-        stops ? problems.raise("schemaStopsWrites") : problems.clear("schemaStopsWrites"),
-      ),
-    );
-  }
-
   private review(): void {
     this.gate.review();
     this.reviewed.next();
-  }
-
-  private warnOnce(code: `RXRAFT_${string}`, message: string): void {
-    if (!this.warned.has(message)) this.warn(code, message);
-    this.warned.add(message);
-  }
-
-  private warnOfEdits(logged: readonly LoggedMigration[]): void {
-    const { host, machine, program } = this.parts;
-    const { id } = host.node;
-    if (machine.conflict !== null)
-      return this.warnOnce("RXRAFT_MIGRATION_EDITED", `${id} logs no migration, because ${machine.conflict.message}`);
-    for (const { version, text, refusal } of logged) {
-      const own = program.migrations[version - 1] ?? text;
-      if (refusal !== null || isSame(own, text)) continue;
-      const message = `${id} ignores its migration ${version}, because the cluster has applied another text; put that back from the table raft_migrations, and add a migration. ${START_AFRESH}`;
-      this.warnOnce("RXRAFT_MIGRATION_EDITED", message);
-    }
-  }
-
-  private report({ version, index, refusal }: LoggedMigration & { readonly index: LogIndex }): void {
-    const { comparer } = this.parts.host.node;
-    if (!comparer.isRunning) return; // a replay
-    if (refusal === null) return comparer.report({ type: "StateMigrated", version, index });
-    const message = refusalOf(version, refusal);
-    comparer.report({ type: "MigrationFailed", version, reason: "threw", message });
-    if (this.parts.machine.refusal !== null) warn("RXRAFT_MIGRATION_FAILED", message);
-  }
-
-  private reportDamage(problem: string | null): void {
-    const { node } = this.parts.host;
-    node.comparer.noteDamage(problem !== null);
-    if (problem === null) return this.internals.problems.clear("databaseDamaged");
-    this.internals.problems.raise("databaseDamaged");
-    this.warn("RXRAFT_DATABASE_DAMAGED", `${node.id}: ${problem}`);
   }
 
   /** After the checkpoint, no start replays a call of `openSqlite`, whose code may now be deleted. */
@@ -350,19 +289,6 @@ export class DatabaseMember implements Migrator, CommandGate {
     if (machine.version === 0 || !host.node.comparer.isRunning) return;
     host.node.comparer.report({ type: "ChangedOver", index });
     this.internals.clock.yield(() => void host.node.takeSnapshot().catch(() => undefined)); // `SnapshotFailed` reports it
-  }
-
-  /** A trial that parks a timer publishes no change of the table, but it warns. */
-  private watchParkedTimers(): Subscription {
-    const { timers, warnings } = this.parts.machine;
-    const { problems } = this.internals;
-    return merge(timers.changes, warnings)
-      .pipe(
-        startWith(null),
-        map(() => timers.hasParked),
-        distinctUntilChanged(),
-      )
-      .subscribe((hasParked) => (hasParked ? problems.raise("timerWaits") : problems.clear("timerWaits")));
   }
 
   /** Holds a call until the migrations are applied, and then adds it to the work of the next round. */
@@ -434,34 +360,23 @@ export class DatabaseMember implements Migrator, CommandGate {
     return new ConfigError([Object.defineProperty(wrong, "value", { enumerable: false })]);
   }
 
+  /** A comparison of all members ends the doubt, unless this one has `compare: false`. */
+  private requireNoDoubt(): void {
+    const { doubtedAt } = this.parts.machine;
+    const { comparison } = this.internals.stream.fold.current;
+    if (doubtedAt <= (comparison?.equalIndex ?? Infinity)) return;
+    throw new DivergedError(
+      `with openSqlite, this member has run entry ${doubtedAt} with code that needs a later migration, so it may lack acknowledged writes. It serves again once a comparison finds all members equal; if they differ, replace this member`,
+    );
+  }
+
   /** A member with wrong rows would log wrong values. */
   private requireTrusted(): void {
+    this.requireNoDoubt();
     const { id } = this.parts.host.node;
     if (!isOutvoted(this.internals.stream.fold.current)) return;
     const advice = this.parts.machine.sqliteVersions.conflict ?? "use another member, and replace this one";
     throw new DivergedError(`a majority has other rows than ${id}, so it runs no transaction; ${advice}`);
-  }
-
-  private reportDivergence(divergence: Divergence): void {
-    const { node } = this.parts.host;
-    node.comparer.report({
-      type: "TransactionDiverged",
-      index: divergence.index,
-      message: this.describe(divergence),
-    });
-  }
-
-  private describe({ index, difference, sqlite }: Divergence): string {
-    const { host, machine } = this.parts;
-    const advice = machine.sqliteVersions.explainRollback(sqlite) ?? "So the members differ; run `rxraft compare`";
-    return `${host.node.id} has rolled back entry ${index}, which may have been acknowledged: ${difference}. ${advice}`;
-  }
-
-  private async compareAfter(divergence: Divergence): Promise<void> {
-    const { compareNow, clock } = this.internals;
-    warn("RXRAFT_STATES_DIFFER", this.describe(divergence));
-    // The verdict comes as an event. Without a leader, the next one compares by itself.
-    await compareNow?.(limitsOf("compare", {}, COMPARE_MS, clock)).catch(() => undefined);
   }
 }
 

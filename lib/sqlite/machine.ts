@@ -112,6 +112,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   logsEffects = false;
   /** Null if the program's migrations continue the logged ones. */
   conflict: Conflict | null = null;
+  /** See `OwnTables.doubtedAt`. It outlasts the changeover in this run. */
+  doubtedAt: LogIndex = 0;
   /** What the idempotency keys take in a checkpoint. */
   keyBytes = (): number => 0;
   private place: Opened | null = null;
@@ -155,8 +157,9 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     return this.logsEffects ? "effects" : (this.legacy?.rules ?? "example");
   }
 
-  get hasTimersTable(): boolean {
-    return this.opened.tables.has("raft_timers");
+  /** A name that the changeover needs, but that the application has taken; null if there is none. */
+  get takenName(): string | null {
+    return this.logsEffects ? null : (this.place?.tables.takenName ?? null);
   }
 
   /** Why the cluster has refused this member's text of the next migration; null if it has not. */
@@ -181,6 +184,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       new OwnTables(file.db).open();
       const timers = await this.timersIn(file.db);
       const { tables } = this.attach(this.filesOf(file, calendar));
+      this.doubtedAt = tables.doubtedAt;
       this.timers.replaceWith(timers);
       this.showAll(tables.index);
       return tables.mark;
@@ -405,7 +409,8 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
 
   private takeNewRows(timers: TimerIndex): void {
     this.damage.next(null);
-    const { index } = this.attach(this.opened).tables;
+    const { index, doubtedAt } = this.attach(this.opened).tables;
+    this.doubtedAt = doubtedAt;
     this.timers.replaceWith(timers);
     this.transitions.latest = index;
     if (index > 0 && this.transitions.isObserved) this.transitions.note({ id: idOf(index), index, origin: "snapshot" });

@@ -3,6 +3,7 @@ import { open } from "node:fs/promises";
 import { listen } from "../../base/call.js";
 import type { ClusterFacts, CopyPurpose, DiskSurvey, Shrunk } from "../../base/database-files.js";
 import { StoppedError, StorageError, StorageFullError } from "../../base/errors.js";
+import type { FactsByMember } from "../../base/member-facts.js";
 import type { CallSignal } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";
 import type { LogId } from "../../core/entry.js";
@@ -51,6 +52,8 @@ export class DatabaseDisk implements OwnDisk {
   readonly copies: OpenCopies;
   /** For how long a committed entry has waited for room, and with it all later ones; null if none does. */
   waitedMs: number | null = null;
+  /** What the other members had told at the latest survey. */
+  peers: FactsByMember = new Map();
   private readonly closing = new AbortController();
   /** The room that files which are being written may take. */
   private promisedBytes = 0;
@@ -76,13 +79,14 @@ export class DatabaseDisk implements OwnDisk {
     const isWaiting = this.waitedMs !== null;
     const room = isWaiting ? { capacityBytes: 0, workBytes: 0 } : { capacityBytes, workBytes };
     const shortage = isFull || this.isApplyBlocked ? describeBalance(balance) : null;
+    this.peers = cluster.peers;
     const versionConflict = versions.compareWith(cluster);
     const { pressure } = this.upkeep;
     const logPressure = pressure.measure({ ...balance, ...room }, cluster.peers);
     const { loss } = this.context.file;
     this.isRunning = true;
     return {
-      facts: { ...versions.facts, ...room, ...pressure.facts },
+      facts: { runsOpenDatabase: true, ...versions.facts, ...room, ...pressure.facts },
       databaseBytes,
       freeBytes,
       marginBytes: this.upkeep.marginBytes,

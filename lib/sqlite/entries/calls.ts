@@ -1,8 +1,8 @@
 /**
  * Calls and their results, and what the log holds until the changeover to `effects.ts`.
  *
- * A `Call` and a result are those of the example that rxraft 0.1.0
- * had in place of this entry point, because its databases open here, and its members may share a cluster with ours.
+ * A `Call` and a result are those of the example that rxraft 0.1.0 had in place of this entry point, because its
+ * databases open here.
  */
 import { ConfigError, EncodingError } from "../../base/errors.js";
 import { concatBytes } from "../../base/chunks.js";
@@ -30,7 +30,7 @@ export interface Call {
   readonly forgetsRefusal?: true;
 }
 
-/** Has no effect unless the database has the version before. A member that runs the example stops at it. */
+/** Has no effect unless the database has the version before.  */
 export interface Migration {
   /** The version that it leads to. */
   readonly migration: number;
@@ -38,14 +38,14 @@ export interface Migration {
 }
 
 /**
- * Makes the call for an action, which may come from the network. The machine's `prepare` fills in `now` and `seed`.
+ * Makes the call for an action, which may come from the network. It is never logged, so `now` and `seed` stay empty.
  * @throws {EncodingError | ConfigError} unless the action names a transaction that this member can run.
  */
 export function callOf({ transactions, migrations }: MemberProgram, action: unknown, user = ""): Call {
   const [name, ...args] = Array.isArray(action) ? (action as unknown[]) : [];
   if (typeof name !== "string")
     throw new EncodingError('an action is the name of a transaction and its arguments, such as ["add", "milk"]');
-  // Another member may have the transaction. An entry with its name would stop this one.
+  // Another member may have the transaction.
   if (!Object.hasOwn(transactions, name)) {
     const allowed = "a name in this member's `transactions`; if it is new, finish the rollout to all members first";
     throw new ConfigError([{ option: "name", value: name.slice(0, 100), allowed }]);

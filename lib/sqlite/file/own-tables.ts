@@ -12,6 +12,8 @@ import { ownSql } from "../base/sql-tag.js";
 export const OWN_TABLES = ["raft", "raft_results", "raft_migrations"];
 const RESERVED_TABLES = [...OWN_TABLES, "raft_timers"];
 export const RESERVED_NAMES = [...RESERVED_TABLES, "raft_guard", "raft_wills"];
+/** `openSqlite` has let applications use these. */
+const NAMES_OF_CHANGEOVER = ["raft_timers", "raft_wills"];
 
 /** The version of these tables, in `raft.layout`. That column comes with the changeover; without it, the version is 1. */
 const LAYOUT = 2;
@@ -47,6 +49,7 @@ interface Additions {
   readonly inherited?: number;
   readonly lacks_writes_of?: string | null;
   readonly journal?: string;
+  readonly doubted_at?: LogIndex | null;
 }
 
 /** A migration of the log, and what has become of it. */
@@ -115,6 +118,19 @@ export class OwnTables {
   /** True if `openSqlite` has made the schema and the changeover is still to come. */
   get needsLegacy(): boolean {
     return !this.logsEffects && this.version > 0;
+  }
+
+  /** Before the changeover: one of its names that is in use. */
+  get takenName(): string | null {
+    return NAMES_OF_CHANGEOVER.find((name) => this.has(name)) ?? null;
+  }
+
+  /**
+   * The entry that `openSqlite` has run with code for a later schema, so that the rows may lack acknowledged writes. It is
+   * 0 if there is none, and after the changeover.
+   */
+  get doubtedAt(): LogIndex {
+    return this.logsEffects ? 0 : (this.additions.doubted_at ?? 0);
   }
 
   /** The number of migrations before the changeover. */

@@ -15,7 +15,9 @@ import type { MemberProgram } from "../base/program.js";
 import { definitionsOf } from "../text/schema.js";
 import type { Connection } from "./connection.js";
 
-const MISSES_SCHEMA = /no such (table|column)|has no column named|has \d+ columns but/;
+/** SQLite has no codes for the ways in which a statement can miss the schema. */
+const MISSES_SCHEMA =
+  /no such (table|column|index)|has no column named|has \d+ columns but|\d+ values for \d+ columns|ON CONFLICT clause does not match/;
 
 export interface ApplyContext {
   readonly program: MemberProgram;
@@ -66,26 +68,29 @@ function runCall(place: ApplyContext, call: Call, index: LogIndex, now: number):
   const { program, connection, tables } = place;
   const { name, args, seed, user = "" } = call;
   const transaction = name === null ? () => undefined : program.transactions[name];
-  // To refuse the call would be wrong, because other members may know the transaction.
-  if (transaction === undefined) throw new Error(`this node has no transaction "${name}"; upgrade it`);
+  // To refuse the call would lose a write that was acknowledged. The node stops instead, and keeps its log.
+  if (transaction === undefined) throw cannotReplay(index, `this node has no transaction "${name}"`);
   if (call.forgetsRefusal === true) tables.forgetRefusal();
   const outcome = outcomeOf(place, index, now, () => {
     requireVersion(place, call.version);
     const context = { sql: connection.transactionSql, now, seed, user };
     return invoke(transaction, context, args);
   });
-  // Code for a later schema would refuse a write that was acknowledged. The node stops instead, and keeps its log.
-  const isMigrating = connection.rules === "strict" && tables.version < program.migrations.length;
-  if (!outcome.ok && isMigrating && MISSES_SCHEMA.test(outcome.message))
-    throw new Error(
-      `entry ${index} of openSqlite fails with today's code (${outcome.message}); start once with the transactions and migrations that wrote it`,
-    );
+  // The same holds if the transaction has been edited for a migration that comes after this entry.
+  if (!outcome.ok && MISSES_SCHEMA.test(outcome.message) && tables.version < program.migrations.length)
+    throw cannotReplay(index, `the transaction "${name}" fails with "${outcome.message}"`);
   if (!outcome.ok && name !== null)
     place.bugs.note(place.exceptions.get(index), `the transaction ${name}`, "action", index);
   return outcome;
 }
 
-/** A member that runs the example migrates with the first call that needs it, from the text in its own program. */
+function cannotReplay(index: LogIndex, reason: string): Error {
+  return new Error(
+    `entry ${index} was logged by openSqlite, and can't be applied, because ${reason}. Nothing is lost: start once with the transactions and migrations that wrote it`,
+  );
+}
+
+/** By the rules of the example, a member migrates with the first call that needs it, from the text in its own program. */
 function requireVersion({ program, connection, tables }: ApplyContext, needed: number): void {
   const version = connection.watched(() => tables.version);
   if (version >= needed) return;

@@ -21,8 +21,7 @@ interface LegacyParts extends Pick<ApplyContext, "program" | "exceptions" | "bug
 }
 
 /**
- * The rules of `openSqlite`: every member runs each transaction. They hold up to the entry of the changeover, also on a
- * member of `openDatabase`.
+ * The rules of `openSqlite`: every member runs each transaction. They hold for the entries before the changeover.
  */
 export class LegacyMachine implements InnerMachine {
   /** Means nothing after the changeover. */
@@ -31,9 +30,7 @@ export class LegacyMachine implements InnerMachine {
 
   constructor(private readonly parts: LegacyParts) {}
 
-  /**
-   * Reads what new rows say, also after the changeover.
-   */
+  /** Reads which rules the new rows follow. */
   load(tables: OwnTables): void {
     if (!tables.logsEffects)
       this.rules = tables.migrations.some(({ refusal }) => refusal === null) ? "strict" : "example";

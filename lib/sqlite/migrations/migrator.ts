@@ -10,8 +10,10 @@ import { NO_QUERY } from "../../node/engine/calls/reads.js";
 import { warnerOf } from "../../events/warnings.js";
 import { timersNotMigrated } from "../../store/reducer/timer-edits.js";
 import { isRoomier } from "../disk/admission.js";
-import { type MemberParts, refusalOf } from "../member.js";
-import { logChangeover } from "./changeover.js";
+import type { Host } from "../../store/sessions/hosting.js";
+import type { MemberProgram } from "../base/program.js";
+import type { SqliteMachine } from "../machine.js";
+import { membersBeforeChangeover, obstacleToChangeover, stepToChangeover } from "./changeover.js";
 import type { Rounds } from "../writing/rounds.js";
 import { onlyAdds } from "../statements/migration-script.js";
 import type { Trial, Tried } from "../writing/trial/trial.js";
@@ -22,19 +24,21 @@ const ROOM_POLL_MS = 1_000;
 /** Within `all`, a running member has connected to a new one, and has told its version of SQLite. */
 const VERSIONS_MS = { all: 2_500, poll: 50 };
 
-interface MigratorParts extends Pick<MemberParts, "host" | "machine" | "program"> {
+interface MigratorParts {
+  readonly host: Host;
+  readonly machine: SqliteMachine;
+  readonly program: MemberProgram;
   readonly lifetime: Subscription;
   readonly rounds: Rounds;
   /** @throws if this member must log nothing. */
   readonly requireTrusted: () => void;
-  readonly changesOverAtOnce: () => boolean;
   /** Is called when `failure` or `servesOldSchema` has changed. */
   readonly onChange: () => void;
 }
 
 /**
- * Logs this member's migrations. One that fails in its trial is not logged. One that an older SQLite may not understand
- * waits for the members that have it, because it would stop them.
+ * Logs the changeover, and then this member's migrations. One that fails in its trial is not logged. One that an older
+ * SQLite may not understand waits for the members that have it, because it would stop them.
  */
 export class SqliteMigrator {
   /** Why the latest attempt has made no progress. */
@@ -85,9 +89,10 @@ export class SqliteMigrator {
   }
 
   private get hasWork(): boolean {
-    const { machine } = this.parts;
+    const { host, machine } = this.parts;
     if (this.ended.signal.aborted || this.failure !== null || this.delay !== null) return false;
-    return machine.logsEffects ? machine.pending !== null : this.parts.changesOverAtOnce();
+    if (machine.logsEffects) return machine.pending !== null;
+    return obstacleToChangeover(machine) === null && membersBeforeChangeover(host, machine).length === 0;
   }
 
   private get followsRestore(): boolean {
@@ -120,7 +125,7 @@ export class SqliteMigrator {
     const { host, machine, rounds, requireTrusted } = this.parts;
     await host.node.read(NO_QUERY, { timeoutMs: STEP_MS }); // the cluster may have had the migration long ago
     if (!this.hasWork) return;
-    if (!machine.logsEffects) return logChangeover(host);
+    if (!machine.logsEffects) return stepToChangeover(host, machine);
     while (this.awaitsVersions) {
       await pause(VERSIONS_MS.poll, host.internals.clock, this.ended.signal);
       this.versionsWaitedMs += VERSIONS_MS.poll;
@@ -218,4 +223,8 @@ export class SqliteMigrator {
     while (!isOver() && !isRoomier(upkeep.leeway, leeway));
     if (!isOver()) this.tryAgain();
   }
+}
+
+export function refusalOf(version: number, refusal: string): string {
+  return `migration ${version} has changed nothing: ${refusal}. Correct it and restart the members, or correct the data and call migrate(${version})`;
 }

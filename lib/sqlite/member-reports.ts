@@ -1,0 +1,149 @@
+import { distinctUntilChanged, exhaustMap, map, merge, type Observable, startWith, type Subscription } from "rxjs";
+import { START_AFRESH } from "../base/development-advice.js";
+import { limitsOf } from "../base/limits.js";
+import { warn, type Warn } from "../base/warning.js";
+import type { LogIndex } from "../core/entry.js";
+import { hasMinFormat } from "../core/versions.js";
+import { warnerOf } from "../events/warnings.js";
+import { list } from "../events/words.js";
+import type { Host } from "../store/sessions/hosting.js";
+import type { Divergence } from "./applying/apply.js";
+import type { MemberProgram } from "./base/program.js";
+import type { LoggedMigration } from "./file/own-tables.js";
+import type { SqliteMachine } from "./machine.js";
+import { membersBeforeChangeover } from "./migrations/changeover.js";
+import { isSame } from "./migrations/checks/edited-list.js";
+import { refusalOf } from "./migrations/migrator.js";
+
+const COMPARE_MS = 60_000;
+
+interface ReportParts {
+  readonly host: Host;
+  readonly machine: SqliteMachine;
+  readonly program: MemberProgram;
+}
+
+/** Turns what happens to a member's database into events, problems and warnings. */
+export class MemberReports {
+  private readonly warn: Warn;
+  private readonly warned = new Set<string>();
+
+  constructor(
+    private readonly parts: ReportParts,
+    private readonly lifetime: Subscription,
+  ) {
+    const { host, machine } = parts;
+    this.warn = warnerOf(host.internals.stream);
+    machine.bugs.stream = host.internals.stream;
+    machine.slow.reportTo(host.internals, this.warn);
+    lifetime.add(machine.warnings.subscribe(({ code, message }) => this.warnOnce(code, message)));
+    lifetime.add(machine.alerts.subscribe(({ code, message }) => this.warn(code, `${host.node.id}: ${message}`)));
+    lifetime.add(machine.migrations.subscribe((logged) => this.warnOfEdits(logged)));
+    lifetime.add(machine.migrated.subscribe((migration) => this.reportMigration(migration)));
+    lifetime.add(machine.damage.pipe(distinctUntilChanged()).subscribe((problem) => this.reportDamage(problem)));
+    lifetime.add(machine.diverged.subscribe((divergence) => this.reportDivergence(divergence)));
+    lifetime.add(machine.diverged.pipe(exhaustMap((divergence) => this.compareAfter(divergence))).subscribe());
+  }
+
+  /**
+   * Lists the problems that need an open database, from now on.
+   * @param hasFailedTrial says whether the next migration has failed without being logged.
+   * @param trials emits when that may have changed.
+   */
+  start(hasFailedTrial: () => boolean, trials: Observable<void>): void {
+    const { lifetime } = this;
+    const { machine } = this.parts;
+    // A trial that parks a timer publishes no change of the table, but it warns.
+    const hasParked = merge(machine.timers.changes, machine.warnings).pipe(
+      startWith(null),
+      map(() => machine.timers.hasParked),
+      distinctUntilChanged(),
+    );
+    const awaited = machine.sqliteVersions.compared.pipe(
+      map(() => this.awaitedMembers()),
+      distinctUntilChanged(),
+    );
+    lifetime.add(hasParked.subscribe((isParked) => this.setProblem("timerWaits", isParked)));
+    lifetime.add(merge(machine.migrations, trials).subscribe(() => this.reportFailedMigration(hasFailedTrial())));
+    lifetime.add(machine.schemaStopsWrites.subscribe((stops) => this.setProblem("schemaStopsWrites", stops)));
+    lifetime.add(awaited.subscribe((members) => this.reportAwaited(members)));
+  }
+
+  private warnOnce(code: `RXRAFT_${string}`, message: string): void {
+    if (!this.warned.has(message)) this.warn(code, message);
+    this.warned.add(message);
+  }
+
+  private warnOfEdits(logged: readonly LoggedMigration[]): void {
+    const { host, machine, program } = this.parts;
+    const { id } = host.node;
+    if (machine.conflict !== null)
+      return this.warnOnce("RXRAFT_MIGRATION_EDITED", `${id} logs no migration, because ${machine.conflict.message}`);
+    for (const { version, text, refusal } of logged) {
+      const own = program.migrations[version - 1] ?? text;
+      if (refusal !== null || isSame(own, text)) continue;
+      const message = `${id} ignores its migration ${version}, because the cluster has applied another text; put that back from the table raft_migrations, and add a migration. ${START_AFRESH}`;
+      this.warnOnce("RXRAFT_MIGRATION_EDITED", message);
+    }
+  }
+
+  private reportMigration({ version, index, refusal }: LoggedMigration & { readonly index: LogIndex }): void {
+    const { comparer } = this.parts.host.node;
+    if (!comparer.isRunning) return; // a replay
+    if (refusal === null) return comparer.report({ type: "StateMigrated", version, index });
+    const message = refusalOf(version, refusal);
+    comparer.report({ type: "MigrationFailed", version, reason: "threw", message });
+    if (this.parts.machine.refusal !== null) warn("RXRAFT_MIGRATION_FAILED", message);
+  }
+
+  private reportDamage(problem: string | null): void {
+    const { node } = this.parts.host;
+    node.comparer.noteDamage(problem !== null);
+    this.setProblem("databaseDamaged", problem !== null);
+    if (problem !== null) this.warn("RXRAFT_DATABASE_DAMAGED", `${node.id}: ${problem}`);
+  }
+
+  private reportDivergence(divergence: Divergence): void {
+    const { index } = divergence;
+    this.parts.host.node.comparer.report({ type: "TransactionDiverged", index, message: this.describe(divergence) });
+  }
+
+  private async compareAfter(divergence: Divergence): Promise<void> {
+    const { compareNow, clock } = this.parts.host.internals;
+    warn("RXRAFT_STATES_DIFFER", this.describe(divergence));
+    // The verdict comes as an event. Without a leader, the next one compares by itself.
+    await compareNow?.(limitsOf("compare", {}, COMPARE_MS, clock)).catch(() => undefined);
+  }
+
+  private describe({ index, difference, sqlite }: Divergence): string {
+    const { host, machine } = this.parts;
+    const advice = machine.sqliteVersions.explainRollback(sqlite) ?? "So the members differ; run `rxraft compare`";
+    return `${host.node.id} has rolled back entry ${index}, which may have been acknowledged: ${difference}. ${advice}`;
+  }
+
+  private reportFailedMigration(hasFailedTrial: boolean): void {
+    const { host, machine } = this.parts;
+    const { problems } = host.internals;
+    if (machine.conflict === null && machine.refusal === null && !hasFailedTrial) problems.clear("migrationFailed");
+    else problems.raise("migrationFailed", { version: String(machine.conflict?.version ?? machine.version + 1) });
+  }
+
+  /** The members for which the changeover waits. As long as the cluster lacks its format, the engine names them. */
+  private awaitedMembers(): string {
+    const { host, machine } = this.parts;
+    const { membership } = host.internals.stream.fold.current;
+    return hasMinFormat(membership.committed) ? list(membersBeforeChangeover(host, machine)) : "";
+  }
+
+  private reportAwaited(members: string): void {
+    const { problems } = this.parts.host.internals;
+    if (members === "") problems.clear("upgradeBlocked");
+    else problems.raise("upgradeBlocked", { members });
+  }
+
+  private setProblem(code: "timerWaits" | "schemaStopsWrites" | "databaseDamaged", exists: boolean): void {
+    const { problems } = this.parts.host.internals;
+    if (exists) problems.raise(code);
+    else problems.clear(code);
+  }
+}

@@ -1,0 +1,229 @@
+import { join } from "node:path";
+import Database from "better-sqlite3";
+import { pause } from "../../../lib/base/waits.js";
+import { FORMAT } from "../../../lib/core/versions.js";
+import {
+  createRaftNode,
+  DivergedError,
+  type MemoryDisk,
+  MemoryStorage,
+  type RaftEvent,
+  TimeoutError,
+} from "../../../lib/index.js";
+import { type DatabaseStore, type Sql, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
+import { openDatabaseIn } from "../../../lib/open/sqlite/open.js";
+import { actionCodec } from "../../../lib/sqlite/entries/calls.js";
+import { defined } from "../../support/defined.js";
+import { earlierDisks, earlierMembers } from "../../support/earlier-members.js";
+import { catchWarnings } from "../../support/warnings.js";
+import { add, NOTES, PROGRAM, texts } from "../databases.js";
+import { describeWithSqlite, scratchDirectories } from "../support.js";
+import { VirtualDatabases } from "../virtual-databases.js";
+
+const IDS = ["a", "b", "c"];
+
+/** What `openSqlite` has logged for a first migration, and for two calls of `add`. */
+function logOf(migration: string): Uint8Array[] {
+  const call = (text: string) => ({ name: "add", args: [text], version: 1, now: 0, seed: text });
+  return [
+    actionCodec.encode({ type: "plain", format: 3, command: { migration: 1, text: migration } }),
+    ...["one", "two"].map((text) => actionCodec.encode({ type: "plain", command: call(text) })),
+  ];
+}
+
+describeWithSqlite("the data of openSqlite", () => {
+  const emptyDirectory = scratchDirectories();
+  const running = new Map<string, { stop(): Promise<void> }>();
+  let world: VirtualDatabases<typeof PROGRAM.transactions>;
+  let disks: Map<string, MemoryDisk>;
+  let directory: string;
+  let events: RaftEvent[];
+
+  function stopped({ migration = NOTES, format = FORMAT, ids = IDS } = {}): void {
+    world = new VirtualDatabases();
+    world.network.setFaults({ delayMs: [1, 1] });
+    disks = earlierDisks(ids, format, logOf(migration));
+    directory = emptyDirectory();
+    events = [];
+  }
+
+  function wiringOf(id: string) {
+    const peers = Object.fromEntries([...disks.keys()].map((each) => [each, each]));
+    const storage = new MemoryStorage(defined(disks.get(id)));
+    return { id, peers, storage, transport: world.network.transport(), clock: world.clock, seed: id.charCodeAt(0) };
+  }
+
+  async function stop(...ids: string[]): Promise<void> {
+    for (const id of ids) {
+      await world.drive(running.get(id)?.stop() ?? Promise.resolve());
+      running.delete(id);
+    }
+  }
+
+  async function open(id: string, program: object = PROGRAM): Promise<DatabaseStore<typeof PROGRAM.transactions>> {
+    await stop(id);
+    const node = { ...wiringOf(id), reporter: (event: RaftEvent) => void events.push(event) };
+    const db = await world.drive(openDatabaseIn(join(directory, id), { ...program, node } as never));
+    running.set(id, db);
+    return db as never;
+  }
+
+  /** Stands for a member of `openSqlite`: it votes and applies, but doesn't say that it runs `openDatabase`. */
+  async function openOld(id: string) {
+    const applied: unknown[] = [];
+    const stateMachine = {
+      apply: (batch: readonly { command: unknown }[]) => batch.map(({ command }) => void applied.push(command)),
+      reset: () => undefined,
+      async *snapshot() {},
+      restore: () => undefined,
+    };
+    const node = createRaftNode({ ...wiringOf(id), stateMachine });
+    await world.drive(node.start());
+    running.set(id, node);
+    return applied;
+  }
+
+  const changeovers = () => events.filter(({ type }) => type === "ChangedOver").map(({ nodeId }) => nodeId);
+  const problemsOf = (db: DatabaseStore<typeof PROGRAM.transactions>) =>
+    db.metrics.value.problems.filter(({ code }) => code === "upgradeBlocked").map(({ message }) => message);
+
+  afterEach(() => stop(...running.keys()));
+
+  it.each([3, FORMAT])("changes over and takes writes once all members of format %i have started", async (format) => {
+    stopped({ format });
+    const [a, b] = [await open("a"), await open("b")];
+    await world.advance(10_000);
+    expect(changeovers()).toEqual([]);
+    for (const db of [a, b]) expect(problemsOf(db)).toEqual([expect.stringContaining("waits for c to run")]);
+
+    const c = await open("c");
+    await world.drive(b.run("add", "three"));
+    for (const db of [a, b, c]) expect(await world.drive(db.read(texts))).toEqual(["one", "two", "three"]);
+    await world.advance(1_000);
+    expect(changeovers().sort()).toEqual(IDS);
+    expect([a, b, c].flatMap(problemsOf)).toEqual([]);
+  });
+
+  it("doesn't change over while an old member runs, and says so to callers and operators", async () => {
+    stopped();
+    const applied = await openOld("c");
+    const [a, b] = [await open("a"), await open("b")];
+    await world.advance(10_000);
+    const write = world.drive(a.run("add", "early"));
+    await expect(write).rejects.toThrow(TimeoutError);
+    await expect(write).rejects.toThrow("waits for c to run this release");
+    expect(problemsOf(b)).toEqual(["b takes no writes, because it waits for c to run this release of rxraft."]);
+    expect(JSON.stringify(applied)).toMatch(/"one".*"two"/);
+    expect(JSON.stringify(applied)).not.toMatch(/changeover|early/);
+
+    await open("c");
+    await world.drive(a.run("add", "three"));
+    expect(await world.drive(b.read(texts))).toEqual(["one", "two", "three"]);
+  });
+
+  it("changes over once an old member is removed, also if that member knows no formats", async () => {
+    stopped({ format: 0 });
+    earlierMembers(world.network, "c");
+    const [a] = [await open("a"), await open("b")];
+    await world.advance(10_000);
+    await world.drive(a.node.changeMembership({ remove: ["c"] }));
+    await world.drive(a.run("add", "three"));
+    expect(await world.drive(a.read(texts))).toEqual(["one", "two", "three"]);
+  });
+
+  describe("with a table raft_timers of the application", () => {
+    const migration = `${NOTES}; CREATE TABLE raft_timers (name); INSERT INTO raft_timers VALUES ('tea')`;
+    const withMigrations = (...later: string[]) => ({ ...PROGRAM, migrations: [migration, ...later] });
+    const RENAME = "ALTER TABLE raft_timers RENAME TO reminders";
+
+    it("is read, and takes writes after a migration has renamed the table", async () => {
+      stopped({ migration });
+      for (const id of ["b", "c"]) await open(id, withMigrations());
+      const old = await open("a", withMigrations());
+      await world.advance(3_000);
+      expect(await world.drive(old.read((sql: Sql) => sql`SELECT name FROM raft_timers`))).toEqual([{ name: "tea" }]);
+      const refused = world.drive(old.run("add", "early"));
+      await expect(refused).rejects.toThrow(TransactionRefusedError);
+      await expect(refused).rejects.toThrow(`append a migration that renames it, such as ${RENAME}`);
+
+      const a = await open("a", withMigrations(RENAME, "CREATE TABLE tags (name)"));
+      await world.drive(a.run("add", "three"));
+      const b = await open("b", withMigrations(RENAME, "CREATE TABLE tags (name)"));
+      await world.advance(1_000);
+      expect(await world.drive(b.read((sql: Sql) => sql`SELECT name FROM reminders`))).toEqual([{ name: "tea" }]);
+      expect([await world.drive(b.read(texts)), b.state.value]).toEqual([["one", "two", "three"], { version: 3 }]);
+    });
+
+    it("keeps its rows if that migration is wrong, and takes the corrected one", async () => {
+      using _warnings = catchWarnings(/RXRAFT_MIGRATION_FAILED/);
+      stopped({ migration, ids: ["a"] });
+      const wrong = await open("a", withMigrations("ALTER TABLE raft_timer RENAME TO reminders"));
+      await expect(world.drive(wrong.migrate(2))).rejects.toThrow("no such table: raft_timer");
+      expect(await world.drive(wrong.read(texts))).toEqual(["one", "two"]);
+      expect(await world.drive((await open("a", withMigrations(RENAME))).run("add", "three"))).toBe(3);
+    });
+  });
+
+  describe("with a log that today's code can't replay", () => {
+    const editedTo = (statement: (sql: Sql, text: string) => unknown, migration: string) => ({
+      migrations: [NOTES, migration],
+      transactions: { add: ({ sql }: { sql: Sql }, text: string) => statement(sql, text) },
+    });
+
+    it.each([
+      ["a deleted transaction", { migrations: [NOTES], transactions: {} }],
+      [
+        "a new column",
+        editedTo((sql, text) => sql`INSERT INTO notes (text, hue) VALUES (${text}, 1)`, "ALTER TABLE notes ADD hue"),
+      ],
+      [
+        "a renamed table",
+        editedTo((sql, text) => sql`INSERT INTO memos (text) VALUES (${text})`, "ALTER TABLE notes RENAME TO memos"),
+      ],
+      [
+        "a new unique index",
+        editedTo(
+          (sql, text) => sql`INSERT INTO notes (text) VALUES (${text}) ON CONFLICT (text) DO NOTHING`,
+          "CREATE UNIQUE INDEX texts ON notes (text)",
+        ),
+      ],
+    ])("stops the member at %s, and has all rows with the old code", async (_, program) => {
+      stopped({ ids: ["a"] });
+      const failure = open("a", program).then(async (db) => {
+        await world.drive(pause(5_000, world.clock));
+        throw new Error(db.metrics.value.fatalError ?? "the member still runs");
+      });
+      await expect(failure).rejects.toThrow("start once with the transactions and migrations that wrote it");
+      const db = await open("a", { migrations: [NOTES], transactions: { add } });
+      expect(await world.drive(db.read(texts))).toEqual(["one", "two"]);
+    });
+  });
+
+  describe("with a member that has doubted its rows", () => {
+    async function reopenInDoubt(edit: string) {
+      stopped();
+      for (const id of ["a", "b"]) await open(id);
+      await world.advance(5_000);
+      await stop("a", "b");
+      new Database(join(directory, "b/db.sqlite"))
+        .exec(`ALTER TABLE raft ADD doubted_at INTEGER DEFAULT 4; ${edit}`)
+        .close();
+      const [a, b] = [await open("a"), await open("b"), await open("c")];
+      await world.advance(10_000);
+      return [a, b] as const;
+    }
+
+    it("serves there once a comparison finds all members equal", async () => {
+      const [, b] = await reopenInDoubt("");
+      await world.drive(b.run("add", "three"));
+      expect(await world.drive(b.read(texts))).toEqual(["one", "two", "three"]);
+    });
+
+    it("serves only on the others if it lacks a row", async () => {
+      using _warnings = catchWarnings(/RXRAFT_STATES_DIFFER/);
+      const [a, b] = await reopenInDoubt("DELETE FROM notes WHERE text = 'two'");
+      await expect(world.drive(b.read(texts))).rejects.toThrow(DivergedError);
+      expect(await world.drive(a.read(texts))).toEqual(["one", "two"]);
+    });
+  });
+});
