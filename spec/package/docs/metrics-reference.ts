@@ -3,8 +3,6 @@ import { TypePage } from "./type-page.js";
 
 export const METRICS_REFERENCE = "docs/reference/metrics-value.md";
 const SOURCE = "lib/events/metrics.ts";
-/** The page says this once, at its top. */
-const OF_OLDER_VERSIONS = / Missing only in metrics that an older version of rxraft has produced\./g;
 
 /** The text of the page that lists every field of `metrics.value`, from the doc comments of the project in `root`. */
 export function metricsReference(root: string): string {
@@ -22,12 +20,12 @@ export function metricsReference(root: string): string {
     `<!-- \`${WRITE_COMMAND}\` writes this page from ${SOURCE}. Make your changes there. -->`,
     "# The fields of metrics.value",
     "`node.metrics.value` is a plain frozen object, which is computed from the node's events. [Events and metrics](../watch/events-and-metrics.md#read-the-metrics) shows how to read and follow it. Prometheus and OpenTelemetry have [series with other names](metrics.md).",
-    "A name that ends in `At` is a time on the node's monotonic clock, in ms. A field with `?` may be missing in the metrics of a member that runs an older version of rxraft.",
+    "A name that ends in `At` is a time on the node's monotonic clock, in ms.",
     "## Fields",
     fields,
     "## Types of fields",
     `The reference of events has ${links.sort().join(", ")}.`,
     ...entries.sort(),
   ];
-  return `${paragraphs.join("\n\n").replaceAll(OF_OLDER_VERSIONS, "")}\n`;
+  return `${paragraphs.join("\n\n")}\n`;
 }
