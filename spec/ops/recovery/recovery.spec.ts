@@ -3,6 +3,8 @@ import type * as FileSystem from "node:fs/promises";
 import { join } from "node:path";
 import { recover } from "../../../lib/cli/recovery-commands.js";
 import { createTerminal } from "../../../lib/cli/terminal.js";
+import { configurationOf, decodeConfiguration, encodeConfiguration } from "../../../lib/core/configuration.js";
+import { MIN_FORMAT } from "../../../lib/core/versions.js";
 import { openRaftNode, type RecoveredState, StorageError, waitFor } from "../../../lib/index.js";
 import {
   checkBackup,
@@ -15,6 +17,7 @@ import { FileStorage } from "../../../lib/node/storage/file.js";
 import type * as FailingCalls from "../../node/storage/crashes/failing-calls.js";
 import { FAULTS } from "../../node/storage/crashes/failing-calls.js";
 import { ClientFixture } from "../../support/client-fixture.js";
+import { defined } from "../../support/defined.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { flipBit } from "../../support/flip-bit.js";
 import { HttpFixture } from "../../support/http-fixture.js";
@@ -77,6 +80,27 @@ async function* interrupted(prepare: () => void, act: () => Promise<unknown>): A
     yield await stateOf(dataDir);
   }
 }
+
+it("raises an old format when it recovers from a lost majority, because the others may never join", async () => {
+  removeData();
+  const peers = { ...ALONE.peers, b: "127.0.0.1:2", c: "127.0.0.1:3" };
+  const first = {
+    index: 1,
+    term: 1,
+    kind: "configuration",
+    payload: encodeConfiguration(configurationOf(peers)),
+  } as const;
+  const storage = new FileStorage({ path: dataDir });
+  await storage.open(OWNER);
+  await storage.append({ id: 0, hardState: { term: 1, votedFor: null }, truncateAfter: null, entries: [first] });
+  await storage.close();
+  await recoverLostMajority(dataDir);
+  const recovered = defined((await stateOf(dataDir)).configurations.at(-1));
+  expect(decodeConfiguration(recovered.payload)).toMatchObject({
+    learners: ["b", "c"],
+    versions: { format: MIN_FORMAT },
+  });
+});
 
 describe("an interruption at any call of the file system", () => {
   long(it)("leaves the old history, or the new history together with the old data", async () => {

@@ -12,11 +12,12 @@ import {
 } from "../../../lib/index.js";
 import { type DatabaseStore, type Sql, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
 import { openDatabaseIn } from "../../../lib/open/sqlite/open.js";
+import { restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
 import { actionCodec } from "../../../lib/sqlite/entries/calls.js";
 import { defined } from "../../support/defined.js";
 import { earlierDisks, earlierMembers } from "../../support/earlier-members.js";
-import { catchWarnings } from "../../support/warnings.js";
 import { add, NOTES, PROGRAM, texts } from "../databases.js";
+import { clusters } from "../members.js";
 import { describeWithSqlite, scratchDirectories } from "../support.js";
 import { VirtualDatabases } from "../virtual-databases.js";
 
@@ -33,6 +34,7 @@ function logOf(migration: string): Uint8Array[] {
 
 describeWithSqlite("the data of openSqlite", () => {
   const emptyDirectory = scratchDirectories();
+  const cluster = clusters();
   const running = new Map<string, { stop(): Promise<void> }>();
   let world: VirtualDatabases<typeof PROGRAM.transactions>;
   let disks: Map<string, MemoryDisk>;
@@ -131,6 +133,21 @@ describeWithSqlite("the data of openSqlite", () => {
     expect(await world.drive(a.read(texts))).toEqual(["one", "two", "three"]);
   });
 
+  it("changes over after a restore, although the other members have yet to join", async () => {
+    stopped({ format: 3 });
+    const [old] = [await open("a"), await open("b")];
+    await world.advance(3_000);
+    const file = join(directory, "backup");
+    await world.drive(saveBackup(old, file));
+    expect(changeovers()).toEqual([]);
+
+    const members = await cluster(...IDS);
+    await restoreBackup(file, { id: "a", peers: members.peers, dataDir: members.nodeOf("a").dataDir });
+    const a = await members.open("a", PROGRAM);
+    await a.run("add", "three");
+    expect(await a.read(texts)).toEqual(["one", "two", "three"]);
+  });
+
   describe("with a table raft_timers of the application", () => {
     const migration = `${NOTES}; CREATE TABLE raft_timers (name); INSERT INTO raft_timers VALUES ('tea')`;
     const withMigrations = (...later: string[]) => ({ ...PROGRAM, migrations: [migration, ...later] });
@@ -155,10 +172,10 @@ describeWithSqlite("the data of openSqlite", () => {
     });
 
     it("keeps its rows if that migration is wrong, and takes the corrected one", async () => {
-      using _warnings = catchWarnings(/RXRAFT_MIGRATION_FAILED/);
       stopped({ migration, ids: ["a"] });
       const wrong = await open("a", withMigrations("ALTER TABLE raft_timer RENAME TO reminders"));
       await expect(world.drive(wrong.migrate(2))).rejects.toThrow("no such table: raft_timer");
+      expect(cluster.warnings).toEqual([expect.stringContaining("RXRAFT_MIGRATION_FAILED")]);
       expect(await world.drive(wrong.read(texts))).toEqual(["one", "two"]);
       expect(await world.drive((await open("a", withMigrations(RENAME))).run("add", "three"))).toBe(3);
     });
@@ -220,7 +237,6 @@ describeWithSqlite("the data of openSqlite", () => {
     });
 
     it("serves only on the others if it lacks a row", async () => {
-      using _warnings = catchWarnings(/RXRAFT_STATES_DIFFER/);
       const [a, b] = await reopenInDoubt("DELETE FROM notes WHERE text = 'two'");
       await expect(world.drive(b.read(texts))).rejects.toThrow(DivergedError);
       expect(await world.drive(a.read(texts))).toEqual(["one", "two"]);
