@@ -87,8 +87,9 @@ export function diagnoseMetrics(metrics: RaftMetrics, lastError?: unknown): stri
   const view = { nodeId, leaderId, unreachable, configuration, isRemoved, problems, founding: null };
   const current = diagnose(view);
   if (leaderId === null && isMember(configuration, nodeId)) return current;
+  if (blockerIn(view) !== undefined) return current; // the last error may be older than the problem
   if (lastError instanceof TimeoutError || lastError instanceof ProposalIndeterminateError)
-    return blockerIn(view) === undefined ? (lastError.diagnosis ?? current) : current;
+    return lastError.diagnosis ?? current;
   const isRefusal =
     lastError instanceof NotLeaderError ||
     lastError instanceof OverloadedError ||

@@ -3,7 +3,7 @@ import { diagnoseMetrics } from "../../../lib/events/diagnosis.js";
 import { joinProblems } from "../../../lib/events/problems/join.js";
 import { problemOf } from "../../../lib/events/problems/rules.js";
 import type { RaftEventBody } from "../../../lib/core/events.js";
-import { initialMetrics, type Problem, reduceMetrics } from "../../../lib/index.js";
+import { initialMetrics, NotLeaderError, type Problem, reduceMetrics } from "../../../lib/index.js";
 import { NOTES } from "../../ops/http/served-cluster.js";
 import { defined } from "../../support/defined.js";
 import { body, electedIn, stamped, stampedAll } from "../../support/events.js";
@@ -80,6 +80,7 @@ describe("the list of problems", () => {
   it("gives a timeout its reason", () => {
     const stalled = metricsOf("b", body("NodeUnfit", { reason: "storageStalled" }));
     expect(diagnoseMetrics(stalled)).toMatch(/^The disk of b is stalled\. Check the disk/);
+    expect(diagnoseMetrics(stalled, new NotLeaderError(null, null))).toMatch(/^The disk of b is stalled/);
     expect(diagnoseMetrics(metricsOf("b", body("ClockDiffers")))).toContain("the cluster is slow");
   });
 });
