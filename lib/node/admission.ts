@@ -220,6 +220,7 @@ export class Admission implements WriteAdmission {
     if (!canFailOver) this.problems.raise("overloaded");
   }
 
+  /** A member that is far behind also goes by its forecast. Otherwise an overload has twice as many unknown outcomes. */
   private refusalIn(overload: Overload, limitMs: number): Promise<never> | null {
     if (limitMs > SIMILAR_LIMIT * overload.limitMs) return null;
     const entryMs = faster(this.pace.entryMs, overload.pace.entryMs);

@@ -17,7 +17,7 @@ interface Knowledge {
 
 /**
  * The problems of a whole cluster, for `rxraft status`, the dashboard and `watchCluster`. A problem that several members have is listed
- * once, with its earliest time.
+ * once, with its earliest time. The list names no root cause: like Alertmanager and Ceph, rxraft groups alerts instead.
  * @param answers the metrics of the nodes that have answered.
  * @param silent the members that were asked, and have not answered.
  */
