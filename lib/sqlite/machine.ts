@@ -85,7 +85,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   readonly bugs = new BugWarnings();
   readonly slow = new SlowStatements();
   readonly transitions = new TransitionFeed<SqliteState, unknown>();
-  /** Emits the entry of the changeover. */
+  /** Emits the entry of the changeover, or the last entry of a snapshot that includes it. */
   readonly changedOver = new Subject<LogIndex>();
   readonly diverged = new Subject<Divergence>();
   /** Emits if a commit that nobody waits for finds an invariant broken. */
@@ -408,6 +408,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   }
 
   private takeNewRows(timers: TimerIndex): void {
+    const wasLegacy = !this.logsEffects && this.version > 0;
     this.damage.next(null);
     const { index, doubtedAt } = this.attach(this.opened).tables;
     this.doubtedAt = doubtedAt;
@@ -415,6 +416,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     this.transitions.latest = index;
     if (index > 0 && this.transitions.isObserved) this.transitions.note({ id: idOf(index), index, origin: "snapshot" });
     this.showAll(index, { hasNewRows: true });
+    if (wasLegacy && this.logsEffects) this.changedOver.next(index);
     this.transitions.publish();
   }
 

@@ -133,6 +133,25 @@ describeWithSqlite("the data of openSqlite", () => {
     expect(await world.drive(a.read(texts))).toEqual(["one", "two", "three"]);
   });
 
+  it("reports the changeover on a member that gets it in a snapshot", async () => {
+    stopped();
+    for (const id of ["a", "c"]) await open(id);
+    await world.advance(3_000);
+    await stop("c");
+    const [a, b] = [await open("a"), await open("b")];
+    await world.advance(5_000);
+    world.network.intercept((_from, to, { type }) => (to === "c" && type === "append" ? "drop" : "deliver"));
+    const c = await open("c");
+    await world.drive(a.run("add", "three"));
+    for (const { node } of [a, b]) node.compactLog((await world.drive(node.takeSnapshot())).last.index);
+    await world.advance(1_000);
+    world.network.intercept(null);
+    expect(await world.drive(c.read(texts, { timeoutMs: 60_000 }))).toEqual(["one", "two", "three"]);
+    await world.advance(1_000);
+    expect(c.metrics.value.counters.snapshotsReceived).toBe(1);
+    expect(changeovers().sort()).toEqual(IDS);
+  });
+
   it("changes over after a restore, although the other members have yet to join", async () => {
     stopped({ format: 3 });
     const [old] = [await open("a"), await open("b")];
