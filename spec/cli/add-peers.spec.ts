@@ -11,8 +11,7 @@ const three = configurationReport(1, {
 });
 
 describe("member add without addresses", () => {
-  it("names the long form if the member is older, or has no address to connect to", () => {
-    expect(() => peerOf(report, "b")).toThrow(/older rxraft.*member add b <host:port>/);
+  it("names the long form if the member lists no such peer, or has no address to connect to", () => {
     expect(() => peerOf({ ...report, peers: {} }, "constructor")).toThrow(/\(none\).*<host:port>/);
     expect(() => peerOf({ ...report, peers: { b: "0.0.0.0:1" } }, "b")).toThrow(/nobody can connect.*<host:port>/);
   });

@@ -10,6 +10,7 @@ import { openKvServer } from "../../lib/cli/kv-service/kv-server.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { KvCluster } from "../support/kv-cluster.js";
+import { long } from "../support/long.js";
 import { ageBackup } from "../support/old-backup.js";
 
 const fixture = new ClientFixture();
@@ -59,4 +60,26 @@ it("`restore` prints the clusterId, and both it and a node with another one poin
   await expect(openKvServer({ id: "a", clusterId: "orders", listen: "127.0.0.1:0", http, dataDir })).rejects.toThrow(
     "restore into an empty one with --cluster-id orders",
   );
+});
+
+it("`restore` says how long no lock is granted", async () => {
+  const [file, lines] = [join(root, "backup"), [] as string[]];
+  await fixture.run("backup", [file], [cluster.url()]);
+  const terminal = { line: (text: string) => lines.push(text) };
+  const flags = { id: "a", peers: { a: { address: "127.0.0.1:1", http: null } }, clusterId: "c", yes: true };
+  for (const [name, more] of Object.entries({ usual: {}, short: { lockWaitS: 2 } }))
+    await restore(file, { ...flags, ...more, data: join(root, name) }, { terminal, notes: terminal } as never);
+  expect(lines.join("\n").match(/(?<=No lock is granted for )\d+ s/g)).toEqual(["90 s", "2 s"]);
+});
+
+long(it)("`reset-schedule` needs no upgrade after the restore of a backup without a format", async () => {
+  const [terminal, dataDir] = [{ line: () => undefined }, join(root, "old")];
+  const flags = { id: "a", peers: { a: { address: "127.0.0.1:1", http: null } }, clusterId: "c", yes: true };
+  await restore(backupOfFormat0, { ...flags, data: dataDir }, { terminal, notes: terminal } as never);
+  const http = { host: "127.0.0.1", port: 0 };
+  const server = await openKvServer({ id: "a", clusterId: "c", listen: "127.0.0.1:0", http, dataDir });
+  const result = await fixture.run("reset-schedule", ["report"], [`127.0.0.1:${server.http.port}`]);
+  await server.stop();
+  // The backup has no schedule.
+  expect(result).toMatchObject({ code: 1, error: expect.stringContaining("node-cron/<name>") });
 });

@@ -10,6 +10,7 @@ import { openDatabase, type Sql, type TransactionContext } from "../../lib/open/
 import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
 import { flipBit } from "../support/flip-bit.js";
 import { long } from "../support/long.js";
+import { unpack } from "../support/tar.js";
 import { clusters, type Context, type Members } from "./members.js";
 import { describeWithSqlite, scratchDirectories } from "./support.js";
 
@@ -196,6 +197,14 @@ describeWithSqlite("rxraft import and rxraft export", () => {
     expect(exported("SELECT name FROM sqlite_schema")).toEqual(["notes"]);
     expect(readdirSync(directory)).toEqual(["app.backup", "out.sqlite"]);
     expect(await importFile(target, `${backup}2`, { migrations: 2 }, io)).toBe(0);
+  });
+
+  it("export a backup of openSqlite, in which raft_timers is the application's table", async () => {
+    unpack(join(__dirname, "../releases/63525528/fixtures/backup-of-open-sqlite-own-timers.tar.gz"), directory);
+    backup = join(directory, "backup");
+    await runExport();
+    expect(exported("SELECT name FROM sqlite_schema WHERE name LIKE 'raft%'")).toEqual(["raft_timers"]);
+    expect(exported("SELECT book FROM raft_timers JOIN books ON book = books.id")).not.toEqual([]);
   });
 
   it.each<[string, () => unknown, RegExp]>([

@@ -48,8 +48,10 @@ describe("a test cluster of stores", () => {
     const store = await cluster.leader();
     const [, stamped] = await Promise.all(["milk", "stamped", "tea", "stamped"].map((text) => store.dispatch(text)));
     await cluster.caughtUp();
-    expect(warnings).toEqual([expect.stringMatching(BLAME)]);
-    expect(warnings[0]).toContain(`(entry ${stamped?.index})`);
+    // On a slow machine, the members' own comparison has found the difference by now, too.
+    const ofCheck = warnings.filter((warning) => !/^[abc]: the members' states differ/.test(warning));
+    expect(ofCheck).toEqual([expect.stringMatching(BLAME)]);
+    expect(ofCheck[0]).toContain(`(entry ${stamped?.index})`);
   });
 
   it("leaves `Date` and the emissions of `state` as they are without `strict`", async () => {

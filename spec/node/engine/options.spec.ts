@@ -160,3 +160,10 @@ describe("resolveOptions", () => {
     expect(() => createRaftNode({ ...GOOD, heartbeatIntervalMs: -1 })).toThrow(ConfigError);
   });
 });
+
+test("a heartbeat that is too slow for the lease is lowered to two thirds of it", () => {
+  const times = { electionTimeoutMinMs: 500, heartbeatIntervalMs: 250 };
+  expect(resolve({ ...times, leaseDriftMargin: 0.3 }).core.heartbeatIntervalMs).toBe(233);
+  expect(resolve({ ...times, leaseDriftMargin: 0.1 }).core.heartbeatIntervalMs).toBe(250);
+  expect(() => resolve({ ...times, heartbeatIntervalMs: 251 })).toThrow(ConfigError);
+});

@@ -1,3 +1,4 @@
+import { ConfigError } from "../../../lib/base/errors.js";
 import type { Clock, ConnectionChange, Inbound, PeerMessage } from "../../../lib/base/ports.js";
 import { MemoryNetwork, type MemoryTransport } from "../../../lib/node/transport/memory.js";
 
@@ -265,4 +266,8 @@ describe("a network with faulty links", () => {
       new MemoryNetwork().setFaults(faults);
     }).toThrow(message);
   });
+});
+
+test("a wrong fault of a MemoryNetwork is a ConfigError", () => {
+  expect(() => new MemoryNetwork().setFaults({ lossRate: 2 })).toThrow(ConfigError);
 });

@@ -192,7 +192,7 @@ describe("during the wait", () => {
     await life.end();
   });
 
-  test("callers queue in their order on any member, below format 3 and across a change of the leader", async () => {
+  test("callers queue in their order on any member, after an old backup and across a change of the leader", async () => {
     await firstHistory();
     ageBackup(backup);
     await restore({}, "abc");
@@ -210,7 +210,6 @@ describe("during the wait", () => {
     await life.until(() => first?.state !== "pending");
     expect(life.clock.now() - new ManualClock().now()).toBeGreaterThanOrEqual(10_000);
     expect(waits.map(({ state }) => state)).toEqual(["resolved", "pending", "pending"]);
-    expect(life.node().metrics.value.versions?.agreed.format).toBe(2);
     await life.end();
   });
 });
@@ -233,7 +232,7 @@ long(test)("a wait that is over does not begin again with the next start, but wi
   expect(seconds).toEqual([10, 0, 10, 0]);
 });
 
-test("a program without locks meets no command of the wait, and keeps its format", async () => {
+test("a program without locks meets no command of the wait", async () => {
   await firstHistory();
   ageBackup(backup);
   await restore();
@@ -241,7 +240,7 @@ test("a program without locks meets no command of the wait, and keeps its format
   const { lastLog } = life.node().metrics.value;
   const end = life.clock.now() + 15_000;
   await life.until(() => life.clock.now() > end);
-  expect(life.node().metrics.value).toMatchObject({ lastLog, versions: { agreed: { format: 0 } } });
+  expect(life.node().metrics.value.lastLog).toEqual(lastLog);
   await life.end();
 });
 

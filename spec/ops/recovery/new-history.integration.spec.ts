@@ -2,7 +2,7 @@ import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { firstValueFrom, takeWhile, toArray } from "rxjs";
 import { dueJump } from "../../../lib/core/index-jump.js";
-import { FORMAT } from "../../../lib/core/versions.js";
+import { FORMAT, MIN_FORMAT } from "../../../lib/core/versions.js";
 import { openRaftNode, openReplicated, type ReplicatedStore, waitFor, whileLeader } from "../../../lib/index.js";
 import { storeHandler } from "../../../lib/ops/http/index.js";
 import { isOfLaterHistory } from "../../../lib/core/restored.js";
@@ -191,12 +191,11 @@ describe("a new history", () => {
     expect(agreed).toEqual({ machine: 2, format: FORMAT });
   });
 
-  it("has the format of the backup's cluster, or else the one that the data of an older backup uses", async () => {
+  it("has the format of the backup's cluster, and at least the minimum, even if the backup names none", async () => {
     const old = await openSum();
-    await old.lock("uses format 3");
     await saveBackup(old, backup);
     await old.stop();
-    for (const format of [FORMAT, 3]) {
+    for (const format of [FORMAT, MIN_FORMAT]) {
       await restore();
       const store = await openSum();
       const agreed = store.metrics.value.versions?.agreed;

@@ -1,6 +1,6 @@
 import type { Context, Sql } from "../../../lib/open/sqlite/index.js";
 
-/** Each transaction but `add` has another outcome under the rules of `rxraft/sqlite`. */
+/** Each transaction but `add` has another outcome under the rules of `openSqlite` after a logged migration. */
 export const PROGRAM = {
   migrations: [
     "CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT UNIQUE, at, seed); PRAGMA user_version = 7",
@@ -16,7 +16,6 @@ export const PROGRAM = {
     stamp: ({ sql }: Context) => void sql`UPDATE notes SET at = CURRENT_TIMESTAMP`,
     insist: ({ sql }: Context, text: string) => void sql`INSERT OR ROLLBACK INTO notes (text) VALUES (${text})`,
   },
-  since: { starNew: 2 },
 };
 
 export const notes = (sql: Sql) => sql<{ text: string; stars: number | null }>`SELECT * FROM notes ORDER BY id`;

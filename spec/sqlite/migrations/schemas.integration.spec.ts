@@ -1,3 +1,4 @@
+import { firstValueFrom } from "rxjs";
 import { type TransactionContext, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
 import { restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
 import { openTestDatabases } from "../../../lib/testing/index.js";
@@ -39,7 +40,19 @@ const open = (...migrations: string[]) =>
 describeWithSqlite("the schema of openDatabase", () => {
   const cluster = clusters();
   const { warnings } = cluster;
-  afterEach(() => jest.restoreAllMocks());
+
+  it.each([
+    [INDEX, "while the index by_month depends on it"],
+    ["ALTER TABLE invoices ADD month AS (strftime('%m', due))", "while the table invoices depends on it"],
+    ["CREATE TRIGGER t AFTER INSERT ON users BEGIN SELECT time('now', 'localtime'); END", "stay in UTC"],
+  ])("refuses a new migration that would stop inserts: %s", async (text, advice) => {
+    await using test = await open(FIRST);
+    await test.member("a").run("signUp");
+    const migrated = (await test.restart("a", { migrations: [FIRST, text] })).migrate(2);
+    await expect(migrated).rejects.toThrow(TransactionRefusedError);
+    await expect(migrated).rejects.toThrow(advice);
+    expect(await (await test.restart("a", { migrations: [FIRST] })).run("signUp")).toBe("done");
+  });
 
   it("takes such a migration if a later one mends it", async () => {
     await using test = await open(FIRST);
@@ -85,6 +98,19 @@ describeWithSqlite("the schema of openDatabase", () => {
       expect(await test.member("a").run("signUp")).toBe("done");
     },
   );
+
+  it("stamps an entry with the format whose rules it needs", async () => {
+    await using test = await open(FIRST, CHECK);
+    const [db, client] = [test.member("a"), await test.connect()];
+    const { index, value } = await client.dispatch(["signUp"], { key: "k" });
+    expect(value).toBe("done");
+    expect(await client.dispatch(["signUp"], { key: "k" })).toMatchObject({ index });
+    expect((await firstValueFrom(db.node.committed({ from: index }))).command).toHaveProperty("format", 6);
+    expect(await db.read((sql) => sql`SELECT id FROM users`)).toEqual([{ id: 1 }]);
+    const { index: withoutKey } = await client.dispatch(["signUp"]);
+    expect((await firstValueFrom(db.node.committed({ from: withoutKey }))).command).toHaveProperty("format", 5);
+    expect(warnings).toEqual([]);
+  });
 
   it("takes the output of .schema as a migration", async () => {
     await using test = await open(PRINTED);

@@ -28,15 +28,30 @@ describeWithSqlite("the waits of openDatabase", () => {
   beforeEach(async () => {
     cluster = new VirtualDatabases();
     await cluster.open(emptyDirectory, PROGRAM, { commitNoticeDelayMs: 30 });
+    // The members get ready at different times, and the calls of a test must begin together.
+    await cluster.drive(Promise.all(cluster.members.map((db) => db.run("add", "first"))));
+    await cluster.advance(500);
   });
   afterEach(async () => {
     await cluster.stop();
     jest.restoreAllMocks();
   });
 
-  it("last one round, although all members write", async () => {
-    const waits = await cluster.drive(Promise.all(cluster.members.map(longestWait)));
-    expect(Math.max(...waits)).toBe(ROUND_MS.ofFollower);
+  it("last one round, although both followers write", async () => {
+    const [, ...followers] = cluster.byRole;
+    const waits = await cluster.drive(Promise.all(followers.map(longestWait)));
+    expect(waits).toEqual([ROUND_MS.ofFollower, ROUND_MS.ofFollower]);
+  });
+
+  it("last two rounds of a follower while the leader writes too", async () => {
+    const [leader, ...followers] = cluster.byRole;
+    const waits = Promise.all(followers.map(longestWait));
+    const progress = { hasEnded: false };
+    const keepWriting = async (): Promise<void> => {
+      while (!progress.hasEnded) await longestWait(leader);
+    };
+    await cluster.drive(Promise.all([waits.finally(() => (progress.hasEnded = true)), keepWriting()]));
+    expect(await waits).toEqual([2 * ROUND_MS.ofFollower, 2 * ROUND_MS.ofFollower]);
   });
 
   it("last one round for each busy member that writes, whatever commitNoticeDelayMs is", async () => {
@@ -48,7 +63,6 @@ describeWithSqlite("the waits of openDatabase", () => {
   it("last one round for all callers of a busy member, even if one has begun during the round of another", async () => {
     jest.spyOn(Speculation.prototype, "isWorthwhile", "get").mockReturnValue(false);
     const { clock, members } = cluster;
-    await cluster.drive(Promise.all(members.map((db) => db.run("add", "first"))).then(() => pause(500, clock)));
     const follower = defined(members.find(({ metrics }) => metrics.value.role === "follower"));
     const late = pause(1, clock).then(() => longestWait(follower));
     expect(await cluster.drive(Promise.all([longestWait(follower), late]))).toEqual([

@@ -1,6 +1,13 @@
 import { NEVER } from "rxjs";
 import { KvMachine } from "../../../lib/cli/kv-service/kv-machine.js";
-import { type Job, JobError, onSchedule, type ScheduleOptions } from "../../../lib/index.js";
+import {
+  type Job,
+  JobError,
+  msgpackCodec,
+  onSchedule,
+  type ScheduleOptions,
+  sessionCodec,
+} from "../../../lib/index.js";
 import { type CoordinationCommand, isScheduleRequest } from "../../../lib/store/coordination/tables.js";
 import { type Client, StoreCluster } from "../../support/store-cluster.js";
 
@@ -118,6 +125,13 @@ describe("the entry of a clean stop", () => {
     expect(stopsIn(machineAfter(stop(), stop()))).toBe(1);
     expect(stopsIn(machineAfter(stop({ slot: 1 }), stop({ attempt: 2 }), stop({ term: 2 })))).toBeUndefined();
     expect(stopsIn(machineAfter(stop(), finish, stop({ attempt: 0 })))).toBeUndefined();
+  });
+
+  it("keeps its first byte, and its count survives a snapshot", async () => {
+    const [machine, copy] = [machineAfter(stop()), new KvMachine()];
+    expect(sessionCodec(msgpackCodec()).encode(stop() as never)[0]).toBe(15);
+    await copy.restore(machine.snapshot());
+    expect(stopsIn(copy)).toBe(1);
   });
 
   it.each([null, {}, { ...attempt, term: -1 }])("is not made from a client's %j", (stopped) => {

@@ -1,15 +1,10 @@
 import { firstValueFrom, take, toArray } from "rxjs";
-import { resolveOptions } from "../../lib/node/engine/options.js";
 import {
-  ConfigError,
   createRaftNode,
   EncodingError,
   MemoryNetwork,
   MemoryStorage,
-  msgpackCodec,
   openReplicated,
-  RaftError,
-  replicatedMachine,
   waitFor,
 } from "../../lib/index.js";
 import { ListMachine } from "../support/list-machine.js";
@@ -104,27 +99,4 @@ describe("an ordinary value", () => {
     await expect(store.dispatch(new Zoned(0))).rejects.toThrow(EncodingError);
     await expect(store.dispatch(1)).rejects.toThrow("state is an instance of Day");
   });
-});
-
-test("a heartbeat that is too slow for the lease is lowered to two thirds of it", () => {
-  const given = { ...parts(), stateMachine: replicatedMachine((sum: number) => sum, 0), commandCodec: msgpackCodec() };
-  const times = { electionTimeoutMinMs: 500, heartbeatIntervalMs: 250 };
-  expect(resolveOptions({ ...given, ...times, leaseDriftMargin: 0.3 }).core.heartbeatIntervalMs).toBe(233);
-  expect(resolveOptions({ ...given, ...times, leaseDriftMargin: 0.1 }).core.heartbeatIntervalMs).toBe(250);
-  expect(() => createRaftNode({ ...given, ...times, heartbeatIntervalMs: 251 })).toThrow(ConfigError);
-});
-
-test.each([ConfigError, RaftError])("a wrong fault of a MemoryNetwork is a %p", (type) => {
-  expect(() => new MemoryNetwork().setFaults({ lossRate: 2 })).toThrow(type as never);
-});
-
-test("a subclass of RaftError has a name and a code, whether it sets them or not", () => {
-  class Bare extends RaftError {}
-  class WithGetter extends RaftError {
-    override get code(): string {
-      return "QUOTA";
-    }
-  }
-  expect(new Bare("full")).toMatchObject({ name: "Bare", code: "RAFT_ERROR", message: "full" });
-  expect(new WithGetter().code).toBe("QUOTA");
 });
