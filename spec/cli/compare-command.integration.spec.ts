@@ -2,7 +2,6 @@ import type { ClientFlags } from "../../lib/cli/client-command.js";
 import { opsHandler } from "../../lib/ops/http/index.js";
 import { NOTES, ServedCluster, SHOUTED_NOTES } from "../ops/http/served-cluster.js";
 import { ClientFixture } from "../support/client-fixture.js";
-import { FakeKvNode } from "../support/fake-kv-node.js";
 import { long } from "../support/long.js";
 import { MemoryCluster } from "../support/memory-cluster.js";
 
@@ -77,15 +76,11 @@ describe("rxraft compare", () => {
     expect([code, out]).toEqual([5, expect.stringMatching(/^the states differ .* not compared: c .*\nfound at .*\n$/)]);
   });
 
-  it("ends with 6 if the node compares nothing, or is of an older release", async () => {
+  it("ends with 6 if the node compares nothing", async () => {
     served = await ServedCluster.open(NOTES);
     const lists = await MemoryCluster.started();
-    const older = new FakeKvNode();
-    older.set({ runningState: "running", leaderId: "a", comparison: undefined as never });
     await served.serve("list", opsHandler((await lists.leader()).node, { authorize: () => "admin" }));
-    await served.serve("older", opsHandler(older, { authorize: () => "admin" }));
     expect(await run("compare", ["list"])).toMatchObject({ code: 6, error: expect.stringContaining("comparable()") });
-    expect(await run("compare", ["older"])).toMatchObject({ code: 6, error: expect.stringContaining("older rxraft") });
     await lists.stop();
   });
 

@@ -23,7 +23,6 @@ function isReal(value: unknown): boolean {
 /** These need the compiled driver, so the tests in spec/sqlite check each of their fields. */
 const OF_SQLITE = [
   "StatesDiffer.sqliteConflict",
-  "ChangeoverDelayed.message",
   "ChangedOver.index",
   "TransactionDiverged.index",
   "TransactionDiverged.message",

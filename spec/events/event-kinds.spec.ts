@@ -10,7 +10,7 @@ type OnTcp = "ExposureChanged" | "CertificateExpiryChanged";
 /** Needs a wrong clock, so spec/store/time/context.spec.ts checks it. */
 type OfClocks = "ClockDiffers";
 /** These need SQLite, so the tests in spec/sqlite check them. */
-type OfSqlite = "ChangeoverDelayed" | "ChangedOver" | "TransactionDiverged" | "SqliteVersionsChanged";
+type OfSqlite = "ChangedOver" | "TransactionDiverged" | "SqliteVersionsChanged";
 
 /** The scenario in which a real node publishes each kind of event. The compiler asks for an entry for each new kind. */
 const REACHED_BY: Readonly<

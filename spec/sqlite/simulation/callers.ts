@@ -5,7 +5,6 @@ import {
   StoppedError,
   TimeoutError,
 } from "../../../lib/index.js";
-import { DEFERRAL_FORMAT } from "../../../lib/base/formats.js";
 import { d1Of } from "../../../lib/open/sqlite/index.js";
 import { defined } from "../../support/defined.js";
 import { Answers } from "./answers.js";
@@ -116,12 +115,7 @@ export class Callers {
 
   private async batch(booking: Booking): Promise<Answer | null> {
     const defersKeys = booking.id % 2 === 1;
-    const answer = await this.write(booking, async (bank) => {
-      // A cluster starts without a format if a founder's report of its versions comes late.
-      if (defersKeys && defined(bank.metrics.value.versions).agreed.format < DEFERRAL_FORMAT)
-        await bank.node.upgrade(LIMIT);
-      return bookInPlainSql(bank, booking, defersKeys);
-    });
+    const answer = await this.write(booking, (bank) => bookInPlainSql(bank, booking, defersKeys));
     if (answer === null) return null;
     const isBooked = typeof answer === "number";
     this.world.count(isBooked ? "write in plain SQL" : "refusal of plain SQL");

@@ -22,7 +22,7 @@ describe("a simulated life", () => {
     {
       name: "a restore that forgets the cluster's format",
       file: "lib/ops/recovery/offline.ts",
-      edits: [["Math.max(agreedFormat, tables.format)", "0"]],
+      edits: [["Math.max(format, MIN_FORMAT)", "0"]],
       property: "with a leader, a due timer fires",
     },
     {

@@ -177,7 +177,6 @@ export function coverageOf(counts: SimulationCounts): Coverage {
           "StateNotCompared",
           "BackupInDoubt",
           "ActionLacksTime",
-          "ChangeoverDelayed",
           "SqliteVersionsChanged",
           "ChangedOver",
           "TransactionDiverged",
