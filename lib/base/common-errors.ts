@@ -29,10 +29,8 @@ export interface RaftError {
   /**
    * The HTTP status that fits this error, such as 409 for a refused action. After 500 and 504, the call may have taken
    * effect. It is not named `status` or `httpStatus`, because frameworks and programs use those names already.
-   *
-   * Every instance has it. It is optional for objects that only imitate this class, and errors of an older rxraft.
    */
-  readonly suggestedStatus?: number;
+  readonly suggestedStatus: number;
 }
 Object.defineProperty(RaftError.prototype, "code", { value: "RAFT_ERROR", writable: true });
 

@@ -1,5 +1,4 @@
 /** How a state machine shows its state, so that the members can compare it (`lib/node/comparison`). */
-import { hasMethod } from "./optional-members.js";
 
 /** What `StateMachine.comparable` returns. */
 export interface Page {
@@ -29,9 +28,8 @@ export class NotYetComparable extends RangeError {}
 
 /** Returns the bound method; null if the machine has none. */
 export function comparableOf(machine: object | undefined): Comparable | null {
-  return hasMethod(machine, "comparable")
-    ? (machine as { readonly comparable: Comparable }).comparable.bind(machine)
-    : null;
+  const { comparable } = (machine ?? {}) as { readonly comparable?: Comparable };
+  return typeof comparable === "function" ? comparable.bind(machine) : null;
 }
 
 /** Gives a wrapper the `comparable` of the machine that it wraps, if there is one. */

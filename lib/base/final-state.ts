@@ -14,3 +14,9 @@ export interface FinalStateSlot {
   read(): Promise<ExportedSnapshot | null>;
   clear(): Promise<void>;
 }
+
+/** Undefined if the storage has no slot that it may use. */
+export function finalStateOf(storage: Storage): FinalStateSlot | undefined {
+  const slot = storage.finalStateSlot;
+  return slot?.serves(storage) === true ? slot : undefined;
+}

@@ -23,7 +23,7 @@ export function orNull(check: Check): Check {
   return (value) => value === null || check(value);
 }
 
-/** For a field that may be absent, such as one that older releases lack. */
+/** For a field that may be absent. */
 export function optional(check: Check): Check {
   return (value) => value === undefined || check(value);
 }

@@ -3,7 +3,8 @@ import type { ForwardReply, ForwardRequest, PeerMessage } from "./ports.js";
 
 /**
  * These protocols travel as forwarded `admin` calls or their replies, which every transport carries. Each has an id that
- * no call has. So an older node ignores a reply; it refuses the first request, and drops the others as duplicates.
+ * no call has. So a node that doesn't know a channel ignores a reply; it refuses the first request, and drops the
+ * others as duplicates.
  *
  * To tell the other members something about this one, add a fact to `member-facts.ts` instead of a channel.
  */
@@ -13,7 +14,7 @@ export type Channel = keyof typeof CHANNELS;
 
 const NAMES = new Map<number, string>(Object.entries(CHANNELS).map(([name, id]) => [id, name]));
 
-/** The protocol of a message, or of an older node's refusal of one; null for any other message. */
+/** The protocol of a message, or of such a node's refusal of one; null for any other message. */
 export function channelOf(message: PeerMessage): Channel | null {
   const mayBe = message.type === "forwardReply" || (message.type === "forwardRequest" && message.operation === "admin");
   return mayBe ? ((NAMES.get(message.id) as Channel | undefined) ?? null) : null;

@@ -102,7 +102,7 @@ function follow(context: ClientContext, types: readonly string[], end: AbortSign
       return open(query).pipe(
         catchError((error: unknown) => {
           if (!(error instanceof Refusal) || error.status !== 400 || query === "") throw error;
-          // An older node refuses the kinds that it doesn't know.
+          // During a rolling upgrade, a node refuses the kinds that only this release has.
           return open("").pipe(map(({ items, id }) => ({ items: items.filter(isWanted), id })));
         }),
       );
@@ -111,7 +111,7 @@ function follow(context: ClientContext, types: readonly string[], end: AbortSign
   });
 }
 
-/** Reads the metrics, because the first release has no `/discovery.json`. */
+/** Reads the metrics, because `/discovery.json` lacks the `runId`. */
 async function answerAt(
   endpoint: string,
   cluster: ClusterClient,

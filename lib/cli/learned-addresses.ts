@@ -1,3 +1,4 @@
+import { refuseEarlierIdentity } from "../remote/watch/earlier-release.js";
 import { GivenIdentities, type Identity, StrangerError } from "../remote/watch/trusted-addresses.js";
 import { jsonOf } from "./cluster-client.js";
 import type { HttpReply } from "./http-client.js";
@@ -47,9 +48,9 @@ export class LearnedAddresses {
   }
 
   async identityAt(endpoint: string, timeoutMs: number): Promise<Identity> {
-    const { clusterId, history = 0 } = Object(
-      jsonOf(await this.get(endpoint, "/discovery.json", timeoutMs)),
-    ) as Identity;
+    const discovery = Object(jsonOf(await this.get(endpoint, "/discovery.json", timeoutMs))) as Partial<Identity>;
+    refuseEarlierIdentity(discovery);
+    const { clusterId, history } = discovery;
     return { ...(clusterId !== undefined && { clusterId }), history };
   }
 }

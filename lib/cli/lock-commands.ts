@@ -93,10 +93,7 @@ async function locksAt(cluster: ClusterClient): Promise<Excerpt<LockOverview>> {
     return { items: locks, total: locks.length };
   }
   const reply = await cluster.anyNode("GET", "/application.json");
-  if (reply.status === 404)
-    throw new CliError(
-      "the endpoint lists no locks; check the path in --endpoint, and that the node has 0.1.0 or later",
-    );
+  if (reply.status === 404) throw new CliError("the endpoint lists no locks; check the path in --endpoint");
   const { application } = jsonOf(reply) as { readonly application: ApplicationOverview | null };
   if (application !== null) return application.locks;
   throw new CliError("the node has no locks, because its state machine is neither a store nor made by withSessions");

@@ -1,5 +1,6 @@
 import { firstValueFrom } from "rxjs";
 import { addressedTo, Balancers, WrongNodeError } from "../remote/watch/balancers.js";
+import { EarlierReleaseError, isEarlierRefusal } from "../remote/watch/earlier-release.js";
 import { refusalOf } from "./cluster-client.js";
 import { type HttpCall, type HttpReply, UnsentError } from "./http-client.js";
 
@@ -25,16 +26,17 @@ export class NamedRequests {
       unlessMissed(await this.sendOnce(endpoint, method, addressedTo(node, path), call), method);
     const search = this.balancers.reach(endpoint, attempt, call.timeoutMs);
     return firstValueFrom(search).catch((error: unknown) => {
-      throw error instanceof WrongNodeError ? new UnsentError(error) : error;
+      throw error instanceof WrongNodeError || error instanceof EarlierReleaseError ? new UnsentError(error) : error;
     });
   }
 }
 
-/** @throws {WrongNodeError} */
+/** @throws {WrongNodeError | EarlierReleaseError} */
 function unlessMissed(reply: HttpReply, method: string): HttpReply {
   if (reply.status < 400) return reply;
   const { code, message, node = null } = refusalOf(reply);
   const isLostRead = method === "GET" && reply.status > 500 && code === "unreadable";
   if (code === "wrong_node" || isLostRead) throw new WrongNodeError(message, node);
+  if (isEarlierRefusal(message)) throw new EarlierReleaseError();
   return reply;
 }

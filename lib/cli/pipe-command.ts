@@ -36,7 +36,7 @@ export const skipTransitionCommand: ClientCommand = {
 async function post({ cluster }: ClientContext, path: string, body: object): Promise<unknown> {
   const reply = await cluster.anyNode("POST", path, jsonCall(body));
   if (reply.status === 404 && refusalOf(reply).code === "no_such_resource")
-    throw new CliError(`the node has no route ${path}: its rxraft is too old, or the path in --endpoint is wrong`);
+    throw new CliError(`the node has no route ${path}; check the path in --endpoint`);
   return jsonOf(reply);
 }
 

@@ -87,7 +87,7 @@ export async function checkOpenOptions(options: unknown): Promise<void> {
   refuse([...problems, ...valueProblems({ ...options, storage: {}, transport: {} })]);
 }
 
-/** Checks the second argument of `openRaftNode` and `openReplicated`. */
+/** Checks the second argument of `openRaftNode`. */
 export function checkOnCreated(onCreated: unknown): void {
   refuse(typeProblems({ onCreated: onCreated ?? undefined }));
 }

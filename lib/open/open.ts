@@ -1,8 +1,8 @@
 import { withoutContext } from "../base/async-context.js";
 import { StoppedError } from "../base/errors.js";
 import { OWN_MACHINE } from "../base/node-hook.js";
-import { type PeersById, type PeersOption, withParsedPeers } from "../base/peers-option.js";
-import { type Clock, type Codec, type StateMachine } from "../base/ports.js";
+import { type ParsedPeers, type PeersOption, withParsedPeers } from "../base/peers-option.js";
+import type { Clock, Codec, StateMachine } from "../base/ports.js";
 import { realClock } from "../base/real-clock.js";
 import { type Warn, warn } from "../base/warning.js";
 import { defaultCommandCodec, msgpackCodec } from "../base/codec/index.js";
@@ -33,11 +33,19 @@ import { waitingRead } from "../store/waiting-read.js";
 import type { SecretSource, TlsSource } from "../node/transport/tcp.js";
 
 /** The options of a node. The default codec is MessagePack. */
-export type RaftNodeOptions<C, R, Q = never, A = never, Peers = PeersById> = Omit<
-  NodeOptions<C, R, Q, A, Peers>,
-  "commandCodec"
-> &
-  Partial<Pick<NodeOptions<C, R, Q, A>, "commandCodec">>;
+export interface RaftNodeOptions<C, R, Q = never, A = never>
+  extends
+    Omit<NodeOptions<C, R, Q, A>, "commandCodec" | "peers">,
+    Partial<Pick<NodeOptions<C, R, Q, A>, "commandCodec">> {
+  /**
+   * The nodes of a new cluster, including this node. Maps each id to an address (`host:port`), or to an object with an
+   * address and settings. Every node of the new cluster must have the same `peers`. Without `peers`, a new node waits
+   * until an existing cluster adds it.
+   *
+   * It may also be one string, like `--peers`: `a=10.0.0.1:7101/8101/raft,b=…`. The HTTP port and path are optional.
+   */
+  readonly peers?: PeersOption;
+}
 
 /**
  * Creates a node with the given storage and transport. The node does nothing before `start()`.
@@ -47,15 +55,13 @@ export type RaftNodeOptions<C, R, Q = never, A = never, Peers = PeersById> = Omi
  * node.events.pipe(ofType('NewLeader')).subscribe({ next: console.log, error: console.error });
  * await node.start();
  */
-export function createRaftNode<C, R, Q = never, A = never>(
-  options: RaftNodeOptions<C, R, Q, A, PeersOption>,
-): RaftNode<C, R, Q, A> {
-  return nodeOnAdapters(withParsedPeers<RaftNodeOptions<C, R, Q, A>>(options));
+export function createRaftNode<C, R, Q = never, A = never>(options: RaftNodeOptions<C, R, Q, A>): RaftNode<C, R, Q, A> {
+  return nodeOnAdapters(withParsedPeers(options));
 }
 
 /** Like `createRaftNode`. A test cluster passes an `engineMachine`. */
 export function nodeOnAdapters<C, R, Q, A>(
-  options: RaftNodeOptions<C, R, Q, A>,
+  options: ParsedPeers<RaftNodeOptions<C, R, Q, A>>,
   wrapRead?: ReadWrapper<C, R, Q, A>,
   engineMachine?: RaftNodeOptions<C, R, Q, A>["stateMachine"],
 ): RaftNode<C, R, Q, A> {
@@ -72,18 +78,11 @@ function isPlain({ stateMachine }: { readonly stateMachine: object }): boolean {
   return !(OWN_MACHINE in stateMachine);
 }
 
-/** The options of a node that stores its data in files and communicates over TCP. `Peers` may be `string`. */
-export interface OpenNodeOptions<C, R, Q = never, A = never, Peers = PeersById> extends Omit<
+/** The options of a node that stores its data in files and communicates over TCP. */
+export interface OpenNodeOptions<C, R, Q = never, A = never> extends Omit<
   RaftNodeOptions<C, R, Q, A>,
-  "storage" | "transport" | "peers"
+  "storage" | "transport"
 > {
-  /**
-   * The nodes of a new cluster, including this node. Maps each id to an address (`host:port`), or to an object with an
-   * address and settings. Without `peers`, a new node waits until an existing cluster adds it.
-   *
-   * A call also takes one string, like `--peers`: `a=10.0.0.1:7101/8101/raft,b=…`. The HTTP port and path are optional.
-   */
-  readonly peers?: Peers;
   /** The address to listen on, `host:port`. Required without `peers`. Default: this node's address in `peers`. */
   readonly listen?: string;
   /**
@@ -110,19 +109,17 @@ export interface OpenNodeOptions<C, R, Q = never, A = never, Peers = PeersById> 
 }
 
 /**
- * Creates and starts a node that stores its data in files and communicates over TCP.
- *
- * It resolves after the replay of the log.
+ * Creates and starts a node that stores its data in files and communicates over TCP. Resolves after the replay of the log.
  *
  * @param onCreated receives the node before it starts. Subscribe in this callback to get every event.
  * @throws {ConfigError} if an option is wrong. Also throws the errors of `start()`. After an error, nothing stays open.
  */
 export async function openRaftNode<C, R, Q = never, A = never>(
-  options: OpenNodeOptions<C, R, Q, A, PeersOption>,
+  options: OpenNodeOptions<C, R, Q, A>,
   onCreated?: (node: RaftNode<C, R, Q, A>) => void,
 ): Promise<RaftNode<C, R, Q, A>> {
   checkOnCreated(onCreated);
-  const parsed = withParsedPeers<OpenNodeOptions<C, R, Q, A>>(options);
+  const parsed = withParsedPeers(options);
   return started(await durableNode(parsed), onCreated, (node) => awaitSoleFounding(node, parsed));
 }
 
@@ -147,7 +144,7 @@ async function started<C, R, Q, A>(
 
 /** Loads files, TCP and threads only now, so that the rest of the package works in browsers. */
 async function durableNode<C, R, Q, A>(
-  options: OpenNodeOptions<C, R, Q, A>,
+  options: ParsedPeers<OpenNodeOptions<C, R, Q, A>>,
   wrapRead?: ReadWrapper<C, R, Q, A>,
 ): Promise<RaftNode<C, R, Q, A>> {
   await checkOpenOptions(options);
@@ -164,7 +161,7 @@ async function durableNode<C, R, Q, A>(
 
 async function nodeIn<C, R, Q, A>(
   dataDir: string,
-  options: OpenNodeOptions<C, R, Q, A>,
+  options: ParsedPeers<OpenNodeOptions<C, R, Q, A>>,
   wrapRead?: ReadWrapper<C, R, Q, A>,
 ): Promise<RaftNode<C, R, Q, A>> {
   const { isolate = options.clock === undefined && options.turnObserver === undefined, tls } = options;
@@ -199,18 +196,18 @@ function addressOf(node: NewNode | undefined): string {
  * The node options of a replicated store. `stateMachine` is omitted, because the store supplies its own. `commandCodec`
  * encodes actions.
  */
-type StoreNodeOptions<S, A, Peers = PeersById> =
-  | Omit<OpenNodeOptions<A, Reduced, void, S, Peers>, "stateMachine">
-  | Omit<RaftNodeOptions<A, Reduced, void, S, Peers>, "stateMachine">;
+type StoreNodeOptions<S, A> =
+  | Omit<OpenNodeOptions<A, Reduced, void, S>, "stateMachine">
+  | Omit<RaftNodeOptions<A, Reduced, void, S>, "stateMachine">;
 
-export interface OpenReplicatedOptions<S, A, R = never, Q = NoQueries, Peers = PeersById> {
-  readonly node: StoreNodeOptions<S, A, Peers>;
+export interface OpenReplicatedOptions<S, A, R = never, Q = NoQueries> {
+  readonly node: StoreNodeOptions<S, A>;
   readonly reducer: Reducer<S, A>;
   /** The state before the first action. The cluster logs it once; later, only `migrations` change it. */
   readonly initial: S;
   /**
-   * Gives the reducer a `ReducerContext` as its third argument: the time, the user, random numbers, timers and wills. The
-   * first action raises the cluster to format 3 of rxraft. Default false.
+   * Gives the reducer a `ReducerContext` as its third argument: the time, the user, random numbers, timers and wills.
+   * Default false.
    */
   readonly context?: boolean | undefined;
   /**
@@ -275,8 +272,7 @@ export type WithContext<Options, S, A> = Omit<Options, "context" | "reducer"> & 
 
 /** With `context: true`, the reducer has a third parameter. */
 export function openReplicated<S, A, R = never, Q = NoQueries, V extends number = number>(
-  options: WithContext<OpenReplicatedOptions<S, A, R, Q, PeersOption>, S, A> & LastMigration<S, V>,
-  onCreated?: (node: ReplicatedNode<S, A>) => void,
+  options: WithContext<OpenReplicatedOptions<S, A, R, Q>, S, A> & LastMigration<S, V>,
 ): Promise<ReplicatedStore<S, A, R, Q>>;
 /**
  * Creates and starts one node of a replicated store. If `node` has a `dataDir`, the node uses files and TCP; otherwise
@@ -288,27 +284,22 @@ export function openReplicated<S, A, R = never, Q = NoQueries, V extends number 
  * `transitions` then follow the edited reducer. Once a majority serves without it, it fails with a `FatalError` whose
  * `cause` is the `DivergedError`.
  *
- * @param onCreated an alternative to `options.onCreated`, for symmetry with `openRaftNode`.
  * @throws {EncodingError} if there is no `stateCodec` and `initial` is not plain data.
  * @throws {DivergedError} if the reducer was edited so that it decides past actions anew, and the other members serve.
  * @throws {ConfigError} if an option is wrong, or a migration is missing or fails. Also throws the errors of `start()`.
  */
 export function openReplicated<S, A, R = never, Q = NoQueries, V extends number = number>(
-  options: OpenReplicatedOptions<S, A, R, Q, PeersOption> & LastMigration<S, V>,
-  onCreated?: (node: ReplicatedNode<S, A>) => void,
+  options: OpenReplicatedOptions<S, A, R, Q> & LastMigration<S, V>,
 ): Promise<ReplicatedStore<S, A, R, Q>>;
 export function openReplicated<S, A, R, Q>(
-  options:
-    OpenReplicatedOptions<S, A, R, Q, PeersOption> | WithContext<OpenReplicatedOptions<S, A, R, Q, PeersOption>, S, A>,
-  onCreated?: (node: ReplicatedNode<S, A>) => void,
+  options: OpenReplicatedOptions<S, A, R, Q> | WithContext<OpenReplicatedOptions<S, A, R, Q>, S, A>,
 ): Promise<ReplicatedStore<S, A, R, Q>> {
-  return openStore(options as OpenReplicatedOptions<S, A, R, Q>, onCreated);
+  return openStore(options as OpenReplicatedOptions<S, A, R, Q>);
 }
 
 /** Like `openReplicated`. A test cluster passes a probe, and a simulation its own chance. */
 export async function openStore<S, A, R, Q>(
   options: OpenReplicatedOptions<S, A, R, Q>,
-  onCreated?: (node: ReplicatedNode<S, A>) => void,
   probe?: Probe,
   random = secureRandom,
 ): Promise<ReplicatedStore<S, A, R, Q>> {
@@ -317,21 +308,24 @@ export async function openStore<S, A, R, Q>(
   const reduced = storeMachine({ ...options, logsInitial: true, probe });
   const { commandCodec = defaultCommandCodec<A>() } = options.node;
   const node = { ...options.node, commandCodec: sessionCodec(commandCodec, version) };
-  const parts = await assembleStore<S, A>({ ...options, node }, onCreated, {
-    machine: reduced,
-    version,
-    versionOf,
-    resultCodec: msgpackCodec<Reduced>(),
-    transitions: reduced.transitions,
-    standing: () => (reduced.evolution.formOf().isFrozen ? reduced.stored() : { index: reduced.stored().index }),
-    check: () => reduced.evolution.upToDate(reduced.stored().state), // throws if a migration is missing or fails
-  });
+  const parts = await assembleStore<S, A>(
+    { ...options, node },
+    {
+      machine: reduced,
+      version,
+      versionOf,
+      resultCodec: msgpackCodec<Reduced>(),
+      transitions: reduced.transitions,
+      standing: () => (reduced.evolution.formOf().isFrozen ? reduced.stored() : { index: reduced.stored().index }),
+      check: () => reduced.evolution.upToDate(reduced.stored().state), // throws if a migration is missing or fails
+    },
+  );
   return new ReplicatedStore({ ...parts, reduced, actionCodec: commandCodec, hasSessionCodec: true, random });
 }
 
 /** The options that every kind of store has. */
 interface CommonStoreOptions<S, A> extends Pick<OpenReplicatedOptions<S, A>, "sessions" | "onCreated"> {
-  readonly node: StoreNodeOptions<S, SessionCommand<A>, PeersOption>;
+  readonly node: StoreNodeOptions<S, SessionCommand<A>>;
   readonly queries?: Queries | undefined;
 }
 
@@ -347,10 +341,8 @@ interface StoreKind<S, A> extends Omit<SessionMachineOptions<Reduced, A>, keyof 
 /** Gives the machine of a store its sessions, and starts its node. Returns what all kinds of store are made of. */
 export async function assembleStore<S, A>(
   options: CommonStoreOptions<S, A>,
-  onCreated: CommonStoreOptions<S, A>["onCreated"],
   { machine: inner, transitions, standing, check, ...versioning }: StoreKind<S, A>,
 ): Promise<AssembledStore<S, A>> {
-  checkOnCreated(onCreated);
   const machine = Object.assign(withSessions(inner, { ...options.sessions, ...versioning }), { [OWN_MACHINE]: true });
   const given = withParsedPeers<OptionsOfStoreNode<S, A>>({
     ...options.node,
@@ -362,14 +354,10 @@ export async function assembleStore<S, A>(
   const wrapRead: ReadWrapper<SessionCommand<A>, SessionResult<Reduced>, void, S> = (node, read) =>
     waitingRead(node, read, { clock: ownInternalsOf(node).clock, requestTimeoutMs, maxPendingReads });
   const node = hasAdapters ? nodeOnAdapters(given, wrapRead) : await durableNode(given, wrapRead);
-  const announce = (): void => {
-    options.onCreated?.(node);
-    onCreated?.(node);
-  };
   const internals = ownInternalsOf(node);
   const gap = new StartupGap(internals, standing);
   internals.setOpening(true);
-  await started(node, announce, async () => {
+  await started(node, options.onCreated, async () => {
     if (!hasAdapters) await awaitSoleFounding(node, given);
     await withoutContext(() => Promise.all([catchUp(node, internals), internals.whenJudged()]).then(check));
   });
@@ -377,7 +365,14 @@ export async function assembleStore<S, A>(
   transitions.beginWith(gap.opened());
   const { maxPendingBytes } = memoryShares(given);
   const limits = { requestTimeoutMs, maxPendingBytes, maxPendingProposals: given.maxPendingProposals };
-  return { node, machine, queries: options.queries, clock: internals.clock, doesNodeWait: true, ...limits };
+  return {
+    node,
+    read: (query, options) => node.read(query, options),
+    machine,
+    queries: options.queries,
+    clock: internals.clock,
+    ...limits,
+  };
 }
 
 type OptionsOfStoreNode<S, A> =

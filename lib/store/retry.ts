@@ -155,7 +155,7 @@ export class Retrier {
       return await call({
         timeoutMs: Math.min(timeoutMs, leftMs),
         [CALLER_LIMIT_MS]: wholeMs,
-        ...(mayLast === true && { commitTimeoutMs: leftMs }),
+        ...(mayLast && { commitTimeoutMs: leftMs }),
         signal: interruption,
       });
     } finally {

@@ -81,7 +81,7 @@ class SimulationShrinker<C, R, Q, A> {
       options,
       error,
       decisions: error.decisions,
-      transcript: error.story,
+      transcript: error.transcript,
       runs: this.#runs,
     };
   }

@@ -73,7 +73,7 @@ export class SimulationError extends RaftError {
     /** The random decisions up to the failure. `SimulationOptions.skip` can leave them out. */
     readonly decisions: readonly Decision[],
     /** A summary of the whole run, with one line for each fault, operation, answer and important event. */
-    readonly story: readonly string[],
+    readonly transcript: readonly string[],
     options: ErrorOptions,
   ) {
     super(message, options);
@@ -311,8 +311,8 @@ function failureOf<C, R, Q, A>(
     "the last turns:",
     ...transcript.tail(),
   ].join("\n");
-  const story = [...transcript.story(), `${atText(clock.now())}  ✗ ${problem}`];
-  return new SimulationError(seed, transcript.turns, message, decisions.taken, story, { cause });
+  const lines = [...transcript.summary(), `${atText(clock.now())}  ✗ ${problem}`];
+  return new SimulationError(seed, transcript.turns, message, decisions.taken, lines, { cause });
 }
 
 /** Returns the source code of a `simulate` call that reproduces the run. */

@@ -1,6 +1,7 @@
 import { isDate } from "node:util/types";
 import { refuseUnknownOptions, unknownOptions } from "../base/check.js";
 import { ConfigError, NotLeaderError, StoppedError, TimeoutError } from "../base/errors.js";
+import type { ParsedPeers } from "../base/peers-option.js";
 import { isCount } from "../base/fields.js";
 import type { Clock, StateMachine } from "../base/ports.js";
 import { isMember, voteResult } from "../core/configuration.js";
@@ -23,7 +24,9 @@ import { type TestClientOptions, TestClients } from "./test-clients.js";
 import { TestClock } from "./test-clock.js";
 
 /** The options that the cluster gives to each node. */
-type Wiring = Required<Pick<RaftNodeOptions<never, never>, "id" | "peers" | "storage" | "transport" | "clock">>;
+type Wiring = Required<
+  Pick<ParsedPeers<RaftNodeOptions<never, never>>, "id" | "peers" | "storage" | "transport" | "clock">
+>;
 
 export interface CommonOptions<C> {
   /** The ids of the nodes. Default: a, b and c. */

@@ -6,7 +6,7 @@ import { ConfigError } from "../base/errors.js";
 import type { NodeId } from "../core/entry.js";
 import { isRecord } from "../core/is-record.js";
 import type { Entry } from "../sqlite/entries/calls.js";
-import { type DatabaseOptions, type NoTransactions, openDatabaseIn } from "../open/sqlite/open.js";
+import { type DatabaseOptions, openDatabaseIn } from "../open/sqlite/open.js";
 import type { ActionOf, AnyTransactions, DatabaseTransactions, SqliteState } from "../sqlite/base/program.js";
 import type { DatabaseStore } from "../sqlite/store.js";
 import type { RemoteStore, Store } from "../store/interface.js";
@@ -31,7 +31,7 @@ export interface TestDatabases<T extends AnyTransactions, Q = NoQueries, Orm = n
   /** Restarts a member with other options, such as new `migrations` and `transactions`. Its later restarts keep them. */
   restart<T2 extends DatabaseTransactions<Orm2>, Q2 = Q, Orm2 = Orm>(
     id: NodeId,
-    changes: Partial<Program<T2, Q2, Orm2>> & Pick<Program<T2, Q2, Orm2>, "transactions">,
+    changes: Partial<Program<T2, Q2, Orm2>> & Required<Pick<Program<T2, Q2, Orm2>, "transactions">>,
   ): Promise<DatabaseStore<T2, Q2>>;
   restart<Q2 = Q>(
     id: NodeId,
@@ -52,15 +52,8 @@ export interface TestDatabases<T extends AnyTransactions, Q = NoQueries, Orm = n
  * await using cluster = await openTestDatabases({ migrations, transactions });
  * await cluster.member('b').run('add', 'buy milk');
  */
-export async function openTestDatabases<
-  T extends DatabaseTransactions<Orm>,
-  Q = NoQueries,
-  Orm = never,
-  List extends Iterable<string> = Iterable<string>,
->(
-  options:
-    | TestDatabasesOptions<T, Q, Orm>
-    | (Omit<TestDatabasesOptions<never, Q, Orm>, "transactions"> & NoTransactions<List>),
+export async function openTestDatabases<T extends DatabaseTransactions<Orm>, Q = NoQueries, Orm = never>(
+  options: TestDatabasesOptions<T, Q, Orm>,
 ): Promise<TestDatabases<T, Q, Orm>> {
   if (!isRecord(options))
     refuseUnknownOptions(options, ["migrations", "transactions", "ids", "node", "startTime", "jumps"]);

@@ -1,4 +1,5 @@
 import { deserialize, serialize } from "node:v8";
+import { withParsedPeers } from "../../lib/base/peers-option.js";
 import { msgpackCodec } from "../../lib/base/codec/index.js";
 import { RaftCore } from "../../lib/core/raft.js";
 import type { Restored } from "../../lib/core/state.js";
@@ -67,7 +68,7 @@ describe("a recorded run", () => {
       const { startedAt, turns } = defined(recordings.get(`${id}-1`), `the recording of ${id}`);
       const { core: coreOptions } = resolveOptions({
         commandCodec: msgpackCodec<string>(),
-        ...options,
+        ...withParsedPeers(options),
       });
       const core = new RaftCore(coreOptions, await restoredAtFirst(id), startedAt);
       turns.forEach((turn, i) => {

@@ -15,7 +15,7 @@ export function addSlowFunction(block: (ms: number) => void): void {
 }
 
 /** Members that time their statements, and whose `slow(ms)` takes virtual time. */
-export async function slowDatabases<T extends DatabaseOptions["transactions"]>(
+export async function slowDatabases<T extends NonNullable<DatabaseOptions["transactions"]>>(
   emptyDirectory: () => string,
   transactions: T,
   migration = NOTES,

@@ -8,7 +8,7 @@ import { defined } from "../support/defined.js";
 const PEERS = { a: "a", b: "b", c: "c" };
 
 /** Three members of `openDatabase`. Each message takes 1 ms, each sync takes `syncMs`, and nothing else takes any time. */
-export class VirtualDatabases<T extends DatabaseOptions["transactions"]> {
+export class VirtualDatabases<T extends NonNullable<DatabaseOptions["transactions"]>> {
   readonly clock = new VirtualClock();
   readonly network = new MemoryNetwork({ seed: 1, clock: this.clock });
   members: DatabaseStore<T>[] = [];

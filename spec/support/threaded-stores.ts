@@ -11,6 +11,8 @@ import { type Reduced, storeMachine } from "../../lib/store/reducer/replicated-m
 import { sessionCodec } from "../../lib/store/sessions/session-codec.js";
 import { withSessions } from "../../lib/store/sessions/session-machine.js";
 import { ReplicatedStore, type ReplicatedStoreParts } from "../../lib/store/store.js";
+import { waitingRead } from "../../lib/store/waiting-read.js";
+import { DEFAULT_LIMITS } from "../../lib/node/engine/options.js";
 import { MemoryLink } from "../../lib/testing/memory-link.js";
 import { defined } from "./defined.js";
 import { type Member, ThreadedCluster, type VirtualThread } from "./threaded-cluster.js";
@@ -53,9 +55,12 @@ export async function startThreadedStores(): Promise<ThreadedStores> {
   cluster.network.setFaults({ delayMs: [PING_MS / 2, PING_MS / 2] });
 
   async function open({ node, application }: Member): Promise<ThreadedStore> {
+    const storeNode = node as unknown as ThreadedStore["store"]["node"];
+    const limits = { ...DEFAULT_LIMITS, clock: application };
     const store: ThreadedStore["store"] = new ReplicatedStore({
       ...defined(machines.get(node.id)),
-      node: node as never,
+      node: storeNode,
+      read: waitingRead(storeNode, (query, options) => storeNode.read(query, options), limits),
       actionCodec,
       clock: application,
       random,

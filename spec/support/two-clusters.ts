@@ -23,8 +23,6 @@ export class TwoClusters {
   readonly urls = new Map<string, string>();
   /** Where each of these URLs leads; nowhere if it is missing. */
   readonly routes = new Map<string, Site>();
-  /** True to answer like a release before 0.2.0. */
-  isOld = false;
   readonly #servers: Server[] = [];
 
   static async open(): Promise<TwoClusters> {
@@ -54,12 +52,7 @@ export class TwoClusters {
     const server = createServer((request, response) => {
       const site = this.routes.get(name);
       if (site === undefined) return void request.socket.destroy();
-      if (!this.isOld || request.url !== "/discovery.json") return site.handler(request, response);
-      const { nodeId: node, seq, term, membership } = site.store.metrics.value;
-      const members = Object.fromEntries(IDS.map((id) => [id, this.urls.get(id)]));
-      response.end(
-        JSON.stringify({ node, wallTime: 0, seq, term, membershipIndex: membership.effectiveIndex, members }),
-      );
+      site.handler(request, response);
     }).listen(0, "127.0.0.1");
     await once(server, "listening");
     this.#servers.push(server);

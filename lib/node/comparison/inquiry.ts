@@ -18,7 +18,7 @@ const SILENCE_MS = 2_000;
 const MAX_BUSY_MS = 600_000;
 /**
  * Commands wait during a trial, so after this time its check is sent again to the members that have not answered. The
- * time doubles, because a member of 0.3.0 begins anew to wait for the index of each copy.
+ * time doubles, because the trial of a large state may take long.
  */
 const RESEND_MS = 500;
 

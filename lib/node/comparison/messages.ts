@@ -39,13 +39,13 @@ export interface CheckAnswer {
   readonly runId: string;
   /** The newest migration of the member's program; 0 for none. */
   readonly migration: number;
-  /** The `version` of the member's program. Missing before 0.5.0. */
-  readonly version?: number;
+  /** The `version` of the member's program. */
+  readonly version: number;
   readonly isOutvoted: boolean;
   readonly isReplayChanged: boolean;
-  /** See `Note`. Both are missing in the answers of 0.2.0. */
-  readonly isNew?: boolean;
-  readonly differedThrough?: LogIndex;
+  /** See `Note`. */
+  readonly isNew: boolean;
+  readonly differedThrough: LogIndex;
   readonly page:
     /** Only digests of the same `scope` can be compared. */
     | { readonly kind: "digest"; readonly digest: string; readonly scope: string; readonly next: unknown }
@@ -80,7 +80,7 @@ export interface Verdict {
   /** For those who have asked: the value at the difference, of one member of each group. */
   readonly values: Readonly<Record<NodeId, string>>;
   readonly delay: Delay | null;
-  /** The following are missing before the last page, and in the verdicts of 0.2.0. See `Note` and `Newcomers`. */
+  /** The following are missing before the last page. See `Note` and `Newcomers`. */
   readonly differedThrough?: LogIndex;
   readonly confirmed?: readonly NodeId[];
   readonly strays?: readonly NodeId[];
@@ -174,11 +174,11 @@ const ANSWERS: Readonly<Record<Request["type"], Check>> = {
     index: isCount,
     runId: isId,
     migration: isCount,
-    version: optional(isCount),
+    version: isCount,
     isOutvoted: isFlag,
     isReplayChanged: isFlag,
-    isNew: optional(isFlag),
-    differedThrough: optional(isCount),
+    isNew: isFlag,
+    differedThrough: isCount,
     page: (value) => isDigest(value) || isExcuse(value),
   }),
   survey: shape({

@@ -22,7 +22,7 @@ export class Newcomers {
   add(check: Check): void {
     const { answers, groups } = check;
     for (const [id, { isNew, page }] of answers) {
-      if (isNew !== true) continue;
+      if (!isNew) continue;
       this.known.add(id);
       const group = groups.find((each) => each.includes(id)) ?? [];
       // A member that can't show its state could never be confirmed.
@@ -37,7 +37,7 @@ export class Newcomers {
   /** True if the group has a member that is not new, and whose replay is unchanged; or if all members are new. */
   hasEstablished(group: readonly NodeId[], { answers }: Check): boolean {
     const isEstablished = (id: NodeId): boolean =>
-      answers.get(id)?.isNew !== true && answers.get(id)?.isReplayChanged === false;
+      answers.get(id)?.isNew === false && answers.get(id)?.isReplayChanged === false;
     return group.some(isEstablished) || this.members.every((id) => answers.get(id)?.isNew === true);
   }
 

@@ -100,14 +100,12 @@ export class Pass {
 
   /** See `Note.differedThrough`. The pass that ends a difference counts, because its cause may have lasted until then. */
   get differedThrough(): LogIndex {
-    const known = [...this.answers.values()].map((answer) => answer.differedThrough ?? 0);
+    const known = [...this.answers.values()].map((answer) => answer.differedThrough);
     return Math.max((this.difference ?? this.before.difference) === null ? 0 : this.index, ...known);
   }
 
   get versions(): Record<NodeId, number> {
-    return Object.fromEntries(
-      [...this.answers].flatMap(([id, { version }]) => (version === undefined ? [] : [[id, version]])),
-    );
+    return Object.fromEntries([...this.answers].map(([id, { version }]) => [id, version]));
   }
 
   /**

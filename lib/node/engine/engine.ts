@@ -265,7 +265,7 @@ export class Engine {
     this.snapshots.noteReplayed({ index: applied, term: core.termAt(applied) ?? 0 }, bytes);
     this.snapshots.isSnapshotDamaged = damage !== null;
     this.subscriptions.add(storage.full?.subscribe((error) => this.handleSpace(error)));
-    const space = storage.space;
+    const { space } = storage;
     this.subscriptions.add(
       this.disk === null
         ? (space?.usageAndMargin ?? space?.usage)?.subscribe((usage) =>

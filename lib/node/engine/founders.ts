@@ -15,7 +15,7 @@ export function foundersOf(peers: Readonly<Record<NodeId, NewNode>>): Configurat
  * @throws {ConfigError} if a host is malformed, or if no node could receive the configuration.
  */
 export function checkFounders(founders: Configuration, transport: Transport): void {
-  const socketAddresses = transport.socketAddresses;
+  const { socketAddresses } = transport;
   const sockets = Object.entries(founders.nodes)
     .map(([id, { address }]) => [id, address] as const)
     .filter(([, address]) => socketAddresses?.parseAddress(address) !== null); // a lone node needs no address

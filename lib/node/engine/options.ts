@@ -15,7 +15,7 @@ import { type CompareOptions, compareOptionsOf, type ResolvedCompareOptions } fr
 import type { TurnObserver } from "./turn-loop.js";
 
 /** The options of a node. Numeric options must be in the ranges that `RANGES` lists. */
-export interface NodeOptions<C, R, Q = never, A = never, Peers = PeersById> extends Partial<
+export interface NodeOptions<C, R, Q = never, A = never> extends Partial<
   Omit<CoreOptions, "id" | "seed" | "versions" | "isStateOnDisk">
 > {
   /** The id of this server, unique in the cluster. A data directory is tied to the id that created it. */
@@ -40,11 +40,9 @@ export interface NodeOptions<C, R, Q = never, A = never, Peers = PeersById> exte
    * configuration in the log takes over; with TCP, an address in `peers` is then dialed only if the logged one fails. A
    * node with empty storage and without `peers` waits until it is added to a cluster.
    *
-   * If you write the type arguments of `openRaftNode` or of an options type, pass `string` as the last one, `Peers`.
-   *
    * A node that has data doesn't check the hosts in `peers`.
    */
-  readonly peers?: Peers;
+  readonly peers?: PeersById;
   /**
    * When nodes with empty storage found a cluster of their `peers`. `auto`: as soon as all of them are up. `manual`:
    * only during a call of `found()`, so that nodes which have lost their data never found a second cluster. Every node

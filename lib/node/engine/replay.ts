@@ -1,4 +1,3 @@
-import { finalStateOf } from "../../base/optional-members.js";
 import { isCheckpoint, watchForCheckpoint } from "../../base/checkpoint.js";
 import { begun, closeChunks, MACHINE_PACE_BYTES, noChunks, paced } from "../../base/chunks.js";
 import { type Database, databaseOf } from "../../base/database.js";
@@ -18,7 +17,7 @@ import { checkpointOf, neededResultsAfter } from "./databases/checkpoints.js";
 import { type Base, judgeStart, needsDatabase, requireOwner, type Start } from "./databases/start.js";
 import { restoreMachine } from "./restore.js";
 import { ownChunks } from "./snapshots/own-chunks.js";
-import type { FinalStateSlot } from "../../base/final-state.js";
+import { finalStateOf, type FinalStateSlot } from "../../base/final-state.js";
 import { finalMetaIn, restoreFinalState } from "./comparison/final-state.js";
 
 /**

@@ -301,9 +301,8 @@ export class FileStorage implements Storage {
         });
       this.#state = { type: "open", store, lock, commits };
       this.#disk.shortages.open();
-      // The slot is not enumerable, because programs compare and serialize this state.
-      const value = anotherPastFile(this.#directory, state, this.#disk.thread("log"));
-      return Object.defineProperty(commit === null ? state : { ...state, commit }, "anotherPastSlot", { value });
+      const anotherPastSlot = anotherPastFile(this.#directory, state, this.#disk.thread("log"));
+      return { ...state, ...(commit !== null && { commit }), anotherPastSlot };
     } catch (error) {
       this.#state = { type: "closed" };
       await lock?.release().catch(() => undefined); // don't mask the original error

@@ -12,7 +12,6 @@ export { d1Of } from "../../sqlite/plain/d1.js";
 
 // Types that the signatures above name
 export type { D1Binding, D1Result, D1Statement } from "../../sqlite/plain/d1-interface.js";
-export type { NoTransactions, PlainSqlOptions } from "./open.js";
 export type { OnCreated } from "./options.js";
 export type {
   ActionOf,

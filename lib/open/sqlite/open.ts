@@ -1,29 +1,21 @@
-import type { PeersById, PeersOption } from "../../base/peers-option.js";
 import type { NoQueries, Queries } from "../../store/queries/interface.js";
 import { openMember } from "./assemble.js";
-import { checkOptions, type CommonOptions, type OnCreated } from "./options.js";
+import { checkOptions, type CommonOptions } from "./options.js";
 import type { DatabaseTransactions, QueryContext } from "../../sqlite/base/program.js";
 import type { DatabaseStore } from "../../sqlite/store.js";
 
 /** `T` is the type of the transactions, `Q` of the queries, and `Orm` of what the option `orm` returns. */
-export interface DatabaseOptions<
-  T = DatabaseTransactions,
-  Q = NoQueries,
-  Orm = never,
-  Peers = PeersById,
-> extends PlainSqlOptions<Q, Orm, Peers> {
+export interface DatabaseOptions<T = DatabaseTransactions, Q = NoQueries, Orm = never> extends CommonOptions {
   /**
    * Synchronous functions, by name. One that throws has no effect. Arguments and results are plain data. A transaction
    * may run several times, and one run counts, so it must have no effect outside the database.
    *
    * In a `SELECT`, `last_insert_rowid()` and `changes()` begin at 0 in each transaction. An upsert that updates a row
    * leaves `last_insert_rowid()` unchanged.
+   *
+   * A program that writes only through `d1Of` may leave this option out.
    */
-  readonly transactions: T & DatabaseTransactions<NoInfer<Orm>>;
-}
-
-/** All options but `transactions`, which a program may leave out if it writes only through `d1Of`. */
-export interface PlainSqlOptions<Q = NoQueries, Orm = never, Peers = PeersById> extends CommonOptions<Peers> {
+  readonly transactions?: T & DatabaseTransactions<NoInfer<Orm>>;
   /**
    * The SQL that leads to version 1, 2, 3 … Add to the end. The first member that has a migration applies it for all.
    *
@@ -68,20 +60,9 @@ export interface PlainSqlOptions<Q = NoQueries, Orm = never, Peers = PeersById> 
 }
 
 /**
- * Fits a call without `transactions`. Programs derive types from the parameters of `openDatabase`, and rely on that option
- * there, so neither an optional field nor an overload would do. Only a call infers `List`, from its `migrations`.
- * Anywhere else it is a mere `Iterable`, without a length, and the `undefined` makes this type `never`. The
- * `object` lets the compiler see that also when it compares a wrapper with `typeof openDatabase`.
- */
-export type NoTransactions<List> = object & { readonly migrations: List } & (List extends { readonly length: number }
-    ? { readonly transactions?: never }
-    : undefined);
-
-/**
  * Creates and starts one member of a replicated SQLite database. A transaction runs on the member that is called, and
  * the log holds what it wrote. Needs the package better-sqlite3, version 12 or 13.
  *
- * @param onCreated an alternative to `options.onCreated`.
  * @throws {ConfigError} if an option is wrong, or a migration that the database has had was moved or edited.
  * @throws {StorageError} if better-sqlite3 does not load. Also throws the errors of `start()`.
  * @example
@@ -98,19 +79,14 @@ export function openDatabase<
   Q = NoQueries,
   // The compiler checks the transactions once before it has looked at `orm`. Only `never` fits them all.
   Orm = never,
-  List extends Iterable<string> = Iterable<string>,
->(
-  options: DatabaseOptions<T, Q, Orm, PeersOption> | (PlainSqlOptions<Q, Orm, PeersOption> & NoTransactions<List>),
-  onCreated?: OnCreated,
-): Promise<DatabaseStore<T, Q>> {
-  return openDatabaseIn<T, Q, Orm>(undefined, options, onCreated);
+>(options: DatabaseOptions<T, Q, Orm>): Promise<DatabaseStore<T, Q>> {
+  return openDatabaseIn<T, Q, Orm>(undefined, options);
 }
 
 /** Like `openDatabase`. A test cluster passes the directory of the database, and adapters in `node`. */
 export async function openDatabaseIn<T extends DatabaseTransactions<Orm>, Q, Orm>(
   directory: string | undefined,
-  options: PlainSqlOptions<Q, Orm, PeersOption> & { readonly transactions?: T },
-  onCreated?: OnCreated,
+  options: DatabaseOptions<T, Q, Orm>,
 ): Promise<DatabaseStore<T, Q>> {
   checkOptions(options);
   const { transactions = {}, orm, timerMigrations = {}, pureQueries = false } = options;
@@ -121,6 +97,6 @@ export async function openDatabaseIn<T extends DatabaseTransactions<Orm>, Q, Orm
     timerMigrations,
     pureQueries,
   };
-  const store = await openMember(options, onCreated, program, directory);
+  const store = await openMember(options, program, directory);
   return store as unknown as DatabaseStore<T, Q>;
 }

@@ -1,5 +1,4 @@
 /** The checks of the options of `openDatabase`. */
-import type { PeersById } from "../../base/peers-option.js";
 import { unknownOptions } from "../../base/check.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
 import { isRecord } from "../../core/is-record.js";
@@ -14,12 +13,9 @@ import type { SqliteState } from "../../sqlite/base/program.js";
 
 export type OnCreated = (node: ReplicatedNode<SqliteState, unknown>) => void;
 
-export interface CommonOptions<Peers = PeersById> {
+export interface CommonOptions {
   /** The options of `openRaftNode`. The database is the file `state/db.sqlite` in `dataDir`. */
-  readonly node: Omit<
-    OpenNodeOptions<SessionCommand<Entry>, SessionResult<Reduced>, never, never, Peers>,
-    "stateMachine"
-  >;
+  readonly node: Omit<OpenNodeOptions<SessionCommand<Entry>, SessionResult<Reduced>, never, never>, "stateMachine">;
   /** The limits of the client sessions that this member opens. Default `DEFAULT_SESSION_LIMITS`. */
   readonly sessions?: Partial<SessionLimits>;
   /** Receives the node before it starts. Subscribe in this callback to get every event. */
@@ -30,7 +26,6 @@ const NAMES = [
   "node",
   "migrations",
   "transactions",
-
   "queries",
   "sessions",
   "onCreated",

@@ -11,7 +11,6 @@ import {
   retry,
   switchMap,
   throttleTime,
-  throwError,
   timer,
 } from "rxjs";
 import { isRecord } from "../../core/is-record.js";
@@ -37,8 +36,8 @@ export function fetchTables(
     defer(() => clientOf(node)?.get("/application.json?all=true") ?? EMPTY).pipe(
       map((body) => tablesIn(body, node)),
       catchError((error: unknown) => {
-        const failure = error instanceof Refusal ? finalFailure(error) : null;
-        return failure === null ? throwError(() => error) : of<Tables>({ type: "failed", failure });
+        if (!(error instanceof Refusal && error.status === 413)) throw error;
+        return of<Tables>({ type: "failed", failure: "they are too large" });
       }),
       retry({ delay: () => timer(PAUSE_MS) }),
       map((tables) => ({ type: "tables", node, tables })),
@@ -57,9 +56,4 @@ function tablesIn(body: unknown, node: NodeId): Tables {
   if (sender === node && isName(runId) && typeof seq === "number" && isRows(tables))
     return { type: "rows", runId, seq, rows: tables };
   return { type: "failed", failure: "the answer is not valid" };
-}
-
-function finalFailure({ status }: Refusal): string | null {
-  if (status === 413) return "they are too large";
-  return status === 400 || status === 404 ? "the rxraft there is too old" : null;
 }

@@ -12,7 +12,7 @@ import type { MembershipChange } from "../../core/membership.js";
 import { REMOVED } from "../../events/diagnosis.js";
 import { reportBackup } from "../recovery/backup-report.js";
 import { encodeBackup } from "../recovery/backup.js";
-import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf, statusAs } from "./exchange.js";
+import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf, statusOf } from "./exchange.js";
 import type { Handler, ServedNode, OpsService, Routes } from "./handler.js";
 import { allow, type Check, checked, checkFields, type Fields, flag, parseBody, show, timeLimit } from "./json-body.js";
 import { configurationReport, FORWARD_HEADER, httpOf, leaderReport, membersReport } from "./member-report.js";
@@ -52,7 +52,6 @@ export const ADMIN_ROUTES: Routes = {
     help: "POST: this node bootstraps the cluster of its peers, if the bootstrap is manual; only the peer whose id sorts first can",
     POST: command(async (body, exchange, { node, limits }) => {
       checked(body, {});
-      if (node.found === undefined) throw lacking("found");
       // Use half of `callTimeoutMs`, so that the reason for a delay arrives before the client gives up.
       const options = { timeoutMs: limits.callTimeoutMs / 2, signal: exchange.gone };
       const founded = await node.found(options).catch((error: unknown) => {
@@ -75,7 +74,6 @@ export const ADMIN_ROUTES: Routes = {
     help: "POST: the cluster begins to use the newest format of rxraft, if every member reads it. After that, no node can go back to an older rxraft",
     POST: command(async (body, exchange, { node, limits }) => {
       checked(body, {});
-      if (node.upgrade === undefined) throw lacking("upgrade");
       try {
         // Use half of `callTimeoutMs`, so that the names of the older members arrive before the client gives up.
         exchange.json(await node.upgrade({ timeoutMs: limits.callTimeoutMs / 2, signal: exchange.gone }));
@@ -189,10 +187,6 @@ export const ADMIN_ROUTES: Routes = {
   },
 };
 
-function lacking(method: string): HttpProblem {
-  return new HttpProblem(404, "not_found", `the node of this handler has no method ${method}; pass a node of rxraft`);
-}
-
 function notComparable(node: ServedNode, isOfRxraft: boolean): HttpProblem {
   const reason = isOfRxraft ? "its state machine has no method comparable()" : "it is no node of rxraft";
   return new HttpProblem(409, "not_comparable", `node ${node.id} compares nothing, because ${reason}`);
@@ -257,19 +251,13 @@ function adminProblemOf(error: unknown, node: ServedNode): unknown {
   if (error instanceof NotLeaderError) return notLeader(node, error.leaderId);
   if (error instanceof TransferError) {
     const { outcome, reason } = error;
-    return new HttpProblem(statusAs(TransferError, error), "transfer_failed", error.message, {}, { outcome, reason });
+    return new HttpProblem(statusOf(error), "transfer_failed", error.message, {}, { outcome, reason });
   }
   if (error instanceof MembershipChangeError) {
     const { outcome, reason } = error;
     const current = configurationReport(node.metrics.value.membership.effectiveIndex, error.current);
     const code = outcome === "refused" ? "membership_change_refused" : "indeterminate";
-    return new HttpProblem(
-      statusAs(MembershipChangeError, error),
-      code,
-      error.message,
-      {},
-      { reason, outcome, current },
-    );
+    return new HttpProblem(statusOf(error), code, error.message, {}, { reason, outcome, current });
   }
   return error;
 }

@@ -158,13 +158,9 @@ export class EventStreams {
   }
 }
 
-/**
- * Readers of `/events` take each message for an event of the node, so a postponed stream gives its reason in a comment.
- * The tools of 0.3.0 ask like an `EventSource`, but name their node. They need the status to report a refusal.
- */
+/** Readers of `/events` take each message for an event of the node, so a postponed stream gives its reason in a comment. */
 export function refuseEvents(exchange: Exchange, problem: HttpProblem): void {
-  if (/[?&]node=/.test(exchange.request.url ?? "")) exchange.refuse(problem);
-  else refuseStream(exchange, problem, () => `: ${problem.body}\n`);
+  refuseStream(exchange, problem, () => `: ${problem.body}\n`);
 }
 
 /** @throws {HttpProblem} 400 */

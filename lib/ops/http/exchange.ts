@@ -406,16 +406,15 @@ const SHOWN_ERRORS = [
  */
 export function problemOf(error: unknown): HttpProblem {
   if (error instanceof HttpProblem) return error;
-  if (error instanceof AccessError) return new HttpProblem(statusAs(AccessError, error), error.reason, error.message);
+  if (error instanceof AccessError) return new HttpProblem(statusOf(error), error.reason, error.message);
   // A follower with a stalled disk has refused the command.
   if (error instanceof StorageError && error.operation === "propose")
-    return new HttpProblem(statusAs(StorageError, error), "rejected", error.message, RETRY_SOON);
+    return new HttpProblem(statusOf(error), "rejected", error.message, RETRY_SOON);
   for (const [type, code, headers] of SHOWN_ERRORS)
-    if (error instanceof type) return new HttpProblem(statusAs(type, error), code, error.message, headers);
+    if (error instanceof type) return new HttpProblem(statusOf(error), code, error.message, headers);
   return new HttpProblem(500, "internal", "the node failed to answer; its log has the reason");
 }
 
-/** The `suggestedStatus` that `type` gives to the error. An error from an older copy of rxraft has none itself. */
-export function statusAs(type: { readonly prototype: RaftError }, error: RaftError): HttpProblem["status"] {
-  return Reflect.get(type.prototype, "suggestedStatus", error) as HttpProblem["status"];
+export function statusOf(error: RaftError): HttpProblem["status"] {
+  return error.suggestedStatus as HttpProblem["status"];
 }

@@ -27,10 +27,8 @@ import { Readiness, STATUS_ROUTES } from "./status-routes.js";
 /** Any node, whatever its commands and queries are. */
 export type OpsNode = Omit<RaftNode<never, unknown, never, unknown>, "propose" | "proposeBatch" | "committed">;
 
-/** What the handler needs of a node. A test's double may lack what only a few routes use. */
-export type ServedNode = Omit<OpsNode, "metrics" | "found" | "upgrade"> &
-  Pick<ObservedNode, "metrics"> &
-  Partial<Pick<OpsNode, "found" | "upgrade">>;
+/** What the handler needs of a node. */
+export type ServedNode = Omit<OpsNode, "metrics"> & Pick<ObservedNode, "metrics">;
 
 export interface OpsOptions<Request extends OpsRequest = OpsRequest> {
   /**

@@ -17,7 +17,7 @@ export interface MembersReport {
   readonly effective: ConfigurationReport;
   /** The latest configuration that the node knows to be committed. */
   readonly committed: ConfigurationReport;
-  /** The node's option `peers`; empty without it. */
+  /** The node's option `peers`; empty without it. Only `GET /members` adds it. */
   readonly peers?: Readonly<Record<NodeId, NewNode>>;
 }
 

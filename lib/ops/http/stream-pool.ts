@@ -71,7 +71,7 @@ export class StreamPool {
 }
 
 function sendPulses(outgoing: Outgoing): void {
-  outgoing.setHeader(PULSE_HEADER, "true"); // earlier releases send none
+  outgoing.setHeader(PULSE_HEADER, "true"); // the client may expect pulses only now, because a proxy may drop its header
   interval(PULSE_MS)
     .pipe(
       filter(() => isWritable(outgoing)),

@@ -4,7 +4,7 @@ import { addressProblems } from "../../base/address.js";
 import { refuseUnknownOptions } from "../../base/check.js";
 import { isCheckpoint } from "../../base/checkpoint.js";
 import { ConfigError, CorruptLogError, StorageError } from "../../base/errors.js";
-import { type PeersById, type PeersOption, withParsedPeers } from "../../base/peers-option.js";
+import { type PeersOption, withParsedPeers } from "../../base/peers-option.js";
 import type { ExportedSnapshot, IdentifiedState, RecoveredState, Storage, StorageIdentity } from "../../base/ports.js";
 import { printable } from "../../base/printable.js";
 import { findSnapshotDamage } from "../../base/snapshot-damage.js";
@@ -239,14 +239,14 @@ async function* logAfter(
   }
 }
 
-export interface RestoreOptions<Peers = PeersById> extends NewHistoryOptions {
+export interface RestoreOptions extends NewHistoryOptions {
   /**
    * The node that gets the backup. Its id must sort first among the ids in `peers`. Without this rule, a script that
    * restores the backup on every machine would create several separate clusters.
    */
   readonly id: NodeId;
   /** All nodes of the new cluster, this node included. Their ids and addresses may differ from the old cluster's. */
-  readonly peers: Peers;
+  readonly peers: PeersOption;
   /** The node's directory. It must hold no data. Created if it does not exist. */
   readonly dataDir: string;
   /** The name of the new cluster. Default `rxraft`. */
@@ -263,10 +263,10 @@ export interface RestoreOptions<Peers = PeersById> extends NewHistoryOptions {
  * @throws {StorageError} if the backup is damaged, or the directory has data or is in use.
  * @throws {ConfigError} if an option is wrong.
  */
-export async function restoreBackup(file: string, options: RestoreOptions<PeersOption>): Promise<boolean> {
+export async function restoreBackup(file: string, options: RestoreOptions): Promise<boolean> {
   refuseUnknownOptions(options, ["id", "peers", "dataDir", "clusterId", "confirm", "lockWaitMs"]);
   checkLockWait(options.lockWaitMs);
-  const { id, peers, clusterId = "rxraft" } = withParsedPeers<RestoreOptions>(options);
+  const { id, peers, clusterId = "rxraft" } = withParsedPeers(options);
   const confirm = confirmOf(options);
   const dataDir = userPath("dataDir", options.dataDir);
   file = userPath("file", file);

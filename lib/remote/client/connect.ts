@@ -64,11 +64,6 @@ export function connect<S = unknown, A = unknown, R = never, Q = UnknownQueries,
   urls: string | URL | readonly (string | URL)[],
   options?: ConnectOptions,
 ): Promise<RemoteStore<S, A, R, Q, Dispatch>>;
-/** @hidden `ReturnType<typeof connect>` and mocks take the last signature, so a fake of `Store` still fits them. */
-export function connect<S = unknown, A = unknown, R = never>(
-  urls: string | URL | readonly (string | URL)[],
-  options?: ConnectOptions,
-): Promise<Store<S, A, R>>;
 export async function connect(
   urls: string | URL | readonly (string | URL)[],
   options: ConnectOptions = {},

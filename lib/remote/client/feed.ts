@@ -21,8 +21,7 @@ import { TransportError } from "../../base/errors.js";
 import type { Clock } from "../../base/ports.js";
 import { after } from "../../base/waits.js";
 import type { LogIndex } from "../../core/entry.js";
-import { isOnlyView, type Link } from "../member/protocol.js";
-import { withoutQueries } from "../../store/queries/question.js";
+import type { Link } from "../member/protocol.js";
 import type { Received } from "./frames.js";
 import type { Departure, Links } from "./links.js";
 import type { Origin, Replica } from "./replica.js";
@@ -103,10 +102,7 @@ export class Feed {
             take(1),
             switchMap(() => source),
           );
-        const misses = merge(
-          failedRenewals(parts),
-          onceBegun(missedLists(replica.queries, edition, betweenFrames, parts)),
-        );
+        const misses = merge(failedRenewals(parts), onceBegun(missedLists(replica.queries, edition, parts)));
         const polls = signs.pipe(
           startWith(false),
           switchMap((hasBegun) => (hasBegun ? EMPTY : this.#polled(link, BUFFERED_MS))),
@@ -136,7 +132,6 @@ export class Feed {
       tap((reply) => {
         if (!reply?.value) return;
         const received = this.replica.sharing(reader.after(null, reply.value as Uint8Array));
-        if (received?.answers === null && !isOnlyView(body.following)) throw withoutQueries();
         if (received !== null) this.#show(received, floor, reply);
       }),
       map((reply) => reply !== null),

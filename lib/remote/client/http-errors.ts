@@ -2,7 +2,6 @@
 import { AccessError, CommandTooLargeError, messageOf, RaftError, TransportError } from "../../base/errors.js";
 import { isMemberFailure } from "../member/failure-codes.js";
 import { misconfigured } from "../member/wire-errors.js";
-import { withoutQueries } from "../../store/queries/question.js";
 import { bodyOf, type HttpResponse } from "./http.js";
 import { CallerError, HandlerError, NoStoreError, UnsentError } from "./link-errors.js";
 import { DEFAULT_LIMITER_REST_MS, MAX_LIMITER_REST_MS, MAX_OUTAGE_REST_MS } from "./tuning.js";
@@ -48,7 +47,6 @@ function errorOf(status: number, code: unknown, message: string, url: string, bo
   }
   if (status === 500) return new HandlerError(message);
   if (status > 500 || status === 408) return new TransportError(message);
-  if (code === "method_not_allowed") return withoutQueries();
   if (code === "no_state" || code === "no_locks") return misconfigured(`${url}: ${message}`);
   const what =
     status === 0 || (status >= 300 && status < 400)
@@ -57,11 +55,8 @@ function errorOf(status: number, code: unknown, message: string, url: string, bo
         ? "it sends something else"
         : message;
   const ofService = `${new URL(url).origin}/store`;
-  const advice =
-    url === ofService
-      ? "if this is rxraft serve, upgrade it"
-      : `for rxraft serve, connect to ${ofService} with \`state: false\``;
-  return new NoStoreError(url, what, `give the URL at which storeHandler is mounted; ${advice}`);
+  const advice = url === ofService ? "" : `; for rxraft serve, connect to ${ofService} with \`state: false\``;
+  return new NoStoreError(url, what, `give the URL at which storeHandler is mounted${advice}`);
 }
 
 /** `Retry-After` has seconds or a date. The date is one of the server's clock. */

@@ -145,7 +145,7 @@ export class HttpLink implements Link {
     onLife?: () => void,
     identity?: Identity,
   ): Promise<readonly Answer[]> {
-    // Members before 0.3.0 refuse several queries in `calls`, but overlook `moreQueries`.
+    // A member takes only one query in `calls`, and the others in `moreQueries`.
     const count = calls[0]?.type === "query" ? 1 : calls.length;
     const batch = {
       caller: this.caller,
@@ -164,7 +164,7 @@ export class HttpLink implements Link {
         identity,
       });
       uploaded.abort(null);
-      return this.#answersIn(response, [count, calls.length], onBytes);
+      return this.#answersIn(response, calls.length, onBytes);
     };
     if (onLife !== undefined && isLarge) void this.#accompanyUpload(body.length, uploaded, onLife, identity);
     try {
@@ -174,10 +174,10 @@ export class HttpLink implements Link {
     }
   }
 
-  async #answersIn(response: HttpResponse, counts: readonly number[], onLife: () => void): Promise<Answer[]> {
+  async #answersIn(response: HttpResponse, count: number, onLife: () => void): Promise<Answer[]> {
     try {
       const answers = this.#codec.decode(await bodyOf(response, onLife));
-      if (Array.isArray(answers) && counts.includes(answers.length)) return answers as Answer[];
+      if (Array.isArray(answers) && answers.length === count) return answers as Answer[];
       throw new Error("the answers don't fit the calls");
     } catch (error) {
       // The calls may have taken effect, and an `EncodingError` would say that they have not.

@@ -41,7 +41,7 @@ export function classify(
 /** Returns the refusal that ends a call, after a round that had room for `round` requests. */
 export function refusalIn(failures: readonly Failure[], type: keyof Calls, round: number): Error | undefined {
   const refusals = failures.filter(({ judgement }) => judgement === "elsewhere");
-  // A member that serves no store may just be older than the others. That counts only if all members say so.
+  // A member that serves no store may just run an earlier version of the program. That counts only if all members say so.
   // But the refusal of a schedule's time must reach its caller while a member is down, too.
   const needsAll = type === "schedule" ? NoStoreError : ConfigError;
   return refusals.find(({ error }) => !(error instanceof needsAll) || refusals.length === round)?.error as

@@ -6,7 +6,7 @@ import { ALTERNATION_LOGINS, ALTERNATION_MS } from "./tuning.js";
 
 /** A time in which a client's latest requests are those of one user. Compare logins by identity. */
 export interface Login {
-  /** Undefined until a member has named the user. Members before 0.3.0 never do. */
+  /** Undefined until a member has named the user. */
   user: string | undefined;
 }
 

@@ -3,7 +3,6 @@ import type { Clock } from "../../base/ports.js";
 import { type Answer, type Call, type DispatchRequest, REORDER_MS } from "../member/protocol.js";
 import type { WaitingCall } from "./batcher.js";
 import { CallerError, mayBeOfCaller, UnsentError } from "./link-errors.js";
-import { OLD_MEMBER_MS } from "./tuning.js";
 
 /** Makes the request for calls with equal credentials, and settles them. */
 type Deliver = (calls: readonly WaitingCall[]) => Promise<void>;
@@ -88,11 +87,10 @@ export class Pipeline {
     });
   }
 
-  /** True if the action had no effect, and must be sent again. If the action itself is the cause, it then fails alone. */
+  /** True if the action had no effect, and must be sent again. */
   #noteReturn(answer: Answer): boolean {
-    const isUnknown = "error" in answer && answer.error.name === "EncodingError";
-    if (!isUnknown && !("value" in answer && answer.value === null)) return false;
-    this.#serialUntil = Math.max(this.#serialUntil, this.clock.now() + (isUnknown ? OLD_MEMBER_MS : REORDER_MS));
+    if (!("value" in answer && answer.value === null)) return false;
+    this.#serialUntil = this.clock.now() + REORDER_MS;
     return true;
   }
 }

@@ -8,8 +8,8 @@ import { FIRST_QUERY_REQUESTS, FURTHER_QUERY_REQUESTS, FURTHER_QUERY_REQUESTS_IN
  * Lets the queries of a link travel together. A batch shares one read, which the member begins when the batch arrives.
  * No query joins a batch that has left, so that read begins after each of its queries was called.
  *
- * A member answers only the first queries of a batch if they are large or slow, and before 0.3.0 only one. The rest then
- * travels side by side, in batches of the size that the member has answered.
+ * A member answers only the first queries of a batch if they are large or slow. The rest then travels side by side,
+ * in batches of the size that the member has answered.
  */
 export function queryBatcher(
   send: Send,

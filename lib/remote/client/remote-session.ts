@@ -156,7 +156,7 @@ export class RemoteSession {
       sequence,
       ackedThrough: 0,
       version,
-      isRenewing: true,
+      isRenewing: true as const,
       isRepeat: false,
       limitMs: limits.timeoutMs,
       leftMs: 0,

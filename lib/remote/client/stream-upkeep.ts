@@ -30,7 +30,7 @@ export interface UpkeepParts {
   readonly links: Links;
   readonly link: Link;
   readonly clock: Clock;
-  /** The id in the stream's greeting. */
+  /** The id in the stream's greeting; undefined until that has arrived. */
   readonly idOf: () => string | undefined;
   /** Hears of each renewal when it leaves, because a frame with its grant may overtake its answer. */
   readonly onRenewing: (departure: Departure) => void;
@@ -47,10 +47,7 @@ export function failedRenewals(parts: UpkeepParts): Observable<unknown> {
     isTaken({ type: "renew", timeoutMs: 2 * UPKEEP_MS, stream: idOf() }, parts),
   ).pipe(
     switchMap((taken) => (taken ? of(true) : againIn(RENEWAL_PAUSE_AFTER_MISS_MS))),
-    catchError((error: unknown) => {
-      if (judge(error) === "again") return againIn(RENEWAL_PAUSE_AFTER_FAILURE_MS);
-      return of(false);
-    }),
+    catchError((error: unknown) => (judge(error) === "again" ? againIn(RENEWAL_PAUSE_AFTER_FAILURE_MS) : of(false))),
   );
   return after(RENEWAL_MS, clock).pipe(
     switchMap(() => race(isRenewed, after(RENEWING_MS, clock))),
@@ -59,21 +56,8 @@ export function failedRenewals(parts: UpkeepParts): Observable<unknown> {
   );
 }
 
-/**
- * Tells the member of each list of queries after `edition`. Emits if a list has not reached the stream.
- * @param betweenFrames emits once no frame has arrived in part.
- */
-export function missedLists(
-  queries: RemoteQueries,
-  edition: number,
-  betweenFrames: Observable<unknown>,
-  parts: UpkeepParts,
-): Observable<unknown> {
-  // A member before 0.3.0 may give the list to a stream that this client has left.
-  const unanswered = after(UPKEEP_MS, parts.clock).pipe(
-    switchMap(() => betweenFrames),
-    filter(() => queries.hasUnanswered),
-  );
+/** Tells the member of each list of queries after `edition`. Emits if a list has not reached the stream. */
+export function missedLists(queries: RemoteQueries, edition: number, parts: UpkeepParts): Observable<unknown> {
   return queries.changes.pipe(
     startWith(null),
     map(() => queries.list),
@@ -81,7 +65,7 @@ export function missedLists(
       if (list.edition === edition) return EMPTY;
       return isTaken({ type: "follow", timeoutMs: UPKEEP_MS, stream: parts.idOf(), ...list }, parts).pipe(
         catchError(() => of(false)), // the new stream reports a failure that lasts
-        switchMap((taken) => (taken ? unanswered : of(null))),
+        filter((taken) => !taken),
       );
     }),
   );

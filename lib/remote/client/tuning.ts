@@ -84,8 +84,6 @@ export const MAX_PENDING_BYTES = 64 << 20;
 export const SHARED_HOLD_MS = 250;
 /** Beyond so many users, idle sessions are closed. The cluster has room for 10,000 of all clients. */
 export const MAX_SESSIONS = 128;
-/** After a member has refused `dispatchAfter`, requests go one by one for this long. */
-export const OLD_MEMBER_MS = 30_000;
 
 // Batches
 

@@ -164,7 +164,7 @@ export class Actions {
     const terms = {
       secret,
       ...((hasContext || key !== undefined) && { user }),
-      ...(hasContext && call.isRenewing === true && { isRenewing: true as const }),
+      ...(hasContext && { isRenewing: true as const }),
       ...hashed(call, bytes),
     };
     return { type: "command", session, sequence, ackedThrough, command: this.served.commandOf(action, user), terms };

@@ -37,8 +37,10 @@ export function isCall(value: unknown): value is Call {
         [session, sequence, call["ackedThrough"], call["version"]].every(isCount) &&
         sequence !== 0 &&
         isOptionalCount(call["ticket"]) &&
-        (limitMs === undefined || (typeof limitMs === "number" && limitMs > 0)) &&
-        (leftMs === undefined || typeof leftMs === "number") &&
+        typeof limitMs === "number" &&
+        limitMs > 0 &&
+        typeof leftMs === "number" &&
+        call["isRenewing"] === true &&
         isSecret(secret) &&
         kindOf(call["action"]) === "bytes" &&
         (key === undefined || isName(key)) &&

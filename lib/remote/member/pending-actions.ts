@@ -31,12 +31,12 @@ export class PendingActions<R> {
 
   /** A timeout of a pending action says nothing of its caller, whom another member may have answered. A last repeat does. */
   noteFailedRepeat(call: DispatchRequest, attempt: Limits): void {
-    const { limitMs = Infinity } = call;
+    const { limitMs } = call;
     const now = this.service.clock.now();
     const ageMs = now - (this.pending.get(keyOf(call))?.startedAt ?? now);
     let leftMs = limitMs - ageMs;
     if (limitMs <= ONE_ATTEMPT_MS) leftMs = attempt.timeoutMs / 4; // the client keeps a fifth of the time for itself
-    if (limitMs > MAX_PENDING_MS) leftMs = (call.leftMs ?? Infinity) - attempt.timeoutMs;
+    if (limitMs > MAX_PENDING_MS) leftMs = call.leftMs - attempt.timeoutMs;
     if (leftMs < LAST_SHARE.here * limitMs)
       this.admission.noteClientTimeout(limitMs, leftMs < LAST_SHARE.everywhere * limitMs);
   }
@@ -53,7 +53,7 @@ export class PendingActions<R> {
 
   private begin(call: DispatchRequest, propose: (pendingMs: number) => Promise<R>): Promise<R> {
     const { clock } = this.service;
-    const { limitMs = Infinity } = call;
+    const { limitMs } = call;
     const startedAt = clock.now();
     // A repeat may have taken effect already, and its first attempt has been counted. After a lost connection, a client
     // doesn't mark its repeat, but takes a refusal for an unknown outcome.

@@ -32,10 +32,7 @@ export const REORDER_MS = 800;
 
 /** Names a remote store, for its own streams and for the dashboard. Nothing trusts it. */
 export interface Caller {
-  /**
-   * Random, and then `-v` and the client's `version`, if that is above 0. It is part of the id because earlier members
-   * refuse a stream with a further parameter. Earlier clients name none.
-   */
+  /** Random, and then `-v` and the client's `version`, if that is above 0. */
   readonly id: string;
   readonly owner: string;
 }
@@ -55,7 +52,7 @@ interface OfSession {
 
 /** Any call may have these. */
 export interface CallFields {
-  /** From 0.3.0 on, a member refuses the call if its request is that of another user. */
+  /** A member refuses the call if its request is that of another user. */
   readonly user?: string | undefined;
   /** True if an earlier attempt has run out of time, and so its entry may be about to commit. */
   readonly isRepeat?: boolean | undefined;
@@ -68,12 +65,12 @@ export interface DispatchRequest extends OfSession, CallFields, Conditions {
   readonly action: Uint8Array;
   /** The version of the reducer for which the client was written. */
   readonly version: number;
-  /** True if the client calls `stay` while its session has wills. */
-  readonly isRenewing?: boolean;
-  /** The time limit of the whole call, with all its attempts. Clients up to 0.4.0 send none. */
-  readonly limitMs?: number;
-  /** What was left of it when this attempt began. Clients up to 0.6.0 don't tell it. */
-  readonly leftMs?: number;
+  /** Promises that the client calls `stay` while its session has wills. */
+  readonly isRenewing: true;
+  /** The time limit of the whole call, with all its attempts. */
+  readonly limitMs: number;
+  /** What was left of it when this attempt began. */
+  readonly leftMs: number;
   /** Numbers the actions whose requests are under way side by side. An action that is sent again gets a new number. */
   readonly ticket?: number;
 }
@@ -85,7 +82,6 @@ export interface PipelinedRequest extends DispatchRequest {
   readonly after: number;
 }
 
-/** Members before 0.3.0 know only the question, and answer it after a linearizable read. */
 export interface QueryRequest extends Question {
   /** Makes the query stale: a member whose state has the action at this index needs no read. */
   readonly minIndex?: LogIndex;
@@ -115,7 +111,10 @@ export function isOnlyView(following: Following | undefined): boolean {
 }
 
 interface OfStream {
-  /** From the `Greeting`. A member may still have a stream that its client has left. Default: any stream of the caller. */
+  /**
+   * From the `Greeting`, because a member may still have a stream that its client has left. Until the greeting has
+   * arrived, it is missing, and any stream of the caller counts.
+   */
   readonly stream?: string | undefined;
 }
 
@@ -133,10 +132,7 @@ export interface Calls {
     DispatchRequest,
     LoggedResult<Reduced> & { readonly by?: "store"; readonly hasResult?: boolean; readonly hasWills?: true },
   ];
-  /**
-   * The answer is null, and the call has no effect, if the previous action has not come in time. It is a type of its own
-   * so that members up to 0.4.0 refuse it; they would overlook a field.
-   */
+  /** The answer is null, and the call has no effect, if the previous action has not come in time. */
   dispatchAfter: [PipelinedRequest, Calls["dispatch"][1] | null];
   /** Renews the wills of a session. */
   stay: [OfSession, WillStanding];
@@ -158,11 +154,11 @@ export type Call = {
 export type QueryCall = Extract<Call, { type: "query" }>;
 
 export type Answer = ({ readonly value: unknown } | { readonly error: WireError }) & {
-  /** Whose request the member has seen; "" for a role. Members before 0.3.0 don't say. */
+  /** Whose request the member has seen; "" for a role. Missing if the member has not looked at the call. */
   readonly user?: string;
 };
 
-/** Precedes the first view of a stream, from 0.3.0 on. */
+/** Precedes the first view of a stream. */
 export interface Greeting {
   readonly type: "greeting";
   readonly stream: string;

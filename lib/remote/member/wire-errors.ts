@@ -52,7 +52,6 @@ export function fromWire({ message, ...fields }: WireError): RaftError {
   const kind = Object.hasOwn(refusals(), fields.name) ? refusals()[fields.name] : undefined;
   if (kind === undefined) return Object.assign(new TransportError(message), "isSlow" in fields && { isSlow: true });
   const error = Reflect.construct(Error, [message], kind) as RaftError;
-  if (kind === OverloadedError) return Object.assign(error, { scope: "cluster" }, fields);
   return Object.assign(error, kind === ConfigError ? { problems: [] } : {}, fields);
 }
 

@@ -1,6 +1,7 @@
+/** Tells the answers of a member whose release is no longer supported, so that no other code meets them. */
 import type { RaftMetrics } from "../../events/metrics.js";
+import type { Identity } from "./trusted-addresses.js";
 
-/** A member has answered with the metrics of a release that this one doesn't support. */
 export class EarlierReleaseError extends Error {
   constructor() {
     super("it runs an earlier release of rxraft");
@@ -8,10 +9,19 @@ export class EarlierReleaseError extends Error {
 }
 
 /**
- * Call it wherever the metrics of a member enter. `writesShed` is the newest of the required fields, so metrics that have
- * it have all the others too.
+ * `writesShed` is the newest of the required fields, so metrics that have it have all the others too.
  * @throws {EarlierReleaseError}
  */
-export function refuseEarlierRelease({ application }: Partial<RaftMetrics>): void {
+export function refuseEarlierMetrics({ application }: Partial<RaftMetrics>): void {
   if (application?.writesShed === undefined) throw new EarlierReleaseError();
+}
+
+/** A member that names no history might belong to any cluster. @throws {EarlierReleaseError} */
+export function refuseEarlierIdentity(identity: Partial<Identity>): asserts identity is Identity {
+  if (typeof identity.history !== "number") throw new EarlierReleaseError();
+}
+
+/** True if a member has refused a request with this message because it doesn't know `addressedTo`. It has not acted. */
+export function isEarlierRefusal(message: string): boolean {
+  return message.startsWith('unknown parameter "node"');
 }

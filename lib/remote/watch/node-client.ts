@@ -3,8 +3,13 @@ import { isMemberFailure } from "../member/failure-codes.js";
 import type { NodeId } from "../../core/entry.js";
 import type { StreamItem } from "../../events/buffer.js";
 import { addressedTo, Balancers, WrongNodeError } from "./balancers.js";
-import { refuseEarlierRelease } from "./earlier-release.js";
-import { type Identity } from "./trusted-addresses.js";
+import {
+  EarlierReleaseError,
+  isEarlierRefusal,
+  refuseEarlierIdentity,
+  refuseEarlierMetrics,
+} from "./earlier-release.js";
+import type { Identity } from "./trusted-addresses.js";
 import { withoutToken } from "./privacy.js";
 import { Refusal } from "./refusal.js";
 import { MAX_MESSAGE_CHARACTERS, SseParser } from "./sse-parser.js";
@@ -65,8 +70,9 @@ export class NodeClient {
   discover(): Observable<Discovery> {
     return this.#json("/discovery.json", {}, SILENCE_MS).pipe(
       map((body) => {
-        if (isDiscovery(body)) return body;
-        throw new Error(`the server at ${this.url} is not an rxraft node`);
+        if (!isDiscovery(body)) throw new Error(`the server at ${this.url} is not an rxraft node`);
+        refuseEarlierIdentity(body);
+        return body;
       }),
     );
   }
@@ -98,7 +104,7 @@ export class NodeClient {
   async *#batchesOf(response: Response, parser: SseParser): AsyncGenerator<Batch> {
     for await (const text of this.#textOf(response)) {
       const items = parser.push(text).map(({ data }) => JSON.parse(data) as StreamItem);
-      for (const item of items) if (item.type === "CurrentState") refuseEarlierRelease(item.metrics);
+      for (const item of items) if (item.type === "CurrentState") refuseEarlierMetrics(item.metrics);
       yield { items, id: parser.lastEventId };
     }
     throw new Error(`${this.url} has ended its event stream`);
@@ -200,6 +206,7 @@ function errorOf(url: string, { method = "GET" }: Call, status: number, body: Er
   const { code, node = null } = body?.error ?? {};
   const isFromProxy = status > 500 && !isMemberFailure(code);
   if (code === "wrong_node" || (isFromProxy && method === "GET")) return new WrongNodeError(message, node);
+  if (isEarlierRefusal(message)) return new EarlierReleaseError();
   // The node may have acted before it failed, or before a proxy gave up.
   const isOutcomeUnknown = status === 500 || isFromProxy;
   return isOutcomeUnknown ? new Error(message) : new Refusal(message, status, body?.error?.leader?.id);

@@ -7,8 +7,8 @@ import type { RaftMetrics } from "../../events/metrics.js";
  */
 export interface Identity {
   readonly clusterId?: string;
-  /** See `ClusterIdentity.history`. 0 or missing while the node has no data. */
-  readonly history?: number;
+  /** See `ClusterIdentity.history`. 0 while the node has no data. */
+  readonly history: number;
 }
 
 /** A learned address leads to another cluster, or to another history of this one. */
@@ -22,7 +22,7 @@ export function historyIn(metrics: Partial<RaftMetrics> | null): number {
 export class GivenIdentities {
   readonly #byUrl = new Map<string, Identity>();
 
-  note(url: string, { clusterId, history = 0 }: Identity): void {
+  note(url: string, { clusterId, history }: Identity): void {
     const identity = { ...(clusterId !== undefined && { clusterId }), history };
     const before = this.#byUrl.get(url);
     if (history !== 0 || before === undefined || !isPartOf(identity, before)) this.#byUrl.set(url, identity);
@@ -41,7 +41,7 @@ export class GivenIdentities {
 }
 
 /** A node without data, such as a new member, can't act for any cluster. */
-function isPartOf({ clusterId, history = 0 }: Identity, given: Identity): boolean {
+function isPartOf({ clusterId, history }: Identity, given: Identity): boolean {
   const hasOtherId = clusterId !== undefined && given.clusterId !== undefined && clusterId !== given.clusterId;
   return !hasOtherId && (history === 0 || history === given.history);
 }

@@ -162,7 +162,6 @@ function makeWillsDue(timers: TimerRows, { firing, entryContext }: StoreEntry<un
 /** Says how the outcome differs from that of the trial; null if it doesn't. @throws if this member can't go on. */
 function repeat(place: ApplyContext, { index, command: entry }: StoreEntry<unknown>, schema: number): string | null {
   if (!isKind("effect", entry) && !isKind("migration", entry)) return null;
-  place.versions.noteEntry(entry.sqlite);
   if (entry.schema !== schema) return `it was tried after migration ${entry.schema}, but this member has had ${schema}`;
   try {
     return entry.kind === "effect" ? repeatWrites(place, entry, place.tracker.rows) : repeatMigration(place, entry);

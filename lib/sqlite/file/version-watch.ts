@@ -19,8 +19,6 @@ export class VersionWatch {
   /** What each other member has told last. One that is down probably comes back with the same version. */
   private readonly told = new Map<NodeId, string>();
   private judged: { readonly migration: string; readonly isPortable: boolean } | null = null;
-  /** Another version that has run a transaction. A member of an earlier release tells its version only in that way. */
-  private ofEntries: string | null = null;
   private warnedOf = "";
 
   constructor(
@@ -59,7 +57,6 @@ export class VersionWatch {
   /** Returns `conflict`, and `delay`. */
   compareWith(cluster: ClusterFacts): string | null {
     const haveAllTold = membersOf(cluster.configuration).every((id) => id === cluster.self || cluster.peers.has(id));
-    if (haveAllTold || this.cluster === null) this.ofEntries = null;
     this.cluster = cluster;
     const { conflict } = this;
     const key = this.versions.join();
@@ -78,22 +75,18 @@ export class VersionWatch {
 
   /**
    * Says why a migration that has worked on this member must wait; null if it need not. Members that have never told their
-   * version hold it back only if the cluster could not go on without them, or if an older version has run a transaction.
+   * version hold it back only if the cluster could not go on without them.
    */
   obstacleTo(migration: string): string | null {
     const { told, own } = this;
     const older = this.others.flatMap((id) => {
-      const version = told.get(id) ?? this.ofEntries ?? own;
+      const version = told.get(id) ?? own;
       return isOlder(version, own) ? [[id, version] as const] : [];
     });
     if (older.length > 0) return this.obstacleBy(older, migration);
     const silent = this.others.filter((id) => !told.has(id));
     if (this.knowsMajority || this.isPortable(migration)) return null;
-    return `it may need SQLite ${own}, and the version on ${silent.join(", ") || "the other members"} is unknown; upgrade rxraft and better-sqlite3 there, or remove a member that is gone for good`;
-  }
-
-  noteEntry(version: string): void {
-    if (version !== this.own) this.ofEntries = version;
+    return `it may need SQLite ${own}, and the version on ${silent.join(", ") || "the other members"} is unknown; start the members that are down, or remove a member that is gone for good`;
   }
 
   /** What to add to the report of a transaction that this member has rolled back; null if it ran with this version. */
@@ -130,9 +123,7 @@ export class VersionWatch {
   }
 
   private get versions(): string[] {
-    return [
-      ...new Set([...this.members.map(([, facts]) => facts.sqlite), this.ofEntries].flatMap((each) => each ?? [])),
-    ].sort();
+    return [...new Set(this.members.flatMap(([, facts]) => facts.sqlite ?? []))].sort();
   }
 
   private membersWith(version: string): string {

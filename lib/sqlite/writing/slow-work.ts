@@ -22,7 +22,7 @@ const GRACE_MS = 2_000;
 /** The label of a call is its session and its sequence number. No session has the number 0. */
 const MIGRATION: WorkLabel = [0, 0];
 
-/** Takes the place of a `Bid` in a basis, as a notice does. Earlier releases ignore both, because they are no arrays. */
+/** Takes the place of a `Bid` in a basis, as a notice does. Unlike a bid, they are no arrays. */
 export interface Reservation {
   readonly member: NodeId;
   readonly reservedMs: number;

@@ -4,7 +4,7 @@ import type { NodeId } from "../../core/entry.js";
 
 /**
  * What the last entry of a round says of its member: how long the others should wait for its next round, and when it
- * wants one. `trialMs` tells what it would cost to repeat the round. Earlier releases neither write nor read it.
+ * wants one. `trialMs` tells what it would cost to repeat the round.
  * The log has it in the field `Basis.turn`.
  */
 export type Bid = readonly [

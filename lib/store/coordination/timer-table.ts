@@ -51,7 +51,7 @@ export type TimerEdit = readonly [name: string, payload: Uint8Array | null];
 /** The session that has made a will. */
 export interface WillOwner {
   readonly id: LogIndex;
-  /** False for a client of an earlier release. Its wills last as long as its session. */
+  /** False only in what an earlier release has logged. Such wills last as long as their session. */
   readonly isRenewing: boolean;
 }
 

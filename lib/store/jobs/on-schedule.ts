@@ -41,11 +41,6 @@ export interface ScheduleNode extends ObservedNode {
   readonly propose: (command: ScheduleCommand, options?: CallOptions) => Promise<Applied<SessionResult<unknown>>>;
   /** Tells a schedule of a new leader. Default: `metrics`. */
   readonly serverMetrics?: Observable<ServerMetrics>;
-  /**
-   * The names of this node's schedules, if the node keeps them itself; null if its state machine has no sessions.
-   * @internal
-   */
-  readonly scheduleNames?: Set<string> | null;
 }
 
 /** The argument of a scheduled job. */
@@ -297,9 +292,8 @@ function reserveName(source: NodeOrStore<ScheduleNode> | LockingStore, name: str
 }
 
 function namesOf(node: ScheduleNode & { [NAMES]?: Set<string> }): Set<string> {
-  const names = internalsOf(node).hasSessions === true ? (node[NAMES] ??= new Set()) : (node.scheduleNames ?? null);
-  if (names === null) throw noSessionsError(node);
-  return names;
+  if (internalsOf(node).hasSessions !== true) throw noSessionsError(node);
+  return (node[NAMES] ??= new Set());
 }
 
 function noSessionsError(node: ScheduleNode): ConfigError {

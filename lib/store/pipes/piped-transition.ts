@@ -21,13 +21,13 @@ export type PipedTransition<A = unknown, Results = unknown> = {
   readonly id: string;
   /**
    * An idempotency key, which no value of another cluster has. It is the same in every attempt and pipe, and on every
-   * member, also after a restore. A pipe always sets it.
+   * member, also after a restore.
    *
    * The backlog in a backup keeps its keys through up to 16 restores or recoveries, so two clusters from one backup
    * share those keys. If an overflow reaches beyond a restore, the gap `restored` comes first, and may repeat with
    * another key.
    */
-  readonly key?: string;
+  readonly key: string;
   readonly index: LogIndex;
   /** These three are as in a `Transition`. */
   readonly timer?: string;

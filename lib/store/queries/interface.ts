@@ -20,11 +20,6 @@ export type ArgumentOf<F> = F extends (context: never, ...rest: infer Rest) => u
     : Rest
   : never;
 
-/** Unlike a longer tuple, the intersection lets generic code pass these arguments to any other `follow`. */
-type ArgumentAndOptions<F> = ArgumentOf<
-  F & ((context: never, ...rest: [...ArgumentOf<F>, options?: ReadOptions]) => unknown)
->;
-
 /** What a query returns. `undefined` arrives as null. */
 export type AnswerOf<F> = F extends (...args: never[]) => infer T ? (T extends undefined ? null : T) : never;
 
@@ -53,13 +48,12 @@ export interface Querying<Q> {
    * Follows a query while it has a subscriber. The first answer is that of `query`. Later ones never go back, and
    * `dispatch` resolves once they include its action. The errors of `query` end the stream, except for a timeout.
    * While the query has a subscriber, an equal call returns the same object.
-   * @typeParam Inferred leave it out. Only a call infers it, so `Parameters<typeof follow<Name>>` ends with the argument.
    * @param rest the query's argument. `ReadOptions` may follow, as for `query`, and have no effect.
    * @example
    * page$.pipe(switchMap((page) => store.follow('todos', page))).subscribe({ next: render, error: showError });
    */
-  follow<Name extends keyof Q & string, Inferred extends Name = never>(
-    name: Name | Inferred,
-    ...rest: [Inferred] extends [never] ? ArgumentOf<Q[Name]> : ArgumentAndOptions<Q[Name]>
+  follow<Name extends keyof Q & string>(
+    name: Name,
+    ...rest: [...ArgumentOf<Q[Name]>, options?: ReadOptions]
   ): LiveAnswer<AnswerOf<Q[Name]>>;
 }

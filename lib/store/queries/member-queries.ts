@@ -78,7 +78,7 @@ export class MemberQueries {
       failures,
       diff: memberPatchBetween,
       userOf(options) {
-        refuseUnknownOptions(options, QUERY_OPTIONS); // a wrapper may pass the same options to `query` and `follow`
+        refuseUnknownOptions(options, QUERY_OPTIONS); // a program may pass the same options to `query` and `follow`
         return userOf(options);
       },
       admit: ({ name }) => runner.require(name),

@@ -39,15 +39,6 @@ export function keyOfQuestion({ name, argument }: Question, user: string): strin
 
 /** Another member may be newer, and have the query. */
 export function unknownQuery(name: string): OutdatedError {
-  return outdated(
-    `the member has no query ${JSON.stringify(name)}; correct the name, or add it to the option \`queries\``,
-  );
-}
-
-export function withoutQueries(): OutdatedError {
-  return outdated("the member knows no queries; upgrade its rxraft");
-}
-
-function outdated(message: string): OutdatedError {
+  const message = `the member has no query ${JSON.stringify(name)}; correct the name, or add it to the option \`queries\``;
   return Object.assign(new OutdatedError(0, 0, null), { message });
 }

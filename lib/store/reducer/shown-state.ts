@@ -49,8 +49,8 @@ export class ShownState<S> {
   }
 
   showRestored(state: S, index: LogIndex): void {
-    // Not enumerable, because programs may compare the value of `current` with `{ state, index }`.
-    this.current.next(Object.defineProperty(this.shownOf(state, index, false), "isRestored", { value: true }));
+    // A spread would run the getter of a state that is migrated on demand.
+    this.current.next(Object.assign(this.shownOf(state, index, false), { isRestored: true as const }));
   }
 
   private shownOf(state: S, index: LogIndex, mayRepeat: boolean): Shown<S> {

@@ -1,12 +1,14 @@
 import { filter, map, type Observable } from "rxjs";
-import { fieldsOf } from "../../base/fields.js";
 import type { Committed } from "../../base/ports.js";
 import { isPipeCommand } from "../coordination/pipes/commands.js";
 import { isStamped } from "../coordination/stamps.js";
 import { isStateChange } from "../reducer/changes.js";
 import { isSessionCommand } from "./session-command.js";
 
-/** Hides from `committed()` what rxraft adds to the log unasked: expiries, timers, clean stops, pipes, changes of a store's state, and stamps. */
+/**
+ * Hides from `committed()` what rxraft adds to the log unasked: expiries, timers, clean stops, pipes, changes of a store's
+ * state, and the stamps of time. A command keeps its `format`, which a reader's own `withSessions` needs.
+ */
 export function asProposed(entries: Observable<Committed<unknown>>): Observable<Committed<unknown>> {
   return entries.pipe(
     filter(({ command }) => !(isSessionCommand(command) && command.type === "expire" && command.minute === undefined)),
@@ -14,7 +16,7 @@ export function asProposed(entries: Observable<Committed<unknown>>): Observable<
       ({ command }) =>
         !isStateChange(command) && !isOfTimers(command) && !isCleanStop(command) && !isPipeCommand(command),
     ),
-    map((entry) => ({ ...entry, command: unstamped(withoutTime(entry.command)) })),
+    map((entry) => ({ ...entry, command: withoutTime(entry.command) })),
   );
 }
 
@@ -30,11 +32,4 @@ function withoutTime(command: unknown): unknown {
   if (!isStamped(command)) return command;
   const { clusterTime: _time, randomSeed: _seed, ...others } = command;
   return others;
-}
-
-/** The stamp of the format stays readable, because a reader may pass the commands to a `withSessions` of its own, which needs it. */
-function unstamped(command: unknown): unknown {
-  const { format, ...others } = fieldsOf(command);
-  const isMereStamp = format !== undefined && "wallTime" in others && !("terms" in others);
-  return isMereStamp ? Object.defineProperty(others, "format", { value: format }) : command;
 }

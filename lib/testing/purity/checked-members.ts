@@ -1,6 +1,7 @@
 import { comparableOf } from "../../base/comparable.js";
 import { DATABASE, databaseOf } from "../../base/database.js";
 import type { DivergedError } from "../../base/errors.js";
+import type { ParsedPeers } from "../../base/peers-option.js";
 import type { StateMachine } from "../../base/ports.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import { compareOptionsOf } from "../../node/engine/comparison/options.js";
@@ -38,7 +39,7 @@ export class CheckedMembers {
     const shifted = <T>(work: () => T): T => check.shifted(run, work);
     const isValid = migrations !== undefined && migrationProblems({ ...options }).length === 0;
     const program = isValid ? { ...options, migrations: withEachUp(migrations, shifted) } : options;
-    return openStore(program, undefined, (action, apply, machine) => {
+    return openStore(program, (action, apply, machine) => {
       const outcome = shifted(apply);
       check.compare(run, action, machine.comparable);
       return outcome;
@@ -46,7 +47,7 @@ export class CheckedMembers {
   }
 
   /** Only the engine gets the wrapper. `withSessions` would take it for one of the application, and change its ways. */
-  createNode<C, R, Q, A>(options: RaftNodeOptions<C, R, Q, A>): RaftNode<C, R, Q, A> {
+  createNode<C, R, Q, A>(options: ParsedPeers<RaftNodeOptions<C, R, Q, A>>): RaftNode<C, R, Q, A> {
     const { id, stateMachine: machine } = options;
     const comparable = comparableOf(machine);
     if (this.#check === null || comparable === null) return nodeOnAdapters(options);

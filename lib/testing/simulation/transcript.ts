@@ -23,14 +23,14 @@ const TAIL_LINES = 60;
  * Records a simulation in three forms:
  * - `digest`: a hash of everything that happened.
  * - `tail`: the last few turns in full. A turn is one step of a node, with its inputs and outputs.
- * - `story`: a summary of the whole run, with the faults, operations, answers and most important events.
+ * - `summary`: the whole run, with the faults, operations, answers and most important events.
  *
- * Turns and events become text only when `tail` or `story` is called.
+ * Turns and events become text only when `tail` or `summary` is called.
  */
 export class Transcript {
   readonly #hash = new StructuralHash();
   readonly #tail: (TurnLine | string)[] = [];
-  readonly #story: (EventLine | string)[] = [];
+  readonly #summary: (EventLine | string)[] = [];
   #turns = 0;
 
   /** The number of turns of all nodes together. */
@@ -49,7 +49,7 @@ export class Transcript {
     this.#hash.add(text);
     const line = `${atText(at)}  ── ${text}`;
     this.#keep(line);
-    this.#story.push(line);
+    this.#summary.push(line);
   }
 
   turn(at: number, runId: string, turn: ObservedTurn): void {
@@ -60,7 +60,7 @@ export class Transcript {
     this.#hash.add(turn.output);
     this.#hash.add(turn.events);
     this.#keep({ at, number: this.#turns, runId, turn });
-    for (const event of turn.events) if (STORY_EVENTS.has(event.type)) this.#story.push({ at, runId, event });
+    for (const event of turn.events) if (SUMMARY_EVENTS.has(event.type)) this.#summary.push({ at, runId, event });
   }
 
   /** The last lines in full, oldest first. */
@@ -69,8 +69,8 @@ export class Transcript {
   }
 
   /** A summary of the whole run, oldest line first: faults, operations, answers, changes of role, and commits. */
-  story(): string[] {
-    return this.#story.map((line) =>
+  summary(): string[] {
+    return this.#summary.map((line) =>
       typeof line === "string" ? line : `${atText(line.at)}  ${line.runId} ${describeEvent(line.event)}`,
     );
   }
@@ -81,8 +81,8 @@ export class Transcript {
   }
 }
 
-/** The events that `Transcript.story` includes. */
-const STORY_EVENTS: ReadonlySet<RaftEventBody["type"]> = new Set([
+/** The events that `Transcript.summary` includes. */
+const SUMMARY_EVENTS: ReadonlySet<RaftEventBody["type"]> = new Set([
   "RoleChanged",
   "VoteGranted",
   "CommitAdvanced",

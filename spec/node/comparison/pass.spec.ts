@@ -15,6 +15,9 @@ const answerWith = (digest: string): CheckAnswer => ({
   migration: 0,
   isOutvoted: false,
   isReplayChanged: false,
+  version: 0,
+  isNew: false,
+  differedThrough: 0,
   page: { kind: "digest", digest, scope: "", next: undefined },
 });
 

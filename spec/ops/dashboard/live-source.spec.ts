@@ -95,8 +95,8 @@ test("asks for the tables at first, and after gaps at most once a second, but ne
   expect(tables.asked).toEqual(["b", "b"]);
 });
 
-test("asks a node that is loading its tables again, but not one of an older release", async () => {
-  tables.status = { a: 503, b: 400 };
+test("asks a node that is loading its tables again, but not one whose tables are too large", async () => {
+  tables.status = { a: 503, b: 413 };
   await open();
   expect(updates.filter(({ type }) => type === "tables")).toMatchObject([{ node: "b", tables: { type: "failed" } }]);
   tables.status = {};

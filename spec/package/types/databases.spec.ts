@@ -70,26 +70,20 @@ describe("openDatabase", () => {
     expectTypeOf(_without).returns.resolves.toEqualTypeOf<number>();
   });
 
-  it("needs no transactions, unless their type is given", () => {
+  it("needs no transactions", () => {
     const _program = async () => {
       const db = await openDatabase({ ...common, orm: () => 7, queries: { seven: ({ orm }) => orm } });
       await d1Of(db).exec("");
-      // @ts-expect-error -- the transactions are missing
-      await openDatabase<{ time: typeof transactions.time }>(common);
       return db.query("seven");
     };
     expectTypeOf(_program).returns.resolves.toEqualTypeOf<number>();
   });
 
-  it("can be wrapped, and takes untyped transactions", () => {
-    const _wrapped: typeof openDatabase = (options, onCreated) =>
-      openDatabase({ ...options, migrations: Object.keys(options.transactions) }, onCreated);
-    const _derived = <T extends DatabaseTransactions>(options: Parameters<typeof openDatabase<T>>[0]): T =>
-      options.transactions;
+  it("takes generic and untyped transactions", () => {
     const _generic = <T extends DatabaseTransactions, Q>(options: DatabaseOptions<T, Q>) => openDatabase(options);
     const _untyped = async (): Promise<unknown> =>
       (await openDatabase({ ...common, transactions: JSON.parse("") })).run("add", 1);
-    expectTypeOf([_wrapped, _derived, _generic, _untyped]).items.toBeFunction();
+    expectTypeOf([_generic, _untyped]).items.toBeFunction();
   });
 });
 

@@ -1,5 +1,5 @@
-import { firstValueFrom, type Observable } from "rxjs";
-import { type ArgumentOf, openReplicated, type ReplicatedStore, type Store, Table } from "../../../lib/index.js";
+import { firstValueFrom, type Observable, of, switchMap } from "rxjs";
+import { openReplicated, type ReplicatedStore, Table } from "../../../lib/index.js";
 import { connect, type StoreOf } from "../../../lib/remote/client/index.js";
 import { storeHandler } from "../../../lib/ops/http/index.js";
 import { MemoryStorage } from "../../../lib/node/storage/memory.js";
@@ -26,7 +26,7 @@ it("types reach from a member's queries to its page", async () => {
   const handler = storeHandler(member, {
     authorize: () => ({ user: "ann", view: ({ todos }) => ({ count: todos.size }), queries: ["mine"] }),
   });
-  async function page(fake: Store<unknown, unknown, unknown>) {
+  async function page() {
     const todos: StoreOf<typeof handler> = await connect("/todos");
     const mine: Observable<Todo[]> = todos.follow("mine", 0);
     const first: Todo | null = await todos.query("first", undefined, { timeoutMs: 1 });
@@ -37,8 +37,7 @@ it("types reach from a member's queries to its page", async () => {
     await todos.query("mine", "0");
     // @ts-expect-error -- the argument is required
     await todos.query("mine");
-    const connected: Awaited<ReturnType<typeof connect>> = fake;
-    return [mine, first, value, connected, await (await connect("/untyped")).query("any", 1)];
+    return [mine, first, value, await (await connect("/untyped")).query("any", 1)];
   }
   const plain: ReplicatedStore<{ todos: Table<Todo> }, Todo, number> = member;
   await plain.dispatch({ user: "", id: 1 });
@@ -60,22 +59,20 @@ it("types reach from the queries of a test cluster to its members and clients", 
   await expect(client.query("typo")).rejects.toThrow("no query");
 });
 
-it("a wrapper of follow passes its arguments between a member and a client", async () => {
+it("follow takes its argument from an operator, and the options of its kind of store", async () => {
   const queries = { greet: ({ user }: { user: string }, word: string) => `${word} ${user}`, one: () => 1 };
   await using cluster = await openTestStores({ reducer: (count: number) => count + 1, initial: 0, queries });
   const member = cluster.member("a");
   const client = await cluster.connect({ state: false });
-  const toClient: typeof member.follow = (name, ...rest) => client.follow(name, ...rest);
-  const toMember: typeof client.follow = (name, ...rest) => member.follow(name, ...rest);
-  const generic = <Name extends keyof typeof queries>(name: Name, ...rest: ArgumentOf<(typeof queries)[Name]>) =>
-    member.follow(name, ...rest);
-  for (const answers of [
-    toClient("one"),
-    toMember("one"),
-    generic("one"),
-    member.follow("one", undefined, { user: 7 }),
-  ])
-    expect(await firstValueFrom(answers)).toBe(1);
+  const greetings: Observable<string>[] = [
+    of("hello").pipe(switchMap((word) => member.follow("greet", word))),
+    of("hello").pipe(switchMap((word) => client.follow("greet", word, { timeoutMs: 1_000 }))),
+  ];
+  for (const greeting of greetings) expect(await firstValueFrom(greeting)).toMatch(/^hello /);
+  // @ts-expect-error -- the argument is a string
+  of(7).pipe(switchMap((word) => client.follow("greet", word)));
+  expect(await firstValueFrom(client.follow("one"))).toBe(1);
+  expect(await firstValueFrom(member.follow("one", undefined, { user: 7 }))).toBe(1);
   expect(await firstValueFrom(member.follow("greet", "hello", { user: "ann" }))).toBe("hello ann");
   // @ts-expect-error -- a client can't name its user
   await expect(firstValueFrom(client.follow("greet", "hello", { user: "ann" }))).rejects.toThrow("user");

@@ -85,24 +85,25 @@ describe.each(["crashes", "freezes"])("whose member %s", (fault) => {
   });
 });
 
-describe("with members that can't restore the order", () => {
-  async function openOld(count: number): Promise<void> {
+describe("with members that return each pipelined action", () => {
+  async function openReturning(count: number): Promise<void> {
     await open("process", 20);
     world.conditions.isBalanced = true;
     for (const { service } of world.cluster.running.slice(0, count)) {
       const answer = service.answer.bind(service);
-      service.answer = (call, ...rest) => answer((call as Call).type === "dispatchAfter" ? {} : call, ...rest);
+      service.answer = (call, ...rest) =>
+        (call as Call).type === "dispatchAfter" ? Promise.resolve({ value: null }) : answer(call, ...rest);
     }
   }
 
   test.each([1, 3])("goes one by one if there are %i of them", async (count) => {
-    await openOld(count);
+    await openReturning(count);
     await world.cluster.run(burst());
     expect(applied()).toEqual(NOTES);
   });
 
   test("succeeds although each token is good for only one request", async () => {
-    await openOld(3);
+    await openReturning(3);
     world.intercept((init, send) => send().finally(() => (world.conditions.statusFor[loginOf(init)] = 401)));
     await world.cluster.run(burst());
     expect(applied()).toEqual(NOTES);

@@ -24,7 +24,16 @@ describe("an async `allow`", () => {
     const cluster = await StoreCluster.started();
     const rights = rightsOf({ user: "u", allow: (word: string) => word !== "hangs" || new Promise(() => undefined) });
     const ask = (word: string, timeoutMs: number) => {
-      const numbers = { session: 1, sequence: 1, ackedThrough: 0, version: 0, timeoutMs };
+      const numbers = {
+        session: 1,
+        sequence: 1,
+        ackedThrough: 0,
+        isRenewing: true,
+        limitMs: 10_000,
+        leftMs: 10_000,
+        version: 0,
+        timeoutMs,
+      };
       const call = { type: "dispatch", secret: "s".repeat(16), action: msgpackCodec().encode(word), ...numbers };
       return cluster.member("a").service.answer(call, CALLER, rights);
     };

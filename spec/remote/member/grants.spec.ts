@@ -13,7 +13,17 @@ describe("a call without its right", () => {
     { type: "schedule", step: { type: "openSchedule", name: "report", slot: 1 } },
     { type: "open", ...session },
     { type: "close", ...session },
-    { type: "dispatch", ...session, sequence: 1, ackedThrough: 0, version: 0, action: new Uint8Array([1]) },
+    {
+      type: "dispatch",
+      ...session,
+      sequence: 1,
+      ackedThrough: 0,
+      isRenewing: true,
+      limitMs: 10_000,
+      leftMs: 10_000,
+      version: 0,
+      action: new Uint8Array([1]),
+    },
   ];
 
   test.each([

@@ -1,10 +1,9 @@
-import { BehaviorSubject, firstValueFrom, NEVER, of, throwError } from "rxjs";
+import { BehaviorSubject, firstValueFrom, NEVER, of } from "rxjs";
 import { openRemoteStore } from "../../../lib/remote/client/remote-store.js";
 import { AccessError, EncodingError, OverloadedError } from "../../../lib/index.js";
 import type { Link } from "../../../lib/remote/member/protocol.js";
 import { type Grant, rightsOf } from "../../../lib/remote/member/rights.js";
 import type { Querying } from "../../../lib/store/queries/interface.js";
-import { withoutQueries } from "../../../lib/store/queries/question.js";
 import { MemoryLink } from "../../../lib/testing/memory-link.js";
 import { recorded } from "../../support/recorded.js";
 import { StoreCluster, type Words } from "../../support/store-cluster.js";
@@ -139,13 +138,6 @@ describe("followed queries", () => {
     expect(frames).toHaveBeenCalledTimes(3);
   });
 
-  it("reopen the stream if a member of an earlier release gives the list to one that the client has left", async () => {
-    const link = linkTo("a");
-    const call = () => Promise.resolve({ value: true });
-    const store = await clientOf({ name: "balancer", call, frames: link.frames.bind(link) }, true);
-    expect(await cluster.run(firstValueFrom(store.follow("mine")), 2_100)).toEqual([]);
-  });
-
   it("are fetched behind a proxy that holds streams back", async () => {
     const link = linkTo("a");
     const store = await clientOf({ name: "proxy", call: link.call.bind(link), frames: () => NEVER }, false);
@@ -173,21 +165,6 @@ describe("followed queries", () => {
     const { store } = await pageOf("ann");
     expect(await cluster.run(firstValueFrom(store.follow("mine")))).toEqual([]);
     expect(await cluster.run((await pageOf("ann")).store.query("mine"))).toEqual([]);
-  });
-
-  it("end at a member of an earlier release, whose view goes on", async () => {
-    const link = linkTo("a");
-    const old: Link = {
-      name: "old",
-      call: (call, signal) =>
-        link.call(call.type === "follow" ? ({ ...call, type: "unknown" } as never) : call, signal),
-      frames: (following) => (following === undefined ? link.frames() : throwError(withoutQueries)),
-    };
-    const store = await clientOf(old, true);
-    await expect(cluster.run(firstValueFrom(store.follow("mine")))).rejects.toThrow("upgrade its rxraft");
-    await write("word");
-    await cluster.clock.advance(200);
-    expect([store.state.value, store.connection.value]).toEqual([["word"], "live"]);
   });
 });
 

@@ -115,7 +115,19 @@ describe("a remote dispatch", () => {
       );
     for (const session of [...sessions]) {
       const action = msgpackCodec().encode("x");
-      expect(await ask({ type: "dispatch", session, sequence: 9, ackedThrough: 8, version: 0, action })).toMatchObject({
+      expect(
+        await ask({
+          type: "dispatch",
+          session,
+          sequence: 9,
+          ackedThrough: 8,
+          isRenewing: true,
+          limitMs: 10_000,
+          leftMs: 10_000,
+          version: 0,
+          action,
+        }),
+      ).toMatchObject({
         value: { reason: "noSession" },
       });
       await ask({ type: "close", session });

@@ -12,6 +12,9 @@ const CALL = {
   secret,
   sequence: 2,
   ackedThrough: 0,
+  isRenewing: true,
+  limitMs: 10_000,
+  leftMs: 10_000,
   version: 0,
   action,
 };

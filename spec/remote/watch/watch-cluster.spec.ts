@@ -153,10 +153,9 @@ describe("on a virtual clock", () => {
         return Response.json({ error: { message: `check the token: ${header("Authorization")}` } }, { status: 401 });
       if (url.pathname === "/events")
         return host.open(url, header("Last-Event-ID"), signal ?? new AbortController().signal);
-      const history = host.history === 0 ? {} : { history: host.history };
       return Response.json({
         node: host.id,
-        ...history,
+        history: host.history,
         wallTime: 0,
         seq: host.seq,
         term: 1,

@@ -99,11 +99,12 @@ export class Server {
         },
     );
     const bank = await withPatches([watch], () =>
-      openDatabaseIn<Release["transactions"], Release["queries"], undefined>(
-        this.directory,
-        { ...release, pureQueries: this.id !== "a", node: node as never },
-        ({ events }) => events.subscribe({ next: (event) => world.events.next(event), error: world.fail }),
-      ),
+      openDatabaseIn<Release["transactions"], Release["queries"], undefined>(this.directory, {
+        ...release,
+        pureQueries: this.id !== "a",
+        node: node as never,
+        onCreated: ({ events }) => events.subscribe({ next: (event) => world.events.next(event), error: world.fail }),
+      }),
     );
     this.process = { bank, machine: defined(opened[0]), killed };
     this.watchSyncs(this.process.machine);

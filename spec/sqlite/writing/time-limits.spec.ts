@@ -162,15 +162,6 @@ describeWithSqlite("a slow transaction", () => {
       await expectOnce();
     });
 
-    it("if its client is too old to tell its limit", async () => {
-      const answer = Reflect.get(StoreService.prototype, "answer");
-      jest.spyOn(StoreService.prototype, "answer").mockImplementation(function (this: StoreService, call, ...rest) {
-        return answer.call(this, { ...(call as object), limitMs: undefined }, ...rest);
-      });
-      await cluster.drive((await connect()).dispatch(["slow", 20_000]));
-      await expectOnce();
-    });
-
     it("if it is a timer", async () => {
       await cluster.drive(leader.run("plan"));
       await expectOnce();

@@ -34,7 +34,7 @@ const node = { id: "a", peers, storage: new MemoryStorage(), transport: new Memo
 
 it.each<[string, () => unknown]>([
   ["onCreated", () => openRaftNode(missing, {} as never)],
-  ["onCreated", () => openReplicated({ node, ...last }, {} as never)],
+  ["onCreated", () => openReplicated({ node, ...last, onCreated: {} as never })],
   ["options", () => onSchedule(store, "0 3 * * *", () => undefined, null as never)],
   ["machine", () => withSessions(missing, { resultCodec: msgpackCodec() })],
   ["event", () => describeEvent(missing)],

@@ -97,7 +97,7 @@ async function runNodes(task: SimulationTask): Promise<SimulationAnswer> {
         smallest: task,
       };
     const small = shrinkRuns === 0 ? null : await shrink(options, { maxRuns: shrinkRuns });
-    const { message, story } = small?.error ?? error;
+    const { message, transcript: story } = small?.error ?? error;
     const { nodes: fewest = nodes, turns: fewestTurns = turns, skip: all = skip } = small?.options ?? {};
     return { ok: false, task, message, story, smallest: { ...task, nodes: fewest, turns: fewestTurns, skip: all } };
   }

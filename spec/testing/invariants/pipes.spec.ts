@@ -2,10 +2,11 @@ import type { PipedTransition } from "../../../lib/index.js";
 import { InvariantViolation } from "../../../lib/testing/index.js";
 import { PipeInvariants } from "../../../lib/testing/invariants/pipes.js";
 
-const START = { id: "10:1", index: 10, origin: "snapshot", reason: "start" } as const;
-const action = (index: number) => ({ id: `${index}:1`, index, origin: "dispatch", action: index }) as const;
+const START = { id: "10:1", key: "k10", index: 10, origin: "snapshot", reason: "start" } as const;
+const action = (index: number) =>
+  ({ id: `${index}:1`, key: `k${index}`, index, origin: "dispatch", action: index }) as const;
 const gap = (index: number, missed: number) =>
-  ({ id: `${index}:1`, index, origin: "snapshot", reason: "overflow", missed }) as const;
+  ({ id: `${index}:1`, key: `k${index}`, index, origin: "snapshot", reason: "overflow", missed }) as const;
 
 /** The pipe owes 11 to 15. The holder with the token 1 has finished one batch, through 12. */
 function begunPipe({ mayOverflow = true } = {}): PipeInvariants {

@@ -2,8 +2,6 @@
  * The payload of a `readIndex` request, which may save the leader a round of heartbeats (see `core/lease.ts`):
  *
  *     f64 the follower's term · f64 its incarnation
- *
- * It needs no cluster format, because an older leader ignores it, and an older follower sends none.
  */
 import type { NodeId } from "../../../core/entry.js";
 import type { ReadOrigin } from "../../../core/turn.js";

@@ -1,7 +1,6 @@
-import { finalStateOf } from "../../../base/optional-members.js";
 import { begun, closeChunks, MACHINE_PACE_BYTES, paced } from "../../../base/chunks.js";
 import { CorruptLogError, StorageError } from "../../../base/errors.js";
-import type { FinalStateSlot } from "../../../base/final-state.js";
+import { finalStateOf, type FinalStateSlot } from "../../../base/final-state.js";
 import { Waits } from "../../../base/waits.js";
 import type { SnapshotMeta } from "../../../core/messages.js";
 import type { NodeContext } from "../context.js";

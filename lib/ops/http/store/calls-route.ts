@@ -15,7 +15,7 @@ import type { StoreRoutes } from "./routes.js";
 interface Batch {
   readonly caller: Caller;
   readonly calls: readonly unknown[];
-  /** They travel with a lone call that is a query. Members before 0.3.0 overlook them, and answer only that call. */
+  /** They travel with a lone call that is a query. */
   readonly moreQueries: readonly unknown[];
   /** The memory of the request, once its actions are decoded too. */
   readonly bytes: number;

@@ -7,6 +7,7 @@ import { DEFAULT_LIMITS } from "../../../node/engine/options.js";
 import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../../../remote/member/service.js";
 import type { LoggedCommand, LoggedResult } from "../../../store/sessions/session-command.js";
 import { ReplicatedStore } from "../../../store/store.js";
+import { waitingRead } from "../../../store/waiting-read.js";
 import type { Transition } from "../../../store/transitions.js";
 import { LockInvariants } from "../../invariants/locks.js";
 import { type DispatchedAction, StoreInvariants } from "../../invariants/stores.js";
@@ -177,8 +178,10 @@ export class Stores {
     const { cluster } = this;
     if (run.server.database !== null) cluster.count("checked", "store on disk");
     const dice = new Dice(cluster.seed, `store of ${run.id}`);
+    const node = run.node as StoreParts["node"];
     const store: MemberStore = new ReplicatedStore({
-      node: run.node as StoreParts["node"],
+      node,
+      read: waitingRead(node, (query, options) => node.read(query, options), { ...DEFAULT_LIMITS, clock: run.clock }),
       reduced: layers.inner as unknown as StoreParts["reduced"],
       machine: layers.sessions as unknown as StoreParts["machine"],
       actionCodec: taggedCodecOf(cluster.machine),
@@ -189,7 +192,7 @@ export class Stores {
       queries: QUERIES,
     });
     const check = this.#transitions.checkerOf(run.id);
-    (store.ownTransitions?.lazy ?? store.transitions).subscribe({
+    store.ownTransitions.lazy.subscribe({
       next: (transition) => cluster.guard(() => check(transition as Transition<Lists>)),
       error: () => undefined, // `SimulatedServer` handles the error of a failed node
     });

@@ -76,6 +76,9 @@ describe("a member with a heap of 256 MiB and the default limits", () => {
       session: 1,
       secret: randomUUID(),
       ackedThrough: 0,
+      isRenewing: true,
+      limitMs: 10_000,
+      leftMs: 10_000,
       version: 0,
       timeoutMs: 30_000,
     };

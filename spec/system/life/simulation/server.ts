@@ -77,8 +77,10 @@ export class Server {
       return outcome;
     };
     const opening = openStore(
-      options as unknown as OpenReplicatedOptions<Shop, Action, Order | null, typeof queries>,
-      ({ events }) => events.subscribe({ next: (event) => invariants.observeEvent(event), error: fail }),
+      {
+        ...(options as unknown as OpenReplicatedOptions<Shop, Action, Order | null, typeof queries>),
+        onCreated: ({ events }) => events.subscribe({ next: (event) => invariants.observeEvent(event), error: fail }),
+      },
       probe,
       () => dice.between([0, 1]),
     );
@@ -99,7 +101,7 @@ export class Server {
     const process = new Process(world.clock, 0, 1);
     const options = { ...tableOrders(release, world.payWithinMs, true), node: this.#nodeOptions(process) };
     const serve = async (): Promise<unknown> => {
-      const store = await openStore(options as never, undefined, undefined, () => world.dice.between([0, 1]));
+      const store = await openStore(options as never, undefined, () => world.dice.between([0, 1]));
       const served = store.connection.pipe(filter((connection) => connection === "live"));
       return firstValueFrom(merge(served, store.state.pipe(ignoreElements()))).catch(
         (error: unknown) => (error as Error).cause,
