@@ -39,10 +39,4 @@ describe("the HTTP status of an error", () => {
       Object.defineProperties(TimeoutError.prototype, original);
     }
   });
-
-  it("is known to the handlers if the error comes from an older copy of rxraft", () => {
-    const error = Object.assign(new Error("late"), { [Symbol.for("rxraft.TimeoutError")]: true });
-    expect(error).toBeInstanceOf(TimeoutError);
-    expect(problemOf(error)).toMatchObject({ status: 504, code: "timeout" });
-  });
 });

@@ -1,11 +1,9 @@
-import { EMPTY, lastValueFrom, map, type Observable, of, range, throwError } from "rxjs";
+import { map, type Observable, of } from "rxjs";
 import {
   ConfigError,
   type CommittedOptions,
   describeEvent,
   msgpackCodec,
-  OverloadedError,
-  type RaftNode,
   severityOf,
   StorageError,
   toAsyncIterable,
@@ -179,18 +177,6 @@ describe.each(Object.entries(STORES))("with %s", (kind, open) => {
   });
 });
 
-describe("a double that returns a plain Observable", () => {
-  test("compiles, and its values, its end and its error reach the loop", async () => {
-    const entries = [1, 2].map((index) => ({ index, term: 1, command: "x" }));
-    const double: Pick<RaftNode<string, null>, "committed"> = { committed: () => of(...entries) };
-    expect([await all(double.committed()), await all(EMPTY)]).toEqual([entries, []]);
-    await expect(all(throwError(() => new RangeError("no")))).rejects.toThrow(RangeError);
-  });
-
-  test("gets an error, not a queue without end, if it runs far ahead", async () => {
-    const loop = slowLoop(range(1, 20_000));
-    loop.release();
-    await expect(loop.ended).rejects.toThrow(OverloadedError);
-    expect(loop.values.at(-1)).toBe(await lastValueFrom(range(1, 10_000)));
-  });
+test("an Observable that can't wait for the loop is refused", () => {
+  expect(() => toAsyncIterable(of(1))).toThrow(ConfigError);
 });

@@ -185,7 +185,7 @@ describe("the replicated machine", () => {
         for (const chunk of chunks) yield* [chunk.subarray(0, 1), chunk.subarray(1)];
       })(),
     );
-    expect(other.current.value).toEqual({ state: 6, index: 4 });
+    expect(other.current.value).toEqual({ state: 6, index: 4, isRestored: true });
     await other.reset();
     expect(other.current.value).toEqual({ state: 0, index: 0 });
   });
@@ -197,7 +197,7 @@ describe("the replicated machine", () => {
     await machine.apply([committed(2, 5)]);
     const other = replicatedMachine(add, 0, msgpackCodec<number>());
     await other.restore(snapshot);
-    expect(other.current.value).toEqual({ state: 5, index: 1 });
+    expect(other.current.value).toEqual({ state: 5, index: 1, isRestored: true });
   });
 
   test("an empty state survives a snapshot", async () => {
@@ -208,7 +208,7 @@ describe("the replicated machine", () => {
     );
     const other = replicatedMachine((state: readonly string[]) => state, ["x"], msgpackCodec<readonly string[]>());
     await other.restore(machine.snapshot());
-    expect(other.current.value).toEqual({ state: [], index: 0 });
+    expect(other.current.value).toEqual({ state: [], index: 0, isRestored: true });
   });
 });
 

@@ -45,6 +45,6 @@ function batchersOf(send: Send, clock?: BatchClock): Batchers {
   return { first: new Batcher(FIRST_QUERY_REQUESTS, measuring, undefined, clock), rest };
 }
 
-function isAnswered(answer: Answer | undefined): boolean {
-  return answer !== undefined && ("error" in answer || answer.value !== null);
+function isAnswered(answer: Answer): boolean {
+  return "error" in answer || answer.value !== null;
 }

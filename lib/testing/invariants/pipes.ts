@@ -36,7 +36,7 @@ export class PipeInvariants {
   /** Where the next batch of each holder must begin, by its fencing token. */
   readonly #next = new Map<number, number>();
   /** The key of each delivered value but an overflow, by id. */
-  readonly #keys = new Map<string, string | undefined>();
+  readonly #keys = new Map<string, string>();
   /** The first place that no finished batch has covered. */
   #reached = 0;
 

@@ -173,14 +173,16 @@ describe("/events", () => {
     expect(client.received).toContain(`id: ${id}\nretry: 500\n\n`);
   });
 
-  it("tells an EventSource beyond the limit to come back, but refuses a tool that names the node", async () => {
+  it("tells an EventSource beyond the limit to come back, but refuses a tool that also accepts JSON", async () => {
     http = await HttpFixture.open({ maxEventStreams: 1 });
     await subscribe().saw("retry");
     const headers = { Accept: "text/event-stream", "Last-Event-ID": "run-1:0" };
     expect(await ask(http.url("/events"), { headers })).toMatch(
       /^200 id: run-1:0\nretry: 5000\n\n: .*"overloaded".*\n\n$/,
     );
-    expect(await ask(http.url("/events?node=a"), { headers })).toMatch(/^503 /);
+    expect(await ask(http.url("/events"), { headers: { Accept: "text/event-stream, application/json" } })).toMatch(
+      /^503 /,
+    );
     expect(await ask(http.url("/events?type=x"), { headers })).toMatch(/^400 /);
   });
 

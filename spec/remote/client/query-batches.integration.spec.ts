@@ -29,7 +29,7 @@ let cluster: StoreCluster;
 /** The answers to each request with queries. */
 let responses: (readonly Answer[])[];
 /** What the balancer does with the next request. */
-let balancer: { member: string; isOld: boolean; delayMs?: number };
+let balancer: { member: string; answersOnlyFirst: boolean; delayMs?: number };
 const closings: (() => unknown)[] = [];
 afterEach(() => closings.splice(0).forEach((close) => close()));
 
@@ -39,10 +39,14 @@ function open() {
   const { clock } = cluster;
   const service = () => cluster.member(balancer.member).service;
   const send = async (calls: readonly Call[]) => {
-    const answers = await service().answerQueries(balancer.isOld ? calls.slice(0, 1) : calls, CALLER, rightsOf(GRANT));
+    const answers = await service().answerQueries(
+      balancer.answersOnlyFirst ? calls.slice(0, 1) : calls,
+      CALLER,
+      rightsOf(GRANT),
+    );
     responses.push(answers);
     if (balancer.delayMs !== undefined) await pause(balancer.delayMs, clock);
-    return answers;
+    return calls.map((_, i) => answers[i] ?? { value: null });
   };
   const query = queryBatcher(send, clock);
   const link: Link = {
@@ -59,7 +63,7 @@ describe("the queries of a remote store", () => {
   let store: Awaited<ReturnType<typeof open>>;
   beforeEach(async () => {
     cluster = await StoreCluster.started({ queries: QUERIES });
-    [responses, balancer] = [[], { member: (await cluster.follower()).id, isOld: false }];
+    [responses, balancer] = [[], { member: (await cluster.follower()).id, answersOnlyFirst: false }];
     store = await open();
   });
 
@@ -147,9 +151,9 @@ describe("the queries of a remote store", () => {
 
   it("travel alone to a member that answers only the first, and together again to the next member", async () => {
     const burst = () => cluster.run(Promise.all(upTo(5).map((i) => store.query("echo", i))));
-    balancer.isOld = true;
+    balancer.answersOnlyFirst = true;
     expect(await burst()).toEqual(upTo(5));
-    balancer.isOld = false;
+    balancer.answersOnlyFirst = false;
     expect(await burst()).toEqual(upTo(5));
     expect(responses.map(({ length }) => length)).toEqual([1, 1, 1, 1, 1, 5]);
   });

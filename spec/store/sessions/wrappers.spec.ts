@@ -118,13 +118,13 @@ test.each([
 });
 
 describe("committed()", () => {
-  test("shows the commands of sessions without expiries and stamps", async () => {
+  test("shows the commands of sessions with their format, and no expiries", async () => {
     const { cluster, leader } = await started();
     const seen: WordCommand[] = [];
     leader.node.committed().subscribe(({ command }) => seen.push(command));
     await useSessions(cluster, leader);
     expect(typesOf(seen)).toEqual(["command", "keepAlive", "openSession"]);
-    expect(JSON.stringify(seen)).not.toContain("format");
+    expect(JSON.parse(JSON.stringify(seen[0]))).toMatchObject({ type: "openSession", format: 2 });
   });
 
   test("gives another machine with sessions the same words, even across an outage", async () => {
@@ -162,7 +162,7 @@ describe("committed()", () => {
     await cluster.run(store.node.propose({ type: "openSession", wallTime: clock.wallTime() }));
     await cluster.clock.advance(8_000);
     expect(store.metrics.value.counters.sessionsExpired).toBe(1);
-    expect(JSON.stringify(seen)).not.toMatch(/format|terms|expire|locks/);
+    expect(JSON.stringify(seen)).not.toMatch(/terms|expire|locks/);
     await cluster.run(store.dispatch("fenced", { lock: await cluster.run(store.lock("door")) }));
     await cluster.clock.settle();
     expect(JSON.stringify(seen)).toMatch(/"type":"locks".*"terms"/);

@@ -3,17 +3,17 @@ import { InvariantViolation } from "../../../lib/testing/index.js";
 import { PipeInvariants } from "../../../lib/testing/invariants/pipes.js";
 
 const START = { id: "10:1", key: "k10", index: 10, origin: "snapshot", reason: "start" } as const;
-const action = (index: number) =>
-  ({ id: `${index}:1`, key: `k${index}`, index, origin: "dispatch", action: index }) as const;
+const logged = (index: number) => ({ id: `${index}:1`, index, origin: "dispatch", action: index }) as const;
+const action = (index: number) => ({ ...logged(index), key: `k${index}` });
 const gap = (index: number, missed: number) =>
   ({ id: `${index}:1`, key: `k${index}`, index, origin: "snapshot", reason: "overflow", missed }) as const;
 
 /** The pipe owes 11 to 15. The holder with the token 1 has finished one batch, through 12. */
 function begunPipe({ mayOverflow = true } = {}): PipeInvariants {
   const pipe = new PipeInvariants({ name: "audit", maxBatch: 3, mayOverflow }, () => undefined);
-  for (const index of [9, 11]) pipe.happened(action(index));
+  for (const index of [9, 11]) pipe.happened(logged(index));
   pipe.started(10);
-  for (const index of [9, 11, 12, 13, 14, 15]) pipe.happened(action(index));
+  for (const index of [9, 11, 12, 13, 14, 15]) pipe.happened(logged(index));
   pipe.offered([START, action(11), action(12)], 1)();
   return pipe;
 }

@@ -112,14 +112,14 @@ export class SimulatedLink implements Link {
     );
   }
 
-  /** Some batches meet a member of an earlier release, which answers only the first query. */
+  /** Of some batches, the member answers only the first query, as it does if that one is large or slow. */
   #sendQueries(calls: readonly Call[], signal: CallSignal, identity?: Identity): Promise<Answer[]> {
     const { dice, caller, onBatch } = this.parts;
     const rights = this.parts.rights(identity);
     return this.#request(dice.chance(0.1) ? calls.slice(0, 1) : calls, signal, true, async (service, copy, gone) => {
       const answers = await service.answerQueries(copy, caller, rights, gone);
       if (answers.filter((answer) => "value" in answer).length > 1) onBatch?.();
-      return answers;
+      return calls.map((_, position) => answers[position] ?? { value: null });
     });
   }
 
