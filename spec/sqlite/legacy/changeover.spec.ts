@@ -77,7 +77,7 @@ describeWithSqlite("the data of openSqlite", () => {
       apply: (batch: readonly { command: unknown }[]) => batch.map(({ command }) => void applied.push(command)),
       reset: () => undefined,
       async *snapshot() {},
-      restore: () => undefined,
+      restore: () => Promise.resolve(),
     };
     const node = createRaftNode({ ...wiringOf(id), stateMachine });
     await world.drive(node.start());
