@@ -16,7 +16,7 @@ export async function checkOwnTimers(folder, expected, members) {
     // Its log has no call to replay, so the first start may already bring the migration.
     const copy = scratch();
     cpSync(folder, copy, { recursive: true });
-    await checkRenamed(await strictNodesOf(copy, expected.peers), structuredClone(expected), members);
+    await checkRenamed(await strictNodesOf(copy, expected.peers), globalThis.structuredClone(expected), members);
   }
   const nodes = await strictNodesOf(folder, expected.peers);
   await openWhole(nodes, expected, members, { isRenamed: false });

@@ -12,9 +12,7 @@ export async function checkDatabase(folder, expected, members) {
   const { peers, version, rows } = expected;
   const nodes = await strictNodesOf(folder, peers);
   for (const count of [version, ALL_MIGRATIONS]) {
-    await Promise.all(
-      nodes.map(async (node) => members.push(await openDatabase({ node, ...library.program(count) }))),
-    );
+    await Promise.all(nodes.map(async (node) => members.push(await openDatabase({ node, ...library.program(count) }))));
     for (const db of members) {
       await db.migrate(count);
       assert.equal(show(await db.read(library.rows)), show(rows), `the rows of ${db.node.id}`);
