@@ -1,5 +1,4 @@
 import type { Statement } from "better-sqlite3";
-import { SCHEMA_RULES_FORMAT } from "../base/formats.js";
 import type { Clock } from "../base/ports.js";
 import type { LogIndex } from "../core/entry.js";
 import { invariant } from "../core/invariant.js";
@@ -110,7 +109,7 @@ export class EffectsMachine implements InnerMachine {
     if (isMigrating) return;
     const { program, warn } = this.parts;
     const { file, tables } = this.place;
-    const [refused] = refusedTimesIn(definitionsOf(file.db), SCHEMA_RULES_FORMAT);
+    const [refused] = refusedTimesIn(definitionsOf(file.db));
     if (refused !== undefined) warn({ code: "RXRAFT_SQL_HAZARD", message: refused.message });
     this.parts.onSchemaChecked(refused !== undefined);
     const [declared, { inherited }] = [program.migrations.length, tables];

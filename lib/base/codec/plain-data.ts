@@ -174,6 +174,7 @@ function freeze(value: unknown, previous: unknown, walk: Walk): void {
 
 function refuse(value: unknown, problem: string, { path, tolerated }: Walk): void {
   if (tolerated?.has(value as object) === true) return;
+  // An entry of an earlier format is still refused with this text, which its session or its key may have stored.
   const isLater = isBuffer(value) || (kindOf(value) === "object" && Object.getPrototypeOf(value) === null);
   const note = isLater ? " (a store takes one from an action once `rxraft upgrade` or node.upgrade() has run)" : "";
   throw notPlainData(path, problem + note);

@@ -1,5 +1,4 @@
 /** Checks a database that has grown up outside a cluster. */
-import { SCHEMA_RULES_FORMAT } from "../../base/formats.js";
 import { findDamage } from "../../sqlite/file/damage.js";
 import { codeOf, type Database, type Driver, reasonOf } from "../../sqlite/base/driver.js";
 import { WriteGuard } from "../../sqlite/statements/write-guard.js";
@@ -32,7 +31,7 @@ export function obstacleIn(db: Database): string | null {
 /** What works in SQLite, and fails in a cluster until a migration replaces it. */
 export function warningsAbout(db: Database): string[] {
   const definitions = definitionsOf(db);
-  const withoutNow = functionsWithoutNow(definitions, SCHEMA_RULES_FORMAT);
+  const withoutNow = functionsWithoutNow(definitions);
   return definitions.flatMap((definition) => {
     const { type, name, sql } = definition;
     if (type === "view") return []; // reading it is free of these rules

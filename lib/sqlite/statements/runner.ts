@@ -178,8 +178,8 @@ export class StatementRunner {
   private readSchema(): OfSchema {
     const definitions = definitionsOf(this.db);
     const withoutNow = {
-      before: new Set(functionsWithoutNow(definitions)),
-      since: new Set(functionsWithoutNow(definitions, SCHEMA_RULES_FORMAT)),
+      before: new Set(functionsWithoutNow(definitions, 0)),
+      since: new Set(functionsWithoutNow(definitions)),
     };
     const guard = new WriteGuard(this.db);
     return {

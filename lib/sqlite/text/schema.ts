@@ -43,16 +43,13 @@ export function storedDateFunctions(statement: string, format = 0): string[] {
 }
 
 /** The date functions that refuse 'now' in the writes of an entry of this format. */
-export function functionsWithoutNow(definitions: readonly Definition[], format = 0): string[] {
+export function functionsWithoutNow(definitions: readonly Definition[], format = SCHEMA_RULES_FORMAT): string[] {
   return [...new Set(definitions.flatMap(({ sql }) => storedDateFunctions(sql, format)))];
 }
 
 /** The tables and triggers whose writes `openDatabase` refuses for their time, each with the cause and the cure. */
-export function refusedTimesIn(
-  definitions: readonly Definition[],
-  format: number,
-): { definition: Definition; message: string }[] {
-  const withoutNow = functionsWithoutNow(definitions, format);
+export function refusedTimesIn(definitions: readonly Definition[]): { definition: Definition; message: string }[] {
+  const withoutNow = functionsWithoutNow(definitions);
   return definitions.flatMap((definition) => {
     const problem = definition.type === "view" ? null : refusedTimeIn([definition], withoutNow);
     return problem === null ? [] : { definition, message: `${problem}; ${adviceOn(definition, definitions)}` };
@@ -61,12 +58,9 @@ export function refusedTimesIn(
 
 /** Says how to mend a definition that `refusedTimeIn` has named. */
 export function adviceOn(broken: Definition, definitions: readonly Definition[]): string {
-  if (refusedTimeIn([broken], []) !== null) return "use CURRENT_TIMESTAMP, and stay in UTC";
-  const cause = definitions.find(
-    ({ sql }) => refusedTimeIn([broken], storedDateFunctions(sql, SCHEMA_RULES_FORMAT)) !== null,
-  );
-  if (cause === undefined)
-    return `the name of a table is mistaken for SQL before format ${SCHEMA_RULES_FORMAT}, so upgrade all members, and run \`rxraft upgrade\``;
+  const isAlwaysRefused = refusedTimeIn([broken], []) !== null;
+  const cause = definitions.find((each) => refusedTimeIn([broken], functionsWithoutNow([each])) !== null);
+  if (isAlwaysRefused || cause === undefined) return "use CURRENT_TIMESTAMP, and stay in UTC";
   return `that function can't read the clock while the ${cause.type} ${cause.name} depends on it, so use another function there, such as substr(), or write CURRENT_TIMESTAMP in place of 'now'`;
 }
 

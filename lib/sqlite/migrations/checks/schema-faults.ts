@@ -31,19 +31,19 @@ const VERBS = ["INSERT", "UPDATE", "DELETE"] as const;
 type Verb = (typeof VERBS)[number];
 
 /** @param names in small letters. Compiling a write is slow, so it is done only for definitions that contain one of them. */
-export function schemaFaultsIn(db: Database, names: readonly string[], format = 0): SchemaFault[] {
+export function schemaFaultsIn(db: Database, names: readonly string[]): SchemaFault[] {
   const definitions = definitionsOf(db);
   const suspects = definitions.filter(({ sql }) => names.some((name) => sql.toLowerCase().includes(name)));
   return [
-    ...refusedTimes(definitions, format),
+    ...refusedTimes(definitions),
     ...failingWrites(db, suspects),
     ...missingParents(db),
-    ...refusedTimesOfViews(db, definitions, format),
+    ...refusedTimesOfViews(db, definitions),
   ];
 }
 
-function refusedTimes(definitions: readonly Definition[], format: number): SchemaFault[] {
-  return refusedTimesIn(definitions, format).map(({ definition: { name, table }, message }) => ({
+function refusedTimes(definitions: readonly Definition[]): SchemaFault[] {
+  return refusedTimesIn(definitions).map(({ definition: { name, table }, message }) => ({
     key: `time ${name}`,
     table,
     message,
@@ -53,9 +53,9 @@ function refusedTimes(definitions: readonly Definition[], format: number): Schem
 }
 
 /** Queries can still read such a view. */
-function refusedTimesOfViews(db: Database, definitions: readonly Definition[], format: number): SchemaFault[] {
+function refusedTimesOfViews(db: Database, definitions: readonly Definition[]): SchemaFault[] {
   const views = definitions.filter(({ type, sql }) => type === "view" && timeWordsIn(sql).length > 0);
-  const withoutNow = views.length === 0 ? [] : functionsWithoutNow(definitions, format);
+  const withoutNow = views.length === 0 ? [] : functionsWithoutNow(definitions);
   return views.flatMap((view) => {
     const problem = refusedTimeIn([view], withoutNow);
     if (problem === null) return [];

@@ -26,7 +26,7 @@ export class StoppedWrites {
       .filter(({ type, name }) => type === "view" || text.includes(name.toLowerCase()))
       .map(({ table }) => table.toLowerCase());
     this.oldNames = new Set(definitions.map(({ name }) => name.toLowerCase()));
-    this.oldFaults = new Set(schemaFaultsIn(runner.db, this.affected, entry.format).map(({ key }) => key));
+    this.oldFaults = new Set(schemaFaultsIn(runner.db, this.affected).map(({ key }) => key));
   }
 
   /**
@@ -49,7 +49,7 @@ export class StoppedWrites {
   }
 
   private newFaults(): SchemaFault[] {
-    return schemaFaultsIn(this.runner.db, this.affected, this.entry.format).filter(
+    return schemaFaultsIn(this.runner.db, this.affected).filter(
       ({ key, table }) => this.oldNames.has(table.toLowerCase()) && !this.oldFaults.has(key),
     );
   }

@@ -126,11 +126,11 @@ export class Trial {
     return this.record(action, (recording) => this.run(recording, action, caller));
   }
 
-  /** Throws like `call`. The entry always has a `format`, because an earlier release must stop at it. */
+  /** Throws like `call`. */
   batch(batch: SqlBatch): Tried & { entry: Effect } {
-    const circumstances = { format: SCHEMA_RULES_FORMAT, ...this.circumstances(false) };
+    const circumstances = this.circumstances(true);
     const tried = this.record([], (recording) => runStatements(batch, recording), circumstances);
-    // A batch that works without deferring needs neither the newer format nor the check, which reads whole tables.
+    // A batch that works without deferring doesn't need the check, which reads whole tables.
     if (tried.entry.outcome.ok || !isOfForeignKey(tried.error) || !this.isOpen || !mayDefer(batch)) return tried;
     return this.deferredBatch(batch);
   }
