@@ -102,7 +102,7 @@ export const OF_PIPES = {
   // The cases above have dropped a timer, which is a problem.
   async "watchCluster lists a member's problem"({ own, port }) {
     const problems = own.watchCluster([`http://127.0.0.1:${port}/raft`]).metrics.pipe(
-      mergeMap((metrics) => metrics.problems),
+      mergeMap((metrics) => metrics.problems ?? []),
       filter(({ code }) => code === "timerDropped"),
     );
     const { severity, subject } = await firstValueFrom(problems.pipe(timeout(PATIENCE_MS)));
