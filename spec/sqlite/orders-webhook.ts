@@ -12,6 +12,8 @@ export class Webhook {
   readonly calls: string[] = [];
   /** The body of the first successful call with each key, in the order of arrival. */
   readonly arrivals = new Map<string, unknown>();
+  /** Says which keys it never accepts. */
+  rejects = (_key: string): boolean => false;
   readonly #changes = new BehaviorSubject(null);
   readonly #server = createServer((request, response) => {
     json(request).then(
@@ -49,6 +51,7 @@ export class Webhook {
 
   #receive(key: string, body: unknown): number {
     const call = this.calls.push(key);
+    if (this.rejects(key)) return 422;
     if (this.fails(call)) return 503;
     if (!this.arrivals.has(key)) this.arrivals.set(key, body);
     this.#changes.next(null);
