@@ -1,7 +1,7 @@
 import { isDate } from "node:util/types";
 import { refuseUnknownOptions, unknownOptions } from "../base/check.js";
 import { ConfigError, NotLeaderError, StoppedError, TimeoutError } from "../base/errors.js";
-import type { ParsedPeers } from "../base/peers-option.js";
+import type { PeersById } from "../base/peers-option.js";
 import { isCount } from "../base/fields.js";
 import type { Clock, StateMachine } from "../base/ports.js";
 import { isMember, voteResult } from "../core/configuration.js";
@@ -25,7 +25,7 @@ import { TestClock } from "./test-clock.js";
 
 /** The options that the cluster gives to each node. */
 type Wiring = Required<
-  Pick<ParsedPeers<RaftNodeOptions<never, never>>, "id" | "peers" | "storage" | "transport" | "clock">
+  Pick<RaftNodeOptions<never, never>, "id" | "storage" | "transport" | "clock"> & { readonly peers: PeersById }
 >;
 
 export interface CommonOptions<C> {

@@ -7,7 +7,7 @@ import { compileExports } from "./exports.mjs";
 /** Types through which only rxraft's own parts work together. Don't add one: tag the member that has it `@internal`. */
 const WIRING = [
   /^(ClientSessionParts|EventHistory|ReplicatedStoreParts|Founding) /,
-  /^(ImageEntries|MemoryImage|MemorySnapshot|Route) /,
+  /^(EntryList|MemoryImage|MemorySnapshot|Route) /,
   /^(AgreedLog|ClientHistory|Clients|CountFamily|Decisions|FactInvariants|Faults|Jobs|Operators|Rollouts) .*testing/,
   /^(SimulatedServer|Transcript) .*testing/,
   /^Entry .*sqlite/,
