@@ -1,9 +1,8 @@
+import Database from "better-sqlite3";
 import { firstValueFrom } from "rxjs";
 import { ofType } from "../../lib/index.js";
-import type { Sql } from "../../lib/open/sqlite/index.js";
-import { defined } from "../support/defined.js";
 import { long } from "../support/long.js";
-import { clusters, type Context, type Options, until } from "./members.js";
+import { clusters, type Options, until } from "./members.js";
 import { describeWithSqlite } from "./support.js";
 
 const count = (rows: number) => `WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n WHERE i < ${rows})`;
@@ -19,19 +18,17 @@ const SCHEMA = `
 describeWithSqlite("the members of a SQLite store", () => {
   const cluster = clusters();
 
-  /** Only c runs the statement, like a transaction that depends on its machine. */
+  /** Somebody runs the statement on the file of c, while c is stopped. */
   async function slip(text: string, node: Partial<Options["node"]> = {}, schema = SCHEMA) {
     const members = await cluster("a", "b", "c");
-    const run = (sql: Sql) => void sql(Object.assign([text], { raw: [text] }));
-    const [a] = await Promise.all(
-      ["a", "b", "c"].map((id) => {
-        const transactions = { slip: ({ sql }: Context) => (id === "c" ? run(sql) : undefined) };
-        return members.open(id, { migrations: [schema], transactions }, node);
-      }),
-    );
-    const db = defined(a);
+    const program = { migrations: [schema], transactions: { nothing: () => undefined } };
+    const [db, , c] = await members.openAll(program, node);
+    await c.migrate(1);
+    await members.stop("c");
+    new Database(members.fileOf("c")).exec(text).close();
     const difference = firstValueFrom(db.events.pipe(ofType("StatesDiffer")), { defaultValue: null });
-    return { db, difference, index: (await db.dispatch(["slip"])).index };
+    const edited = await members.open("c", program, node);
+    return { db, edited, difference };
   }
 
   long(
@@ -55,8 +52,10 @@ describeWithSqlite("the members of a SQLite store", () => {
   });
 
   long(it)("are equal if they differ only in an ignored column", async () => {
-    const { db, index } = await slip("UPDATE users SET seen = 2", { compare: { ignore: ["state.users.*.seen"] } });
-    const { comparison } = await until(db, (now) => (now.comparison?.equalIndex ?? 0) >= index);
+    const { db, edited } = await slip("UPDATE users SET seen = 2", { compare: { ignore: ["state.users.*.seen"] } });
+    const { index } = await db.dispatch(["nothing"]);
+    const { comparison } = await until(edited, (now) => (now.comparison?.equalIndex ?? 0) >= index);
     expect([comparison?.verdict, cluster.warnings]).toEqual(["equal", []]);
+    expect(await edited.read((sql) => sql`SELECT DISTINCT seen FROM users`)).toEqual([{ seen: 2 }]);
   });
 });
