@@ -56,8 +56,10 @@ describe("a backup to standard output", () => {
   });
 
   it("fails if a proxy ends the download early without an error, and restore refuses what was written", async () => {
-    const members = await (await fetch(`${cluster.url()}/members`)).text();
-    const proxy = createServer(({ method }, reply) => reply.end(method === "POST" ? whole.subarray(0, -40) : members));
+    const proxy = createServer(({ method, url = "" }, reply) => {
+      if (method === "POST") reply.end(whole.subarray(0, -40));
+      else void fetch(cluster.url() + url).then(async (answer) => reply.end(await answer.text()));
+    });
     await once(proxy.listen(0, "127.0.0.1"), "listening");
     const result = await fixture.run("backup", ["-"], [`127.0.0.1:${(proxy.address() as AddressInfo).port}`]);
     proxy.close().closeAllConnections();

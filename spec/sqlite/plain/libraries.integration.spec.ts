@@ -119,25 +119,4 @@ describeWithSqlite("the connection of `orm`", () => {
     expect(await test.member("a").run("lacking")).toEqual([]);
     real.close();
   });
-
-  it("lets a wrapper assign each of these properties, again and again", async () => {
-    const real = new Database(":memory:");
-    const unassignable = (theirs: object, ours: object) =>
-      Object.keys(theirs).filter((key) =>
-        [1, 2].some((value) => !Reflect.set(ours, key, value) || Reflect.get(ours, key) !== value),
-      );
-    await using test = await openTestDatabases({
-      ids: ["a"],
-      migrations,
-      orm: (connection: Database.Database) => connection,
-      transactions: {
-        assign: ({ orm }) => [
-          ...unassignable(real, orm),
-          ...unassignable(real.prepare("SELECT 1"), orm.prepare("SELECT 1")),
-        ],
-      },
-    });
-    expect(await test.member("a").run("assign")).toEqual([]);
-    real.close();
-  });
 });

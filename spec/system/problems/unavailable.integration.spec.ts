@@ -63,6 +63,11 @@ test("every member must be down or failing, also one that nobody has asked", asy
     RaftMetrics,
   ];
   const failing = (metrics: RaftMetrics) => ({ ...metrics, problems: [problemOf("callsFailing", metrics.nodeId)] });
+  const missingC = (metrics: RaftMetrics) => ({
+    ...metrics,
+    unreachable: { c: "down" },
+    problems: [...metrics.problems, problemOf("memberUnreachable", "c")],
+  });
   expect({
     allFail: isUnavailable([a, b, c].map(failing)),
     oneFailsOnlySome: isUnavailable([
@@ -74,7 +79,7 @@ test("every member must be down or failing, also one that nobody has asked", asy
     oneIsSilent: isUnavailable([failing(a), failing(b)], ["c"]),
     oneIsStopped: isUnavailable([failing(a), failing(b), { ...c, runningState: "stopped" }]),
     oneIsNotAsked: isUnavailable([failing(a), failing(b)]),
-    othersMissIt: isUnavailable([a, b].map((each) => ({ ...failing(each), unreachable: { c: "down" } }))),
+    othersMissIt: isUnavailable([a, b].map(failing).map(missingC)),
     onlyRemovedServes: isUnavailable([{ ...c, isRemoved: true }], ["a", "b"]),
     nobodyIsAsked: isUnavailable([]),
   }).toEqual({
