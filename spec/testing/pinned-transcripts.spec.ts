@@ -12,19 +12,19 @@ import { hideWordingFromTranscripts } from "../support/without-wording.js";
  * or an optimization changes the digest, find the cause first. The wording of messages is no part of it.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "f99c2cb39e576876", committed: 115 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "8d3fbdcdb29c3fbe", committed: 115 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "2d7b10c11be46502",
-    committed: 103,
+    digest: "f42b01c73cf27e98",
+    committed: 171,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "9de148a0c8bd2e2a",
+    digest: "4f667c616284abfe",
     committed: 43,
   },
   { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "cc0264112edbf994", committed: 83 },

@@ -66,7 +66,7 @@ test("every member must be down or failing, also one that nobody has asked", asy
   const missingC = (metrics: RaftMetrics) => ({
     ...metrics,
     unreachable: { c: "down" },
-    problems: [...metrics.problems, problemOf("memberUnreachable", "c")],
+    problems: [...metrics.problems, problemOf("memberUnreachable", metrics.nodeId, { member: "c" })],
   });
   expect({
     allFail: isUnavailable([a, b, c].map(failing)),
