@@ -1,4 +1,5 @@
 import type { RaftEventBody } from "../../../lib/core/events.js";
+import { problemsOf } from "../../../lib/events/problems/fold.js";
 import { problemOf } from "../../../lib/events/problems/rules.js";
 import { initialMetrics, type RaftMetrics, reduceMetrics } from "../../../lib/index.js";
 import { History } from "../../../lib/ops/dashboard/history.js";
@@ -25,16 +26,13 @@ describe("readiness", () => {
     isOutdated: [false, true],
   };
 
-  it.each([
-    ["no list", undefined],
-    ["an empty list", []],
-    ["the list of an earlier moment", after().problems],
-  ])("of a double with %s follows its leader, fitness, removal and history", async (_, problems) => {
-    const doubles = Object.entries(FIELDS).reduce(
+  it("follows a node's leader, fitness, removal and history", async () => {
+    const combinations = Object.entries(FIELDS).reduce(
       (all, [name, values]) => all.flatMap((each) => values.map((value) => ({ ...each, [name]: value }))),
-      [{ ...after(), problems } as RaftMetrics],
+      [after()] as RaftMetrics[],
     );
-    for (const value of doubles) {
+    for (const fields of combinations) {
+      const value = { ...fields, problems: problemsOf(fields) };
       const node = { metrics: { value }, read: async () => null } as unknown as ServedNode;
       const isReady = value.leaderId !== null && !value.isRemoved && !value.unfitReason && !value.foreignPeers;
       expect(await new Readiness(node, 1_000).obstacle()).toEqual(isReady ? null : expect.any(String));
