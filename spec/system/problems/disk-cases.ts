@@ -20,7 +20,7 @@ export const DISK_CASES: Cases<typeof DISK_PROBLEMS> = {
     using warnings = catchWarnings(/RXRAFT_FILES_LOST/);
     await using sole = await soleVoter();
     removeInUse(sole.members.nodeOf("a").dataDir);
-    await sees([await until(sole.db, ({ hasLostFiles }) => hasLostFiles === true)], "a");
+    await sees([await until(sole.db, ({ hasLostFiles }) => hasLostFiles)], "a");
     await saveBackup(sole.db, sole.backup, { consistency: "stale" });
     await seesHealth([await sole.restore()]);
     expect(warnings).toHaveLength(1);

@@ -29,13 +29,16 @@ describe("readiness", () => {
   it("follows a node's leader, fitness, removal and history", async () => {
     const combinations = Object.entries(FIELDS).reduce(
       (all, [name, values]) => all.flatMap((each) => values.map((value) => ({ ...each, [name]: value }))),
-      [after()] as RaftMetrics[],
+      [after()],
     );
     for (const fields of combinations) {
-      const value = { ...fields, problems: problemsOf(fields) };
+      // No field shows this problem, so the member reports it.
+      const reported = fields.unfitReason === "damaged" ? [problemOf("databaseDamaged", fields.nodeId)] : [];
+      const value = { ...fields, problems: [...problemsOf({ ...fields, problems: [] }), ...reported] };
       const node = { metrics: { value }, read: async () => null } as unknown as ServedNode;
       const isReady = value.leaderId !== null && !value.isRemoved && !value.unfitReason && !value.foreignPeers;
-      expect(await new Readiness(node, 1_000).obstacle()).toEqual(isReady ? null : expect.any(String));
+      const obstacle = await new Readiness(node, 1_000).obstacle();
+      expect([fields, obstacle]).toEqual([fields, isReady ? null : expect.any(String)]);
     }
   });
 });
