@@ -2,7 +2,7 @@ import { isMember } from "../core/configuration.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { describeDoubtedBackup, type Doubt, doubtOf } from "../events/verdict.js";
 import type { ClientContext } from "./client-command.js";
-import { refuseEarlierMetrics } from "../remote/watch/earlier-release.js";
+import { isOfEarlierRelease } from "../remote/watch/earlier-release.js";
 import { ClusterClient } from "./cluster-client.js";
 import { askEndpoints, byHistory, conflictOf, describeSplit, hasMajority } from "./split-brain.js";
 import { PROBE_TIMEOUT_MS, survey } from "./survey.js";
@@ -40,7 +40,8 @@ export async function clusterToSave({ cluster, notes }: ClientContext): Promise<
 export async function backupSource(cluster: ClusterClient, mayBeStale: boolean): Promise<BackupSource> {
   const { node } = await cluster.members();
   const metrics = await cluster.json<RaftMetrics>(cluster.node(node, "GET", "/metrics.json"));
-  refuseEarlierMetrics(metrics);
+  if (isOfEarlierRelease(metrics))
+    throw new CliError(`no backup was taken, because ${node} runs an earlier release; use the rxraft of that release`);
   const conflict = conflictOf(metrics);
   if (conflict === null) return leastInDoubt(cluster, node, metrics);
   if (mayBeStale) return { node, warning: conflict };

@@ -5,7 +5,7 @@ import type { RaftMetrics } from "../events/metrics.js";
 import type { Silence } from "../events/problems/unreachable.js";
 import { httpOf } from "../ops/http/member-report.js";
 import { isProblemList } from "../ops/status/problems.js";
-import { EarlierReleaseError, refuseEarlierMetrics } from "../remote/watch/earlier-release.js";
+import { EarlierReleaseError, isOfEarlierRelease } from "../remote/watch/earlier-release.js";
 import { withoutToken } from "../remote/watch/privacy.js";
 import { historyIn } from "../remote/watch/trusted-addresses.js";
 import { AccessError, type ClusterClient, jsonOf, refusalError } from "./cluster-client.js";
@@ -91,7 +91,7 @@ export async function metricsAt(endpoint: string, { named }: ClusterClient, node
   const reply = await named.send(endpoint, "GET", "/metrics.json", { node, timeoutMs: PROBE_TIMEOUT_MS });
   const metrics = jsonOf(reply) as Partial<RaftMetrics> | null;
   if (metrics?.membership === undefined || metrics.nodeId === undefined) throw refusalError(reply);
-  refuseEarlierMetrics(metrics);
+  if (isOfEarlierRelease(metrics)) throw new EarlierReleaseError();
   if (!isProblemList(metrics.problems)) throw new CliError(`${endpoint} has sent a malformed list of problems`);
   named.balancers.note(endpoint, metrics.nodeId);
   return metrics as RaftMetrics;

@@ -41,11 +41,6 @@ export function guardedJob<T>(source: Observable<T>, failures: ListenerFailures 
   return new Guarded(values, { failures: strict, subscriptions: 0, receiver: 0 });
 }
 
-/** True for a stream of this copy of rxraft, and for a pipe that starts at one. */
-export function isGuarded(source: unknown): boolean {
-  return source instanceof Guarded;
-}
-
 class Guarded<T> extends Observable<T> {
   /** Not a `#` field, which can't be read through a Proxy, such as one of Vue's `reactive`. */
   private readonly guard: Guard;

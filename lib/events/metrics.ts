@@ -115,13 +115,6 @@ export interface VersionMetrics {
   readonly heldBackBy: readonly NodeId[];
 }
 
-/** The versions before `NodeStarted`. */
-const NO_VERSION_METRICS: VersionMetrics = Object.freeze({
-  own: NO_VERSIONS,
-  agreed: NO_VERSIONS,
-  heldBackBy: Object.freeze([]),
-});
-
 /** This node's leadership in one term. */
 export interface Leadership {
   /** The term in which this node leads. */
@@ -278,7 +271,7 @@ export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
       committed: NO_CONFIGURATION,
       committedIndex: 0,
     }),
-    versions: NO_VERSION_METRICS,
+    versions: Object.freeze({ own: NO_VERSIONS, agreed: NO_VERSIONS, heldBackBy: Object.freeze([]) }),
     replication: Object.freeze({}),
     unreachable: Object.freeze({}),
     certificateExpiryTime: null,

@@ -432,7 +432,6 @@ const REASONS = {
   leadershipLost: "it no longer leads",
   logBehind: "the candidate's log is behind its own",
   lacksCommitted: "the candidate's log lacks a committed entry",
-  compacted: "the entries are compacted",
   logMismatch: "they don't continue its log",
   manual: "it was asked to",
   repair: "its disk has damaged data",

@@ -15,7 +15,6 @@ import type { Limits } from "../base/limits.js";
 import type { Clock } from "../base/ports.js";
 import { pause } from "../base/waits.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
-import type { EncodedProposals } from "../events/internals.js";
 import type { ServerMetrics } from "../events/metrics.js";
 import type { ObservedNode } from "../events/operators.js";
 import type { RaftNode } from "../node/raft-node.js";
@@ -63,7 +62,6 @@ export class Retrier {
     private readonly node: RetriedNode,
     private readonly clock: Clock,
     private readonly attemptTimeoutMs: number,
-    private readonly proposals?: EncodedProposals,
   ) {}
 
   /**
@@ -150,12 +148,11 @@ export class Retrier {
     this.interrupts.add(interrupt);
     const stopListening = listen(signal, () => interruption.abort(signal?.reason));
     const leftMs = Math.max(1, deadline - this.clock.now()); // the deadline may have just passed
-    const mayLast = leftMs > timeoutMs && this.proposals !== undefined;
     try {
       return await call({
         timeoutMs: Math.min(timeoutMs, leftMs),
         [CALLER_LIMIT_MS]: wholeMs,
-        ...(mayLast && { commitTimeoutMs: leftMs }),
+        ...(leftMs > timeoutMs && { commitTimeoutMs: leftMs }),
         signal: interruption,
       });
     } finally {

@@ -145,6 +145,14 @@ describe("beside a leader of an earlier release", () => {
     ]);
   });
 
+  it("`backup` takes none from it, and says what to do", async () => {
+    withoutProblems();
+    expect(await run("backup", ["-"], { timeoutS: 600 })).toMatchObject({
+      code: 1,
+      error: expect.stringContaining("a runs an earlier release; use the rxraft of that release"),
+    });
+  });
+
   describe.each([
     ["names no history", withoutHistory, "moved:2"],
     ["refuses a request that names it", withoutNames, "moved:3"],

@@ -5,7 +5,7 @@ import { CorruptLogError, OutdatedError, StorageError } from "../../base/errors.
 import type { RecoveredState, StorageIdentity } from "../../base/ports.js";
 import { findSnapshotDamage } from "../../base/snapshot-damage.js";
 import { holdsEntry } from "../../base/stored-commit.js";
-import { Entries } from "../../core/entries.js";
+import type { Entries } from "../../core/entries.js";
 import type { LogIndex } from "../../core/entry.js";
 import { dueJump } from "../../core/index-jump.js";
 import type { Recall } from "../../events/internals.js";

@@ -206,15 +206,12 @@ export class FieldReader {
     return this.#number(1 << (token - 0xc4));
   }
 
-  /** Null if the field is no text. Bytes that are no UTF-8 become U+FFFD. Earlier releases send a text with half of a surrogate pair as UTF-16. */
+  /** Null if the field is no text. Bytes that are no UTF-8 become U+FFFD. */
   #text(): string | null {
     const { isAtText } = this;
     const token = this.#token();
-    if (isAtText) return DECODER.decode(this.#take(token < 0xc0 ? token - 0xa0 : this.#number(1 << (token - 0xd9))));
-    if (token !== 0xc7 && token !== 0xc8) return null;
-    const length = this.#number(token - 0xc6);
-    if (this.#number(1) !== 1 || length % 2 !== 0) return null;
-    return Buffer.from(this.#take(length)).swap16().toString("utf16le");
+    if (!isAtText) return null;
+    return DECODER.decode(this.#take(token < 0xc0 ? token - 0xa0 : this.#number(1 << (token - 0xd9))));
   }
 
   #token(): number {

@@ -15,7 +15,7 @@ export type OnCreated = (node: ReplicatedNode<SqliteState, unknown>) => void;
 
 export interface CommonOptions {
   /** The options of `openRaftNode`. The database is the file `state/db.sqlite` in `dataDir`. */
-  readonly node: Omit<OpenNodeOptions<SessionCommand<Entry>, SessionResult<Reduced>, never, never>, "stateMachine">;
+  readonly node: Omit<OpenNodeOptions<SessionCommand<Entry>, SessionResult<Reduced>>, "stateMachine">;
   /** The limits of the client sessions that this member opens. Default `DEFAULT_SESSION_LIMITS`. */
   readonly sessions?: Partial<SessionLimits>;
   /** Receives the node before it starts. Subscribe in this callback to get every event. */

@@ -15,7 +15,7 @@ import { CODES, RULES, stopsCalls } from "../../events/problems/rules.js";
 /** The parts of a node that the metrics need. You can pass any `RaftNode`. */
 export type MeasuredNode = Pick<RaftNode<unknown, unknown, unknown, unknown>, "id" | "events" | "metrics">;
 
-/** What the instruments read. A test's double may have a plain `ObservableValue` as its `metrics`. */
+/** What the instruments read. `measuredNode` also makes one of a remote store. */
 export type ReadNode = Pick<MeasuredNode, "id"> & ObservedNode;
 
 /** A node, the store of a member, or a remote store. */

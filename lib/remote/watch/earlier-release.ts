@@ -8,12 +8,9 @@ export class EarlierReleaseError extends Error {
   }
 }
 
-/**
- * `writesShed` is the newest of the required fields, so metrics that have it have all the others too.
- * @throws {EarlierReleaseError}
- */
-export function refuseEarlierMetrics({ application }: Partial<RaftMetrics>): void {
-  if (application?.writesShed === undefined) throw new EarlierReleaseError();
+/** `writesShed` is the newest of the required fields, so metrics that have it have all the others too. */
+export function isOfEarlierRelease({ application }: Partial<RaftMetrics>): boolean {
+  return application?.writesShed === undefined;
 }
 
 /** A member that names no history might belong to any cluster. @throws {EarlierReleaseError} */

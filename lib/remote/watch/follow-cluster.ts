@@ -197,7 +197,7 @@ class Follower<A extends Answer> implements View<A> {
     this.subscriber.add(link.subscription);
     const sessions = defer(() => this.#reach(link)).pipe(
       tap((answer) => {
-        if (!isOfEarlierRelease(link)) this.#note(link, answer);
+        if (!awaitsUpgrade(link)) this.#note(link, answer);
       }),
       switchMap((answer) => this.#follow(link, answer)),
       tap({ error: (error: Error) => this.#note(link, error) }),
@@ -216,7 +216,7 @@ class Follower<A extends Answer> implements View<A> {
     link.state = state;
     if (state instanceof Error) {
       link.isConnected = false;
-      if (isOfEarlierRelease(link)) this.positions.delete(link.node); // so that its next stream begins with its metrics
+      if (awaitsUpgrade(link)) this.positions.delete(link.node); // so that its next stream begins with its metrics
       this.subscriber.next({ type: "disconnected", node: link.node, error: state });
     }
     this.#reconcile();
@@ -262,14 +262,14 @@ class Follower<A extends Answer> implements View<A> {
     const { stream, isFiltered = false } = this.options;
     let silentPolls = 0;
     const events = stream(link, this.positions.get(node) ?? "", answer).pipe(
-      filter(({ items }) => items.length > 0 || !isOfEarlierRelease(link)),
+      filter(({ items }) => items.length > 0 || !awaitsUpgrade(link)),
       tap(({ items, id }) => {
         for (const item of items) if (item.type !== "EventsMissed") requireNode(node, url, senderOf(item));
         silentPolls = 0;
         this.#remember(node, id);
         if (!link.isConnected) {
           link.isConnected = true;
-          if (isOfEarlierRelease(link)) link.state = answer;
+          if (awaitsUpgrade(link)) link.state = answer;
           this.subscriber.next({ type: "connected", node, answer });
           this.#reconcile();
         }
@@ -309,7 +309,7 @@ class Follower<A extends Answer> implements View<A> {
 }
 
 /** Such a node answers and opens its stream like any other. Only the first item of a stream shows that it was upgraded. */
-function isOfEarlierRelease({ state }: Link<Answer>): boolean {
+function awaitsUpgrade({ state }: Link<Answer>): boolean {
   return state instanceof EarlierReleaseError;
 }
 

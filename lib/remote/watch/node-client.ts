@@ -3,12 +3,7 @@ import { isMemberFailure } from "../member/failure-codes.js";
 import type { NodeId } from "../../core/entry.js";
 import type { StreamItem } from "../../events/buffer.js";
 import { addressedTo, Balancers, WrongNodeError } from "./balancers.js";
-import {
-  EarlierReleaseError,
-  isEarlierRefusal,
-  refuseEarlierIdentity,
-  refuseEarlierMetrics,
-} from "./earlier-release.js";
+import { EarlierReleaseError, isEarlierRefusal, refuseEarlierIdentity, isOfEarlierRelease } from "./earlier-release.js";
 import type { Identity } from "./trusted-addresses.js";
 import { withoutToken } from "./privacy.js";
 import { Refusal } from "./refusal.js";
@@ -104,7 +99,8 @@ export class NodeClient {
   async *#batchesOf(response: Response, parser: SseParser): AsyncGenerator<Batch> {
     for await (const text of this.#textOf(response)) {
       const items = parser.push(text).map(({ data }) => JSON.parse(data) as StreamItem);
-      for (const item of items) if (item.type === "CurrentState") refuseEarlierMetrics(item.metrics);
+      if (items.some((item) => item.type === "CurrentState" && isOfEarlierRelease(item.metrics)))
+        throw new EarlierReleaseError();
       yield { items, id: parser.lastEventId };
     }
     throw new Error(`${this.url} has ended its event stream`);

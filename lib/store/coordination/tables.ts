@@ -25,7 +25,7 @@ export interface ScheduleRequest {
   /** For `startSlot`: the id of the claim that holds the schedule's lock. */
   readonly claim?: string;
   readonly next?: number;
-  /** An attempt that was stopped cleanly. A member that can't record that applies `step` instead, as earlier releases do. */
+  /** An attempt that was stopped cleanly. A member that can't record that applies `step` instead. */
   readonly stopped?: ScheduleProgress;
 }
 

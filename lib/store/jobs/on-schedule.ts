@@ -200,13 +200,9 @@ function runnerOf<G extends { readonly fencingToken: number }>(
   };
 }
 
-function onLeader(
-  node: ScheduleNode,
-  { encoded, lease }: AnyInternals,
-  clock: Clock,
-): Venue<Omit<JobContext, "signal">> {
+function onLeader(node: ScheduleNode, { lease }: AnyInternals, clock: Clock): Venue<Omit<JobContext, "signal">> {
   const { metrics, serverMetrics = metrics } = node;
-  const retrier = new Retrier({ metrics, serverMetrics }, clock, ATTEMPT_MS, encoded);
+  const retrier = new Retrier({ metrics, serverMetrics }, clock, ATTEMPT_MS);
   const ledger: SlotProgress<JobContext> = {
     async record(command, _leadership, signal) {
       const limits: Limits = { operation: "schedule", deadline: Infinity, timeoutMs: Infinity, signal };

@@ -48,7 +48,7 @@ export interface ReplicatedMachine<S, A> extends StateMachine<A, Reduced, void, 
 }
 
 /**
- * Makes the state machine of a `ReplicatedStore`.
+ * Makes a state machine of a reducer, for a plain node. `openReplicated` makes its own.
  * @param codec encodes the whole state in one step, which blocks the thread. Without a codec, the state must be plain
  * data. The machine then applies `Object.freeze` to every state, including `initial`, and writes and reads snapshots a
  * slice at a time.
@@ -109,7 +109,7 @@ export interface LocalOutcomes {
    * replicated state: a stack differs from node to node.
    */
   readonly exceptions: Pick<ReadonlyMap<LogIndex, unknown>, "has" | "get" | "size">;
-  /** The highest format of rxraft that matters to the actions. They get it as soon as the cluster has agreed on it. */
+  /** The highest format of rxraft that matters to the actions. */
   readonly format: number;
   /** True if every state is deeply frozen plain data. */
   readonly isFrozen: boolean;

@@ -82,7 +82,7 @@ export async function openSession<C, R>(
   const limits = limitsOf("openSession", options, requestTimeoutMs, clock, Object.keys(SESSION_OPTIONS));
   const internals = internalsOf(node);
   const settings = { internals, clock, requestTimeoutMs, maxWaiting, maxPendingBytes };
-  const retrier = new Retrier(node, clock, attemptTimeoutMs, internals.encoded);
+  const retrier = new Retrier(node, clock, attemptTimeoutMs);
   return open(node, retrier, { ...settings, maxWaitingOption: "the session's maxWaiting" }, limits);
 }
 

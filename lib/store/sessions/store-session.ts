@@ -239,7 +239,7 @@ export class StoreSession<A, R, T> {
   private async open(): Promise<void> {
     const { node, settings, waiting } = this;
     const { clock, requestTimeoutMs } = settings;
-    this.opener = new Retrier(node, clock, ATTEMPT_MS, settings.internals.encoded);
+    this.opener = new Retrier(node, clock, ATTEMPT_MS);
     while (waiting.length > 0) {
       try {
         const session = await open(node, this.opener, settings, limitsOf("openSession", {}, requestTimeoutMs, clock));
