@@ -4,7 +4,8 @@
  */
 // eslint-disable-next-line @typescript-eslint/triple-slash-reference -- lets users' declarations name its types
 /// <reference path="../../index.ts" preserve="true" />
-export { type DatabaseOptions, openDatabase } from "./open.js";
+export { openDatabase } from "./open.js";
+export type { DatabaseOptions } from "./options.js";
 export type { Context, QueryContext, Sql, TransactionContext } from "../../sqlite/base/program.js";
 export type { DatabaseStore, SqliteStore } from "../../sqlite/store.js";
 export { TransactionRefusedError } from "../../sqlite/base/refusal.js";

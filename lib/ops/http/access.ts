@@ -4,7 +4,7 @@ import { refuseUnknownOptions } from "../../base/check.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
 import { isOwnMachine, isSameServer } from "../../remote/watch/origins.js";
 import { type Exchange, HttpProblem, type OpsRequest } from "./exchange.js";
-import type { ServedNode } from "./handler.js";
+import type { OpsNode } from "./handler.js";
 import { httpOf, httpUrlOf } from "./member-report.js";
 
 /**
@@ -90,7 +90,7 @@ export class Access {
   #lastHost = "";
 
   constructor(
-    private readonly node: ServedNode,
+    private readonly node: OpsNode,
     private readonly authorize: Authorize | undefined,
     allowedHosts: readonly string[],
   ) {

@@ -13,7 +13,7 @@ import { REMOVED } from "../../events/diagnosis.js";
 import { reportBackup } from "../recovery/backup-report.js";
 import { encodeBackup } from "../recovery/backup.js";
 import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf, statusOf } from "./exchange.js";
-import type { Handler, ServedNode, OpsService, Routes } from "./handler.js";
+import type { Handler, OpsNode, OpsService, Routes } from "./handler.js";
 import { allow, type Check, checked, checkFields, type Fields, flag, parseBody, show, timeLimit } from "./json-body.js";
 import { configurationReport, FORWARD_HEADER, httpOf, leaderReport, membersReport } from "./member-report.js";
 import { resetPipe } from "./pipe-reset.js";
@@ -187,19 +187,19 @@ export const ADMIN_ROUTES: Routes = {
   },
 };
 
-function notComparable(node: ServedNode, isOfRxraft: boolean): HttpProblem {
+function notComparable(node: OpsNode, isOfRxraft: boolean): HttpProblem {
   const reason = isOfRxraft ? "its state machine has no method comparable()" : "it is no node of rxraft";
   return new HttpProblem(409, "not_comparable", `node ${node.id} compares nothing, because ${reason}`);
 }
 
-function foundingProblemOf(error: unknown, node: ServedNode): unknown {
+function foundingProblemOf(error: unknown, node: OpsNode): unknown {
   if (error instanceof TimeoutError) return new HttpProblem(503, "founding_delayed", error.message);
   if (!(error instanceof ConfigError)) return error;
   const needs = error.problems.map(({ option, allowed }) => `${option} must be ${allowed}`).join("; ");
   return new HttpProblem(421, "not_founder", `node ${node.id} can't bootstrap a cluster: ${needs}`);
 }
 
-function requireApplied(node: ServedNode): void {
+function requireApplied(node: OpsNode): void {
   if (node.metrics.value.applied.index > 0) return;
   throw new HttpProblem(
     409,
@@ -230,7 +230,7 @@ function command(run: (body: Fields, exchange: Exchange, service: OpsService) =>
  * @returns the leader's id.
  * @throws {HttpProblem} 421, or 503 if no leader is known.
  */
-function referToLeader(node: ServedNode, exchange: Exchange): string {
+function referToLeader(node: OpsNode, exchange: Exchange): string {
   const { leaderId, membership } = node.metrics.value;
   const isAskedToForward = exchange.header(FORWARD_HEADER) === "true";
   if (leaderId !== null && (isAskedToForward || httpOf(membership.effective.nodes[leaderId]) === null)) return leaderId;
@@ -242,12 +242,12 @@ function referToLeader(node: ServedNode, exchange: Exchange): string {
  * Guards calls that only a leader can carry out. Without this check, a follower would silently ignore `stepDown()`.
  * @throws {HttpProblem} when this node is not the leader.
  */
-function requireLeader(node: ServedNode): void {
+function requireLeader(node: OpsNode): void {
   const { role, leaderId } = node.metrics.value;
   if (role !== "leader") throw notLeader(node, leaderId);
 }
 
-function adminProblemOf(error: unknown, node: ServedNode): unknown {
+function adminProblemOf(error: unknown, node: OpsNode): unknown {
   if (error instanceof NotLeaderError) return notLeader(node, error.leaderId);
   if (error instanceof TransferError) {
     const { outcome, reason } = error;
@@ -262,7 +262,7 @@ function adminProblemOf(error: unknown, node: ServedNode): unknown {
   return error;
 }
 
-function notLeader(node: ServedNode, leaderId: string | null): HttpProblem {
+function notLeader(node: OpsNode, leaderId: string | null): HttpProblem {
   if (leaderId === null || leaderId === node.id)
     return new HttpProblem(
       503,

@@ -2,7 +2,6 @@ import { collectProblems, isStore, nodeOf, type NodeOrStore, unknownOptions } fr
 import { ConfigError } from "../../base/errors.js";
 import { reportDenial } from "../../events/denials.js";
 import { type AnyInternals, internalsOf } from "../../events/internals.js";
-import type { ObservedNode } from "../../events/operators.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import type { ReportError } from "../../remote/member/rights.js";
 import { plainSqlOf } from "../../sqlite/base/plain-sql.js";
@@ -26,9 +25,6 @@ import { Readiness, STATUS_ROUTES } from "./status-routes.js";
 
 /** Any node, whatever its commands and queries are. */
 export type OpsNode = Omit<RaftNode<never, unknown, never, unknown>, "propose" | "proposeBatch" | "committed">;
-
-/** What the handler needs of a node. */
-export type ServedNode = Omit<OpsNode, "metrics"> & Pick<ObservedNode, "metrics">;
 
 export interface OpsOptions<Request extends OpsRequest = OpsRequest> {
   /**
@@ -102,7 +98,7 @@ export interface OpsHandler<Request extends OpsRequest = OpsRequest> {
  * createServer(ops).listen(8101);
  */
 export function opsHandler<Request extends OpsRequest = OpsRequest>(
-  node: NodeOrStore<ServedNode>,
+  node: NodeOrStore<OpsNode>,
   options: OpsOptions<Request> = {},
 ): OpsHandler<Request> & FetchHandler {
   checkOptions(node, options);
@@ -117,7 +113,7 @@ export function opsHandler<Request extends OpsRequest = OpsRequest>(
   });
 }
 
-function checkOptions(node: NodeOrStore<ServedNode>, options: unknown): void {
+function checkOptions(node: NodeOrStore<OpsNode>, options: unknown): void {
   const problems = unknownOptions(options, [
     "authorize",
     "allowedHosts",
@@ -255,7 +251,7 @@ export class OpsService {
   readonly #closed = new AbortController();
 
   constructor(
-    readonly node: ServedNode,
+    readonly node: OpsNode,
     readonly limits: OpsLimits,
     {
       authorize,

@@ -15,6 +15,5 @@ export { type StoreHandler, storeHandler, type StoreHandlerOptions } from "./sto
 export type { StoreLimits } from "./store/routes.js";
 
 // Types that the signatures above name
-export type { ServedNode } from "./handler.js";
 export type { TypesOf } from "./store/handler.js";
 export type { ServiceLimits } from "../../remote/member/service.js";

@@ -5,7 +5,7 @@ import { lockOfPipe } from "../../store/coordination/pipes/commands.js";
 import type { PipeService } from "../../store/coordination/pipes/pipe-service.js";
 import { catchUp } from "./catch-up.js";
 import { HttpProblem } from "./exchange.js";
-import type { OpsService, ServedNode } from "./handler.js";
+import type { OpsService, OpsNode } from "./handler.js";
 
 /** The answer of `POST /reset-pipe`. */
 export interface PipeReset {
@@ -40,7 +40,7 @@ function runnersOf(name: string, { coordination, names }: PipeService, ownId: st
 }
 
 /** @throws {HttpProblem} 404 if the node can have no pipe. */
-export function pipesOf(node: ServedNode, name: string): PipeService {
+export function pipesOf(node: OpsNode, name: string): PipeService {
   const pipes = coordinationServiceOf(node.metrics)?.pipes;
   if (!pipes) throw noPipe(name, "only the stores of openReplicated and openDatabase have pipes");
   return pipes;

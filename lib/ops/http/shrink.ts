@@ -5,14 +5,14 @@ import type { CallSignal } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";
 import type { AnyInternals } from "../../events/internals.js";
 import { HttpProblem } from "./exchange.js";
-import type { ServedNode } from "./handler.js";
+import type { OpsNode } from "./handler.js";
 
 const TIMEOUT_MS = 3_600_000;
 const POLL_MS = 20;
 
 /** Resolves once the node has shrunk its file, and has applied the entries that were committed meanwhile. */
 export async function shrinkDatabase(
-  { metrics }: ServedNode,
+  { metrics }: OpsNode,
   { shrink, clock }: Pick<AnyInternals, "shrink" | "clock">,
   gone: CallSignal,
 ): Promise<Shrunk> {

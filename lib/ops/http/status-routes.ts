@@ -6,7 +6,7 @@ import { NO_QUERY } from "../../node/engine/calls/reads.js";
 import type { RaftMetrics } from "../../events/metrics.js";
 import { ruleOf } from "../../events/problems/rules.js";
 import { badParameter, choiceParam, HttpProblem, paramsOf } from "./exchange.js";
-import type { ServedNode, Routes } from "./handler.js";
+import type { OpsNode, Routes } from "./handler.js";
 
 /**
  * The routes that report this node's state. The public routes never include error messages, because anybody may read
@@ -68,7 +68,7 @@ export const STATUS_ROUTES: Routes = {
 };
 
 /** The tables after the event `seq`, from where the node's events lead forwards and backwards. */
-function wholeTables({ id, metrics }: ServedNode): object {
+function wholeTables({ id, metrics }: OpsNode): object {
   const coordinationService = coordinationServiceOf(metrics);
   const tables = coordinationService && rowsOf(coordinationService);
   if (tables === null)
@@ -95,7 +95,7 @@ export class Readiness {
   #reading: Promise<string | null> | null = null;
 
   constructor(
-    private readonly node: ServedNode,
+    private readonly node: OpsNode,
     private readonly timeoutMs: number,
   ) {}
 

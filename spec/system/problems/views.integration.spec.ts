@@ -3,7 +3,7 @@ import { problemsOf } from "../../../lib/events/problems/fold.js";
 import { problemOf } from "../../../lib/events/problems/rules.js";
 import { initialMetrics, type RaftMetrics, reduceMetrics } from "../../../lib/index.js";
 import { History } from "../../../lib/ops/dashboard/history.js";
-import type { ServedNode } from "../../../lib/ops/http/handler.js";
+import type { OpsNode } from "../../../lib/ops/http/handler.js";
 import { Readiness } from "../../../lib/ops/http/status-routes.js";
 import { NOTES } from "../../ops/http/served-cluster.js";
 import { body, electedIn, stamped, stampedAll } from "../../support/events.js";
@@ -35,7 +35,7 @@ describe("readiness", () => {
       // No field shows this problem, so the member reports it.
       const reported = fields.unfitReason === "damaged" ? [problemOf("databaseDamaged", fields.nodeId)] : [];
       const value = { ...fields, problems: [...problemsOf({ ...fields, problems: [] }), ...reported] };
-      const node = { metrics: { value }, read: async () => null } as unknown as ServedNode;
+      const node = { metrics: { value }, read: async () => null } as unknown as OpsNode;
       const isReady = value.leaderId !== null && !value.isRemoved && !value.unfitReason && !value.foreignPeers;
       const obstacle = await new Readiness(node, 1_000).obstacle();
       expect([fields, obstacle]).toEqual([fields, isReady ? null : expect.any(String)]);

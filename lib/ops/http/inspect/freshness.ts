@@ -3,7 +3,7 @@ import { OverloadedError } from "../../../base/errors.js";
 import type { Clock } from "../../../base/ports.js";
 import { after } from "../../../base/waits.js";
 import { NO_QUERY } from "../../../node/engine/calls/reads.js";
-import type { ServedNode } from "../handler.js";
+import type { OpsNode } from "../handler.js";
 
 const CHECK_MS = 1_000;
 const MAX_STALENESS_MS = 2 * CHECK_MS;
@@ -22,7 +22,7 @@ export class Freshness {
   #freshAt = -Infinity;
 
   constructor(
-    private readonly node: Pick<ServedNode, "read" | "metrics">,
+    private readonly node: Pick<OpsNode, "read" | "metrics">,
     private readonly clock: Clock,
   ) {}
 
