@@ -10,9 +10,7 @@ export type PeersById = Readonly<Record<NodeId, NewNode>>;
 export type PeersOption = PeersById | string | undefined;
 
 /** The options after `withParsedPeers`. */
-export type ParsedPeers<Options> = {
-  [Name in keyof Options]: Name extends "peers" ? PeersById : Options[Name];
-};
+export type ParsedPeers<Options> = { [Name in keyof Options]: Name extends "peers" ? PeersById : Options[Name] };
 
 /** Returns the options with `peers` as an object, and leaves all other checks to the caller. @throws {ConfigError} */
 export function withParsedPeers<Options extends { readonly peers?: PeersOption }>(

@@ -77,13 +77,7 @@ class SimulationShrinker<C, R, Q, A> {
     const { options } = this.smallest;
     // Run the simulation once more, so that the error message shows the final options.
     const error = (await failureOf(options)) ?? this.smallest.error;
-    return {
-      options,
-      error,
-      decisions: error.decisions,
-      transcript: error.transcript,
-      runs: this.#runs,
-    };
+    return { options, error, decisions: error.decisions, transcript: error.transcript, runs: this.#runs };
   }
 
   /** The number of random decisions in the smallest failure so far. */

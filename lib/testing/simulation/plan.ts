@@ -76,10 +76,7 @@ export interface SimulationPlan {
   readonly maxBurst: number;
   readonly readShare: number;
   /** Snapshots are written and read in chunks of at most `chunkBytes`, with a pause of `chunkDelayMs` before each. */
-  readonly snapshot: {
-    readonly chunkBytes: number;
-    readonly chunkDelayMs: Range;
-  };
+  readonly snapshot: { readonly chunkBytes: number; readonly chunkDelayMs: Range };
   /** The kinds of operations that simulated operators perform. `operationGapMs` is the time between two operations. */
   readonly operations: readonly OperationName[];
   readonly operationGapMs: Range;
