@@ -66,7 +66,7 @@ export async function writeIncoming(
   await writeDurably(draft, chunks, signal);
   const db = connectToDraft(driver, draft);
   try {
-    // An old backup, or a member that runs the example of rxraft 0.1.0, has not checked its copy.
+    // An old backup has not been checked.
     const problem = await findDamage(db, driver, signal);
     if (problem !== null)
       throw new StorageError(

@@ -4,7 +4,6 @@ import type { ReducerContext } from "../../../store/context.js";
 import type { Migration } from "../../../store/reducer/migrations.js";
 import { type Evolving, storeMachine } from "../../../store/reducer/replicated-machine.js";
 import type { SimulatedCluster } from "../../simulated-cluster.js";
-import { isRefusal } from "../clients.js";
 import type { TaggedCommand, TaggedMachine } from "../machines.js";
 import { Dice } from "../plan.js";
 import {
@@ -69,17 +68,13 @@ export class Programs {
     return state.shape < this.cluster.rollouts.floor ? `migration ${state.shape + 1} is not logged` : null;
   }
 
-  /**
-   * An operator replaces the servers of an earlier release, and then raises the format, which `initial` needs. A new
-   * cluster may lack it too, if it was founded without a founder's report.
-   */
+  /** An operator replaces the servers of an earlier release, until the cluster has logged its state. */
   begin(): void {
     const { cluster } = this;
     cluster.clock.schedule(this.#dice.between([0, 2 * cluster.electionTimeoutMs]), () => {
       const earlier = cluster.members.find(({ id }) => this.#earlier.has(id));
       if (cluster.isEnding || (earlier === undefined && this.stores.states.origin !== null)) return;
-      if (earlier === undefined) this.#raiseFormat();
-      else if (this.#logsInitial && !cluster.faults.isOver) earlier.callable?.server.stop();
+      if (this.#logsInitial && !cluster.faults.isOver) earlier?.callable?.server.stop();
       this.begin();
     });
   }
@@ -138,14 +133,5 @@ export class Programs {
       return tryOut(migration);
     };
     return machine;
-  }
-
-  #raiseFormat(): void {
-    const { cluster } = this;
-    const run = cluster.servers.find(({ isLeading }) => isLeading)?.callable;
-    const onError = (error: unknown): void => {
-      if (!isRefusal(error)) cluster.fail(error);
-    };
-    run?.follow("upgrade", run.node.upgrade({ timeoutMs: 1000 }), () => undefined, onError);
   }
 }
