@@ -10,7 +10,7 @@ export class FormatHold {
   /** They stay within the limits of their node, and keep their deadlines. */
   proposals: Proposal[] = [];
 
-  constructor(private readonly core: Pick<RaftCore, "configuration">) {}
+  constructor(private readonly core: Pick<RaftCore, "configuration" | "founding" | "leaderId">) {}
 
   /** A proposal also waits behind those that are not released yet, so that it can't overtake them. */
   holds({ isRemote }: Proposal): boolean {
@@ -20,6 +20,12 @@ export class FormatHold {
   /** Returns the proposals that may go on now. */
   release(): readonly Proposal[] {
     return this.proposals.length > 0 && hasMinFormat(this.core.configuration) ? this.proposals.splice(0) : NONE;
+  }
+
+  /** Returns the proposals that have waited for a leader whose cluster this empty node has not joined after all. */
+  abandon(): readonly Proposal[] {
+    const { founding, leaderId } = this.core;
+    return founding !== null && leaderId === null ? this.proposals.splice(0) : NONE;
   }
 
   forgetDone(): void {
