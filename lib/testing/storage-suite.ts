@@ -46,7 +46,7 @@ export function storageSuite(newFixture: () => StorageFixture | Promise<StorageF
 function logCases(newFixture: NewFixture): ComplianceCase[] {
   return [
     storeCase(newFixture, "a new store is empty, at term 0, without a vote", async (store) => {
-      const { incarnation = 0, ...state } = store.state ?? {};
+      const { incarnation = 0, anotherPastSlot: _slot, ...state } = store.state ?? {};
       assert.deepEqual(state, {
         hardState: { term: 0, votedFor: null },
         snapshot: null,

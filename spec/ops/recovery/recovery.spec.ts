@@ -65,7 +65,7 @@ function copyOriginal(): void {
 
 async function stateOf(path: string): Promise<RecoveredState> {
   const storage = new FileStorage({ path });
-  const { commit, ...state } = await storage.open(OWNER).finally(() => storage.close());
+  const { commit, anotherPastSlot: _slot, ...state } = await storage.open(OWNER).finally(() => storage.close());
   // Only the first `open` finds a final commit index.
   return commit === undefined ? state : { ...state, commit: { ...commit, isFinal: false } };
 }

@@ -113,7 +113,7 @@ describe("a reducer that breaks the rules", () => {
     const results = await original.apply(batchOf(...new Array<Step>(70).fill((state) => [state])));
     expect(results.filter(({ ok }) => ok)).toHaveLength(62); // the initial state has two levels
     await restored.restore(original.snapshot());
-    expect(restored.current.value).toEqual(original.current.value);
+    expect(restored.current.value).toEqual({ ...original.current.value, isRestored: true });
   });
 
   it("S104 can't begin with a state that is not plain data", () => {

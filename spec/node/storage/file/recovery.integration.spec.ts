@@ -202,7 +202,8 @@ describe("a closing record that can't be written", () => {
 
 async function openAndClose(path: string): Promise<RecoveredState> {
   const storage = new FileStorage({ path });
-  return await storage.open(IDENTITY).finally(() => storage.close());
+  const { anotherPastSlot: _slot, ...state } = await storage.open(IDENTITY).finally(() => storage.close());
+  return state;
 }
 
 async function readAgain(path: string, last: number): Promise<Entry[]> {
