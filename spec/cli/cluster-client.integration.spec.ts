@@ -233,7 +233,8 @@ describe("ClusterClient", () => {
     });
 
     it("sends nothing to another node that has this address in its container", async () => {
-      const body = Buffer.from(JSON.stringify(report("a")[1]));
+      // One body serves as the members and as the discovery.
+      const body = Buffer.from(JSON.stringify({ ...(report("a")[1] as object), history: 1 }));
       const send = jest.spyOn(fixture.http, "send").mockResolvedValue({ status: 200, headers: {}, body });
       await expect(fixture.client(["raft_a:8101"]).node("b", "POST", "/elections")).rejects.toThrow("leads to a");
       expect(new Set(send.mock.calls.map(([method]) => method))).toEqual(new Set(["GET"]));
