@@ -20,9 +20,7 @@ import type { LogId, LogIndex } from "../core/entry.js";
 import { InvariantError } from "../core/invariant.js";
 import { applyBlockedError, diagnoseMetrics } from "../events/diagnosis.js";
 import type { NodeInternals } from "../events/internals.js";
-import { describeProblem, problemOf } from "../events/problems/rules.js";
 import { isOutvoted } from "../events/verdict.js";
-import { list } from "../events/words.js";
 import type { Migrator } from "../node/comparison/context.js";
 import { requireCoordinationService } from "../store/coordination/coordination-service.js";
 import { estimateBytes } from "../store/pending-bytes.js";
@@ -35,7 +33,7 @@ import type { MemberProgram } from "./base/program.js";
 import { actionCodec, type Call, transactionIn } from "./entries/calls.js";
 import type { SqliteMachine } from "./machine.js";
 import { MemberReports } from "./member-reports.js";
-import { membersBeforeChangeover, obstacleToChangeover } from "./migrations/changeover.js";
+import { delayOfChangeover, obstacleToChangeover } from "./migrations/changeover.js";
 import { SqliteMigrator } from "./migrations/migrator.js";
 import type { StoredTimer } from "./timers/timer-index.js";
 import { actionOf } from "./timers/timer-rows.js";
@@ -224,10 +222,9 @@ export class DatabaseMember implements Migrator, CommandGate {
     const { host, machine } = this.parts;
     const metrics = host.node.metrics.value;
     if (metrics.leaderId === null) return diagnoseMetrics(metrics);
-    const members = list(membersBeforeChangeover(host, machine));
-    if (members !== "") return describeProblem(problemOf("upgradeBlocked", host.node.id, { members }));
     const need = `the call needs ${machine.logsEffects ? `migration ${machine.version + 1}` : "the switch to openDatabase"}`;
-    return `${need}; ${this.migrator.delay ?? this.migrator.obstacle ?? "it is under way, so allow more time"}`;
+    const delay = delayOfChangeover(host, machine) ?? this.migrator.delay ?? this.migrator.obstacle;
+    return `${need}; ${delay ?? "it is under way, so allow more time"}`;
   }
 
   /** An empty member gets the database, because the log may have calls that today's code would run differently. */
@@ -244,6 +241,10 @@ export class DatabaseMember implements Migrator, CommandGate {
   get now(): number {
     const { stamps } = this.parts.host;
     return stamps.isKnown ? stamps.next().clusterTime : this.internals.clock.wallTime();
+  }
+
+  get equalIndex(): LogIndex {
+    return this.internals.stream.fold.current.comparison?.equalIndex ?? 0;
   }
 
   /** Emits when `isWaiting` or `check` may have changed, although the database has not. */
@@ -303,7 +304,8 @@ export class DatabaseMember implements Migrator, CommandGate {
     if (this.holds(envelope)) await this.whenOpen(envelope, limits);
     this.check();
     const obstacle = obstacleToChangeover(machine);
-    if (obstacle !== null) throw new ActionRefusedError(obstacle, {}, "store");
+    if (obstacle !== null)
+      throw new ActionRefusedError(`the database takes no writes, because ${obstacle}`, {}, "store");
     if (!host.stamps.isKnown) await host.stamps.whenReady(limits);
     const input = isSqlBatch(call) ? call.statements : [call.name, ...call.args];
     const run = (trial: Trial, kept?: Tried): Tried => {
@@ -360,11 +362,9 @@ export class DatabaseMember implements Migrator, CommandGate {
     return new ConfigError([Object.defineProperty(wrong, "value", { enumerable: false })]);
   }
 
-  /** A comparison of all members ends the doubt, unless this one has `compare: false`. */
   private requireNoDoubt(): void {
     const { doubtedAt } = this.parts.machine;
-    const { comparison } = this.internals.stream.fold.current;
-    if (doubtedAt <= (comparison?.equalIndex ?? Infinity)) return;
+    if (doubtedAt === null) return;
     throw new DivergedError(
       `with openSqlite, this member has run entry ${doubtedAt} with code that needs a later migration, so it may lack acknowledged writes. It serves again once a comparison finds all members equal; if they differ, replace this member`,
     );

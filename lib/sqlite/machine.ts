@@ -52,7 +52,7 @@ interface MachineParts {
   readonly program: MemberProgram;
   readonly clock: Pick<Clock, "now" | "wallTime" | "schedule" | "yield">;
   /** What the member knows of its cluster. No applied entry may depend on it. */
-  readonly cluster?: { now(): number };
+  readonly cluster?: { now(): number; equalIndex(): LogIndex };
 }
 
 interface Opened extends Connected {
@@ -112,10 +112,9 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   logsEffects = false;
   /** Null if the program's migrations continue the logged ones. */
   conflict: Conflict | null = null;
-  /** See `OwnTables.doubtedAt`. It outlasts the changeover in this run. */
-  doubtedAt: LogIndex = 0;
   /** What the idempotency keys take in a checkpoint. */
   keyBytes = (): number => 0;
+  private storedDoubt: LogIndex | null = null;
   private place: Opened | null = null;
 
   constructor(private readonly parts: MachineParts) {
@@ -162,6 +161,12 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     return this.logsEffects ? null : (this.place?.tables.takenName ?? null);
   }
 
+  /** `OwnTables.doubtedAt`, until a comparison has found all members equal after that entry. */
+  get doubtedAt(): LogIndex | null {
+    const { storedDoubt } = this;
+    return storedDoubt !== null && storedDoubt > (this.parts.cluster?.equalIndex() ?? 0) ? storedDoubt : null;
+  }
+
   /** Why the cluster has refused this member's text of the next migration; null if it has not. */
   get refusal(): string | null {
     const last = this.migrations.value.at(-1);
@@ -184,7 +189,6 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
       new OwnTables(file.db).open();
       const timers = await this.timersIn(file.db);
       const { tables } = this.attach(this.filesOf(file, calendar));
-      this.doubtedAt = tables.doubtedAt;
       this.timers.replaceWith(timers);
       this.showAll(tables.index);
       return tables.mark;
@@ -265,6 +269,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
         const { tables } = this.opened;
         tables.mark = mark;
         tables.dropResults(keepResultsAfter);
+        if (this.storedDoubt !== null && this.doubtedAt === null) tables.forgetDoubt();
       });
     // This checkpoint can wait, so it must not end the backup of a full disk.
     if (this.logsEffects && this.disk.copies.isFrozen) this.reading(store);
@@ -410,8 +415,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
   private takeNewRows(timers: TimerIndex): void {
     const wasLegacy = !this.logsEffects && this.version > 0;
     this.damage.next(null);
-    const { index, doubtedAt } = this.attach(this.opened).tables;
-    this.doubtedAt = doubtedAt;
+    const { index } = this.attach(this.opened).tables;
     this.timers.replaceWith(timers);
     this.transitions.latest = index;
     if (index > 0 && this.transitions.isObserved) this.transitions.note({ id: idOf(index), index, origin: "snapshot" });
@@ -450,6 +454,7 @@ export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknow
     this.logsEffects = tables.logsEffects;
     const legacy = this.legacy ?? (tables.needsLegacy ? this.createLegacy() : null);
     legacy?.load(tables);
+    this.storedDoubt = tables.doubtedAt;
     files.versions.lacksWritesOf = tables.lacksWritesOf;
     const connected = this.connect(files, tables);
     const effects = this.logsEffects ? this.effectsOn(connected) : null;

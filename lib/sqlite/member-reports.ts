@@ -5,13 +5,12 @@ import { warn, type Warn } from "../base/warning.js";
 import type { LogIndex } from "../core/entry.js";
 import { hasMinFormat } from "../core/versions.js";
 import { warnerOf } from "../events/warnings.js";
-import { list } from "../events/words.js";
 import type { Host } from "../store/sessions/hosting.js";
 import type { Divergence } from "./applying/apply.js";
 import type { MemberProgram } from "./base/program.js";
 import type { LoggedMigration } from "./file/own-tables.js";
 import type { SqliteMachine } from "./machine.js";
-import { membersBeforeChangeover } from "./migrations/changeover.js";
+import { delayOfChangeover, obstacleToChangeover } from "./migrations/changeover.js";
 import { isSame } from "./migrations/checks/edited-list.js";
 import { refusalOf } from "./migrations/migrator.js";
 
@@ -59,14 +58,10 @@ export class MemberReports {
       map(() => machine.timers.hasParked),
       distinctUntilChanged(),
     );
-    const awaited = machine.sqliteVersions.compared.pipe(
-      map(() => this.awaitedMembers()),
-      distinctUntilChanged(),
-    );
     lifetime.add(hasParked.subscribe((isParked) => this.setProblem("timerWaits", isParked)));
     lifetime.add(merge(machine.migrations, trials).subscribe(() => this.reportFailedMigration(hasFailedTrial())));
     lifetime.add(machine.schemaStopsWrites.subscribe((stops) => this.setProblem("schemaStopsWrites", stops)));
-    lifetime.add(awaited.subscribe((members) => this.reportAwaited(members)));
+    lifetime.add(machine.sqliteVersions.compared.subscribe(() => this.reportChangeover()));
   }
 
   private warnOnce(code: `RXRAFT_${string}`, message: string): void {
@@ -128,17 +123,13 @@ export class MemberReports {
     else problems.raise("migrationFailed", { version: String(machine.conflict?.version ?? machine.version + 1) });
   }
 
-  /** The members for which the changeover waits. As long as the cluster lacks its format, the engine names them. */
-  private awaitedMembers(): string {
+  /** As long as the cluster lacks its format, the engine lists this problem. */
+  private reportChangeover(): void {
     const { host, machine } = this.parts;
-    const { membership } = host.internals.stream.fold.current;
-    return hasMinFormat(membership.committed) ? list(membersBeforeChangeover(host, machine)) : "";
-  }
-
-  private reportAwaited(members: string): void {
-    const { problems } = this.parts.host.internals;
-    if (members === "") problems.clear("upgradeBlocked");
-    else problems.raise("upgradeBlocked", { members });
+    const { problems, stream } = host.internals;
+    const cause = obstacleToChangeover(machine) ?? delayOfChangeover(host, machine);
+    if (cause === null || !hasMinFormat(stream.fold.current.membership.committed)) problems.clear("upgradeBlocked");
+    else problems.raise("upgradeBlocked", { cause });
   }
 
   private setProblem(code: "timerWaits" | "schemaStopsWrites" | "databaseDamaged", exists: boolean): void {

@@ -28,7 +28,7 @@ export class KeyExpiry {
     return ttlMs !== undefined || this.#turns.has(incoming.socket);
   }
 
-  /** A node's first put with a TTL waits for the cluster's time, and raises the cluster's format. */
+  /** A node's first put with a TTL waits for the cluster's time. */
   async propose(
     { incoming: { socket }, gone: signal }: Exchange,
     command: KvCommand,

@@ -1,5 +1,6 @@
 import type { NodeId } from "../../core/entry.js";
 import { isBarred } from "../verdict.js";
+import { list } from "../words.js";
 import { type Facts, type Rule, type Verdict, whileUnfit } from "./rule.js";
 
 export const STATE_PROBLEMS = {
@@ -18,11 +19,11 @@ export const STATE_PROBLEMS = {
     severity: "critical",
     subject: "node",
     title: "Writes wait for an upgrade",
-    message: "<node> takes no writes, because it waits for <members> to run this release of rxraft.",
+    message: "<node> takes no writes, because <cause>.",
     nextStep:
-      "Stop the members of the earlier release, and start all members with this one. Remove a member that is gone for good.",
+      "Start each member that it waits for with this release, or remove one that is gone for good. If the cause is a migration, deploy it.",
     about:
-      "A cluster [from an earlier release](../operations/upgrading.md#from-an-earlier-release) needs every member for its upgrade, also each learner. Until then, this member writes nothing that the others could misread. A member with a database may answer no queries either.",
+      "A cluster [from an earlier release](../operations/upgrading.md#from-an-earlier-release) needs every member for its upgrade, also each learner. Until then, this member writes nothing that the others could misread. A member with a database may answer no queries either. An earlier database may also [need a migration](../operations/upgrading.md#if-the-database-needs-a-migration).",
     afterMs: 5_000,
     blocksCalls: true,
   },
@@ -129,4 +130,9 @@ function findDifference({ comparison, nodeId }: Facts): Verdict {
       { outvoted: outvoted.length === 0 ? "" : `, and a majority has outvoted ${outvoted.join(", ")}` },
     ]
   );
+}
+
+/** The usual `cause` of `upgradeBlocked`. */
+export function describeAwaited(members: readonly string[]): string {
+  return `it waits for ${list(members)} to run this release of rxraft`;
 }

@@ -51,7 +51,7 @@ export class Actions {
   async stay({ session, secret }: Calls["stay"][0], rights: Rights, limits: Limits): Promise<Calls["stay"][1]> {
     const { wills } = this.coordinationService;
     allowOf(rights);
-    // A store that has never had a will must not write an entry of their format.
+    // A store without a context can get no new wills, so it needs no entry.
     return wills !== null && (this.served.hasContext || wills.has(session))
       ? wills.renew(session, secret, limits)
       : [false, 0];

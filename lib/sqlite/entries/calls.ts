@@ -30,7 +30,7 @@ export interface Call {
   readonly forgetsRefusal?: true;
 }
 
-/** Has no effect unless the database has the version before.  */
+/** Has no effect unless the database has the version before. */
 export interface Migration {
   /** The version that it leads to. */
   readonly migration: number;

@@ -125,12 +125,13 @@ export class OwnTables {
     return NAMES_OF_CHANGEOVER.find((name) => this.has(name)) ?? null;
   }
 
-  /**
-   * The entry that `openSqlite` has run with code for a later schema, so that the rows may lack acknowledged writes. It is
-   * 0 if there is none, and after the changeover.
-   */
-  get doubtedAt(): LogIndex {
-    return this.logsEffects ? 0 : (this.additions.doubted_at ?? 0);
+  /** The entry that `openSqlite` has run with code for a later schema, so that the rows may lack acknowledged writes. */
+  get doubtedAt(): LogIndex | null {
+    return this.additions.doubted_at ?? null;
+  }
+
+  forgetDoubt(): void {
+    this.sql`UPDATE raft SET doubted_at = NULL`;
   }
 
   /** The number of migrations before the changeover. */

@@ -1,6 +1,7 @@
 /** Applies the entries of `openSqlite`: every member runs the application's code, inside a savepoint for each entry. */
 import type { Committed } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
+import { list } from "../../events/words.js";
 import type { BugWarnings } from "../../store/bug-warnings.js";
 import type { RecentExceptions } from "../../store/recent-exceptions.js";
 import type { Reduced, StoreEntry } from "../../store/reducer/replicated-machine.js";
@@ -18,6 +19,9 @@ import type { Connection } from "./connection.js";
 /** SQLite has no codes for the ways in which a statement can miss the schema. */
 const MISSES_SCHEMA =
   /no such (table|column|index)|has no column named|has \d+ columns but|\d+ values for \d+ columns|ON CONFLICT clause does not match/;
+
+/** What only `openDatabase` gives a transaction. */
+const NEWER_CONTEXT = ["orm", "client", "at", "whenGone", "cancel"];
 
 export interface ApplyContext {
   readonly program: MemberProgram;
@@ -71,22 +75,27 @@ function runCall(place: ApplyContext, call: Call, index: LogIndex, now: number):
   // To refuse the call would lose a write that was acknowledged. The node stops instead, and keeps its log.
   if (transaction === undefined) throw cannotReplay(index, `this node has no transaction "${name}"`);
   if (call.forgetsRefusal === true) tables.forgetRefusal();
+  const context = { sql: connection.transactionSql, now, seed, user };
+  const tooNew = new Set<string>();
+  for (const part of NEWER_CONTEXT) Object.defineProperty(context, part, { get: () => void tooNew.add(part) });
   const outcome = outcomeOf(place, index, now, () => {
     requireVersion(place, call.version);
-    const context = { sql: connection.transactionSql, now, seed, user };
     return invoke(transaction, context, args);
   });
-  // The same holds if the transaction has been edited for a migration that comes after this entry.
+  // The same holds if the transaction has been edited: for `openDatabase`, or for a migration after this entry.
+  if (tooNew.size > 0) throw cannotReplay(index, `the transaction "${name}" uses ${list(tooNew)} of its context`);
   if (!outcome.ok && MISSES_SCHEMA.test(outcome.message) && tables.version < program.migrations.length)
-    throw cannotReplay(index, `the transaction "${name}" fails with "${outcome.message}"`);
+    throw cannotReplay(index, `the transaction "${name}" fails with "${outcome.message}"`, tables.version);
   if (!outcome.ok && name !== null)
     place.bugs.note(place.exceptions.get(index), `the transaction ${name}`, "action", index);
   return outcome;
 }
 
-function cannotReplay(index: LogIndex, reason: string): Error {
+/** @param version the schema that the entry has met, if the call may rightly have failed on it. */
+function cannotReplay(index: LogIndex, reason: string, version?: number): Error {
+  const ifUnchanged = version === undefined ? "" : `. If they are unchanged, leave out the migrations after ${version}`;
   return new Error(
-    `entry ${index} was logged by openSqlite, and can't be applied, because ${reason}. Nothing is lost: start once with the transactions and migrations that wrote it`,
+    `entry ${index} was logged by openSqlite, and can't be applied, because ${reason}. Nothing is lost: start once with the transactions and migrations that wrote it${ifUnchanged}`,
   );
 }
 

@@ -1,8 +1,8 @@
 /** When and how a cluster changes from the rules of `openSqlite` to those of `openDatabase`. */
 import { BASIS_FORMAT, EVOLUTION_FORMAT } from "../../base/formats.js";
-import { isVoter, membersOf } from "../../core/configuration.js";
-import type { NodeId } from "../../core/entry.js";
+import { membersOf } from "../../core/configuration.js";
 import { isRestoredIndex } from "../../core/restored.js";
+import { describeAwaited } from "../../events/problems/state-rules.js";
 import { NO_HEAD } from "../../store/sessions/basis.js";
 import type { Host } from "../../store/sessions/hosting.js";
 import type { SqliteMachine } from "../machine.js";
@@ -13,28 +13,30 @@ export const FIRST_HEAD = "@0";
 
 const CALL = { timeoutMs: 3_000, traceparent: null };
 
-/** Says why this member can't log the changeover; null if it can, or need not. The rows can still be read. */
+/** Says why this member's program can't change over; null if it can, or need not. The rows can still be read. */
 export function obstacleToChangeover(machine: SqliteMachine): string | null {
-  const { takenName, pending } = machine;
-  if (takenName === null || pending !== null) return null;
-  return `the database takes no writes, because rxraft needs the name ${takenName}; append a migration that renames it, such as ALTER TABLE ${takenName} RENAME TO reminders, and use the new name in your code`;
+  const { logsEffects, pending, refusal, takenName, version } = machine;
+  if (logsEffects || pending !== null) return null;
+  // After the changeover, a member with that text would refuse its reads too.
+  if (refusal !== null) return `migration ${version + 1} was refused; correct or remove it`;
+  if (takenName === null) return null;
+  return `rxraft needs the name ${takenName}; append a migration that renames it, such as ALTER TABLE ${takenName} RENAME TO reminders, and use the new name in your code`;
 }
 
-/**
- * The members that may still run `openSqlite`, and would fail at the changeover. A new database has no such members.
- * After a restore, the members that have yet to join have no data, and may never start.
- */
-export function membersBeforeChangeover(host: Host, machine: SqliteMachine): NodeId[] {
-  if (machine.logsEffects || machine.version === 0 || !machine.isOpen) return [];
+/** Says which members may still run `openSqlite`, and would fail at the changeover; null if none does. */
+export function delayOfChangeover(host: Host, machine: SqliteMachine): string | null {
+  if (machine.logsEffects || machine.version === 0 || !machine.isOpen) return null; // a new database has no such members
   const { membership, lastLog } = host.internals.stream.fold.current;
-  const configuration = membership.effective;
-  const hasYetToJoin = (id: NodeId): boolean =>
-    isRestoredIndex(lastLog.index) && !isVoter(configuration, id) && configuration.nodes[id]?.autoPromote === true;
-  return membersOf(configuration).filter((id) => {
+  const { voters, nodes } = membership.effective;
+  // The members that have yet to join a restored cluster have no data, and may never start.
+  const isRestoredAlone = isRestoredIndex(lastLog.index) && voters.length === 1 && voters[0] === host.node.id;
+  const awaited = membersOf(membership.effective).filter((id) => {
     if (id === host.node.id) return false;
     const facts = machine.disk.peers.get(id);
-    return facts === undefined ? !hasYetToJoin(id) : facts.runsOpenDatabase !== true;
+    if (facts !== undefined) return facts.runsOpenDatabase !== true;
+    return !(isRestoredAlone && nodes[id]?.autoPromote === true);
   });
+  return awaited.length === 0 ? null : describeAwaited(awaited);
 }
 
 /**

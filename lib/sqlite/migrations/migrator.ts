@@ -13,7 +13,7 @@ import { isRoomier } from "../disk/admission.js";
 import type { Host } from "../../store/sessions/hosting.js";
 import type { MemberProgram } from "../base/program.js";
 import type { SqliteMachine } from "../machine.js";
-import { membersBeforeChangeover, obstacleToChangeover, stepToChangeover } from "./changeover.js";
+import { delayOfChangeover, obstacleToChangeover, stepToChangeover } from "./changeover.js";
 import type { Rounds } from "../writing/rounds.js";
 import { onlyAdds } from "../statements/migration-script.js";
 import type { Trial, Tried } from "../writing/trial/trial.js";
@@ -92,7 +92,7 @@ export class SqliteMigrator {
     const { host, machine } = this.parts;
     if (this.ended.signal.aborted || this.failure !== null || this.delay !== null) return false;
     if (machine.logsEffects) return machine.pending !== null;
-    return obstacleToChangeover(machine) === null && membersBeforeChangeover(host, machine).length === 0;
+    return (obstacleToChangeover(machine) ?? delayOfChangeover(host, machine)) === null;
   }
 
   private get followsRestore(): boolean {

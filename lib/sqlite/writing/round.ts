@@ -183,7 +183,7 @@ export class Round {
       [IS_UPKEEP]: pending.item.isUpkeep,
       ...(limits.signal && { signal: limits.signal }),
     };
-    // An earlier release looks for the format only here. It must stop, rather than apply the entry by its own rules.
+    // A build with a lower format looks for it only here. It must stop, rather than apply the entry by its own rules.
     const ofEnvelope = "format" in envelope ? envelope.format : 0;
     const format = "format" in entry && entry.format > ofEnvelope ? { format: entry.format } : null;
     return this.parts.host.submit(Object.assign({}, envelope, { command: entry, basis }, format), options).then(

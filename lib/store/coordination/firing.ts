@@ -106,7 +106,7 @@ export class Firing {
     const limit = stamps.calendar.now() - this.last.endedAt > BURST_MS ? FIRST_LIMIT : this.limit;
     this.isProposing = true;
     try {
-      if (!stamps.isKnown) await stamps.whenReady(limits); // a restored cluster has timers before it has their format
+      if (!stamps.isKnown) await stamps.whenReady(limits);
       this.ownIndex = await this.fireDue(limit, limits);
     } catch (error) {
       this.failedAt = stamps.calendar.now();

@@ -41,7 +41,7 @@ export interface Timer {
   readonly payload: Uint8Array | null;
   /** Only a will has it. */
   readonly client?: WillOwner;
-  /** Marks a will whose client is gone. No digest includes it, because members of earlier releases don't set it. */
+  /** Marks a will whose client is gone. No digest includes it, because a snapshot of an earlier release lacks it. */
   readonly wasWill?: true;
 }
 

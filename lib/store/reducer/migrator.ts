@@ -185,7 +185,7 @@ export class ReducerMigrator implements Migrator {
     this.parts.machine.hosting.refusals.clear();
   }
 
-  /** Warns if this member's actions stop older members. One that doesn't tell its version counts as not upgraded. */
+  /** Warns if this member's actions stop older members. One that has answered no check counts as not upgraded. */
   noteFirstVerdict({ comparison, heard, versions = {} }: Verdict): void {
     const { comparer, machine, node } = this.parts;
     const { version = 0, versionOf } = machine.evolution.program;

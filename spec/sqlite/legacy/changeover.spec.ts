@@ -1,6 +1,5 @@
 import { join } from "node:path";
 import Database from "better-sqlite3";
-import { pause } from "../../../lib/base/waits.js";
 import { FORMAT } from "../../../lib/core/versions.js";
 import {
   createRaftNode,
@@ -41,10 +40,10 @@ describeWithSqlite("the data of openSqlite", () => {
   let directory: string;
   let events: RaftEvent[];
 
-  function stopped({ migration = NOTES, format = FORMAT, ids = IDS } = {}): void {
+  function stopped({ migration = NOTES, format = FORMAT, ids = IDS, later = [] as object[] } = {}): void {
     world = new VirtualDatabases();
     world.network.setFaults({ delayMs: [1, 1] });
-    disks = earlierDisks(ids, format, logOf(migration));
+    disks = earlierDisks(ids, format, [...logOf(migration), ...later.map((entry) => actionCodec.encode(entry))]);
     directory = emptyDirectory();
     events = [];
   }
@@ -83,6 +82,13 @@ describeWithSqlite("the data of openSqlite", () => {
     await world.drive(node.start());
     running.set(id, node);
     return applied;
+  }
+
+  /** The start fails, or the member fails soon after it. */
+  async function failureOf(program: object): Promise<never> {
+    const db = await open("a", program);
+    await world.advance(5_000);
+    throw new Error(db.metrics.value.fatalError ?? "the member still runs");
   }
 
   const changeovers = () => events.filter(({ type }) => type === "ChangedOver").map(({ nodeId }) => nodeId);
@@ -167,6 +173,16 @@ describeWithSqlite("the data of openSqlite", () => {
     expect(await a.read(texts)).toEqual(["one", "two", "three"]);
   });
 
+  it("is still read while the program has a migration that was refused, and changes over without it", async () => {
+    const text = "ALTER TABLE memos ADD hue";
+    stopped({ ids: ["a"], later: [{ type: "plain", format: 3, command: { migration: 2, text } }] });
+    const db = await open("a", { ...PROGRAM, migrations: [NOTES, text] });
+    await world.advance(10_000);
+    expect(await world.drive(db.read(texts))).toEqual(["one", "two"]);
+    expect(problemsOf(db)).toEqual(["a takes no writes, because migration 2 was refused; correct or remove it."]);
+    expect(await world.drive((await open("a")).run("add", "three"))).toBe(3);
+  });
+
   describe("with a table raft_timers of the application", () => {
     const migration = `${NOTES}; CREATE TABLE raft_timers (name); INSERT INTO raft_timers VALUES ('tea')`;
     const withMigrations = (...later: string[]) => ({ ...PROGRAM, migrations: [migration, ...later] });
@@ -182,6 +198,9 @@ describeWithSqlite("the data of openSqlite", () => {
       await expect(refused).rejects.toThrow(TransactionRefusedError);
       await expect(refused).rejects.toThrow(`append a migration that renames it, such as ${RENAME}`);
 
+      await world.advance(5_000);
+      expect(problemsOf(old)).toEqual([expect.stringContaining(RENAME)]);
+
       const a = await open("a", withMigrations(RENAME, "CREATE TABLE tags (name)"));
       await world.drive(a.run("add", "three"));
       const b = await open("b", withMigrations(RENAME, "CREATE TABLE tags (name)"));
@@ -196,6 +215,9 @@ describeWithSqlite("the data of openSqlite", () => {
       await expect(world.drive(wrong.migrate(2))).rejects.toThrow("no such table: raft_timer");
       expect(cluster.warnings).toEqual([expect.stringContaining("RXRAFT_MIGRATION_FAILED")]);
       expect(await world.drive(wrong.read(texts))).toEqual(["one", "two"]);
+      await expect(world.drive(wrong.run("add", "early"))).rejects.toThrow(
+        "migration 2 was refused; correct or remove it",
+      );
       expect(await world.drive((await open("a", withMigrations(RENAME))).run("add", "three"))).toBe(3);
     });
   });
@@ -208,6 +230,10 @@ describeWithSqlite("the data of openSqlite", () => {
 
     it.each([
       ["a deleted transaction", { migrations: [NOTES], transactions: {} }],
+      [
+        "a transaction that uses an ORM",
+        { migrations: [NOTES], transactions: { add: ({ orm }: { orm: { insert(): void } }) => orm.insert() } },
+      ],
       [
         "a new column",
         editedTo((sql, text) => sql`INSERT INTO notes (text, hue) VALUES (${text}, 1)`, "ALTER TABLE notes ADD hue"),
@@ -225,14 +251,19 @@ describeWithSqlite("the data of openSqlite", () => {
       ],
     ])("stops the member at %s, and has all rows with the old code", async (_, program) => {
       stopped({ ids: ["a"] });
-      const failure = open("a", program).then(async (db) => {
-        await world.drive(pause(5_000, world.clock));
-        throw new Error(db.metrics.value.fatalError ?? "the member still runs");
-      });
-      await expect(failure).rejects.toThrow("start once with the transactions and migrations that wrote it");
+      await expect(failureOf(program)).rejects.toThrow("start once with the transactions and migrations that wrote it");
       const db = await open("a", { migrations: [NOTES], transactions: { add } });
       expect(await world.drive(db.read(texts))).toEqual(["one", "two"]);
     });
+  });
+
+  it("says how to get past a call that has rightly failed for a missing table", async () => {
+    const command = { name: "execute", args: ["DELETE FROM memos"], version: 1, now: 0, seed: "" };
+    stopped({ ids: ["a"], later: [{ type: "plain", command }] });
+    const next = { ...PROGRAM, migrations: [NOTES, "CREATE TABLE memos (text)"] };
+    await expect(failureOf(next)).rejects.toThrow("If they are unchanged, leave out the migrations after 1");
+    await world.drive((await open("a")).read(texts));
+    expect(await world.drive((await open("a", next)).run("add", "three"))).toBe(3);
   });
 
   describe("with a member that has doubted its rows", () => {
@@ -252,12 +283,17 @@ describeWithSqlite("the data of openSqlite", () => {
     it("serves there once a comparison finds all members equal", async () => {
       const [, b] = await reopenInDoubt("");
       await world.drive(b.run("add", "three"));
-      expect(await world.drive(b.read(texts))).toEqual(["one", "two", "three"]);
+      await stop("c");
+      expect(await world.drive((await open("b")).read(texts))).toEqual(["one", "two", "three"]);
     });
 
-    it("serves only on the others if it lacks a row", async () => {
+    it("serves only on the others if it lacks a row, also after the changeover and a restart", async () => {
       const [a, b] = await reopenInDoubt("DELETE FROM notes WHERE text = 'two'");
       await expect(world.drive(b.read(texts))).rejects.toThrow(DivergedError);
+      expect(changeovers()).toContain("b");
+      const again = await open("b");
+      await expect(world.drive(again.read(texts))).rejects.toThrow(DivergedError);
+      await expect(world.drive(again.run("add", "wrong"))).rejects.toThrow(DivergedError);
       expect(await world.drive(a.read(texts))).toEqual(["one", "two"]);
     });
   });

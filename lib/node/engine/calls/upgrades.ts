@@ -8,8 +8,8 @@ import { isMember, isVersions, type Versions } from "../../../core/configuration
 import { isValidId, type NodeId } from "../../../core/entry.js";
 import type { TurnOutput } from "../../../core/turn.js";
 import { covers, MIN_FORMAT, NO_VERSIONS, REPORT_INTERVAL_MS, versionsOf } from "../../../core/versions.js";
-import { list } from "../../../events/words.js";
 import { RULES } from "../../../events/problems/rules.js";
+import { describeAwaited } from "../../../events/problems/state-rules.js";
 import type { NodeContext } from "../context.js";
 import { ProblemList } from "../problem-list.js";
 
@@ -161,7 +161,7 @@ export class Upgrades {
     this.blockedSince = Math.min(this.blockedSince, now);
     if (now - this.blockedSince < (RULES.upgradeBlocked.afterMs ?? 0)) return;
     const awaited = this.membersBelow(MIN_VERSIONS) ?? [leaderId];
-    this.problems.replace(awaited.length === 0 ? [] : [{ members: list(awaited) }]);
+    this.problems.replace(awaited.length === 0 ? [] : [{ cause: describeAwaited(awaited) }]);
   }
 
   /** Null if the leader has not answered. */
