@@ -211,22 +211,6 @@ export class DatabaseMember implements Migrator, CommandGate {
     return fired.findLast((applied) => applied !== null)?.index ?? null;
   }
 
-  private writeCall(command: unknown, options: CallOptions, timeoutMs: number): Promise<Applied<unknown>> | null {
-    const call = sqlBatchIn(command) ?? transactionIn(this.parts.program, command);
-    if (call === null) return null;
-    const limits = limitsOf("propose", options, timeoutMs, this.internals.clock);
-    return this.enqueue(command as WorkItem["envelope"], call, limits, options);
-  }
-
-  private diagnose(): string {
-    const { host, machine } = this.parts;
-    const metrics = host.node.metrics.value;
-    if (metrics.leaderId === null) return diagnoseMetrics(metrics);
-    const need = `the call needs ${machine.logsEffects ? `migration ${machine.version + 1}` : "the switch to openDatabase"}`;
-    const delay = delayOfChangeover(host, machine) ?? this.migrator.delay ?? this.migrator.obstacle;
-    return `${need}; ${delay ?? "it is under way, so allow more time"}`;
-  }
-
   /** An empty member gets the database, because the log may have calls that today's code would run differently. */
   get needsSnapshot(): boolean {
     return this.parts.machine.version > 0;
@@ -254,9 +238,13 @@ export class DatabaseMember implements Migrator, CommandGate {
 
   /** Makes one attempt of a command of the sessions. See `Hosting.write`. */
   write(command: unknown, options: CallOptions): Promise<Applied<unknown>> {
-    const { host } = this.parts;
+    const { host, program } = this.parts;
     try {
-      return this.writeCall(command, options, host.checkCall(options)) ?? host.propose(command, options);
+      const timeoutMs = host.checkCall(options);
+      const call = sqlBatchIn(command) ?? transactionIn(program, command);
+      if (call === null) return host.propose(command, options);
+      const limits = limitsOf("propose", options, timeoutMs, this.internals.clock);
+      return this.enqueue(command as WorkItem["envelope"], call, limits, options);
     } catch (error) {
       return Promise.reject(error as Error);
     }
@@ -277,6 +265,15 @@ export class DatabaseMember implements Migrator, CommandGate {
 
   private async waitWhile(isHeld: () => boolean, limits: Limits): Promise<void> {
     while (isHeld()) await this.gate.pass(isHeld, limits, () => this.diagnose());
+  }
+
+  private diagnose(): string {
+    const { host, machine } = this.parts;
+    const metrics = host.node.metrics.value;
+    if (metrics.leaderId === null) return diagnoseMetrics(metrics);
+    const need = `the call needs ${machine.logsEffects ? `migration ${machine.version + 1}` : "the switch to openDatabase"}`;
+    const delay = delayOfChangeover(host, machine) ?? this.migrator.delay ?? this.migrator.obstacle;
+    return `${need}; ${delay ?? "it is under way, so allow more time"}`;
   }
 
   private review(): void {

@@ -37,7 +37,7 @@ export function planLockWait(
 }
 
 /** 0 if there is no claim. */
-export function longestTtlOf({ claims }: Pick<CoordinationView, "claims">): number {
+export function longestTtlOf(claims: CoordinationView["claims"]): number {
   return claims.reduce((longest, { ttlMs }) => Math.max(longest, ttlMs), 0);
 }
 

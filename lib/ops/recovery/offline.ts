@@ -33,7 +33,7 @@ import { userPath } from "../../node/storage/user-path.js";
 import { openBackup } from "./backup.js";
 import { nextHistoryStart } from "./history-start.js";
 import { checkLockWait, longestTtlInLog, longestTtlOf, planLockWait } from "./lock-wait.js";
-import { tablesInSnapshot } from "./snapshot-tables.js";
+import { claimsInSnapshot } from "./snapshot-claims.js";
 
 /** The log is copied in parts of this size. */
 const COPY_BYTES = 4 << 20;
@@ -196,7 +196,7 @@ async function holdsCheckpoint(storage: Storage): Promise<boolean> {
 
 async function longestTtlIn(storage: Storage, state: RecoveredState): Promise<number> {
   const snapshot = await usableSnapshot(storage, state);
-  let longest = snapshot === null ? 0 : longestTtlOf(await tablesInSnapshot(snapshot.chunks));
+  let longest = snapshot === null ? 0 : longestTtlOf(await claimsInSnapshot(snapshot.chunks));
   for await (const entries of logAfter(snapshot, storage, state)) longest = Math.max(longest, longestTtlInLog(entries));
   return longest;
 }
@@ -281,9 +281,8 @@ export async function restoreBackup(file: string, options: RestoreOptions): Prom
   const owner = await readIdentity(join(dataDir, IDENTITY_FILE));
   if (owner !== null) await withStorage(dataDir, owner, async (_, state) => requireEmpty(dataDir, state));
   const { info, agreedFormat, clusterId: savedId, ancestry, state: chunks } = await openBackup(file);
-  const tables = await tablesInSnapshot(chunks());
   const versions = { machine: 0, format: Math.min(FORMAT, agreedFormat) };
-  const locks = planLockWait(options.lockWaitMs, longestTtlOf(tables));
+  const locks = planLockWait(options.lockWaitMs, longestTtlOf(await claimsInSnapshot(chunks())));
   const { last, takenAt } = info;
   const statement = [
     `Node ${id} in ${dataDir} begins a new cluster with the state of ${file}.`,
