@@ -17,8 +17,8 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "f42b01c73cf27e98",
-    committed: 171,
+    digest: "9c35364ceb3187e0",
+    committed: 219,
   },
   {
     seed: 16,
