@@ -14,7 +14,7 @@ it("`status` names lost files, and `backup` saves the member that has applied th
   const cluster = await KvCluster.open("abc");
   const lose = (id: string): Promise<unknown> => {
     rmSync(cluster.pathOf(`${id}/rxraft.json`));
-    return until(cluster.server(id), ({ hasLostFiles }) => hasLostFiles === true);
+    return until(cluster.server(id), ({ hasLostFiles }) => hasLostFiles);
   };
   try {
     const endpoints = ["a", "b", "c"].map((id) => cluster.url(id));

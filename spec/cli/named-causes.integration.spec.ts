@@ -57,7 +57,7 @@ long(it)("a member that was removed while it was down says so in /readyz, in sta
   await waitFor(node, ({ leaderId }) => leaderId === "a" || leaderId === "b");
   expect(await fixture.run("member remove", ["c"], [cluster.url("a")])).toMatchObject({ code: 0 });
   await cluster.start("c");
-  await waitFor(cluster.server("c").node, ({ isRemoved }) => isRemoved === true);
+  await waitFor(cluster.server("c").node, ({ isRemoved }) => isRemoved);
 
   for (const [method, path] of [
     ["GET", "/readyz"],

@@ -154,7 +154,7 @@ it("a member without SQLite lists a disk that another program has filled, until 
     jest
       .spyOn(promises, "statfs")
       .mockResolvedValue({ bsize: 1 << 20, blocks: 100_000, bavail: share * 100_000 } as StatsFs);
-  const isListed = ({ problems }: RaftMetrics) => problems?.some(({ code }) => code === "diskLow") === true;
+  const isListed = ({ problems }: RaftMetrics) => problems?.some(({ code }) => code === "diskLow");
   leave(0.02);
   const { storage: low } = await waitFor(node, isListed, { timeoutMs: 20_000 });
   expect(low).toMatchObject({ freeBytes: 2_000 * 2 ** 20, marginBytes: -1_000 * 2 ** 20 });

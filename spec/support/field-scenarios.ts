@@ -56,7 +56,7 @@ export const FIELD_SCENARIOS = {
       reporter: (event) => void events.push(event),
     });
     removeInUse(dataDir);
-    await waitFor(node, ({ hasLostFiles }) => hasLostFiles === true);
+    await waitFor(node, ({ hasLostFiles }) => hasLostFiles);
     return events;
   },
 

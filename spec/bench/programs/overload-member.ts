@@ -71,7 +71,7 @@ function openStore() {
 const store = kind === "a plain node" ? null : await openStore();
 const node = store?.node ?? (await openRaftNode({ ...options, stateMachine }));
 await waitFor(node, ({ leaderId }) => leaderId !== null, { timeoutMs: 60_000 });
-node.metrics.subscribe(({ problems = [] }) => problems.forEach(({ code }) => seen.problems.add(code)));
+node.metrics.subscribe(({ problems }) => problems.forEach(({ code }) => seen.problems.add(code)));
 if (store !== null) {
   const authorize = ({ headers }: { headers: { authorization?: string | undefined } }) => ({
     user: headers.authorization ?? "",

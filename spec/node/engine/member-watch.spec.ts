@@ -143,7 +143,7 @@ describe("a member that gains, but is still behind five minutes after its return
       const [from, to] = round % 2 === 0 ? [leader.id, other] : [other, leader.id];
       await Promise.all([cluster.node(from).transferLeadership(to), cluster.advance(1_000)]);
       await write(23, 10 * KB, to);
-      listings.push(cluster.node(to).metrics.value.problems?.some(({ subject }) => subject === slow) === true);
+      listings.push(cluster.node(to).metrics.value.problems?.some(({ subject }) => subject === slow));
     }
     expect(listings).toEqual(listings.map((_, round) => 24 * (round + 1) > 300));
   });

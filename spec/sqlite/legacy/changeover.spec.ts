@@ -15,6 +15,7 @@ import { restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
 import { actionCodec } from "../../../lib/sqlite/entries/calls.js";
 import { defined } from "../../support/defined.js";
 import { earlierDisks, earlierMembers } from "../../support/earlier-members.js";
+import { longButFirst } from "../../support/long.js";
 import { add, NOTES, PROGRAM, texts } from "../databases.js";
 import { clusters } from "../members.js";
 import { describeWithSqlite, scratchDirectories } from "../support.js";
@@ -158,20 +159,23 @@ describeWithSqlite("the data of openSqlite", () => {
     expect(changeovers().sort()).toEqual(IDS);
   });
 
-  it("changes over after a restore, although the other members have yet to join", async () => {
-    stopped({ format: 3 });
-    const [old] = [await open("a"), await open("b")];
-    await world.advance(3_000);
-    const file = join(directory, "backup");
-    await world.drive(saveBackup(old, file));
-    expect(changeovers()).toEqual([]);
+  longButFirst(it.each)([false, true])(
+    "changes over after a restore, before others join (isolate: %s)",
+    async (isolate) => {
+      stopped({ format: 3 });
+      const [old] = [await open("a"), await open("b")];
+      await world.advance(3_000);
+      const file = join(directory, "backup");
+      await world.drive(saveBackup(old, file));
+      expect(changeovers()).toEqual([]);
 
-    const members = await cluster(...IDS);
-    await restoreBackup(file, { id: "a", peers: members.peers, dataDir: members.nodeOf("a").dataDir });
-    const a = await members.open("a", PROGRAM);
-    await a.run("add", "three");
-    expect(await a.read(texts)).toEqual(["one", "two", "three"]);
-  });
+      const members = await cluster(...IDS);
+      await restoreBackup(file, { id: "a", peers: members.peers, dataDir: members.nodeOf("a").dataDir });
+      const a = await members.open("a", PROGRAM, { isolate });
+      await a.run("add", "three");
+      expect(await a.read(texts)).toEqual(["one", "two", "three"]);
+    },
+  );
 
   it("is still read while the program has a migration that was refused, and changes over without it", async () => {
     const text = "ALTER TABLE memos ADD hue";

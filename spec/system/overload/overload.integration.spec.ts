@@ -94,7 +94,7 @@ describe("a cluster that gets more writes than it can take", () => {
       const [connections, codes] = [new Set<string>(), new Set<string>()];
       for (const member of cluster.members) {
         (await cluster.openClient([member], true)).connection.subscribe((each) => connections.add(each));
-        member.metrics.subscribe(({ problems = [] }) => problems.forEach(({ code }) => codes.add(code)));
+        member.metrics.subscribe(({ problems }) => problems.forEach(({ code }) => codes.add(code)));
       }
       await cluster.drive(new Load(cluster).offer(await cluster.writers("members"), 3, 60_000, { timeoutMs }));
       await cluster.drive(cluster.sleep(130_000));

@@ -133,7 +133,7 @@ describe("real work goes on while a test hurries the clock:", () => {
     const [close, stop] = [storage.close.bind(storage), transport.stop.bind(transport)];
     storage.close = () => begin().then(close);
     transport.stop = () => begin().then(stop);
-    const { node } = create({ clock, peers: undefined, ...(part === "files" ? { storage } : { transport }) } as never);
+    const { node } = create({ clock, peers: undefined, ...(part === "files" ? { storage } : { transport }) });
     await node.start();
     const stopped = node.stop();
     await eventually(() => call.hasBegun);

@@ -151,7 +151,7 @@ export const APPLICATION_CASES: Cases<typeof APPLICATION_PROBLEMS> = {
     try {
       await waitFor(node, ({ leadership }) => leadership?.established === true, patience);
       await fetch(url, { method: "PUT", body: "x".repeat(8_000) });
-      await waitFor(node, ({ problems }) => problems?.some(({ code }) => code === "quotaNearLimit") === true, patience);
+      await waitFor(node, ({ problems }) => problems?.some(({ code }) => code === "quotaNearLimit"), patience);
       await sees([node], "a");
       await fetch(url, { method: "DELETE" });
       await waitFor(node, ({ problems }) => problems?.length === 0, patience);

@@ -121,7 +121,7 @@ long(test)("a burst of 100,000 writes raises nothing, although one follower need
   throttle(cluster, "c", 200_000);
   const codes = new Set<string>();
   for (const { metrics } of cluster.running)
-    metrics.subscribe(({ problems = [] }) => problems.forEach(({ code }) => codes.add(code)));
+    metrics.subscribe(({ problems }) => problems.forEach(({ code }) => codes.add(code)));
   await cluster.run(Promise.all(Array.from({ length: 100_000 }, () => cluster.store("a").dispatch(null))));
   expect(await cluster.until(() => cluster.store("c").state.value === 100_000)).toBeGreaterThan(3_000);
   await cluster.settle(60_000);
@@ -138,7 +138,7 @@ test("a member that catches up with an old backlog doesn't list its pipe", async
   await cluster.advance(1_200_000);
   throttle(cluster, late, 2_000);
   const [codes, ages] = [new Set<string>(), [0]];
-  (await cluster.restart(late)).metrics.subscribe(({ problems = [], application }) => {
+  (await cluster.restart(late)).metrics.subscribe(({ problems, application }) => {
     for (const { code } of problems) codes.add(code);
     ages.push(application?.pipes?.[0]?.ageMs ?? 0);
   });
