@@ -117,6 +117,7 @@ export class DatabaseMember implements Migrator, CommandGate {
     };
     this.lifetime.add(machine.current.subscribe(wake));
     this.lifetime.add(machine.sqliteVersions.compared.subscribe(() => this.migrator.wake()));
+    this.lifetime.add(machine.sqliteVersions.compared.subscribe(() => this.gate.review()));
     this.reports.start(() => this.migrator.failure !== null, this.reviewed);
   }
 
@@ -137,7 +138,10 @@ export class DatabaseMember implements Migrator, CommandGate {
   }
 
   holds(command: unknown): boolean {
-    return this.isWaiting && (sqlBatchIn(command) ?? transactionIn(this.parts.program, command)) !== null;
+    const { host, machine, program } = this.parts;
+    // While old members run, a write must not get the advice to edit the code: that code would stop at their calls.
+    if (!this.isWaiting && delayOfChangeover(host, machine) === null) return false;
+    return (sqlBatchIn(command) ?? transactionIn(program, command)) !== null;
   }
 
   whenOpen(command: unknown, limits: Limits): Promise<void> {

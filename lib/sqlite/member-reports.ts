@@ -127,7 +127,7 @@ export class MemberReports {
   private reportChangeover(): void {
     const { host, machine } = this.parts;
     const { problems, stream } = host.internals;
-    const cause = obstacleToChangeover(machine) ?? delayOfChangeover(host, machine);
+    const cause = delayOfChangeover(host, machine) ?? obstacleToChangeover(machine);
     if (cause === null || !hasMinFormat(stream.fold.current.membership.committed)) problems.clear("upgradeBlocked");
     else problems.raise("upgradeBlocked", { cause });
   }

@@ -20,7 +20,7 @@ export function obstacleToChangeover(machine: SqliteMachine): string | null {
   // After the changeover, a member with that text would refuse its reads too.
   if (refusal !== null) return `migration ${version + 1} was refused; correct or remove it`;
   if (takenName === null) return null;
-  return `rxraft needs the name ${takenName}; append a migration that renames it, such as ALTER TABLE ${takenName} RENAME TO reminders, and use the new name in your code`;
+  return `rxraft needs the name ${takenName}; stop all members, append a migration that renames it, such as ALTER TABLE ${takenName} RENAME TO reminders, and use the new name in your code`;
 }
 
 /** Says which members may still run `openSqlite`, and would fail at the changeover; null if none does. */

@@ -213,6 +213,15 @@ describeWithSqlite("the data of openSqlite", () => {
       expect([await world.drive(b.read(texts)), b.state.value]).toEqual([["one", "two", "three"], { version: 3 }]);
     });
 
+    it("names an old member before it advises that migration", async () => {
+      stopped({ migration });
+      await openOld("c");
+      const [a] = [await open("a", withMigrations()), await open("b", withMigrations())];
+      await world.advance(10_000);
+      await expect(world.drive(a.run("add", "early"))).rejects.toThrow(/it waits for c to run this release/);
+      expect(problemsOf(a)).toEqual([expect.stringContaining("waits for c")]);
+    });
+
     it("keeps its rows if that migration is wrong, and takes the corrected one", async () => {
       stopped({ migration, ids: ["a"] });
       const wrong = await open("a", withMigrations("ALTER TABLE raft_timer RENAME TO reminders"));
