@@ -62,7 +62,7 @@ describe("the page of options", () => {
     ["Stores", "open/open.ts#OpenReplicatedOptions"],
     ["Migrations", "store/reducer/migrations.ts#Migration"],
     ["Sessions", "store/sessions/session-limits.ts#SessionLimits"],
-    ["SQLite", "open/sqlite/open.ts#DatabaseOptions"],
+    ["SQLite", "open/sqlite/options.ts#DatabaseOptions"],
     ["Clients", "remote/client/connect.ts#ConnectOptions"],
     ["watchCluster", "remote/watch/watch-cluster.ts#WatchOptions"],
     ["Locks", "store/coordination/lock.ts#LockOptions"],

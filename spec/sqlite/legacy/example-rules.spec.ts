@@ -9,7 +9,8 @@ import { call, CLUSTER_TIME, type OldLog, oldLogs, PROPOSER_TIME, refusal } from
 const DONE = { value: undefined };
 const transactions = { ...PROGRAM.transactions, execute, look: ({ now }: Context) => now };
 const starNew = (text: string) => ({ ...call("starNew", text), version: 2 });
-const columns = (sql: Sql) => sql<{ name: string }>`SELECT name FROM pragma_table_info('notes')`.map(({ name }) => name);
+const columns = (sql: Sql) =>
+  sql<{ name: string }>`SELECT name FROM pragma_table_info('notes')`.map(({ name }) => name);
 
 function expectRulesOfExample(log: OldLog, text: string): void {
   expect(log.apply(starNew(text))).toEqual([DONE]);
@@ -44,7 +45,11 @@ describeWithSqlite("a logged call of the example", () => {
     expect(log.migrate("")).toEqual(DONE);
     for (const text of ["three", "four"]) {
       expect(log.apply(starNew(text))).toEqual([refusal("last_insert_rowid() differs")]);
-      expect(log.apply(call("stamp"), call("insist", text), call("look"))).toEqual([DONE, DONE, { value: CLUSTER_TIME }]);
+      expect(log.apply(call("stamp"), call("insist", text), call("look"))).toEqual([
+        DONE,
+        DONE,
+        { value: CLUSTER_TIME },
+      ]);
       await log.restart();
     }
   });

@@ -1,3 +1,4 @@
+import { CoordinationService } from "../../../lib/store/coordination/coordination-service.js";
 import { BehaviorSubject } from "rxjs";
 import { AccessError, ActionRefusedError } from "../../../lib/index.js";
 import { defined } from "../../support/defined.js";
@@ -230,14 +231,18 @@ describe("a will", () => {
     expect(textsOf("a")).toEqual(["here", "first", "second"]);
   });
 
-  test("of a client of an earlier release fires when its session ends", async () => {
+  test("that was logged for a client of an earlier release fires when its session ends", async () => {
     const { cluster, connect, dispatch, textsOf } = await started({ sessions: { sessionTimeoutMs: 40_000 } });
     const old = await connect();
-    old.network.fateOf = (call) => (
-      delete (call as { isRenewing?: true }).isRenewing,
-      call.type === "stay" ? "loseCall" : "deliver"
-    );
-    await dispatch(old, HERE);
+    old.network.fateOf = (call) => (call.type === "stay" ? "loseCall" : "deliver");
+    // Such a client didn't renew its wills, and its entries say so.
+    const { propose } = CoordinationService.prototype;
+    const spy = jest.spyOn(CoordinationService.prototype, "propose");
+    spy.mockImplementation(function (this: CoordinationService, command: { terms?: { isRenewing?: true } }, ...rest) {
+      delete command.terms?.isRenewing;
+      return propose.call(this, command, ...rest);
+    });
+    await dispatch(old, HERE).finally(() => spy.mockRestore());
     expect(await cluster.until(() => textsOf("a").includes("gone"))).toBeGreaterThanOrEqual(40_000);
   });
 
