@@ -20,6 +20,7 @@ import type { LogId, LogIndex } from "../core/entry.js";
 import { InvariantError } from "../core/invariant.js";
 import { applyBlockedError, diagnoseMetrics } from "../events/diagnosis.js";
 import type { NodeInternals } from "../events/internals.js";
+import { describeProblem, problemOf } from "../events/problems/rules.js";
 import { isOutvoted } from "../events/verdict.js";
 import type { Migrator } from "../node/comparison/context.js";
 import { requireCoordinationService } from "../store/coordination/coordination-service.js";
@@ -275,9 +276,10 @@ export class DatabaseMember implements Migrator, CommandGate {
     const { host, machine } = this.parts;
     const metrics = host.node.metrics.value;
     if (metrics.leaderId === null) return diagnoseMetrics(metrics);
+    const cause = delayOfChangeover(host, machine);
+    if (cause !== null) return describeProblem(problemOf("upgradeBlocked", host.node.id, { cause }));
     const need = `the call needs ${machine.logsEffects ? `migration ${machine.version + 1}` : "the switch to openDatabase"}`;
-    const delay = delayOfChangeover(host, machine) ?? this.migrator.delay ?? this.migrator.obstacle;
-    return `${need}; ${delay ?? "it is under way, so allow more time"}`;
+    return `${need}; ${this.migrator.delay ?? this.migrator.obstacle ?? "it is under way, so allow more time"}`;
   }
 
   private review(): void {

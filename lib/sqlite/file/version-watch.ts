@@ -79,13 +79,12 @@ export class VersionWatch {
    */
   obstacleTo(migration: string): string | null {
     const { told, own } = this;
-    const older = this.others.flatMap((id) => {
-      const version = told.get(id) ?? own;
-      return isOlder(version, own) ? [[id, version] as const] : [];
-    });
-    if (older.length > 0) return this.obstacleBy(older, migration);
+    const older = [...told].filter(([, version]) => isOlder(version, own));
+    if ((older.length === 0 && this.knowsMajority) || this.isPortable(migration)) return null;
+    const versions = [...new Set(older.map(([, version]) => version))].sort().join(" and ");
+    if (older.length > 0)
+      return `it is not known to work with SQLite ${versions}; upgrade better-sqlite3 on ${namesOf(older)}, or remove a member that is gone for good`;
     const silent = this.others.filter((id) => !told.has(id));
-    if (this.knowsMajority || this.isPortable(migration)) return null;
     return `it may need SQLite ${own}, and the version on ${silent.join(", ") || "the other members"} is unknown; start the members that are down, or remove a member that is gone for good`;
   }
 
@@ -93,12 +92,6 @@ export class VersionWatch {
   explainRollback(ranWith: string): string | null {
     if (ranWith === this.own) return null;
     return `It ran with SQLite ${ranWith}, and this member has ${this.own}. The acknowledged rows are on ${this.membersWith(ranWith)}; take a backup there before you replace any member`;
-  }
-
-  private obstacleBy(older: readonly (readonly [NodeId, string])[], migration: string): string | null {
-    if (this.isPortable(migration)) return null;
-    const versions = [...new Set(older.map(([, version]) => version))].sort().join(" and ");
-    return `it is not known to work with SQLite ${versions}; upgrade better-sqlite3 on ${namesOf(older)}, or remove a member that is gone for good`;
   }
 
   private isPortable(migration: string): boolean {
