@@ -1,6 +1,7 @@
 import { unknownOptions } from "../base/check.js";
 import { ConfigError, type ConfigProblem, messageOf, RaftError } from "../base/errors.js";
 import { isJoint, majorityOf } from "../core/configuration.js";
+import { hasMinFormat } from "../core/versions.js";
 import { type CompareOptions, compareOptionsOf } from "../node/engine/comparison/options.js";
 import { SimulatedCluster } from "./simulated-cluster.js";
 import { FAULT_NAMES } from "./simulation/faults.js";
@@ -196,7 +197,7 @@ function checkOptions(
 function switchOffAMinority(cluster: SimulatedCluster): SimulatedServer[] {
   const dice = new Dice(cluster.seed, "minority");
   if (cluster.plan.faults.length === 0 || !canSpareAServer(cluster) || dice.chance(0.5)) return [];
-  if (cluster.stores?.programs.needsAllMembers === true) return [];
+  if (cluster.stores?.programs.needsAllMembers === true || !hasMinFormat(cluster.configuration)) return [];
   const voters = cluster.members.filter(({ id }) => cluster.configuration.voters.includes(id));
   const off = dice.shuffled(voters).slice(majorityOf(voters.length));
   for (const server of off) {

@@ -43,7 +43,7 @@ export const TIME_MUTANTS: readonly Mutant[] = [
     edits: [
       [
         "this.machine.apply(judged.entries)",
-        "this.machine.apply(judged.entries.map((e) => e.firing && this.stamps?.isReady ? { ...e, entryContext: { ...e.entryContext, now: Math.max(e.entryContext.now, this.stamps.next().clusterTime - 20) } } : e))",
+        "this.machine.apply(judged.entries.map((e) => e.firing && this.stamps?.isKnown ? { ...e, entryContext: { ...e.entryContext, now: Math.max(e.entryContext.now, this.stamps.next().clusterTime - 20) } } : e))",
       ],
     ],
     circumstances: TIMERS,

@@ -55,9 +55,9 @@ export class Programs {
     return this.#logsInitial && this.wrongId === null;
   }
 
-  /** True while no action can be logged unless all members are up, because they must agree on a version or a format. */
+  /** True while no action can be logged unless all members are up, because `initial` may need a version that all agree on. */
   get needsAllMembers(): boolean {
-    return (this.cluster.rollouts.floor > 0 || this.stores.time !== null) && this.stores.states.origin === null;
+    return this.cluster.plan.hasRollouts === true && this.stores.states.origin === null;
   }
 
   /** Names the entry that the members should log once the faults have ended; null for none. */
