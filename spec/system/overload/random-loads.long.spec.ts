@@ -1,5 +1,6 @@
 /** The promise itself: if no call on a healthy member or a client fails without load shedding, none fails with it. */
 import { Admission } from "../../../lib/node/admission.js";
+import { numbers } from "../../node/storage/children/random.js";
 import { scratchDirectories } from "../../sqlite/support.js";
 import { seeded } from "../../support/fuzz.js";
 import { BusyCluster } from "./busy-cluster.js";
@@ -9,6 +10,9 @@ import { drawPlan, type Plan, runPlan } from "./random-load.js";
 const emptyDirectory = scratchDirectories();
 
 async function run(plan: Plan, sheds: boolean) {
+  // Both runs get the same jitter. Otherwise it alone decides whether a call at the edge of its limit times out.
+  const below = numbers(plan.seed);
+  jest.spyOn(Math, "random").mockImplementation(() => below(2 ** 32) / 2 ** 32);
   await using cluster = await BusyCluster.open(plan.kind, emptyDirectory); // restores the mocks at its end
   if (!sheds) jest.spyOn(Admission.prototype, "admit").mockReturnValue(null);
   const { calls, others, ofDisturbed, hasLocks } = await runPlan(cluster, plan);
