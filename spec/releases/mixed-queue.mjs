@@ -1,5 +1,6 @@
 /** Members of two builds compete for one lock under long queues, in virtual time. */
 import assert from "node:assert/strict";
+import { createHash } from "node:crypto";
 import { ROOT } from "./common.mjs";
 import { load } from "./load.mjs";
 
@@ -28,11 +29,20 @@ function threadOf(clock) {
   };
 }
 
+/** Stores draw their jitter and their ids from these two sources. With them, a seed decides the whole run. */
+function seedChance(seed) {
+  let draws = 0;
+  const next = () => createHash("sha256").update(`${seed} ${draws++}`).digest().readUInt32LE();
+  Math.random = () => next() / 2 ** 32;
+  globalThis.crypto.getRandomValues = (array) => Object.assign(array, Array.from(array, next));
+}
+
 /**
  * Throws if two members hold the lock at once.
  * @returns the number of grants, and of the seconds in which a lock was held behind a queue longer than its TTL.
  */
 export async function competeUnderQueues(oldRoot, seed) {
+  seedChance(seed);
   let state = seed;
   const pick = (choices) => choices[((state = (Math.imul(state, 1103515245) + 12345) >>> 0) >>> 16) % choices.length];
   const clock = new VirtualClock();
