@@ -1,4 +1,4 @@
-import { setMaxListeners } from "node:events";
+import { once, setMaxListeners } from "node:events";
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Clock, MemoryDisk, MemoryStorage, type RaftMetrics, StoppedError } from "../../../lib/index.js";
@@ -107,7 +107,7 @@ export class Server {
       }),
     );
     this.process = { bank, machine: defined(opened[0]), killed };
-    this.watchSyncs(this.process.machine);
+    this.watchSyncs(this.process.machine, killed.signal);
     pipes?.runOn({ name: this.id, store: bank, clock: node.clock });
     views.followOn(bank, tablesOf(release), node.clock);
   }
@@ -129,12 +129,17 @@ export class Server {
     this.peers = null;
   }
 
-  private watchSyncs(machine: SqliteMachine): void {
+  private watchSyncs(machine: SqliteMachine, killed: AbortSignal): void {
     const { disk } = machine;
     const [sync, receive, adopt] = [machine.sync.bind(machine), disk.receive.bind(disk), disk.adopt.bind(disk)];
     const note = (): void => void (this.durable = this.readFiles());
-    disk.receive = async function* (...args) {
-      yield* receive(...args);
+    disk.receive = async function* (chunks, ...args) {
+      try {
+        yield* receive(untilKilled(chunks, killed), ...args);
+      } catch (error) {
+        if (killed.aborted) await new Promise(() => undefined); // a killed process learns of nothing
+        throw error;
+      }
       note();
     };
     disk.adopt = async (last) => {
@@ -170,4 +175,20 @@ function clockUntil(killed: AbortSignal, clock: Clock): Clock {
     schedule: (delayMs, callback) => clock.schedule(delayMs, ifAlive(callback)),
     yield: (callback) => clock.yield(ifAlive(callback)),
   };
+}
+
+/** The system closes the files of a killed process. Here, a transfer must fail for that, or it waits for ever. */
+async function* untilKilled(chunks: AsyncIterable<Uint8Array>, killed: AbortSignal): AsyncGenerator<Uint8Array> {
+  const iterator = chunks[Symbol.asyncIterator]();
+  const kill = once(killed, "abort").then(() => ({ done: true }) as const);
+  try {
+    while (!killed.aborted) {
+      const next = await Promise.race([iterator.next(), kill]);
+      if (next.done === true) break;
+      yield next.value;
+    }
+    killed.throwIfAborted();
+  } finally {
+    if (!killed.aborted) await iterator.return?.();
+  }
 }
