@@ -181,12 +181,14 @@ export class TurnLoop {
    * sign of a suspension is that the wall clock has jumped ahead of the monotonic clock. Setting the wall clock forward
    * looks the same, and also counts as a suspension.
    */
-  noticeSuspension(now: number, wallTime = this.options.clock.wallTime()): void {
+  noticeSuspension(now: number, wallTime = this.options.clock.wallTime(), isSecondLook = false): void {
     const { core, clock, stallThresholdMs } = this.options;
     const offsetMs = steadyWallTime(clock, wallTime) - now;
     const ms = offsetMs - this.wallOffsetMs;
     if (ms < 0) this.wallOffsetMs = offsetMs;
     if (ms < MIN_SUSPENSION_MS) return;
+    // A busy machine may have held this thread between the two readings. A suspension also shows in a second pair.
+    if (!isSecondLook) return this.noticeSuspension(clock.now(), clock.wallTime(), true);
     this.wallOffsetMs = offsetMs;
     this.suspendedAt = now;
     this.queue.unshift({ type: "suspended", ms });

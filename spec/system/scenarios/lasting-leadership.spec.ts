@@ -210,6 +210,19 @@ describe("a suspended machine", () => {
     expect(jobs).toMatchObject({ running: new Map([["a", 2]]), starts: 1 });
     await cluster.stop();
   });
+
+  test("S101 a thread that waits between its readings of the two clocks is not taken for one", async () => {
+    const { cluster } = await ledByA();
+    const { node, clock } = cluster.run("a");
+    await node.read("");
+    jest.spyOn(clock, "wallTime").mockImplementationOnce(() => {
+      cluster.clock.block(20);
+      return clock.wallTime();
+    });
+    expect(node.stalenessMs).toBe(0);
+    expect(node.stalenessMs).toBe(20);
+    await cluster.stop();
+  });
 });
 
 describe("the heartbeat interval", () => {
