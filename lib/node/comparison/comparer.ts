@@ -350,7 +350,10 @@ export class Comparer implements Inspector {
   }
 
   private take(verdict: Verdict): void {
-    const { comparison, heard, majority, tickets, values, delay, differedThrough = 0 } = verdict;
+    const { heard, majority, tickets, values, delay, differedThrough = 0 } = verdict;
+    // A leader that has restarted doesn't know when the members were last equal.
+    const equalIndex = Math.max(verdict.comparison.equalIndex, this.known.comparison.equalIndex);
+    const comparison = { ...verdict.comparison, equalIndex };
     const { migrator, order, resolved } = this.context;
     const { id } = resolved.core;
     const { digest } = this.sampler;
@@ -373,7 +376,7 @@ export class Comparer implements Inspector {
     // Members that have no majority for any state have no past to protect either, as with a reducer that reads the clock.
     if (heard.members.includes(id) && majority.length === 0 && this.doubt === "disputed") order({ type: "unbind" });
     const adopted = this.adopt(comparison);
-    const { difference, equalIndex } = comparison;
+    const { difference } = comparison;
     if (difference === null) this.reportedPaths.clear();
     else if (this.isNews(difference, comparison.unchecked)) {
       this.reportedPaths.add(difference.path);

@@ -300,6 +300,18 @@ describeWithSqlite("the data of openSqlite", () => {
       expect(await world.drive((await open("b")).read(texts))).toEqual(["one", "two", "three"]);
     });
 
+    it("goes on serving under a restarted leader that can't compare all members", async () => {
+      const [, b] = await reopenInDoubt("");
+      await world.drive(b.run("add", "three"));
+      await world.drive(b.node.transferLeadership("a"));
+      b.node.pauseElections();
+      await stop("c");
+      const a = await open("a");
+      await world.advance(30_000);
+      expect(a.metrics.value).toMatchObject({ leaderId: "a", comparison: { verdict: "unchecked" } });
+      expect(await world.drive(b.read(texts))).toEqual(["one", "two", "three"]);
+    });
+
     it("serves only on the others if it lacks a row, also after the changeover and a restart", async () => {
       const [a, b] = await reopenInDoubt("DELETE FROM notes WHERE text = 'two'");
       await expect(world.drive(b.read(texts))).rejects.toThrow(DivergedError);
