@@ -1,6 +1,6 @@
 import { MIN_FORMAT, versionsOf } from "../../../../lib/core/versions.js";
 import { msgpackCodec, NotLeaderError, sessionCodec, TimeoutError } from "../../../../lib/index.js";
-import { MemoryStorage } from "../../../../lib/node/storage/memory.js";
+import { MemoryDisk, MemoryStorage } from "../../../../lib/node/storage/memory.js";
 import { decodeConfiguration } from "../../../../lib/core/configuration.js";
 import { earlierDisks, earlierMembers } from "../../../support/earlier-members.js";
 import { longButFirst } from "../../../support/long.js";
@@ -92,6 +92,32 @@ describe("a node in a cluster whose member c has not reported the format", () =>
     earlier.delete("c");
     expect((await during(cluster.node("a").propose("late"))).value).toBe(1);
   });
+});
+
+it("refuses the held proposals of an empty node that loses its leader before it has joined", async () => {
+  const cluster = new MemoryCluster();
+  for (const id of ["a", "b"]) await cluster.start(id);
+  await cluster.leader(["a", "b"]);
+  cluster.disks.set("c", new MemoryDisk({ clock: cluster.clock, incarnation: 3 }));
+  cluster.network.intercept((_from, to, message) =>
+    to === "c" && message.type === "append" && message.entries.length > 0 && message.prev.index === 0
+      ? "drop"
+      : "deliver",
+  );
+  const { node } = await cluster.start("c");
+  await cluster.until(() => node.metrics.value.leaderId !== null);
+  const controller = new AbortController();
+  const held = [undefined, controller.signal].map((signal) =>
+    outcomeOf(node.propose("x", { timeoutMs: 60_000, signal })),
+  );
+  controller.abort();
+  cluster.network.isolate("c");
+  await cluster.advance(10_000);
+  expect(held[0]).toMatchObject({ state: "rejected", error: expect.any(NotLeaderError) });
+  expect(cluster.eventsOf("c", "ProposalRejected").filter(({ reason }) => reason === "notLeader")).toMatchObject([
+    { count: 1 },
+  ]);
+  await cluster.stop();
 });
 
 describe("the stores of a cluster with an earlier member", () => {
