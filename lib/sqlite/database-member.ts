@@ -149,15 +149,10 @@ export class DatabaseMember implements Migrator, CommandGate {
     return this.waitWhile(() => this.holds(command), limits);
   }
 
-  /** Waits for the changeover, and for this member's migrations. Throws like `Gate.pass` and `check`. */
-  async whenTakingBatches(limits: Limits): Promise<void> {
-    await this.waitWhile(() => this.isWaiting, limits);
-    this.check();
-  }
-
-  /** Runs a batch, and rolls it back. Call it in a read, after `whenTakingBatches`. */
+  /** Runs a batch, and rolls it back. Call it in a read, after `whenOpen`. */
   tryBatch(batch: SqlBatch): ReturnType<Trial["batch"]> {
     const { machine } = this.parts;
+    this.requireWritable();
     try {
       const { maxCommandBytes } = this.internals.encoded;
       const tried = machine.rehearse(this.now, maxCommandBytes, (trial) => trial.batch(batch));
@@ -305,10 +300,7 @@ export class DatabaseMember implements Migrator, CommandGate {
     const { host, machine } = this.parts;
     if (machine.isOpen && machine.disk.isApplyBlocked) throw applyBlockedError(host.node.id);
     if (this.holds(envelope)) await this.whenOpen(envelope, limits);
-    this.check();
-    const obstacle = obstacleToChangeover(machine);
-    if (obstacle !== null)
-      throw new ActionRefusedError(`the database takes no writes, because ${obstacle}`, {}, "store");
+    this.requireWritable();
     if (!host.stamps.isKnown) await host.stamps.whenReady(limits);
     const input = isSqlBatch(call) ? call.statements : [call.name, ...call.args];
     const run = (trial: Trial, kept?: Tried): Tried => {
@@ -332,6 +324,13 @@ export class DatabaseMember implements Migrator, CommandGate {
       run: bindContext(run),
     };
     return (await this.rounds.add(item)) as Applied<unknown>; // a call always has an entry
+  }
+
+  private requireWritable(): void {
+    this.check();
+    const obstacle = obstacleToChangeover(this.parts.machine);
+    if (obstacle !== null)
+      throw new ActionRefusedError(`the database takes no writes, because ${obstacle}`, {}, "store");
   }
 
   /** A refusal would be logged, and an idempotency key would repeat it after the migration. */

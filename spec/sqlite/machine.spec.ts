@@ -89,7 +89,7 @@ describeWithSqlite("SQLite as a machine on disk", () => {
     });
 
     it("throws for a transaction that it doesn't know, because other nodes may know it", () => {
-      expect(() => apply(call("erase", []))).toThrow('this node has no transaction "erase"');
+      expect(() => apply(call("erase", []))).toThrow('the transaction "erase" is missing on this node');
     });
 
     it("keeps the file still while a snapshot is read, and then shrinks the write-ahead log", async () => {

@@ -73,7 +73,7 @@ function runCall(place: ApplyContext, call: Call, index: LogIndex, now: number):
   const { name, args, seed, user = "" } = call;
   const transaction = name === null ? () => undefined : program.transactions[name];
   // To refuse the call would lose a write that was acknowledged. The node stops instead, and keeps its log.
-  if (transaction === undefined) throw cannotReplay(index, `this node has no transaction "${name}"`);
+  if (transaction === undefined) throw cannotReplay(index, name, "is missing on this node");
   if (call.forgetsRefusal === true) tables.forgetRefusal();
   const context = { sql: connection.transactionSql, now, seed, user };
   const tooNew = new Set<string>();
@@ -83,19 +83,19 @@ function runCall(place: ApplyContext, call: Call, index: LogIndex, now: number):
     return invoke(transaction, context, args);
   });
   // The same holds if the transaction has been edited: for `openDatabase`, or for a migration after this entry.
-  if (tooNew.size > 0) throw cannotReplay(index, `the transaction "${name}" uses ${list(tooNew)} of its context`);
+  if (tooNew.size > 0) throw cannotReplay(index, name, `uses ${list(tooNew)} of its context`, "let it throw there");
   if (!outcome.ok && MISSES_SCHEMA.test(outcome.message) && tables.version < program.migrations.length)
-    throw cannotReplay(index, `the transaction "${name}" fails with "${outcome.message}"`, tables.version);
+    throw cannotReplay(index, name, `fails (${outcome.message})`, `leave out the migrations after ${tables.version}`);
   if (!outcome.ok && name !== null)
     place.bugs.note(place.exceptions.get(index), `the transaction ${name}`, "action", index);
   return outcome;
 }
 
-/** @param version the schema that the entry has met, if the call may rightly have failed on it. */
-function cannotReplay(index: LogIndex, reason: string, version?: number): Error {
-  const ifUnchanged = version === undefined ? "" : `. If they are unchanged, leave out the migrations after ${version}`;
+/** @param step gets past a call that has failed from the beginning, if this one may have. */
+function cannotReplay(index: LogIndex, name: Call["name"], fault: string, step?: string): Error {
+  const ifUnchanged = step === undefined ? "" : `. If they are unchanged, ${step}`;
   return new Error(
-    `entry ${index} was logged by openSqlite, and can't be applied, because ${reason}. Nothing is lost: start once with the transactions and migrations that wrote it${ifUnchanged}`,
+    `entry ${index} was logged by openSqlite, and can't be applied, because the transaction "${name}" ${fault}. Nothing is lost: start once with the transactions and migrations that wrote it${ifUnchanged}`,
   );
 }
 

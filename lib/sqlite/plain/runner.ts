@@ -19,7 +19,7 @@ import { copyText } from "../../base/copy-text.js";
 interface Parts {
   readonly store: StoreCalls;
   readonly machine: Pick<SqliteMachine, "access">;
-  readonly member: Pick<DatabaseMember, "whenTakingBatches" | "tryBatch">;
+  readonly member: Pick<DatabaseMember, "whenOpen" | "tryBatch">;
   readonly clock: Clock;
   readonly requestTimeoutMs: number;
 }
@@ -66,7 +66,7 @@ export class PlainSqlRunner implements PlainSql {
   async dryRun({ batch }: Plan, options: CallOptions): Promise<StatementResult[]> {
     const { store, member, clock, requestTimeoutMs } = this.parts;
     const limits = limitsOf("read", options, requestTimeoutMs, clock);
-    await member.whenTakingBatches(limits);
+    await member.whenOpen({ type: "plain", command: batch }, limits);
     const timeoutMs = Math.max(1, limits.deadline - clock.now());
     const { entry, error } = await store.read(() => member.tryBatch(batch), { ...options, timeoutMs });
     if (!entry.outcome.ok) throw new TransactionRefusedError(entry.outcome.message, { cause: error });

@@ -1,5 +1,6 @@
 import { join } from "node:path";
 import Database from "better-sqlite3";
+import { firstValueFrom } from "rxjs";
 import { FORMAT } from "../../../lib/core/versions.js";
 import {
   createRaftNode,
@@ -11,17 +12,19 @@ import {
 } from "../../../lib/index.js";
 import { type DatabaseStore, type Sql, TransactionRefusedError } from "../../../lib/open/sqlite/index.js";
 import { openDatabaseIn } from "../../../lib/open/sqlite/open.js";
+import { opsHandler } from "../../../lib/ops/http/index.js";
 import { restoreBackup, saveBackup } from "../../../lib/ops/recovery/index.js";
 import { actionCodec } from "../../../lib/sqlite/entries/calls.js";
 import { defined } from "../../support/defined.js";
 import { earlierDisks, earlierMembers } from "../../support/earlier-members.js";
-import { longButFirst } from "../../support/long.js";
+import { long, longButFirst } from "../../support/long.js";
 import { add, NOTES, PROGRAM, texts } from "../databases.js";
-import { clusters } from "../members.js";
+import { clusters, until } from "../members.js";
 import { describeWithSqlite, scratchDirectories } from "../support.js";
 import { VirtualDatabases } from "../virtual-databases.js";
 
 const IDS = ["a", "b", "c"];
+const DELETE = "DELETE FROM notes";
 
 /** What `openSqlite` has logged for a first migration, and for two calls of `add`. */
 function logOf(migration: string): Uint8Array[] {
@@ -82,7 +85,7 @@ describeWithSqlite("the data of openSqlite", () => {
     const node = createRaftNode({ ...wiringOf(id), stateMachine });
     await world.drive(node.start());
     running.set(id, node);
-    return applied;
+    return { node, applied };
   }
 
   /** The start fails, or the member fails soon after it. */
@@ -90,6 +93,31 @@ describeWithSqlite("the data of openSqlite", () => {
     const db = await open("a", program);
     await world.advance(5_000);
     throw new Error(db.metrics.value.fatalError ?? "the member still runs");
+  }
+
+  /** What `rxraft sql` gets for a read, a dry run and a write. */
+  async function answersToSql(db: DatabaseStore<typeof PROGRAM.transactions>): Promise<unknown[]> {
+    const ops = opsHandler(db, { authorize: () => "admin", sql: "write" });
+    const answers = [];
+    for (const body of [{ sql: "SELECT text FROM notes" }, { sql: DELETE }, { sql: DELETE, write: true }]) {
+      const request = new Request("http://localhost/sql", { method: "POST", body: JSON.stringify(body) });
+      answers.push(await (await world.drive(ops.fetch(request))).text());
+    }
+    return answers;
+  }
+
+  /** Restores a backup from before the changeover, as the member a of a new cluster. */
+  async function restored(migration = NOTES) {
+    stopped({ format: 3, migration });
+    const program = { ...PROGRAM, migrations: [migration] };
+    const [old] = [await open("a", program), await open("b", program)];
+    await world.advance(3_000);
+    const file = join(directory, "backup");
+    await world.drive(saveBackup(old, file));
+    expect(changeovers()).toEqual([]);
+    const members = await cluster(...IDS);
+    await restoreBackup(file, { id: "a", peers: members.peers, dataDir: members.nodeOf("a").dataDir });
+    return members;
   }
 
   const changeovers = () => events.filter(({ type }) => type === "ChangedOver").map(({ nodeId }) => nodeId);
@@ -115,7 +143,7 @@ describeWithSqlite("the data of openSqlite", () => {
 
   it("doesn't change over while an old member runs, and says so to callers and operators", async () => {
     stopped();
-    const applied = await openOld("c");
+    const { applied } = await openOld("c");
     const [a, b] = [await open("a"), await open("b")];
     await world.advance(10_000);
     const write = world.drive(a.run("add", "early"));
@@ -128,6 +156,16 @@ describeWithSqlite("the data of openSqlite", () => {
     await open("c");
     await world.drive(a.run("add", "three"));
     expect(await world.drive(b.read(texts))).toEqual(["one", "two", "three"]);
+  });
+
+  it("waits for a learner, also as the sole voter", async () => {
+    stopped({ ids: ["a"] });
+    const { node } = await openOld("a");
+    await world.advance(3_000);
+    await world.drive(node.changeMembership({ add: { b: "b" } }));
+    const a = await open("a");
+    await world.advance(10_000);
+    expect([changeovers(), problemsOf(a)]).toEqual([[], [expect.stringContaining("waits for b to run")]]);
   });
 
   it("changes over once an old member is removed, also if that member knows no formats", async () => {
@@ -162,20 +200,21 @@ describeWithSqlite("the data of openSqlite", () => {
   longButFirst(it.each)([false, true])(
     "changes over after a restore, before others join (isolate: %s)",
     async (isolate) => {
-      stopped({ format: 3 });
-      const [old] = [await open("a"), await open("b")];
-      await world.advance(3_000);
-      const file = join(directory, "backup");
-      await world.drive(saveBackup(old, file));
-      expect(changeovers()).toEqual([]);
-
-      const members = await cluster(...IDS);
-      await restoreBackup(file, { id: "a", peers: members.peers, dataDir: members.nodeOf("a").dataDir });
+      const members = await restored();
       const a = await members.open("a", PROGRAM, { isolate });
       await a.run("add", "three");
       expect(await a.read(texts)).toEqual(["one", "two", "three"]);
     },
   );
+
+  long(it)("changes over after a restore while b already waits to join, and c never starts", async () => {
+    const members = await restored();
+    const b = await members.open("b", PROGRAM);
+    const early = b.run("add", "three");
+    const a = await members.open("a", PROGRAM);
+    await early;
+    expect(await a.read(texts)).toEqual(["one", "two", "three"]);
+  });
 
   it("is still read while the program has a migration that was refused, and changes over without it", async () => {
     const text = "ALTER TABLE memos ADD hue";
@@ -184,6 +223,8 @@ describeWithSqlite("the data of openSqlite", () => {
     await world.advance(10_000);
     expect(await world.drive(db.read(texts))).toEqual(["one", "two"]);
     expect(problemsOf(db)).toEqual(["a takes no writes, because migration 2 was refused; correct or remove it."]);
+    const refusal = expect.stringContaining("takes no writes, because migration 2 was refused");
+    expect(await answersToSql(db)).toEqual([expect.stringContaining('"two"'), refusal, refusal]);
     expect(await world.drive((await open("a")).run("add", "three"))).toBe(3);
   });
 
@@ -201,6 +242,8 @@ describeWithSqlite("the data of openSqlite", () => {
       const refused = world.drive(old.run("add", "early"));
       await expect(refused).rejects.toThrow(TransactionRefusedError);
       await expect(refused).rejects.toThrow(`append a migration that renames it, such as ${RENAME}`);
+      const advice = expect.stringContaining(RENAME);
+      expect(await answersToSql(old)).toEqual([expect.stringContaining('"two"'), advice, advice]);
 
       await world.advance(5_000);
       expect(problemsOf(old)).toEqual([expect.stringContaining(RENAME)]);
@@ -219,7 +262,16 @@ describeWithSqlite("the data of openSqlite", () => {
       const [a] = [await open("a", withMigrations()), await open("b", withMigrations())];
       await world.advance(10_000);
       await expect(world.drive(a.run("add", "early"))).rejects.toThrow(/it waits for c to run this release/);
-      expect(problemsOf(a)).toEqual([expect.stringContaining("waits for c")]);
+      const delay = expect.stringContaining("waits for c");
+      expect(problemsOf(a)).toEqual([delay]);
+      expect(await answersToSql(a)).toEqual([expect.stringContaining('"two"'), delay, delay]);
+    });
+
+    long(it)("waits for all members after a restore, once one has joined", async () => {
+      const members = await restored(migration);
+      const [a] = await Promise.all([members.open("a", withMigrations()), members.open("b", withMigrations())]);
+      await until(a, ({ membership }) => membership.committed.voters.includes("b"));
+      await expect(a.dispatch(["add", "early"], { timeoutMs: 500 })).rejects.toThrow("waits for c to run");
     });
 
     it("keeps its rows if that migration is wrong, and takes the corrected one", async () => {
@@ -279,6 +331,27 @@ describeWithSqlite("the data of openSqlite", () => {
     expect(await world.drive((await open("a", next)).run("add", "three"))).toBe(3);
   });
 
+  it("says how to get past a call that was refused for using an ORM too early", async () => {
+    const command = { name: "early", args: [], version: 1, now: 0, seed: "" };
+    stopped({ ids: ["a"], later: [{ type: "plain", command }] });
+    const programWith = (early: (context: { orm: unknown }) => unknown) => ({
+      migrations: [NOTES],
+      transactions: { add, early },
+    });
+    await expect(failureOf(programWith(({ orm }) => orm))).rejects.toThrow("unchanged, let it throw there");
+    const refusing = programWith(() => {
+      throw new Error("too early");
+    });
+    expect(await world.drive((await open("a", refusing)).run("add", "three"))).toBe(3);
+  });
+
+  it("warns that it ignores an edit of a logged migration", async () => {
+    stopped({ ids: ["a"] });
+    const db = await open("a", { ...PROGRAM, migrations: [`${NOTES}; CREATE TABLE tags (name)`] });
+    expect(await world.drive(db.read(texts))).toEqual(["one", "two"]);
+    expect(cluster.warnings).toEqual([expect.stringMatching(/^RXRAFT_MIGRATION_EDITED: a ignores its migration 1/)]);
+  });
+
   describe("with a member that has doubted its rows", () => {
     async function reopenInDoubt(edit: string) {
       stopped();
@@ -318,6 +391,7 @@ describeWithSqlite("the data of openSqlite", () => {
       expect(changeovers()).toContain("b");
       const again = await open("b");
       await expect(world.drive(again.read(texts))).rejects.toThrow(DivergedError);
+      await expect(world.drive(firstValueFrom(again.live(texts)))).rejects.toThrow(DivergedError);
       await expect(world.drive(again.run("add", "wrong"))).rejects.toThrow(DivergedError);
       expect(await world.drive(a.read(texts))).toEqual(["one", "two"]);
     });
