@@ -227,10 +227,6 @@ export class DatabaseMember implements Migrator, CommandGate {
     return stamps.isKnown ? stamps.next().clusterTime : this.internals.clock.wallTime();
   }
 
-  get equalIndex(): LogIndex {
-    return this.internals.stream.fold.current.comparison?.equalIndex ?? 0;
-  }
-
   /** Emits when `isWaiting` or `check` may have changed, although the database has not. */
   get changes(): Observable<void> {
     return this.reviewed;

@@ -3,6 +3,7 @@ import Database from "better-sqlite3";
 import { firstValueFrom } from "rxjs";
 import { FORMAT } from "../../../lib/core/versions.js";
 import {
+  ConfigError,
   createRaftNode,
   DivergedError,
   type MemoryDisk,
@@ -254,6 +255,24 @@ describeWithSqlite("the data of openSqlite", () => {
       await world.advance(1_000);
       expect(await world.drive(b.read((sql: Sql) => sql`SELECT name FROM reminders`))).toEqual([{ name: "tea" }]);
       expect([await world.drive(b.read(texts)), b.state.value]).toEqual([["one", "two", "three"], { version: 3 }]);
+    });
+
+    it("shows the old code no empty table after the rename, also if it restarts", async () => {
+      const reminders = (sql: Sql) => sql`SELECT name FROM raft_timers`;
+      stopped({ migration });
+      const [old] = [await open("b", withMigrations()), await open("c", withMigrations())];
+      await world.drive((await open("a", withMigrations(RENAME))).run("add", "three"));
+      const refusal = "the program lacks migration 2, which has changed raft_timers";
+      await expect(world.drive(old.read(reminders))).rejects.toThrow(ConfigError);
+      await expect(world.drive(old.read(reminders))).rejects.toThrow(refusal);
+      await expect(open("b", withMigrations())).rejects.toThrow(refusal);
+    });
+
+    it("serves a program that lacks only the migrations after the rename", async () => {
+      stopped({ migration, ids: ["a"] });
+      await world.drive((await open("a", withMigrations(RENAME, "CREATE TABLE raft_timers_log (name)"))).migrate(3));
+      const db = await open("a", withMigrations(RENAME));
+      expect(await world.drive(db.read((sql: Sql) => sql`SELECT name FROM reminders`))).toEqual([{ name: "tea" }]);
     });
 
     it("names an old member before it advises that migration", async () => {

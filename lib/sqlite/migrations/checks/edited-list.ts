@@ -11,16 +11,19 @@ export interface Conflict {
 
 /**
  * A migration that has moved would run a second time, as after the merge of two branches.
- * @param exactAfter the migrations after this one must not be edited either.
+ * @param inherited the number of migrations before the changeover. An edit of one of those is no conflict.
  */
 export function conflictBetween(
   texts: readonly string[],
   logged: readonly LoggedMigration[],
-  exactAfter: number,
+  inherited: number,
 ): Conflict | null {
   const applied = new Map(logged.flatMap(({ version, text, refusal }) => (refusal === null ? [[version, text]] : [])));
   let edited: Conflict | null = null;
   for (const [version, text] of applied) {
+    // Code from before that migration would read rxraft's table in place of its own, and find none of its rows.
+    if (version > texts.length && version <= inherited && /raft_timers/i.test(text))
+      return { version, message: `the program lacks migration ${version}, which has changed raft_timers; deploy it` };
     if (isSame(texts[version - 1] ?? text, text)) continue;
     const isNewPlace = (other: string, at: number): boolean =>
       isSame(other, text) && !isSame(applied.get(at + 1) ?? "", text);
@@ -30,7 +33,7 @@ export function conflictBetween(
       return { version, message };
     }
     const message = `the cluster has applied other statements as migration ${version}; put them back from the table raft_migrations, and add a migration. ${START_AFRESH}`;
-    if (version > exactAfter) edited ??= { version, message };
+    if (version > inherited) edited ??= { version, message };
   }
   return edited;
 }
