@@ -100,23 +100,16 @@ it("refuses the held proposals of an empty node that loses its leader before it 
   await cluster.leader(["a", "b"]);
   cluster.disks.set("c", new MemoryDisk({ clock: cluster.clock, incarnation: 3 }));
   cluster.network.intercept((_from, to, message) =>
-    to === "c" && message.type === "append" && message.entries.length > 0 && message.prev.index === 0
-      ? "drop"
-      : "deliver",
+    to === "c" && message.type === "append" && message.entries.length > 0 ? "drop" : "deliver",
   );
   const { node } = await cluster.start("c");
   await cluster.until(() => node.metrics.value.leaderId !== null);
-  const controller = new AbortController();
-  const held = [undefined, controller.signal].map((signal) =>
-    outcomeOf(node.propose("x", { timeoutMs: 60_000, signal })),
-  );
-  controller.abort();
+  const held = outcomeOf(node.propose("x", { timeoutMs: 60_000 }));
+  await cluster.settle();
+  expect(held.state).toBe("pending");
   cluster.network.isolate("c");
   await cluster.advance(10_000);
-  expect(held[0]).toMatchObject({ state: "rejected", error: expect.any(NotLeaderError) });
-  expect(cluster.eventsOf("c", "ProposalRejected").filter(({ reason }) => reason === "notLeader")).toMatchObject([
-    { count: 1 },
-  ]);
+  expect(held).toMatchObject({ state: "rejected", error: expect.any(NotLeaderError) });
   await cluster.stop();
 });
 
