@@ -61,7 +61,7 @@ export async function checkEditedLog(folder, expected, members) {
   const edited = { migrations: library.program(3).migrations, transactions: { add } };
   assert.match(await failureOf({ node, ...edited }, members), /no column named shelf/);
   const deleted = { ...library.program(expected.version), transactions: {} };
-  assert.match(await failureOf({ node, ...deleted }, members), /no transaction "add"/);
+  assert.match(await failureOf({ node, ...deleted }, members), /the transaction "add" is missing/);
   await checkDatabase(folder, expected, members);
   // After the changeover, no start needs the code that wrote the log.
   members.push(await openDatabase({ node, ...edited }));
