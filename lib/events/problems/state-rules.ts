@@ -21,7 +21,7 @@ export const STATE_PROBLEMS = {
     title: "Writes wait for an upgrade",
     message: "<node> takes no writes, because <cause>.",
     nextStep:
-      "If it waits for members, start each with this release and the unchanged program, or remove one that is gone for good. Otherwise stop all members, and start them with the step that it names.",
+      "If it waits for members, start each with this release and the unchanged program, or remove one that is gone for good. Otherwise make the change that the message names, stop all members, and start them again.",
     about:
       "A cluster [from an earlier release](../operations/upgrading.md#from-an-earlier-release) needs every member for its upgrade, also each learner. Until then, this member writes nothing that the others could misread. A member with a database may answer no queries either. An earlier database may also [need a migration](../operations/upgrading.md#if-the-database-needs-a-migration).",
     afterMs: 5_000,
