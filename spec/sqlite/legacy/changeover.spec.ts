@@ -270,7 +270,7 @@ describeWithSqlite("the data of openSqlite", () => {
 
     it("serves a program that lacks only the migrations after the rename", async () => {
       stopped({ migration, ids: ["a"] });
-      await world.drive((await open("a", withMigrations(RENAME, "CREATE TABLE raft_timers_log (name)"))).migrate(3));
+      await world.drive((await open("a", withMigrations(RENAME, "CREATE TABLE tags (name /* raft_timers */)"))).migrate(3));
       const db = await open("a", withMigrations(RENAME));
       expect(await world.drive(db.read((sql: Sql) => sql`SELECT name FROM reminders`))).toEqual([{ name: "tea" }]);
     });
@@ -362,6 +362,12 @@ describeWithSqlite("the data of openSqlite", () => {
       throw new Error("too early");
     });
     expect(await world.drive((await open("a", refusing)).run("add", "three"))).toBe(3);
+  });
+
+  it("serves a program that lacks a migration of a table whose name only contains raft_timers", async () => {
+    const text = "CREATE TABLE draft_timers (name); CREATE TABLE raft_timers_log (name)";
+    stopped({ ids: ["a"], later: [{ type: "plain", format: 3, command: { migration: 2, text } }] });
+    expect(await world.drive((await open("a")).run("add", "three"))).toBe(3);
   });
 
   it("warns that it ignores an edit of a logged migration", async () => {

@@ -22,7 +22,7 @@ export function conflictBetween(
   let edited: Conflict | null = null;
   for (const [version, text] of applied) {
     // Code from before that migration would read rxraft's table in place of its own, and find none of its rows.
-    if (version > texts.length && version <= inherited && /raft_timers/i.test(text))
+    if (version > texts.length && version <= inherited && /\braft_timers\b/i.test(text))
       return { version, message: `the program lacks migration ${version}, which has changed raft_timers; deploy it` };
     if (isSame(texts[version - 1] ?? text, text)) continue;
     const isNewPlace = (other: string, at: number): boolean =>
