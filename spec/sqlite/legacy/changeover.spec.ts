@@ -270,7 +270,9 @@ describeWithSqlite("the data of openSqlite", () => {
 
     it("serves a program that lacks only the migrations after the rename", async () => {
       stopped({ migration, ids: ["a"] });
-      await world.drive((await open("a", withMigrations(RENAME, "CREATE TABLE tags (name /* raft_timers */)"))).migrate(3));
+      await world.drive(
+        (await open("a", withMigrations(RENAME, "CREATE TABLE tags (name /* raft_timers */)"))).migrate(3),
+      );
       const db = await open("a", withMigrations(RENAME));
       expect(await world.drive(db.read((sql: Sql) => sql`SELECT name FROM reminders`))).toEqual([{ name: "tea" }]);
     });
