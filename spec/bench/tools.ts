@@ -19,7 +19,7 @@ const go = (module: string, path: string): Recipe => ({
 const releaseAt = (commit: string): Recipe => ({
   sources: [],
   script: `git -C "$BENCH/../.." archive --output "$PWD/release.tar" ${commit}; tar -xf release.tar
-    npm ci --silent --no-audit --no-fund --prefer-offline --ignore-scripts; npm run --silent build; ln -s dist program
+    npm ci --loglevel=error --no-audit --no-fund --prefer-offline --ignore-scripts; npm run --silent build; ln -s dist program
     rm -rf node_modules/better-sqlite3`,
 });
 
@@ -31,7 +31,7 @@ const RECIPES = {
   "etcd's locks and watches": go("etcd", "./store"),
   etcd3: {
     sources: ["peers/etcd3"],
-    script: `cp "$BENCH"/peers/etcd3/package*.json .; npm ci --silent --no-audit --no-fund --ignore-scripts
+    script: `cp "$BENCH"/peers/etcd3/package*.json .; npm ci --loglevel=error --no-audit --no-fund --ignore-scripts
       ln -s node_modules/etcd3 program`,
   },
   // Like PostgreSQL and Redis, the server has the version that the distribution ships. The report names it.

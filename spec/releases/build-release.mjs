@@ -54,7 +54,7 @@ async function build(commit, root) {
   // GNU tar would take the drive letter of a Windows path for a host.
   execFileSync("tar", ["-xf", "-"], { cwd, input });
   if (hasOurPackages(cwd)) symlinkSync(join(ROOT, "node_modules"), join(cwd, "node_modules"), "junction");
-  else await promisify(exec)("npm ci --silent --no-audit --no-fund --prefer-offline", { cwd });
+  else await promisify(exec)("npm ci --loglevel=error --no-audit --no-fund --prefer-offline", { cwd });
   await promisify(exec)("npm run --silent build", { cwd });
   renameSync(cwd, root);
 }
