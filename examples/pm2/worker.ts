@@ -15,6 +15,7 @@
  */
 import { once } from "node:events";
 import { createServer, type Server } from "node:http";
+import { Server as TcpServer } from "node:net";
 import { defer, firstValueFrom, retry } from "rxjs";
 import { openReplicated } from "rxraft";
 import { connect } from "rxraft/client";
@@ -33,7 +34,7 @@ await store.read(); // waits for a majority, so that a reload goes on only while
 
 const app = createServer((request, response) => {
   if (request.method !== "POST") return void response.writeHead(405, { Allow: "POST" }).end();
-  // `app.close()` waits for every connection that is in use, so tell its client to open another one.
+  // A shutdown waits for every connection that is in use, so tell its client to open another one.
   const reply = (status: number, text: string) =>
     response.writeHead(status, app.listening ? {} : { Connection: "close" }).end(`${text}\n`);
   store.dispatch("draw").then(
@@ -65,7 +66,10 @@ async function startMember({ hostname: host, port }: URL): Promise<{ stop(): Pro
 
 /** The requests in progress need the store, and the store needs the members. */
 async function shutDown(): Promise<void> {
-  await close(app);
+  // On Node.js 26, `app.close()` would reset each connection whose first request has yet to be read.
+  TcpServer.prototype.close.call(app);
+  setTimeout(() => app.closeIdleConnections(), 3000);
+  await once(app, "close");
   await store.stop();
   await (await member)?.stop();
   process.exit(0); // the channel to pm2 would keep the process alive

@@ -1,8 +1,11 @@
 import { execFile } from "node:child_process";
+import { once } from "node:events";
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { Agent } from "node:http";
+import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { text } from "node:stream/consumers";
 import { setTimeout } from "node:timers/promises";
 import { promisify } from "node:util";
 import { ROOT } from "../docs/markdown.js";
@@ -79,6 +82,26 @@ describeOnPosix("the recipe for pm2", () => {
       // Each worker was replaced once, and none has crashed or had to be killed.
       const exits = readFileSync(join(home, "pm2.log"), "utf8").match(/exited with code \[\d+\] via signal \[\w+\]/g);
       expect(exits).toEqual(Array(4 * step.reloads).fill("exited with code [0] via signal [SIGINT]"));
+    });
+
+    it("answers a request that arrives after its worker has accepted the connection and begun to stop", async () => {
+      const { hostname, port } = new URL(url);
+      const early = connect(Number(port), hostname);
+      await once(early, "connect");
+      const answer = text(early);
+      // This sends no request, because `node:cluster` may never answer one that arrives as the last worker closes.
+      const isListening = async () => {
+        const probe = connect(Number(port), hostname);
+        const outcome = await once(probe, "connect").then(() => "connected", String);
+        probe.destroy();
+        return !outcome.includes("ECONNREFUSED");
+      };
+      const sendLate = async () => {
+        while (await isListening()) await setTimeout(10);
+        early.write("GET / HTTP/1.0\r\n\r\n");
+      };
+      await Promise.all([pm2("delete", "tickets"), sendLate()]);
+      expect(await answer).toMatch(/^HTTP\/1.1 405/);
     });
   });
 });
