@@ -67,6 +67,7 @@ async function startMember({ hostname: host, port }: URL): Promise<{ stop(): Pro
 /** The requests in progress need the store, and the store needs the members. */
 async function shutDown(): Promise<void> {
   // On Node.js 26, `app.close()` would reset each connection whose first request has yet to be read.
+  // So only stop listening, and give the open connections 3 s to send a request.
   TcpServer.prototype.close.call(app);
   setTimeout(() => app.closeIdleConnections(), 3000);
   await once(app, "close");
