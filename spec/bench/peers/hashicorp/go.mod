@@ -1,6 +1,6 @@
 module bench/hashicorp
 
-go 1.26
+go 1.27.0
 
 require (
 	github.com/hashicorp/go-hclog v1.6.2
