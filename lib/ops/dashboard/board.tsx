@@ -41,7 +41,7 @@ interface BoardProps {
    * The board stores a function in this ref, and the page's "Save recording" button calls it. The function returns the
    * visible time span as a file.
    */
-  readonly saver: RefObject<() => Promise<Blob>>;
+  readonly saver: RefObject<(() => Promise<Blob>) | null>;
 }
 
 const ZOOMS = [
