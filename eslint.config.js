@@ -140,6 +140,12 @@ export default defineConfig(
       "@typescript-eslint/dot-notation": ["error", { allowIndexSignaturePropertyAccess: true }],
       // Fields that a caller may leave undefined are written out, one style for all.
       "@typescript-eslint/class-literal-property-style": ["error", "fields"],
+      // The source has type annotations, also where the compiler could infer them.
+      "@typescript-eslint/no-unnecessary-type-annotations": "off",
+      // It refuses `x satisfies never`, and the connection that `orm` gets, which is `never` so that any ORM takes it.
+      "@typescript-eslint/no-unsafe-never": "off",
+      // `key in Object(value)` can't throw, although `Object` returns `any`.
+      "@typescript-eslint/no-unsafe-in": "off",
       // The project declares no enum, and this rule takes a seventh of ESLint's time. It is on where OpenTelemetry or Nest has them.
       "@typescript-eslint/no-unsafe-enum-assignment": "off",
       "no-restricted-syntax": ["error", { selector: "TSEnumDeclaration", message: "use a union of literals" }],

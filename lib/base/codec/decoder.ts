@@ -224,7 +224,7 @@ export class Decoder {
 
   #readString(start: number, end: number): string {
     const open = this.#open;
-    const isKey = open !== null && open.key === null && !Array.isArray(open.container);
+    const isKey = open?.key === null && !Array.isArray(open.container);
     if (isKey && end - start <= SHORT_KEY_BYTES) return this.#readKey(start, end);
     return this.#readText(start, end);
   }

@@ -40,6 +40,7 @@ const HEAD_BYTES = 4;
  * posted during one task of the event loop share a frame, unless they exceed `FRAME_BYTES`. Each side acknowledges the
  * bytes that it has handled, which tells the sender how far behind the receiver is.
  */
+// eslint-disable-next-line @typescript-eslint/no-unnecessary-type-parameters -- `In` names what the other thread sends
 export class Channel<In extends Message, Out extends Message> {
   #sentBytes = 0;
   #acknowledgedBytes = 0;

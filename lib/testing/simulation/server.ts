@@ -147,7 +147,7 @@ export class SimulatedServer {
 
   /** True if the node believes that it leads. */
   get isLeading(): boolean {
-    return this.run !== null && this.run.node.metrics.value.role === "leader";
+    return this.run?.node.metrics.value.role === "leader";
   }
 
   /** True if the node takes calls and has no injected disk error. */

@@ -144,7 +144,7 @@ describe("on a virtual clock", () => {
   beforeEach(() => {
     jest.useFakeTimers({ doNotFake: ["nextTick", "queueMicrotask"] });
     jest.spyOn(globalThis, "fetch").mockImplementation(async (input, { headers, signal } = {}) => {
-      const url = new URL(input);
+      const url = new URL(input instanceof Request ? input.url : input);
       const header = (name: string): string | null => new Headers(headers).get(name);
       const host = hosts[url.host];
       if (host === undefined || host.isDown) throw new TypeError("fetch failed", { cause: new Error("ECONNREFUSED") });

@@ -182,7 +182,7 @@ describeWithSqlite("followed queries with pureQueries show what a new run would"
     const { test, db, client, runs, expectCurrent } = followed;
     const rows = async () => JSON.stringify(await db.read((sql) => sql`SELECT * FROM t`));
     const seed = SEED * 100 + SCHEMAS.findIndex((each) => each[2] === schema);
-    const steps = fc.sample(fc.tuple(write, write), { seed, numRuns: 120, unbiased: true });
+    const steps = fc.sample(fc.noBias(fc.tuple(write, write)), { seed, numRuns: 120 });
     let skips = 0;
     for (const [at, [first, second]] of steps.entries()) {
       const before = await rows();
@@ -210,7 +210,7 @@ describeWithSqlite("followed queries with pureQueries show what a new run would"
     const { test, db, client, expectCurrent } = followed;
     const installs: unknown[] = [];
     db.events.subscribe((event) => event.type === "SnapshotInstalled" && installs.push(event));
-    for (const [at, each] of fc.sample(write, { seed: SEED, numRuns: 60, unbiased: true }).entries()) {
+    for (const [at, each] of fc.sample(fc.noBias(write), { seed: SEED, numRuns: 60 }).entries()) {
       if (at === 30) {
         test.partition("a");
         await test.member("b").run("write", [["INSERT INTO t (o) VALUES (1), ('2'), ('Ada')", []]]);

@@ -92,7 +92,7 @@ export class World {
       jest.spyOn(each, "schedule").mockImplementation((ms, callback) => clock.schedule(ms, callback));
     jest.spyOn(process, "getBuiltinModule").mockReturnValue(undefined); // a process then uses `fetch` too
     jest.spyOn(globalThis, "fetch").mockImplementation((input, init = {}) => {
-      const url = new URL(input);
+      const url = new URL(input instanceof Request ? input.url : input);
       return defined(world.gateways[Number(url.port) - 1]).fetch(url, init);
     });
     if (host === "page") Object.assign(globalThis, { location: new URL("http://page.test") });
