@@ -4,7 +4,6 @@ import { ConfigError, type ConfigProblem } from "../../../base/errors.js";
 import { internalsOf } from "../../../events/internals.js";
 import { requireCoordinationService } from "../../../store/coordination/coordination-service.js";
 import { reportDenial } from "../../../events/denials.js";
-import { warnerOf } from "../../../events/warnings.js";
 import { type Grant, type Rights, rightsOf } from "../../../remote/member/rights.js";
 import type { ServedStore } from "../../../remote/member/service.js";
 import type { RemoteStore, Serving } from "../../../store/interface.js";
@@ -15,7 +14,6 @@ import { errorReporter, requestNameOf, warn } from "../errors.js";
 import { Exchange, HttpProblem, isBasePath, type OpsRequest, type OpsResponse, problemOf } from "../exchange.js";
 import { type FetchHandler, fetchOf, outgoingOf } from "../fetch/serve.js";
 import type { Outgoing } from "../messages.js";
-import { ForwardedHosts } from "./forwarded-host.js";
 import { handleOrigin, isOrigin } from "./origins.js";
 import { resolveStoreLimits, type StoreLimits, StoreRoutes } from "./routes.js";
 
@@ -117,7 +115,6 @@ export function storeHandler<
   });
   const connections = new Connections(limits.maxUnreadBytes);
   const hosts = new Access(store.node, undefined, allowedHosts);
-  const forwardedHosts = new ForwardedHosts(warnerOf(stream));
 
   const rightsFor = async (exchange: Exchange): Promise<Rights> => {
     const verdict = await options.authorize(exchange.request as Request);
@@ -130,7 +127,7 @@ export function storeHandler<
       if (clock.now() - arrivedAt > MAX_QUEUED_MS)
         throw new HttpProblem(408, "slow_client", "the request has waited too long behind others on its connection");
       hosts.refuseForeignHost(exchange);
-      if (!handleOrigin(exchange, allowedOrigins, sharedOrigin, forwardedHosts))
+      if (!handleOrigin(exchange, allowedOrigins, sharedOrigin))
         await routes.answer(exchange, exchange.path, () => rightsFor(exchange));
     } catch (error) {
       const problem = problemOf(error);

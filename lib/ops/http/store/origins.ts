@@ -1,5 +1,4 @@
 import { type Exchange, HttpProblem } from "../exchange.js";
-import type { ForwardedHosts } from "./forwarded-host.js";
 
 export function isOrigin(value: unknown): boolean {
   return (
@@ -14,18 +13,13 @@ export function isOrigin(value: unknown): boolean {
  * preflight, which only these pages pass. Returns true if the request was such a preflight, and is answered.
  * @param shared the response's Access-Control-Allow-Origin, if a middleware has set it.
  */
-export function handleOrigin(
-  exchange: Exchange,
-  allowedOrigins: readonly string[],
-  shared: unknown,
-  forwardedHosts: ForwardedHosts,
-): boolean {
+export function handleOrigin(exchange: Exchange, allowedOrigins: readonly string[], shared: unknown): boolean {
   const { incoming, outgoing } = exchange;
   const origin = exchange.header("origin");
   const isPreflight = incoming.method === "OPTIONS" && origin !== undefined;
   if (origin === undefined || !allowedOrigins.includes(origin)) {
-    if (!isPreflight && !isForeign(exchange, shared, forwardedHosts)) {
-      // The service's own page needs no permission to read. A foreign one may have sent X-Forwarded-Host itself.
+    if (!isPreflight && !isForeign(exchange, shared)) {
+      // The service's own page needs no permission to read.
       if (shared !== undefined && !outgoing.headersSent) outgoing.removeHeader("Access-Control-Allow-Origin");
       return false;
     }
@@ -48,15 +42,15 @@ export function handleOrigin(
 }
 
 /** The application may answer the preflights of all its routes, so the request itself must be judged too. */
-function isForeign(exchange: Exchange, shared: unknown, forwardedHosts: ForwardedHosts): boolean {
+function isForeign(exchange: Exchange, shared: unknown): boolean {
   const [site, origin] = [exchange.header("sec-fetch-site"), exchange.header("origin")];
   if (site !== undefined) return site === "cross-site" || site === "same-site";
   if (origin === undefined) return false;
-  const isOwn = (host: string): boolean => host.trim().toLowerCase() === origin.split("://")[1];
+  // `X-Forwarded-Host` proves nothing, because behind `cors()` a foreign page can set it.
+  const isOwn = exchange.host.toLowerCase() === origin.split("://")[1];
   // With the Fetch API, a middleware adds its headers later, so it may let any page read the response.
-  if (exchange.request.fetchRequest !== undefined) return !isOwn(exchange.host);
+  if (exchange.request.fetchRequest !== undefined) return !isOwn;
   // Over plain HTTP, a browser sends only the origin. It may differ from the host merely because a proxy has changed
   // that, so it counts only if a middleware would let a foreign page in.
-  if (shared !== origin && shared !== "*") return false;
-  return !isOwn(exchange.host) && !forwardedHosts.admits(exchange, isOwn);
+  return !isOwn && (shared === origin || shared === "*");
 }

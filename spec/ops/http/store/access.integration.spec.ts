@@ -1,3 +1,4 @@
+import { text } from "node:stream/consumers";
 import fastify from "fastify";
 import { storeHandler } from "../../../../lib/ops/http/index.js";
 import { ask, begin } from "../../../support/http-request.js";
@@ -145,15 +146,11 @@ describe("allowedOrigins", () => {
       return url;
     }
 
-    let warnings: jest.SpyInstance;
-    beforeEach(() => (warnings = jest.spyOn(process, "emitWarning").mockImplementation()));
-    afterEach(() => warnings.mockRestore());
-
     it.each([
       ["keeps a foreign page out", PAGE, {}, 403],
       ["keeps it out if all origins are let in", "*", {}, 403],
       ["lets the page of the host in", PAGE, { Host: "todo.example" }, 200],
-      ["lets the page of a proxy's host in", PAGE, { "X-Forwarded-Host": "todo.example, inner" }, 200],
+      ["keeps it out although it names itself in X-Forwarded-Host", PAGE, { "X-Forwarded-Host": "todo.example" }, 403],
       ["lets the page in that the browser calls its own", PAGE, { "Sec-Fetch-Site": "same-origin" }, 200],
       ["leaves other origins to the preflight", "http://other.example", {}, 200],
       ["leaves all to the preflight without the middleware", null, {}, 200],
@@ -161,42 +158,13 @@ describe("allowedOrigins", () => {
       expect((await put(await behind(shared), headers)).resume().statusCode).toBe(status);
     });
 
-    it.each([
-      ["refuses X-Forwarded-Host from a browser on the internet", "203.0.113.7", {}, 403],
-      ["refuses it over IPv6", "2001:db8::7", {}, 403],
-      ["refuses it beside other forged headers", "::ffff:203.0.113.7", { "X-Forwarded-For": "10.0.0.7" }, 403],
-      ["takes it from a proxy in a private network", "::ffff:10.0.0.7", {}, 200],
-      ["takes it from a proxy on this machine", "::1", {}, 200],
-      ["takes it from a public proxy that sends Via", "203.0.113.7", { Via: "1.1 cdn" }, 200],
-      ["takes it from a public proxy in Node.js", "2001:db8::7", { origin: PAGE }, 200],
-      ["takes it from a public proxy that closes its connections", "203.0.113.7", { Connection: "close" }, 200],
-    ])("%s", async (_, address, more, status) => {
-      const handler = storeHandler(served.member, { authorize });
-      const { url } = await served.listen((request, response) => {
-        Object.defineProperty(request.socket, "remoteAddress", { value: address });
-        handler(request, response.setHeader("Access-Control-Allow-Origin", PAGE));
-      });
-      const headers = { "X-Forwarded-Host": "todo.example", Connection: "keep-alive", ...more };
-      expect((await put(url, headers)).resume().statusCode).toBe(status);
-    });
-
-    it("warns once if only X-Forwarded-Host lets a page in", async () => {
-      const [url, headers] = [await behind(PAGE), { "X-Forwarded-Host": "todo.example" }];
-      (await put(url, { ...headers, Host: "todo.example" })).resume();
-      (await put(url, { ...headers, "Sec-Fetch-Site": "same-origin" })).resume();
-      (await put(await behind(null), headers)).resume();
-      expect(warnings).not.toHaveBeenCalled();
-      for (let count = 0; count < 2; count++) (await put(url, headers)).resume();
-      expect(warnings.mock.calls).toEqual([[expect.stringContaining("Use HTTPS"), { code: "RXRAFT_FORWARDED_HOST" }]]);
-    });
-
-    it("lets only a listed page read across origins", async () => {
-      const headers = { "X-Forwarded-Host": "todo.example" };
-      const sharedBy = async (url: string) => (await put(url, headers)).resume().headers["access-control-allow-origin"];
-      expect([await sharedBy(await behind(PAGE)), await sharedBy(await behind(PAGE, [PAGE]))]).toEqual([
-        undefined,
-        PAGE,
-      ]);
+    it("names the origin that a page behind a proxy needs, and lets it in once that is listed", async () => {
+      const headers = { "X-Forwarded-Host": "todo.example", Via: "1.1 proxy" };
+      expect(await text(await put(await behind(PAGE), headers))).toMatch(
+        /todo\.example .*add its origin to allowedOrigins/,
+      );
+      const listed = (await put(await behind(PAGE, [PAGE]), headers)).resume();
+      expect([listed.statusCode, listed.headers["access-control-allow-origin"]]).toEqual([200, PAGE]);
     });
 
     it("keeps a foreign page out of Fastify too", async () => {
