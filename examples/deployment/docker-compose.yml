@@ -22,6 +22,7 @@ x-node: &node
     timeout: 3s
     start_period: 5m
 
+# --plain-http is right while the ports are published only on 127.0.0.1. For other machines, use --http-cert and --http-key.
 services:
   raft_a:
     <<: *node
@@ -32,6 +33,7 @@ services:
       - --founding=manual
       - --listen=0.0.0.0:7101
       - --http=0.0.0.0:8101
+      - --plain-http
       - --data=/data/node
       - --secret-file=/run/secrets/secret
       - --tokens=/run/secrets/tokens
@@ -46,6 +48,7 @@ services:
       - --founding=manual
       - --listen=0.0.0.0:7101
       - --http=0.0.0.0:8101
+      - --plain-http
       - --data=/data/node
       - --secret-file=/run/secrets/secret
       - --tokens=/run/secrets/tokens
@@ -60,6 +63,7 @@ services:
       - --founding=manual
       - --listen=0.0.0.0:7101
       - --http=0.0.0.0:8101
+      - --plain-http
       - --data=/data/node
       - --secret-file=/run/secrets/secret
       - --tokens=/run/secrets/tokens

@@ -91,6 +91,8 @@ spec:
             # The pod's own name may not resolve yet, or may still have the old IP address.
             - --listen=0.0.0.0:7101
             - --http=0.0.0.0:8101
+            # Right if you trust the network between the pods, or a mesh encrypts it. Otherwise use --http-cert and --http-key.
+            - --plain-http
             - --data=/data/node
             - --secret-file=/etc/rxraft/secret
             - --tokens=/etc/rxraft/tokens

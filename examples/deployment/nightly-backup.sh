@@ -3,6 +3,7 @@
 # Usage: nightly-backup.sh <folder> [<number of backups to keep>]
 # The command `rxraft` must be in the PATH. It reads RXRAFT_ENDPOINT and RXRAFT_TOKEN.
 set -eu
+umask 077
 folder=${1:?give the folder for the backups}
 keep=${2:-14}
 [ "$keep" -ge 1 ] || { echo "keep at least 1 backup" >&2; exit 2; }

@@ -490,6 +490,11 @@ export interface ConnectionChange {
   readonly up: boolean;
   /** Why the connection is down; empty if it is up. */
   readonly error: string;
+  /**
+   * True if the peer was reached, but the handshake has failed. Only a node without a cluster is told.
+   * @internal
+   */
+  readonly isHandshake?: boolean;
 }
 
 /** Input from the network that the transport refused. `from` is the claimed sender; null if it is unknown. */
@@ -525,11 +530,6 @@ export interface TransportIdentity {
    * @internal
    */
   readonly fallbackAddresses?: ReadonlyMap<NodeId, string>;
-  /**
-   * Hears of each process warning of the transport's start, so that the node can report it.
-   * @internal
-   */
-  readonly onWarning?: (code: string, message: string) => void;
 }
 
 /**
@@ -610,6 +610,11 @@ export interface Transport {
    */
   readonly certificateExpiryChanges?:
     Observable<{ readonly expiryTime: number; readonly warning: string | null }> | undefined;
+  /**
+   * Why the transport keeps its old certificates in spite of a renewal; null if it has refused none.
+   * @internal
+   */
+  readonly renewalRefusals?: Observable<string | null> | undefined;
   /** Closes every connection. A second call does nothing. */
   stop(): Promise<void>;
 }

@@ -50,7 +50,7 @@ export const memberAddCommand: ClientCommand = {
   options: ["http", "learner", "priority", "expected", "wait"],
   examples: [
     [
-      "rxraft serve --join --id d --cluster-id rxraft-local --listen 127.0.0.1:7104 --http 127.0.0.1:8104 --data ./d",
+      "rxraft serve --join --id d --cluster-id rxraft-local --listen 127.0.0.1:7104 --http 127.0.0.1:8104 --trust-loopback --data ./d",
       "first, start the new node",
     ],
     [

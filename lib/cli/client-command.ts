@@ -1,11 +1,12 @@
 import { printable } from "../base/printable.js";
 import { TTL_MS } from "../store/coordination/claim.js";
 import { isEventType } from "../events/text.js";
+import { certificatesIn } from "../node/transport/tcp/tls.js";
 import { KV_LIMITS } from "./kv-service/kv-machine.js";
 import { endpointUrl, parseEndpoint, parseEndpoints, parseId, parseInteger } from "./addresses.js";
 import type { ClusterClient } from "./cluster-client.js";
 import type { ClientCredentials } from "./http-client.js";
-import { CliError, EXIT, type Style, type Terminal, type Tone } from "./terminal.js";
+import { CliError, EXIT, shortMessageOf, type Style, type Terminal, type Tone } from "./terminal.js";
 import { readTextFile } from "./text-file.js";
 
 /** A command that talks to a running cluster. */
@@ -154,8 +155,7 @@ export async function credentialsOf(
   env: NodeJS.ProcessEnv,
 ): Promise<ClientCredentials> {
   const authority = ca === undefined ? {} : { ca: await readTextFile("--ca", ca) };
-  if (authority.ca?.includes("CERTIFICATE-----") === false)
-    throw new CliError("the --ca file has no certificate; give a PEM file", EXIT.usage);
+  if (authority.ca !== undefined) checkAuthorities(authority.ca);
   const secret = (
     tokenFile === undefined ? (env["RXRAFT_TOKEN"] ?? "") : await readTextFile("--token-file", tokenFile)
   ).trim();
@@ -166,6 +166,14 @@ export async function credentialsOf(
       EXIT.usage,
     );
   return { ...authority, token: { secret, urls: endpoint.map((each) => endpointUrl(each)) } };
+}
+
+function checkAuthorities(pem: string): void {
+  try {
+    certificatesIn("the --ca file", pem);
+  } catch (error) {
+    throw new CliError(shortMessageOf(error), EXIT.usage);
+  }
 }
 
 export interface OptionSpec {

@@ -55,6 +55,7 @@ function planMember(
 ): NodePlan {
   const nodeDir = join(dataDir, id);
   const http = addressText({ host: LOOPBACK, port: httpPort });
+  const access = ["--http", http, "--trust-loopback"];
   return {
     id,
     raftPort,
@@ -62,7 +63,7 @@ function planMember(
     url: `http://${http}`,
     dataDir: nodeDir,
     logFile: join(dataDir, `${id}.log`),
-    args: ["serve", "--id", id, "--cluster-id", clusterId, ...place, "--http", http, "--data", nodeDir, ...extraArgs],
+    args: ["serve", "--id", id, "--cluster-id", clusterId, ...place, ...access, "--data", nodeDir, ...extraArgs],
   };
 }
 

@@ -223,9 +223,21 @@ function serveCommand(): Command {
     .option("--tls-key <file>", "PEM file with the private key of this node")
     .option("--http-cert <file>", "PEM file with the certificate shown to clients; with --http-key, turns on HTTPS")
     .option("--http-key <file>", "PEM file with the private key of --http-cert")
+    .addOption(
+      new Option(
+        "--plain-http",
+        "serve HTTP beyond loopback without TLS, so that tokens and data cross the network in plain text",
+      ).conflicts(["httpCert", "httpKey"]),
+    )
     .option(
       "--tokens <file>",
-      "file with a line `<read|write|admin> <token> [name=<name for the log>]` for each client (default: clients on loopback may do everything, other clients get only health and metrics)",
+      "file with a line `<read|write|admin> <token> [name=<name for the log>]` for each client",
+    )
+    .addOption(
+      new Option(
+        "--trust-loopback",
+        "in place of --tokens: every client on loopback may do everything, even one behind a proxy on this machine; other clients get only health and metrics",
+      ).conflicts("tokens"),
     )
     .option(
       "--allowed-hosts <name,…>",
@@ -417,8 +429,8 @@ SIGINT or SIGTERM stops the node once the requests in progress have finished; a 
 Exit codes: 0 stopped, 1 the node failed or could not start, 2 wrong usage, 130 ended by a second signal.
 
 Examples:
-  rxraft serve --id a --peers a=10.0.0.1:7101/8101,b=10.0.0.2:7101/8101,c=10.0.0.3:7101/8101 --data ./data --http 0.0.0.0:8101 --tokens ./tokens --secret-file ./secret
-  rxraft serve --id d --join --listen 10.0.0.4:7101 --data ./data --http 0.0.0.0:8101 --tokens ./tokens --secret-file ./secret
+  rxraft serve --id a --peers a=10.0.0.1:7101/8101,b=10.0.0.2:7101/8101,c=10.0.0.3:7101/8101 --data ./data --http 0.0.0.0:8101 --plain-http --tokens ./tokens --secret-file ./secret
+  rxraft serve --id d --join --listen 10.0.0.4:7101 --data ./data --http 0.0.0.0:8101 --plain-http --tokens ./tokens --secret-file ./secret
   rxraft member add d 10.0.0.4:7101 --http 10.0.0.4:8101 --wait --endpoint 10.0.0.1:8101`;
 
 const CLUSTER_HELP = `

@@ -1,25 +1,16 @@
-import { X509Certificate } from "node:crypto";
+import type { X509Certificate } from "node:crypto";
 import { stat } from "node:fs/promises";
 import { createSecureContext } from "node:tls";
-import {
-  type AccessRole,
-  type Authorize,
-  bearerTokens,
-  hashOf,
-  ROLES,
-  TOKEN_PATTERN,
-  TOKEN_RULE,
-  tokenHashOf,
-} from "../ops/http/access.js";
-import type { OpsRequest } from "../ops/http/exchange.js";
+import { decodeText } from "../base/text.js";
 import type { KeyPair } from "./kv-service/http.js";
-import { certificateBlocksIn, needsRenewal, validityOf } from "../node/transport/tcp/certificate-expiry.js";
+import { needsRenewal, validityOf } from "../node/transport/tcp/certificate-expiry.js";
 import { parseSecrets, SECRET_RULE } from "../node/transport/tcp/secret.js";
-import { checkKeyOf, checkNodeTls, type TlsOptions } from "../node/transport/tcp/tls.js";
+import { certificatesIn, checkKeyOf, checkNodeTls, checkRenewal, type TlsOptions } from "../node/transport/tcp/tls.js";
 import type { Log } from "./serve-log.js";
+import { parseTokens, type Tokens, tokensLeftIn } from "./serve-tokens.js";
 import type { ServeFlags } from "./serve.js";
 import { CliError, EXIT, shortMessageOf } from "./terminal.js";
-import { pathOf, readTextFile } from "./text-file.js";
+import { pathOf, readBytes, readTextFile } from "./text-file.js";
 
 const HOUR_MS = 3_600_000;
 
@@ -31,34 +22,40 @@ export type Credentials = Readonly<{
   tokens: Credential<Tokens> | null;
 }>;
 
-/** Returns the role of a request's token. `nameOf` returns its name, or null if the token is unknown or has none. */
-type Tokens = Authorize & { readonly nameOf: (request: OpsRequest) => string | null };
-
 /** @throws {CliError} when an option is missing, or a file can't be read or is wrong. */
 export async function loadCredentials(flags: ServeFlags, log: Log): Promise<Credentials> {
   const nodeFiles = { "--tls-ca": flags.tlsCa, "--tls-cert": flags.tlsCert, "--tls-key": flags.tlsKey };
   const httpFiles = { "--http-cert": flags.httpCert, "--http-key": flags.httpKey };
+  const identity = { clusterId: flags.clusterId, nodeId: flags.id };
   return {
-    secret: await Credential.load({ "--secret-file": flags.secretFile }, log, ([text = ""], previous?: string) => ({
-      value: checkedSecret(text, previous),
-      certificates: [],
-    })),
-    nodeTls: await Credential.load<TlsOptions>(nodeFiles, log, ([ca = "", cert = "", key = ""]) => {
-      checkNodeTls({ ca, cert, key }, { clusterId: flags.clusterId, nodeId: flags.id });
-      return { value: { ca, cert, key }, certificates: certificatesIn(cert + ca) };
+    secret: await Credential.load({ "--secret-file": flags.secretFile }, log, {
+      parse: ([text = ""]) => ({ value: checkedSecret(text), certificates: [] }),
     }),
-    httpTls: await Credential.load(httpFiles, log, ([cert = "", key = ""]) => {
-      const certificates = certificatesIn(cert);
-      if (certificates[0] === undefined) throw new Error("cert is not a certificate in PEM");
-      checkKeyOf(certificates[0], key);
-      createSecureContext({ cert, key }); // throws for a key that OpenSSL finds too weak
-      return { value: { cert, key }, certificates };
+    nodeTls: await Credential.load(nodeFiles, log, {
+      parse(texts) {
+        const value = tlsOptionsOf(texts);
+        checkNodeTls(value, identity);
+        return { value, certificates: [...certificatesIn("cert", value.cert), ...certificatesIn("ca", value.ca)] };
+      },
+      checkRenewal: (value) => checkRenewal(value, identity),
     }),
-    tokens: await Credential.load({ "--tokens": flags.tokens }, log, ([text = ""]) => ({
-      value: parseTokens(text),
-      certificates: [],
-    })),
+    httpTls: await Credential.load(httpFiles, log, {
+      parse([cert = "", key = ""]) {
+        const certificates = certificatesIn("cert", cert);
+        checkKeyOf(certificates[0], key);
+        createSecureContext({ cert, key }); // throws for a key that OpenSSL finds too weak
+        return { value: { cert, key }, certificates };
+      },
+    }),
+    tokens: await Credential.load({ "--tokens": flags.tokens }, log, {
+      parse: ([text = ""]) => ({ value: parseTokens(text), certificates: [] }),
+      keep: (tokens, text) => tokensLeftIn(text, tokens),
+    }),
   };
+}
+
+export function tlsOptionsOf([ca = "", cert = "", key = ""]: readonly string[]): TlsOptions & { readonly ca: string } {
+  return { ca, cert, key };
 }
 
 /** @throws {CliError} when `RXRAFT_SECRET` is set to something that can't be a secret. */
@@ -70,11 +67,9 @@ export function secretOfEnvironment({ RXRAFT_SECRET: text }: NodeJS.ProcessEnv):
   }
 }
 
-/** At the start, the node judges a text that looks like something else, because only it knows whether it has data. */
-function checkedSecret(text: string, previous = text): string {
+function checkedSecret(text: string): string {
   try {
-    const { mistake } = parseSecrets(text);
-    if (mistake !== null && parseSecrets(previous).mistake === null) throw new Error(mistake);
+    parseSecrets(text);
     return text;
   } catch (error) {
     throw new Error(`${shortMessageOf(error)}; use ${SECRET_RULE}`, { cause: error });
@@ -85,6 +80,16 @@ interface Parsed<T> {
   readonly value: T;
   /** The node's own certificate, followed by any CA certificates. Empty for other files. */
   readonly certificates: readonly X509Certificate[];
+}
+
+/** How one kind of credential is read from the texts of its files. */
+interface Kind<T> {
+  /** @throws {Error} if the texts are wrong. */
+  parse(texts: readonly string[]): Parsed<T>;
+  /** Rejects if the value must not replace one that is in use. */
+  checkRenewal?(value: T): Promise<void>;
+  /** What stays of the value in use if the new text of its one file is wrong. Default: all of it. */
+  keep?(value: T, text: string): T;
 }
 
 /** Maps an option, such as `--tls-ca`, to the path of its file. */
@@ -99,26 +104,26 @@ class Credential<T> {
   /** The error of the last `refresh`, kept to avoid logging the same error repeatedly. */
   #problem: string | null = null;
   #warnedAt = -Infinity;
+  /** What the files had at the last `refresh`, even if it was wrong. */
+  newestTexts: readonly string[];
 
   private constructor(
     private readonly files: Files,
     private readonly log: Log,
-    private readonly parse: (texts: readonly string[], previous?: T) => Parsed<T>,
+    private readonly kind: Kind<T>,
     private texts: readonly string[],
     private parsed: Parsed<T>,
-  ) {}
+  ) {
+    this.newestTexts = texts;
+  }
 
   /** Resolves with null if none of the files is given. @throws {CliError} */
-  static async load<T>(
-    files: Files,
-    log: Log,
-    parse: (texts: readonly string[], previous?: T) => Parsed<T>,
-  ): Promise<Credential<T> | null> {
+  static async load<T>(files: Files, log: Log, kind: Kind<T>): Promise<Credential<T> | null> {
     if (Object.values(files).every((path) => path === undefined)) return null;
     const paths = Object.fromEntries(Object.entries(files).map(([name, path]) => [name, path && pathOf(name, path)]));
     const texts = await readAll(paths);
     try {
-      return new Credential(paths, log, parse, texts, parse(texts));
+      return new Credential(paths, log, kind, texts, kind.parse(texts));
     } catch (error) {
       throw new CliError(`${optionsOf(files)}: ${shortMessageOf(error)}`, EXIT.usage);
     }
@@ -135,29 +140,41 @@ class Credential<T> {
   async refresh(nowMs: number): Promise<void> {
     const options = optionsOf(this.files);
     try {
-      const texts = await readAll(this.files, this.texts);
+      const texts = (this.newestTexts = await readAll(this.files, this.newestTexts));
       if (texts.some((text, i) => text !== this.texts[i])) {
-        this.#replace(texts, nowMs);
+        await this.#replace(texts, nowMs);
         this.log.info("reloaded", { options });
       }
       this.#problem = null;
     } catch (error) {
+      await this.#revoke();
       const reason = shortMessageOf(error);
-      if (reason !== this.#problem)
-        this.log.error("can't reload; the previous content stays in use", { options, reason });
+      const kept = this.kind.keep ? "what it still has of the previous content" : "the previous content";
+      if (reason !== this.#problem) this.log.error(`can't reload; ${kept} stays in use`, { options, reason });
       this.#problem = reason;
     }
     if (nowMs - this.#warnedAt >= HOUR_MS) this.#warnOfExpiry(nowMs);
   }
 
-  #replace(texts: readonly string[], nowMs: number): void {
-    const parsed = this.parse(texts, this.value);
+  async #replace(texts: readonly string[], nowMs: number): Promise<void> {
+    const parsed = this.kind.parse(texts);
     const [own] = parsed.certificates;
     if (own !== undefined && (nowMs < Date.parse(own.validFrom) || nowMs > Date.parse(own.validTo)))
       throw new Error(`the new certificate is valid only from ${own.validFrom} to ${own.validTo}`);
+    await this.kind.checkRenewal?.(parsed.value);
     this.parsed = parsed;
     this.texts = texts;
     this.#warnedAt = -Infinity;
+  }
+
+  /** Reads the file anew, because even one that is no longer valid text must revoke. */
+  async #revoke(): Promise<void> {
+    const [option = "", path = ""] = Object.entries(this.files)[0] ?? [];
+    // `refresh` logs why a file can't be read.
+    const bytes = this.kind.keep && (await readBytes(option, path).catch(() => undefined));
+    if (bytes === undefined) return;
+    this.parsed = { ...this.parsed, value: this.kind.keep?.(this.value, decodeText(bytes)) ?? this.value };
+    this.texts = []; // the previous text, if it returns, must be loaded again
   }
 
   #warnOfExpiry(nowMs: number): void {
@@ -191,35 +208,4 @@ function optionsOf(files: Files): string {
   return Object.keys(files)
     .join(", ")
     .replace(/, (?!.*,)/, " and ");
-}
-
-function certificatesIn(pem: string): X509Certificate[] {
-  return certificateBlocksIn(pem).map((block) => new X509Certificate(block));
-}
-
-/**
- * Parses lines of the form `<role> <token> name=<name>  # comment`; the name is optional. Errors never quote a line, to
- * avoid leaking a token. Without `name=`, a second token on a line would pass for a name, and end up in the log.
- */
-function parseTokens(text: string): Tokens {
-  const names = new Map<string, string>();
-  const tokens: Record<AccessRole, string[]> = { read: [], write: [], admin: [] };
-  for (const [index, line] of text.split("\n").entries()) {
-    const [name, token = "", ...rest] = line
-      .replace(/(^|\s)#.*/, "")
-      .trim()
-      .split(/\s+/);
-    if (name === "") continue;
-    const role = ROLES.find((each) => each === name);
-    const client = /^name=(\S{1,64})$/.exec(rest.join(" "))?.[1];
-    if (role === undefined || (rest.length > 0 && client === undefined))
-      throw new Error(
-        `line ${index + 1} is wrong; write a role (${ROLES.join(", ")}), a space and a token, and optionally name=<up to 64 characters without spaces>`,
-      );
-    if (!TOKEN_PATTERN.test(token)) throw new Error(`the token in line ${index + 1} is wrong; use ${TOKEN_RULE}`);
-    tokens[role].push(token);
-    if (client !== undefined) names.set(hashOf(token), client);
-  }
-  const nameOf: Tokens["nameOf"] = (request) => names.get(tokenHashOf(request) ?? "") ?? null;
-  return Object.assign(bearerTokens(tokens), { nameOf });
 }

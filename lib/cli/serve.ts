@@ -1,3 +1,4 @@
+import { lookup } from "node:dns/promises";
 import { existsSync, readFileSync } from "node:fs";
 import { exhaustMap, merge, NEVER, type Observable, Subject, Subscription, timer } from "rxjs";
 import { ConfigError } from "../base/errors.js";
@@ -10,7 +11,7 @@ import type { SecretSource, TlsSource } from "../node/transport/tcp.js";
 import { isLoopback } from "../node/transport/tcp/options.js";
 import { type Address, addressText, endpointUrl, nodesOf, parseAddress, type Peer } from "./addresses.js";
 import { accessLines } from "./serve-access-log.js";
-import { type Credentials, loadCredentials, secretOfEnvironment } from "./serve-credentials.js";
+import { type Credentials, loadCredentials, secretOfEnvironment, tlsOptionsOf } from "./serve-credentials.js";
 import type { Log, LogFormat } from "./serve-log.js";
 import { CliError, EXIT, shortMessageOf } from "./terminal.js";
 
@@ -38,8 +39,12 @@ export interface ServeFlags {
   /** The paths of PEM files for HTTPS. Both files are needed, or none. */
   readonly httpCert?: string;
   readonly httpKey?: string;
+  /** Allows HTTP without TLS beyond loopback. */
+  readonly plainHttp?: boolean;
   /** The path of the file with the clients' tokens. */
   readonly tokens?: string;
+  /** In place of `tokens`: every client on loopback is an administrator. */
+  readonly trustLoopback?: boolean;
   readonly allowedHosts?: readonly string[];
   readonly httpIdleTimeoutMs?: number;
   readonly electionTimeoutMs?: number;
@@ -76,6 +81,7 @@ export async function serve(
 ): Promise<number> {
   const listen = listenAddressOf(flags);
   const credentials = await loadCredentials(flags, log);
+  await refuseOpenHttp(flags);
   const lifetime = new Subscription();
   let fail: (error: unknown) => void = () => undefined;
   const failed = new Promise<{ error: unknown }>((resolve) => (fail = (error) => resolve({ error })));
@@ -100,7 +106,8 @@ export async function serve(
     quotaBytes,
     pid: process.pid,
   });
-  if (!isLoopback(server.http.host)) warnOfAccess(credentials, log);
+  if (credentials.tokens === null && !isLoopback(server.http.host))
+    log.warn("other machines get only health and metrics; give --tokens in place of --trust-loopback to let them in");
   const refresh = async (): Promise<void> => {
     for (const credential of Object.values(credentials)) await credential?.refresh(Date.now());
   };
@@ -129,6 +136,25 @@ function listenAddressOf({ id, peers, listen }: ServeFlags): string {
   const address = listen ?? peers?.[id]?.address;
   if (address !== undefined) return address;
   throw new CliError("give --peers to start a new cluster, or --join with --listen to join a cluster", EXIT.usage);
+}
+
+/** @throws {CliError} unless the flags say who may use the HTTP port, and how their requests are protected. */
+async function refuseOpenHttp({ id, tokens, trustLoopback, http, httpCert, plainHttp }: ServeFlags): Promise<void> {
+  const problems: string[] = [];
+  if (tokens === undefined && trustLoopback !== true)
+    problems.push(
+      "give --tokens <file>, so that only your clients can read and change the data. Or give --trust-loopback, if every user of this machine, and everybody who reaches a proxy on it, may do so",
+    );
+  if (httpCert === undefined && plainHttp !== true) {
+    const { address } = await lookup(http.host).catch((error: unknown) => {
+      throw new CliError(`node ${id} can't start: ${shortMessageOf(error)}; correct --http`);
+    });
+    if (!isLoopback(address))
+      problems.push(
+        `--http ${addressText(http)} would send tokens and data over the network in plain text; give --http-cert and --http-key. Or give --plain-http, if you trust that network`,
+      );
+  }
+  if (problems.length > 0) throw new CliError(problems.join("\n"), EXIT.usage);
 }
 
 async function open(
@@ -174,7 +200,8 @@ async function open(
 
 /** Flags win over `RXRAFT_SECRET`, which may be meant for another cluster. */
 function protectionOf({ secret, nodeTls }: Credentials): { tls: TlsSource } | { secret: SecretSource | undefined } {
-  if (nodeTls !== null) return { tls: () => nodeTls.value };
+  // The node gets even wrong files, so that it lists the problem. It keeps its old certificates by itself.
+  if (nodeTls !== null) return { tls: () => tlsOptionsOf(nodeTls.newestTexts) };
   return { secret: secret === null ? secretOfEnvironment(process.env) : () => secret.value };
 }
 
@@ -216,9 +243,4 @@ function ownHosts({ id, peers }: ServeFlags): string[] {
 function maxOpenFiles(): number {
   const limits = existsSync("/proc/self/limits") ? readFileSync("/proc/self/limits", "utf8") : "";
   return Number(/^Max open files +(\d+)/m.exec(limits)?.[1] ?? Infinity);
-}
-
-function warnOfAccess({ tokens, httpTls }: Credentials, log: Log): void {
-  if (tokens === null) log.warn("other machines get only health and metrics; add --tokens to let them in");
-  else if (httpTls === null) log.warn("tokens cross the network unencrypted; add --http-cert and --http-key");
 }

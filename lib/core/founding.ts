@@ -32,6 +32,8 @@ export interface Founding {
   readonly strangers: Strangers;
   /** The latest introduction received from each of the other founders. */
   readonly answers: Map<NodeId, FounderAnswer>;
+  /** Why the handshake with a server fails, for those that run but can't be talked to. */
+  readonly handshakeErrors: Map<NodeId, string>;
   /** Until this time, this server only listens: it neither asks nor answers the other founders. */
   listenUntil: number;
   /** When to next ask the other founders to introduce themselves. */
@@ -75,6 +77,7 @@ export function handleFound(raft: RaftState, input: FoundInput): void {
     isPermitted: false,
     strangers: new Strangers(),
     answers: new Map(),
+    handshakeErrors: new Map(),
     listenUntil,
     askAt: listenUntil,
     reportAt,
@@ -200,6 +203,9 @@ function reportDelay(
   founding: Founding,
   founders: Readonly<Record<"silent" | "members" | "disagreeing", NodeId[]>>,
 ): void {
+  const { handshakeErrors } = founding;
+  const absent = founders.silent.filter((id) => !handshakeErrors.has(id));
+  const failed = founders.silent.flatMap((id) => (absent.includes(id) ? [] : `${id} (${handshakeErrors.get(id)})`));
   const message =
     "this node has no data, and bootstraps a cluster only when all its `peers` answer and have no data either." +
     (founding.isManual ? ` ${adviceForManual(founding)}.` : "") +
@@ -208,7 +214,8 @@ function reportDelay(
       [...founding.strangers.refused.values()],
       "if such a cluster is a stranger, correct this node's address there; if it is the right one, start this node without `peers`",
     ) +
-    sentence("No answer", founders.silent, "start them, or check their addresses") +
+    sentence("No answer", absent, "start them, or check their addresses") +
+    sentence("Failed handshake", failed, "check their addresses, and the secret or the certificates on both sides") +
     sentence("Different `peers` or `founding`", founders.disagreeing, "give all peers the same list and mode") +
     sentence(
       "In a cluster already",

@@ -47,7 +47,13 @@ export function isFromStranger(raft: RaftState, founding: Founding, from: NodeId
   return true;
 }
 
-export function noteConnection(raft: RaftState, founding: Founding, { peer, up }: ConnectionInput): void {
+export function noteConnection(
+  raft: RaftState,
+  founding: Founding,
+  { peer, up, error, isHandshake }: ConnectionInput,
+): void {
+  if (isHandshake === true) founding.handshakeErrors.set(peer, error);
+  else founding.handshakeErrors.delete(peer);
   const { reachedSince } = founding.strangers;
   if (!up) reachedSince.delete(peer);
   else if (!reachedSince.has(peer) && founding.configuration.voters.includes(peer)) reachedSince.set(peer, raft.now);

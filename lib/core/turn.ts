@@ -146,6 +146,8 @@ export interface ConnectionInput {
   readonly up: boolean;
   /** Why the connection is down; empty if it is up. */
   readonly error: string;
+  /** True if the peer was reached, but the handshake has failed. */
+  readonly isHandshake?: boolean;
 }
 
 /** A snapshot of this node's own state machine is durable. */

@@ -112,6 +112,7 @@ describe("rxraft cluster", () => {
       join(data, "a"),
       "--cluster-id",
       "rxraft-local",
+      "--trust-loopback",
     );
     await blocker.printed(/"message":"serving"|can't start/);
     const running = start();
@@ -136,6 +137,7 @@ describe("rxraft cluster", () => {
         "127.0.0.1:0",
         "--data",
         join(data, "a"),
+        "--trust-loopback",
         ...args,
       );
     const stranger = serve("z");

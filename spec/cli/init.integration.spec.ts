@@ -14,7 +14,8 @@ describe("rxraft init", () => {
   it("founds the cluster of `serve --founding manual`, and changes nothing the second time", async () => {
     const [rxraft, client, [port = 0]] = [new RxraftCommand(), new ClientFixture(), await findFree(1)];
     try {
-      const flags = `serve --id a --peers a=127.0.0.1:${port} --http 127.0.0.1:0 --founding manual`.split(" ");
+      const flags =
+        `serve --id a --peers a=127.0.0.1:${port} --http 127.0.0.1:0 --founding manual --trust-loopback`.split(" ");
       const node = rxraft.run(...flags, "--data", join(root, "served"));
       const [, url = ""] = await node.printed(/"http":"(http:.*?)"/);
       expect(await client.run("init", [], [url])).toMatchObject({ code: 0, out: "a has founded the cluster\n" });

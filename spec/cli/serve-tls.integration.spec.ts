@@ -1,4 +1,4 @@
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { PassThrough } from "node:stream";
@@ -38,6 +38,7 @@ function run(id: string, options: Partial<ServeFlags>): Promise<number> {
     data: file(`data-${id}`),
     http: { host: "127.0.0.1", port: 0 },
     stopTimeoutMs: 1000,
+    trustLoopback: true,
     ...options,
   };
   return serve(
@@ -112,6 +113,39 @@ describe("rxraft serve with TLS", () => {
       expect.stringContaining("cert is not a certificate in PEM"),
       EXIT.usage,
     ]);
+  });
+});
+
+describe("the HTTP port of rxraft serve", () => {
+  const everywhere = { http: { host: "0.0.0.0", port: 0 } };
+  const tokens = () => (
+    writeFileSync(file("tokens"), "admin 0123456789abcdef"),
+    { trustLoopback: false, tokens: file("tokens") }
+  );
+
+  it.each<[string, () => Partial<ServeFlags>, RegExp]>([
+    ["without tokens", () => ({ trustLoopback: false }), /^give --tokens <file>.*--trust-loopback[^\n]*$/],
+    [
+      "beyond loopback without TLS",
+      () => ({ ...everywhere, ...tokens() }),
+      /^--http 0.0.0.0:0 .*--http-cert.*--plain-http/,
+    ],
+    ["with both faults", () => ({ ...everywhere, trustLoopback: false }), /--trust-loopback.*\n.*--plain-http/],
+  ])("is refused %s, before any file is written", async (_, flags, message) => {
+    expect(await refusalOf("h", flags())).toEqual([expect.stringMatching(message), EXIT.usage]);
+    expect(existsSync(file("data-h"))).toBe(false);
+  });
+
+  it.each<[string, () => Partial<ServeFlags>]>([
+    ["tokens on loopback", tokens],
+    ["the name localhost", () => ({ http: { host: "localhost", port: 0 } })],
+    ["--plain-http beyond loopback", () => ({ ...everywhere, ...tokens(), plainHttp: true })],
+    [
+      "HTTPS beyond loopback",
+      () => ({ ...everywhere, ...tokens(), httpCert: file("cert.pem"), httpKey: file("key.pem") }),
+    ],
+  ])("opens with %s", async (_, flags) => {
+    expect(await run("open", flags())).toBe(EXIT.ok);
   });
 });
 

@@ -51,6 +51,7 @@ describeOnPosix("the process of rxraft serve", () => {
       ...`serve --id a --peers a=127.0.0.1:${raftPort} --http :0`.split(" "),
       "--data",
       file("data"),
+      ...(flags.includes("--tokens") ? [] : ["--trust-loopback"]),
       ...flags,
     );
     const [, url = ""] = await node.printed(/"http":"(https?:.*?)"/);
@@ -197,6 +198,7 @@ describe("credentials and log", () => {
   it.each([
     ["half renewed", { cert: issue("new").cert }, "key does not fit"],
     ["empty", { cert: "" }, "not a certificate"],
+    ["of another authority", { ...new Authority("another").node("rxraft", "a"), ca: authority.pem }, "does not accept"],
     ["for another node", authority.node("rxraft", "b"), "it must name"],
     ["expired", issue("new", { validUntil: new Date(Date.now() - 60_000) }), "valid only from"],
   ])("files that are %s are reported once, and the old certificate stays", async (_, files, reason) => {
@@ -226,6 +228,37 @@ describe("credentials and log", () => {
     async (line) => {
       save({ tokens: `\n${line}` });
       await expect(load({ tokens: file("tokens") })).rejects.toThrow(/^(?!.*0123)--tokens: .*line 2/);
+    },
+  );
+
+  it.each<[string, string | Buffer, (string | null)[]]>([
+    ["a deleted token", `raed ${READ}\nwrite ${WRITE}`, ["read", "write", null]],
+    ["a token that is commented out", `raed ${READ}\nwrite ${WRITE}\n# admin ${ADMIN}`, ["read", "write", null]],
+    ["a token that has become longer", `raed ${READ}\nwrite ${WRITE}\nadmin ${ADMIN}0`, ["read", "write", null]],
+    ["a higher role", `admin ${READ} oops\nwrite ${WRITE}\nread ${ADMIN}`, ["read", "write", "read"]],
+    ["the higher of two roles", `read ${READ}\nwrite ${WRITE}\nread ${WRITE}`, ["read", "read", null]],
+    [
+      "a deleted token beside text in UTF-16",
+      Buffer.concat([Buffer.from(`read ${READ}\n`), Buffer.from("# ok", "utf16le")]),
+      ["read", null, null],
+    ],
+  ])(
+    "an edit of the tokens that has a mistake still ends %s, and the old text brings all back",
+    async (_, text, roles) => {
+      const sound = `read ${READ}\nwrite ${WRITE}\nadmin ${ADMIN}`;
+      save({ tokens: sound });
+      const { tokens } = await load({ tokens: file("tokens") });
+      const rolesAfter = async (content: string | Buffer) => {
+        writeFileSync(file("tokens"), content);
+        await tokens?.refresh(Date.now());
+        return [READ, WRITE, ADMIN].map((token) =>
+          tokens?.value({ headers: { authorization: `Bearer ${token}` } } as OpsRequest),
+        );
+      };
+      expect(await rolesAfter(text)).toEqual(roles);
+      expect(logged()).toMatch(/^(?!.*0123).*can't reload/);
+      expect(await rolesAfter(sound)).toEqual(["read", "write", "admin"]);
+      expect(logged()).toContain("reloaded");
     },
   );
 

@@ -122,7 +122,7 @@ describe("a process warning is an event", () => {
     expect(JSON.stringify(told("WarningRaised", "a"))).not.toContain("rows"); // a key may be a secret
   });
 
-  test.each([true, false])("for a path and a secret, after NodeStarted (isolate: %p)", async (isolate) => {
+  test.each([true, false])("for a path, after NodeStarted (isolate: %p)", async (isolate) => {
     const [repository, folder] = [process.cwd(), temporaryDirectory()];
     const node = {
       id: "a",
@@ -132,23 +132,20 @@ describe("a process warning is an event", () => {
       isolate,
       reporter,
     };
-    const open = (secret: string) =>
-      openReplicated({ node: { ...node, secret }, reducer: (sum: number, by: number) => sum + by, initial: 0 });
-    const secret = "0123456789abcdef".repeat(4);
+    const open = () => openReplicated({ node, reducer: (sum: number, by: number) => sum + by, initial: 0 });
     mkdirSync(join(folder, "$DATA"));
     process.chdir(folder);
     try {
-      const first = await open(secret);
+      const first = await open();
       await first.dispatch(1).finally(() => first.stop());
       events = [];
-      await (await open(`RXRAFT_SECRET=${secret}`)).stop();
+      await (await open()).stop();
     } finally {
       process.chdir(repository);
       rmSync(folder, { recursive: true });
     }
-    const codes = told("WarningRaised").map(({ code }) => code);
-    expect(codes.sort()).toEqual(["RXRAFT_LITERAL_PATH", "RXRAFT_SUSPICIOUS_SECRET"]);
-    expect([events[0]?.type, JSON.stringify(events).includes(secret)]).toEqual(["NodeStarted", false]);
+    expect(told("WarningRaised").map(({ code }) => code)).toEqual(["RXRAFT_LITERAL_PATH"]);
+    expect(events[0]?.type).toBe("NodeStarted");
   });
 });
 

@@ -91,7 +91,8 @@ describe.each([true, false])("first mistakes with isolate: %s", (isolate) => {
     const listen = `127.0.0.1:${(holder.address() as AddressInfo).port}`;
     await expectError(() => open({ isolate, listen }), "RAFT_TRANSPORT", /in use.*another port/);
     holder.close();
-    await expectError(() => open({ isolate, listen: "192.0.2.1:7101" }), "RAFT_TRANSPORT", "no such address");
+    const foreign = { isolate, listen: "192.0.2.1:7101", secret: "0123456789abcdef".repeat(4) };
+    await expectError(() => open(foreign), "RAFT_TRANSPORT", "no such address");
   });
 
   it("a timeout has the error of the connections to the missing founders", async () => {

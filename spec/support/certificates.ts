@@ -14,6 +14,8 @@ export interface CertificateSubject {
   readonly uris?: readonly string[];
   readonly hosts?: readonly string[];
   readonly isAuthority?: boolean;
+  /** The one purpose in its extended key usage. Default: any. */
+  readonly onlyAs?: "server" | "client";
   readonly validFrom?: Date;
   readonly validUntil?: Date;
 }
@@ -61,13 +63,17 @@ export class Authority {
   }
 }
 
-function extensions({ uris = [], hosts = [], isAuthority = false }: CertificateSubject): Buffer[] {
+function extensions({ uris = [], hosts = [], isAuthority = false, onlyAs }: CertificateSubject): Buffer[] {
   const basic = sequence(oid(0x55, 0x1d, 0x13), TRUE, tagged(0x04, isAuthority ? sequence(TRUE) : sequence()));
   const names = [
     ...uris.map((uri) => tagged(0x86, Buffer.from(uri))),
     ...hosts.map((host) => tagged(0x82, Buffer.from(host))),
   ];
-  return names.length === 0 ? [basic] : [basic, sequence(oid(0x55, 0x1d, 0x11), tagged(0x04, sequence(...names)))];
+  const purpose = oid(0x2b, 6, 1, 5, 5, 7, 3, onlyAs === "server" ? 1 : 2);
+  const usage = onlyAs === undefined ? [] : [sequence(oid(0x55, 0x1d, 0x25), tagged(0x04, sequence(purpose)))];
+  return names.length === 0
+    ? [basic]
+    : [basic, ...usage, sequence(oid(0x55, 0x1d, 0x11), tagged(0x04, sequence(...names)))];
 }
 
 function tagged(tag: number, ...contents: readonly Buffer[]): Buffer {

@@ -134,6 +134,7 @@ export const FIELD_SCENARIOS = {
     await using node = await openRaftNode({
       id: "a",
       listen: "0.0.0.0:0",
+      secret: "none",
       dataDir: await oldDirectory([]),
       isolate: false,
       stateMachine: new ListMachine(),

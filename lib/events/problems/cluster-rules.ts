@@ -238,6 +238,14 @@ export const CLUSTER_PROBLEMS = {
       "It begins when less than 30 days and less than a quarter of the lifetime are left, and ends with [the renewal](../operations/security.md#renew-a-certificate).",
     on: { CertificateExpiryChanged: ({ warning }) => warning !== null },
   },
+  certificateRefused: {
+    severity: "warning",
+    subject: "node",
+    title: "A new certificate is refused",
+    message: "The Raft port of <node> keeps its old certificates, because the new ones can't work: <reason>.",
+    nextStep: "Correct ca, cert or key before the node restarts.",
+    about: "See [Renew a certificate](../operations/security.md#renew-a-certificate).",
+  },
 } satisfies Record<string, Rule>;
 
 /** A node that is removed, or has lost its files, seeks no leader. */

@@ -42,7 +42,7 @@ import type { ResolvedOptions } from "./options.js";
 import { PeerAddresses } from "./peer-addresses.js";
 import type { Addresses } from "./peer-edits.js";
 import { PeersWatch } from "./peers-watch.js";
-import { watchCertificates, watchExposure } from "./port-warnings.js";
+import { watchCertificates, watchExposure, watchRenewals } from "./port-warnings.js";
 import { ProblemList } from "./problem-list.js";
 import type { Replay } from "./replay.js";
 import { SnapshotExports } from "./snapshots/exports.js";
@@ -324,6 +324,8 @@ export class Engine {
       watchExposure(transport, core, this.loop, (cause) => this.fail("transport.exposure", cause)),
     );
     this.subscriptions.add(watchCertificates(transport, core, this.loop));
+    const node = { core, clock: this.options.clock, loop: this.loop };
+    this.subscriptions.add(watchRenewals(transport, new ProblemList(node, "certificateRefused")));
   }
 
   /** Subscribes to a stream that the application may have built. Its error ends the node. */

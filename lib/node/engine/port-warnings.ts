@@ -4,6 +4,7 @@ import type { Transport } from "../../base/ports.js";
 import { warn } from "../../base/warning.js";
 import type { RaftCore } from "../../core/raft.js";
 import { describeExposure } from "../../events/text.js";
+import type { ProblemList } from "./problem-list.js";
 import type { TurnLoop } from "./turn-loop.js";
 
 /** Reports each change, and warns the first time that the port is open. */
@@ -29,4 +30,8 @@ export function watchCertificates(transport: Transport, core: RaftCore, loop: Tu
     loop.report({ type: "CertificateExpiryChanged", term: core.term, expiryTime, warning });
     if (warning !== null) warn("RXRAFT_CERTIFICATE_EXPIRES", warning);
   });
+}
+
+export function watchRenewals(transport: Transport, problems: ProblemList): Subscription | undefined {
+  return transport.renewalRefusals?.subscribe((reason) => problems.replace(reason === null ? [] : [{ reason }]));
 }

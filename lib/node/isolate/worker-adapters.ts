@@ -195,6 +195,7 @@ export class BackpressureTransport implements Transport {
   readonly drops: Observable<number>;
   readonly exposure: Transport["exposure"];
   readonly certificateExpiryChanges: Transport["certificateExpiryChanges"];
+  readonly renewalRefusals: Transport["renewalRefusals"];
 
   readonly #inbound = new Subject<Inbound>();
   readonly #subscription = new Subscription();
@@ -209,6 +210,7 @@ export class BackpressureTransport implements Transport {
     this.drops = inner.drops;
     this.exposure = inner.exposure;
     this.certificateExpiryChanges = inner.certificateExpiryChanges;
+    this.renewalRefusals = inner.renewalRefusals;
     this.#subscription.add(
       inner.messages.subscribe({ next: (inbound) => this.#receive(inbound), complete: () => this.#inbound.complete() }),
     );

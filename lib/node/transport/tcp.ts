@@ -1,6 +1,6 @@
 import { BehaviorSubject, distinctUntilChanged, type Observable, ReplaySubject, Subject } from "rxjs";
 import { parseAddress, SOCKET_ADDRESSES } from "../../base/address.js";
-import { TransportError } from "../../base/errors.js";
+import { ConfigError, TransportError } from "../../base/errors.js";
 import type {
   ConnectionChange,
   Inbound,
@@ -15,7 +15,13 @@ import { type CertificateExpiry, expiryOf } from "./tcp/certificate-expiry.js";
 import { Dialer, Listener, type TransportContext } from "./tcp/connections.js";
 import { FRAME_HEADER_BYTES, FRAME_TYPE, PIECE_BYTES, sealFrame, splitIntoPieces } from "./tcp/frames.js";
 import type { Link } from "./tcp/link.js";
-import { isLoopback, type TcpSettings, tcpSettings, type TcpTransportOptions } from "./tcp/options.js";
+import {
+  isLoopback,
+  openPortProblems,
+  type TcpSettings,
+  tcpSettings,
+  type TcpTransportOptions,
+} from "./tcp/options.js";
 import { SecretSockets } from "./tcp/secret.js";
 import type { SendQueue } from "./tcp/send-queue.js";
 import { plainSockets, type Sockets } from "./tcp/sockets.js";
@@ -58,8 +64,8 @@ type State =
  * snapshots. They can even overtake a long message that is already partly sent. Apart from this, the messages on one
  * connection arrive in the order in which they were sent.
  *
- * Without `secret` or `tls`, connections are neither authenticated nor encrypted. The cluster id protects only against
- * configuration mistakes, not against attackers.
+ * Without `secret` or `tls`, connections are neither authenticated nor encrypted, so the transport then listens only on
+ * loopback. The cluster id protects only against configuration mistakes, not against attackers.
  *
  * @example
  * const transport = new TcpTransport({ listen: '0.0.0.0:7000', secret: process.env.RXRAFT_SECRET });
@@ -72,6 +78,7 @@ export class TcpTransport implements Transport {
   readonly #rejections = new Subject<Rejection>();
   readonly #drops = new Subject<number>();
   readonly #exposure = new BehaviorSubject<string | null>(null);
+  readonly #renewalRefusals = new BehaviorSubject<string | null>(null);
   readonly #expiry = new ReplaySubject<CertificateExpiry>(1);
 
   readonly messages: Observable<Inbound> = this.#messages.asObservable();
@@ -84,6 +91,9 @@ export class TcpTransport implements Transport {
   readonly certificateExpiryChanges: Transport["certificateExpiryChanges"] = this.#expiry.pipe(
     distinctUntilChanged((a, b) => a.expiryTime === b.expiryTime && a.warning === b.warning),
   );
+
+  /** @internal */
+  readonly renewalRefusals: Transport["renewalRefusals"] = this.#renewalRefusals.asObservable();
 
   /** @internal */
   readonly socketAddresses: Transport["socketAddresses"] = SOCKET_ADDRESSES;
@@ -136,7 +146,7 @@ export class TcpTransport implements Transport {
   /**
    * Starts to listen and connects to the peers. After a failure, `start` may be called again.
    * @throws {TransportError} when the address can't be used, or the certificate does not belong to this node
-   * @throws {ConfigError} when the node is empty, and its secret looks like something else, such as `NAME=value`
+   * @throws {ConfigError} when a host name leads beyond loopback, and there is neither a secret nor `tls`
    */
   async start(identity: TransportIdentity): Promise<void> {
     if (this.#state.type !== "new")
@@ -148,6 +158,7 @@ export class TcpTransport implements Transport {
     this.#state = { type: "starting" };
     try {
       await listener.listen();
+      await this.#refuseOpenPort(listener);
     } catch (error) {
       if (!this.#isStopped()) this.#state = { type: "new" };
       throw error;
@@ -261,6 +272,14 @@ export class TcpTransport implements Transport {
     if (expiry !== null) this.#expiry.next(expiry);
   }
 
+  /** Closes the listener before it has accepted a connection. */
+  async #refuseOpenPort(listener: Listener): Promise<void> {
+    const problems = openPortProblems(parseAddress(listener.address ?? "")?.host ?? "", this.#settings);
+    if (problems.length === 0) return;
+    await listener.close();
+    throw new ConfigError(problems);
+  }
+
   #isStopped(): boolean {
     return this.#state.type === "stopped";
   }
@@ -278,6 +297,7 @@ export class TcpTransport implements Transport {
     this.#connections.complete();
     this.#drops.complete();
     this.#exposure.complete();
+    this.#renewalRefusals.complete();
     this.#expiry.complete();
   }
 
@@ -297,16 +317,18 @@ export class TcpTransport implements Transport {
     return {
       identity,
       settings: this.#settings,
-      sockets: socketsFor(this.#settings, identity),
+      sockets: this.#socketsFor(identity),
       messages: this.#messages,
       connections: this.#connections,
       rejections: this.#rejections,
       isPeer: (id) => this.#addresses.has(id),
     };
   }
-}
 
-function socketsFor({ secret, tls, handshakeTimeoutMs, timers }: TcpSettings, identity: TransportIdentity): Sockets {
-  if (secret !== null) return new SecretSockets(secret, handshakeTimeoutMs, identity, timers);
-  return tls === null ? plainSockets : new TlsSockets(tls, identity, handshakeTimeoutMs, timers);
+  #socketsFor(identity: TransportIdentity): Sockets {
+    const { secret, tls, handshakeTimeoutMs, timers } = this.#settings;
+    if (secret !== null) return new SecretSockets(secret, handshakeTimeoutMs, timers);
+    if (tls === null) return plainSockets;
+    return new TlsSockets(tls, identity, handshakeTimeoutMs, timers, (reason) => this.#renewalRefusals.next(reason));
+  }
 }

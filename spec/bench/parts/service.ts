@@ -1,3 +1,4 @@
+import { execFileSync } from "node:child_process";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { leaderOf, type NodePlan, planCluster, poll, untilReady } from "../../../lib/cli/cluster.js";
@@ -51,7 +52,14 @@ async function startServe(
 ): Promise<Service & { readonly failover: () => Promise<number> }> {
   const [raftPorts, httpPorts] = [await stage.ports(3), await stage.ports(3)];
   const plans = planCluster({ dataDir: stage.emptyDirectory(), clusterId: "rxraft-bench", raftPorts, httpPorts });
-  const start = ({ args }: NodePlan): Program => stage.startNode(join(build, "cli/main.js"), args);
+  const command = join(build, "cli/main.js");
+  // Up to 0.8.0, the service trusts loopback by default, and doesn't know the flag.
+  const hasFlag = execFileSync(process.execPath, [command, "serve", "--help"]).includes("--trust-loopback");
+  const start = ({ args }: NodePlan): Program =>
+    stage.startNode(
+      command,
+      args.filter((arg) => hasFlag || arg !== "--trust-loopback"),
+    );
   const servers = plans.map(start);
   const script = fileURLToPath(new URL("../programs/service-client.js", import.meta.url));
   const client = await stage.startNode<ClientOrders>(script, []).ready();

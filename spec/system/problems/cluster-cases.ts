@@ -244,7 +244,7 @@ export const CLUSTER_CASES: Cases<Omit<typeof CLUSTER_PROBLEMS, "clusterUnavaila
 
   async portExposed({ sees, seesHealth }) {
     using _warnings = catchWarnings(/RXRAFT_PORT_EXPOSED/);
-    await sees(await soleOnTcp((port) => ({ listen: `0.0.0.0:${port}` })), "a");
+    await sees(await soleOnTcp((port) => ({ listen: `0.0.0.0:${port}`, secret: "none" })), "a");
     await seesHealth(await soleOnTcp((port) => ({ listen: `0.0.0.0:${port}`, secret: "0123456789abcdef".repeat(4) })));
   },
 
@@ -262,6 +262,21 @@ export const CLUSTER_CASES: Cases<Omit<typeof CLUSTER_PROBLEMS, "clusterUnavaila
     };
     await sees(await soleOnTcp(validFor(3)), "a");
     await seesHealth(await soleOnTcp(validFor(90)));
+  },
+
+  async certificateRefused({ sees, seesHealth }) {
+    const [port = 0] = await reservePorts(1);
+    const authority = new Authority("ca");
+    let tls = authority.node("rxraft", "a");
+    const node = { id: "a", peers: { a: `127.0.0.1:${port}` }, dataDir: temporaryDirectory(), tls: () => tls };
+    await using store = await openReplicated({ ...NOTES, node });
+    await store.dispatch(["ann", "hi"]);
+    tls = { ...new Authority("another").node("rxraft", "a"), ca: authority.pem };
+    await waitFor(store, ({ problems }) => problems.length > 0, { timeoutMs: 60_000 });
+    expect((await sees([store.metrics.value], "a")).message).toContain("ca does not accept cert");
+    tls = authority.node("rxraft", "a");
+    await waitFor(store, ({ problems }) => problems.length === 0, { timeoutMs: 60_000 });
+    await seesHealth([store.metrics.value]);
   },
 
   async memberUnreachable({ sees, seesHealth }) {

@@ -31,6 +31,8 @@ import { MemoryCluster, type NodeSettings } from "../../support/memory-cluster.j
 import { copyOf, restore, withOldDisks } from "../../support/operator-mistakes.js";
 import "../../support/without-disk-threads.js";
 
+const SECRET = "0123456789abcdef".repeat(4);
+
 let cluster: MemoryCluster;
 
 function wordsOf(...ids: NodeId[]): string[] {
@@ -337,7 +339,7 @@ describe("a sole founder", () => {
     const node = asInProduction({
       ...{ id: "a", peers: { a: "127.0.0.1:1" }, stateMachine: new ListMachine(), clock: new ManualClock() },
       storage: new FileStorage({ path: join(root, "a") }),
-      transport: new TcpTransport({ listen }),
+      transport: new TcpTransport({ listen, secret: SECRET }),
       drainTimeoutMs: 0,
     });
     await node.start();
@@ -378,7 +380,13 @@ describe("a sole founder", () => {
 
     test("founds at once in a dataDir, too", async () => {
       const dataDir = temporaryDirectory();
-      const node = await openRaftNode({ ...settings, dataDir, clock: standing, stateMachine: new ListMachine() });
+      const node = await openRaftNode({
+        ...settings,
+        dataDir,
+        secret: SECRET,
+        clock: standing,
+        stateMachine: new ListMachine(),
+      });
       const { effective } = node.metrics.value.membership;
       await node.stop();
       rmSync(dataDir, { recursive: true });
@@ -393,7 +401,14 @@ describe("a sole founder", () => {
     const root = temporaryDirectory();
     const node = await openRaftNode({
       ...time,
-      ...{ id: "a", peers: { a: "0.0.0.0:0" }, dataDir: root, isolate: false, stateMachine: new ListMachine() },
+      ...{
+        id: "a",
+        peers: { a: "0.0.0.0:0" },
+        secret: SECRET,
+        dataDir: root,
+        isolate: false,
+        stateMachine: new ListMachine(),
+      },
       ...{ electionTimeoutMinMs: 100, electionTimeoutMaxMs: 200, heartbeatIntervalMs: 20 },
     });
     const { effective } = node.metrics.value.membership;

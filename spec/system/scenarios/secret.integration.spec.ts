@@ -1,6 +1,7 @@
 import { randomBytes } from "node:crypto";
+import dns from "node:dns";
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
+import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import net from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -8,6 +9,7 @@ import tls from "node:tls";
 import { inspect } from "node:util";
 import { BehaviorSubject } from "rxjs";
 import { parseAddress } from "../../../lib/base/address.js";
+import { findFree } from "../../../lib/cli/cluster.js";
 import {
   ConfigError,
   MemoryNetwork,
@@ -177,7 +179,6 @@ describe("the option secret", () => {
     ["hunter2", "the secret is too short"],
     ["hunt".repeat(10), "the secret is easy to guess"],
     [`${NEW},hunter2`, "secret 2 of the 2 in the list is too short"],
-    ["none", '"none" is the only secret'],
     [`// the hunters of the production cluster\n${NEW}`, "secret 1 of the 2 in the list looks like a remark"],
     ["//the hunters, and all of the production cluster", "looks like a remark"],
     ["/* the hunters of the production cluster */", "looks like a remark"],
@@ -214,7 +215,7 @@ describe("the option secret", () => {
       expect(() => new TcpTransport({ ...FAST, secret: NEW })).toThrow(
         "no pre-shared keys; run the members on Node.js",
       );
-      expect(() => new TcpTransport({ ...FAST, secret: `${NEW},none` })).not.toThrow();
+      for (const secret of ["none", `${NEW},none`]) expect(() => new TcpTransport({ ...FAST, secret })).not.toThrow();
     } finally {
       Reflect.deleteProperty(process.versions, runtime);
     }
@@ -229,34 +230,23 @@ describe("the option secret", () => {
 
 describe("a secret that looks like something else", () => {
   const MISTAKEN = `RXRAFT_SECRET=${OLD}`;
-  afterEach(() => jest.restoreAllMocks());
 
-  long(it.each([true, false]))("stops an empty node, and only warns one with data (isolate: %p)", async (isolate) => {
-    const warned = new Promise((resolve) => jest.spyOn(process, "emitWarning").mockImplementation(resolve));
+  it.each([true, false])("stops a node, also one with data (isolate: %p)", async (isolate) => {
     const dataDir = mkdtempSync(join(tmpdir(), "rxraft-secret-"));
     cleanups.push(() => rmSync(dataDir, { recursive: true }));
     const node = { id: "a", peers: { a: "127.0.0.1:7101" }, listen: "127.0.0.1:0", dataDir, isolate };
     const open = (secret: string) =>
       openReplicated({ node: { ...node, secret }, reducer: (sum: number, by: number) => sum + by, initial: 0 });
     await expect(open(MISTAKEN)).rejects.toThrow(ConfigError);
-    await expect(open(MISTAKEN)).rejects.toThrow('rotate it: give each member "<new>,<old text>"');
     const earlier = await open(OLD);
     await earlier.dispatch(1).finally(() => earlier.stop());
 
-    await using store = await open(MISTAKEN);
+    for (const text of [MISTAKEN, "// the secret of the production cluster", `${NEW},${MISTAKEN}`]) {
+      await expect(open(text)).rejects.toThrow(ConfigError);
+      await expect(open(text)).rejects.toThrow('first give each of them "<new>,<old text>"');
+    }
+    await using store = await open(NEW);
     expect(await store.read()).toBe(1);
-    expect(await warned).toMatch(/looks like NAME=value.*rotate it/);
-    expect(await warned).not.toContain(OLD);
-  });
-
-  it("can be rotated out of a running cluster", async () => {
-    jest.spyOn(process, "emitWarning").mockImplementation();
-    let text = MISTAKEN;
-    const a = await start("a", () => text, {}, true);
-    const b = await start("b", MISTAKEN, {}, true);
-    text = `${NEW},${MISTAKEN}`;
-    expect(await dial(a, "b", b.address)).toBe("");
-    expect(await dial(await start("c", NEW), "a", a.address)).toBe("");
   });
 
   it("does not replace a sound secret while the node runs", async () => {
@@ -287,11 +277,45 @@ describe("an open port", () => {
 
   it.each([
     ["127.0.0.1:0", undefined, false],
-    ["0.0.0.0:0", undefined, true],
+    ["localhost:0", undefined, false],
+    ["0.0.0.0:0", "none", true],
+    ["0.0.0.0:0", `${NEW},none`, true],
     ["0.0.0.0:0", NEW, false],
   ])("is reported by case %#: %s", async (listen, secret, isExposed) => {
     const a = await start("a", secret, { listen });
     expect(await first(a.exposure)).toBe(isExposed ? a.address : null);
+  });
+
+  it.each([
+    ["0.0.0.0:7101", true],
+    ["[::]:7101", false],
+    ["10.0.0.1:7101", true],
+  ])("on %s is refused without a secret, before any file is written (isolate: %p)", async (address, isolate) => {
+    const dataDir = join(tmpdir(), `rxraft-${NEW}`);
+    const node = { id: "a", peers: { a: address }, dataDir, secret: undefined, isolate };
+    const opening = openReplicated({ node, reducer: (sum, add: number) => sum + add, initial: 0 });
+    await expect(opening).rejects.toThrow(ConfigError);
+    await expect(opening).rejects.toThrow(/secret is undefined.*read and change all data.*"<secret>,none"/);
+    expect(existsSync(dataDir)).toBe(false);
+  });
+
+  it("is refused, and closed again, if a host name leads beyond loopback", async () => {
+    const lookup = (_host: string, _options: unknown, answer: (...result: unknown[]) => void) =>
+      answer(null, [{ address: "0.0.0.0", family: 4 }]);
+    const spy = jest.spyOn(dns, "lookup").mockImplementation(lookup as never);
+    cleanups.push(() => spy.mockRestore());
+    const [port] = await findFree(1);
+    await expect(start("a", undefined, { listen: `member.test:${port}` })).rejects.toThrow(ConfigError);
+    await expect(start("a", NEW, { listen: `member.test:${port}` })).resolves.toBeInstanceOf(TcpTransport);
+  });
+
+  it.each([
+    ["none", undefined],
+    [undefined, "none"],
+    ["none", `${NEW},none`],
+    [`${NEW},none`, "none"],
+  ])("lets a node with the secret %j reach one with %j", async (own, other) => {
+    expect(await dial(await start("a", own), "b", (await start("b", other)).address)).toBe("");
   });
 
   long(it)("is a warning until none leaves the list, also in a thread; the secret shows nowhere", async () => {

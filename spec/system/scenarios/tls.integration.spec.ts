@@ -6,6 +6,8 @@ import tls from "node:tls";
 import { Subject } from "rxjs";
 import { parseAddress } from "../../../lib/base/address.js";
 import type { Rejection } from "../../../lib/base/ports.js";
+import { findFree } from "../../../lib/cli/cluster.js";
+import { ConfigError, createRaftNode, MemoryStorage, ofType } from "../../../lib/index.js";
 import {
   TcpTransport,
   type TcpTransportOptions,
@@ -15,6 +17,7 @@ import {
 import { encodeGreeting, readGreeting } from "../../../lib/node/transport/tcp/greeting.js";
 import { Authority, type TlsCredentials } from "../../support/certificates.js";
 import { defined } from "../../support/defined.js";
+import { ListMachine } from "../../support/list-machine.js";
 import { dialRaw, first, frame, heartbeat, messageFrame } from "../../node/transport/tcp/raw-peer.js";
 
 const CLUSTER = "test";
@@ -412,31 +415,102 @@ describe("certificates", () => {
     expect(rejection.from).toBe("b");
   });
 
-  it("new connections fail while the renewed key doesn't fit the certificate", async () => {
-    const good = authority.node(CLUSTER, "a");
-    let current = good;
-    const a = await start("a", () => current);
-    current = { ...good, key: authority.node(CLUSTER, "b").key };
-    const rejection = first(a.rejections);
-    await expect(dialTls(a.address, authority.node(CLUSTER, "b"))).rejects.toMatchObject({ code: "ECONNRESET" });
-    expect((await rejection).reason).toMatch(/^key does not fit cert: /);
-    const b = await startNode("b");
-    expect(await failureOf(a, "b", b.address)).toMatch(/^key does not fit cert: /);
-    current = good;
-    const up = first(a.connections, (change) => change.up);
-    await up;
+  const uris = [`rxraft://${CLUSTER}/a`];
+  const indented = foreign.pem.replaceAll(/^/gm, "  ");
+
+  it.each<[string, () => TlsOptions, RegExp]>([
+    ["of another authority", () => ({ ...foreign.node(CLUSTER, "a"), ca: authority.pem }), /as a server's/],
+    ["of a twin of the authority", () => ({ ...twin.node(CLUSTER, "a"), ca: authority.pem }), /as a server's/],
+    ["only for servers", () => authority.issue({ name: "new", uris, onlyAs: "server" }), /as a client's.*purpose/],
+    ["only for clients", () => authority.issue({ name: "new", uris, onlyAs: "client" }), /as a server's.*purpose/],
+    ["expired", () => authority.issue({ name: "new", uris, validUntil: new Date(Date.now() - 60_000) }), /expired/],
+    ["of another node", () => authority.node(CLUSTER, "c"), /it must name/],
+    ["with another key", () => ({ ...authority.node(CLUSTER, "a"), key: foreign.node(CLUSTER, "a").key }), /not fit/],
+    [
+      "beside a damaged authority",
+      () => ({ ...authority.node(CLUSTER, "a"), ca: authority.pem + indented }),
+      /2 in ca/,
+    ],
+  ])("a renewed certificate that is %s is refused, and the old one stays", async (_, renewed, reason) => {
+    let current: TlsOptions = authority.issue({ name: "old", uris });
+    const a = await start("a", () => current, { pingIntervalMs: 10, maxSilentIntervals: 1000 });
+    const refusals = defined(a.renewalRefusals);
+    const shownName = async () =>
+      (await dialTls(a.address, authority.node(CLUSTER, "b"))).getPeerCertificate().subject.CN;
+    current = renewed();
+    expect(await first(refusals, Boolean)).toMatch(reason);
+    expect(await shownName()).toBe("old");
+    expect(await failureOf(a, "b", (await startNode("c")).address)).toContain("it must name"); // so it still dials
+    current = authority.issue({ name: "sound", uris });
+    await first(refusals, (refusal) => refusal === null);
+    expect(await shownName()).toBe("sound");
   });
 
-  it("connections that fail because of a wrong key don't count towards `maxConnections`", async () => {
-    const good = authority.node(CLUSTER, "a");
-    let current = good;
-    const a = await start("a", () => current, { maxConnections: 2 });
-    current = { ...good, key: authority.node(CLUSTER, "b").key };
+  it("a renewed certificate that is not valid yet is taken once it is", async () => {
+    let current = authority.node(CLUSTER, "a");
+    const a = await start("a", () => current, { pingIntervalMs: 10 });
+    const refusals = defined(a.renewalRefusals);
+    current = authority.issue({ name: "early", uris, validFrom: new Date(Date.now() + 3_000) });
+    expect(await first(refusals, Boolean)).toContain("not yet valid");
+    await first(refusals, (refusal) => refusal === null);
+    expect((await dialTls(a.address, authority.node(CLUSTER, "b"))).getPeerCertificate().subject.CN).toBe("early");
+  });
+
+  it("connections that fail because the function throws don't count towards `maxConnections`", async () => {
+    const source = jest.fn(() => authority.node(CLUSTER, "a"));
+    const a = await start("a", source, { maxConnections: 2 });
+    source.mockImplementation(() => {
+      throw new Error("the vault is closed");
+    });
     for (let attempt = 1; attempt <= 4; attempt += 1) {
       const rejection = first(a.rejections);
       await expect(dialTls(a.address, authority.node(CLUSTER, "b"))).rejects.toMatchObject({ code: "ECONNRESET" });
-      expect((await rejection).reason).toMatch(/^key does not fit cert: /);
+      expect((await rejection).reason).toBe("the vault is closed");
     }
+  });
+
+  it.each([
+    ["is indented", indented],
+    ["has lost a line", foreign.pem.replace(/\n.*\n/, "\n")],
+    ["has lost its first line", foreign.pem.replace(/.*\n/, "")],
+    ["has lost its last line", foreign.pem.replace(/-----END.*/, "")],
+  ])("a bundle is refused if its second certificate %s", (_, damaged) => {
+    const good = authority.node(CLUSTER, "a");
+    for (const field of ["ca", "cert"] as const) {
+      const create = () =>
+        new TcpTransport({ listen: "127.0.0.1:0", tls: { ...good, [field]: good[field] + damaged } });
+      expect(create).toThrow(ConfigError);
+      expect(create).toThrow(`certificate 2 in ${field} is not valid PEM`);
+    }
+  });
+
+  it.each([
+    ["remarks", `# the old one\n${foreign.pem}\nsubject=CN = new\n${authority.pem}\n# the end`],
+    ["Windows line breaks", (foreign.pem + authority.pem).replaceAll("\n", "\r\n")],
+    ["no last line break", (foreign.pem + authority.pem).trimEnd()],
+    ["a byte order mark before each certificate", `\uFEFF${foreign.pem}\uFEFF${authority.pem}`],
+  ])("a bundle may have %s", async (_, ca) => {
+    const a = await start("a", { ...authority.node(CLUSTER, "a"), ca });
+    expect(await greet(await dialTls(a.address, authority.node(CLUSTER, "b")), "b")).toBe("");
+  });
+
+  it("a new cluster says why its handshakes fail, although the peer was down at first", async () => {
+    const [portA, portB] = await findFree(2);
+    const peers = { a: `127.0.0.1:${portA}`, b: `127.0.0.1:${portB}` };
+    const timing = { electionTimeoutMinMs: 50, electionTimeoutMaxMs: 100, heartbeatIntervalMs: 10 };
+    const nodeOf = (id: "a" | "b") => {
+      const tls = { ...authority.node(CLUSTER, id), ca: foreign.pem };
+      const adapters = { storage: new MemoryStorage(), transport: new TcpTransport({ listen: peers[id], tls }) };
+      return createRaftNode({ id, peers, clusterId: CLUSTER, ...timing, ...adapters, stateMachine: new ListMachine() });
+    };
+    await using a = nodeOf("a");
+    await using b = nodeOf("b");
+    const delay = (text: string) =>
+      first(a.events.pipe(ofType("FoundingDelayed")), ({ message }) => message.includes(text));
+    await Promise.all([delay("No answer: b; start them"), a.start()]);
+    const [{ message }] = await Promise.all([delay("Failed handshake"), b.start()]);
+    expect(message).toMatch(/^(?!.*start them).*Failed handshake: b \(.*certificate.*\)/);
+    await Promise.all([delay("No answer: b; start them"), b.stop()]);
   });
 
   it("`start` fails with the certificate of another node, and succeeds later with the right certificate", async () => {

@@ -1,4 +1,4 @@
-import { X509Certificate } from "node:crypto";
+import type { X509Certificate } from "node:crypto";
 import type { NodeId } from "../../../core/entry.js";
 import type { EventBodies } from "../../../core/events.js";
 
@@ -29,21 +29,6 @@ export function needsRenewal({ startTime, expiryTime }: Validity, wallTime: numb
 
 function describe({ subject, expiryTime }: Validity, wallTime: number): string {
   return `the certificate "${subject}" ${expiryTime > wallTime ? "expires" : "has expired"} at ${new Date(expiryTime).toISOString()}`;
-}
-
-/** Leaves out a block that is no certificate, because `node:tls` accepts a bundle of authorities with such a block. */
-export function validitiesIn(pem: string): Validity[] {
-  return [...new Set(certificateBlocksIn(pem))].flatMap((block) => {
-    try {
-      return validityOf(new X509Certificate(block));
-    } catch {
-      return [];
-    }
-  });
-}
-
-export function certificateBlocksIn(pem: string): string[] {
-  return pem.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [];
 }
 
 export function validityOf({ subject, subjectAltName = "", validFrom, validTo }: X509Certificate): Validity {

@@ -57,6 +57,8 @@ export class Dialer {
   /** How many reconnects were scheduled since the connection was last open. Each one doubles the next wait. */
   #failures = 0;
   #hasMetAnotherCluster = false;
+  /** The error of the latest report, if it was that of a handshake. */
+  #handshakeError: string | null = null;
   readonly #main: Route;
   readonly #fallback: Route | null;
   /** The route of the latest attempt. */
@@ -149,12 +151,12 @@ export class Dialer {
           this.#hasMetAnotherCluster = true;
           this.context.rejections.next({ from: this.peer, reason: ANOTHER_CLUSTER });
         }
-        this.#failed(problem);
+        this.#failed(problem, true);
       },
       failed: (reason) => {
         const [next, ...later] = others;
         if (!hasHungUp) this.#failed(reason);
-        else if (next === undefined) this.#failed(dial.explain?.(reason) ?? reason);
+        else if (next === undefined) this.#failed(dial.explain?.(reason) ?? reason, true);
         else this.#attempt(target, queue, next, ...later);
       },
     });
@@ -210,27 +212,35 @@ export class Dialer {
     link.open(rest);
   }
 
-  #failed(error: string): void {
-    if (this.#fallback === null || this.#route === this.#fallback) return this.#lost(error);
+  #failed(error: string, isHandshake = false): void {
+    if (this.#fallback === null || this.#route === this.#fallback) return this.#lost(error, isHandshake);
     // The second attempt may take long. Meanwhile, messages can use the connection that the peer has opened.
     if (this.#state.type !== "closed") this.#announce(false, error);
     if (this.#state.type !== "closed") this.#dialAt(this.#fallback); // a subscriber may have closed this dialer
   }
 
-  #lost(error: string): void {
+  #lost(error: string, isHandshake = false): void {
     if (this.#state.type === "closed") return;
     const { reconnectMinMs, reconnectMaxMs, timers } = this.context.settings;
     const delayMs = Math.min(reconnectMaxMs, reconnectMinMs * 2 ** Math.min(this.#failures, 30));
     this.#failures += 1;
     const timer = timers.setTimeout(() => this.dial(), delayMs * (0.5 + Math.random() / 2));
     this.#state = { type: "waiting", timer };
-    this.#announce(false, error);
+    this.#announce(false, error, isHandshake);
   }
 
-  #announce(isUp: boolean, error: string): void {
-    if (this.#isUp === isUp) return;
+  /** A node that waits for its bootstrap must learn why a handshake fails, even if the peer was down at first. */
+  #announce(isUp: boolean, error: string, isHandshake = false): void {
+    const handshakeError = isHandshake && this.context.identity.history?.() === 0 ? error : null;
+    if (this.#isUp === isUp && handshakeError === this.#handshakeError) return;
     this.#isUp = isUp;
-    this.context.connections.next({ peer: this.peer, up: isUp, error });
+    this.#handshakeError = handshakeError;
+    this.context.connections.next({
+      peer: this.peer,
+      up: isUp,
+      error,
+      ...(handshakeError !== null && { isHandshake }),
+    });
   }
 }
 

@@ -1,3 +1,4 @@
+import { isIP } from "node:net";
 import { parseAddress } from "../../../base/address.js";
 import { refuseUnknownOptions, unknownOptions } from "../../../base/check.js";
 import { ConfigError, type ConfigProblem, messageOf } from "../../../base/errors.js";
@@ -15,8 +16,8 @@ export interface TcpTransportOptions {
    */
   readonly listen: string;
   /**
-   * Encrypts and authenticates all connections with a text that all nodes share. Without `secret` or `tls`, anybody who
-   * can reach the port can pose as a node.
+   * Encrypts and authenticates all connections with a text that all nodes share. Without `secret` or `tls`, the
+   * transport listens only on loopback. The secret `"none"` leaves the port open to anybody.
    */
   readonly secret?: SecretSource | undefined;
   /** Like `secret`, but with a certificate for each node. Either all nodes of the cluster use certificates, or none. */
@@ -122,8 +123,17 @@ export function tcpSettings(options: TcpTransportOptions): TcpSettings {
   const { secret, tls = null } = options;
   if (secret !== undefined) problems.push(...secretProblems(secret, tls !== null));
   if (tls !== null) problems.push(...tlsProblems(tls));
+  // Only the transport's start tells where a host name leads.
+  if (address !== null && isIP(address.host) !== 0) problems.push(...openPortProblems(address.host, { secret, tls }));
   if (problems.length > 0 || address === null) throw new ConfigError(problems);
   return { ...numbers, ...address, secret: secret ?? null, tls, timers: globalThis };
+}
+
+/** @param ip on which the transport listens. */
+export function openPortProblems(ip: string, { secret, tls }: Record<"secret" | "tls", unknown>): ConfigProblem[] {
+  if (isLoopback(ip) || (secret ?? tls ?? null) !== null) return [];
+  const allowed = `${SECRET_RULE}, because whoever reaches the Raft port on ${ip} could otherwise read and change all data. Give all members the same one (with rxraft serve: --secret-file or RXRAFT_SECRET). While other members still run without a secret, give "<secret>,none"`;
+  return [{ option: "secret", value: undefined, allowed }];
 }
 
 function secretProblems(source: SecretSource, hasTls: boolean): ConfigProblem[] {
@@ -133,7 +143,7 @@ function secretProblems(source: SecretSource, hasTls: boolean): ConfigProblem[] 
     const { allowsNone } = parseSecrets(readSecret(source));
     if (allowsNone || !("bun" in process.versions || "deno" in process.versions)) return [];
     return problem(
-      "none on Bun and Deno, whose TLS has no pre-shared keys; run the members on Node.js, or on Deno with the option tls",
+      `"none" on Bun and Deno, whose TLS has no pre-shared keys; run the members on Node.js, or on Deno with the option tls`,
     );
   } catch (error) {
     return problem(`${SECRET_RULE}; but ${messageOf(error)}`);
@@ -161,5 +171,5 @@ function tlsProblems(source: TlsSource): ConfigProblem[] {
 }
 
 export function isLoopback(ip: string): boolean {
-  return ip.startsWith("127.") || ip.startsWith("::ffff:127.") || ip === "::1";
+  return ip.startsWith("127.") || ip.startsWith("::ffff:127.") || /^[0:]+:0*1$/.test(ip);
 }

@@ -1,9 +1,6 @@
 import { constants, hkdfSync } from "node:crypto";
 import type { Socket } from "node:net";
 import tls from "node:tls";
-import { ConfigError } from "../../../base/errors.js";
-import type { TransportIdentity } from "../../../base/ports.js";
-import { warn } from "../../../base/warning.js";
 import type { Timers } from "../../../base/real-clock.js";
 import { Handshakes } from "./handshakes.js";
 import { type AcceptOutcome, type Dial, plainSockets, type Sockets, type VerifyName } from "./sockets.js";
@@ -12,7 +9,7 @@ import { type AcceptOutcome, type Dial, plainSockets, type Sockets, type VerifyN
  * A text that all nodes of a cluster share, such as the output of `openssl rand -hex 32`, or a function that returns it.
  *
  * To change the secret node by node, list the new and the old one, separated by a comma or a line break. The word
- * `none` in the list stands for nodes without a secret; while it is there, the port is not protected. A `#`
+ * `none`, alone or in the list, stands for nodes without a secret; while it is there, the port is not protected. A `#`
  * at the start of a line or after a space begins a comment.
  *
  * The function is called once a second, and may be called before each new connection. When a secret leaves the list,
@@ -40,7 +37,7 @@ const NO_SECRET = "the other side has not shown the secret; give all nodes the s
 const SECRET_REQUIRED = "this node requires the cluster's secret; give all nodes the same secret";
 const SECRET_REMOVED = "the secret of this connection was removed";
 const ROTATION =
-  'If a running cluster has this text, any edit changes the key, so rotate it: give each member "<new>,<old text>", and in a second round "<new>"';
+  'If members of 0.8.0 run with this text, any edit changes their key. So first give each of them "<new>,<old text>", and then start this one with "<new>"';
 
 interface Key {
   /** Tells the accepting node which of its keys to use. It travels unencrypted. */
@@ -58,8 +55,6 @@ interface Key {
 export class SecretSockets implements Sockets {
   dials: Sockets["dials"] = plainSockets.dials;
   readonly #source: SecretSource;
-  /** A node that has started with a mistaken secret must be able to list it beside its successor. */
-  readonly #toleratesMistakes: boolean;
   readonly #handshakes: Handshakes;
   readonly #context = tls.createSecureContext({ ...CONTEXT, ca: [] });
   /** The identity that each accepted connection has offered last. */
@@ -69,11 +64,8 @@ export class SecretSockets implements Sockets {
   #allowsNone = false;
 
   /** @throws {Error} when the secret is invalid */
-  constructor(source: SecretSource, handshakeTimeoutMs: number, identity: TransportIdentity, timers: Timers) {
+  constructor(source: SecretSource, handshakeTimeoutMs: number, timers: Timers) {
     this.#source = source;
-    const { mistake } = parseSecrets(readSecret(source));
-    if (mistake !== null) refuseOrWarn(mistake, identity);
-    this.#toleratesMistakes = mistake !== null;
     this.refresh();
     const pskCallback = (socket: tls.TLSSocket, identity: string): Buffer | null => {
       this.#offers.set(socket, identity);
@@ -98,12 +90,11 @@ export class SecretSockets implements Sockets {
   refresh(): void {
     const text = readSecret(this.#source);
     if (text === this.#text) return;
-    const { secrets, allowsNone, mistake } = parseSecrets(text);
-    if (mistake !== null && !this.#toleratesMistakes) throw new Error(mistake);
-    const [first, ...others] = secrets;
-    const keys = [keyFrom(first), ...others.map(keyFrom)] as const;
-    const plain = allowsNone ? [{ ...plainSockets.dials[0], distrust: () => this.#distrustOfPlain() }] : [];
-    this.dials = [this.#dialWith(keys[0]), ...keys.slice(1).map((key) => this.#dialWith(key)), ...plain];
+    const { secrets, allowsNone } = parseSecrets(text);
+    const keys = secrets.map(keyFrom);
+    const plain = { ...plainSockets.dials[0], distrust: () => this.#distrustOfPlain() };
+    const [first = plain, ...others] = [...keys.map((key) => this.#dialWith(key)), ...(allowsNone ? [plain] : [])];
+    this.dials = [first, ...others];
     this.#text = text;
     this.#keys = keys;
     this.#allowsNone = allowsNone;
@@ -151,18 +142,6 @@ export class SecretSockets implements Sockets {
   }
 }
 
-/** Earlier releases took such a text. Its correction is another key, with which the peers would lock this node out. */
-function refuseOrWarn(mistake: string, { hasData, onWarning }: TransportIdentity): void {
-  if (hasData !== true) {
-    const allowed = `${SECRET_RULE}; but ${mistake}. ${ROTATION}. An empty node can join with <new> after the first round`;
-    throw new ConfigError([{ option: "secret", value: "(hidden)", allowed }]);
-  }
-  const code = "RXRAFT_SUSPICIOUS_SECRET";
-  const message = `${mistake}. This node uses the text as it is. ${ROTATION}`;
-  warn(code, message);
-  onWarning?.(code, message);
-}
-
 /** OpenSSL treats a pre-shared key as a resumed session. */
 function hasUsedKey(socket: tls.TLSSocket): boolean {
   return socket.isSessionReused() && socket.getPeerX509Certificate() === undefined;
@@ -183,10 +162,8 @@ export function readSecret(source: SecretSource): string {
 }
 
 interface Secrets {
-  readonly secrets: readonly [string, ...string[]];
+  readonly secrets: readonly string[];
   readonly allowsNone: boolean;
-  /** Says why a secret that would work seems to be meant as something else. */
-  readonly mistake: string | null;
 }
 
 /** @throws {Error} that says what is wrong, without quoting the text */
@@ -194,19 +171,18 @@ export function parseSecrets(text: string): Secrets {
   // Without comments, a long remark in a file would pass for a secret.
   const uncommented = text.replaceAll(/(^|\s)#.*/g, "");
   const parts = uncommented.split(/[,\r\n]/).flatMap((part) => part.trim() || []);
-  const mistakes: string[] = [];
   for (const [index, part] of parts.entries()) {
     if (part === NONE) continue;
     const name = parts.length === 1 ? "the secret" : `secret ${index + 1} of the ${parts.length} in the list`;
     const mistake = mistakeIn(part);
-    if (mistake !== null) mistakes.push(`${name} ${mistake}`);
-    if (part.length < MIN_LENGTH) throw new Error(`${name} ${mistake ?? "is too short"}`);
+    if (mistake !== null) throw new Error(`${name} ${mistake}${part.length < MIN_LENGTH ? "" : `. ${ROTATION}`}`);
+    if (part.length < MIN_LENGTH) throw new Error(`${name} is too short`);
     if (new Set(part).size < MIN_DISTINCT_CHARACTERS) throw new Error(`${name} is easy to guess`);
   }
-  const [first, ...others] = parts.filter((part) => part !== NONE);
-  if (first === undefined) throw new Error(parts.length === 0 ? "the secret is empty" : `"${NONE}" is the only secret`);
-  if (others.length >= MAX_SECRETS) throw new Error(`the list has more than ${MAX_SECRETS} secrets`);
-  return { secrets: [first, ...others], allowsNone: parts.includes(NONE), mistake: mistakes[0] ?? null };
+  const secrets = parts.filter((part) => part !== NONE);
+  if (parts.length === 0) throw new Error("the secret is empty");
+  if (secrets.length > MAX_SECRETS) throw new Error(`the list has more than ${MAX_SECRETS} secrets`);
+  return { secrets, allowsNone: parts.includes(NONE) };
 }
 
 /** Base64 may begin with two slashes, but has no spaces. */

@@ -1,14 +1,19 @@
 import { constants, createPrivateKey, type KeyObject, X509Certificate } from "node:crypto";
 import type { Socket } from "node:net";
 import tls, { createSecureContext, type SecureContextOptions } from "node:tls";
+import { isDeepStrictEqual } from "node:util";
 import { messageOf, TransportError } from "../../../base/errors.js";
 import type { TransportIdentity } from "../../../base/ports.js";
 import { decodeText } from "../../../base/text.js";
 import type { Timers } from "../../../base/real-clock.js";
 import type { NodeId } from "../../../core/entry.js";
-import { validitiesIn, type Validity } from "./certificate-expiry.js";
+import { type Validity, validityOf } from "./certificate-expiry.js";
 import { Handshakes } from "./handshakes.js";
+import { authorizationProblem, selfHandshake } from "./self-handshake.js";
 import type { AcceptOutcome, Dial, Sockets, VerifyName } from "./sockets.js";
+
+/** A refused renewal is tried again after this time, because its certificate may not have been valid yet. */
+const RETRY_MS = 1_000;
 
 /**
  * Mutual TLS: each side of a connection checks the other side's certificate. The dialing node checks that the
@@ -26,12 +31,24 @@ export class TlsSockets implements Sockets {
   #options: TlsOptions;
   /** The certificates in `ca`. */
   #trusted: readonly string[];
+  /** What the source gives, while that differs from `#options`. */
+  #renewal: { readonly options: TlsOptions; retryAt: number } | null = null;
 
-  /** @throws {Error} when the certificate does not belong to this node */
-  constructor(source: TlsSource, identity: TransportIdentity, handshakeTimeoutMs: number, timers: Timers) {
+  /**
+   * @param onVerdict gets the reason why a renewal is refused, and null once none is.
+   * @throws {Error} when the certificate does not belong to this node
+   */
+  constructor(
+    source: TlsSource,
+    identity: TransportIdentity,
+    handshakeTimeoutMs: number,
+    timers: Timers,
+    private readonly onVerdict: (refusal: string | null) => void,
+  ) {
     this.#source = source;
     this.#identity = identity;
-    this.#options = readTls(source);
+    this.#options = { ...readTls(source) };
+    checkNodeTls(this.#options, identity);
     this.dials = [this.#dialWith(this.#options)];
     this.#trusted = trustedBy(this.#options);
     this.validities = validitiesOf(this.#options);
@@ -45,10 +62,26 @@ export class TlsSockets implements Sockets {
     });
   }
 
-  /** Replaces the certificates if the `TlsSource` function returns a new object. */
+  /** Begins to check what the `TlsSource` function returns, if that is new. */
   refresh(): void {
-    const options = readTls(this.#source);
-    if (options === this.#options) return;
+    const options = { ...readTls(this.#source) };
+    const known = this.#renewal;
+    if (isDeepStrictEqual(options, this.#options)) {
+      this.#renewal = null;
+      if (known !== null) this.onVerdict(null);
+    } else if (known === null || !isDeepStrictEqual(options, known.options) || performance.now() >= known.retryAt)
+      void this.#renew(options);
+  }
+
+  /** Open connections would hide a bad certificate until the next restart, so the old one stays in that case. */
+  async #renew(options: TlsOptions): Promise<void> {
+    const renewal = (this.#renewal = { options, retryAt: Infinity });
+    const refusal = await checkRenewal(options, this.#identity).then(() => null, messageOf);
+    if (renewal !== this.#renewal) return;
+    renewal.retryAt = performance.now() + RETRY_MS;
+    this.onVerdict(refusal);
+    if (refusal !== null) return;
+    this.#renewal = null;
     this.dials = [this.#dialWith(options)];
     this.#server.setSecureContext(contextOptions(options));
     this.#options = options;
@@ -66,7 +99,6 @@ export class TlsSockets implements Sockets {
   }
 
   #dialWith(options: TlsOptions): Dial {
-    checkNodeTls(options, this.#identity);
     const secureContext = tls.createSecureContext(contextOptions(options));
     const trusted = trustedBy(options);
     return {
@@ -87,7 +119,7 @@ export class TlsSockets implements Sockets {
     const certificate = socket.getPeerX509Certificate();
     if (certificate === undefined) return () => "the other side shows no certificate";
     if (!socket.authorized) {
-      const problem = String(socket.authorizationError).toLowerCase().replaceAll("_", " ");
+      const problem = authorizationProblem(socket);
       return () => `the certificate is not accepted: ${problem}`;
     }
     return (claimed) => nameProblem(certificate.subjectAltName, nodeUri(this.#identity.clusterId, claimed));
@@ -102,14 +134,13 @@ export class TlsSockets implements Sockets {
   }
 }
 
-/** Returns each certificate in `ca` as base64. One PEM text may hold several. */
 function trustedBy({ ca }: TlsOptions): string[] {
-  const pem = authorities(ca).join("").replaceAll(/\s/g, "");
-  return pem.match(/(?<=CERTIFICATE-----)[^-]+(?=-----END)/g) ?? [];
+  return authorities(ca).flatMap((pem) => certificatesIn("ca", pem).map(({ fingerprint256 }) => fingerprint256));
 }
 
 function validitiesOf({ ca, cert }: TlsOptions): Validity[] {
-  return validitiesIn([cert, ...authorities(ca)].map(pemText).join(""));
+  const certificates = [cert, ...authorities(ca)].flatMap((pem) => certificatesIn("ca or cert", pem));
+  return [...new Map(certificates.map((each) => [each.fingerprint256, each])).values()].map(validityOf);
 }
 
 /** The content of a PEM file, not its path. */
@@ -139,7 +170,8 @@ export interface TlsOptions {
 /**
  * The TLS options, or a function that returns them. The function is called once a second, and before every new
  * connection unless the node runs in its own thread (`isolate`). When it returns a new object, the certificates are
- * replaced. If an authority has left `ca`, the open connections close and must be verified again. If the function
+ * replaced, unless its own `ca` would not accept its `cert`. The old ones then stay, and the node lists the problem
+ * `certificateRefused`. If an authority has left `ca`, the open connections close and must be verified again. If the function
  * throws, new connections fail with that error until a later call succeeds. Open connections and the node keep working.
  */
 export type TlsSource = TlsOptions | (() => TlsOptions);
@@ -170,8 +202,8 @@ function contextOptions({ ca, cert, key, passphrase }: TlsOptions): SecureContex
 export function checkTls(options: TlsOptions): X509Certificate {
   const list = authorities(options.ca);
   if (list.length === 0) throw new Error("ca is missing");
-  for (const each of list) certificateIn("ca", each);
-  const own = certificateIn("cert", options.cert);
+  for (const each of list) certificatesIn("ca", each);
+  const [own] = certificatesIn("cert", options.cert);
   if (own.ca)
     throw new Error(
       "cert is the certificate of an authority (CA:TRUE); its key could sign for every node. Give the node a certificate of its own",
@@ -224,6 +256,13 @@ export function checkNodeTls(
   if (problem !== "") throw new TransportError(`the TLS options are not those of this node: ${problem}`);
 }
 
+/** Like `checkNodeTls`, but also checks that members with the same `ca` would accept the certificate. */
+export async function checkRenewal(options: TlsOptions, identity: Parameters<typeof checkNodeTls>[1]): Promise<void> {
+  checkNodeTls(options, identity);
+  const problem = await selfHandshake(contextOptions(options));
+  if (problem !== null) throw new Error(problem);
+}
+
 /** Decodes the bytes of a PEM file, which may be UTF-16. */
 export function pemText(pem: Pem): string {
   return ArrayBuffer.isView(pem) ? decodeText(pem) : pem;
@@ -233,13 +272,23 @@ function authorities(ca: TlsOptions["ca"]): Pem[] {
   return typeof ca === "string" || Buffer.isBuffer(ca) ? [ca] : [...ca];
 }
 
-/** Returns the first certificate in a PEM text. Throws if there is none; `node:tls` would not report this. */
-function certificateIn(name: string, pem: Pem): X509Certificate {
-  try {
-    return new X509Certificate(pemText(pem));
-  } catch (error) {
-    throw notPem(name, "a certificate", String(pem), error);
-  }
+/** Returns all certificates of a PEM text. Throws if there is none, or one is damaged; `node:tls` would skip it in silence. */
+export function certificatesIn(name: string, pem: unknown): [X509Certificate, ...X509Certificate[]] {
+  const marks = (part: string): number => part.match(/(BEGIN|END) [A-Z\d ]*CERTIFICATE-/g)?.length ?? 0;
+  const text = ArrayBuffer.isView(pem) ? pemText(pem as Buffer) : String(pem);
+  const parts = text.split(/(?<=END [A-Z\d ]*CERTIFICATE-.*\r?\n)/);
+  const [first = "", ...others] = parts.filter((part) => marks(part) > 0);
+  const parse = (part: string, position: number): X509Certificate => {
+    try {
+      if (marks(part) > 2) throw new Error("a BEGIN or END line is damaged");
+      return new X509Certificate(part);
+    } catch (error) {
+      if (others.length === 0) throw notPem(name, "a certificate", text, error);
+      const advice = "remove any indentation, and give BEGIN and END lines of their own";
+      throw new Error(`certificate ${position} in ${name} is not valid PEM; ${advice}`, { cause: error });
+    }
+  };
+  return [parse(first, 1), ...others.map((part, index) => parse(part, index + 2))];
 }
 
 /**

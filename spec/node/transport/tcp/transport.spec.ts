@@ -47,7 +47,7 @@ describe("starting a TCP transport", () => {
   });
 
   it("fails with a reason when this machine has no such address", async () => {
-    const transport = new TcpTransport({ listen: "203.0.113.1:0" });
+    const transport = new TcpTransport({ listen: "203.0.113.1:0", secret: "none" });
     await expect(transport.start({ clusterId: "test", nodeId: "a" })).rejects.toThrow(
       "this machine has no such address",
     );
