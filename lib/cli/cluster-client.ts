@@ -50,16 +50,14 @@ export interface ClusterClientOptions {
 export class ClusterClient {
   /** Whoever sends a request past this client must `check` its endpoint first. */
   readonly learned: LearnedAddresses;
-  readonly named = new NamedRequests((endpoint, method, path, call) =>
-    this.options.http.send(method, this.urlOf(endpoint, path), call),
-  );
+  readonly named = new NamedRequests((endpoint, method, path, call) => this.#sendOnce(endpoint, method, path, call));
   /** Every known address, in the order in which the client tries them. */
   readonly #endpoints: Set<string>;
 
   constructor(readonly options: ClusterClientOptions) {
     this.#endpoints = new Set(options.endpoints);
     this.learned = new LearnedAddresses(options.endpoints, (endpoint, path, timeoutMs) =>
-      options.http.send("GET", this.urlOf(endpoint, path), { timeoutMs }),
+      this.#sendOnce(endpoint, "GET", path, { timeoutMs }),
     );
   }
 
@@ -235,6 +233,22 @@ export class ClusterClient {
       const named = new Error(`${endpoint}: ${shortMessageOf(error)}`, { cause: error });
       throw error instanceof UnsentError ? new UnsentError(named) : named;
     }
+  }
+
+  /** Over plain HTTP, nothing proves the host. So a learned address gets the token only once it has shown that it is a member. */
+  async #sendOnce(endpoint: string, method: string, path: string, call: HttpCall): Promise<HttpReply> {
+    const { http, endpoints } = this.options;
+    const url = this.urlOf(endpoint, "");
+    const isGiven = endpoints.some((each) => this.urlOf(each, "") === url);
+    if (!isGiven && url.startsWith("http:") && http.credentials.token !== undefined) {
+      const timeoutMs = Math.min(MAX_REQUEST_MS, call.timeoutMs ?? Infinity);
+      const get = (probed: string): Promise<HttpReply> =>
+        http.send("GET", url + probed, { timeoutMs, isAnonymous: true });
+      await this.learned.requireMember(url, get, timeoutMs).catch((error: unknown) => {
+        throw new UnsentError(error);
+      });
+    }
+    return http.send(method, url + path, call);
   }
 
   /** Finds an endpoint that leads to a node: its own address, or else a given endpoint that is a load balancer. */

@@ -32,6 +32,8 @@ export interface HttpCall {
    * response.
    */
   readonly isStreamed?: boolean;
+  /** True to send no token. */
+  readonly isAnonymous?: boolean;
   /** With `isStreamed`: replaces the timeout once the response has begun. */
   readonly silenceMs?: (headers: IncomingHttpHeaders) => number;
 }
@@ -88,6 +90,7 @@ export class HttpClient {
     const headers = { ...(body === undefined ? {} : { "Content-Length": Buffer.byteLength(body) }), ...call.headers };
     const agent = url.startsWith("https:") ? this.#secureAgent : this.#plainAgent;
     const outgoing = openRequest(url, { method, agent, headers }, this.credentials);
+    if (call.isAnonymous === true) outgoing.removeHeader("Authorization");
     let isConnected = false;
     outgoing.on("socket", (socket) => {
       if (!socket.connecting) isConnected = true;

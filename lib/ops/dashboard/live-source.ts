@@ -4,6 +4,7 @@ import { Balancers } from "../../remote/watch/balancers.js";
 import { followCluster, type Report, type View } from "../../remote/watch/follow-cluster.js";
 import { type Discovery, NodeClient } from "../../remote/watch/node-client.js";
 import { Refusal } from "../../remote/watch/refusal.js";
+import { GivenIdentities } from "../../remote/watch/trusted-addresses.js";
 import { fetchTables } from "./fetch-tables.js";
 import { fetchTransitions } from "./fetch-transitions.js";
 import { breaksTables } from "./ledger.js";
@@ -33,6 +34,7 @@ export class LiveSource implements Source {
       urls: [this.options.url],
       since: "start",
       balancers: this.#balancers,
+      identities: this.#identities,
       ask: (url, node) => this.#discover(url, node),
       stream: ({ url, node }, lastEventId) => this.#client(url, node).events("since=start&metrics=true", lastEventId),
       mayUse: (node, url, members) =>
@@ -47,6 +49,7 @@ export class LiveSource implements Source {
   readonly #updates = new Subject<Update>();
   readonly #needsTables = new Subject<NodeId>();
   readonly #balancers = new Balancers();
+  readonly #identities = new GivenIdentities();
   readonly #inspect: Inspect = (wanted) => fetchTransitions(wanted, this.#view.answers, (node) => this.#clientOf(node));
   readonly #reloads = new Subject<void>();
   #view: View<Discovery> = { given: new Map(), members: {}, links: new Map(), positions: new Map(), answers: [] };
@@ -128,8 +131,9 @@ export class LiveSource implements Source {
 
   async #signIn(token: string): Promise<string> {
     if (!/^[!-~]+$/.test(token)) throw new Error("a token has only ASCII characters and no spaces; check the token");
-    const urls = new Set([this.options.url, ...[...this.#view.links.values()].map(({ url }) => url)]);
-    const attempts = [...urls].map((url) => firstValueFrom(new NodeClient(url, { token: () => token }).discover()));
+    const links = [...this.#view.links.values()].map(({ url, node }) => this.#client(url, node, token));
+    const clients = [this.#client(this.options.url, undefined, token), ...links];
+    const attempts = clients.map((client) => firstValueFrom(client.discover()));
     const { access } = await Promise.any(attempts).catch((failure: unknown) => {
       const errors = (failure as AggregateError).errors as [Error, ...Error[]];
       throw errors.find((error) => error instanceof Refusal) ?? errors[0];
@@ -384,8 +388,9 @@ export class LiveSource implements Source {
     return link?.isConnected === true ? this.#client(link.url, node) : null;
   }
 
-  #client(url: string, node?: NodeId): NodeClient {
-    return new NodeClient(url, { node, balancers: this.#balancers, token: () => this.#token });
+  #client(url: string, node?: NodeId, token?: string): NodeClient {
+    const identities = url === this.options.url ? undefined : this.#identities;
+    return new NodeClient(url, { node, balancers: this.#balancers, identities, token: () => token ?? this.#token });
   }
 }
 

@@ -5,6 +5,8 @@ import { isJoint } from "../../core/configuration.js";
 import { NO_QUERY } from "../../node/engine/calls/reads.js";
 import type { RaftMetrics } from "../../events/metrics.js";
 import { ruleOf } from "../../events/problems/rules.js";
+import { NODE_HEADER, nodeHeaderOf } from "../../remote/watch/introduction.js";
+import { historyIn } from "../../remote/watch/trusted-addresses.js";
 import { badParameter, choiceParam, HttpProblem, paramsOf } from "./exchange.js";
 import type { OpsNode, Routes } from "./handler.js";
 
@@ -43,8 +45,11 @@ export const STATUS_ROUTES: Routes = {
   "/healthz": {
     help: "GET: 200 while the node works; 503 once it has failed or stopped; /metrics.json says why it failed",
     isPublic: true,
-    GET: (exchange, { node }) => {
+    GET: (exchange, { node, internals: { clusterId } }) => {
       const { runningState } = node.metrics.value;
+      exchange.set(NODE_HEADER, nodeHeaderOf({ node: node.id, clusterId, history: historyIn(node.metrics.value) }));
+      exchange.set("Access-Control-Expose-Headers", NODE_HEADER);
+      exchange.set("Cache-Control", "no-store");
       const isHealthy = runningState === "initial" || runningState === "running";
       // This route is public, and the reason for a failure may name paths and data.
       const fatalError = runningState === "failed" ? "see fatalError in /metrics.json" : null;

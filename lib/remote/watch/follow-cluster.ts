@@ -45,6 +45,8 @@ export interface FollowOptions<A extends Answer> {
   readonly since: Since;
   /** Shared with `ask` and `stream`. A given URL that turns out to be a load balancer is tried for every member. */
   readonly balancers: Balancers;
+  /** Gets what the given URLs say. Share it with `ask` and `stream` if they send a token. */
+  readonly identities?: GivenIdentities;
   readonly ask: (url: string, node?: NodeId) => Observable<A>;
   readonly stream: (link: Readonly<Link<A>>, lastEventId: string, answer: A) => Observable<Batch>;
   /** True if a stream may leave events out. The polls never end such a stream, so it needs a timeout of its own. */
@@ -108,12 +110,14 @@ class Follower<A extends Answer> implements View<A> {
   members: Answer["members"] = {};
   /** The given URL at which each node has answered. */
   readonly #givenUrls = new Map<NodeId, string>();
-  readonly #identities = new GivenIdentities();
+  readonly #identities: GivenIdentities;
 
   constructor(
     private readonly options: FollowOptions<A>,
     private readonly subscriber: Subscriber<Report<A>>,
-  ) {}
+  ) {
+    this.#identities = options.identities ?? new GivenIdentities();
+  }
 
   get answers(): A[] {
     const answers = [...this.links.values()]

@@ -4,7 +4,8 @@ import type { NodeId } from "../../core/entry.js";
 import type { StreamItem } from "../../events/buffer.js";
 import { addressedTo, Balancers, WrongNodeError } from "./balancers.js";
 import { EarlierReleaseError, isEarlierRefusal, refuseEarlierIdentity, isOfEarlierRelease } from "./earlier-release.js";
-import type { Identity } from "./trusted-addresses.js";
+import { introductionFrom, NODE_HEADER } from "./introduction.js";
+import { type GivenIdentities, type Identity, StrangerError } from "./trusted-addresses.js";
 import { withoutToken } from "./privacy.js";
 import { Refusal } from "./refusal.js";
 import { MAX_MESSAGE_CHARACTERS, SseParser } from "./sse-parser.js";
@@ -45,6 +46,8 @@ export interface NodeClientOptions {
   readonly balancers?: Balancers;
   /** Called for each request. */
   readonly token?: () => string | null | Promise<string>;
+  /** Only for a URL that the user has not given. Over plain HTTP, it must fit these before each request with a token. */
+  readonly identities?: GivenIdentities | undefined;
   /** Default: the global `fetch`. */
   readonly fetch?: (url: string, call: Call & { readonly signal: AbortSignal }) => Promise<Response>;
 }
@@ -138,9 +141,34 @@ export class NodeClient {
 
   async #fetch(path: string, call: Call, signal: AbortSignal): Promise<Response> {
     const token = (await this.options.token?.()) ?? null;
+    if (token !== null) await this.#requireMember(signal);
     const headers = { ...call.headers, ...(token !== null && { Authorization: `Bearer ${token}` }) };
-    const request = { ...call, headers, signal, credentials: "include", redirect: "error" } as const;
-    const response = await (this.options.fetch ?? fetch)(this.url + path, request).catch((cause: unknown) => {
+    const response = await this.#request(path, { ...call, headers, signal, credentials: "include" });
+    if (response.ok) return response;
+    const body = (await this.#jsonOf(response).catch(() => null)) as ErrorBody;
+    const error = errorOf(this.url + path, call, response.status, body);
+    throw Object.assign(error, { message: withoutToken(error.message, token) });
+  }
+
+  /** Another program may take the port of a member at any time, so no earlier answer counts. @throws {StrangerError} */
+  async #requireMember(signal: AbortSignal): Promise<void> {
+    const { identities, node } = this.options;
+    if (identities === undefined || this.url.startsWith("https:")) return;
+    const introduction = await introductionFrom(async (path) => {
+      const response = await this.#request(path, { signal, credentials: "omit" });
+      const [header, text] = [response.headers.get(NODE_HEADER), await this.#wholeTextOf(response)];
+      // Behind a load balancer, the next request may find a node.
+      if (header === null && response.status > 500)
+        throw new WrongNodeError(`${this.url + path} answered with status ${response.status}`, null);
+      return { header, text };
+    });
+    const doubt = identities.doubtAbout(introduction, (sender) => sender === node);
+    if (doubt !== null) throw new StrangerError(`${this.url}: ${doubt}`);
+  }
+
+  #request(path: string, call: Call & { signal: AbortSignal; credentials: "include" | "omit" }): Promise<Response> {
+    const request = { ...call, redirect: "error" } as const;
+    return (this.options.fetch ?? fetch)(this.url + path, request).catch((cause: unknown) => {
       // Node.js names the reason in a further `cause`. Browsers don't tell a script why a request has failed.
       const { message = "", code = "" } = ((cause as Error).cause ?? {}) as { message?: string; code?: string };
       const reason = message || code;
@@ -148,23 +176,24 @@ export class NodeClient {
         cause,
       });
     });
-    if (response.ok) return response;
-    const body = (await this.#jsonOf(response).catch(() => null)) as ErrorBody;
-    const error = errorOf(this.url + path, call, response.status, body);
-    throw Object.assign(error, { message: withoutToken(error.message, token) });
   }
 
   /** @throws {Error} if the body is not JSON, or is too long. */
   async #jsonOf(response: Response): Promise<unknown> {
-    let body = "";
-    for await (const text of this.#textOf(response))
-      if ((body += text).length > MAX_MESSAGE_CHARACTERS)
-        throw new Refusal(`the answer of ${this.url} has more than ${MAX_MESSAGE_CHARACTERS >> 20} MiB`, 413);
+    const body = await this.#wholeTextOf(response);
     try {
       return JSON.parse(body);
     } catch (cause) {
       throw new Error(`the server at ${this.url} is not an rxraft node`, { cause });
     }
+  }
+
+  async #wholeTextOf(response: Response): Promise<string> {
+    let body = "";
+    for await (const text of this.#textOf(response))
+      if ((body += text).length > MAX_MESSAGE_CHARACTERS)
+        throw new Refusal(`the answer of ${this.url} has more than ${MAX_MESSAGE_CHARACTERS >> 20} MiB`, 413);
+    return body;
   }
 
   /** Uses a reader, because Safari can't iterate over a stream. */

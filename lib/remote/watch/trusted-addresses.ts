@@ -1,4 +1,6 @@
+import type { NodeId } from "../../core/entry.js";
 import type { RaftMetrics } from "../../events/metrics.js";
+import type { Introduction } from "./introduction.js";
 
 /**
  * Which cluster a node belongs to. The members list addresses that work inside their own network. From elsewhere, as
@@ -30,6 +32,18 @@ export class GivenIdentities {
 
   vouchesFor(learned: Identity): boolean {
     return [...this.#byUrl.values()].some((given) => isPartOf(learned, given));
+  }
+
+  /**
+   * Says why a learned address must get no token; null if it may. Any member of the cluster may, because the address may
+   * be a load balancer. A node that names no history could be anybody's, so it must have the expected id.
+   */
+  doubtAbout(introduction: Introduction | null, isExpected: (node: NodeId) => boolean): string | null {
+    const refusal = "so it gets no token over plain HTTP; to trust this address, give it yourself";
+    if (introduction === null) return `it does not show at /healthz that it is a member, ${refusal}`;
+    if (!this.vouchesFor(introduction)) return this.doubt;
+    const { node, history } = introduction;
+    return history !== 0 || isExpected(node) ? null : `${node} answers there in place of the member, ${refusal}`;
   }
 
   /** Explains why `vouchesFor` is false. */

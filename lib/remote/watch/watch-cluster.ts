@@ -14,11 +14,13 @@ import { NodeClient } from "./node-client.js";
 import { isDenial, TokenError } from "./refusal.js";
 import { mayCarryToken } from "./privacy.js";
 import { shareEach } from "./share-each.js";
+import { GivenIdentities } from "./trusted-addresses.js";
 
 export interface WatchOptions {
   /**
    * A bearer token with the role `read`. A function is called for each request, so it should cache its token. The token
-   * never goes to a member whose URL is less secure than all of the given URLs.
+   * never goes to a member whose URL is less secure than all of the given URLs. Over plain HTTP, it goes to a URL that you
+   * have not given only after that has shown, at `/healthz`, that it is a member.
    */
   readonly token?: string | (() => string | Promise<string>) | undefined;
   /** With `start`, the events begin with those that the members still keep. Default: `now`. */
@@ -57,12 +59,19 @@ export interface ClusterWatch {
 export function watchCluster(urls: string | readonly string[], options: WatchOptions = {}): ClusterWatch {
   const { given, token, since } = settingsOf(urls, options);
   const balancers = new Balancers();
+  const identities = new GivenIdentities();
   const client = (url: string, node?: string): NodeClient =>
-    new NodeClient(url, { node, balancers, token: () => (token === undefined ? null : tokenFor(url, given, token)) });
+    new NodeClient(url, {
+      node,
+      balancers,
+      identities: given.includes(url) ? undefined : identities,
+      token: () => (token === undefined ? null : tokenFor(url, given, token)),
+    });
   const reports = followCluster({
     urls: given,
     since,
     balancers,
+    identities,
     ask: (url, node) => client(url, node).discover(),
     stream: (link, lastEventId) => client(link.url, link.node).events(`since=${link.since}&metrics=true`, lastEventId),
   });

@@ -149,6 +149,8 @@ describe("on a virtual clock", () => {
       const host = hosts[url.host];
       if (host === undefined || host.isDown) throw new TypeError("fetch failed", { cause: new Error("ECONNREFUSED") });
       if (host.isHung) return new Promise(() => undefined);
+      if (url.pathname === "/healthz")
+        return Response.json({}, { headers: { "Rxraft-Node": `node=${host.id}&history=${host.history}` } });
       if (host.isRefusing || (validToken !== null && header("Authorization") !== `Bearer ${validToken}`))
         return Response.json({ error: { message: `check the token: ${header("Authorization")}` } }, { status: 401 });
       if (url.pathname === "/events")
