@@ -1,5 +1,5 @@
 /** The page of server.ts. It has no reducer: the members send it the user's list, and then the changes. */
-import { type SubmitEvent, useState } from "react";
+import { type SubmitEvent, useEffect, useState } from "react";
 import { createRoot } from "react-dom/client";
 import { connect, type StoreOf } from "rxraft/client";
 import { useLive } from "rxraft/react";
@@ -8,14 +8,47 @@ import { MAX_TEXT, origins } from "./todos.js";
 
 type Store = StoreOf<typeof handler>;
 
-const user = new URLSearchParams(location.search).get("user") ?? "ada";
 const urls = Object.values(origins).map((origin) => `${origin}/todos`); // behind a load balancer, just "/todos"
 const root = createRoot(document.querySelector("main") as HTMLElement, { onUncaughtError: fail });
+root.render(<App />);
 
-const connecting: Promise<Store> = connect(urls, { token: user, state: false, presence: { type: "here" } });
-connecting.then((store) => root.render(<Todos store={store} />), fail);
+/** The name stands in for a login. */
+function App() {
+  const [user, setUser] = useState<string | null>(new URLSearchParams(location.search).get("user") ?? "ada");
+  if (user !== null) return <Session key={user} user={user} logOut={() => setUser(null)} />;
+  return (
+    <form action={(form) => setUser(form.get("name") as string)}>
+      <input name="name" aria-label="Name" placeholder="Your name" required pattern="[a-z]{1,20}" />
+      <button>Log in</button>
+    </form>
+  );
+}
 
-function Todos({ store }: { readonly store: Store }) {
+interface SessionProps {
+  readonly user: string;
+  readonly logOut: () => void;
+}
+
+/** A client has one user. So each login connects again, and its store stops at the logout. */
+function Session({ user, logOut }: SessionProps) {
+  const [store, setStore] = useState<Store>();
+  useEffect(() => {
+    const loggedOut = new AbortController();
+    const { signal } = loggedOut;
+    const connecting: Promise<Store> = connect(urls, { token: user, state: false, presence: { type: "here" }, signal });
+    connecting.then(setStore, (error: unknown) => signal.aborted || fail(error));
+    return () => {
+      loggedOut.abort();
+      connecting.then(
+        (connected) => connected.stop(),
+        () => undefined,
+      ); // a failure was shown above
+    };
+  }, [user]);
+  return store ? <Todos store={store} user={user} logOut={logOut} /> : "Connecting…";
+}
+
+function Todos({ store, user, logOut }: SessionProps & { readonly store: Store }) {
   const todos = useLive(store.follow("mine")) ?? [];
   const online = useLive(store.follow("online")) ?? [];
   const connection = useLive(store.connection);
@@ -44,6 +77,7 @@ function Todos({ store }: { readonly store: Store }) {
         <p role="status" className={connection}>
           {connection === "live" ? "Live" : "Reconnecting…"}
         </p>
+        <button onClick={logOut}>Log out</button>
       </header>
       <ul aria-label="Online">
         {online.map((name) => (

@@ -87,7 +87,8 @@ export interface OpenNodeOptions<C, R, Q = never, A = never> extends Omit<
   readonly listen?: string;
   /**
    * Encrypts and authenticates the connections between nodes, with a text that all nodes share. Without `secret` or
-   * `tls`, anybody who can reach the node's port can read and change all data.
+   * `tls`, the node refuses to listen beyond loopback. The secret `"none"` leaves the port open, so that anybody who
+   * reaches it can read and change all data.
    */
   readonly secret?: SecretSource | undefined;
   /** Like `secret`, but with a certificate for each node. Use this option on all nodes or on none. */

@@ -16,9 +16,7 @@ import { ConfigError } from "../base/errors.js";
 import { type Limits, limitsOf } from "../base/limits.js";
 import { guarded } from "../events/guard.js";
 import type { NodeInternals } from "../events/internals.js";
-import { warnerOf } from "../events/warnings.js";
 import type { Dispatched, DispatchOptions } from "../store/interface.js";
-import { MisplacedUserWarnings } from "../store/misplaced-user.js";
 import type { NoQueries } from "../store/queries/interface.js";
 import { shortRefusal } from "../store/sessions/refusals.js";
 import { iterable } from "../events/iteration.js";
@@ -30,7 +28,7 @@ import {
 } from "../store/store.js";
 import type { UserOptions } from "../store/user-option.js";
 import { isKind } from "./entries/effects.js";
-import { callOf } from "./entries/calls.js";
+import { newCallOf } from "./entries/calls.js";
 import type { PlainSql, StoreCalls } from "./base/plain-sql.js";
 import type {
   ActionOf,
@@ -95,7 +93,6 @@ export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = N
 > {
   /** @internal */
   readonly plainSql: PlainSql;
-  private readonly transactionWarnings: MisplacedUserWarnings;
 
   /** @internal */
   constructor(
@@ -103,12 +100,6 @@ export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = N
     private readonly sqlite: SqliteParts,
   ) {
     super({ ...parts, refuser: "store" });
-    const { transactions } = sqlite.program;
-    this.transactionWarnings = new MisplacedUserWarnings(
-      "transaction",
-      transactions,
-      warnerOf(sqlite.internals.stream),
-    );
     this.plainSql = sqlite.plainSqlOf({
       read: (query, options) => this.read(query, options),
       dispatch: (batch, options) => super.dispatch(batch as never, options),
@@ -127,14 +118,13 @@ export class SqliteStore<T extends AnyTransactions = DatabaseTransactions, Q = N
 
   /**
    * Runs a transaction like `run`, with the options and errors of every store's `dispatch`.
-   * @throws {ConfigError} if this member has no transaction of that name.
+   * @throws {ConfigError} if this member has no transaction of that name, or if options stand among its arguments.
    */
   override async dispatch(
     action: ActionOf<T>,
     options?: DispatchOptions & UserOptions,
   ): Promise<Dispatched<ResultOf<T>>> {
-    const { name, args } = callOf(this.sqlite.program, action); // only an action may pass, never a ready-made entry
-    this.transactionWarnings.check(name, args.at(-1), args.length, options);
+    newCallOf(this.sqlite.program, action); // only an action may pass, never a ready-made entry
     return super.dispatch(action, options);
   }
 

@@ -40,7 +40,8 @@ export interface Store<S, A, R = never> extends AsyncDisposable {
    * Emits the current state at once, also after `stop()`, and then newer ones. It may skip states, but never goes back.
    * The exceptions of its handlers, and of those of `connection`, go to the option `onUnhandledError`.
    *
-   * On a client, unchanged parts keep their references, even after a reconnection.
+   * On a client, unchanged parts keep their references, even after a reconnection. Once the members have refused the
+   * client with an `AccessError`, there is no current state, and `value` throws that error.
    */
   readonly state: LiveValue<S>;
   readonly connection: LiveValue<Connection>;
@@ -89,11 +90,10 @@ export interface Store<S, A, R = never> extends AsyncDisposable {
  * - A `dispatch` with a `token` waits for the client's own `state` only while `connection` is live.
  * - The actions of different users have no order.
  *
- * When the client's own login changes to another user (all roles count as one user):
- * - `state` and `follow` emit only the new user's values, and `presence` is dispatched again.
- * - A pending action fails with an `AccessError`, or with a `ProposalIndeterminateError` if it may have taken effect.
- * - A wait for a lock fails with an `AccessError`. A held lock is lost at its next renewal, and passes on after its
- *   TTL. A job under a lock queues again.
+ * A client has one user: the first that its own credentials name. All roles count as one user. If they later name another:
+ * - Its calls fail with an `AccessError`, or with a `ProposalIndeterminateError` if they may have taken effect before.
+ * - `state` and `follow` end with that error, and forget their values.
+ * - A held lock is lost at its next renewal, and passes on after its TTL.
  */
 export interface RemoteStore<S = unknown, A = unknown, R = never, Q = UnknownQueries, Dispatch = unknown>
   extends Store<S, A, R>, Querying<Q> {

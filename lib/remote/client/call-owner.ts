@@ -1,25 +1,23 @@
 import { AccessError } from "../../base/errors.js";
 import { isPromise } from "../../base/ports.js";
 import type { Identity } from "../member/protocol.js";
+import { isLoginChanged } from "../member/wire-errors.js";
 import type { Identify, LinkAttempt, Links } from "./links.js";
-import type { Login } from "./logins.js";
-import { clientClock, isPage } from "./page.js";
+import { clientClock } from "./page.js";
 import { FRESH_MS } from "./tuning.js";
 
 /**
- * Finds the user to whom an action or a claim belongs: that of the credentials with which it was called. Its requests
- * then name that user, and members refuse them under another. So a retry may bring a new token, but no new login.
- *
- * Where nothing tells that user, the call stays with the one who had logged in last when it began, unless it has a `token`.
+ * Finds the user to whom a call belongs: that of the credentials with which it was made. Without the option `token`,
+ * that must be the client's user. Each retry gets new credentials, so another user's call could otherwise pass with
+ * those of the client.
  */
 export class CallOwner {
-  /** Undefined while the members name no users. */
+  /** Undefined until a member has named the user. */
   user: string | undefined;
   /** The credentials of the call. Undefined while a function has not returned them, or if it has failed. */
   identity: Identity | undefined;
-  /** `recognised`: an earlier request has shown whose the credentials are. `found`: this call has had to ask. */
-  stage: "new" | "recognised" | "asking" | "found" = "new";
-  readonly #login: Login;
+  /** False if an earlier request has shown whose the credentials are. */
+  hasAsked = false;
   readonly #identifying: Promise<unknown> | undefined;
   /** Until then, `identity` may serve one request. */
   #freshUntil = -Infinity;
@@ -30,14 +28,10 @@ export class CallOwner {
     readonly identify: Identify,
     readonly hasToken = false,
   ) {
-    this.#login = links.logins.current;
-    this.user = hasToken ? undefined : this.#login.user;
     const note = (identity: Identity): void => {
-      const { user } = identity.bearer;
-      if (user !== undefined || (this.user === undefined && !hasToken)) this.stage = "recognised";
-      if (this.#identifying && this.isKnown) this.#freshUntil = clientClock.now() + FRESH_MS;
       this.identity = identity;
-      this.user = user ?? this.user;
+      this.user = identity.bearer.user;
+      if (this.#identifying && this.isKnown) this.#freshUntil = clientClock.now() + FRESH_MS;
     };
     const identity = identify();
     // After a failure, `find` asks again, and reports one that lasts.
@@ -46,13 +40,12 @@ export class CallOwner {
   }
 
   get isKnown(): boolean {
-    return this.stage === "recognised" || this.stage === "found";
+    return this.hasToken ? this.user !== undefined : this.user === this.links.user.name;
   }
 
   /** Like `identify`, but saves the first attempt a second lookup, unless `find` has spent the first. */
   identifyAttempt(): ReturnType<Identify> {
-    const isFresh =
-      this.#identifying && clientClock.now() < this.#freshUntil && this.#login === this.links.logins.current;
+    const isFresh = this.#identifying && clientClock.now() < this.#freshUntil;
     this.#freshUntil = -Infinity;
     return isFresh ? Promise.resolve(this.identity as Identity) : this.identify();
   }
@@ -61,32 +54,26 @@ export class CallOwner {
   async find(attempt: LinkAttempt): Promise<void> {
     await this.#identifying;
     if (this.isKnown) return;
-    // Any later request of a page may carry the cookies of the next user.
-    const mayAsk = this.stage === "new" || this.hasToken || !isPage();
-    this.stage = "asking";
-    const user = mayAsk ? await this.#ask(attempt) : undefined;
-    if (!this.isKnown) this.user = user ?? this.user;
-    this.stage = "found";
-  }
-
-  async #ask(attempt: LinkAttempt): Promise<string | undefined> {
     const { links, identity, identify, hasToken } = this;
-    const request = isPage() ? { isRepeat: false } : {}; // see `mayHedge`: a copy would be a later request too
-    try {
-      if (identity)
-        return (await links.call("hello", request, { identify: () => identity, sentAs: this.#login, ...attempt })).user;
-    } catch (error) {
-      if (hasToken || !(error instanceof AccessError)) throw error; // else the token may have been refreshed meanwhile
-    }
-    const reply = await links.call("hello", request, { identify, ...attempt });
-    const { user } = reply;
-    if (hasToken) {
-      this.identity = reply.identity;
-      return user;
-    }
-    // Newer credentials may be the next user's. But they are the caller's own if the store itself still gets another user's.
-    const asStore = { identify: links.identifyStore, sentAs: { user }, ...attempt };
-    const ofStore = user === this.user ? undefined : await links.call("hello", request, asStore);
-    return (ofStore?.user ?? user) === user ? undefined : user;
+    this.hasAsked = true;
+    const user = identity && (await userOf(identity, links, attempt));
+    if (user !== undefined) return void (this.user = user);
+    const reply = await links.call("hello", {}, { identify, ...attempt });
+    if (hasToken) this.identity = reply.identity;
+    this.user = reply.user;
+  }
+}
+
+/**
+ * Asks whose these credentials are. Returns undefined if they are the client's own, and are refused. They may have
+ * expired, and a newer token may work.
+ * @throws like `Links.call`, and so if they name another user than the client's.
+ */
+export async function userOf(identity: Identity, links: Links, attempt: LinkAttempt): Promise<string | undefined> {
+  try {
+    return (await links.call("hello", {}, { identify: () => identity, ...attempt })).user;
+  } catch (error) {
+    if (error instanceof AccessError && !isLoginChanged(error) && identity.source !== "option") return undefined;
+    throw error;
   }
 }

@@ -1,7 +1,6 @@
 import {
   catchError,
   combineLatest,
-  debounce,
   defer,
   distinctUntilChanged,
   EMPTY,
@@ -31,7 +30,6 @@ import type { ClockAndRandom } from "../../store/coordination/clock-and-random.j
 import type { Link } from "../member/protocol.js";
 import { type Feed, MissingQueryError } from "./feed.js";
 import type { Links } from "./links.js";
-import type { Login } from "./logins.js";
 import { HELLO_POLICY } from "./policies.js";
 import type { Replica, Shown } from "./replica.js";
 import { StreamRetries } from "./stream-retries.js";
@@ -66,7 +64,7 @@ interface ContactParts extends ContactSettings {
  * emits where that has come from. Errors if the members refuse the state for good.
  */
 export function contacts(parts: ContactParts): Observable<Contact> {
-  const { replica, links, isShown = of(true) } = parts;
+  const { replica, isShown = of(true) } = parts;
   const shownAtStart = replica.shown.value;
   const sources = {
     calls: ofCalls(parts),
@@ -74,18 +72,11 @@ export function contacts(parts: ContactParts): Observable<Contact> {
     hidden: of("the page is hidden"),
     feed: defer(() => ofFeed(parts, shownAtStart)),
   };
-  // A frame that shows another user brings that user's values along, so the store need not be stale in between.
-  const logins = links.logins.changes.pipe(debounce(() => Promise.resolve()));
-  const changes = merge(replica.published, replica.queries.changes, logins).pipe(startWith(null));
-  const current = combineLatest([isShown, changes]).pipe(
+  const changes = merge(replica.published, replica.queries.changes).pipe(startWith(null));
+  return combineLatest([isShown, changes]).pipe(
     map(([isVisible]) => (!replica.isWanted ? "calls" : isVisible || !replica.isComplete ? "feed" : "hidden")),
     distinctUntilChanged(),
     switchMap((source) => sources[source]),
-  );
-  return combineLatest([current, changes]).pipe(
-    map(([contact]) =>
-      typeof contact !== "string" && replica.isOfFormerUser ? "another user has logged in" : contact,
-    ),
   );
 }
 
@@ -93,20 +84,19 @@ export function contacts(parts: ContactParts): Observable<Contact> {
 function ofCalls({ links, clock, random, backgroundClock = clock }: ContactParts): Observable<Contact> {
   const pause = (failures: number): Observable<void> =>
     after(Math.min(MAX_PROBE_PAUSE_MS, FIRST_PROBE_PAUSE_MS * 2 ** failures) * (0.5 + random() / 2), backgroundClock);
-  const hello = (sentAs?: Login): Observable<unknown> =>
-    defer(() => {
-      const signal = new Interruption();
-      const deadline = clock.now() + CREDENTIALS_MS;
-      const attempt = { timeoutMs: HELLO_POLICY.attemptMs, deadline, signal, sentAs, identify: links.identifyStore };
-      const answer = links.call("hello", { needsLeader: true }, attempt);
-      return from(answer).pipe(finalize(() => signal.abort(null)));
-    });
-  const probe = hello().pipe(retry({ delay: (_, failures) => pause(failures) }));
-  // The call that has failed may be that of a visitor with a bad token, so the store's own credentials decide. That is no login.
+  const hello = defer(() => {
+    const signal = new Interruption();
+    const deadline = clock.now() + CREDENTIALS_MS;
+    const attempt = { timeoutMs: HELLO_POLICY.attemptMs, deadline, signal, identify: links.identifyStore };
+    const answer = links.call("hello", { needsLeader: true }, attempt);
+    return from(answer).pipe(finalize(() => signal.abort(null)));
+  });
+  const probe = hello.pipe(retry({ delay: (_, failures) => pause(failures) }));
+  // The call that has failed may be that of a visitor with a bad token, so the store's own credentials decide.
   const checks = links.suspicions.pipe(
     filter(() => links.answering.value !== null),
     throttle(() => after(MAX_PROBE_PAUSE_MS, backgroundClock), { trailing: true }),
-    switchMap(() => hello({ user: undefined }).pipe(catchError(() => EMPTY))), // `answering` tells of a failure
+    switchMap(() => hello.pipe(catchError(() => EMPTY))), // `answering` tells of a failure
     ignoreElements(),
   );
   return merge(links.answering, checks).pipe(
@@ -142,16 +132,18 @@ function ofFeed(parts: ContactParts, shownAtStart: Shown | null): Observable<Con
       return after(retries.after(error, 0) ?? 0, parts.clock).pipe(ignoreElements());
     links.answering.next(null);
     // `connect` tells at once that its token or its URL is wrong.
-    const firstPatienceMs = shownAtStart === null ? 0 : RESUMED_PATIENCE_MS;
+    const firstPatienceMs = replica.refusal === null ? 0 : RESUMED_PATIENCE_MS;
     const pauseMs = retries.after(
       error,
       replica.shown.value === shownAtStart ? firstPatienceMs : parts.requestTimeoutMs,
     );
     if (pauseMs === null && parts.hasState) return throwError(() => error);
-    if (pauseMs === null) queries.followed.show(() => ({ error })); // the store's calls may still work
+    if (pauseMs === null) replica.refuse(error); // the store's calls may still work
     return race(after(pauseMs ?? 0, parts.clock), answered).pipe(ignoreElements(), startWith(links.diagnose()));
   };
   return defer(() => {
+    const restMs = links.user.refusedAt + RESUMED_PATIENCE_MS - parts.clock.now();
+    if (restMs > 0) return after(restMs, parts.clock).pipe(ignoreElements());
     const link = links.current;
     return feed.through(link).pipe(
       tap(() => {

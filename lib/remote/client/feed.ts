@@ -61,7 +61,6 @@ export class Feed {
    */
   #streamed(link: Link, { identity, ...departure }: Departure): Observable<boolean> {
     const { replica, links, clock } = this;
-    const { logins } = links;
     const { body, reader, floor } = replica.request();
     const { edition } = replica.queries.list;
     const origin: Origin = { renewal: departure.serial, ...departure };
@@ -76,16 +75,12 @@ export class Feed {
       finalize(() => (this.stream = "none")),
       scan((before: Received | null, bytes) => (bytes ? replica.sharing(reader.after(before, bytes)) : before), null),
       tap((received) => {
+        if (last === null) links.user.check(reader.greeting?.user, identity);
         if (received === null || received === last) return;
-        if (last === null) origin.login = logins.note(reader.greeting?.user, origin.login, identity);
         this.#show(received, last === null ? floor : 0, origin);
         last = received;
       }),
       map((received) => received !== null),
-    );
-    const otherLogins = logins.changes.pipe(
-      startWith(null),
-      filter(() => origin.login !== logins.current),
     );
     const otherGrants = replica.superseded.pipe(filter((serial) => origin.serial < serial));
     return arrivals.pipe(
@@ -96,20 +91,17 @@ export class Feed {
           filter(() => this.stream !== "receiving"),
           take(1),
         );
-        const onceBegun = (source: Observable<unknown>): Observable<unknown> =>
-          signs.pipe(
-            filter(Boolean),
-            take(1),
-            switchMap(() => source),
-          );
-        const misses = merge(failedRenewals(parts), onceBegun(missedLists(replica.queries, edition, parts)));
+        const missedList = signs.pipe(
+          filter(Boolean),
+          take(1),
+          switchMap(() => missedLists(replica.queries, edition, parts)),
+        );
+        const misses = merge(failedRenewals(parts), missedList);
         const polls = signs.pipe(
           startWith(false),
           switchMap((hasBegun) => (hasBegun ? EMPTY : this.#polled(link, BUFFERED_MS))),
         );
-        return merge(signs, polls).pipe(
-          takeUntil(merge(misses.pipe(switchMap(() => betweenFrames)), onceBegun(otherLogins), otherGrants)),
-        );
+        return merge(signs, polls).pipe(takeUntil(merge(misses.pipe(switchMap(() => betweenFrames)), otherGrants)));
       }),
     );
   }

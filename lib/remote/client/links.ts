@@ -9,11 +9,10 @@ import { diagnosisOf } from "../../store/coordination/retrying.js";
 import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
 import type { Answer, Call, CallFields, Calls, Identity, Link } from "../member/protocol.js";
 import { fromWire, isSlow } from "../member/wire-errors.js";
+import { ClientUser } from "./client-user.js";
 import { type Identifier, identifier } from "./credentials.js";
 import { CallerError, HandlerError, NoStoreError, UnsentError } from "./link-errors.js";
 import { classify, type Failure, refusalIn } from "./link-failures.js";
-import { type Login, Logins } from "./logins.js";
-import { isPage } from "./page.js";
 import { BALANCED_MEMBERS, CREDENTIALS_MS, MEMBER_SHARE } from "./tuning.js";
 
 /**
@@ -41,19 +40,16 @@ export interface LinkAttempt extends Attempt {
   readonly deadline?: number;
   /** Default: `Links.identify`. */
   readonly identify?: Identify | undefined;
-  /** The login in whose time the credentials were taken. Unless it is still current, the answer shows no new one. */
-  readonly sentAs?: Login | undefined;
 }
 
 /** What was known when a request began. */
 export interface Departure {
   readonly identity: Identity;
-  readonly login: Login;
   /** Grows with each request. A later one gets a later grant. */
   readonly serial: number;
 }
 
-/** The value of a member's answer, and the login with which the request has arrived. */
+/** The value of a member's answer, and the user whom the member has named. */
 export interface Reply<T extends keyof Calls = keyof Calls> extends Departure, Pick<CallFields, "user"> {
   readonly value: Calls[T][1];
 }
@@ -68,7 +64,7 @@ export class Links {
   readonly suspicions = new Subject<void>();
   /** Abort it after the last request. It ends the lookups of credentials. */
   readonly closed = new AbortController();
-  readonly logins: Logins;
+  readonly user: ClientUser;
   /** The credentials with which the store checks its connection. They are found in the async context of `connect`. */
   readonly identifyStore: Identify;
   /** The client's credentials in the latest request. A page that is being left can't wait for `identify`. */
@@ -88,7 +84,8 @@ export class Links {
     private readonly links: readonly Link[],
     private readonly settings: LinkSettings,
   ) {
-    this.logins = new Logins(settings.clock);
+    this.user = new ClientUser(settings.clock);
+    this.user.refusals.subscribe(() => this.#noteOutage(true));
     this.#identifier = settings.identify ?? identifier({});
     this.identifyStore = inCurrentContext(() => this.#identifier("store", CREDENTIALS_MS, [this.closed.signal]));
     this.#position = settings.firstLink ?? Math.floor(settings.random() * links.length); // spreads the clients over the members
@@ -107,11 +104,14 @@ export class Links {
     return this.links[this.#position] as Link;
   }
 
-  /** See `Identify`. The lookups of different users don't wait for each other, but a page has one user at a time. */
-  readonly identify = (leftMs = CREDENTIALS_MS, signal?: CallSignal, token?: string): ReturnType<Identify> => {
-    const ms = this.logins.isShared && !isPage() ? 0 : Math.max(1, leftMs);
-    return this.#identifier(token ? "option" : "caller", ms, [signal, this.closed.signal], token);
-  };
+  /** That of the latest request. */
+  get serial(): number {
+    return this.#serial;
+  }
+
+  /** See `Identify`. */
+  readonly identify = (leftMs = CREDENTIALS_MS, signal?: CallSignal, token?: string): ReturnType<Identify> =>
+    this.#identifier(token ? "option" : "caller", leftMs, [signal, this.closed.signal], token);
 
   /**
    * Makes one attempt at a call. If a link fails at once, the attempt goes on with the next, and so at most once around.
@@ -228,22 +228,22 @@ export class Links {
     return problems.length === 0 ? `${this.current.name} has not answered yet` : problems.join("; ");
   }
 
-  #depart(identify: Identify = this.identify, login = this.logins.current): Departure | Promise<Departure> {
+  #depart(identify: Identify = this.identify): Departure | Promise<Departure> {
     const serial = (this.#serial += 1);
     const departureOf = (identity: Identity): Departure => {
       if (identity.source !== "option") this.latest = identity;
       if (identity.source === "store" || serial === 1) this.#ownBearer = identity.bearer;
-      return { identity, login, serial };
+      return { identity, serial };
     };
     const identity = identify();
     return isPromise(identity) ? identity.then(departureOf) : departureOf(identity);
   }
 
   /** @throws the member's refusal. */
-  #replyOf<T extends keyof Calls>(answer: Answer, { identity, login: sentAs, serial }: Departure): Reply<T> {
-    const login = this.logins.note(answer.user, sentAs, identity);
+  #replyOf<T extends keyof Calls>(answer: Answer, { identity, serial }: Departure): Reply<T> {
+    this.user.check(answer.user, identity);
     if ("error" in answer) throw fromWire(answer.error);
-    return { value: answer.value as Calls[T][1], user: answer.user, identity, login, serial };
+    return { value: answer.value as Calls[T][1], user: answer.user, identity, serial };
   }
 
   /** Notes that no link has served an attempt that had time until `deadline`, and returns its error. */
@@ -261,7 +261,7 @@ export class Links {
   }
 
   #noteOutage(isCertain: boolean): void {
-    this.logins.context.runInAsyncScope(() => (isCertain ? this.answering.next(null) : this.suspicions.next()));
+    this.user.context.runInAsyncScope(() => (isCertain ? this.answering.next(null) : this.suspicions.next()));
   }
 
   /** Moves on from a link whose answer may still come, and says what is known of all links. */
@@ -273,7 +273,7 @@ export class Links {
 
   /** @param sent gets the departure, once the credentials are known. */
   #send(link: Link, call: Call, attempt: LinkAttempt, sent: { departure?: Departure }): Promise<Answer> {
-    const { timeoutMs, signal, deadline = -Infinity, identify, sentAs } = attempt;
+    const { timeoutMs, signal, deadline = -Infinity, identify } = attempt;
     const { clock } = this.settings;
     const ended = new Interruption();
     return new Promise((resolve, reject) => {
@@ -304,7 +304,7 @@ export class Links {
       const stopListening = listen(signal, () => end(signal?.reason));
       if (signal?.aborted === true) return end(signal.reason);
       const exchange = async (): Promise<void> => {
-        const departing = this.#depart(identify, sentAs);
+        const departing = this.#depart(identify);
         const departure = isPromise(departing) ? await departing : departing;
         ended.throwIfAborted();
         sent.departure = departure;

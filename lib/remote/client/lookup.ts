@@ -26,7 +26,7 @@ export class Lookup {
   ) {}
 
   /**
-   * @param leftMs the caller's time; with 0, it neither waits nor holds others up.
+   * @param leftMs the caller's time.
    * @param signals end the call. Others still wait for a refresh that it has begun.
    * @throws {CallerError}
    */
@@ -48,9 +48,9 @@ export class Lookup {
         const first = Promise.resolve(answer);
         const answers = [first];
         // The refresh that this call could not wait for may still end before its own.
-        if (leftMs > 0 && other?.aborted === false)
+        if (other?.aborted === false)
           answers.push(pause(Infinity, clientClock, other, own).then(() => (other?.reason ? ask() : first)));
-        if (leftMs > 0 && !this.#awaited) [this.#pending, this.#pendingUntil] = [own, startedAt + LOOKUP_MS];
+        if (!this.#awaited) [this.#pending, this.#pendingUntil] = [own, startedAt + LOOKUP_MS];
         const earliest = Promise.race(answers);
         earliest.then(
           () => own.abort(true),

@@ -14,7 +14,7 @@ import { defaultCommandCodec } from "../../base/codec/index.js";
 import type { Attempt } from "../../store/coordination/coordinator.js";
 import { diagnosisOf, retryUntil } from "../../store/coordination/retrying.js";
 import { type Conditions, errorOfMetaRefusal } from "../../store/sessions/command-meta.js";
-import { isLoginChanged, loginChanged } from "../member/wire-errors.js";
+import { isLoginChanged } from "../member/wire-errors.js";
 import { CallOwner } from "./call-owner.js";
 import { InOrder } from "./in-order.js";
 import { mayBeOfCaller } from "./link-errors.js";
@@ -36,7 +36,7 @@ export class RemoteActions {
   lastIndex = 0;
   readonly #codec = defaultCommandCodec<unknown>();
   readonly #pending = { calls: 0, bytes: 0 };
-  /** By the user, the least recently used first. The first user has the key undefined, because its name may come late. */
+  /** By the user, the least recently used first. */
   readonly #sessions = new Map<unknown, RemoteSession>();
   readonly #order: InOrder;
   /** The actions that are in `#find`. */
@@ -46,7 +46,6 @@ export class RemoteActions {
 
   constructor(private readonly parts: SessionParts) {
     this.#order = new InOrder(parts.clock);
-    parts.links.logins.changes.subscribe(() => this.#sessions.forEach((session) => session.followLogin()));
   }
 
   async dispatch(action: unknown, conditions: Conditions, limits: CallLimits): Promise<Delivery> {
@@ -77,7 +76,7 @@ export class RemoteActions {
     const { deadline } = limits;
     let problem: unknown;
     let leaveLine = (): void => undefined;
-    const holdMs = (): number => (links.logins.hasSeveralUsers ? SHARED_HOLD_MS : LOOKUP_MS);
+    const holdMs = (): number => (links.user.hasSeveralVisitors ? SHARED_HOLD_MS : LOOKUP_MS);
     const turn = this.#order.add(new Promise<void>((resolve) => (leaveLine = resolve)), limits, holdMs);
     const attemptOnce = (attempt: Attempt): Promise<void> =>
       owner.find({ deadline, ...attempt }).catch((error: unknown) => {
@@ -108,9 +107,9 @@ export class RemoteActions {
   }
 
   /**
-   * The first request of an action may show that its credentials are another user's by now, as after a change of a
-   * page's cookies. The action is then that user's. But if anything was retried, or the action has waited for a request
-   * of the former user, the login may have changed after the call. The action then stays with the former user.
+   * The first request of an action may show that its `token` names another user by now, as the id of a session does after
+   * a login. The action is then that user's. But if anything was retried, or the action has waited for another request,
+   * the login may have come after the call. The action is then refused.
    */
   async #deliver(action: Uint8Array, conditions: Conditions, owner: CallOwner, limits: Limits): Promise<Delivery> {
     let isUncertain = false;
@@ -122,9 +121,9 @@ export class RemoteActions {
         answered = await session.deliver({ action, ...conditions }, owner, limits, () => (isUncertain = true));
       } catch (error) {
         if (isUncertain) throw inDoubt(error, limits);
-        if (!isLoginChanged(error)) throw error;
-        const user = owner.identity?.bearer.user ?? owner.user;
-        if (!isFirst || owner.stage === "found" || session.delays > delays || user === owner.user) throw loginChanged();
+        const user = owner.identity?.bearer.user;
+        const isUndelayed = isFirst && !owner.hasAsked && session.delays === delays;
+        if (!(isLoginChanged(error) && owner.hasToken && isUndelayed) || user === owner.user) throw error;
         owner.user = user;
         continue;
       }
@@ -137,19 +136,15 @@ export class RemoteActions {
     }
   }
 
-  #sessionOf({ user, hasToken, identity }: CallOwner): RemoteSession {
-    const { parts } = this;
+  #sessionOf({ user }: CallOwner): RemoteSession {
     const sessions = this.#sessions;
-    const { first } = parts.links.logins;
-    // Where members name no users, each token may be another user's.
-    const key = hasToken && user === undefined ? identity?.bearer : user === first.user ? undefined : user;
-    const session = sessions.get(key) ?? new RemoteSession(key === undefined ? first : { user }, parts);
-    if (sessions.size > 1) sessions.delete(key);
+    const session = sessions.get(user) ?? new RemoteSession(user, this.parts);
+    if (sessions.size > 1) sessions.delete(user);
     for (const [otherKey, other] of sessions) {
       if (sessions.size < MAX_SESSIONS) break;
       if (other.isIdle && sessions.delete(otherKey)) void other.close();
     }
-    sessions.set(key, session);
+    sessions.set(user, session);
     return session;
   }
 

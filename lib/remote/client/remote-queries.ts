@@ -1,8 +1,7 @@
 import { debounce, type Observable, share } from "rxjs";
 import { ConfigError, OutdatedError, OverloadedError } from "../../base/errors.js";
-import type { ListenerFailures } from "../../events/failures.js";
 import type { QueryList } from "../member/protocol.js";
-import { FollowedQueries, type Outcome } from "../../store/queries/followed.js";
+import { type FollowedParts, FollowedQueries, type Outcome } from "../../store/queries/followed.js";
 import { bytesOf, MAX_FOLLOWED, type Question } from "../../store/queries/question.js";
 
 /** The queries that a remote store follows. */
@@ -16,7 +15,7 @@ export class RemoteQueries {
 
   constructor(
     private readonly memberCount: number,
-    parts: { readonly ended: Observable<never>; readonly failures: ListenerFailures },
+    parts: Pick<FollowedParts, "ended" | "failures" | "subscriberCheck">,
   ) {
     this.followed = new FollowedQueries({ ...parts, userOf: refuseCaller, admit: (question) => this.#admit(question) });
     this.followed.changed.subscribe(() => (this.#edition += 1));

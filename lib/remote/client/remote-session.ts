@@ -14,7 +14,6 @@ import { WaitingLine } from "../../store/sessions/waiting-line.js";
 import type { CallOwner } from "./call-owner.js";
 import { InOrder } from "./in-order.js";
 import type { Identify, Reply } from "./links.js";
-import type { Login } from "./logins.js";
 import { ACTION_POLICY } from "./policies.js";
 import { RemoteWills, type SessionHandle, type WillsParts } from "./remote-wills.js";
 import { CLOSE_MS, MIN_OPENING_MS } from "./tuning.js";
@@ -42,10 +41,9 @@ interface FailedOpening {
 type Action = Conditions & { readonly action: Uint8Array };
 export type Outcome = Calls["dispatch"][1];
 
-/** A member's answer to an action, the login of its request, and the wills of its session. */
+/** A member's answer to an action, and the wills of its session. */
 export interface Answered {
   readonly outcome: Outcome;
-  readonly login: Login;
   readonly wills: RemoteWills;
 }
 
@@ -71,7 +69,7 @@ export class RemoteSession {
   #calls = 0;
 
   constructor(
-    private readonly owner: SessionHandle["owner"],
+    private readonly user: string | undefined,
     private readonly parts: SessionParts,
   ) {
     this.#order = new InOrder(parts.clock);
@@ -105,15 +103,6 @@ export class RemoteSession {
     }
   }
 
-  /** Only the latest login has wills. Those of another user fire, once the actions of their session have ended. */
-  followLogin(): void {
-    const current = this.#current;
-    if (!current?.wills.mayExist || this.owner.user === this.parts.links.logins.current.user) return;
-    this.#current = null;
-    current.wills.abandon();
-    if (current.calls === 0) void this.#free(current);
-  }
-
   /** See `RemoteActions.close`. */
   async close(isLeaving = false): Promise<void> {
     const current = this.#current;
@@ -122,15 +111,24 @@ export class RemoteSession {
     await this.#free(current, isLeaving);
   }
 
+  /** Only the client's user has wills. Those of a visitor fire, once the actions of their session have ended. */
+  #abandonWillsOfVisitor(): void {
+    const current = this.#current;
+    if (!current?.wills.mayExist || this.user === this.parts.links.user.name) return;
+    this.#current = null;
+    current.wills.abandon();
+    if (current.calls === 0) void this.#free(current);
+  }
+
   /** Never rejects: a session that can't be freed expires. */
-  #free({ handle: { session, secret, owner } }: Session, isLeaving = false): Promise<unknown> {
+  #free({ handle: { session, secret, user } }: Session, isLeaving = false): Promise<unknown> {
     const { links } = this.parts;
-    // Closing the session of a former user is no login.
-    const attempt = { timeoutMs: CLOSE_MS, signal: undefined, sentAs: { ...owner } };
+    const attempt = { timeoutMs: CLOSE_MS, signal: undefined };
+    // The request names no user, so that the wills fire even if another user has logged in.
     const close = (identify: Identify): Promise<unknown> =>
       links.call("close", { session, secret }, { identify, ...attempt });
     // The store's own login may lack the right to write, and a visitor's may have expired.
-    const isOfStore = owner === links.logins.first && this.#latest?.source !== "option";
+    const isOfStore = user === links.user.name && this.#latest?.source !== "option";
     const known = isLeaving ? links.latest : isOfStore ? undefined : this.#latest;
     return close(known ? () => ({ ...known, context: null }) : links.identifyStore)
       .catch((error: unknown) => error instanceof AccessError && close(known ? links.identifyStore : links.identify))
@@ -146,13 +144,13 @@ export class RemoteSession {
   ): Promise<Answered> {
     const { links, version, clock } = this.parts;
     const { handle, wills, window } = own;
-    const { session, secret, owner } = handle;
+    const { session, secret, user } = handle;
     const sequence = window.take() ?? (await window.waiting.wait(limits));
     // The spread comes last, because a field after a leading spread gives each object a hidden class of its own.
     const request = {
       session,
       secret,
-      user: owner.user,
+      user,
       sequence,
       ackedThrough: 0,
       version,
@@ -170,20 +168,21 @@ export class RemoteSession {
     };
     // Wills outlast the call and its `token`, so the client's login renews them.
     const keepWills = (certainty: "made" | "mayBeMade"): void =>
-      caller.hasToken ? links.logins.context.runInAsyncScope(() => wills.keep(certainty)) : wills.keep(certainty);
+      caller.hasToken ? links.user.context.runInAsyncScope(() => wills.keep(certainty)) : wills.keep(certainty);
     const attemptOnce = async (attempt: Attempt): Promise<Answered> => {
       const sent = momentOf(clock);
       request.ackedThrough = window.ackedThrough;
       request.leftMs = Math.ceil(limits.deadline - sent.at);
-      const {
-        value: outcome,
-        login,
-        identity,
-      } = await links.call("dispatch", request, { deadline: limits.deadline, identify, ...attempt }, (error) => {
-        request.isRepeat ||= isSlow(error);
-        keepWills("mayBeMade");
-        onDoubt();
-      });
+      const { value: outcome, identity } = await links.call(
+        "dispatch",
+        request,
+        { deadline: limits.deadline, identify, ...attempt },
+        (error) => {
+          request.isRepeat ||= isSlow(error);
+          keepWills("mayBeMade");
+          onDoubt();
+        },
+      );
       this.#latest = identity;
       if (outcome.hasWills) keepWills("made");
       if (outcome.type !== "refused" || outcome.reason !== "noSession") handle.usedAt = sent;
@@ -192,14 +191,14 @@ export class RemoteSession {
         // The network may have doubled the call, and the session may have expired between the two copies.
         if (msSince(sent, clock) >= own.timeoutMs / 2) onDoubt();
       }
-      return { outcome, login, wills };
+      return { outcome, wills };
     };
     own.calls += 1;
     try {
       return await this.#retryUntil(attemptOnce, limits, ACTION_POLICY);
     } finally {
       window.settle(sequence);
-      this.followLogin();
+      this.#abandonWillsOfVisitor();
       if (--own.calls === 0 && wills.areAbandoned) void this.#free(own);
     }
   }
@@ -245,7 +244,7 @@ export class RemoteSession {
       return this.#current;
     }
     this.#current = null;
-    const request = { secret, user: this.owner.user, isRepeat: false };
+    const request = { secret, user: this.user, isRepeat: false };
     const onDoubt = (error: unknown): void => void (request.isRepeat ||= isSlow(error));
     let usedAt = momentOf(clock);
     const attemptOnce = (attempt: Attempt): Promise<Reply<"open">> => {
@@ -261,7 +260,7 @@ export class RemoteSession {
     this.#latest = identity;
     if (opened.type !== "opened") throw errorOfMetaRefusal(opened, {}) ?? unexpected(opened);
     const window = new SequenceWindow(opened.maxResultsPerSession, clock, () => links.diagnose());
-    const handle = { session: opened.session, secret, owner: this.owner, usedAt };
+    const handle = { session: opened.session, secret, user: this.user, usedAt };
     return { handle, wills: new RemoteWills(handle, this.parts), timeoutMs: opened.sessionTimeoutMs, window, calls: 0 };
   }
 

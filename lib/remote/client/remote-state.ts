@@ -1,36 +1,40 @@
 import { defer, endWith, filter, merge, type Observable, Subject, type Subscription } from "rxjs";
 import { Interruption } from "../../base/call.js";
 import { AccessError, messageOf } from "../../base/errors.js";
+import { isPromise } from "../../base/ports.js";
 import { pause } from "../../base/waits.js";
 import type { Attempt } from "../../store/coordination/coordinator.js";
 import { retryUntil } from "../../store/coordination/retrying.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { EventStream } from "../../events/stream.js";
-import type { Calls, QueryRequest } from "../member/protocol.js";
+import type { Calls, Identity, QueryRequest } from "../member/protocol.js";
+import { userOf } from "./call-owner.js";
 import { type Contact, contacts, type ContactSettings } from "./contacts.js";
 import { Feed } from "./feed.js";
 import { FrameReader, type Received } from "./frames.js";
-import { type CallLimits, type Links, type Reply, TOO_SLOW } from "./links.js";
-import type { Login } from "./logins.js";
-import { READ_POLICY } from "./policies.js";
+import { type CallLimits, type Identify, type Links, type Reply, TOO_SLOW } from "./links.js";
+import { HELLO_POLICY, READ_POLICY } from "./policies.js";
 import type { RemoteFold } from "./remote-fold.js";
 import { RemoteQueries } from "./remote-queries.js";
 import { Replica, type ViewRequest } from "./replica.js";
+import { subscriberCheck } from "./subscriber-check.js";
 import { LATE_MS, SWITCH_MS } from "./tuning.js";
 
 /** The reading side of a remote store: it runs the loop that feeds the replica, and makes the single reads. */
 export class RemoteState {
   /**
    * Completes when the store stops. Errors when the members refuse the client for good. A later subscriber makes the
-   * store try again, because somebody may have logged in since.
+   * store try again, because its user may have logged in again.
    */
   readonly ended: Observable<never> = defer(() => (this.#resume(), this.#loopEnded));
   readonly replica: Replica;
   readonly #feed: Feed;
   readonly #answerReader = new FrameReader(() => false);
   #loopEnded = new Subject<never>();
-  /** What has ended the loop, until it runs again or the store stops. */
-  #refusal: unknown;
+  /** That of the latest request before the latest refusal. */
+  #refusedSerial = 0;
+  /** True from a refusal until the loop runs again or the store stops. */
+  #isRefused = false;
   #following: Subscription | null = null;
   /** That of the latest `ConnectionChanged`. */
   #member: string | null = null;
@@ -42,12 +46,17 @@ export class RemoteState {
     private readonly settings: ContactSettings,
     private readonly events: Pick<EventStream<RemoteFold>, "failures" | "outbox">,
   ) {
-    const queries = new RemoteQueries(links.memberCount, { ended: this.ended, failures: events.failures });
-    this.replica = new Replica(queries, links.logins, settings);
+    const queries = new RemoteQueries(links.memberCount, {
+      ended: this.ended,
+      failures: events.failures,
+      subscriberCheck: subscriberCheck(links, settings),
+    });
+    this.replica = new Replica(queries, settings);
     this.#feed = new Feed(this.replica, links, settings.clock);
-    const isLoggedOut = (): boolean => this.#refusal instanceof AccessError && this.#refusal.reason === "unauthorized";
-    const accepted = links.answering.pipe(filter((link) => link !== null && isLoggedOut()));
-    merge(accepted, links.logins.changes).subscribe(() => this.#resume());
+    const isLoggedOut = (error: unknown): boolean => error instanceof AccessError && error.reason === "unauthorized";
+    const accepted = links.answering.pipe(filter((link) => link !== null && isLoggedOut(this.replica.refusal?.error)));
+    accepted.subscribe(() => this.#resume());
+    links.user.refusals.subscribe((error) => (settings.hasState ? this.#refuse(error) : this.replica.refuse(error)));
   }
 
   follow(): void {
@@ -55,7 +64,7 @@ export class RemoteState {
     const feed = this.#feed;
     this.#following = contacts({ ...settings, links, replica, feed }).subscribe({
       next: (contact) => this.#report(contact),
-      error: (error: unknown) => this.end(error),
+      error: (error: unknown) => this.#refuse(error),
     });
   }
 
@@ -65,15 +74,16 @@ export class RemoteState {
       const { value } = await this.#persistently("read", {}, limits);
       return this.#answerReader.valueAfter(undefined, value as Uint8Array); // only `known` can make it null
     }
-    const { received, login } = await this.#fetch(limits, this.replica.request(true));
-    await this.#includeSoon(this.settings.hasState ? (received?.index ?? 0) : null, limits, login);
+    const received = await this.#fetch(limits, this.replica.request(true));
+    if (this.settings.hasState) {
+      const deadline = Math.min(limits.deadline, this.settings.clock.now() + SWITCH_MS);
+      await this.include(received?.index ?? 0, { ...limits, deadline });
+    }
     return received?.view;
   }
 
   async query(request: QueryRequest, limits: CallLimits): Promise<unknown> {
-    const { value, login } = await this.#persistently("query", request, limits);
-    if (!limits.hasToken && login !== this.replica.shown.value?.login && this.replica.isWanted)
-      await this.#includeSoon(null, limits, login);
+    const { value } = await this.#persistently("query", request, limits);
     return this.#answerReader.valueAfter(undefined, value);
   }
 
@@ -86,17 +96,16 @@ export class RemoteState {
   /**
    * Resolves once the state includes the action at `index`, or when the limits are reached. Never rejects.
    * A call with a `token` lacks the credentials to fetch the client's view, so it only waits, while the client is live.
-   * @param login the caller's. Nobody waits for the state of another user.
    */
-  async include(index: LogIndex, limits: CallLimits, login = this.links.logins.current): Promise<void> {
+  async include(index: LogIndex, limits: CallLimits): Promise<void> {
     const { replica } = this;
     const feed = this.#feed;
-    const { logins, identify } = this.links;
+    const { identify } = this.links;
     const { clock } = this.settings;
-    if (!replica.isWanted || replica.includes(index) || login.user !== logins.current.user) return;
+    if (!replica.isWanted || replica.includes(index)) return;
     const done = new Interruption();
     const finish = (): void => done.abort(null);
-    const watch = merge(this.reaching(index), logins.changes).subscribe({ next: finish, error: finish });
+    const watch = this.reaching(index).subscribe({ next: finish, error: finish });
     const wait = (ms: number): Promise<void> =>
       pause(Math.min(ms, limits.deadline - clock.now()), clock, done, limits.signal);
     if (feed.stream !== "none") await wait(LATE_MS);
@@ -117,45 +126,66 @@ export class RemoteState {
     return this.#feed.stream === "receiving" ? TOO_SLOW : this.links.diagnose();
   }
 
-  /** Stops following, because the store stops, or because of `error`. */
-  end(error?: unknown): void {
+  stop(): void {
+    this.#following?.unsubscribe();
+    this.#stopped.abort(null);
+    this.#isRefused = false;
+    this.#report("the store is stopped");
+    this.#loopEnded.complete();
+  }
+
+  /** Ends the loop and the streams. A subscriber that hears of it may resume the loop at once. */
+  #refuse(error: unknown): void {
+    if (this.#stopped.aborted) return;
     this.#following?.unsubscribe();
     const loopEnded = this.#loopEnded;
-    this.#report(error === undefined ? "the store is stopped" : messageOf(error));
-    this.#refusal = error;
-    if (error !== undefined) return loopEnded.error(error);
-    this.#stopped.abort(null);
-    loopEnded.complete();
+    this.#refusedSerial = this.links.serial;
+    this.replica.refuse(error, () => {
+      this.#report(messageOf(error));
+      this.#isRefused = true;
+    });
+    loopEnded.error(error);
   }
 
   #resume(): void {
-    if (this.#refusal === undefined) return;
-    this.#refusal = undefined;
+    if (!this.#isRefused) return;
+    this.#isRefused = false;
     this.#loopEnded = new Subject();
     this.follow();
   }
 
-  /** @param index null to wait only for the values of a new user. */
-  async #includeSoon(index: LogIndex | null, limits: CallLimits, login: Login): Promise<void> {
-    const deadline = Math.min(limits.deadline, this.settings.clock.now() + SWITCH_MS);
-    if (index !== null || this.replica.isOfFormerUser) await this.include(index ?? 0, { ...limits, deadline }, login);
-  }
-
   /** Fetches the view once, and with it the answers of the followed queries. */
-  async #fetch(
-    limits: CallLimits,
-    { body, reader, floor }: ViewRequest,
-  ): Promise<{ received: Received | null; login: Login }> {
+  async #fetch(limits: CallLimits, { body, reader, floor }: ViewRequest): Promise<Received | null> {
     const reply = await this.#persistently("read", body, limits);
     const received = reply.value && this.replica.sharing(reader.after(null, reply.value));
-    if (received !== null && this.replica.isWanted) this.replica.show(received, floor, reply);
-    return { received, login: reply.login };
+    // A late answer must not bring back what a refusal has removed.
+    if (received !== null && this.replica.isWanted && reply.serial > this.#refusedSerial) {
+      this.#resume();
+      this.replica.show(received, floor, reply);
+    }
+    return received;
   }
 
-  #persistently<T extends "read" | "query">(type: T, request: Calls[T][0], limits: CallLimits): Promise<Reply<T>> {
+  async #persistently<T extends "read" | "query">(
+    type: T,
+    request: Calls[T][0],
+    limits: CallLimits,
+  ): Promise<Reply<T>> {
+    const { links, settings } = this;
+    let first: Identity | undefined;
+    const note = (identity: Identity): Identity => ((first ??= identity), identity);
+    const identify: Identify = () => {
+      const identity = limits.identify();
+      return isPromise(identity) ? identity.then(note) : note(identity);
+    };
     const attemptOnce = (attempt: Attempt): Promise<Reply<T>> =>
-      this.links.call(type, request, { deadline: limits.deadline, identify: limits.identify, ...attempt });
-    return retryUntil(attemptOnce, limits, this.settings, READ_POLICY);
+      links.call(type, request, { deadline: limits.deadline, identify, ...attempt });
+    const reply = await retryUntil(attemptOnce, limits, settings, READ_POLICY);
+    // A retry has got other credentials, and the call may have begun with those of another user.
+    const original = first as Identity;
+    if (!limits.hasToken && original.bearer.user === undefined)
+      await retryUntil((attempt) => userOf(original, links, attempt), limits, settings, HELLO_POLICY);
+    return reply;
   }
 
   #report(contact: Contact): void {

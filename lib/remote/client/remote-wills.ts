@@ -12,14 +12,13 @@ import type { Locker } from "../../store/coordination/locker.js";
 import { diagnosisOf } from "../../store/coordination/retrying.js";
 import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
 import type { LogIndex } from "../../core/entry.js";
-import { isLoginChanged } from "../member/wire-errors.js";
 import type { Identify, LinkAttempt, Links } from "./links.js";
 
 /** A session in the cluster. It belongs to one user. */
 export interface SessionHandle {
   readonly session: number;
   readonly secret: string;
-  readonly owner: { readonly user: string | undefined };
+  readonly user: string | undefined;
   /** When the last request that the cluster has confirmed was sent. */
   usedAt: Moment;
 }
@@ -36,9 +35,9 @@ export interface WillsParts extends ClockAndRandom {
   readonly onLoss: (error: unknown) => void;
 }
 
-/** The wills of one session. The store's `Renewer` renews them until there are none, or another user has logged in. */
+/** The wills of one session. The store's `Renewer` renews them until there are none. */
 export class RemoteWills {
-  /** True once another user has logged in. */
+  /** True if they are a visitor's. Those are not renewed, and fire once the actions of their session have ended. */
   areAbandoned = false;
   /** See `WillStanding`. */
   #lapsedAt: LogIndex = 0;
@@ -61,7 +60,7 @@ export class RemoteWills {
   }
 
   haveFiredAfter(index: LogIndex): boolean {
-    return this.#lapsedAt > index || !this.#isOfCurrentLogin;
+    return this.#lapsedAt > index;
   }
 
   /** Call it when an action has made a will, or may have. The next renewal finds out, in the current async context. */
@@ -89,10 +88,6 @@ export class RemoteWills {
     );
   }
 
-  get #isOfCurrentLogin(): boolean {
-    return !this.areAbandoned && this.handle.owner.user === this.parts.links.logins.current.user;
-  }
-
   #renewable(signal: CallSignal): Renewable<WillStanding> {
     return {
       ttlMs: WILL_MS.silence,
@@ -112,14 +107,9 @@ export class RemoteWills {
   }
 
   async #stay(attempt: LinkAttempt): Promise<WillStanding> {
-    const { session, secret, owner } = this.handle;
-    if (!this.#isOfCurrentLogin) return [false, 0];
-    try {
-      return (await this.parts.links.call("stay", { session, secret, user: owner.user }, attempt)).value;
-    } catch (error) {
-      if (isLoginChanged(error)) return [false, 0];
-      throw error;
-    }
+    const { session, secret, user } = this.handle;
+    if (user !== this.parts.links.user.name) return [false, 0];
+    return (await this.parts.links.call("stay", { session, secret, user }, attempt)).value;
   }
 
   #note({ answer: [hasWills, lapsedAt], sent }: Confirmation<WillStanding>): boolean {

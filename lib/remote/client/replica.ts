@@ -2,19 +2,18 @@ import { BehaviorSubject, Subject } from "rxjs";
 import { Baseline } from "../../base/codec/delta.js";
 import { viewCodec } from "../../base/codec/index.js";
 import { patchBetween, patched } from "../../base/codec/patch.js";
+import { AccessError } from "../../base/errors.js";
 import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
 import type { LogIndex } from "../../core/entry.js";
 import { type Calls, RENEWAL_MS } from "../member/protocol.js";
 import { FrameReader, type Received } from "./frames.js";
-import type { Login, Logins } from "./logins.js";
 import type { RemoteQueries } from "./remote-queries.js";
 import { MIN_BASELINE_BYTES } from "./tuning.js";
 
-/** A view, the index of the last action in its state, and whose view it is. */
+/** A view, and the index of the last action in its state. */
 export interface Shown {
   readonly index: LogIndex;
   readonly view: unknown;
-  readonly login: Login;
 }
 
 /** A request for a stream or a read, which any member can answer. */
@@ -28,7 +27,6 @@ export interface ViewRequest {
 
 /** The request that has brought a view. A stream has one for all its frames. */
 export interface Origin {
-  login: Login;
   /** See `Departure`. */
   readonly serial: number;
   /** Only for a stream: the serial of the latest request that may have given it its grant. */
@@ -37,12 +35,14 @@ export interface Origin {
 
 /** The view and the answers that a remote store wants, and those that it has. It makes no request itself. */
 export class Replica {
-  /** Null before the first view. It never ends. */
+  /** Null before the first view, and after an `AccessError`. It never ends. */
   readonly shown = new BehaviorSubject<Shown | null>(null);
   /** Emits after the subscribers have got a view and its answers. */
   readonly published = new Subject<void>();
   /** Emits a serial. A stream with a lower one may have a former grant, and must be replaced. */
   readonly superseded = new Subject<number>();
+  /** The error of the latest `refuse`. */
+  refusal: { readonly error: unknown } | null = null;
   /** The newest view, and the latest request whose grant it may have. It is not `shown` if its index was too low. */
   #newest: { readonly serial: number; readonly view?: unknown } = { serial: 0 };
   /** The stream that has brought or matched the newest view. Its frames come in order, so they have no former grant. */
@@ -57,32 +57,31 @@ export class Replica {
 
   constructor(
     readonly queries: RemoteQueries,
-    private readonly logins: Logins,
     private readonly settings: ClockAndRandom & { readonly hasState: boolean },
   ) {
     this.#wholeAt = settings.clock.now();
-    logins.changes.subscribe(() => queries.followed.hideAnswers());
+  }
+
+  /** @throws why the members have refused the client, until they send a view again. */
+  get view(): unknown {
+    const { value } = this.shown;
+    if (value === null) throw this.refusal?.error;
+    return value.view;
   }
 
   get isWanted(): boolean {
     return this.settings.hasState || this.queries.followed.size > 0;
   }
 
-  /** True if everything that is wanted has a value, however old, for the current user. */
+  /** True if everything that is wanted has a value, however old. */
   get isComplete(): boolean {
     return this.includes(0) && !this.queries.hasUnanswered;
   }
 
-  /** True from a change of login until the new user's values have come. */
-  get isOfFormerUser(): boolean {
-    const { settings, shown, logins, queries } = this;
-    return (settings.hasState && shown.value?.login !== logins.current) || queries.followed.hasHiddenAnswers;
-  }
-
-  /** True if the current user's view is shown, and includes the action at `index`. */
+  /** True if a view is shown, and includes the action at `index`. */
   includes(index: LogIndex): boolean {
     const { value } = this.shown;
-    return value?.login === this.logins.current && value.index >= index && !this.#isInDoubt;
+    return value !== null && value.index >= index && !this.#isInDoubt;
   }
 
   /** Asks for all that is wanted, and says which bytes of it are here already. */
@@ -121,17 +120,26 @@ export class Replica {
    * cluster was founded anew.
    */
   show({ index, view, answers }: Received, floor: LogIndex, origin: Origin): boolean {
-    const { login } = origin;
     const isBehind =
       (index < (this.shown.value?.index ?? 0) && index >= floor) || this.queries.wouldLeaveBehind(answers);
-    if (login !== this.logins.current || !this.#hasNewestGrant(view, origin, isBehind) || isBehind) return false;
+    if (!this.#hasNewestGrant(view, origin, isBehind) || isBehind) return false;
     this.#isInDoubt = false;
     const isMissed = this.queries.show(
       (id) => answers?.get(id),
-      () => this.shown.next({ index, view, login }),
+      () => this.shown.next({ index, view }),
     );
     this.published.next();
     return isMissed;
+  }
+
+  /**
+   * Ends the followed queries. After an `AccessError`, the view goes too, because its user may no longer see it.
+   * @param between called when the values are gone, before any subscriber hears of it.
+   */
+  refuse(error: unknown, between?: () => void): void {
+    this.refusal = { error };
+    if (error instanceof AccessError) this.shown.next(null);
+    this.queries.followed.refuseAll(error, between);
   }
 
   /** Replaces a stream that has not matched the newest view. It may have the right grant, but no frame to send. */
@@ -163,8 +171,7 @@ export class Replica {
 
   #baseline(): Baseline {
     const shown = this.shown.value;
-    // Members that name no user send no deltas either.
-    if (shown?.login.user === undefined) return new Baseline([], 0);
+    if (shown === null) return new Baseline([], 0);
     if (this.#cached?.of !== shown) {
       const values = [shown.view, ...this.queries.followed.all.map(({ answer }) => answer)]
         .map((value) => this.#codec.encode(value ?? null))

@@ -44,7 +44,7 @@ export const SILENCE_MS = 5_000;
 export const FIRST_STREAM_PAUSE_MS = 50;
 export const MAX_STREAM_PAUSE_MS = 5_000;
 export const STREAM_PAUSE_AFTER_ANSWER_MS = 250;
-/** For how long a store bears refusals after they have ended its subscriptions once. It paces a `retry()`. */
+/** For how long a store bears refusals after they have ended its subscriptions once, or rests after meeting another user. It paces a `retry()`. */
 export const RESUMED_PATIENCE_MS = 1_000;
 /** The pauses between the probes of a stale store that follows nothing. */
 export const FIRST_PROBE_PAUSE_MS = 1_000;
@@ -65,7 +65,7 @@ export const RENEWAL_PAUSE_AFTER_FAILURE_MS = 3_000;
 
 /** How long a `dispatch` waits for its stream, which may come from another member, before it fetches the view. */
 export const LATE_MS = 250;
-/** How long a `read` or a `query` that has shown another user or grant waits for the replica to follow. */
+/** How long a `read` that has shown another grant waits for the replica to follow. */
 export const SWITCH_MS = 2_000;
 /** A smaller value is simply downloaded again. */
 export const MIN_BASELINE_BYTES = 512;
@@ -80,7 +80,7 @@ export const MAX_PRESENCE_PAUSE_MS = 30_000;
 
 export const MAX_PENDING_CALLS = 100_000;
 export const MAX_PENDING_BYTES = 64 << 20;
-/** In a shared client, an action whose user is not known yet holds up later ones for this long. */
+/** Once the calls have the tokens of several users, an action whose user is not known yet holds up later ones for this long. */
 export const SHARED_HOLD_MS = 250;
 /** Beyond so many users, idle sessions are closed. The cluster has room for 10,000 of all clients. */
 export const MAX_SESSIONS = 128;
@@ -126,6 +126,3 @@ export const RESERVED_MS = 300;
 export const RESERVED_LOOKUPS = 3;
 /** Older credentials may have expired while their action has waited. */
 export const FRESH_MS = 100;
-/** Nobody logs in this often. */
-export const ALTERNATION_LOGINS = 3;
-export const ALTERNATION_MS = 60_000;

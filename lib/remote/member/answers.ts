@@ -225,11 +225,12 @@ export class Answers {
   }
 }
 
-/** The right comes first, so that a stranger learns no names. @throws {AccessError | EncodingError | OutdatedError} */
+/** The right comes first, so that a stranger learns no names. @throws {AccessError | ConfigError | EncodingError | OutdatedError} */
 export function requireQuery(question: Question, { mayQuery }: Rights, runner: QueryRunner): void {
-  if (mayQuery?.(question.name, runner.argumentOf(question)) !== true)
+  const argument = runner.argumentOf(question);
+  if (mayQuery?.(question.name, argument) !== true)
     throw new AccessError("forbidden", `this client may not run the query ${JSON.stringify(question.name)}`);
-  runner.require(question.name);
+  runner.admit(question.name, argument);
 }
 
 /** Reports why a query has failed, and returns what its client is told. @throws the error, if it passes. */

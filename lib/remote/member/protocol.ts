@@ -191,7 +191,7 @@ export interface Identity {
   readonly source: "option" | "store" | "caller";
   /**
    * The same object for equal credentials, and only their calls may share a request. Tracing headers don't count.
-   * `user` is whom a member has last named for them. In a page, that changes with the cookies.
+   * `user` is whom a member has last named for them. For the client's own, that is only ever the client's user.
    */
   readonly bearer: { user?: string | undefined };
   /** In which the request is made, because a program may have wrapped `fetch`. Null for the empty context. */

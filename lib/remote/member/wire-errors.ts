@@ -63,7 +63,7 @@ export function isSlow(error: unknown): boolean {
 
 export function loginChanged(): AccessError {
   const message =
-    "another user has logged in since this call began; make the call anew if it is meant for that user. If nobody has, `authorize` names another user for each request, as with the id of an unsaved session; give guests a stable name";
+    "another user has logged in, but a client has only one; connect again, or pass `token` with each call. If nobody has, `authorize` names another user for each request, as with the id of an unsaved session; give guests a stable name";
   return Object.assign(new AccessError("forbidden", message), { isLoginChanged: true });
 }
 

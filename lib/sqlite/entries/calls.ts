@@ -9,6 +9,7 @@ import { concatBytes } from "../../base/chunks.js";
 import { fieldsOf, isCount } from "../../base/fields.js";
 import type { Codec } from "../../base/ports.js";
 import { defaultCommandCodec, msgpackCodec } from "../../base/codec/index.js";
+import { refuseMisplacedOptions } from "../../store/misplaced-options.js";
 import type { Reduced } from "../../store/reducer/replicated-machine.js";
 import { type EffectEntry, isEffectEntry } from "./effects.js";
 import type { MemberProgram } from "../base/program.js";
@@ -51,6 +52,14 @@ export function callOf({ transactions, migrations }: MemberProgram, action: unkn
     throw new ConfigError([{ option: "name", value: name.slice(0, 100), allowed }]);
   }
   return { name, args, version: Math.min(1, migrations.length), now: 0, seed: "", ...(user !== "" && { user }) };
+}
+
+/** Like `callOf`, for an action that a caller dispatches now. Logged actions and timers are taken as they are. */
+export function newCallOf(program: MemberProgram, action: unknown, user = ""): Call {
+  const call = callOf(program, action, user);
+  const name = call.name as string;
+  refuseMisplacedOptions("transaction", name, program.transactions[name] as () => unknown, call.args);
+  return call;
 }
 
 /** A member's own store proposes actions. All other commands are entries already. */

@@ -69,7 +69,7 @@ export class Locker {
   readonly #abandoned = new Interruption();
 
   constructor(
-    /** Called for each claim, because a client's user may change while a claim stays with its own. */
+    /** Called for each claim, because a client checks whose each one is. */
     private readonly newCoordinator: () => Coordinator,
     /** The clock and the random numbers. The name is part of the public type of `store.locker`. */
     readonly surroundings: ClockAndRandom,
@@ -185,7 +185,7 @@ export class Locker {
     let isWithdrawing = false;
     let close = (): void => undefined;
     const claim: OpenClaim = {
-      stop: bindContext(stop), // a shared client releases the lock with its holder's credentials
+      stop: bindContext(stop), // a client releases the lock with its holder's credentials
       isInDoubt: false,
       closed: new Promise((resolve) => {
         close = () => {

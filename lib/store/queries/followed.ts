@@ -1,5 +1,6 @@
-import { Observable, Subject } from "rxjs";
+import { Observable, of, Subject } from "rxjs";
 import { type Patch, patchBetween, patched } from "../../base/codec/patch.js";
+import { AccessError } from "../../base/errors.js";
 import type { ListenerFailures } from "../../events/failures.js";
 import { CurrentValue } from "../../events/guard.js";
 import type { LiveAnswer } from "./interface.js";
@@ -19,8 +20,12 @@ export type Outcome = { readonly answer: unknown } | { readonly error: unknown }
 
 interface Entry extends FollowedQuery {
   answer: unknown;
-  /** The `generation` in which the answer has come. */
-  generation: number;
+  /** What has ended the query. It hides the answer. */
+  refusal?: AccessError;
+  /** Shared by the queries that were added between two calls of `refuseAll`. */
+  readonly generation: { refusal?: AccessError };
+  /** True once a subscriber has passed the `subscriberCheck`. */
+  isChecked: boolean;
   readonly key: string;
   readonly answers: Subject<void>;
   /** The stream of the first subscriber. */
@@ -31,7 +36,7 @@ interface Entry extends FollowedQuery {
 /** What `follow` returns. Unlike other live values, it has a value only once somebody has subscribed. */
 export class AnswerStream extends CurrentValue<never> {}
 
-interface FollowedParts {
+export interface FollowedParts {
   /** Completes when the store stops, and errors when it fails. */
   readonly ended: Observable<never>;
   readonly failures: ListenerFailures | undefined;
@@ -39,6 +44,8 @@ interface FollowedParts {
   readonly userOf: (options: object) => string;
   /** Called before a query is added. @throws to refuse it. */
   readonly admit: (question: Question) => void;
+  /** Each subscriber gets answers only after this has emitted for it. Its error ends the query. Default: at once. */
+  readonly subscriberCheck?: Observable<unknown>;
   readonly onRemoved?: (query: FollowedQuery) => void;
   /** Finds the parts of an answer that keep their references. Default: `patchBetween`. */
   readonly diff?: (before: unknown, after: unknown) => Patch;
@@ -50,7 +57,7 @@ export class FollowedQueries {
   readonly changed = new Subject<void>();
   private readonly entries = new Map<string, Entry>();
   private lastId = 0;
-  private generation = 0;
+  private generation: Entry["generation"] = {};
 
   constructor(private readonly parts: FollowedParts) {}
 
@@ -60,15 +67,6 @@ export class FollowedQueries {
 
   get all(): FollowedQuery[] {
     return [...this.entries.values()];
-  }
-
-  get hasHiddenAnswers(): boolean {
-    return [...this.entries.values()].some((entry) => entry.answer !== undefined && entry.generation < this.generation);
-  }
-
-  /** Hides all answers so far, because they are those of a former user. Each stream emits its next answer, even an equal one. */
-  hideAnswers(): void {
-    this.generation += 1;
   }
 
   /**
@@ -96,22 +94,35 @@ export class FollowedQueries {
       if (key === null) throw refusal;
       subscriber.add(this.parts.ended.subscribe({ error: (error: unknown) => subscriber.error(error) }));
       const entry = followed() ?? this.add(key, question, stream);
+      const { subscriberCheck = of(null) } = this.parts;
+      let isChecked = false;
       let last: unknown;
-      let lastGeneration = 0;
       const emit = (): void => {
-        const answer = this.answerOf(entry);
-        if (answer === undefined || (Object.is(answer, last) && lastGeneration === this.generation)) return;
-        [latest, last, lastGeneration] = [entry, answer, this.generation];
+        const { answer } = entry;
+        if (!isChecked || entry.refusal || answer === undefined || Object.is(answer, last)) return;
+        [latest, last] = [entry, answer];
         subscriber.next(answer);
+      };
+      const refuse = (error: unknown): void => {
+        if (entry.refusal) latest = entry;
+        subscriber.error(error);
+      };
+      const begin = (): void => {
+        isChecked = entry.isChecked = true;
+        emit();
       };
       entry.subscribers += 1;
       subscriber.add(() => (entry.subscribers -= 1) === 0 && this.remove(entry));
-      subscriber.add(entry.answers.subscribe({ next: emit, error: (error: unknown) => subscriber.error(error) }));
+      subscriber.add(entry.answers.subscribe({ next: emit, error: refuse }));
       if (entry.subscribers === 1) this.changed.next();
-      emit();
+      const fail = (error: unknown): void => this.show(() => ({ error }), undefined, [entry]);
+      subscriber.add(subscriberCheck.subscribe({ next: begin, error: fail }));
       subscriber.add(this.parts.ended.subscribe({ complete: () => subscriber.complete(), error: () => undefined }));
     });
-    const current = (): unknown => this.answerOf(followed()?.answer === undefined ? latest : followed());
+    const current = (): unknown => {
+      const entry = followed();
+      return valueOf(entry?.isChecked === true && (entry.answer !== undefined || entry.refusal) ? entry : latest);
+    };
     const stream: AnswerStream = new AnswerStream(
       answers as Observable<never>,
       current as () => never,
@@ -130,11 +141,11 @@ export class FollowedQueries {
   show(outcomeOf: (query: FollowedQuery) => Outcome | undefined, between?: () => void, queries = this.all): void {
     const { diff = patchBetween } = this.parts;
     const news = (queries as Entry[]).map((entry) => ({ entry, outcome: outcomeOf(entry) }));
-    for (const { entry, outcome } of news)
-      if (outcome !== undefined && "answer" in outcome) {
-        entry.answer = patched(entry.answer, diff(entry.answer, outcome.answer));
-        entry.generation = this.generation;
-      }
+    for (const { entry, outcome } of news) {
+      if (outcome === undefined) continue;
+      if ("answer" in outcome) entry.answer = patched(entry.answer, diff(entry.answer, outcome.answer));
+      else if (outcome.error instanceof AccessError) entry.refusal = outcome.error;
+    }
     between?.();
     for (const { entry, outcome } of news) {
       if (outcome === undefined) continue;
@@ -146,8 +157,10 @@ export class FollowedQueries {
     }
   }
 
-  private answerOf(entry: Entry | undefined): unknown {
-    return entry?.generation === this.generation ? entry.answer : undefined;
+  /** Ends all queries with `error`. After an `AccessError`, even a stream whose subscribers have left has no value. */
+  refuseAll(error: unknown, between?: () => void): void {
+    if (error instanceof AccessError) [this.generation.refusal, this.generation] = [error, {}];
+    this.show(() => ({ error }), between);
   }
 
   private add(key: string, question: Omit<FollowedQuery, "id" | "answer">, stream: LiveAnswer<never>): Entry {
@@ -158,7 +171,8 @@ export class FollowedQueries {
       id,
       key,
       answer: undefined,
-      generation: 0,
+      generation: this.generation,
+      isChecked: false,
       answers: new Subject<void>(),
       stream,
       subscribers: 0,
@@ -173,4 +187,11 @@ export class FollowedQueries {
     this.parts.onRemoved?.(entry);
     this.changed.next();
   }
+}
+
+/** @throws {AccessError} that has ended the query, as the value of a `BehaviorSubject` does. */
+function valueOf(entry: Entry | undefined): unknown {
+  const refusal = entry?.refusal ?? entry?.generation.refusal;
+  if (refusal) throw refusal;
+  return entry?.answer;
 }

@@ -23,7 +23,10 @@ export type ArgumentOf<F> = F extends (context: never, ...rest: infer Rest) => u
 /** What a query returns. `undefined` arrives as null. */
 export type AnswerOf<F> = F extends (...args: never[]) => infer T ? (T extends undefined ? null : T) : never;
 
-/** Emits the answer of a query, and again whenever it changes. Its value is undefined until the first answer. */
+/**
+ * Emits the answer of a query, and again whenever it changes. Its value is undefined until the first answer. Once an
+ * `AccessError` has ended the stream, reading its value throws that error.
+ */
 export interface LiveAnswer<T> extends Observable<T> {
   readonly value: T | undefined;
   readonly getValue: () => T | undefined;

@@ -81,7 +81,7 @@ export class MemberQueries {
         refuseUnknownOptions(options, QUERY_OPTIONS); // a program may pass the same options to `query` and `follow`
         return userOf(options);
       },
-      admit: ({ name }) => runner.require(name),
+      admit: (question) => runner.admit(question.name, runner.argumentOf(question)),
       onRemoved: (query) => this.forget(query),
     });
     this.followed.changed.subscribe(() => void this.beginNew());
@@ -91,7 +91,7 @@ export class MemberQueries {
   async query(name: unknown, argument: unknown, given: ReadOptions & UserOptions = {}): Promise<unknown> {
     const { runner, read, isReadable, isJoining } = this.parts;
     const question = questionOf(name, argument, this.argumentCodec);
-    runner.require(question.name);
+    runner.admit(question.name, argument);
     timeoutOf(given, Infinity, QUERY_OPTIONS);
     const user = userOf(given);
     const options = user === "" ? given : withoutUser(given);

@@ -5,6 +5,7 @@ import type { Warn } from "../../base/warning.js";
 import { msgpackCodec } from "../../base/codec/index.js";
 import { isRecord } from "../../core/is-record.js";
 import { isName } from "../coordination/fields.js";
+import { refuseMisplacedOptions } from "../misplaced-options.js";
 import { synchronous } from "../reducer/checked-state.js";
 import type { CostWatch } from "./cost-watch.js";
 import type { Queries } from "./interface.js";
@@ -34,6 +35,12 @@ export class QueryRunner {
   /** @throws {OutdatedError} if there is no such query. */
   require(name: string): void {
     if (!Object.hasOwn(this.queries, name)) throw unknownQuery(name);
+  }
+
+  /** @throws like `require`, or a `ConfigError` if the argument is an object of options that the query would ignore. */
+  admit(name: string, argument: unknown): void {
+    this.require(name);
+    refuseMisplacedOptions("query", name, this.queries[name] as Queries[string], [argument]);
   }
 
   /** Each call returns a new copy. @throws {EncodingError} */

@@ -37,6 +37,28 @@ describeInBrowser("the example of a shared to-do page", (openTab) => {
     expect(await ada.getByRole("listitem").allTextContents()).toEqual(["ada"]);
   });
 
+  it("connects again after a login, and shows each user only their own list", async () => {
+    const tab = await openTab();
+    await tab.goto(`${[...members.keys()][0]}/?user=cy`);
+    await add(tab, "Cy's secret");
+    for (const [name, own] of [
+      ["di", "Di's secret"],
+      ["cy", "Cy's next"],
+    ] as const) {
+      await tab.getByRole("button", { name: "Log out" }).click();
+      expect(await tab.locator("main").textContent()).toBe("Log in");
+      await tab.getByLabel("Name").fill(name);
+      await tab.getByRole("button", { name: "Log in" }).click();
+      await add(tab, own);
+      await tab
+        .getByRole("listitem")
+        .getByText(name === "cy" ? "di" : "cy")
+        .waitFor({ state: "detached" });
+      expect(await tab.locator("label").allTextContents()).toEqual(name === "cy" ? ["Cy's secret", own] : [own]);
+    }
+    await tab.getByRole("button", { name: "Log out" }).click();
+  });
+
   it("keeps two tabs of a user in step while their member is killed, and adds a draft once", async () => {
     const left = await openTab({ viewport: { width: 640, height: 420 } });
     // As on plain HTTP, from which browsers exempt 127.0.0.1.
@@ -83,6 +105,6 @@ describeInBrowser("the example of a shared to-do page", (openTab) => {
 
 async function add(tab: Page, text: string): Promise<void> {
   await tab.getByLabel("New to-do").fill(text);
-  await tab.getByRole("button").click();
+  await tab.getByRole("button", { name: "Add" }).click();
   await tab.getByLabel(text).waitFor();
 }

@@ -54,6 +54,14 @@ test.each([
   expect([sent, world.state.notes]).toEqual([sent.map(() => [headers, "omit"]), ["bob: tea"]]);
 });
 
+test("a token that names another user after a login acts as that user", async () => {
+  const { store } = await world.connect({ state: false });
+  let user = "guest";
+  world.intercept((init, send) => (Object.assign(init, { headers: { Authorization: `Bearer ${user}` } }), send()));
+  for (user of ["guest", "bob"]) await run(store.dispatch({ note: "tea" }, { token: "session" }));
+  expect(world.state.notes).toEqual(["guest: tea", "bob: tea"]);
+});
+
 test("a token that has expired fails its calls, which never fall back on the client's login", async () => {
   const { store } = await world.connect({ state: false });
   jest.mocked(fetch).mockClear();
@@ -74,7 +82,8 @@ test("a dispatch neither waits for the state nor looks up the client's login onc
     1_000,
   );
   await advance(1_000);
-  expect([token.mock.calls, store.state.value.user, store.connection.value]).toEqual([[], "ann", "stale"]);
+  expect([token.mock.calls, store.connection.value]).toEqual([[], "stale"]);
+  expect(() => store.state.value).toThrow(AccessError);
 });
 
 test("actions with one token keep their order while another user overtakes its slow check", async () => {

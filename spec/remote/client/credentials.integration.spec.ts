@@ -16,6 +16,8 @@ afterEach(() => world[Symbol.asyncDispose]());
 
 const sleep = (ms: number): Promise<void> => pause(ms, world.cluster.clock);
 const visitor = (): string => world.visitor.getStore()?.login ?? "nobody";
+/** Each async context has another token of the same user. */
+const tokenOfAnn = (): string => `ann-${visitor()}`;
 
 describe("a function `token` that has not answered yet", () => {
   test.each([
@@ -89,20 +91,6 @@ describe("a function `token` that has not answered yet", () => {
     expect(world.state.notes).toEqual(["ann: slow", "ann: fast"]);
   });
 
-  test.each(["switched accounts", "shared the client a minute ago"])(
-    "refreshes once after users have %s",
-    async (how) => {
-      const login = expiring(30);
-      const { store } = await world.connect({ state: false, token: login.token });
-      const reads = ["bob", "cy", "di"].map((user) => () => world.as(user, () => store.read()));
-      if (how === "switched accounts") for (const read of reads) await run(read());
-      else await run(Promise.all(reads.map((read) => read()))).then(() => advance(60_000));
-      login.isExpired = true;
-      await run(Promise.all([store.read(), store.read()]));
-      expect(login.refreshes).toBe(1);
-    },
-  );
-
   test("refreshes once in `headers` too, although the calls have the tokens of several users", async () => {
     const login = expiring(30);
     const { store } = await world.connect({ state: false, headers: async () => ({ "X-Gate": await login.token() }) });
@@ -135,7 +123,7 @@ describe("a function `token` that has not answered yet", () => {
     expect([timers.size, login.refreshes]).toEqual([0, 1]);
   });
 
-  const token = () => sleep(visitor() === "stuck" ? Infinity : 5).then(visitor);
+  const token = () => sleep(visitor() === "stuck" ? Infinity : 5).then(tokenOfAnn);
 
   test.each([1_000, 10_000])("fails no other call of %i ms if it hangs", async (timeoutMs) => {
     const { store } = await world.connect({ state: false, token });
@@ -144,17 +132,8 @@ describe("a function `token` that has not answered yet", () => {
       [store.dispatch({ note: "never" }), store.read(), store.read()].map((call) => outcomeOf<unknown>(call)),
     );
     const calls = world.as("bob", () => [store.read({ timeoutMs }), store.dispatch({ note: "tea" }, { timeoutMs })]);
-    expect(await run(Promise.all(calls))).toMatchObject([{ user: "bob" }, {}]);
-    expect(world.state.notes).toEqual(["bob: tea"]);
-  });
-
-  test("holds nobody up once several users share the client", async () => {
-    const { store } = await world.connect({ state: false, token });
-    const read = (user: string) => world.as(user, () => store.read());
-    const users = ["bob", "cy", "di"];
-    expect(await run(Promise.all(users.map(read)))).toMatchObject(users.map((user) => ({ user })));
-    outcomeOf(read("stuck"));
-    expect(await run(read("ed"), 100)).toMatchObject({ user: "ed" });
+    expect(await run(Promise.all(calls))).toMatchObject([{ user: "ann" }, {}]);
+    expect(world.state.notes).toEqual(["ann: tea"]);
   });
 });
 
@@ -199,23 +178,33 @@ describe("one visitor's failure", () => {
 });
 
 describe("the async context", () => {
-  test("of each visitor in turn serves a followed query, even after the login of connect has expired", async () => {
-    const { store } = await world.as("first", () => world.connect({ state: false, token: visitor }));
-    world.conditions.statusFor = { first: 401 };
-    for (const user of ["bob", "cy"]) {
-      expect(await run(world.as(user, () => firstValueFrom(store.follow("sight"))))).toMatchObject({ user });
+  test("of each subscriber in turn serves a followed query, even after the token of connect has expired", async () => {
+    const { store } = await world.as("first", () => world.connect({ state: false, token: tokenOfAnn }));
+    world.conditions.statusFor = { "ann-first": 401 };
+    for (const name of ["second", "third"]) {
+      expect(await run(world.as(name, () => firstValueFrom(store.follow("sight"))))).toMatchObject({ user: "ann" });
       await advance(300);
     }
   });
 
-  test("of the latest login serves the state and presence", async () => {
-    const { store } = await world.as("service", () => world.connect({ token: visitor, presence: "here" }));
-    const { notes } = recorded(store.state, ({ user }) => user);
-    for (const note of "012") {
-      await run(world.as("bob", () => store.dispatch({ note })));
-      await advance(500);
-    }
-    expect([notes, world.state.online, world.state.departures]).toEqual([["service", "bob"], ["bob"], 1]);
+  test("of a subscriber may have a token that is refused until it is renewed", async () => {
+    let token = "ann-1";
+    const { store } = await world.connect({ token: () => token });
+    [token, world.conditions.statusFor] = ["ann-2", { "ann-2": 401 }];
+    const answer = firstValueFrom(store.follow("sight"));
+    await advance(3_000);
+    token = "ann-3";
+    expect(await run(answer)).toMatchObject({ user: "ann" });
+  });
+
+  test("of a subscriber whose token stays refused ends the query, which forgets its answer", async () => {
+    let token = "ann-1";
+    const { store } = await world.connect({ state: false, token: () => token });
+    const sight = store.follow("sight");
+    await run(firstValueFrom(sight));
+    [token, world.conditions.statusFor] = ["ann-2", { "ann-2": 401 }];
+    await expect(run(firstValueFrom(sight))).rejects.toThrow(AccessError);
+    expect(() => sight.value).toThrow(AccessError);
   });
 
   test("of a visitor renews that visitor's lock and wills", async () => {

@@ -1,5 +1,5 @@
 /** What a page shows when its user or its grant changes, and after an outage. */
-import { combineLatest } from "rxjs";
+import { retry } from "rxjs";
 import { AccessError } from "../../../lib/index.js";
 import { openRemoteStore } from "../../../lib/remote/client/remote-store.js";
 import type { Link } from "../../../lib/remote/member/protocol.js";
@@ -19,58 +19,101 @@ describe("a page", () => {
   afterEach(() => world[Symbol.asyncDispose]());
 
   test.each<[string, (store: Client) => Promise<unknown>]>([
-    ["query", (store) => store.query("sight", 1)],
-    ["read", (store) => store.read()],
-    ["dispatch", (store) => store.dispatch({ note: "tea" })],
-  ])("shows the new user's values once a %s has resolved after the login", async (_, call) => {
+    ["a query", (store) => store.query("sight", 1)],
+    ["a stale query", (store) => store.query("sight", 1, { consistency: "stale" })],
+    ["a read", (store) => store.read()],
+    ["an action", (store) => store.dispatch({ note: "tea" })],
+    ["a claim", (store) => store.lock("door")],
+  ])("refuses %s of another user, and forgets what it has shown", async (_, call) => {
+    const { store } = await world.connect({});
+    const [sight, left] = [store.follow("sight"), store.follow("sight", "left")];
+    const seen = [recorded(store.state, userOf).notes, recorded(sight, userOf).notes];
+    const leaving = left.subscribe();
+    await advance(200);
+    leaving.unsubscribe();
+    world.conditions.user = "bob";
+    await expect(world.cluster.run(call(store))).rejects.toThrow(AccessError);
+    for (const live of [store.state, sight, left]) expect(() => live.value).toThrow(AccessError);
+    expect(seen).toEqual(Array(2).fill(["ann", expect.stringMatching(/^error: .*connect again/)]));
+    expect([store.connection.value, world.state.notes]).toEqual(["stale", []]);
+  });
+
+  test.each([true, false])("notices another user at the next renewal, with state: %s", async (state) => {
+    const { store } = await world.connect({ state });
+    const sight = store.follow("sight");
+    const { notes } = recorded(sight, userOf);
+    await advance(200);
+    world.conditions.user = "bob";
+    await advance(15_000);
+    expect([notes, store.connection.value]).toEqual([["ann", expect.stringMatching(/connect again/)], "stale"]);
+    expect(() => sight.value).toThrow(AccessError);
+  });
+
+  test.each([true, false])(
+    "opens one stream a second for a retry() under another user, with state: %s",
+    async (state) => {
+      const { store } = await world.connect({ state });
+      const { notes } = recorded<unknown>((state ? store.state : store.follow("sight")).pipe(retry()), userOf);
+      await advance(200);
+      world.conditions.user = "bob";
+      await expect(world.cluster.run(store.read())).rejects.toThrow(AccessError);
+      jest.mocked(fetch).mockClear();
+      await advance(10_000);
+      const streams = jest.mocked(fetch).mock.calls.filter(([url]) => (url as string).includes("/stream"));
+      expect([notes, streams.length > 0, streams.length <= 10]).toEqual([["ann"], true, true]);
+    },
+  );
+
+  test("doesn't show the answer of a read that the refusal has overtaken", async () => {
+    const { store } = await world.connect({});
+    let delayMs = 2_000;
+    world.intercept((_, send) => Promise.all([send(), pause(delayMs, world.cluster.clock)]).then(([sent]) => sent));
+    const late = store.read();
+    await advance(100);
+    [delayMs, world.conditions.user] = [0, "bob"];
+    await expect(world.cluster.run(store.query("sight"))).rejects.toThrow(AccessError);
+    world.conditions.status = 502; // so that no copy of the read is answered
+    expect(await world.cluster.run(late)).toMatchObject({ user: "ann" });
+    expect(() => store.state.value).toThrow(AccessError);
+  });
+
+  test.each<[string, object, (store: Client) => unknown]>([
+    ["a long logout", { status: 401 }, () => undefined],
+    ["a long logout and an action", { status: 401 }, (store) => store.dispatch({ note: "tea" })],
+    ["another user", { user: "bob" }, () => undefined],
+    ["another user and a read", { user: "bob" }, (store) => store.read().then(() => store.state.value)],
+  ])("can subscribe anew when its user is back after %s", async (_, away, call) => {
+    const { store } = await world.connect({});
+    const sight = store.follow("sight");
+    const ended = [recorded(store.state, userOf).notes, recorded(sight, userOf).notes];
+    await advance(200);
+    Object.assign(world.conditions, away);
+    await advance(30_000);
+    for (const live of [store.state, sight]) expect(() => live.value).toThrow(AccessError);
+    Object.assign(world.conditions, { status: null, user: "ann" });
+    await world.cluster.run(Promise.resolve(call(store)));
+    const fresh = [recorded(store.connection), recorded(store.state, userOf), recorded(sight, userOf)];
+    await advance(500);
+    expect(fresh.map(({ notes }) => notes.at(-1))).toEqual(["live", "ann", "ann"]);
+    expect([store.state.value, sight.value].map(userOf)).toEqual(["ann", "ann"]);
+    expect(ended).toEqual(Array(2).fill(["ann", expect.stringMatching(/^error: /)]));
+  });
+
+  test("keeps its values while it is only offline", async () => {
     const { store } = await world.connect({});
     const sight = store.follow("sight");
     sight.subscribe();
     await advance(200);
-    Object.assign(world.conditions, { user: "bob", latencyMs: 100 });
-    const shown = call(store).then(() => [userOf(store.state.value), userOf(sight.value), store.connection.value]);
-    expect(await world.cluster.run(shown)).toEqual(["bob", "bob", "live"]);
-  });
-
-  test("emits no value of the former user, and is stale, until the new user's have come", async () => {
-    const { store } = await world.connect({});
-    const [sight, left, equal] = [store.follow("sight"), store.follow("sight", "left"), store.follow("large")];
-    const [, leaving, lengths] = [recorded(sight), recorded(left), recorded(equal, (rows) => (rows as []).length)];
-    await advance(200);
-    leaving.subscription.unsubscribe();
-    const pairs = recorded(combineLatest([store.state, store.connection]), ([{ user }, now]) => `${user} ${now}`);
-    Object.assign(world.conditions, { user: "bob", latencyMs: 100 });
-    await world.cluster.run(store.lock("door"));
-    const late = [recorded(store.state, userOf).notes, recorded(sight, userOf).notes];
-    expect([late, sight.value, left.value]).toEqual([[[], []], undefined, undefined]);
-    await advance(1_000);
-    expect([late, lengths.notes]).toEqual([
-      [["bob"], ["bob"]],
-      [2_000, 2_000],
+    Object.assign(world.conditions, { status: 502, severedAt: world.cluster.clock.now() });
+    await advance(60_000);
+    const late = recorded(store.state, userOf).notes;
+    expect([store.connection.value, userOf(store.state.value), userOf(sight.value), late]).toEqual([
+      "stale",
+      "ann",
+      "ann",
+      ["ann"],
     ]);
-    expect(pairs.notes).toEqual(["ann live", "ann stale", "bob stale", "bob live"]);
   });
-
-  test.each([true, false])(
-    "can subscribe anew after a long logout and a login; with a call first: %s",
-    async (calls) => {
-      const { store } = await world.connect({});
-      const ended = [recorded(store.state, userOf).notes, recorded(store.follow("sight"), userOf).notes];
-      await advance(200);
-      world.conditions.status = 401;
-      await advance(30_000);
-      Object.assign(world.conditions, { status: null, user: "bob" });
-      if (calls) await world.cluster.run(store.dispatch({ note: "tea" }));
-      const fresh = [
-        recorded(store.connection),
-        recorded(store.state, userOf),
-        recorded(store.follow("sight"), userOf),
-      ];
-      await advance(500);
-      expect(fresh.map(({ notes }) => notes.at(-1))).toEqual(["live", "bob", "bob"]);
-      expect(ended).toEqual(Array(2).fill(["ann", expect.stringMatching(/^error: .*401/)]));
-    },
-  );
 
   test("is live soon after any answer, however long its pause after an outage would be", async () => {
     const { store, gateway } = await world.connect({});

@@ -38,14 +38,15 @@ describe.each([[["a"]], [["a", "b", "c"]]])("a state that the members %j have be
       expect(notes).toEqual([[], ["news"]]);
     });
 
-    test("errors after requestTimeoutMs, and gives a late subscriber its last value first", async () => {
+    test("errors after requestTimeoutMs, and forgets its value", async () => {
       const { cluster, store, notes } = await refusedWith(new AccessError(reason, "expired"));
       await cluster.clock.advance(10_200);
       expect(notes).toEqual([[], "error: expired"]);
       const late = [recorded(store.state).notes, recorded(store.connection).notes];
-      expect(late).toEqual([[[]], ["stale"]]);
+      expect(late).toEqual([[], ["stale"]]);
+      expect(() => store.state.value).toThrow(AccessError);
       await cluster.clock.advance(1_200); // it asks the members for a second, because somebody may have logged in
-      expect(late).toEqual([notes, ["stale", "complete"]]);
+      expect(late).toEqual([["error: expired"], ["stale", "complete"]]);
     });
   });
 
@@ -64,8 +65,9 @@ describe.each([[["a"]], [["a", "b", "c"]]])("a state that the members %j have be
   });
 
   test("errors at once if its view fails on all of them", async () => {
-    const { cluster, notes } = await refusedWith(new EncodingError("too large"));
+    const { cluster, store, notes } = await refusedWith(new EncodingError("too large"));
     await cluster.clock.advance(500);
     expect(notes).toEqual([[], "error: too large"]);
+    expect(store.state.value).toEqual([]); // its user may still see it
   });
 });

@@ -1,8 +1,10 @@
-/** A server passes the login of each visitor on, through one client. */
+/** A server passes the token of each visitor on, through one client. */
+import { firstValueFrom } from "rxjs";
 import { pause } from "../../../lib/base/waits.js";
 import { AccessError, TimeoutError } from "../../../lib/index.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
 import { recorded } from "../../support/recorded.js";
+import { loginOf } from "./disturbances/gateway.js";
 import { CALLS_OF_VISIT, visit } from "./disturbances/visitors.js";
 import { type Client, World } from "./disturbances/world.js";
 
@@ -20,13 +22,10 @@ async function expectOwnCalls(store: Client, round: number, limitMs?: number): P
   expect(seen).toEqual(USERS.map((user) => Array<string>(CALLS_OF_VISIT).fill(user)));
 }
 
-test.each([false, true])(
-  "each concurrent call is its caller's, and waits for nobody, with state: %s",
-  async (state) => {
-    const { store } = await connect({ state });
-    for (const round of [1, 2]) await expectOwnCalls(store, round, 500);
-  },
-);
+test("each concurrent call is its caller's, and waits for nobody", async () => {
+  const { store } = await connect();
+  for (const round of [1, 2]) await expectOwnCalls(store, round, 500);
+});
 
 test("each call is its caller's, and succeeds, behind a balancer with a frozen member", async () => {
   const { store } = await connect();
@@ -36,13 +35,55 @@ test("each call is its caller's, and succeeds, behind a balancer with a frozen m
 
 test("the calls of one user share their requests, and one session", async () => {
   const { store, gateway } = await connect();
-  const many = (call: () => Promise<unknown>) =>
-    run(Promise.all(Array.from({ length: 40 }, (_, i) => world.as(i % 2 === 0 ? "bob" : "cy", call))));
-  await many(() => store.dispatch({ note: "first" }));
+  const many = (call: (options: { token: string }) => Promise<unknown>) =>
+    run(Promise.all(Array.from({ length: 40 }, (_, i) => call({ token: i % 2 === 0 ? "bob" : "cy" }))));
+  await many((options) => store.dispatch({ note: "first" }, options));
   expect(gateway.requestsOfVisitors).toBe(2 * ["hello", "open", "dispatch"].length);
-  await many(() => store.dispatch({ note: "second" }));
-  await many(() => store.query("sight"));
+  await many((options) => store.dispatch({ note: "second" }, options));
+  await many((options) => store.query("sight", null, options));
   expect(gateway.requestsOfVisitors).toBe(2 * 5);
+});
+
+describe.each([true, false])("a visitor whose login comes from the async context, with state: %s", (state) => {
+  test.each<[string, (store: Client) => Promise<unknown>]>([
+    ["an action", (store) => store.dispatch({ note: "spam" })],
+    ["a query", (store) => store.query("sight")],
+    ["a read", (store) => store.read()],
+    ["a claim", (store) => store.lock("door")],
+    ["a query that nobody follows yet", (store) => firstValueFrom(store.follow("sight", "new"))],
+    ["a query that the client's user follows", (store) => firstValueFrom(store.follow("sight"))],
+  ])("is refused %s, and the client's user goes on", async (_, call) => {
+    const { store } = await connect({ state });
+    const { notes } = recorded(store.follow("sight"), (sight) => (sight as { user: string }).user);
+    await advance(200);
+    await expect(run(world.as("bob", () => call(store)))).rejects.toThrow(AccessError);
+    await run(store.dispatch({ note: "tea" }));
+    expect([world.state.notes, world.holderOf("door")]).toEqual([["ann: tea"], undefined]);
+    expect(notes).toEqual(["ann", expect.stringMatching(/^error: .*pass `token` with each call/)]);
+  });
+
+  test("gets no answer of the client's user from a stream that opens after an outage", async () => {
+    const { store } = await connect({ state });
+    Object.assign(world.conditions, { statusFor: { bob: 502 } });
+    const sight = store.follow("sight");
+    const { notes } = world.as("bob", () => recorded(sight));
+    for (let second = 0; second < 20; second += 1) await run(store.read()).then(() => advance(1_000));
+    expect([notes, sight.value]).toEqual([[], undefined]);
+  });
+
+  test("is not served as the client's user when the context has lost its login before a retry", async () => {
+    const { store } = await connect({ state });
+    const visitor: { login?: string } = { login: "bob" };
+    world.conditions.status = 502;
+    const calls = world.visitor.run(visitor as never, () =>
+      [store.query("sight"), store.read(), store.dispatch({ note: "spam" })].map((call) => outcomeOf<unknown>(call)),
+    );
+    await advance(100);
+    delete visitor.login;
+    world.conditions.status = null;
+    await advance(2_000);
+    expect([calls.map(({ error }) => error), world.state.notes]).toEqual([Array(3).fill(expect.any(AccessError)), []]);
+  });
 });
 
 test.each([
@@ -50,16 +91,16 @@ test.each([
   ["a token that no member has seen", false],
 ])("a retry keeps working if %s is refreshed meanwhile", async (_, isKnown) => {
   const { store } = await connect();
-  if (isKnown) await run(world.as("bob-1", () => store.dispatch({ note: "earlier" })));
-  await run(world.as("cy", () => store.read()));
+  if (isKnown) await run(world.as("ann-1", () => store.dispatch({ note: "earlier" })));
   world.conditions.status = 502;
-  const visitor = { login: "bob-1" };
-  const calls = world.visitor.run(visitor, () => Promise.all([store.dispatch({ note: "tea" }), store.lock("door")]));
+  const visitor = { login: "ann-1" };
+  const calls = world.visitor.run(visitor, () =>
+    Promise.all([store.dispatch({ note: "tea" }), store.lock("door"), store.query("sight")]),
+  );
   await advance(200);
-  [visitor.login, world.conditions.status, world.conditions.statusFor] = ["bob-2", null, { "bob-1": 401 }];
-  await run(calls);
-  expect([world.state.notes.at(-1), world.holderOf("door")]).toEqual(["bob: tea", "bob"]);
-  expect(jest.mocked(fetch).mock.lastCall?.[1]?.headers).toMatchObject({ "X-Visitor": "bob-2" });
+  [visitor.login, world.conditions.status, world.conditions.statusFor] = ["ann-2", null, { "ann-1": 401 }];
+  expect(await run(calls)).toMatchObject([{}, { held: true }, { user: "ann" }]);
+  expect([world.state.notes.at(-1), world.holderOf("door")]).toEqual(["ann: tea", "ann"]);
 });
 
 test.each(["bob-1", "bob-2", "bob-expired"])(
@@ -97,7 +138,7 @@ test("a visitor whose token can't be found holds nobody up", async () => {
     return world.forVisitors.headers();
   };
   const { store } = await connect({ headers });
-  await run(world.as("bob", () => store.dispatch({ tick: 0 }))); // the first action waits for the clocks of the members
+  await run(store.dispatch({ tick: 0 })); // the first action waits for the clocks of the members
   await run(store.query("sight"));
   const stranger = outcomeOf(world.as("", () => store.dispatch({ note: "spam" })));
   await run(store.dispatch({ note: "tea" }), 200);
@@ -111,17 +152,13 @@ test.each([
   ["new", false, 1_500],
 ])("a rate limiter that stops a %s user stops no other for long", async (_, isKnown, limitMs) => {
   const { store } = await connect();
-  if (isKnown) await run(world.as("bob", () => store.query("sight")));
+  const ask = (token: string) => store.query("sight", null, { token });
+  if (isKnown) await run(ask("bob"));
   world.conditions.statusFor = { bob: 429 };
-  const limited = outcomeOf(world.as("bob", () => store.query("sight")));
+  const limited = outcomeOf(ask("bob"));
   await advance(500);
   world.conditions.statusFor = {};
-  expect(
-    await run(
-      world.as("cy", () => store.query("sight")),
-      limitMs,
-    ),
-  ).toMatchObject({ user: "cy" });
+  expect(await run(ask("cy"), limitMs)).toMatchObject({ user: "cy" });
   await advance(5_000);
   expect(limited.state).toBe("pending");
 });
@@ -147,17 +184,11 @@ test.each([
 );
 
 test("a slow token holds up the actions of other users only briefly", async () => {
-  const headers = async () => {
-    if (world.visitor.getStore()?.login === "slow") await pause(4_000, world.cluster.clock);
-    return world.forVisitors.headers();
-  };
-  const { store } = await connect({ headers });
+  const { store } = await connect();
   await expectOwnCalls(store, 1);
-  const slow = outcomeOf(world.as("slow", () => store.dispatch({ note: "late" })));
-  await run(
-    world.as("bob", () => store.dispatch({ note: "tea" })),
-    400,
-  );
+  world.intercept((init, send) => pause(loginOf(init) === "slow" ? 4_000 : 0, world.cluster.clock).then(send));
+  const slow = outcomeOf(store.dispatch({ note: "late" }, { token: "slow" }));
+  await run(store.dispatch({ note: "tea" }, { token: "bob" }), 400);
   expect([slow.state, world.state.notes.at(-1)]).toEqual(["pending", "bob: tea"]);
 });
 
@@ -167,18 +198,18 @@ test("the next caller opens the session if the first has gone, and its token wit
     return world.forVisitors.headers();
   };
   const { store } = await connect({ headers });
-  const visitor = { login: "bob" };
-  await run(world.as("bob", () => store.query("sight")));
+  const visitor = { login: "ann" };
+  await run(world.as("ann", () => store.query("sight")));
   world.conditions.status = 502;
   await expect(
     run(world.visitor.run(visitor, () => store.dispatch({ note: "lost" }, { timeoutMs: 100 }))),
   ).rejects.toThrow(TimeoutError);
   [visitor.login, world.conditions.status] = ["", null];
   await run(
-    world.as("bob", () => store.dispatch({ note: "tea" })),
+    world.as("ann", () => store.dispatch({ note: "tea" })),
     1_000,
   );
-  expect(world.state.notes).toEqual(["bob: tea"]);
+  expect(world.state.notes).toEqual(["ann: tea"]);
 });
 
 test("calls travel together although each has its own request id and trace", async () => {
@@ -189,45 +220,14 @@ test("calls travel together although each has its own request id and trace", asy
   expect(jest.mocked(fetch).mock.lastCall?.[1]?.headers).toMatchObject({ "X-Request-Id": `${id}` });
 });
 
-test("a retry with the former user's token is no login", async () => {
-  let login = "bob-1";
-  const { store } = await connect({ presence: "here", headers: () => ({ "X-Visitor": login }) });
-  [login, world.conditions.statusFor] = ["bob-2", { "bob-2": 502 }];
-  const late = outcomeOf(store.dispatch({ note: "secret" }));
-  login = "cy";
-  await run(store.query("sight"));
-  await advance(1_000);
-  world.conditions.statusFor = {};
-  await advance(2_000);
-  expect([late.error, world.state]).toMatchObject([expect.any(AccessError), { online: ["cy"], departures: 1 }]);
-});
-
 test("the client keeps the sessions of 128 users at most, and stop() closes them", async () => {
   const { store } = await connect();
   const { notes } = recorded((await world.cluster.leader()).store.events, ({ type }) => type);
   const count = (type: string) => notes.filter((each) => each === type).length;
-  for (let user = 0; user < 140; user += 1) await run(world.as(`u${user}`, () => store.dispatch({ tick: 0 })));
+  for (let user = 0; user < 140; user += 1) await run(store.dispatch({ tick: 0 }, { token: `u${user}` }));
   expect(count("SessionOpened") - count("SessionClosed")).toBe(128);
   await run(store.stop());
   expect([count("SessionOpened"), count("SessionClosed")]).toEqual([140, 140]);
-});
-
-test.each([
-  ["nothing", {}, () => undefined, 0],
-  ["state", { state: true }, () => undefined, 1],
-  ["presence", { presence: "here" }, () => undefined, 1],
-  ["a followed query", {}, (store: Client) => store.follow("sight").subscribe(), 1],
-  ["a held lock", {}, (store: Client) => run(store.lock("door")), 1],
-])("users who alternate beside %s cause the right number of warnings", async (_, options, use, count) => {
-  const { store } = await connect(options);
-  await use(store);
-  for (const user of USERS) {
-    if (user === "di") expect(world.warnings).toEqual([]); // a logout and a login are no sharing
-    await run(world.as(user, () => store.query("sight")));
-  }
-  expect(world.warnings).toEqual(
-    Array(count).fill([expect.stringContaining("through a member"), { code: "RXRAFT_SHARED_CLIENT" }]),
-  );
 });
 
 test("guests whose name changes with each request are told the cause and its cure", async () => {

@@ -1,4 +1,3 @@
-import { AsyncLocalStorage } from "node:async_hooks";
 import type { ReducerContext } from "../../../lib/index.js";
 import { storeHandler } from "../../../lib/ops/http/index.js";
 import { connect } from "../../../lib/remote/client/index.js";
@@ -35,18 +34,17 @@ describeWith("nginx", "behind nginx with a silent member", () => {
         )
       ).url;
     });
-    const visitor = new AsyncLocalStorage<string>();
     const url = await startProxy("nginx", await Promise.all(urls), atEnd);
     // The table of disturbances checks the default time limit, on a virtual clock.
     await using store = await connect(url, {
       state: false,
       requestTimeoutMs: 60_000,
-      token: () => visitor.getStore() ?? "guest",
+      token: "service",
     });
     swallowed = 0;
     const users = Array.from({ length: 200 }, (_, page) => `user-${page % 8}`);
-    const pages = users.map((user, page) =>
-      visitor.run(user, () => store.dispatch(page).then(() => store.query("page", page))),
+    const pages = users.map((token, page) =>
+      store.dispatch(page, { token }).then(() => store.query("page", page, { token })),
     );
     expect(await Promise.all(pages)).toEqual(users.map((user) => [user, user]));
     expect(swallowed).toBeGreaterThan(0);

@@ -191,12 +191,12 @@ describe("a client that polls", () => {
     expect([notes, store.state.value]).toEqual([[null, "word"], ["word"]]);
   });
 
-  it("gets the view of its current login within a renewal, although the state stays", async () => {
-    let user = "ann";
-    const store = await pollingClient(() => ({ user, view: () => [user] }));
-    user = "bob";
+  it("gets the view of its current grant within a renewal, although the state stays", async () => {
+    let team = "red";
+    const store = await pollingClient((shown = team) => ({ user: "ann", view: () => [shown] }));
+    team = "blue";
     await cluster.clock.advance(16_000);
-    expect(store.state.value).toEqual(["bob"]);
+    expect(store.state.value).toEqual(["blue"]);
   });
 
   it("does not let dispatch wait for a query that is left meanwhile", async () => {

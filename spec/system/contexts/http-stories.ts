@@ -30,8 +30,8 @@ export async function clients(visitors: Visitors) {
     queries: {
       once: (_, name: string) => visitors.note("a client's query", name),
       followed: ({ state }) => (visitors.note("a client's followed query"), state),
-      broken({ user }) {
-        throw new Error(user);
+      broken(_, name: string) {
+        throw new Error(name);
       },
     },
   });
@@ -49,7 +49,13 @@ export async function clients(visitors: Visitors) {
         return Promise.resolve(true);
       };
       const accepting = (label: string) => () => (visitors.note(label, user), true);
-      return { user, view, allow, locks: accepting("locks of a grant"), queries: accepting("queries of a grant") };
+      return {
+        user: String(request.headers["x-user"] ?? user),
+        view,
+        allow,
+        locks: accepting("locks of a grant"),
+        queries: accepting("queries of a grant"),
+      };
     },
   });
   using server = await serve(visitors, handler);
@@ -74,10 +80,12 @@ export async function clients(visitors: Visitors) {
     "a client's follow": watching.follow("followed"),
   });
 
-  await using shared = await connect<typeof handler>(server.url, { ...options, state: false });
+  // Each visitor has a token of its own, and all name the client's one user.
+  const headers = () => ({ ...options.headers(), "x-user": "team" });
+  await using shared = await connect<typeof handler>(server.url, { ...options, headers, state: false });
   await visitors.each(async (name) => {
     for (let round = 0; round < 10; round += 1) await Promise.all([shared.dispatch(name), shared.query("once", name)]);
-    await expect(shared.query("broken")).rejects.toMatchObject({ name: "EncodingError" });
+    await expect(shared.query("broken", name)).rejects.toMatchObject({ name: "EncodingError" });
   });
 
   const actions = new Subject<string>();

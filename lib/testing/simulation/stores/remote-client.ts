@@ -130,7 +130,6 @@ export class RemoteClient {
         : cluster.fail(error);
     const settings = {
       onUnhandledError,
-      warn: (code: string) => cluster.note(`${name} warns with ${code}`),
       clock: process,
       random,
       hasState,

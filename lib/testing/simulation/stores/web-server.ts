@@ -5,6 +5,7 @@ import { identifier } from "../../../remote/client/credentials.js";
 import { openRemoteStore, type RemoteSettings } from "../../../remote/client/remote-store.js";
 import type { Identity, Link } from "../../../remote/member/protocol.js";
 import { type Rights, rightsOf } from "../../../remote/member/rights.js";
+import { isLoginChanged } from "../../../remote/member/wire-errors.js";
 import type { RemoteStore } from "../../../store/interface.js";
 import { must } from "../../invariants.js";
 import type { SimulatedCluster } from "../../simulated-cluster.js";
@@ -18,9 +19,11 @@ import type { Stores } from "./stores.js";
 
 type SharedStore = RemoteStore<string, TaggedCommand, Counts, typeof QUERIES>;
 
+const OWN_USER: User = "ann";
+
 /**
- * Its visitors share one store. The function `token` finds the visitor in the async context, and often refreshes the token.
- * Some calls bring a new token of their own, for any user.
+ * Its visitors share one store. Some calls bring a new token of their own, for any user. For the others, the function
+ * `token` finds the visitor in the async context, and often refreshes the token. Only the store's own user is served so.
  */
 export class WebServer {
   isRunning = true;
@@ -49,7 +52,7 @@ export class WebServer {
   /** Serves visitors until the faults are over. */
   async run(links: readonly Link[]): Promise<void> {
     const { cluster, dice, settings, visitor } = this;
-    const token = (): string => `${visitor.getStore() ?? "guest"}-${(this.#refreshes += Number(dice.chance(0.1)))}`;
+    const token = (): string => `${visitor.getStore() ?? OWN_USER}-${(this.#refreshes += Number(dice.chance(0.1)))}`;
     const identify = identifier({ token });
     let store: SharedStore | null = null;
     while (!cluster.faults.isOver) {
@@ -80,8 +83,9 @@ export class WebServer {
       else if (kind === "burst")
         await Promise.all([1, 2, 3].map(() => this.#dispatch(store, user, options()).catch(throwUnlessExpected)));
       else await (await store.tryLock(user, { ttlMs: 1000 }))?.release();
+      if (!hasToken) this.#check(kind, user, OWN_USER);
     } catch (error) {
-      throwUnlessExpected(error);
+      if (hasToken || user === OWN_USER || !isLoginChanged(error)) throwUnlessExpected(error);
     }
   }
 

@@ -24,7 +24,7 @@ export interface Watched {
   /** What the ability keeps up to date. */
   readonly shown?: () => Sight | undefined;
   /** Asserts that the ability works now, and that it has lost nothing in silence. */
-  readonly check: (outcome: { readonly errors: readonly string[]; readonly departures: unknown }) => void;
+  readonly check: (outcome: { readonly errors: readonly string[] }) => void;
 }
 
 export interface Ability {
@@ -146,8 +146,8 @@ export const ABILITIES: Readonly<Record<string, Ability>> = {
   presence: {
     options: { presence: "here" },
     use: ({ world }) => ({
-      check({ errors, departures }) {
-        expect(world.state).toMatchObject({ online: [world.conditions.user], departures });
+      check({ errors }) {
+        expect(world.state).toMatchObject({ online: [world.conditions.user], departures: 0 });
         expect(errors.length).toBeLessThanOrEqual(1);
       },
     }),
@@ -159,9 +159,8 @@ function querying(options: ReadOptions): Ability {
     use({ store, world, every }) {
       let answer: Sight | undefined;
       every(700, async () => {
-        const { user } = world.conditions;
         answer = (await store.query("sight", undefined, options)) as Sight;
-        expect([user, world.conditions.user]).toContain(answer.user);
+        expect(answer.user).toBe(world.conditions.user);
       });
       return { check: () => expectCurrent(answer, world) };
     },

@@ -54,24 +54,7 @@ test("a store that follows only while it is live stays stale without a majority,
   expect(notes).toEqual(["live", "stale", "live"]);
 });
 
-describe("after a change of login", () => {
-  test("the next actions are the new user's, in order, and resolve with that user's view", async () => {
-    const { store } = await world.connect({ presence: "here" });
-    world.conditions.user = "bob";
-    const users = ["1", "2"].map((note) => store.dispatch({ note }).then(() => store.state.value.user));
-    expect(await world.cluster.run(Promise.all(users))).toEqual(["bob", "bob"]);
-    await advance(500);
-    expect(world.state).toMatchObject({ notes: ["bob: 1", "bob: 2"], online: ["bob"] });
-  });
-
-  test("the next stale query is answered as the new user's", async () => {
-    const { store } = await world.connect({ state: false });
-    const ask = () => world.cluster.run(store.query("sight", undefined, { consistency: "stale" }));
-    expect(await ask()).toMatchObject({ user: "ann" });
-    world.conditions.user = "bob";
-    expect(await ask()).toMatchObject({ user: "bob" });
-  });
-
+describe("after another user's login", () => {
   test.each([
     ["that has reached no member", true, 429, AccessError],
     ["that may have reached a member", true, 502, ProposalIndeterminateError],
@@ -103,16 +86,33 @@ describe("after a change of login", () => {
     expect([dispatched.error, world.state.notes]).toEqual([expect.any(AccessError), notes]);
   });
 
-  test("a lock is lost, a wait for one ends, and the next claim is the new user's", async () => {
+  test("a lock is lost, a wait for one ends, and the next claim is refused", async () => {
     const { store } = await world.connect({ state: false });
     const lock = await world.cluster.run(store.lock("door"));
     const waiting = outcomeOf(store.lock("door"));
     await advance(100);
     world.conditions.user = "bob";
-    const next = await world.cluster.run(store.lock("window"));
+    const next = outcomeOf(store.lock("window"));
     await advance(4_000);
     expect(String(lock.signal.reason)).toMatch(/^LockLostError.*another user has logged in/);
-    expect([waiting.error, next.held]).toEqual([expect.any(AccessError), true]);
+    expect([waiting.error, next.error]).toEqual([expect.any(AccessError), expect.any(AccessError)]);
+    expect(world.holderOf("window")).toBeUndefined();
+  });
+
+  test("presence ends, is reported once, and is never that of the new user", async () => {
+    const errors: unknown[] = [];
+    await world.connect({ presence: "here", onUnhandledError: (error) => errors.push(error) });
+    world.conditions.user = "bob";
+    await advance(30_000);
+    expect([world.state.online, errors]).toEqual([[], [expect.any(AccessError)]]);
+  });
+
+  test("stop() still fires the wills at once", async () => {
+    const { store } = await world.connect({ presence: "here" });
+    world.conditions.user = "bob";
+    await world.cluster.run(store.stop());
+    await advance(300);
+    expect(world.state.online).toEqual([]);
   });
 });
 

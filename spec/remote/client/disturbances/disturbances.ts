@@ -6,9 +6,7 @@ export interface Disturbance {
   readonly costs?: Readonly<Record<string, readonly string[]>>;
   /** For how long `connection` may be stale. With 0, it must stay live throughout. Default: no limit. */
   readonly staleMs?: number;
-  /** How often the wills of `presence` fire. Default 0. */
-  readonly departures?: unknown;
-  /** True if the clients pass on the logins of visitors. */
+  /** True if the clients pass on the tokens of visitors. */
   readonly hasVisitors?: true;
   /** The row runs once for each of these delays. Default: once. */
   readonly momentsMs?: readonly number[];
@@ -46,18 +44,8 @@ export const DISTURBANCES = {
   "a passing 403": { costs: REFUSED, strike: during(4_000, { status: 403 }) },
   "a passing 429": { strike: during(3_500, { status: 429 }) },
   "a passing 502": { strike: during(4_000, { status: 502 }) },
-  "a change of login": {
-    staleMs: 20, // a round trip, in which it has only the former user's values
-    departures: 1,
-    costs: { locks: ["LockLostError"], jobs: ["LockLostError"], schedules: ["LockLostError"] },
-    async strike({ conditions, cluster }) {
-      conditions.user = "bob";
-      await cluster.clock.advance(5_000);
-    },
-  },
   "several users who share the client": {
     hasVisitors: true,
-    departures: expect.any(Number),
     strike: during(12_000, { isShared: true }),
   },
   "an outage": {

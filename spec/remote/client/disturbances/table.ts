@@ -22,7 +22,7 @@ const CALL_BYTES = 400;
 const BYTES_PER_SECOND = ROWS_BYTES / 25;
 /** To each URL: for the store itself, and for each call while that waits. */
 const REQUESTS_PER_SECOND = 4;
-/** A visitor's call may also find its user, open a session, release a lock, and move the stream. */
+/** A visitor's call may also find its user, and open a session. */
 const REQUESTS_PER_CALL = 3;
 
 export function describeRow(
@@ -49,7 +49,7 @@ export function describeRow(
 
     test.each(abilities.map(([own], at) => [own, at] as const))("keeps the rules with %s", (_, at) => {
       expect(world.cluster.errors).toEqual([]);
-      expect(world.warnings.length > 0).toBe(disturbance.hasVisitors === true);
+      expect(world.warnings).toEqual([]);
       (checks[at] as () => void)();
     });
   });
@@ -67,7 +67,7 @@ interface Cell {
 
 /** Connects a client, and watches it. Returns the function that checks the rules. */
 async function startCell({ world, ticks, ability, hasState, name, disturbance }: Cell): Promise<() => void> {
-  const { staleMs = Infinity, departures = 0, hasVisitors } = disturbance;
+  const { staleMs = Infinity, hasVisitors } = disturbance;
   const costs = disturbance.costs?.[name];
   const { clock } = world.cluster;
   const errors: Error[] = [];
@@ -76,7 +76,6 @@ async function startCell({ world, ticks, ability, hasState, name, disturbance }:
   const { store, gateway } = await world.connect({
     state: hasState,
     onUnhandledError: report,
-    ...(hasVisitors && world.forVisitors),
     ...ability.options,
   });
   if (hasState) store.state.subscribe({ error: report });
@@ -102,7 +101,6 @@ async function startCell({ world, ticks, ability, hasState, name, disturbance }:
   every(3_000, async () => {
     if (!world.conditions.isShared) return;
     await Promise.all(["bob", "cy", "di"].map(receive));
-    await store.query("sight"); // the ability's user has the latest login again
   });
   let staleAt = Infinity;
   store.connection.subscribe((connection) => {
@@ -123,7 +121,7 @@ async function startCell({ world, ticks, ability, hasState, name, disturbance }:
     const seconds = (clock.now() - before.at) / 1_000;
     expect([store.connection.value, ...lies]).toEqual(["live"]);
     expect(errors.filter(({ name }) => costs?.includes(name) !== true).map(String)).toEqual([]);
-    check({ errors: errors.map(({ name }) => name), departures });
+    check({ errors: errors.map(({ name }) => name) });
     expect(visits > 0).toBe(hasVisitors === true);
     expect(gateway.requestsOfVisitors).toBeLessThanOrEqual(REQUESTS_PER_CALL * CALLS_OF_VISIT * visits);
     expect(gateway.requests / world.hosts.length / (seconds + waitedMs / 1_000)).toBeLessThan(REQUESTS_PER_SECOND);

@@ -1,0 +1,33 @@
+import { defer, finalize, from, type Observable, of } from "rxjs";
+import { Interruption } from "../../base/call.js";
+import { AccessError } from "../../base/errors.js";
+import { limitsOf } from "../../base/limits.js";
+import { judge } from "../../base/retry-rules.js";
+import { retryUntil } from "../../store/coordination/retrying.js";
+import { isLoginChanged } from "../member/wire-errors.js";
+import { CallOwner } from "./call-owner.js";
+import type { ContactSettings } from "./contacts.js";
+import type { Links } from "./links.js";
+import { isPage } from "./page.js";
+import { HELLO_POLICY } from "./policies.js";
+import { CREDENTIALS_MS } from "./tuning.js";
+
+/**
+ * Emits once the credentials in the subscriber's async context are known to be those of the client's user. All followed
+ * queries share one stream, so a server's visitor could otherwise get the answers of that user without any request.
+ */
+export function subscriberCheck(links: Links, settings: ContactSettings): Observable<unknown> {
+  if (isPage()) return of(null); // it has no async contexts
+  const { clock, requestTimeoutMs } = settings;
+  return defer(() => {
+    const signal = new Interruption();
+    const owner = new CallOwner(links, () => links.identify(CREDENTIALS_MS, signal));
+    if (owner.isKnown) return of(null);
+    const patientUntil = clock.now() + requestTimeoutMs; // like the stream, it outlasts the renewal of a login
+    const isTemporary = (error: unknown): boolean =>
+      error instanceof AccessError ? !isLoginChanged(error) && clock.now() < patientUntil : judge(error) === "again";
+    const limits = limitsOf("read", { signal }, Infinity, clock);
+    const found = retryUntil((attempt) => owner.find(attempt), limits, settings, { isTemporary, ...HELLO_POLICY });
+    return from(found).pipe(finalize(() => signal.abort(null)));
+  });
+}

@@ -1,0 +1,78 @@
+import { firstValueFrom } from "rxjs";
+import { ConfigError } from "../../lib/index.js";
+import { openTestDatabases, openTestStores } from "../../lib/testing/index.js";
+import { describeWithSqlite } from "../sqlite/support.js";
+
+interface Context {
+  readonly user: string;
+}
+type Loose = (context: Context, ...args: unknown[]) => unknown;
+
+const ANN = { user: "ann" };
+const whoAmI: Loose = ({ user }) => user;
+const withDefault: Loose = (_, filter = {}) => filter;
+const open = (mine: Loose) => openTestStores({ ids: ["a"], reducer: (n: number) => n, initial: 0, queries: { mine } });
+/** Keeps the source as it is written. */
+const compiled = (source: string) => (0, eval)(`(${source})`) as Loose;
+
+describe("options as the argument of a query", () => {
+  it.each([ANN, { token: "s3cret" }, { token: undefined }, { consistency: "stale", timeoutMs: 5 }])(
+    "are refused by a member and through a client, without showing %j",
+    async (options) => {
+      await using test = await open(whoAmI);
+      for (const store of [test.member("a"), await test.connect()])
+        for (const call of [() => store.query("mine", options), () => firstValueFrom(store.follow("mine", options))]) {
+          const error = await call().catch((thrown: unknown) => thrown);
+          expect(error).toBeInstanceOf(ConfigError);
+          expect(String(error)).toContain(`query("mine", undefined, { ${Object.keys(options).join(", ")} })`);
+          expect(String(error)).not.toMatch(/ann|s3cret/);
+        }
+    },
+  );
+
+  it.each([
+    "context => context.user",
+    "() => 0",
+    "function ({ user, state: { a = [1, 2] } }) { return user; }",
+    "({ user = 'a, b' } = {} /* no, more */,) => user",
+    "({ mine({ user }) { return user.split(/,/); } }).mine",
+  ])("are refused by %s", async (source) => {
+    await using test = await open(compiled(source));
+    await expect(test.member("a").query("mine", ANN)).rejects.toThrow(ConfigError);
+  });
+
+  it.each<[string, Loose]>([
+    ["a parameter", (_, filter) => filter],
+    ["a parameter with a default", withDefault],
+    ["a parameter after one with a default", compiled("({ user = ')' } = {}, filter) => filter")],
+    ["a parameter after a regular expression", compiled("({ user = /\\)/ } = {}, filter) => filter")],
+    ["a rest parameter", (...all) => all[1]],
+    ["a bound function", withDefault.bind(null)],
+    ["a wrapper that passes on `arguments`", jest.fn(withDefault)],
+  ])("reach %s", async (_, query) => {
+    await using test = await open(query);
+    expect(await test.member("a").query("mine", ANN)).toEqual(ANN);
+  });
+
+  it("pass in their place, and as a part of other data", async () => {
+    await using test = await open(whoAmI);
+    expect(await test.member("a").query("mine", undefined, ANN)).toBe("ann");
+    for (const argument of [{ page: 2, ...ANN }, {}]) expect(await test.member("a").query("mine", argument)).toBe("");
+  });
+});
+
+describeWithSqlite("options as an argument of a transaction", () => {
+  it("are refused before any effect, unless the transaction has a parameter for them", async () => {
+    const seen: unknown[] = [];
+    const pay: Loose = (_, cents = 0) => (seen.push(cents), cents);
+    await using test = await openTestDatabases({ ids: ["a"], migrations: [], transactions: { pay } });
+    const [db, client] = [test.member("a"), await test.connect()];
+    const key = { key: "first" };
+    for (const call of [() => db.run("pay", 5, key), () => client.dispatch(["pay", 5, key])]) {
+      await expect(call()).rejects.toThrow(ConfigError);
+      await expect(call()).rejects.toThrow('dispatch(["pay", ...args], { key })');
+    }
+    expect(seen).toEqual([]);
+    expect([await db.run("pay", key), (await db.dispatch(["pay", 5], key)).value]).toEqual([key, 5]);
+  });
+});
