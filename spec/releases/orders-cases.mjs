@@ -72,17 +72,17 @@ export const OF_ORDERS = {
     assert.ok((await reads()) - before < 10, "the queries were linearizable");
     assert.deepEqual(await store.query("newest", 1, { consistency: "stale", maxStalenessMs: 1 }), [{ item: "stale" }]);
   },
-  async "queries and presence follow a change of login"({ own, other }) {
+  async "after a change of login, a new client has the queries and the presence of the new user"({ own, other }) {
     let token = "di";
-    const [store, second] = [await own.open({ token: () => token, presence: ["here"] }), await other.open()];
-    await store.dispatch(["place", "of di"]);
-    const newest = await follow(store, "newest", 1);
+    const open = () => own.open({ token: () => token, presence: ["here"] });
+    const [former, second] = [await open(), await other.open()];
+    await former.dispatch(["place", "of di"]);
     token = "ed";
-    await store.read();
+    await former.stop();
+    assert.deepEqual((await follow(await open(), "newest", 1)).answers, [[]]);
     await until(
       "the new user",
       async () =>
-        newest.answers.at(-1).length === 0 &&
         [await second.query("visits", "di"), await second.query("visits", "ed")].join(";") === "here,gone;here",
     );
   },

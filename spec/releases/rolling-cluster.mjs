@@ -55,10 +55,14 @@ export class RollingCluster extends ThreeNodes {
     return until(`${id} to compact its log`, () => this.send(id, "POST", "/snapshot", { compact: true }));
   }
 
-  /** Ends the writes, and checks that all nodes hold every acknowledged one at its revision. Returns a summary. */
-  async finish() {
+  async stopWriting() {
     this.#isWriting = false;
     await Promise.all(this.#writers);
+  }
+
+  /** Ends the writes, and checks that all nodes hold every acknowledged one at its revision. Returns a summary. */
+  async finish() {
+    await this.stopWriting();
     await until("a last write", () => this.send("a", "PUT", "/kv/last", "x"));
     const [first, ...others] = await Promise.all(IDS.map((id) => this.keysOf(id)));
     await this.stop();
