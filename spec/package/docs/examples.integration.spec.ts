@@ -28,7 +28,8 @@ const sessions = otherDocuments
 /** The three nodes of `npm start`. Documents use them without starting them. */
 const PEERS = "a=127.0.0.1:7101/8101,b=127.0.0.1:7102/8102,c=127.0.0.1:7103/8103";
 const LOCAL_CLUSTER = ["a", "b", "c"].map(
-  (id, i) => `npx rxraft serve --id ${id} --peers ${PEERS} --http 127.0.0.1:${8101 + i} --data ./data/${id}`,
+  (id, i) =>
+    `npx rxraft serve --id ${id} --peers ${PEERS} --http 127.0.0.1:${8101 + i} --trust-loopback --data ./data/${id}`,
 );
 
 long(describeOnPosix)("the examples of the documentation", () => {

@@ -13,7 +13,7 @@ export class Terminal {
 
   /** The HTTP addresses of the running nodes, by id. */
   readonly #endpoints = new Map<string, string>();
-  /** The `export` commands so far. They run again before each command. */
+  /** The `export` and `umask` commands so far. They run again before each command. */
   #exports = "";
 
   constructor(project: UserProject) {
@@ -25,7 +25,7 @@ export class Terminal {
    * Resolves with the output. Rejects if the command fails. A command that never ends is stopped after its first line.
    */
   async run(command: string): Promise<string> {
-    if (command.startsWith("export ")) {
+    if (/^(export|umask) /.test(command)) {
       this.#exports += `${command} && `;
       return "";
     }

@@ -8,4 +8,8 @@ export const BREAKS: Readonly<Record<string, string>> = {
   "event > AppendRejected > reason > compacted": '`"compacted"`',
   "metric > changeoverDelay": "`changeoverDelay`",
   "warning > RXRAFT_CHANGEOVER_DELAYED": "`RXRAFT_CHANGEOVER_DELAYED`",
+  "warning > RXRAFT_FORWARDED_HOST": "`RXRAFT_FORWARDED_HOST`",
+  "warning > RXRAFT_SHARED_CLIENT": "`RXRAFT_SHARED_CLIENT`",
+  "warning > RXRAFT_SUSPICIOUS_SECRET": "`RXRAFT_SUSPICIOUS_SECRET`",
+  "warning > RXRAFT_USER_IGNORED": "`RXRAFT_USER_IGNORED`",
 };
