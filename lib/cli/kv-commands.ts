@@ -10,6 +10,7 @@ import {
   table,
 } from "./client-command.js";
 import { jsonOf, refusalError } from "./cluster-client.js";
+import type { HttpCall, HttpReply } from "./http-client.js";
 import { CliError, EXIT } from "./terminal.js";
 
 export const putCommand: ClientCommand = {
@@ -36,7 +37,7 @@ export const putCommand: ClientCommand = {
     const headers = preconditionOf(context.flags);
     const { ttlS } = context.flags;
     const query = queryOf({ ttlMs: ttlS && 1000 * ttlS });
-    const reply = await context.cluster.anyNode("PUT", `${kvPath(key)}${query}`, { body, headers });
+    const reply = await ask(context, "PUT", `${kvPath(key)}${query}`, { body, headers });
     const { revision, expiresAt } = jsonOf(reply) as { revision: number; expiresAt?: number };
     print(context, { key, revision, created: reply.status === 201, expiresAt }, () => `revision ${revision}`);
     return EXIT.ok;
@@ -56,7 +57,7 @@ export const getCommand: ClientCommand = {
   ],
   run: async (context) => {
     const [key = ""] = context.args;
-    const reply = await context.cluster.anyNode("GET", `${kvPath(key)}${queryOf(readParams(context.flags))}`);
+    const reply = await ask(context, "GET", `${kvPath(key)}${queryOf(readParams(context.flags))}`);
     if (reply.status !== 200) throw refusalError(reply);
     const { headers, body } = reply;
     if (context.flags.json === true) {
@@ -78,7 +79,7 @@ export const delCommand: ClientCommand = {
   examples: [["rxraft del greeting", ""]],
   run: async (context) => {
     const [key = ""] = context.args;
-    const reply = await context.cluster.anyNode("DELETE", kvPath(key), { headers: preconditionOf(context.flags) });
+    const reply = await ask(context, "DELETE", kvPath(key), { headers: preconditionOf(context.flags) });
     if (reply.status !== 204) throw refusalError(reply);
     print(context, { key, deleted: true }, () => "deleted");
     return EXIT.ok;
@@ -109,17 +110,28 @@ interface ListPage {
 }
 
 /** Joins as many pages as --limit needs. Each page is a read of its own. */
-async function listKeys({ cluster, args: [prefix = ""], flags }: ClientContext): Promise<ListPage> {
+async function listKeys(context: ClientContext): Promise<ListPage> {
+  const {
+    args: [prefix = ""],
+    flags,
+  } = context;
   const entries: ListPage["entries"][number][] = [];
   const wanted = flags.limit ?? DEFAULT_LIST_LIMIT;
   for (let { after } = flags; ;) {
     const limit = Math.min(wanted - entries.length, KV_LIMITS.maxPageEntries);
     const query = queryOf({ prefix, after, limit, ...readParams(flags) });
-    const page = await cluster.json<ListPage>(cluster.anyNode("GET", `/kv${query}`));
+    const page = jsonOf(await ask(context, "GET", `/kv${query}`)) as ListPage;
     entries.push(...page.entries);
     if (page.next === null || entries.length >= wanted) return { entries, next: page.next };
     after = page.next;
   }
+}
+
+/** Another program may have taken the port of a member, and its success must not pass for that of a write or a read. */
+async function ask({ cluster }: ClientContext, method: string, path: string, call?: HttpCall): Promise<HttpReply> {
+  const reply = await cluster.anyNode(method, path, call);
+  if (reply.status < 300 && reply.headers["x-raft-index"] === undefined) throw refusalError(reply);
+  return reply;
 }
 
 function pageText({ entries, next }: ListPage, { terminal: { style } }: ClientContext): string[] {

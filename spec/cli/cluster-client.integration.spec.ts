@@ -242,6 +242,19 @@ describe("ClusterClient", () => {
     });
   });
 
+  it.each<[string, string[], number]>([
+    ["put", ["k", "v"], 200],
+    ["get", ["k"], 200],
+    ["del", ["k"], 204],
+    ["list", [], 200],
+  ])("%s does not take the success of another program for that of a member", async (name, args, status) => {
+    const other = await serve([status, { status: "ok" }]);
+    expect(await fixture.run(name, args, [other])).toMatchObject({
+      code: 1,
+      error: expect.stringContaining("does not come from rxraft"),
+    });
+  });
+
   it("recognises an answer that does not come from rxraft", async () => {
     const other = await serve([404, "nginx"]);
     await expect(
