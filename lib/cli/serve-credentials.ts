@@ -1,4 +1,5 @@
 import type { X509Certificate } from "node:crypto";
+import { existsSync } from "node:fs";
 import { stat } from "node:fs/promises";
 import { createSecureContext } from "node:tls";
 import { decodeText } from "../base/text.js";
@@ -149,8 +150,10 @@ class Credential<T> {
     } catch (error) {
       await this.#revoke();
       const reason = shortMessageOf(error);
-      const kept = this.kind.keep ? "what it still has of the previous content" : "the previous content";
-      if (reason !== this.#problem) this.log.error(`can't reload; ${kept} stays in use`, { options, reason });
+      const outcome = this.kind.keep
+        ? "new tokens don't work yet, and the old ones work unless they were deleted"
+        : "the previous content stays in use";
+      if (reason !== this.#problem) this.log.error(`can't reload; ${outcome}`, { options, reason });
       this.#problem = reason;
     }
     if (nowMs - this.#warnedAt >= HOUR_MS) this.#warnOfExpiry(nowMs);
@@ -169,11 +172,12 @@ class Credential<T> {
 
   /** Reads the file anew, because even one that is no longer valid text must revoke. */
   async #revoke(): Promise<void> {
+    if (this.kind.keep === undefined) return;
     const [option = "", path = ""] = Object.entries(this.files)[0] ?? [];
-    // `refresh` logs why a file can't be read.
-    const bytes = this.kind.keep && (await readBytes(option, path).catch(() => undefined));
-    if (bytes === undefined) return;
-    this.parsed = { ...this.parsed, value: this.kind.keep?.(this.value, decodeText(bytes)) ?? this.value };
+    // `refresh` logs why a file can't be read. That may pass, as a lack of file descriptors does.
+    const text = existsSync(path) ? await readBytes(option, path).then(decodeText, () => null) : "";
+    if (text === null) return;
+    this.parsed = { ...this.parsed, value: this.kind.keep(this.value, text) };
     this.texts = []; // the previous text, if it returns, must be loaded again
   }
 

@@ -26,10 +26,9 @@ interface Entry {
 /** @throws {Error} that never quotes a line, to avoid leaking a token. */
 export function parseTokens(text: string): Tokens {
   const roles = new Map<string, AccessRole>();
-  const entries = linesOf(text).flatMap((line, index) => {
-    if (line === "") return [];
-    const entry = entryOf(line, index + 1);
-    if (entry instanceof Error) throw entry;
+  const entries = linesOf(text).flatMap((words, index) => {
+    if (words.length === 0) return [];
+    const entry = entryOf(words, index + 1);
     if ((roles.get(entry.token) ?? entry.role) !== entry.role)
       throw new Error(`the token in line ${index + 1} has two roles; use a token that no other role has`);
     roles.set(entry.token, entry.role);
@@ -40,38 +39,33 @@ export function parseTokens(text: string): Tokens {
 
 /**
  * What remains of the tokens after an edit that has a mistake. Such an edit grants nothing, but it must still revoke.
- * So a token ends unless the text has it, and keeps the lowest of its roles.
+ * So a token ends unless the text has it outside of a remark, and keeps the lowest of its roles.
  */
 export function tokensLeftIn(text: string, { entries }: Tokens): Tokens {
-  const lines = linesOf(text).map((line, index) => ({ line, parsed: entryOf(line, index + 1) }));
+  const lines = linesOf(text).filter(([first = ""]) => /^\w/.test(first)); // a remark may begin with `//` or `;`
   const left = entries.flatMap((entry) => {
-    const roles = lines
-      .filter(({ line, parsed }) =>
-        parsed instanceof Error ? line.includes(entry.token) : parsed.token === entry.token,
-      )
-      .map(({ line }) => line.split(/\s/)[0]);
+    const roles = lines.filter((words) => words.includes(entry.token)).map(([role]) => role);
     const role = ROLES.find((each) => each === entry.role || roles.includes(each)) as AccessRole;
     return roles.length === 0 ? [] : { ...entry, role };
   });
   return tokensOf(left);
 }
 
-function linesOf(text: string): string[] {
-  return text.split("\n").map((line) => line.replace(/(^|\s)#.*/, "").trim());
+/** The words of each line. */
+function linesOf(text: string): string[][] {
+  return text.split("\n").map((line) => line.replace(/(^|\s)#.*/, "").match(/\S+/g) ?? []);
 }
 
 /** Without `name=`, a second token on a line would pass for a name, and end up in the log. */
-function entryOf(line: string, number: number): Entry | Error {
-  const [word, token = "", ...rest] = line.split(/\s+/);
+function entryOf([word, token = "", ...rest]: readonly string[], line: number): Entry {
   const role = ROLES.find((each) => each === word);
   const name = /^name=(\S{1,64})$/.exec(rest.join(" "))?.[1] ?? null;
   if (role === undefined || (rest.length > 0 && name === null))
-    return new Error(
-      `line ${number} is wrong; write a role (${ROLES.join(", ")}), a space and a token, and optionally name=<up to 64 characters without spaces>`,
+    throw new Error(
+      `line ${line} is wrong; write a role (${ROLES.join(", ")}), a space and a token, and optionally name=<up to 64 characters without spaces>`,
     );
-  return TOKEN_PATTERN.test(token)
-    ? { token, role, name }
-    : new Error(`the token in line ${number} is wrong; use ${TOKEN_RULE}`);
+  if (!TOKEN_PATTERN.test(token)) throw new Error(`the token in line ${line} is wrong; use ${TOKEN_RULE}`);
+  return { token, role, name };
 }
 
 function tokensOf(entries: readonly Entry[]): Tokens {

@@ -231,10 +231,13 @@ describe("credentials and log", () => {
     },
   );
 
-  it.each<[string, string | Buffer, (string | null)[]]>([
+  it.each<[string, string | Buffer | null, (string | null)[]]>([
     ["a deleted token", `raed ${READ}\nwrite ${WRITE}`, ["read", "write", null]],
     ["a token that is commented out", `raed ${READ}\nwrite ${WRITE}\n# admin ${ADMIN}`, ["read", "write", null]],
     ["a token that has become longer", `raed ${READ}\nwrite ${WRITE}\nadmin ${ADMIN}0`, ["read", "write", null]],
+    ["a token behind //", `read ${READ}\nwrite ${WRITE}\n// admin ${ADMIN}`, ["read", "write", null]],
+    ["a longer token in a wrong line", `read ${READ}\nwrite ${WRITE}\nadmni ${ADMIN}0`, ["read", "write", null]],
+    ["all tokens of a deleted file", null, [null, null, null]],
     ["a higher role", `admin ${READ} oops\nwrite ${WRITE}\nread ${ADMIN}`, ["read", "write", "read"]],
     ["the higher of two roles", `read ${READ}\nwrite ${WRITE}\nread ${WRITE}`, ["read", "read", null]],
     [
@@ -248,8 +251,9 @@ describe("credentials and log", () => {
       const sound = `read ${READ}\nwrite ${WRITE}\nadmin ${ADMIN}`;
       save({ tokens: sound });
       const { tokens } = await load({ tokens: file("tokens") });
-      const rolesAfter = async (content: string | Buffer) => {
-        writeFileSync(file("tokens"), content);
+      const rolesAfter = async (content: string | Buffer | null) => {
+        if (content === null) rmSync(file("tokens"));
+        else writeFileSync(file("tokens"), content);
         await tokens?.refresh(Date.now());
         return [READ, WRITE, ADMIN].map((token) =>
           tokens?.value({ headers: { authorization: `Bearer ${token}` } } as OpsRequest),

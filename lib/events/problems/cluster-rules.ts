@@ -243,7 +243,8 @@ export const CLUSTER_PROBLEMS = {
     subject: "node",
     title: "A new certificate is refused",
     message: "The Raft port of <node> keeps its old certificates, because the new ones can't work: <reason>.",
-    nextStep: "Correct ca, cert or key before the node restarts.",
+    nextStep:
+      "Correct ca, cert or key before the node restarts. A new authority must be in ca before its certificates are used.",
     about: "See [Renew a certificate](../operations/security.md#renew-a-certificate).",
   },
 } satisfies Record<string, Rule>;

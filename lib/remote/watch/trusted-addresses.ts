@@ -39,8 +39,9 @@ export class GivenIdentities {
    * be a load balancer. A node that names no history could be anybody's, so it must have the expected id.
    */
   doubtAbout(introduction: Introduction | null, isExpected: (node: NodeId) => boolean): string | null {
-    const refusal = "so it gets no token over plain HTTP; to trust this address, give it yourself";
-    if (introduction === null) return `it does not show at /healthz that it is a member, ${refusal}`;
+    const refusal = "so this address gets no token";
+    if (introduction === null)
+      return `another program answers at /healthz, ${refusal}; stop that program, or if it is the member's proxy, let it pass /healthz on`;
     if (!this.vouchesFor(introduction)) return this.doubt;
     const { node, history } = introduction;
     return history !== 0 || isExpected(node) ? null : `${node} answers there in place of the member, ${refusal}`;

@@ -10,7 +10,9 @@ import { messageOf } from "../../../base/errors.js";
 export function selfHandshake(context: SecureContextOptions): Promise<string | null> {
   const [serverEnd, clientEnd] = duplexPair();
   return new Promise<string | null>((resolve) => {
-    const failed = (error: unknown): void => resolve(`ca does not accept cert as a server's: ${messageOf(error)}`);
+    // After a semicolon, Node.js advises the authorities of the system, which members never use.
+    const failed = (error: unknown): void =>
+      resolve(`ca does not accept cert as a server's: ${messageOf(error).split(";")[0]}`);
     const server = tls.createServer({ ...context, requestCert: true, rejectUnauthorized: false }, (socket) => {
       socket.on("error", failed);
       resolve(socket.authorized ? null : `ca does not accept cert as a client's: ${authorizationProblem(socket)}`);
