@@ -40,8 +40,9 @@ export interface Store<S, A, R = never> extends AsyncDisposable {
    * Emits the current state at once, also after `stop()`, and then newer ones. It may skip states, but never goes back.
    * The exceptions of its handlers, and of those of `connection`, go to the option `onUnhandledError`.
    *
-   * On a client, unchanged parts keep their references, even after a reconnection. Once the members have refused the
-   * client with an `AccessError`, there is no current state, and `value` throws that error.
+   * On a client, unchanged parts keep their references, even after a reconnection. Once the stream has ended
+   * with an `AccessError`, there is no current state, and `value` throws that error. In a process whose `token` or `headers`
+   * is a function, a subscriber first waits until its credentials are known to be those of the client's user.
    */
   readonly state: LiveValue<S>;
   readonly connection: LiveValue<Connection>;

@@ -115,7 +115,7 @@ type Settings = Readonly<Required<Omit<ProposeToOptions, "timeoutMs">>> & { read
 
 interface Queued<C> {
   readonly command: C;
-  /** That of its emitter, in which a shared client finds the credentials. */
+  /** That of its emitter, in which a client finds the credentials. */
   readonly context: AsyncContext;
   readonly release: () => void;
 }

@@ -37,7 +37,9 @@ export function storeStreams<S>(sources: StreamSources<S>): Pick<Store<S, never>
 /** Emits `values`, and completes or errors with `ended`. */
 export function until<T>(values: Observable<T>, ended: Observable<never>): Observable<T> {
   return new Observable<T>((subscriber) => {
-    subscriber.add(values.subscribe((value) => subscriber.next(value)));
+    subscriber.add(
+      values.subscribe({ next: (value) => subscriber.next(value), error: (error: unknown) => subscriber.error(error) }),
+    );
     return ended.subscribe(subscriber);
   });
 }

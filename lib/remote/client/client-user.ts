@@ -4,6 +4,7 @@ import type { AccessError } from "../../base/errors.js";
 import type { Clock } from "../../base/ports.js";
 import type { Identity } from "../member/protocol.js";
 import { loginChanged } from "../member/wire-errors.js";
+import { RESUMED_PATIENCE_MS } from "./tuning.js";
 
 /**
  * A client has one user: the first that its own credentials name. A page can't see its cookies, and a new token may be
@@ -17,12 +18,17 @@ export class ClientUser {
   readonly context: AsyncContext = currentContext();
   /** Emits whenever the client's own credentials have named another user. */
   readonly refusals = new Subject<AccessError>();
-  refusedAt = -Infinity;
   /** True once the tokens of single calls have named different users. */
   hasSeveralVisitors = false;
   #firstVisitor: string | undefined;
+  #refusedAt = -Infinity;
 
   constructor(private readonly clock: Pick<Clock, "now">) {}
+
+  /** For how long streams make no request after a refusal, so that a `retry()` is no hot loop. */
+  get restMs(): number {
+    return this.#refusedAt + RESUMED_PATIENCE_MS - this.clock.now();
+  }
 
   /**
    * @param user whom a member has named for these credentials. Undefined if it has not looked at them.
@@ -33,7 +39,7 @@ export class ClientUser {
     if (source === "option") this.hasSeveralVisitors ||= (this.#firstVisitor ??= user) !== user;
     else if ((this.name ??= user) !== user) {
       const error = loginChanged();
-      this.refusedAt = this.clock.now();
+      this.#refusedAt = this.clock.now();
       this.refusals.next(error);
       throw error;
     }

@@ -10,7 +10,7 @@ import {
   ignoreElements,
   map,
   merge,
-  type Observable,
+  Observable,
   of,
   race,
   repeat,
@@ -23,7 +23,7 @@ import {
   throwError,
 } from "rxjs";
 import { Interruption } from "../../base/call.js";
-import { OutdatedError } from "../../base/errors.js";
+import { AccessError, OutdatedError } from "../../base/errors.js";
 import type { Clock } from "../../base/ports.js";
 import { after } from "../../base/waits.js";
 import type { ClockAndRandom } from "../../store/coordination/clock-and-random.js";
@@ -81,7 +81,7 @@ export function contacts(parts: ContactParts): Observable<Contact> {
 }
 
 /** A store that follows nothing is live while its calls are answered. Once they are not, it probes until a member is back. */
-function ofCalls({ links, clock, random, backgroundClock = clock }: ContactParts): Observable<Contact> {
+function ofCalls({ links, replica, clock, random, backgroundClock = clock }: ContactParts): Observable<Contact> {
   const pause = (failures: number): Observable<void> =>
     after(Math.min(MAX_PROBE_PAUSE_MS, FIRST_PROBE_PAUSE_MS * 2 ** failures) * (0.5 + random() / 2), backgroundClock);
   const hello = defer(() => {
@@ -91,7 +91,11 @@ function ofCalls({ links, clock, random, backgroundClock = clock }: ContactParts
     const answer = links.call("hello", { needsLeader: true }, attempt);
     return from(answer).pipe(finalize(() => signal.abort(null)));
   });
-  const probe = hello.pipe(retry({ delay: (_, failures) => pause(failures) }));
+  // After a logout, streams whose subscribers have left must forget their values too.
+  const forget = (error: unknown): void => {
+    if (error instanceof AccessError && !replica.isWanted) replica.refuse(error);
+  };
+  const probe = hello.pipe(tap({ error: forget }), retry({ delay: (_, failures) => pause(failures) }));
   // The call that has failed may be that of a visitor with a bad token, so the store's own credentials decide.
   const checks = links.suspicions.pipe(
     filter(() => links.answering.value !== null),
@@ -141,9 +145,14 @@ function ofFeed(parts: ContactParts, shownAtStart: Shown | null): Observable<Con
     if (pauseMs === null) replica.refuse(error); // the store's calls may still work
     return race(after(pauseMs ?? 0, parts.clock), answered).pipe(ignoreElements(), startWith(links.diagnose()));
   };
+  // The loop may have begun in the context of the visitor who was refused, so it goes on in that of `connect`.
+  const rest = (ms: number): Observable<never> =>
+    new Observable((subscriber) =>
+      links.user.context.runInAsyncScope(() => after(ms, parts.clock).pipe(ignoreElements()).subscribe(subscriber)),
+    );
   return defer(() => {
-    const restMs = links.user.refusedAt + RESUMED_PATIENCE_MS - parts.clock.now();
-    if (restMs > 0) return after(restMs, parts.clock).pipe(ignoreElements());
+    const { restMs } = links.user;
+    if (restMs > 0) return rest(restMs);
     const link = links.current;
     return feed.through(link).pipe(
       tap(() => {

@@ -1,4 +1,16 @@
-import { defer, endWith, filter, merge, type Observable, Subject, type Subscription } from "rxjs";
+import {
+  defer,
+  distinctUntilChanged,
+  endWith,
+  filter,
+  map,
+  merge,
+  type Observable,
+  Subject,
+  type Subscription,
+  switchMap,
+  tap,
+} from "rxjs";
 import { Interruption } from "../../base/call.js";
 import { AccessError, messageOf } from "../../base/errors.js";
 import { isPromise } from "../../base/ports.js";
@@ -28,6 +40,8 @@ export class RemoteState {
    */
   readonly ended: Observable<never> = defer(() => (this.#resume(), this.#loopEnded));
   readonly replica: Replica;
+  /** The views that a subscriber may see. */
+  readonly views: Observable<unknown>;
   readonly #feed: Feed;
   readonly #answerReader = new FrameReader(() => false);
   #loopEnded = new Subject<never>();
@@ -46,17 +60,29 @@ export class RemoteState {
     private readonly settings: ContactSettings,
     private readonly events: Pick<EventStream<RemoteFold>, "failures" | "outbox">,
   ) {
+    const refuse = (error: unknown): void => {
+      if (!(error instanceof AccessError)) return;
+      if (settings.hasState) this.#refuse(error);
+      else this.replica.refuse(error);
+    };
+    const check = subscriberCheck(links, settings).pipe(tap({ error: refuse }));
     const queries = new RemoteQueries(links.memberCount, {
       ended: this.ended,
       failures: events.failures,
-      subscriberCheck: subscriberCheck(links, settings),
+      subscriberCheck: check,
     });
     this.replica = new Replica(queries, settings);
+    this.views = check.pipe(
+      switchMap(() => this.replica.shown),
+      filter((shown) => shown !== null),
+      map(({ view }) => view),
+      distinctUntilChanged(),
+    );
     this.#feed = new Feed(this.replica, links, settings.clock);
     const isLoggedOut = (error: unknown): boolean => error instanceof AccessError && error.reason === "unauthorized";
     const accepted = links.answering.pipe(filter((link) => link !== null && isLoggedOut(this.replica.refusal?.error)));
     accepted.subscribe(() => this.#resume());
-    links.user.refusals.subscribe((error) => (settings.hasState ? this.#refuse(error) : this.replica.refuse(error)));
+    links.user.refusals.subscribe(refuse);
   }
 
   follow(): void {

@@ -3,6 +3,7 @@ import { Interruption } from "../../base/call.js";
 import { AccessError } from "../../base/errors.js";
 import { limitsOf } from "../../base/limits.js";
 import { judge } from "../../base/retry-rules.js";
+import { pause } from "../../base/waits.js";
 import { retryUntil } from "../../store/coordination/retrying.js";
 import { isLoginChanged } from "../member/wire-errors.js";
 import { CallOwner } from "./call-owner.js";
@@ -13,8 +14,8 @@ import { HELLO_POLICY } from "./policies.js";
 import { CREDENTIALS_MS } from "./tuning.js";
 
 /**
- * Emits once the credentials in the subscriber's async context are known to be those of the client's user. All followed
- * queries share one stream, so a server's visitor could otherwise get the answers of that user without any request.
+ * Emits once the credentials in the subscriber's async context are known to be those of the client's user. All subscribers
+ * share one stream, so a server's visitor could otherwise get the view and the answers of that user without any request.
  */
 export function subscriberCheck(links: Links, settings: ContactSettings): Observable<unknown> {
   if (isPage()) return of(null); // it has no async contexts
@@ -27,7 +28,10 @@ export function subscriberCheck(links: Links, settings: ContactSettings): Observ
     const isTemporary = (error: unknown): boolean =>
       error instanceof AccessError ? !isLoginChanged(error) && clock.now() < patientUntil : judge(error) === "again";
     const limits = limitsOf("read", { signal }, Infinity, clock);
-    const found = retryUntil((attempt) => owner.find(attempt), limits, settings, { isTemporary, ...HELLO_POLICY });
-    return from(found).pipe(finalize(() => signal.abort(null)));
+    const find = async (): Promise<void> => {
+      if (links.user.restMs > 0) await pause(links.user.restMs, clock, signal);
+      await retryUntil((attempt) => owner.find(attempt), limits, settings, { isTemporary, ...HELLO_POLICY });
+    };
+    return from(find()).pipe(finalize(() => signal.abort(null)));
   });
 }

@@ -44,7 +44,7 @@ export interface FollowedParts {
   readonly userOf: (options: object) => string;
   /** Called before a query is added. @throws to refuse it. */
   readonly admit: (question: Question) => void;
-  /** Each subscriber gets answers only after this has emitted for it. Its error ends the query. Default: at once. */
+  /** Each subscriber gets answers only after this has emitted for it. Default: at once. */
   readonly subscriberCheck?: Observable<unknown>;
   readonly onRemoved?: (query: FollowedQuery) => void;
   /** Finds the parts of an answer that keep their references. Default: `patchBetween`. */
@@ -115,8 +115,7 @@ export class FollowedQueries {
       subscriber.add(() => (entry.subscribers -= 1) === 0 && this.remove(entry));
       subscriber.add(entry.answers.subscribe({ next: emit, error: refuse }));
       if (entry.subscribers === 1) this.changed.next();
-      const fail = (error: unknown): void => this.show(() => ({ error }), undefined, [entry]);
-      subscriber.add(subscriberCheck.subscribe({ next: begin, error: fail }));
+      subscriber.add(subscriberCheck.subscribe({ next: begin, error: refuse }));
       subscriber.add(this.parts.ended.subscribe({ complete: () => subscriber.complete(), error: () => undefined }));
     });
     const current = (): unknown => {

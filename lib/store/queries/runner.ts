@@ -33,11 +33,11 @@ export class QueryRunner {
   }
 
   /** @throws {OutdatedError} if there is no such query. */
-  require(name: string): void {
+  private require(name: string): void {
     if (!Object.hasOwn(this.queries, name)) throw unknownQuery(name);
   }
 
-  /** @throws like `require`, or a `ConfigError` if the argument is an object of options that the query would ignore. */
+  /** @throws {OutdatedError} if there is no such query, or a `ConfigError` if the argument is an object of options that the query would ignore. */
   admit(name: string, argument: unknown): void {
     this.require(name);
     refuseMisplacedOptions("query", name, this.queries[name] as Queries[string], [argument]);

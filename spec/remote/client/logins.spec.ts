@@ -1,5 +1,5 @@
 /** What a page shows when its user or its grant changes, and after an outage. */
-import { retry } from "rxjs";
+import { firstValueFrom, retry } from "rxjs";
 import { AccessError } from "../../../lib/index.js";
 import { openRemoteStore } from "../../../lib/remote/client/remote-store.js";
 import type { Link } from "../../../lib/remote/member/protocol.js";
@@ -97,6 +97,18 @@ describe("a page", () => {
     expect(fresh.map(({ notes }) => notes.at(-1))).toEqual(["live", "ann", "ann"]);
     expect([store.state.value, sight.value].map(userOf)).toEqual(["ann", "ann"]);
     expect(ended).toEqual(Array(2).fill(["ann", expect.stringMatching(/^error: /)]));
+  });
+
+  test("forgets the answer of a query without subscribers when a call shows the logout", async () => {
+    const { store } = await world.connect({ state: false });
+    const sight = store.follow("sight");
+    await world.cluster.run(firstValueFrom(sight));
+    await advance(1_000);
+    expect(userOf(sight.value)).toBe("ann");
+    world.conditions.status = 401;
+    await expect(world.cluster.run(store.query("sight"))).rejects.toThrow(AccessError);
+    await advance(1_000);
+    expect(() => sight.value).toThrow(AccessError);
   });
 
   test("keeps its values while it is only offline", async () => {

@@ -1,5 +1,5 @@
 /** A server passes the token of each visitor on, through one client. */
-import { firstValueFrom } from "rxjs";
+import { firstValueFrom, retry, tap } from "rxjs";
 import { pause } from "../../../lib/base/waits.js";
 import { AccessError, TimeoutError } from "../../../lib/index.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
@@ -62,6 +62,24 @@ describe.each([true, false])("a visitor whose login comes from the async context
     expect(notes).toEqual(["ann", expect.stringMatching(/^error: .*pass `token` with each call/)]);
   });
 
+  test("does not take the client's stream along", async () => {
+    const { store } = await connect({ state });
+    const { notes } = recorded(store.follow("sight").pipe(retry()), (sight) => (sight as { user: string }).user);
+    world.as("bob", () => recorded(store.follow("sight", "new")));
+    await advance(3_000);
+    expect([notes.at(-1), store.connection.value]).toEqual(["ann", "live"]);
+  });
+
+  test("rests for a second between the attempts of a retry()", async () => {
+    const { store } = await connect({ state });
+    let errors = 0;
+    const counted = store.follow("sight").pipe(tap({ error: () => (errors += 1) }), retry());
+    const { notes } = world.as("bob", () => recorded(counted));
+    await advance(3_500);
+    // Without the state, the stream and its list of queries are refused too.
+    expect([notes, errors]).toEqual([[], 1 + 3 * (state ? 1 : 3)]);
+  });
+
   test("gets no answer of the client's user from a stream that opens after an outage", async () => {
     const { store } = await connect({ state });
     Object.assign(world.conditions, { statusFor: { bob: 502 } });
@@ -84,6 +102,12 @@ describe.each([true, false])("a visitor whose login comes from the async context
     await advance(2_000);
     expect([calls.map(({ error }) => error), world.state.notes]).toEqual([Array(3).fill(expect.any(AccessError)), []]);
   });
+});
+
+test("a visitor whose login comes from the async context is refused the state, which the client's user goes on to get", async () => {
+  const { store } = await connect({ state: true });
+  await expect(run(world.as("bob", () => firstValueFrom(store.state)))).rejects.toThrow(AccessError);
+  expect(await run(firstValueFrom(store.state))).toEqual(await run(store.read()));
 });
 
 test.each([

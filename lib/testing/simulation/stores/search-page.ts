@@ -29,7 +29,7 @@ export const QUERIES = {
   }),
 };
 
-/** A store that follows its view and an ever changing query, while its user changes. It loads anew if it is shut out. */
+/** A store that follows its view and an ever changing query, while the page's login changes. It loads anew if it is shut out. */
 export class SearchPage {
   user: User = "ann";
   #store: RemoteStore<Found, never> | null = null;
