@@ -1,6 +1,5 @@
 // Like client-cases.mjs, against pipes-member.mjs: a shared client, clean stops of a schedule, plain SQL and pipes.
 import assert from "node:assert/strict";
-import { AsyncLocalStorage } from "node:async_hooks";
 import { filter, firstValueFrom, mergeMap, timeout } from "rxjs";
 import { call, PATIENCE_MS, until } from "./common.mjs";
 import { interrupt } from "./interrupt.mjs";
@@ -17,13 +16,16 @@ const METRICS = [
 
 export const OF_PIPES = {
   async "visitors share a client, and a query refuses one of them"({ own }) {
-    const [visitor, users] = [new AsyncLocalStorage(), ["ann", "bob", "cy", "di"]];
-    const store = await own.open({ token: () => visitor.getStore() ?? "service", state: false });
-    async function visit(user) {
-      assert.deepEqual([await store.query("me"), (await store.dispatch(["place", user])).value], [user, user]);
+    const store = await own.open({ token: "service", state: false });
+    async function visit(token) {
+      const [me, placed] = [
+        await store.query("me", undefined, { token }),
+        await store.dispatch(["place", token], { token }),
+      ];
+      assert.deepEqual([me, placed.value], [token, token]);
     }
-    await Promise.all(users.map((user) => visitor.run(user, visit, user)));
-    const refused = visitor.run("eve", () => store.query("me"));
+    await Promise.all(["ann", "bob", "cy", "di"].map(visit));
+    const refused = store.query("me", undefined, { token: "eve" });
     await assert.rejects(refused, { code: "RAFT_ACCESS", reason: "forbidden", message: /not for eve/ });
   },
   async "a client's clean stops don't count as attempts at a slot"({ own }) {

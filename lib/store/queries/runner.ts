@@ -33,7 +33,7 @@ export class QueryRunner {
   }
 
   /** @throws {OutdatedError} if there is no such query. */
-  private require(name: string): void {
+  require(name: string): void {
     if (!Object.hasOwn(this.queries, name)) throw unknownQuery(name);
   }
 

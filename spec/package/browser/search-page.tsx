@@ -7,14 +7,12 @@ import type { searchHandler } from "./search-service.js";
 
 type Store = StoreOf<ReturnType<typeof searchHandler>>;
 
-let user = "ada";
-
 function Search({ store }: { readonly store: Store }): ReactNode {
   const [text, setText] = useState("");
   const [edition, setEdition] = useState(0);
   return (
     <>
-      <input aria-label="User" defaultValue={user} onChange={({ target }) => (user = target.value)} />
+      <input aria-label="User" defaultValue="ada" onChange={({ target }) => void logIn(target.value)} />
       <input aria-label="Search" value={text} onChange={({ target }) => setText(target.value)} />
       <button onClick={() => setEdition(edition + 1)}>Remount</button>
       <footer>{useLive(store.connection)}</footer>
@@ -44,9 +42,17 @@ class Boundary extends Component<{ readonly children: ReactNode }, { readonly er
   }
 }
 
-const store: Store = await connect("/store", { token: () => user });
-createRoot(document.body.appendChild(document.createElement("main"))).render(
-  <StrictMode>
-    <Search store={store} />
-  </StrictMode>,
-);
+const root = createRoot(document.body.appendChild(document.createElement("main")));
+let current: Store | undefined;
+
+async function logIn(token: string): Promise<void> {
+  await current?.stop();
+  const store: Store = (current = await connect("/store", { token }));
+  root.render(
+    <StrictMode>
+      <Search store={store} />
+    </StrictMode>,
+  );
+}
+
+await logIn("ada");

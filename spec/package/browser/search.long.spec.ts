@@ -13,8 +13,11 @@ const SCRIPT = `
   import { fromEvent, switchMap } from "rxjs";
   import { connect } from "./lib/remote/client/index.ts";
   const [title, field, found] = document.querySelectorAll("h1, input, output");
-  const store = await connect("/store", { presence: "here" });
-  store.state.subscribe(({ user, items }) => (title.textContent = user + ": " + items.length + " items"));
+  globalThis.start = async () => {
+    globalThis.store = await connect("/store", { presence: "here" });
+    store.state.subscribe(({ user, items }) => (title.textContent = user + ": " + items.length + " items"));
+  };
+  await start();
   fromEvent(field, "input")
     .pipe(switchMap(() => store.follow("search", field.value)))
     .subscribe((text) => (found.textContent = text));
@@ -54,19 +57,26 @@ describeWith("HAProxy", "behind HAProxy", () =>
       await logIn("ann");
       await tab.goto(new URL("/page", url).href);
       await tab.getByText("ann: 5000 items").waitFor();
-      const bytesOfLoad = sentBytes();
+      let bytesOfLoads = sentBytes();
+      const logInAgain = async (user: string) => {
+        const before = sentBytes();
+        await tab.evaluate("store.stop()");
+        await logIn(user);
+        await tab.evaluate("start()");
+        bytesOfLoads += sentBytes() - before;
+      };
 
       for (let query = 0; query < 50; query += 1) {
         const member = members[Math.floor(query / 15)];
         if (query % 15 === 3) await member?.stop();
         if (query % 15 === 8) await member?.start();
-        if (query === 20) await logIn("bob");
+        if (query === 20) await logInAgain("bob");
         await tab.fill("input", `item ${query} `);
         await tab.getByText(`${query < 20 ? "ann" : "bob"} finds ${ITEMS[query]}`).waitFor();
       }
 
       expect(await tab.textContent("h1")).toBe("bob: 5000 items");
-      expect(sentBytes() - bytesOfLoad).toBeLessThan(ITEMS.join().length);
+      expect(sentBytes() - bytesOfLoads).toBeLessThan(ITEMS.join().length);
       await when(cluster.member("a").state, (online) => online.join() === "bob");
     });
   }),
