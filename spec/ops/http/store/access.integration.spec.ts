@@ -158,11 +158,15 @@ describe("allowedOrigins", () => {
       expect((await put(await behind(shared), headers)).resume().statusCode).toBe(status);
     });
 
+    it("lets no page read across origins unless it is listed", async () => {
+      const admitted = (await put(await behind(PAGE), { Host: "todo.example" })).resume();
+      expect([admitted.statusCode, admitted.headers["access-control-allow-origin"]]).toEqual([200, undefined]);
+    });
+
     it("names the origin that a page behind a proxy needs, and lets it in once that is listed", async () => {
       const headers = { "X-Forwarded-Host": "todo.example", Via: "1.1 proxy" };
-      expect(await text(await put(await behind(PAGE), headers))).toMatch(
-        /todo\.example .*add its origin to allowedOrigins/,
-      );
+      const refused = await put(await behind(PAGE), headers);
+      expect(await text(refused)).toMatch(/todo\.example .*add its origin to allowedOrigins/);
       const listed = (await put(await behind(PAGE, [PAGE]), headers)).resume();
       expect([listed.statusCode, listed.headers["access-control-allow-origin"]]).toEqual([200, PAGE]);
     });
