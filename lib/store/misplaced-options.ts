@@ -21,8 +21,11 @@ export function refuseMisplacedOptions(
   args: readonly unknown[],
 ): void {
   const position = args.findLastIndex(isOptions) + 1;
-  if (position === 0 || position < handler.length || position < parameterCountOf(handler)) return;
-  const [quoted, options] = [JSON.stringify(name), `{ ${Object.keys(args[position - 1] as object).join(", ")} }`];
+  if (position === 0 || position < handler.length) return;
+  const keys = Object.keys(args[position - 1] as object);
+  const parameters = parametersOf(handler);
+  if (parameters === null || mayRead(parameters[position], keys)) return;
+  const [quoted, options] = [JSON.stringify(name), `{ ${keys.join(", ")} }`];
   const rightCall =
     kind === "query" ? `query(${quoted}, undefined, ${options})` : `dispatch([${quoted}, ...args], ${options})`;
   const allowed = `only what the ${kind} has a parameter for; ${options} holds options of the call, so write ${rightCall}`;
@@ -34,19 +37,31 @@ function isOptions(value: unknown): boolean {
   return keys.length > 0 && keys.every((key) => OPTIONS.includes(key));
 }
 
-/** Unlike `length`, it counts parameters with a default. Infinity if the function may read any number of arguments. */
-function parameterCountOf(handler: Handler): number {
+/**
+ * False if there is no parameter, or it destructures only other keys, as `{ limit = 20 } = {}` does. A rest, a computed
+ * key and a quoted key may be any key.
+ */
+function mayRead(parameter: string | undefined, keys: readonly string[]): boolean {
+  if (parameter === undefined) return false;
+  return (
+    !parameter.startsWith("{") || /\.\.\.|[{,]\s*(\[|"")/.test(parameter) || keys.some((key) => parameter.includes(key))
+  );
+}
+
+/** The source of each parameter; null if the function may read any argument. `length` omits those with a default. */
+function parametersOf(handler: Handler): string[] | null {
   const source = Function.prototype.toString.call(handler);
-  if (/\barguments\b|\[native code\]/.test(source)) return Infinity; // a bound function hides its source
-  const code = source.replace(COMMENTS_AND_STRINGS, "");
-  if (/^[^(]*=>/.test(code)) return 1;
-  let [depth, parameters] = [0, ""];
-  for (const character of code.slice(code.indexOf("("))) {
-    if (character === "/") return Infinity; // a regular expression may have any brackets
+  if (/\barguments\b|\[native code\]/.test(source)) return null; // a bound function hides its source
+  const code = source.replace(COMMENTS_AND_STRINGS, (match) => (match.startsWith("/") ? "" : '""'));
+  if (/^[^(]*=>/.test(code)) return ["context"];
+  let [depth, list] = [1, ""];
+  for (const character of code.slice(code.indexOf("(") + 1)) {
+    if (character === "/") return null; // a regular expression may have any brackets
     if ("([{".includes(character)) depth += 1;
     else if (")]}".includes(character)) depth -= 1;
-    else if (depth === 1) parameters += character;
     if (depth === 0) break;
+    list += character === "," && depth === 1 ? "\0" : character;
   }
-  return parameters.includes("...") ? Infinity : parameters.replace(/,\s*$/, "").split(",").length;
+  const parameters = list.split("\0").flatMap((parameter) => parameter.trim() || []);
+  return parameters.at(-1)?.startsWith("...") === true ? null : parameters;
 }

@@ -35,6 +35,8 @@ describe("options as the argument of a query", () => {
     "() => 0",
     "function ({ user, state: { a = [1, 2] } }) { return user; }",
     "({ user = 'a, b' } = {} /* no, more */,) => user",
+    "(_, { limit = 20, order = 'new', tags = [] } = {}) => limit",
+    "function (_, { limit: l } = {}) { return l; }",
     "({ mine({ user }) { return user.split(/,/); } }).mine",
   ])("are refused by %s", async (source) => {
     await using test = await open(compiled(source));
@@ -46,12 +48,21 @@ describe("options as the argument of a query", () => {
     ["a parameter with a default", withDefault],
     ["a parameter after one with a default", compiled("({ user = ')' } = {}, filter) => filter")],
     ["a parameter after a regular expression", compiled("({ user = /\\)/ } = {}, filter) => filter")],
+    ["a destructured key", compiled("(_, { limit, user } = {}) => ({ user })")],
+    ["a quoted key", compiled("(_, { 'user': u } = {}) => ({ user: u })")],
+    ["a computed key", compiled("(_, { ['us' + 'er']: u } = {}) => ({ user: u })")],
+    ["the rest of an object", compiled("(_, { limit, ...rest } = {}) => rest")],
     ["a rest parameter", (...all) => all[1]],
     ["a bound function", withDefault.bind(null)],
     ["a wrapper that passes on `arguments`", jest.fn(withDefault)],
   ])("reach %s", async (_, query) => {
     await using test = await open(query);
     expect(await test.member("a").query("mine", ANN)).toEqual(ANN);
+  });
+
+  it("are refused beside the right options too", async () => {
+    await using test = await open(whoAmI);
+    await expect(test.member("a").query("mine", ANN, ANN)).rejects.toThrow(ConfigError);
   });
 
   it("pass in their place, and as a part of other data", async () => {
