@@ -9,17 +9,25 @@ export interface Page {
 
 export type Comparable = (from?: unknown) => Page;
 
+/** Stands for the timers and wills of a state machine. */
+export interface TimerDigests {
+  /** Hashes their actions like a state, so the order of keys and `undefined` fields don't count. */
+  readonly byValue: string;
+  /** Hashes the encoded actions, as the members and the stored digests of rxraft 0.8.0 do. */
+  readonly byBytes: string;
+}
+
 /** A page whose data never changes, so that it needs no copy, however large it is. */
 export class StablePage implements Page {
   /**
    * @param isOfAnyVersion true if the data is the state itself, which no `version` of the application shows otherwise.
-   * @param timers the digest of the state machine's timers, on its first page.
+   * @param timers only the first page has them.
    */
   constructor(
     readonly data: unknown,
     readonly next?: unknown,
     readonly isOfAnyVersion = false,
-    readonly timers?: string,
+    readonly timers?: TimerDigests,
   ) {}
 }
 

@@ -74,8 +74,8 @@ export class JobError extends RaftError {
 }
 
 /**
- * This node's state is not the cluster's, and the node has `compare: { strict: true }`. It refuses the call or the start,
- * which had no effect. A strict test cluster fails with this error, too.
+ * A majority has another state than this node, or its log has led to another state than before its restart. It refuses
+ * the call or the start, which had no effect. A strict test cluster fails with this error, too.
  */
 export class DivergedError extends RaftError {
   override readonly name = "DivergedError";

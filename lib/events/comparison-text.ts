@@ -1,3 +1,4 @@
+import { START_AFRESH } from "../base/development-advice.js";
 import type { LogIndex, NodeId } from "../core/entry.js";
 import type { Comparison, Difference, EventBodies } from "../core/events.js";
 
@@ -19,17 +20,18 @@ export function describeComparison(comparison: Comparison): string {
   return findings.length === 0 ? "the states are not compared yet" : findings.join("; ");
 }
 
-/** Causes of a changed replay that don't look like an edit. */
-const HIDDEN_CAUSES =
-  "Another version of Node.js can have this effect too, if the reducer uses `**` or a function such as `Math.pow`, and so can another order of the keys in a timer's action";
+const CAUSES =
+  "The cause is an edit of the reducer or the state machine, code that is not deterministic, another version of Node.js (which may change the result of `**` or `Math.pow`), or an edited `comparable`";
+/** The ways out of a changed replay, other than the old code. */
+const OTHER_WAYS_OUT =
+  "If only `comparable` was edited, raise `version`. If no code gives the old state, or you want the replayed one, first copy the data directory, and then start each member once with `compare: { strict: false }`";
 
 export function describeDifference(event: EventBodies["StatesDiffer"], node: NodeId): string {
   const { index, equalIndex, isReplay } = event;
   if (isReplay)
     return (
-      `the log of ${node} has led to another state at entry ${index} than before the restart: the reducer, the state machine or \`initial\` was edited, or is not deterministic. ${HIDDEN_CAUSES}. ` +
-      "Put the code back and restart, before a snapshot makes the new state last. That also decides all actions since the edit anew, so those that only the new code accepts are lost, and those that only it refuses take effect. " +
-      "To accept the new state, call `takeSnapshot()`; automatic snapshots may be put off until then. To change a reducer, add a migration; while you develop, delete the data. With `compare: { strict: false }`, a member always serves its replayed state"
+      `the log of ${node} has led to another state at entry ${index} than before the restart. ${CAUSES}. ` +
+      "If you want that state, call `takeSnapshot()` on each member, and remove `compare: { strict: false }` if you have set it. Going back to the old code loses the actions that only the new code accepts"
     );
   const since = equalIndex > 0 ? `; they were equal at entry ${equalIndex}` : "";
   if (event.sqliteConflict !== undefined)
@@ -37,29 +39,42 @@ export function describeDifference(event: EventBodies["StatesDiffer"], node: Nod
   return `the members' states differ ${placeOf(event)} (entry ${index}${since}). They run different code, or code that is not deterministic, or some have started from old copies of their directories; \`rxraft compare\` shows the values`;
 }
 
+/** @param version that of the old reducer; null for another state machine. */
 export function describeRefusedReplay(
   node: NodeId,
   index: LogIndex,
   serving: readonly NodeId[],
-  version: number,
+  version: number | null,
 ): string {
-  const next = version + 1;
+  const others = serving.length === 0 ? "" : `, and the cluster goes on with ${serving.join(", ")}`;
+  const edit =
+    version === null
+      ? "Then ship the edit under a higher `version`, and let it change only the commands of that version"
+      : `Then ship the edit as a migration: \`version: ${version + 1}, versionOf: () => ${version}, migrations: { ${version + 1}: { before: oldReducer, up: (state) => state } }\``;
   return (
-    `${node} does not serve, because its reducer decides past actions anew: its log has led to another state at entry ${index} than the members had agreed on. ` +
-    `This start has changed no data, and the cluster goes on with ${serving.join(", ")}. Stop the rollout, and put the old code back on every member that has the edit, also on those that have started with it. ` +
-    `Then ship the edit as a migration: \`version: ${next}, versionOf: () => ${version}, migrations: { ${next}: { before: oldReducer, up: (state) => state } }\`. ` +
-    `If nothing was edited, the reducer is not deterministic. ${HIDDEN_CAUSES}. ` +
-    "To serve the replayed state anyway, as when you roll back an edit that has served, give the node `compare: { strict: false }`"
+    `${node} does not serve, because its log has led to another state at entry ${index} than before the restart. This start has changed no data${others}. ${CAUSES}. ` +
+    `To lose nothing, put the old code back on every member that has the edit, also on those that have started with it. ${edit}. ${OTHER_WAYS_OUT}. ${START_AFRESH}`
   );
 }
 
 export function describeSuspension(node: NodeId): string {
-  return `${node} serves nothing: it is suspended, because its log has led to another state than the members had agreed on; use another member. If the reducer was edited, start ${node} and the members that are down with the old code. Otherwise just start those members. ${HIDDEN_CAUSES}. To serve the replayed state anyway, give the node \`compare: { strict: false }\``;
+  return (
+    `${node} serves nothing: it is suspended, because its log has led to another state than before the restart. ${CAUSES}. ` +
+    `To lose nothing, restart ${node} and the members that are down with the old code. Then ship an edit as a migration, or under a higher \`version\`. ${OTHER_WAYS_OUT}. ${START_AFRESH}`
+  );
+}
+
+/** @param conflict see the event `SqliteVersionsChanged`. */
+export function describeOutvoted(node: NodeId, conflict: string | null): string {
+  const advice =
+    conflict ??
+    `\`rxraft compare\` shows the difference. If ${node} runs other code or another \`comparable\`, restart it with that of the majority. Otherwise replace its disk`;
+  return `a majority has another state than ${node}, so ${node} serves nothing; use another member. It may have the only copy of some writes, so first back it up with \`POST /backup?consistency=stale\`. ${advice}`;
 }
 
 export function describeKeptState(node: NodeId, index: LogIndex): string {
   return (
-    `the reducer of ${node} was edited, or is not deterministic: its log now leads to another state at entry ${index}. ${node} goes on from the state that it had at its stop, so the edit changes only future actions. ${HIDDEN_CAUSES}. ` +
+    `the reducer of ${node} was edited, or is not deterministic: its log now leads to another state at entry ${index}. ${node} goes on from the state that it had at its stop, so the edit changes only future actions. Another version of Node.js can have this effect too, if the reducer uses \`**\` or \`Math.pow\`. ` +
     "To change the stored state, add a migration. To have later edits decide the past anew, give the node `compare: { strict: false }`"
   );
 }

@@ -2,6 +2,7 @@ import { type BehaviorSubject, noop, type Observable } from "rxjs";
 import type { Applied } from "../base/call.js";
 import type { Shrunk } from "../base/database-files.js";
 import { Demand } from "../base/demand.js";
+import type { DivergedError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
 import { type CallSignal, type Clock, systemClock } from "../base/ports.js";
 import { type Warn, warn } from "../base/warning.js";
@@ -50,6 +51,8 @@ export interface NodeInternals extends FilledInternals {
   readonly setOpening: (isOpening: boolean) => void;
   /** See `Comparer.whenJudged`. */
   readonly whenJudged: () => Promise<void> | null;
+  /** The error for the callers of a member whose replay has changed, for its whole run; null for any other member. */
+  readonly suspension: () => DivergedError | null;
 }
 
 /** The internals that `internalsOf` fills in if a node lacks them. */

@@ -41,6 +41,7 @@ export function gatherInternals(parts: NodeParts, calls: InternalCalls): NodeInt
     hasSessions: stateMachine.notices !== undefined,
     compareNow: comparer?.compareNow.bind(comparer),
     whenJudged: () => comparer?.whenJudged() ?? null,
+    suspension: () => (comparer?.isSuspended === true ? comparer.refusal : null),
     shrink: hasFiles(database) ? database.shrink.bind(database) : undefined,
     time: clusterTimeOf(stream, backend),
     isServing: () => isRunning() && !stream.fold.current.isOutdated && !isBarred(stream.fold.current),

@@ -207,8 +207,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * A database of `onDisk` is then read twice, and applies no command during the first pass. Such an export ends if
    * nobody reads it for a minute. One of SQLite waits for its reader, unless the disk has no room for a second database, or
    * the file is to be shrunk.
-   * If the comparison of states doubts this node's state, the node reports
-   * `BackupInDoubt`, and stores no snapshot of a state in memory.
+   * A node that is outvoted or suspended exports its state only with the consistency `stale`. If the comparison of
+   * states doubts this node's state, the node reports `BackupInDoubt`, and stores no snapshot of a state in memory.
    * @param options `timeoutMs` and `signal` apply to the whole call. By default, read and snapshot have their own limits.
    * @throws the errors of `read` and `takeSnapshot`.
    */

@@ -121,7 +121,10 @@ export async function openRaftNode<C, R, Q = never, A = never>(
 ): Promise<RaftNode<C, R, Q, A>> {
   checkOnCreated(onCreated);
   const parsed = withParsedPeers(options);
-  return started(await durableNode(parsed), onCreated, (node) => awaitSoleFounding(node, parsed));
+  return started(await durableNode(parsed), onCreated, async (node) => {
+    await awaitSoleFounding(node, parsed);
+    await ownInternalsOf(node).whenJudged();
+  });
 }
 
 /** Starts a node. If that fails, throws only after the node has released its thread, its directory and its port. */
@@ -282,11 +285,11 @@ export function openReplicated<S, A, R = never, Q = NoQueries, V extends number 
  * meanwhile, until the node has applied the newest entries.
  *
  * If the replay has led to another state and the member finds no leader, the store opens suspended. Its `state` and
- * `transitions` then follow the edited reducer. Once a majority serves without it, it fails with a `FatalError` whose
+ * `transitions` then emit nothing, and `state.value` throws. Once a majority serves without it, it fails with a `FatalError` whose
  * `cause` is the `DivergedError`.
  *
  * @throws {EncodingError} if there is no `stateCodec` and `initial` is not plain data.
- * @throws {DivergedError} if the reducer was edited so that it decides past actions anew, and the other members serve.
+ * @throws {DivergedError} if the replay has led to another state than before, and no other member needs this one's vote.
  * @throws {ConfigError} if an option is wrong, or a migration is missing or fails. Also throws the errors of `start()`.
  */
 export function openReplicated<S, A, R = never, Q = NoQueries, V extends number = number>(

@@ -31,7 +31,7 @@ export interface SimulationOptions<C = unknown, R = unknown, Q = unknown, A = un
   readonly machine?: SimulatedMachine<C, R, Q, A>;
   /**
    * If your machine has `comparable`, the members are compared after each command, and a difference is a process warning.
-   * With `strict`, each member's `apply` sees another `Date`, and a difference fails the run. `false` compares nothing.
+   * If you set `strict: true`, each member's `apply` sees another `Date`, and a difference fails the run. `false` compares nothing.
    */
   readonly compare?: boolean | Partial<CompareOptions>;
   /**

@@ -7,7 +7,6 @@ import { channelOf } from "../base/side-channels.js";
 import { type Configuration, configurationOf, isMember, membersOf } from "../core/configuration.js";
 import type { NodeId, Term } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
-import { compareOptionsOf } from "../node/engine/comparison/options.js";
 import type { ObservedTurn } from "../node/engine/turn-loop.js";
 import { MemoryNetwork } from "../node/transport/memory.js";
 import { Invariants, must } from "./invariants.js";
@@ -129,9 +128,7 @@ export class SimulatedCluster {
     this.rollouts = new Rollouts(this);
     this.faults = new Faults(this);
     this.jobs = new Jobs(this);
-    const compare = compareOptionsOf({ compare: plan.node.compare, stateMachine: { comparable: () => undefined } }, []);
-    this.purity =
-      compare === null || this.hasBuiltInMachine ? null : new PurityCheck(compare, (error) => this.fail(error));
+    this.purity = this.hasBuiltInMachine ? null : PurityCheck.of(plan.node.compare, (error) => this.fail(error));
     this.stores = machine === WORKLOADS.store ? new Stores(this) : null;
   }
 

@@ -52,7 +52,8 @@ export interface TestStoresOptions<S, A, R = never, Q = NoQueries>
  * `leader()` is waiting, `clock` skips over idle time, so an election takes only a few real milliseconds. Passing an
  * unknown id to any method causes a `ConfigError`.
  *
- * The cluster compares its members after each action, and warns if they differ. With `node: { compare: { strict: true } }`,
+ * The cluster compares its members after each action, and warns if they differ. The members refuse a wrong state
+ * as in production. If the test sets `node: { compare: { strict: true } }`,
  * each member's reducer sees another `Date`, and after a difference every method that returns a promise rejects with a
  * `DivergedError`. `close()` closes the cluster first.
  */

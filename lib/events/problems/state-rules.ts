@@ -33,9 +33,9 @@ export const STATE_PROBLEMS = {
     title: "A member is suspended",
     message: "<node> serves nothing, because its state is not the one that the members have agreed on.",
     nextStep:
-      "If the code was edited, restart <node> with the old code. Start the members that are down. If that doesn't help, run `rxraft compare`.",
+      "Follow the DivergedError that <node> gives for each call. If its code was edited, restart it with the old code, and start the members that are down.",
     about:
-      "[Its reducer was edited](../guides/migrations.md#an-edit-without-a-migration), or it is [outvoted](../operations/troubleshooting.md#the-members-states-differ) and has `compare: { strict: true }`. It still votes.",
+      "[Its replay has changed](../operations/troubleshooting.md#the-state-has-changed-after-a-restart), or it is [outvoted](../operations/troubleshooting.md#the-members-states-differ). It still votes.",
     find: isBarred,
     unready: whileUnfit,
     blocksCalls: true,
@@ -46,9 +46,9 @@ export const STATE_PROBLEMS = {
     title: "The states differ",
     message: "The members' states differ<outvoted>.",
     nextStep:
-      "Run `rxraft compare` while all members are up, to see which one differs. If the others have started from old copies of their directories, it may be the only one with your writes, so keep its disk. Otherwise restart a member that runs wrong code with the right code. If it still differs, back it up with its route `POST /backup`, because `rxraft backup` prefers another member, and replace its disk.",
+      "Run `rxraft compare` while all members are up, to see which one differs. If the others have started from old copies of their directories, it may be the only one with your writes, so keep its disk. Otherwise restart a member that runs wrong code with the right code. If it still differs, back it up with its route `POST /backup?consistency=stale`, and replace its disk.",
     about:
-      "Clients may get wrong answers, and the majority may be the side that is wrong. See [The members' states differ](../operations/troubleshooting.md#the-members-states-differ), and [Old copies of a directory](../operations/membership.md#old-copies-of-a-directory).",
+      "The majority may be the side that is wrong. See [The members' states differ](../operations/troubleshooting.md#the-members-states-differ), and [Old copies of a directory](../operations/membership.md#old-copies-of-a-directory).",
     find: findDifference,
   },
   replayChanged: {
@@ -58,7 +58,7 @@ export const STATE_PROBLEMS = {
     message:
       "After a restart, the log has led to another state on <members>: the code was edited, or is not deterministic.",
     nextStep:
-      "Stop the rollout, restart <members> with the old code, and ship the edit as a migration. That loses any action that only the new code has accepted. If all members serve the new state and you want it, call takeSnapshot() on each instead.",
+      "Stop the rollout, restart <members> with the old code, and ship the edit as a migration. If you want the new state instead, copy the data directories, start each member with `compare: { strict: false }`, and call takeSnapshot() on it.",
     about:
       "It lasts until those members are back with the old state, have taken a snapshot, or are removed. See [The state has changed after a restart](../operations/troubleshooting.md#the-state-has-changed-after-a-restart).",
     find: ({ comparison }) =>

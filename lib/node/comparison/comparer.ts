@@ -1,7 +1,7 @@
 import { ReplaySubject } from "rxjs";
 import { withoutContext } from "../../base/async-context.js";
 import { PendingCall } from "../../base/call.js";
-import { OverloadedError, StoppedError } from "../../base/errors.js";
+import { DivergedError, OverloadedError, StoppedError } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
 import { within } from "../../base/waits.js";
 import type { warn as warnProcess } from "../../base/warning.js";
@@ -9,13 +9,14 @@ import { digestOf } from "../../base/codec/digest.js";
 import { type Versions } from "../../core/configuration.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import type { Comparison, Difference, EventBodies } from "../../core/events.js";
-import type { SharedDigest } from "../engine/comparison/note.js";
+import type { OwnDigest } from "../engine/comparison/note.js";
 import type { Delivery, Inspector, ReplayFinding, Report, Resumption, Standing } from "../engine/comparison/port.js";
 import {
   describeDifference,
   describeKeptState,
   describeLackOfTime,
   describeNotCompared,
+  describeOutvoted,
   describeSuspension,
 } from "../../events/comparison-text.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
@@ -28,6 +29,7 @@ import { type Delay, isTrial, MessageCodec, type Numbered, type Verdict } from "
 import { MissedPasses } from "./missed-passes.js";
 import { NOT_COMPARED } from "./pass.js";
 import { StateSampler } from "./state-sampler.js";
+import { mayBeHarmless } from "./harmless.js";
 import { awaitFirstVerdict } from "./first-verdict.js";
 import { ReplayCheck } from "./replay-check.js";
 
@@ -110,6 +112,21 @@ export class Comparer implements Inspector {
 
   get isRunning(): boolean {
     return this.standing !== null;
+  }
+
+  get isSuspended(): boolean {
+    return this.replay.isSuspended;
+  }
+
+  /** Why this member must answer nothing from its state; null if it may. The engine learns of it only later. */
+  get refusal(): DivergedError | null {
+    if (!this.isOutvoted && !this.replay.isSuspended) return null;
+    const { core, compare } = this.context.resolved;
+    if (compare?.strict !== true) return null;
+    const { sqliteConflict = null } = this.context.fold.current;
+    return new DivergedError(
+      this.replay.isSuspended ? describeSuspension(core.id) : describeOutvoted(core.id, sqliteConflict),
+    );
   }
 
   /** True once the leader has checked this member since its start. */
@@ -197,7 +214,7 @@ export class Comparer implements Inspector {
     if (this.replay.isSuspended && message.verdict.heard.members.length > 0) {
       const error = this.replay.judge(message.verdict);
       if (error !== null) return this.fail(error);
-      this.warnOfReplay();
+      this.warnOfSuspension();
       this.judged.next();
     }
     this.take(message.verdict);
@@ -208,15 +225,16 @@ export class Comparer implements Inspector {
     this.declining = members;
   }
 
-  async resume({ digest, isOutvoted, keptAt }: Resumption): Promise<ReplayFinding> {
+  async resume({ digest, isOutvoted, keptAt, isAlone = false }: Resumption): Promise<ReplayFinding> {
     this.isOutvoted = isOutvoted && this.context.resolved.compare !== null;
     if (keptAt !== undefined) this.replay.noteKept(keptAt);
     this.keptAt = keptAt;
-    return digest === null ? this.replay.conclude() : this.replay.compare(digest);
+    return digest === null ? this.replay.conclude(isAlone) : this.replay.compare(digest);
   }
 
-  async finalDigest(index: LogIndex): Promise<SharedDigest | null> {
-    if (!this.replay.guardsPast) return null;
+  async finalDigest(index: LogIndex): Promise<OwnDigest | null> {
+    const { migrator, resolved } = this.context;
+    if (migrator?.isOfReducer !== true || resolved.compare?.strict !== true) return null;
     this.isFinishing = this.isRunning; // a check would take the sample away
     return this.sampler.digestAt(index);
   }
@@ -253,8 +271,11 @@ export class Comparer implements Inspector {
   }
 
   private begin(): void {
-    const { id } = this.context.resolved.core;
-    this.replay.releaseIfMajority([]); // a sole voter is its own majority
+    const { order, resolved } = this.context;
+    const { id } = resolved.core;
+    // A member that compares nothing may be serving a changed replay.
+    if (resolved.compare === null || (this.replay.changedAt !== null && !this.replay.isSuspended))
+      order({ type: "unbind" });
     this.adopt({ ...NOT_COMPARED, outvoted: this.isOutvoted ? [id] : [] });
     for (const event of this.earlyReports.splice(0)) this.report(event);
     if (this.replay.changedAt !== null) this.reportDifference(this.replay.difference);
@@ -338,24 +359,21 @@ export class Comparer implements Inspector {
   }
 
   /** A suspended member warns only after a verdict, because the advice depends on it. */
-  private warnOfReplay(): void {
-    const { id } = this.context.resolved.core;
-    const { isSuspended, difference } = this.replay;
-    if (isSuspended && this.hasWarnedOfSuspension) return;
+  private warnOfSuspension(): void {
+    if (!this.hasWarnedOfSuspension)
+      this.warn("RXRAFT_STATES_DIFFER", describeSuspension(this.context.resolved.core.id));
     this.hasWarnedOfSuspension = true;
-    this.warn(
-      "RXRAFT_STATES_DIFFER",
-      isSuspended ? describeSuspension(id) : `${id}: ${describeDifference(difference, id)}`,
-    );
   }
 
   private take(verdict: Verdict): void {
     const { heard, majority, tickets, values, delay, differedThrough = 0 } = verdict;
     // A leader that has restarted doesn't know when the members were last equal.
     const equalIndex = Math.max(verdict.comparison.equalIndex, this.known.comparison.equalIndex);
-    const comparison = { ...verdict.comparison, equalIndex };
     const { migrator, order, resolved } = this.context;
     const { id } = resolved.core;
+    const isExcused = !this.isOutvoted && mayBeHarmless(verdict, resolved.compare?.ignore ?? []);
+    const outvoted = verdict.comparison.outvoted.filter((each) => each !== id || !isExcused);
+    const comparison = { ...verdict.comparison, equalIndex, outvoted };
     const { digest } = this.sampler;
     this.sampler.dropSample();
     this.known = { comparison, delay };
@@ -367,14 +385,13 @@ export class Comparer implements Inspector {
       this.checkedAt = heard.index;
       this.askMs = FIRST_ASK_MS;
     }
-    const isBinding = majority.length > 1 && this.replay.guardsPast && migrator?.hasOwnComparable !== true;
-    if (majority.includes(id) && digest?.index === heard.index && this.replay.changedAt === null)
-      order({ type: "remember", digest: { ...digest, isBinding } });
+    if (digest?.index === heard.index) {
+      const isAgreed = this.replay.changedAt === null ? majority.includes(id) : this.replay.isBuiltOn(digest, verdict);
+      if (isAgreed) order({ type: "remember", digest });
+    }
     // A leader that has not heard this member doesn't know what it remembers.
     if (heard.members.includes(id) || comparison.outvoted.includes(id))
       this.isOutvoted = comparison.outvoted.includes(id) && resolved.compare !== null;
-    // Members that have no majority for any state have no past to protect either, as with a reducer that reads the clock.
-    if (heard.members.includes(id) && majority.length === 0 && this.doubt === "disputed") order({ type: "unbind" });
     const adopted = this.adopt(comparison);
     const { difference } = comparison;
     if (difference === null) this.reportedPaths.clear();

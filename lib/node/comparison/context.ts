@@ -34,8 +34,6 @@ export interface Migrator {
   readonly newestMigration: number;
   /** True in a store of `openReplicated`. */
   readonly isOfReducer?: boolean;
-  /** True if the store has the option `comparable`. An edit of that changes the digest too, although the state is right. */
-  readonly hasOwnComparable?: boolean;
   /** Only pages of the same version are compared. Default: the `version` of the program. */
   readonly pageVersion?: number;
   /** True if it needs checks, even on a node that compares nothing. */

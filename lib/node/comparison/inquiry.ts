@@ -71,8 +71,11 @@ export class Inquiry {
     const pages = [...answers].flatMap(([id, { page }]) => (page.kind === "digest" ? [{ id, ...page }] : []));
     const reference = pages.find(({ id }) => id === resolved.core.id) ?? pages[0];
     const groups = new Map<string, NodeId[]>();
-    for (const { id, digest, scope } of pages)
-      if (scope === reference?.scope) groups.set(digest, [...(groups.get(digest) ?? []), id]);
+    for (const { id, digest, scope } of pages) {
+      // A member that has no digest by value is equal to one that has the same bytes.
+      const key = pages.find((page) => page.digest === digest && page.byValue !== undefined)?.byValue ?? digest;
+      if (scope === reference?.scope) groups.set(key, [...(groups.get(key) ?? []), id]);
+    }
     const index = Math.max(0, ...[...answers.values()].map((answer) => answer.index));
     return { index, answers, groups: [...groups.values()].sort((a, b) => b.length - a.length), next: reference?.next };
   }

@@ -47,8 +47,14 @@ export interface CheckAnswer {
   readonly isNew: boolean;
   readonly differedThrough: LogIndex;
   readonly page:
-    /** Only digests of the same `scope` can be compared. */
-    | { readonly kind: "digest"; readonly digest: string; readonly scope: string; readonly next: unknown }
+    /** Only digests of the same `scope` can be compared. `digest` is `byBytes`; rxraft 0.8.0 sends no `byValue`. */
+    | {
+        readonly kind: "digest";
+        readonly digest: string;
+        readonly byValue?: string;
+        readonly scope: string;
+        readonly next: unknown;
+      }
     | { readonly kind: "incomparable" | "threw"; readonly reason: string };
 }
 
@@ -80,6 +86,8 @@ export interface Verdict {
   /** For those who have asked: the value at the difference, of one member of each group. */
   readonly values: Readonly<Record<NodeId, string>>;
   readonly delay: Delay | null;
+  /** True if all timers were compared by value. Otherwise a difference in them may be only the order of keys. */
+  readonly isByValue?: boolean;
   /** The following are missing before the last page. See `Note` and `Newcomers`. */
   readonly differedThrough?: LogIndex;
   readonly confirmed?: readonly NodeId[];
@@ -149,6 +157,7 @@ const isVerdict = shape({
   tickets: byMember(isCount),
   values: byMember(isText),
   delay: orNull(shape({ reason: isText, runs: orNull(isText) })),
+  isByValue: optional(isFlag),
   differedThrough: optional(isCount),
   confirmed: optional(isIds),
   strays: optional(isIds),
@@ -166,7 +175,7 @@ const MESSAGES: Readonly<Record<Message["type"], Check>> = {
   ask: shape({ runId: isId, ticket: isCount }),
 };
 
-const isDigest = shape({ kind: oneOf("digest"), digest: isText, scope: isText });
+const isDigest = shape({ kind: oneOf("digest"), digest: isText, byValue: optional(isText), scope: isText });
 const isExcuse = shape({ kind: oneOf("incomparable", "threw"), reason: isText });
 
 const ANSWERS: Readonly<Record<Request["type"], Check>> = {

@@ -1,8 +1,8 @@
 import { DivergedError } from "../../base/errors.js";
-import { voteResult } from "../../core/configuration.js";
+import { membersOf, voteResult } from "../../core/configuration.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import type { EventBodies } from "../../core/events.js";
-import { describeDifference, describeRefusedReplay } from "../../events/comparison-text.js";
+import { describeRefusedReplay } from "../../events/comparison-text.js";
 import type { SharedDigest } from "../engine/comparison/note.js";
 import type { ReplayFinding } from "../engine/comparison/port.js";
 import type { Context } from "./context.js";
@@ -10,13 +10,12 @@ import type { Verdict } from "./messages.js";
 import type { StateSampler } from "./state-sampler.js";
 
 /**
- * Compares the replay of a start with the digest that the previous run has stored, and decides what follows if they
- * differ. If that digest is binding, the member is *suspended*: it votes and stores entries, but serves nothing, until
- * the members that run show which case this is.
+ * Compares the replay of a start with the digest that the previous run has stored. If they differ, the member is
+ * *suspended* for its whole run: it serves nothing, but votes and stores entries, because a member with the right state
+ * may need it for a majority. It fails as soon as nobody does.
  *
- * - A majority serves without it, as in the rollout of an edited reducer. The member fails.
- * - A majority has a changed replay, as after a power cut with a reducer that reads the date. They all serve, and warn.
- * - Otherwise it stays suspended. A member with the right state serves, and needs its vote.
+ * With `strict: false`, the member serves the changed replay, and the digest stops being binding: neither code is refused
+ * later. Once a majority has written on top of the new state, the old code would lose writes too. So its digest binds.
  */
 export class ReplayCheck {
   /** The index at which the replay has missed the stored digest; null if it has not, or if that no longer counts. */
@@ -24,17 +23,13 @@ export class ReplayCheck {
   /** The state was the same as before the restart at this index. */
   equalAt: LogIndex = 0;
   isSuspended = false;
+  /** The digest that the replay has had at `changedAt`. */
+  private replayed = "";
 
   constructor(
     private readonly context: Context,
     private readonly sampler: Pick<StateSampler, "digestAt">,
   ) {}
-
-  /** True if a changed replay does more than warn. Only a reducer has migrations to take the place of an edit. */
-  get guardsPast(): boolean {
-    const { migrator, resolved } = this.context;
-    return migrator?.isOfReducer === true && resolved.compare?.isLenient === false;
-  }
 
   /** True if a changed replay no longer counts, because a snapshot or an entry has taken its place. */
   get isCovered(): boolean {
@@ -52,22 +47,21 @@ export class ReplayCheck {
   /** Call it while the state machine stands at the digest's index. */
   async compare({ index, digest, rules, isBinding }: SharedDigest): Promise<ReplayFinding> {
     const own = await this.sampler.digestAt(index);
-    if (own?.rules !== rules) return this.finding;
-    if (own.digest === digest) this.equalAt = index;
+    if (own?.byRules[rules] === undefined) return this.finding;
+    if (own.byRules[rules] === digest) this.equalAt = index;
     else {
+      this.replayed = own.digest;
       this.changedAt = index;
-      this.isSuspended = isBinding === true && this.guardsPast;
+      this.isSuspended = isBinding && this.context.resolved.compare?.strict === true;
     }
     return this.finding;
   }
 
-  /** Call it after the replay. @throws {DivergedError} if it has changed, and the node is `strict`. */
-  conclude(): ReplayFinding {
-    const { core, compare } = this.context.resolved;
+  /** Call it after the replay. @throws {DivergedError} if this member is suspended and alone. */
+  conclude(isAlone: boolean): ReplayFinding {
     if (this.isCovered) this.accept();
-    if (this.changedAt === null || compare?.strict !== true) return this.finding;
-    const problem = describeDifference(this.difference, core.id);
-    throw new DivergedError(`${problem}. With \`compare: { strict: true }\`, the node does not start before that`);
+    if (this.isSuspended && isAlone) throw this.refusal([]);
+    return this.finding;
   }
 
   /** Call it when the final state at `index` has taken the place of the replay. */
@@ -83,22 +77,31 @@ export class ReplayCheck {
   }
 
   /**
-   * Ends the suspension, or returns the error with which the member must fail, or does neither. Only members that have answered
-   * count: one that has failed with the same edit must not let the next one through.
+   * Returns the error with which a suspended member must fail; null while its vote is needed. Only members that have
+   * answered count: one that has failed with the same edit must not let the next one through.
    */
   judge({ comparison: { changedReplays, outvoted }, heard, versions = {} }: Verdict): DivergedError | null {
-    const { core } = this.context.resolved;
-    const others = heard.members.filter((id) => id !== core.id);
+    const { fold, resolved } = this.context;
+    const others = heard.members.filter((id) => id !== resolved.core.id);
     const serving = others.filter((id) => !changedReplays.includes(id) && !outvoted.includes(id));
-    this.releaseIfMajority(others.filter((id) => changedReplays.includes(id)));
-    if (!this.isMajority(serving)) return null;
-    const oldVersion = Math.max(...serving.map((id) => versions[id] ?? core.versions?.machine ?? 0));
-    return new DivergedError(describeRefusedReplay(core.id, this.difference.index, serving, oldVersion));
+    const isAlone = membersOf(fold.current.membership.effective).length === 1;
+    return isAlone || this.isMajority(serving) ? this.refusal(serving, versions) : null;
   }
 
-  /** @param changed the other members whose replay has changed. */
-  releaseIfMajority(changed: readonly NodeId[]): void {
-    if (this.isMajority([this.context.resolved.core.id, ...changed])) this.isSuspended = false;
+  /** True if this member serves a changed replay, has changed that state since, and a majority has the same result. */
+  isBuiltOn({ digest }: SharedDigest, { comparison: { difference, unchecked }, heard }: Verdict): boolean {
+    if (this.isSuspended || digest === this.replayed || difference !== null) return false;
+    const equal = heard.members.filter((id) => !Object.hasOwn(unchecked, id));
+    return equal.includes(this.context.resolved.core.id) && this.isMajority(equal);
+  }
+
+  private refusal(serving: readonly NodeId[], versions: Verdict["versions"] = {}): DivergedError {
+    const { migrator, resolved } = this.context;
+    const { id, versions: own } = resolved.core;
+    const version =
+      serving.length === 0 ? (own?.machine ?? 0) : Math.max(...serving.map((each) => versions[each] ?? 0));
+    const isOfReducer = migrator?.isOfReducer === true;
+    return new DivergedError(describeRefusedReplay(id, this.difference.index, serving, isOfReducer ? version : null));
   }
 
   private isMajority(ids: readonly NodeId[]): boolean {

@@ -1,4 +1,4 @@
-import { type Comparable, type Page, StablePage } from "../../base/comparable.js";
+import { type Comparable, type Page, StablePage, type TimerDigests } from "../../base/comparable.js";
 import { isPromise } from "../../base/ports.js";
 import { Digest, type DigestCache, digestOf } from "../../base/codec/digest.js";
 import { msgpackCodec } from "../../base/codec/index.js";
@@ -22,7 +22,7 @@ export class Sample {
   readonly next: unknown;
   readonly isOfAnyVersion: boolean;
   private readonly hash: Digest;
-  private readonly timers: string | undefined;
+  private readonly timers: TimerDigests | undefined;
   /** The digest without the timers. */
   private ofState = "";
   private pauseAt = STEP_WORK;
@@ -51,11 +51,13 @@ export class Sample {
     return this.hash.text;
   }
 
-  /** Call it first. It also covers where the next page begins. */
-  *digest(): Steps<string> {
+  /** Call it first. Gives the digest of the page with each hash of its timers. Both cover where the next page begins. */
+  *digest(): Steps<TimerDigests> {
     yield* this.hashOf(this.place.value, this.place.ignored);
     this.ofState = this.next === undefined ? this.hash.text : digestOf([this.hash.text, this.next]).text;
-    return this.timers === undefined ? this.ofState : digestOf({ state: this.ofState, timers: this.timers }).text;
+    const withTimers = (timers: string | undefined): string =>
+      timers === undefined ? this.ofState : digestOf({ state: this.ofState, timers }).text;
+    return { byValue: withTimers(this.timers?.byValue), byBytes: withTimers(this.timers?.byBytes) };
   }
 
   *survey({ enter, low, high }: Extract<Request, { type: "survey" }>): Steps<Survey> {

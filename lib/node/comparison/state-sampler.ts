@@ -1,9 +1,9 @@
 import { type Comparable, NotYetComparable } from "../../base/comparable.js";
 import { messageOf } from "../../base/errors.js";
-import { type DigestCache, digestOf } from "../../base/codec/digest.js";
+import type { DigestCache } from "../../base/codec/digest.js";
 import { parsePattern } from "../../base/codec/path.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
-import type { SharedDigest } from "../engine/comparison/note.js";
+import { type OwnDigest, ownDigestOf } from "../engine/comparison/note.js";
 import type { Context } from "./context.js";
 import { type CheckAnswer, type Numbered, type Request, shortened } from "./messages.js";
 import { Sample, type Steps } from "./sample.js";
@@ -24,7 +24,7 @@ interface Effort {
 /** Shows this member's state to the leader: takes a sample at a check, and answers the requests about it. */
 export class StateSampler {
   /** This member's digest at the latest check of a whole state; null if that check has given none. */
-  digest: SharedDigest | null = null;
+  digest: OwnDigest | null = null;
   /** The index of the first check that this member has answered since its start. */
   firstIndex: LogIndex = Infinity;
   /** Null once the leader has moved on. The work on a sample ends with it. */
@@ -68,7 +68,7 @@ export class StateSampler {
   }
 
   /** Computes the digest of the state as it is during this call. Resolves with null unless it is one page. */
-  async digestAt(index: LogIndex): Promise<SharedDigest | null> {
+  async digestAt(index: LogIndex): Promise<OwnDigest | null> {
     const { comparable, resolved } = this.context;
     if (resolved.compare === null) return null;
     this.digest = null;
@@ -130,8 +130,8 @@ export class StateSampler {
       effort.workMs += clock.now() - startedAt;
       if (codec.encode({ type: "answer", term: 0, id: 0, answer: next, workMs: 0 }).length > MAX_NEXT_BYTES)
         throw new RangeError(`comparable() returned a \`next\` of more than ${MAX_NEXT_BYTES} bytes`);
-      const digest = await this.work(sample, sample.digest(), effort);
-      if (digest === null) return null;
+      const digests = await this.work(sample, sample.digest(), effort);
+      if (digests === null) return null;
       const { ofData } = sample;
       this.repeats = {
         ofData,
@@ -142,9 +142,10 @@ export class StateSampler {
           `comparable() returned ${MAX_REPEATS} equal pages in a row; its last page must have no \`next\``,
         );
       const scope = isOfAnyVersion ? "" : `version ${migrator?.pageVersion ?? resolved.core.versions?.machine ?? 0}`;
-      const rules = digestOf([scope, ignore.toSorted()]).text;
-      if (from === undefined && next === undefined) this.digest = { index, digest, rules };
-      return { kind: "digest", digest, scope, next };
+      const { byValue, byBytes } = digests;
+      if (from === undefined && next === undefined)
+        this.digest = ownDigestOf(index, digests, [scope, ignore.toSorted()]);
+      return { kind: "digest", digest: byBytes, byValue, scope, next };
     } catch (error) {
       effort.workMs = Math.max(effort.workMs, Math.min(clock.now() - startedAt, BUSY_NOTICE_MS));
       const reason = shortened(messageOf(error));

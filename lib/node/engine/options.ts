@@ -11,7 +11,7 @@ import { isValidId, type NodeId } from "../../core/entry.js";
 import { type CoreOptions, DEFAULT_CORE_OPTIONS } from "../../core/options.js";
 import { FORMAT } from "../../core/versions.js";
 import type { Reporter } from "../../events/reporter.js";
-import { type CompareOptions, compareOptionsOf, type ResolvedCompareOptions } from "./comparison/options.js";
+import { type CompareOptions, compareOptionsOf } from "./comparison/options.js";
 import type { TurnObserver } from "./turn-loop.js";
 
 /** The options of a node. Numeric options must be in the ranges that `RANGES` lists. */
@@ -173,7 +173,7 @@ export interface ResolvedOptions {
   /** Only what the user has set, because the defaults depend on the size of the state. */
   readonly snapshotPolicy: Partial<SnapshotPolicy> | null;
   /** Null if this node doesn't compare its state. */
-  readonly compare: ResolvedCompareOptions | null;
+  readonly compare: CompareOptions | null;
   readonly founding: "auto" | "manual";
   readonly clusterId: string;
   readonly runId: string;

@@ -5,6 +5,7 @@ import { CorruptLogError, OutdatedError, StorageError } from "../../base/errors.
 import type { RecoveredState, StorageIdentity } from "../../base/ports.js";
 import { findSnapshotDamage } from "../../base/snapshot-damage.js";
 import { holdsEntry } from "../../base/stored-commit.js";
+import { decodeConfiguration, membersOf } from "../../core/configuration.js";
 import type { Entries } from "../../core/entries.js";
 import type { LogIndex } from "../../core/entry.js";
 import { dueJump } from "../../core/index-jump.js";
@@ -90,10 +91,24 @@ export class Replay {
   }
 
   /**
+   * Decides what follows from a changed replay, as far as no other member has a say. Returns what the storage then holds.
+   * @throws {DivergedError} if the replay must not be served, and no other member needs this one's vote.
+   */
+  async conclude(stored: RecoveredState, inspector: Inspector): Promise<RecoveredState> {
+    const state = await this.keepFinalState(stored, inspector);
+    if (this.finding !== "contradictory") return state;
+    const entry = state.configurations.findLast(({ index }) => index > (state.snapshot?.configurationIndex ?? 0));
+    const configuration = entry ? decodeConfiguration(entry.payload) : state.snapshot?.configuration;
+    const isAlone = configuration !== undefined && membersOf(configuration).length === 1;
+    await inspector.resume({ ...this.note, digest: null, isAlone });
+    return state;
+  }
+
+  /**
    * If the replay of a sole member has changed, goes on from the state of its last stop, and saves that as a snapshot.
    * After a crash or an error, the next start begins again. Returns what the storage then holds.
    */
-  async keepFinalState(state: RecoveredState, inspector: Inspector): Promise<RecoveredState> {
+  private async keepFinalState(state: RecoveredState, inspector: Inspector): Promise<RecoveredState> {
     const { storage } = this.node;
     const slot = finalStateOf(storage);
     if (slot === undefined || this.note.digest === null || this.database !== null || this.outdated !== null)
@@ -205,7 +220,7 @@ export class Replay {
 
   /**
    * Resolves with true if the final state has taken the place of the replayed one. As a rule, it has the stored digest.
-   * But a run that has served a changed replay leaves the older digest, so that the old code can still repair the past.
+   * But a run that has served a changed replay may leave the older digest, so that the old code can still repair the past.
    * The final state of that run counts if yet another edit has followed.
    */
   private async restoreIfBetter(
@@ -220,7 +235,7 @@ export class Replay {
     if (stored === null && replayed === null) return false;
     const restored = await restoreFinalState(this.node, slot, inspector);
     if (replayed !== null && restored?.digest === replayed.digest) return false;
-    const isBetter = restored !== null && (stored === null || restored.digest === stored.digest);
+    const isBetter = restored !== null && (stored === null || restored.byRules[stored.rules] === stored.digest);
     const snapshot = this.damage === null ? state.snapshot : null;
     if (!isBetter) await this.reset();
     if (!isBetter && snapshot !== null) await this.restore(state);

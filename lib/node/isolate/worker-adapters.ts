@@ -16,7 +16,7 @@ import type { NodeId } from "../../core/entry.js";
 import { SeenRequests } from "../engine/calls/forwarded-requests.js";
 import { hasCommands } from "../engine/calls/joined-commands.js";
 import type { CommandRun } from "../engine/command-runs.js";
-import type { SharedDigest } from "../engine/comparison/note.js";
+import type { OwnDigest } from "../engine/comparison/note.js";
 import type { Delivery, Inspector, ReplayFinding, Resumption } from "../engine/comparison/port.js";
 import { APPLY_RUNS, type RemoteMachine } from "../engine/context.js";
 import type { ByteStreams } from "./byte-streams.js";
@@ -94,7 +94,7 @@ export class MachineProxy implements RemoteMachine, Inspector {
     return this.#whenDone(request);
   }
 
-  finalDigest(index: number): Promise<SharedDigest | null> {
+  finalDigest(index: number): Promise<OwnDigest | null> {
     const request = this.#nextRequest++;
     this.options.post({ type: "finalDigest", request, index });
     return this.#whenDone(request);

@@ -1,6 +1,8 @@
 import { type Observable, Subject } from "rxjs";
 import { digestOf } from "../../base/codec/digest.js";
+import { defaultCommandCodec } from "../../base/codec/index.js";
 import type { Hash } from "../../base/codec/rows.js";
+import type { TimerDigests } from "../../base/comparable.js";
 import { fieldsOf, isCount } from "../../base/fields.js";
 import { TIME_FORMAT } from "../../base/formats.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -55,9 +57,11 @@ export interface WillOwner {
   readonly isRenewing: boolean;
 }
 
-/** A timer with its hash and its place in the queue. `order` rises with each timer that is set. */
+/** A timer with its hashes and its place in the queue. `order` rises with each timer that is set. */
 interface Row extends Hash, Queued<Row> {
   readonly timer: Timer;
+  /** See `TimerDigests`. The row's own `high` and `low` are the hash by value. */
+  readonly byBytes: Hash;
 }
 
 type Replaced = readonly [name: string, row: Row | undefined];
@@ -111,7 +115,8 @@ export class TimerTable implements Timers {
   /** The wills by the id of their client. */
   private readonly wills = new Map<LogIndex, Set<Row>>();
   private readonly bytes: UserCounts;
-  private readonly sum = { high: 0, low: 0 };
+  private readonly sums = { byValue: { high: 0, low: 0 }, byBytes: { high: 0, low: 0 } };
+  private readonly actionCodec = defaultCommandCodec();
   private nextOrder = 0;
   /** What the running `attempt` has replaced; null outside of one. */
   private replaced: Replaced[] | null = null;
@@ -138,9 +143,21 @@ export class TimerTable implements Timers {
     return this.queue.first?.time ?? Infinity;
   }
 
-  /** Stands for all timers, in a comparison of states; undefined if there are none. */
-  get digest(): string | undefined {
-    return this.rows.size === 0 ? undefined : `${this.sum.high} ${this.sum.low}`;
+  /** Undefined if there are no timers. */
+  get digests(): TimerDigests | undefined {
+    const { byValue, byBytes } = this.sums;
+    return this.rows.size === 0 ? undefined : { byValue: textOf(byValue), byBytes: textOf(byBytes) };
+  }
+
+  /** The `byValue` of the timers after these edits. */
+  digestAfter(edits: readonly TimerEdit[]): string {
+    const sum = { ...this.sums.byValue };
+    for (const [name, payload] of edits) {
+      const row = this.rows.get(name) as Row;
+      addTo(sum, row, -1);
+      if (payload !== null) addTo(sum, this.rowOf({ ...row.timer, payload }, row.order), 1);
+    }
+    return textOf(sum);
   }
 
   get(name: string): Timer | undefined {
@@ -255,8 +272,14 @@ export class TimerTable implements Timers {
   }
 
   private rowOf(timer: Timer, order = this.nextOrder++): Row {
-    const { high, low } = digestOf([timer.name, timer.time, timer.user, timer.payload, timer.client?.id]);
-    return { timer, high, low, time: timer.time, order, previous: null, next: null };
+    const { name, time, user, payload, client } = timer;
+    const hashWith = (action: unknown): Hash => {
+      const { high, low } = digestOf([name, time, user, action, client?.id]);
+      return { high, low };
+    };
+    const byBytes = hashWith(payload);
+    const { high, low } = payload === null ? byBytes : hashWith(this.actionCodec.decode(payload));
+    return { timer, high, low, byBytes, time, order, previous: null, next: null };
   }
 
   private put(name: string, row: Row | undefined): void {
@@ -289,10 +312,19 @@ export class TimerTable implements Timers {
     if (wills?.delete(row) === true && wills.size === 0) this.wills.delete(client.id);
   }
 
-  private addToSum({ high, low }: Hash, sign: 1 | -1): void {
-    this.sum.high = (this.sum.high + sign * high) | 0;
-    this.sum.low = (this.sum.low + sign * low) | 0;
+  private addToSum(row: Row, sign: 1 | -1): void {
+    addTo(this.sums.byValue, row, sign);
+    addTo(this.sums.byBytes, row.byBytes, sign);
   }
+}
+
+function addTo(sum: { high: number; low: number }, { high, low }: Hash, sign: 1 | -1): void {
+  sum.high = (sum.high + sign * high) | 0;
+  sum.low = (sum.low + sign * low) | 0;
+}
+
+function textOf({ high, low }: Hash): string {
+  return `${high} ${low}`;
 }
 
 export function bytesOf({ name, user, payload }: Timer): number {

@@ -39,7 +39,6 @@ export interface Program<S, A> {
   readonly initial: S;
   readonly version?: number | undefined;
   readonly versionOf?: unknown;
-  readonly comparable?: unknown;
   readonly migrations?: Migrations | undefined;
   readonly stateCodec?: Codec<S> | undefined;
 }

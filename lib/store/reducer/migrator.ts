@@ -103,10 +103,6 @@ export class ReducerMigrator implements Migrator {
     return this.parts.machine.evolution.newest;
   }
 
-  get hasOwnComparable(): boolean {
-    return this.parts.machine.evolution.program.comparable !== undefined;
-  }
-
   get timelessAt(): LogIndex {
     return this.parts.machine.timelessAt();
   }

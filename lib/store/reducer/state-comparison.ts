@@ -1,5 +1,5 @@
 import { digestOf } from "../../base/codec/digest.js";
-import { NotYetComparable, type Page, StablePage } from "../../base/comparable.js";
+import { NotYetComparable, type Page, StablePage, type TimerDigests } from "../../base/comparable.js";
 import { stablePage } from "../../node/comparison/sample.js";
 import type { ReducerState } from "./reducer-state.js";
 import type { Evolving } from "./replicated-machine.js";
@@ -13,7 +13,7 @@ export function stateComparison<S, A>(
   const { journal } = held.recorder;
 
   /** The option `comparable` is of this program, so it gets the state in this program's shape. */
-  const pageOf = (of: S, version: number, from: unknown, ofTimers: string | undefined): Page => {
+  const pageOf = (of: S, version: number, from: unknown, ofTimers: TimerDigests | undefined): Page => {
     const page =
       comparable === undefined
         ? evolution.formOf(version).pageOf(of)
@@ -30,7 +30,11 @@ export function stateComparison<S, A>(
       // Such a page would change if `up` is corrected, and that is no difference.
       if (comparable !== undefined && evolution.pending !== null)
         throw new NotYetComparable("it waits for a migration");
-      const ofTables = journal.hasPipes ? digestOf([timers.digest, journal.comparable]).text : timers.digest;
+      const { digests } = timers;
+      const withPipes = (digest: string | undefined): string => digestOf([digest, journal.comparable]).text;
+      const ofTables = journal.hasPipes
+        ? { byValue: withPipes(digests?.byValue), byBytes: withPipes(digests?.byBytes) }
+        : digests;
       return pageOf(held.stored().state, evolution.version, from, ofTables);
     },
     comparableAfter(migration) {
@@ -38,7 +42,10 @@ export function stateComparison<S, A>(
         throw new RangeError(`migration ${migration} is not the next one`);
       const tried = migration === 0 ? held.stored().state : evolution.tryNext(held.stored().state);
       const edits = migration !== 0 && evolution.migratesTimers ? evolution.tryTimers(timers, held.index) : [];
-      const ofTimers = edits.length === 0 ? timers.digest : digestOf([timers.digest, edits]).text;
+      const ofTimers =
+        edits.length === 0
+          ? timers.digests
+          : { byValue: timers.digestAfter(edits), byBytes: digestOf([timers.digests?.byBytes, edits]).text };
       return (from) => pageOf(tried, migration === 0 ? evolution.version : migration, from, ofTimers);
     },
   };

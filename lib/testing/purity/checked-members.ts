@@ -4,7 +4,6 @@ import type { DivergedError } from "../../base/errors.js";
 import type { ParsedPeers } from "../../base/peers-option.js";
 import type { StateMachine } from "../../base/ports.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
-import { compareOptionsOf } from "../../node/engine/comparison/options.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { nodeOnAdapters, type OpenReplicatedOptions, openStore, type RaftNodeOptions } from "../../open/open.js";
 import { type Migrations, migrationProblems } from "../../store/reducer/migrations.js";
@@ -20,10 +19,8 @@ export class CheckedMembers {
   /** The last command that each member's database has got. */
   readonly #stored = new Map<NodeId, LogIndex>();
 
-  /** @param compare the option of the nodes, which refuse a wrong one. */
   constructor(compare: unknown) {
-    const options = compareOptionsOf({ compare, stateMachine: { comparable: () => undefined } }, []);
-    this.#check = options && new PurityCheck(options, (error) => (this.failure ??= error));
+    this.#check = PurityCheck.of(compare, (error) => (this.failure ??= error));
   }
 
   /** The action that all members should apply before the cluster closes; 0 unless a difference would fail the test. */

@@ -1,12 +1,13 @@
 import type { Comparable } from "../../base/comparable.js";
 import { DivergedError, messageOf } from "../../base/errors.js";
+import { fieldsOf } from "../../base/fields.js";
 import type { Committed } from "../../base/ports.js";
 import { warn } from "../../base/warning.js";
 import { parsePattern } from "../../base/codec/path.js";
 import { shortened } from "../../node/comparison/messages.js";
 import { preview } from "../../node/comparison/preview.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
-import type { CompareOptions } from "../../node/engine/comparison/options.js";
+import { type CompareOptions, compareOptionsOf } from "../../node/engine/comparison/options.js";
 import { shiftOf, withShiftedDate } from "./shifted-date.js";
 import { type Sighting, Sightings } from "./sightings.js";
 
@@ -34,7 +35,7 @@ export interface Run {
  * the difference, too, but later, and without the action. Test clusters and simulations have all members in one thread,
  * so this class compares each state with the first that any run has had at the same index.
  *
- * Without `strict` it only warns, and leaves out actions of a long test or on a large state, so that it changes no test.
+ * Unless the test sets `strict: true`, it only warns, and leaves out actions of a long test or on a large state, so that it changes no test.
  */
 export class PurityCheck {
   readonly isStrict: boolean;
@@ -46,8 +47,16 @@ export class PurityCheck {
   #starts = 0;
   #hasWarnedOfExcuse = false;
 
-  /** @param fail is called only with `strict`. */
-  constructor(
+  /**
+   * @param compare the option of the nodes, which refuse a wrong one. Returns null if they compare nothing.
+   * @param fail is called only if that option says `strict: true`, although that is the default of the nodes.
+   */
+  static of(compare: unknown, fail: (error: DivergedError) => void): PurityCheck | null {
+    const options = compareOptionsOf({ compare, stateMachine: { comparable: () => undefined } }, []);
+    return options && new PurityCheck({ ...options, strict: fieldsOf(compare)["strict"] === true }, fail);
+  }
+
+  private constructor(
     { strict, ignore }: CompareOptions,
     private readonly fail: (error: DivergedError) => void,
   ) {

@@ -1,6 +1,6 @@
 import { TimerTable } from "../../../lib/store/coordination/timer-table.js";
 import { Contexts, TIMER_BYTES } from "../../../lib/store/context.js";
-import { DivergedError, type ReducerContext, whileHolding, whileLeader } from "rxraft";
+import { DivergedError, type ReadOptions, type ReducerContext, whileHolding, whileLeader } from "rxraft";
 import { closeChunks } from "../../../lib/base/chunks.js";
 import { NO_NOTE, noteText, parseNote } from "../../../lib/node/engine/comparison/note.js";
 import { MemoryDisk } from "../../../lib/node/storage/memory.js";
@@ -19,8 +19,8 @@ const times = (factor: number, node = {}): Program => ({
   node,
 });
 
-async function backUp(cluster: RolloutCluster, id: string): Promise<void> {
-  const { meta, chunks } = await cluster.run(cluster.store(id).node.exportSnapshot());
+async function backUp(cluster: RolloutCluster, id: string, options: ReadOptions = {}): Promise<void> {
+  const { meta, chunks } = await cluster.run(cluster.store(id).node.exportSnapshot(options));
   let bytes = 0;
   for await (const { length } of chunks) bytes += length;
   await closeChunks(chunks);
@@ -46,12 +46,12 @@ const installers = (cluster: RolloutCluster) => cluster.eventsOf("SnapshotInstal
 afterEach(() => jest.restoreAllMocks());
 
 describe("a backup", () => {
-  it("of a changed replay warns, and leaves the repair possible", async () => {
+  it("of a changed replay that is served warns, and leaves the repair possible", async () => {
     const cluster = await RolloutCluster.started(times(1), {}, ["a"]);
     await cluster.dispatch(5);
     await cluster.settle();
     cluster.crash("a");
-    await cluster.start("a", times(100));
+    await cluster.start("a", times(100, { compare: { strict: false } }));
     await backUp(cluster, "a");
     await cluster.settle();
     expect(cluster.comparisonOf("a")?.changedReplays).toEqual(["a"]);
@@ -69,11 +69,24 @@ describe("a backup", () => {
     expect(cluster.states).toEqual([5, 5, 5]);
   });
 
-  it("warns on an outvoted member, and not on one of the majority", async () => {
+  it("of a suspended member must be asked for, and leaves the repair possible", async () => {
+    const cluster = await RolloutCluster.started(times(1), {}, ["a", "b"]);
+    await cluster.dispatch(5);
+    await cluster.settle();
+    await cluster.start("b", times(100));
+    await expect(backUp(cluster, "b")).rejects.toThrow(DivergedError);
+    await backUp(cluster, "b", { consistency: "stale" });
+    expect((await cluster.start("b", times(1))).state.value).toBe(5);
+  });
+
+  it("of an outvoted member must be asked for, and warns", async () => {
     const cluster = await RolloutCluster.started(times(1), { c: times(100) });
     await cluster.dispatch(5);
     await cluster.settle();
-    for (const id of cluster.ids) await backUp(cluster, id);
+    for (const id of ["a", "b"]) await backUp(cluster, id);
+    await expect(backUp(cluster, "c")).rejects.toThrow(DivergedError);
+    await expect(backUp(cluster, "c")).rejects.toThrow("consistency=stale");
+    await backUp(cluster, "c", { consistency: "stale" });
     await cluster.settle(100);
     expect(cluster.eventsOf("BackupInDoubt").map(({ nodeId }) => nodeId)).toEqual(["c"]);
     expect((await cluster.start("c", times(1))).state.value).toBe(5);
@@ -81,6 +94,24 @@ describe("a backup", () => {
 });
 
 describe("an outvoted member", () => {
+  it("answers none of the calls that began before it knew", async () => {
+    const cluster = await RolloutCluster.started(times(1), { c: times(100) });
+    await cluster.lead("a");
+    await cluster.dispatch(5);
+    const store = cluster.store("c");
+    const answers: { isOutvoted: boolean; outcome: unknown }[] = [];
+    const isOutvoted = () => cluster.comparisonOf("c")?.outvoted.includes("c") === true;
+    const note = (outcome: unknown) => void answers.push({ isOutvoted: isOutvoted(), outcome });
+    cluster.network.setFaults({ delayMs: [10, 10] });
+    while (!isOutvoted()) {
+      for (const call of [store.read(), store.dispatch(1)]) call.then(note, note);
+      await cluster.clock.advance(7);
+    }
+    await cluster.settle();
+    const late = answers.filter((each) => each.isOutvoted).map(({ outcome }) => (outcome as Error).name);
+    expect(new Set(late)).toEqual(new Set(["DivergedError", "ProposalIndeterminateError"]));
+  });
+
   it.each([
     [true, "stale", []],
     [false, "live", ["holder", "leader"]],

@@ -25,7 +25,7 @@ const wrongBy = (error: number): Program => ({
 const WRONG = wrongBy(1);
 const stamping = (id: string): Program => ({ ...RIGHT, reducer: (shop: Shop, action: Pay) => pay(shop, action, id) });
 const withOptions = (program: Program, node: object): Program => ({ ...program, node: { ...program.node, ...node } });
-const strict = (program: Program): Program => withOptions(program, { compare: { strict: true } });
+const lenient = (program: Program): Program => withOptions(program, { compare: { strict: false } });
 
 const ANN = { user: "ann", cents: 5 };
 const UNLUCKY = { user: "bob", cents: 13 };
@@ -141,8 +141,8 @@ describe("a difference", () => {
     expect(cluster.comparisonOf("c")).toMatchObject({ verdict: "differ", difference, outvoted: ["c"], equalIndex });
   });
 
-  it("leaves every member fit and serving by default", async () => {
-    const cluster = await RolloutCluster.started(RIGHT, { c: WRONG });
+  it("leaves every member fit and serving with strict: false", async () => {
+    const cluster = await RolloutCluster.started(lenient(RIGHT), { c: lenient(WRONG) });
     await cluster.dispatch(UNLUCKY);
     await cluster.settle();
     await cluster.run(cluster.store("c").dispatch(ANN));
@@ -224,9 +224,9 @@ describe("a difference", () => {
   });
 });
 
-describe("with `strict`", () => {
+describe("by default", () => {
   it("an outvoted member is unfit, hands over and refuses calls, also after a restart, until it is equal", async () => {
-    const cluster = await RolloutCluster.started(strict(RIGHT), { c: strict(WRONG) });
+    const cluster = await RolloutCluster.started(RIGHT, { c: WRONG });
     await cluster.lead("c");
     await cluster.dispatch(UNLUCKY);
     await cluster.settle();
@@ -242,17 +242,17 @@ describe("with `strict`", () => {
     await cluster.until(() => (cluster.store("c").state.value as Shop).total === 2);
 
     cluster.network.partition(["c"], ["a", "b"]);
-    await cluster.start("c", strict(WRONG));
+    await cluster.start("c", WRONG);
     await expectRefusals();
 
     cluster.network.heal();
-    await cluster.start("c", strict(RIGHT));
+    await cluster.start("c", RIGHT);
     await cluster.until(() => cluster.store("c").metrics.value.unfitReason === null);
     await cluster.run(cluster.store("c").dispatch(ANN));
   });
 
   it("all report and all serve if all three differ", async () => {
-    const cluster = await RolloutCluster.started(strict(RIGHT), { b: strict(wrongBy(1)), c: strict(wrongBy(2)) });
+    const cluster = await RolloutCluster.started(RIGHT, { b: wrongBy(1), c: wrongBy(2) });
     await cluster.dispatch(UNLUCKY);
     await cluster.settle();
     expect(cluster.eventsOf("StatesDiffer").map(({ groups }) => groups.length)).toEqual([3, 3, 3]);
@@ -261,12 +261,12 @@ describe("with `strict`", () => {
   });
 
   it("a changed replay refuses the start, until the code is put back", async () => {
-    const cluster = await RolloutCluster.started(strict(RIGHT));
+    const cluster = await RolloutCluster.started(RIGHT);
     await cluster.dispatch(UNLUCKY);
     await cluster.settle();
-    await expect(cluster.start("c", strict(WRONG))).rejects.toThrow(DivergedError);
-    await expect(cluster.start("c", strict(WRONG))).rejects.toThrow("has led to another state");
-    await cluster.start("c", strict(RIGHT));
+    await expect(cluster.start("c", WRONG)).rejects.toThrow(DivergedError);
+    await expect(cluster.start("c", WRONG)).rejects.toThrow("has led to another state");
+    await cluster.start("c", RIGHT);
     expect(cluster.states[2]).toEqual(cluster.states[0]);
   });
 });
@@ -284,8 +284,7 @@ describe("a replay that gives another state, with strict: false,", () => {
     const cluster = await single();
     await cluster.start("a", withOptions(EDITED, { compare, reporter: undefined }));
     expect(cluster.warnings).toEqual([expect.stringContaining("has led to another state")]);
-    expect(cluster.warnings[0]).toContain("Put the code back and restart, before a snapshot");
-    await cluster.dispatch(ANN);
+    expect(cluster.warnings[0]).toContain("Going back to the old code loses the actions");
     await cluster.settle();
     expect(cluster.comparisonOf("a")).toMatchObject({ verdict: "differ", changedReplays: ["a"] });
 
@@ -296,6 +295,18 @@ describe("a replay that gives another state, with strict: false,", () => {
     await cluster.settle();
     expect(cluster.warnings).toHaveLength(2);
     expect(cluster.comparisonOf("a")?.verdict).toBe("equal");
+  });
+
+  it("is not refused later, but the old code is, once an action has built on it", async () => {
+    const cluster = await single();
+    await cluster.start("a", EDITED);
+    await cluster.settle();
+    await cluster.start("a", WRONG);
+    await cluster.dispatch(ANN);
+    await cluster.settle();
+    cluster.crash("a");
+    await expect(cluster.start("a", RIGHT)).rejects.toThrow(DivergedError);
+    expect((await cluster.start("a", WRONG)).state.value).toMatchObject({ total: 2, users: { bob: { cents: 14 } } });
   });
 
   it("is noticed after a crash, too", async () => {
@@ -324,7 +335,7 @@ describe("a replay that gives another state, with strict: false,", () => {
   });
 
   it("has no vote, so halfway through the deployment of an edited reducer the old member is not outvoted", async () => {
-    const cluster = await RolloutCluster.started(strict(RIGHT));
+    const cluster = await RolloutCluster.started(RIGHT);
     await cluster.dispatch(UNLUCKY);
     await cluster.settle();
     await cluster.rollOut(EDITED, ["a", "b"]);

@@ -1,4 +1,4 @@
-import { DivergedError, TimeoutError, whileLeader } from "rxraft";
+import { DivergedError, whileLeader } from "rxraft";
 import { NO_NOTE, noteText, parseNote } from "../../../lib/node/engine/comparison/note.js";
 import { MemoryDisk, MemoryStorage } from "../../../lib/node/storage/memory.js";
 import { defined } from "../../support/defined.js";
@@ -58,7 +58,7 @@ describe("an edited reducer in a cluster", () => {
     const start = cluster.start("a", { ...limit(2), version: 1 });
     await expect(start).rejects.toThrow("version: 1, versionOf: () => 0, migrations: { 1: { before: oldReducer, up:");
     await expect(start).rejects.toThrow("strict: false");
-    await expect(start).rejects.toThrow(/version of Node\.js.*order of the keys in a timer's action/);
+    await expect(start).rejects.toThrow(/not deterministic.*version of Node\.js.*edited `comparable`.*start empty/);
     const migrations = { 1: { before: booking(1), up: (state: unknown) => state } };
     await cluster.rollOut({ ...limit(2), version: 1, versionOf: () => 0, migrations });
     await cluster.settle();
@@ -77,7 +77,7 @@ describe("an edited reducer in a cluster", () => {
     await cluster.run(cluster.store("c").dispatch(["cat", "d3"]));
     for (const call of [() => edited.dispatch(["ann", "d4"]), () => edited.read({ consistency: "stale" })]) {
       const outcome = cluster.run(call());
-      await expect(outcome).rejects.toThrow(TimeoutError);
+      await expect(outcome).rejects.toThrow(DivergedError);
       await expect(outcome).rejects.toThrow("b serves nothing");
     }
     await expect(cluster.run(edited.node.takeSnapshot())).rejects.toThrow(DivergedError);
@@ -91,10 +91,51 @@ describe("an edited reducer in a cluster", () => {
     expect(await cluster.run(cluster.store("a").read())).toEqual({ ...BOOKED, d3: "cat" });
   });
 
-  it("is not suspected of a member whose `comparable` was edited", async () => {
+  it("is suspected of a member whose `comparable` was edited, unless `version` is raised", async () => {
     const cluster = await booked(undefined, { ...limit(1), comparable: (desks: unknown) => ({ data: desks }) });
-    await cluster.rollOut({ ...limit(1), comparable: (desks: unknown) => ({ data: [desks] }) });
+    const edited = { ...limit(1), comparable: (desks: unknown) => ({ data: [desks] }) };
+    await expect(cluster.start("a", edited)).rejects.toThrow("If only `comparable` was edited, raise `version`");
+    await cluster.rollOut({ ...edited, version: 1, versionOf: () => 0 });
     expect(cluster.states).toEqual(Array(3).fill(BOOKED));
+  });
+
+  describe("on all members at once", () => {
+    async function restartAll(cluster: RolloutCluster, program: Program) {
+      for (const id of cluster.ids) await cluster.stop(id);
+      for (const id of cluster.ids) await cluster.start(id, program);
+      await cluster.settle();
+    }
+    const readAll = (cluster: RolloutCluster) => cluster.run(Promise.all(cluster.running.map((each) => each.read())));
+
+    it("shows the replayed state to nobody, at any start", async () => {
+      const cluster = await booked();
+      for (let start = 0; start < 2; start += 1) {
+        await restartAll(cluster, limit(2));
+        for (const store of cluster.running) {
+          const seen = jest.fn();
+          store.state.subscribe(seen);
+          store.transitions.subscribe(seen);
+          await expect(cluster.run(store.read())).rejects.toThrow(DivergedError);
+          await expect(cluster.run(store.dispatch(["cat", "d3"]))).rejects.toThrow(/old code.*strict: false/);
+          expect(() => store.state.value as unknown).toThrow(DivergedError);
+          expect(seen).not.toHaveBeenCalled();
+        }
+      }
+    });
+
+    const migrations = { 1: { before: booking(1), up: (state: unknown) => state } };
+    it.each([
+      ["the old code", limit(1), BOOKED],
+      ["a migration", { ...limit(2), version: 1, migrations }, BOOKED],
+      ["strict: false", limit(2, LENIENT), REWRITTEN],
+    ])("ends with %s, and no later start is refused", async (_, program, state) => {
+      const cluster = await booked();
+      await restartAll(cluster, limit(2));
+      await restartAll(cluster, program);
+      expect(await readAll(cluster)).toEqual(Array(3).fill(state));
+      await restartAll(cluster, { ...program, node: {} });
+      expect(await readAll(cluster)).toEqual(Array(3).fill(state));
+    });
   });
 
   it("serves the replayed state with strict: false", async () => {
@@ -102,13 +143,19 @@ describe("an edited reducer in a cluster", () => {
     expect(await cluster.run((await cluster.start("a", limit(2, LENIENT))).read())).toEqual(REWRITTEN);
   });
 
-  it("only warns if an earlier release has stored the digest", async () => {
+  it.each(["1 0 ", "1 0 0"])("only warns if an earlier release may have served it: %j", async (beginning) => {
     const cluster = await booked();
     await cluster.stop("a");
     const image = imageOf(cluster, "a");
-    image.commit = { ...defined(image.commit), note: defined(image.commit?.note).replace(/^1 0 00/, "1 0 ") };
+    image.commit = { ...defined(image.commit), note: defined(image.commit?.note).replace(/^1 0 00/, beginning) };
     expect(await cluster.run((await cluster.start("a", limit(2))).read())).toEqual(REWRITTEN);
     expect(cluster.warnings[0]).toContain("has led to another state");
+  });
+
+  it("only warns if it may have been served with `compare: false`", async () => {
+    const cluster = await booked();
+    await cluster.start("a", limit(2, { compare: false }));
+    expect(await cluster.run((await cluster.start("a", limit(2))).read())).toEqual(REWRITTEN);
   });
 
   it("is known by a note that earlier releases read", () => {
@@ -122,18 +169,21 @@ describe("an edited reducer in a cluster", () => {
 describe("a reducer that reads the date", () => {
   const on = (day: string): Program => ({ initial: [], reducer: (days: string[]) => [...days, day] });
 
-  it.each([[["a", "b", "c"]], [["a", "b"]]])("serves and warns when %j come back from a power cut", async (ids) => {
+  it.each([[["a", "b", "c"]], [["a", "b"]]])("suspends %j after a power cut, until strict: false", async (ids) => {
     const cluster = await booked(undefined, on("monday"));
     for (const id of cluster.ids) cluster.crash(id);
-    const early = (await cluster.start("a", on("tuesday"))).dispatch(null, { timeoutMs: 30_000 });
-    for (const id of ids.slice(1)) await cluster.start(id, on("tuesday"));
-    await cluster.run(early);
+    for (const id of ids) await cluster.start(id, on("tuesday"));
+    await cluster.settle();
+    for (const id of ids) await expect(cluster.run(cluster.store(id).read())).rejects.toThrow(DivergedError);
+
+    for (const id of ids) await cluster.start(id, { ...on("tuesday"), node: LENIENT });
+    await cluster.dispatch(null);
+    for (const id of ids) await cluster.run(cluster.store(id).node.takeSnapshot());
+    await cluster.rollOut(on("wednesday"), ids);
     for (const id of ids) expect(await cluster.run(cluster.store(id).read())).toHaveLength(4);
-    expect(cluster.eventsOf("StatesDiffer").map(({ nodeId }) => nodeId)).toEqual(ids);
-    expect(ids.map((id) => cluster.store(id).connection.value)).toEqual(ids.map(() => "live"));
   });
 
-  it("only warns if the members have agreed once by chance, and then differed", async () => {
+  it("is refused even if the members have differed since they last agreed", async () => {
     const by = (id: string, first: string): Program => ({
       initial: "",
       reducer: (all: string) => (all ? all + id : first),
@@ -143,8 +193,7 @@ describe("a reducer that reads the date", () => {
       await cluster.dispatch(action);
       await cluster.settle(3_000);
     }
-    expect(await cluster.run((await cluster.start("a", by("a", "2"))).read())).toBe("2a");
-    expect(cluster.comparisonOf("a")?.changedReplays).toEqual(["a"]);
+    await expect(cluster.start("a", by("a", "2"))).rejects.toThrow(DivergedError);
   });
 });
 
@@ -168,12 +217,12 @@ describe("an edited reducer of a sole member", () => {
     expect((await cluster.start("a", limit(2))).state.value).toEqual(BOOKED);
   });
 
-  it("says what the old code would lose after a crash, and lets it repair the past", async () => {
+  it("does not start after a crash, and the old code has lost nothing", async () => {
     const cluster = await booked(["a"]);
     await cluster.start("a", limit(1));
     cluster.crash("a");
-    expect(await cluster.run((await cluster.start("a", limit(2))).read())).toEqual(REWRITTEN);
-    expect(cluster.warnings).toEqual([expect.stringContaining("those that only the new code accepts are lost")]);
+    await expect(cluster.start("a", limit(2))).rejects.toThrow(DivergedError);
+    await expect(cluster.start("a", limit(2))).rejects.toThrow("version: 1, versionOf: () => 0, migrations");
     expect((await cluster.start("a", limit(1))).state.value).toEqual(BOOKED);
   });
 
@@ -191,24 +240,21 @@ describe("an edited reducer of a sole member", () => {
   it("keeps what it has served after a changed replay if another edit follows", async () => {
     const cluster = await booked(["a"]);
     cluster.crash("a");
-    await cluster.start("a", limit(2));
+    await cluster.start("a", limit(2, LENIENT));
     for (const user of ["ann", "cat"]) await Promise.allSettled([cluster.dispatch([user, "d3"])]);
     await cluster.rollOut(limit(2));
     expect(imageOf(cluster, "a").snapshot).toBeNull();
     expect((await cluster.start("a", limit(3))).state.value).toEqual({ ...REWRITTEN, d3: "cat" });
   });
 
-  it.each([
-    ["puts off snapshots after a crash", "1 0 0", false],
-    ["follows its snapshot policy if an earlier release has stored the digest", "1 0 ", true],
-  ])("%s", async (_, beginning, hasSnapshot) => {
+  it("puts off snapshots if it serves a changed replay that an earlier release may have served", async () => {
     const cluster = await booked(["a"]);
     cluster.crash("a");
     const image = imageOf(cluster, "a");
-    image.commit = { ...defined(image.commit), note: defined(image.commit?.note).replace(/^1 0 0/, beginning) };
+    image.commit = { ...defined(image.commit), note: defined(image.commit?.note).replace(/^1 0 00/, "1 0 0") };
     await cluster.start("a", limit(2, { snapshotPolicy: { entries: 20 } }));
     for (let n = 0; n < 30; n += 1) await cluster.dispatch([`u${n}`, `e${n}`]);
-    expect(image.snapshot !== null).toBe(hasSnapshot);
+    expect(image.snapshot).toBeNull();
   });
 
   it("gives up on a final state that takes too long, within a second", async () => {

@@ -88,9 +88,8 @@ describe.each([
     expect([store.state.value, codes()]).toEqual([REWRITTEN, ["RXRAFT_STATES_DIFFER"]]);
   });
 
-  it("still has its state after strict: true has refused the start", async () => {
-    await expect(open(2, { compare: { strict: true } })).rejects.toThrow(DivergedError);
-    await using store = await open(2);
+  it("keeps its state with strict: true, which is the default", async () => {
+    await using store = await open(2, { compare: { strict: true } });
     expect(store.state.value).toEqual(BOOKED);
   });
 });
@@ -111,8 +110,9 @@ describe("the file of the final state", () => {
     const file = join(dataDir, "final-state");
     const bytes = readFileSync(file);
     writeFileSync(file, Uint8Array.from(bytes).with(at, ~(bytes.at(at) ?? 0)));
-    await using store = await open(2);
-    expect([await store.read(), codes()]).toEqual([REWRITTEN, ["RXRAFT_STATES_DIFFER"]]);
+    await expect(open(2)).rejects.toThrow(DivergedError);
+    await using store = await open(1);
+    expect([await store.read(), codes()]).toEqual([BOOKED, []]);
   });
 
   it("reports no edit if a snapshot of the same state was finished during the stop", async () => {

@@ -91,6 +91,46 @@ describe.each(Object.entries(KINDS))("a state machine %s with `comparable`", (_,
   });
 });
 
+describe("an edited state machine", () => {
+  const edited = (suffix: string): Machine => {
+    const list = new ListMachine();
+    const apply = list.apply.bind(list);
+    return Object.assign(list, {
+      apply: (batch: Parameters<Machine["apply"]>[0]) =>
+        apply(batch.map((each) => ({ ...each, command: each.command + suffix }))),
+      comparable: () => ({ data: list.words }),
+    });
+  };
+  async function restarted(ids: string[], stateMachine: () => Machine, options = {}, cluster?: MemoryCluster) {
+    if (cluster === undefined) {
+      cluster = new MemoryCluster({ ids });
+      for (const id of ids) await cluster.start(id, { stateMachine: edited("") });
+      await (await cluster.leader()).node.propose("paid");
+      await cluster.advance(5_000);
+    }
+    await cluster.stop();
+    for (const id of ids) await cluster.start(id, { stateMachine: stateMachine(), ...options });
+    await cluster.advance(5_000);
+    return cluster;
+  }
+
+  it("does not start on a sole member", async () => {
+    await expect(restarted(["a"], () => edited("!"))).rejects.toThrow(DivergedError);
+  });
+
+  it.each([
+    ["the old code", "", {}],
+    ["strict: false", "!", { compare: { strict: false } }],
+  ])("serves nothing on any of three members, until they have %s", async (_, suffix, options) => {
+    const ids = ["a", "b", "c"];
+    const cluster = await restarted(ids, () => edited("!"));
+    for (const id of ids) await expect(cluster.node(id).read("")).rejects.toThrow(DivergedError);
+    await restarted(ids, () => edited(suffix), options, cluster);
+    expect(await (await cluster.leader()).node.read("")).toEqual([`paid${suffix}`]);
+    await cluster.stop();
+  });
+});
+
 describe.each([true, false])("a store on files, with `isolate: %p`", (isolate) => {
   let dataDir: string;
   beforeEach(() => void (dataDir = temporaryDirectory()));
@@ -103,12 +143,11 @@ describe.each([true, false])("a store on files, with `isolate: %p`", (isolate) =
       initial: 0,
     });
 
-  it("reports an edited reducer at its start; with `strict`, only the old one starts", async () => {
+  it("serves and reports an edited reducer with strict: false, and lets the old one start afterwards", async () => {
     const first = await open(1);
     await first.dispatch(2);
     await first.stop();
 
-    await expect(open(2, { compare: { strict: true } })).rejects.toThrow(DivergedError);
     const events: RaftEvent[] = [];
     const edited = await open(2, {
       compare: { strict: false },
@@ -119,7 +158,7 @@ describe.each([true, false])("a store on files, with `isolate: %p`", (isolate) =
     expect(events.filter(({ type }) => type === "StatesDiffer")).toMatchObject([{ isReplay: true }]);
     expect(warnings).toEqual([expect.stringContaining("has led to another state")]);
 
-    await using old = await open(1, { compare: { strict: true } });
+    await using old = await open(1);
     expect(await old.read()).toBe(2);
   });
 

@@ -1,4 +1,5 @@
 import fc from "fast-check";
+import { msgpackCodec } from "rxraft";
 import { bytesOf, type Timer, TimerTable } from "../../../lib/store/coordination/timer-table.js";
 
 const CAPACITY = { all: 24_000, ofUser: 10_000 };
@@ -6,7 +7,7 @@ const CAPACITY = { all: 24_000, ofUser: 10_000 };
 const names = fc.nat(80).map(String);
 /** A timer is due `afterMs` after its step. Most come in the order of firing. */
 const delays = fc.oneof({ arbitrary: fc.constant(50), weight: 4 }, fc.nat(100), fc.constant(Infinity));
-const payload = fc.uint8Array({ maxLength: 200, size: "max" });
+const payload = fc.uint8Array({ maxLength: 200, size: "max" }).map((bytes) => msgpackCodec().encode(bytes));
 const changes = fc.oneof(
   { weight: 5, arbitrary: fc.record({ name: names, afterMs: delays, user: fc.constantFrom("", "ann"), payload }) },
   fc.record({ name: names }),
@@ -24,10 +25,10 @@ function limitOf(timers: readonly Timer[], user: string): string | null {
   return total(timers) > CAPACITY.all ? "all" : null;
 }
 
-function digestOf(timers: readonly Timer[]): string | undefined {
+function digestOf(timers: readonly Timer[]) {
   const table = new TimerTable(CAPACITY);
   table.restore(timers);
-  return table.digest;
+  return table.digests;
 }
 
 test("timers fire by their time and then in the order of setting, however they are replaced, refused and undone", () => {
@@ -69,7 +70,7 @@ test("timers fire by their time and then in the order of setting, however they a
       expect(table.nextTime).toBe(model[0]?.time ?? Infinity);
     }
     expect(table.view()).toEqual(model);
-    expect([table.size, table.digest]).toEqual([model.length, digestOf(model)]);
+    expect([table.size, table.digests]).toEqual([model.length, digestOf(model)]);
   });
   fc.assert(property, { numRuns: 12, seed: 1 });
   expect(limits).toEqual(new Set([null, "all", "ofUser"]));

@@ -91,7 +91,8 @@ export const STATE_CASES: Cases<typeof STATE_PROBLEMS> = {
     await seesHealth(await restarted(cluster, "c", NOTES));
 
     for (const id of "abc") await cluster.stop(id);
-    expect((await sees(await restarted(cluster, "abc", SHOUTED_NOTES), "cluster")).message).toContain("on a, b, c:");
+    const lenient = { ...SHOUTED_NOTES, node: { compare: { strict: false } } };
+    expect((await sees(await restarted(cluster, "abc", lenient), "cluster")).message).toContain("on a, b, c:");
     for (const { node } of cluster.running) await cluster.run(node.takeSnapshot());
     await cluster.settle();
     await seesHealth(cluster.running);

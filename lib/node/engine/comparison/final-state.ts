@@ -6,7 +6,7 @@ import type { SnapshotMeta } from "../../../core/messages.js";
 import type { NodeContext } from "../context.js";
 import { restoreMachine } from "../restore.js";
 import type { SnapshotKeeper } from "../snapshots/keeper.js";
-import type { SharedDigest } from "./note.js";
+import type { OwnDigest, SharedDigest } from "./note.js";
 import type { Inspector } from "./port.js";
 
 /** With the removal of an unfinished file, a stop takes at most a second more. */
@@ -16,7 +16,7 @@ const SHARE_OF_FREE_SPACE = 1 / 4;
 
 /**
  * Saves the state of a sole member that stops, so that its next start can keep it if the reducer was edited meanwhile
- * (`Replay.keepFinalState`). Never rejects: the log has all data, and without this state a changed replay warns.
+ * (`Replay.keepFinalState`). Never rejects: the log has all data, and without this state a changed replay is refused.
  */
 export async function saveFinalState(
   { clock, core, stateMachine, storage }: Pick<NodeContext, "clock" | "core" | "stateMachine" | "storage">,
@@ -80,14 +80,14 @@ export async function finalMetaIn(slot: FinalStateSlot): Promise<SnapshotMeta | 
 
 /**
  * Gives the state machine the final state, and resolves with its digest. Resolves with null if it is damaged, or if the
- * program can't decode it any more. The warning of a changed replay follows then.
+ * program can't decode it any more. The changed replay is refused then.
  * @throws {StorageError} because the disk may work at the next start.
  */
 export async function restoreFinalState(
   { clock, stateMachine }: Pick<NodeContext, "clock" | "stateMachine">,
   slot: FinalStateSlot,
   inspector: Inspector,
-): Promise<SharedDigest | null> {
+): Promise<OwnDigest | null> {
   const final = await slot.read();
   if (final === null) return null;
   try {

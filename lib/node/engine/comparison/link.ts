@@ -1,5 +1,5 @@
 import { isEqual } from "../../../base/codec/patch.js";
-import { DivergedError, NotLeaderError } from "../../../base/errors.js";
+import { DivergedError } from "../../../base/errors.js";
 import type { ForwardReply, ForwardRequest } from "../../../base/ports.js";
 import { requestOn } from "../../../base/side-channels.js";
 import { isMember } from "../../../core/configuration.js";
@@ -12,7 +12,7 @@ import type { TurnLoop } from "../turn-loop.js";
 import { type Note, noteText, type SharedDigest } from "./note.js";
 import type { ComparisonOrder, Inspector, ReplayFinding, Standing } from "./port.js";
 import { NO_STANDING, type SnapshotSources } from "./sources.js";
-import { describeSuspension } from "../../../events/comparison-text.js";
+import { describeOutvoted, describeSuspension } from "../../../events/comparison-text.js";
 
 /** A message begins with `TAG`, and the index of its check as a float64; 0 if it is no check. */
 const HEAD_BYTES = 9;
@@ -66,7 +66,6 @@ export class ComparisonLink {
   ) {
     this.noteText = noteText(note);
     this.startedAt = node.clock.now();
-    parts.sources.isDigestOfEarlierRelease = note.digest?.isBinding === undefined;
     this.isEmpty = parts.inspector !== null && node.core.lastIndex === 0;
     const replay = { isReplayChanged: finding !== "unchanged", isSuspended: finding === "contradictory" };
     parts.sources.follow({ ...NO_STANDING, ...replay, isOutvoted: note.isOutvoted });
@@ -87,9 +86,9 @@ export class ComparisonLink {
     return this.parts.sources.isSuspended && this.node.clock.now() - this.startedAt < SNAPSHOT_DELAY_MS;
   }
 
-  /** After a changed replay, the older digest stays, so that a start with the old code is known as a repair. */
+  /** After a changed replay, only a check replaces the digest (`ReplayCheck.isBuiltOn`). */
   rememberFinal(digest: SharedDigest): void {
-    if (!this.parts.sources.isReplayChanged) this.remember({ ...this.note, digest: { ...digest, isBinding: true } });
+    if (!this.parts.sources.isReplayChanged) this.remember({ ...this.note, digest });
   }
 
   carryOut(order: ComparisonOrder): void {
@@ -216,11 +215,7 @@ export class ComparisonLink {
 
   private follow(standing: Standing): void {
     const differedThrough = Math.max(standing.differedThrough, this.note.differedThrough);
-    const wasSuspended = this.parts.sources.isSuspended;
     this.parts.sources.follow({ ...standing, differedThrough });
-    if (wasSuspended && !standing.isSuspended) this.noteChange();
-    // Once a changed replay is served, the old code would lose writes too. So no later start is refused for it.
-    if (standing.isReplayChanged && !standing.isSuspended) this.unbind();
     this.remember({ ...this.note, isOutvoted: standing.isOutvoted, differedThrough });
   }
 
@@ -234,22 +229,14 @@ export class ComparisonLink {
     if (text === this.noteText) return;
     this.noteText = text;
     this.note = note;
-    this.noteChange();
-  }
-
-  private noteChange(): void {
     this.refuseCallsIfUnfit();
     this.parts.onNote();
   }
 
   private refuseCallsIfUnfit(): void {
-    // A suspension may end soon, so its callers get an error after which they wait, or try another member.
-    if (this.parts.sources.isSuspended)
-      return this.parts.calls.refuseDiverged(new NotLeaderError(null, null, describeSuspension(this.node.core.id)));
-    const advice =
-      this.parts.versionConflict() ??
-      "use another member, run `rxraft compare`, and put the code back or replace this node";
-    const message = `a majority has another state than ${this.node.core.id}, so this node refuses calls; ${advice}`;
-    this.parts.calls.refuseDiverged(this.trouble === "outvoted" ? new DivergedError(message) : null);
+    const { calls, sources, versionConflict } = this.parts;
+    const { id } = this.node.core;
+    const message = sources.isSuspended ? describeSuspension(id) : describeOutvoted(id, versionConflict());
+    calls.refuseDiverged(this.trouble === "outvoted" ? new DivergedError(message) : null);
   }
 }

@@ -1,3 +1,5 @@
+import { digestOf } from "../../../base/codec/digest.js";
+import type { TimerDigests } from "../../../base/comparable.js";
 import type { LogIndex } from "../../../core/entry.js";
 
 /** The digest of the whole state at an index, on which a majority has agreed. */
@@ -6,11 +8,20 @@ export interface SharedDigest {
   readonly digest: string;
   /** Stands for all that the digest depends on besides the state, such as the option `ignore`. */
   readonly rules: string;
-  /**
-   * True if a replay that misses it must not be served: several members have agreed on it, or it belongs to the final
-   * state of a sole member. Otherwise such a replay only warns. Missing if an earlier release has stored it.
-   */
-  readonly isBinding?: boolean;
+  /** False once a replay that misses it has been served. Such a replay is not refused later, and only warns. */
+  readonly isBinding: boolean;
+}
+
+/** The digest of this member's state. It can be stored, and compared with a stored one of either hash of the timers. */
+export interface OwnDigest extends SharedDigest {
+  readonly byRules: Readonly<Record<string, string>>;
+}
+
+/** A state with timers is stored under rules that rxraft 0.8.0 doesn't know, so that a rollback doesn't misread it. */
+export function ownDigestOf(index: LogIndex, { byValue, byBytes }: TimerDigests, basis: readonly unknown[]): OwnDigest {
+  const [ofValues, ofBytes] = [digestOf([...basis, "timers by value"]).text, digestOf(basis).text];
+  const rules = byValue === byBytes ? ofBytes : ofValues;
+  return { index, digest: byValue, rules, isBinding: true, byRules: { [ofValues]: byValue, [ofBytes]: byBytes } };
 }
 
 /** What a node remembers of its checks across a restart. Storage keeps it as text, beside the commit index. */
@@ -28,8 +39,7 @@ export const NO_NOTE: Note = Object.freeze({ digest: null, isOutvoted: false, is
 /**
  * Version 2 has `isNew` and `differedThrough` in front. A note that needs neither keeps version 1, which 0.2.0 reads.
  *
- * Leading zeros of the index stand for `isBinding`: one for false, two for true. So earlier releases still read the note,
- * and write it back without that mark. It must not outlast their run, in which they may have served a changed replay.
+ * Leading zeros of the index stand for `isBinding`: two for true, and fewer for false.
  */
 const TEXT = /^(?:1|2 ([01]) (\d{1,16})) ([01])(?: (0{0,2})(\d{1,16}) ([\da-f]{16}) ([\da-f]{16}))?$/;
 
@@ -37,7 +47,7 @@ const TEXT = /^(?:1|2 ([01]) (\d{1,16})) ([01])(?: (0{0,2})(\d{1,16}) ([\da-f]{1
 export function noteText({ digest, isOutvoted, isNew, differedThrough }: Note): string | undefined {
   const head = isNew || differedThrough > 0 ? [2, Number(isNew), differedThrough] : [1];
   if (digest === null && !isOutvoted && head.length === 1) return undefined;
-  const mark = digest?.isBinding === undefined ? "" : digest.isBinding ? "00" : "0";
+  const mark = digest?.isBinding === true ? "00" : "0";
   const tail = digest === null ? [] : [`${mark}${digest.index}`, digest.digest, digest.rules];
   return [...head, Number(isOutvoted), ...tail].join(" ");
 }
@@ -47,10 +57,7 @@ export function parseNote(text: string | undefined): Note | null {
   const [, isNew, differedThrough = "0", outvoted, mark, index, digest = "", rules = ""] = TEXT.exec(text ?? "") ?? [];
   if (outvoted === undefined) return null;
   return {
-    digest:
-      index === undefined
-        ? null
-        : { index: Number(index), digest, rules, ...(mark !== "" && { isBinding: mark === "00" }) },
+    digest: index === undefined ? null : { index: Number(index), digest, rules, isBinding: mark === "00" },
     isOutvoted: outvoted === "1",
     isNew: isNew === "1",
     differedThrough: Number(differedThrough),

@@ -7,18 +7,12 @@ import { isRecord } from "../../../core/is-record.js";
 /** How a node compares its state. */
 export interface CompareOptions {
   /**
-   * With true, a member that has diverged from the majority is unfit and refuses calls, and a node does not start if its
-   * log leads to another state than before the restart. With false, every difference is only reported. If it is not set,
-   * differences are reported, and an edited reducer is kept from changing the past.
+   * By default, a member serves nothing while a majority has another state, or if its log leads to another state than
+   * before its restart. With false, it goes on serving, and only reports that.
    */
   readonly strict: boolean;
   /** Paths whose values may differ, such as `state.users.*.seenAt`. The list of the leader counts. */
   readonly ignore: readonly string[];
-}
-
-export interface ResolvedCompareOptions extends CompareOptions {
-  /** True if the program has set `strict` to false. */
-  readonly isLenient: boolean;
 }
 
 /** The list travels with each check. */
@@ -29,7 +23,7 @@ const MAX_PATH_LENGTH = 200;
 export function compareOptionsOf(
   { compare, stateMachine }: { readonly compare?: unknown; readonly stateMachine?: object },
   problems: ConfigProblem[],
-): ResolvedCompareOptions | null {
+): CompareOptions | null {
   const refuse = (option: string, value: unknown, allowed: string): null => {
     problems.push({ option, value, allowed });
     return null;
@@ -40,16 +34,16 @@ export function compareOptionsOf(
       ? null
       : refuse("compare", compare, "only false, unless the state machine has the method comparable()");
   const given = compare === undefined || compare === true ? {} : compare;
-  if (!isRecord(given)) return refuse("compare", compare, "false, or an object such as { strict: true }");
+  if (!isRecord(given)) return refuse("compare", compare, 'false, or an object such as { ignore: ["state.cache"] }');
   problems.push(...unknownOptions(given, ["strict", "ignore"], "compare"));
-  const { strict = false, ignore = [] } = given;
+  const { strict = true, ignore = [] } = given;
   if (typeof strict !== "boolean") return refuse("compare.strict", strict, "true or false");
   if (!Array.isArray(ignore) || ignore.length > MAX_IGNORED)
     return refuse("compare.ignore", ignore, `an array of at most ${MAX_IGNORED} paths`);
   for (const [at, path] of (ignore as unknown[]).entries())
     if (!isIgnorable(path))
       refuse(`compare.ignore[${at}]`, path, 'a path such as state.users.*.seenAt, state.todos.0 or state["a key"]');
-  return { strict, isLenient: given["strict"] === false, ignore: [...(ignore as string[])] };
+  return { strict, ignore: [...(ignore as string[])] };
 }
 
 export function isIgnorable(path: unknown): path is string {

@@ -5,7 +5,7 @@
 import type { LogIndex, NodeId } from "../../../core/entry.js";
 import type { EventBodies } from "../../../core/events.js";
 import type { CommandPattern } from "../calls/migration-hold.js";
-import type { Note, SharedDigest } from "./note.js";
+import type { Note, OwnDigest, SharedDigest } from "./note.js";
 
 /** The comparison, as the engine sees it. */
 export interface Inspector {
@@ -21,12 +21,14 @@ export interface Inspector {
    * Called when a sole member stops or starts, while the state machine stands at `index`. Resolves with the digest of that
    * state, or with null if this node keeps no final state.
    */
-  finalDigest(index: LogIndex): Promise<SharedDigest | null>;
+  finalDigest(index: LogIndex): Promise<OwnDigest | null>;
 }
 
 export interface Resumption extends Note {
   /** Set in a third call, if the final state at this index has taken the place of the replay. */
   readonly keptAt?: LogIndex;
+  /** Set in a last call, if the replay is `contradictory`, and the cluster has no other member that needs this one. */
+  readonly isAlone?: boolean;
 }
 
 /** `contradictory`: the replay has changed, and must not be served. See `ReplayCheck`. */

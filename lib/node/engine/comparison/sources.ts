@@ -33,11 +33,9 @@ export const NO_STANDING: Standing = Object.freeze({
  * - A leader whose own replay has changed takes no snapshot for any of this, because that would make its state last.
  * - If `initial` is not in the log, each member keeps a snapshot, and an empty member gets one.
  * - An outvoted leader hands over, so that its state doesn't spread. If nobody can take over, the cluster may need the
- *   peer for its majority. So the leader sends its state after all, unless it is `strict`.
+ *   peer for its majority. Only with `strict: false` does the leader then send its state after all.
  */
 export class SnapshotSources {
-  /** A replay that misses such a digest only warns. */
-  isDigestOfEarlierRelease = false;
   private standing: Standing = NO_STANDING;
   private givesEmptyPeersSnapshots = false;
   /** For each peer whose snapshot is being prepared: a token of the latest request. */
@@ -102,9 +100,9 @@ export class SnapshotSources {
   /** How much log this member keeps for a restart with the right code, if its disk has room. */
   private get keptReplayBytes(): number {
     const { isOutvoted, isSuspended, isReplayChanged, doStatesDiffer } = this.standing;
-    if (this.options.compare?.isLenient !== false) return 0;
+    if (this.options.compare?.strict !== true) return 0;
     if (isOutvoted || isSuspended || (isReplayChanged && doStatesDiffer)) return Infinity;
-    return isReplayChanged && !this.isDigestOfEarlierRelease ? UNDISPUTED_REPLAY_BYTES : 0;
+    return isReplayChanged ? UNDISPUTED_REPLAY_BYTES : 0;
   }
 
   /** A program that never takes a snapshot may need its whole log, and may lack a real `snapshot()`. */
