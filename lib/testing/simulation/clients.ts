@@ -1,5 +1,6 @@
 import type { Applied } from "../../base/call.js";
 import {
+  DivergedError,
   NotLeaderError,
   OverloadedError,
   ProposalIndeterminateError,
@@ -261,6 +262,7 @@ function isRefusalOfSession(error: unknown): boolean {
 }
 
 const REFUSALS = [
+  DivergedError, // `ComparisonInvariants` checks that it has a cause
   NotLeaderError,
   ProposalRejectedError,
   OverloadedError,

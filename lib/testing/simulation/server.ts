@@ -453,6 +453,7 @@ export class SimulatedServer {
   }
 
   #expectFault(operation: string, error: string): void {
+    if (this.cluster.stores?.wrongReducer?.explainsRefusal(this.id, error) === true) return;
     const injected = [...this.expectedErrors].find((each) => error.includes(each));
     if (injected === undefined)
       this.cluster.fail(new Error(`${this.id} failed without an injected fault: ${operation}: ${error}`));

@@ -4,6 +4,7 @@ import {
   AccessError,
   ActionRefusedError,
   ConfigError,
+  DivergedError,
   FatalError,
   JobError,
   KeyReusedError,
@@ -54,6 +55,8 @@ export interface ApplicationParts {
   readonly latestBatch?: () => Promise<unknown>;
   /** The version of a member's program; null for a client. */
   readonly version: number | null;
+  /** Only a member has it. */
+  readonly node?: { readonly id: string; readonly isBarred: () => boolean };
 }
 
 const LOCK_NAMES = ["red", "red", "blue"];
@@ -97,6 +100,7 @@ export class Application {
     const [task] = this.#tasks;
     if (this.#isStopped) return `${this.#name} does not stop`;
     if (task !== undefined) return `${this.#name} is still in its ${task.name}`;
+    if (this.parts.node?.isBarred() === true) return null;
     if (!hasState) return null; // its connection tells only of its last call
     if (store.connection.value !== "live") return `${this.#name} is not live`;
     const isBehind = store.state.value.count < viewOf(this.stores.states.state, user).count;
@@ -117,18 +121,24 @@ export class Application {
   /** Without faults, every kind of call must succeed. A wrong reducer meets its rare case now, at the latest. */
   prove(): void {
     const { store, user } = this.parts;
-    this.#start("last calls", async () => {
+    const calls = async (): Promise<void> => {
       const lock = await store.lock("red", { timeoutMs: 3_600_000 });
       this.#noteLock(lock);
       const command = { ...nextAction(this.#dice, user === "" ? "ann" : user), type: "put" } as const;
-      await this.#dispatch(this.#actionOfAnyVersion(command), 60_000, lock);
-      await lock.release();
+      await this.#dispatch(this.#actionOfAnyVersion(command), 60_000, lock).finally(() => lock.release());
       if (this.stores.wrongReducer === null || this.parts.isRemote) return;
       await this.#dispatch(
         this.stores.states.newAction(this.#name, { ...RARE_CASE, value: 1 }, user, undefined),
         60_000,
       );
-    });
+    };
+    this.#start("last calls", () => calls().catch((error: unknown) => this.#excuseIfBarred(error)));
+  }
+
+  /** For a member that must refuse them all. */
+  tryEachCall(): void {
+    for (const call of [this.#dispatchAny(this.#dice), this.#read(this.#dice), this.#query(this.#dice)])
+      this.#start("refused calls", () => call.catch((error: unknown) => this.#excuse(error)));
   }
 
   /** Must succeed, like the calls of `prove`. */
@@ -368,14 +378,23 @@ export class Application {
       this.cluster.count("calls", `${this.parts.isRemote ? "remote" : "store's"} ${name}${outcome}`);
       this.cluster.note(`${this.#name}: ${name}${outcome} ${subject}`);
     };
+    const checkAnswer = this.parts.node && this.stores.wrongReducer?.checkCall(this.parts.node.id);
     try {
       const value = await call;
+      if (value !== null) this.cluster.guard(() => checkAnswer?.());
       note(" done");
       return value;
     } catch (error) {
       note(`: ${error === GIVEN_UP ? "aborted" : errorName(error)}`);
       throw error;
     }
+  }
+
+  /** A member that is outvoted meanwhile refuses its calls, or doesn't tell their outcome. @throws any other error. */
+  #excuseIfBarred(error: unknown): void {
+    for (let cause = error; cause instanceof Error; cause = cause.cause)
+      if (cause instanceof DivergedError && !this.parts.isRemote) return;
+    throw error;
   }
 
   /** @throws an error that the interface of a store does not name. */

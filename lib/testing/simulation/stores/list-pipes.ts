@@ -1,4 +1,4 @@
-import { DivergedError, FatalError, LockLostError, ProposalIndeterminateError } from "../../../base/errors.js";
+import { FatalError, LockLostError, ProposalIndeterminateError } from "../../../base/errors.js";
 import type { LogIndex } from "../../../core/entry.js";
 import type { StoreEntry } from "../../../store/reducer/replicated-machine.js";
 import type { SimulatedCluster } from "../../simulated-cluster.js";
@@ -19,9 +19,8 @@ export class ListPipes extends Pipes {
       count: (situation) => cluster.count("checked", situation),
       note: (text) => cluster.note(text),
       onError: (error) => {
-        const isOutvoted = error instanceof DivergedError && cluster.plan.hasWrongReducer === true;
         const isOfFault = [FatalError, LockLostError, ProposalIndeterminateError].some((kind) => error instanceof kind);
-        if (!isOutvoted && !isOfFault && !isRefusal(error)) cluster.fail(error);
+        if (!isOfFault && !isRefusal(error)) cluster.fail(error);
       },
     });
   }

@@ -39,7 +39,7 @@ export class Programs {
 
   constructor(
     private readonly cluster: SimulatedCluster,
-    private readonly stores: Pick<Stores, "states" | "time" | "pipes">,
+    private readonly stores: Pick<Stores, "states" | "time" | "pipes" | "wrongReducer">,
   ) {
     const { seed, plan, servers, maxPayloadBytes } = cluster;
     const dice = (this.#dice = new Dice(seed, "programs"));
@@ -91,7 +91,7 @@ export class Programs {
     onAction: ((action: Committed<unknown>) => void) | null,
   ): ListsMachine {
     this.#earlier[this.#logsInitial ? "delete" : "add"](id);
-    const after = id === this.wrongId ? wrongListsAfter : listsAfter;
+    const after = this.stores.wrongReducer?.startsWrong(id) === true ? wrongListsAfter : listsAfter;
     const reducerOf =
       (of: number) =>
       (state: Lists, tagged: TaggedCommand, context?: ReducerContext<TaggedCommand>): Lists => {

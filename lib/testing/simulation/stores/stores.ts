@@ -3,6 +3,7 @@ import { map } from "rxjs";
 import type { Committed } from "../../../base/ports.js";
 import { requireCoordinationService } from "../../../store/coordination/coordination-service.js";
 import type { LogIndex, NodeId } from "../../../core/entry.js";
+import { isBarred } from "../../../events/verdict.js";
 import { DEFAULT_LIMITS } from "../../../node/engine/options.js";
 import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../../../remote/member/service.js";
 import type { LoggedCommand, LoggedResult } from "../../../store/sessions/session-command.js";
@@ -36,6 +37,8 @@ interface Member extends ServingMember {
 
 /** The time for each step of `settle`. A client may need 5 s to notice a silent member, and may then pause for 5 s. */
 const SETTLE_MS = 60_000;
+/** The time for a refused start, the operator, and the start with the old code. */
+const EDIT_MS = 5_000;
 
 /**
  * The `store` workload. Every server has a real store and a real `StoreService`. Clients in processes of their own use
@@ -135,7 +138,11 @@ export class Stores {
     for (const { run, application } of members()) run.inApplication(() => application.prove());
     await this.#await(backlog);
     await this.#await(() => this.programs.missingEntry, SETTLE_MS + this.retrialMs);
-    await this.time?.prove(members(), this.#clients[0]?.application);
+    if (this.wrongReducer !== null) await this.#settleVerdict(this.wrongReducer);
+    const barred = members().filter(({ store }) => isBarred(store.metrics.value));
+    for (const { run, application } of barred) run.inApplication(() => application.tryEachCall());
+    const serving = members().filter((member) => !barred.includes(member));
+    await this.time?.prove(serving, this.#clients[0]?.application);
     await this.#await(backlog);
     for (const { page } of this.#clients) void page?.stop();
     let running = this.#clients.length;
@@ -143,6 +150,17 @@ export class Stores {
     await this.#await(() => (running > 0 ? "a client does not stop" : this.pipes === null ? this.#leftClaim : null));
     if (this.time !== null) await this.#fireAll(this.time);
     if (this.pipes !== null) await this.#drain(this.pipes);
+  }
+
+  /** The members have met the rare case by now. So a start with the other reducer is refused, or is a repair. */
+  async #settleVerdict(wrongReducer: WrongReducer): Promise<void> {
+    const { cluster } = this;
+    await cluster.comparisons.settle();
+    for (let edits = 0; edits < 2 && wrongReducer.deployEdit(); edits += 1) {
+      const deadline = cluster.clock.now() + EDIT_MS;
+      await cluster.runUntil(() => cluster.clock.now() > deadline);
+      await cluster.comparisons.settle();
+    }
   }
 
   get #leftClaim(): string | null {
@@ -219,6 +237,7 @@ export class Stores {
       isRemote: false,
       latestBatch: () => machine.latestBatch,
       version,
+      node: { id: run.server.id, isBarred: () => isBarred(node.metrics.value) },
     });
     this.#members.set(run, { run, store, service, application });
     this.pipes?.runOn({ name: run.id, store, clock: run.clock });
