@@ -192,9 +192,7 @@ export class Exchange {
       throw new Error("the body was read before handler.fetch got the request; let your middleware read a clone");
     // Most bodies arrive together with their headers, and need neither listeners nor a timer.
     if (incoming.readableEnded || (incoming.complete && !incoming.destroyed)) {
-      const body = incoming.readableEnded
-        ? this.#parsedBody()
-        : ((incoming.read() as Buffer | null) ?? Buffer.alloc(0));
+      const body = incoming.readableEnded ? this.#parsedBody() : this.#bufferedBody();
       if (body.length > maxBytes) throw tooLarge(maxBytes);
       growTo(body.length);
       return body;
@@ -244,6 +242,13 @@ export class Exchange {
       incoming.on("data", onData).on("end", onEnd).on("error", onGone).on("close", onGone);
       if (incoming.destroyed) onGone();
     });
+  }
+
+  /** In Node.js 26, `read` returns one chunk at a time. */
+  #bufferedBody(): Buffer {
+    const chunks: Buffer[] = [];
+    for (let chunk: unknown; (chunk = this.incoming.read()) !== null;) chunks.push(chunk as Buffer);
+    return chunks.length === 1 ? (chunks[0] as Buffer) : Buffer.concat(chunks);
   }
 
   /** If a framework has already parsed the body, serializes it again, so that all bodies go through the same checks. */

@@ -92,6 +92,12 @@ describe("the HTTP service", () => {
       expect(http.service.load.bodyBytes).toBe(0);
     });
 
+    it("stores all chunks of a body that has arrived before it is read", async () => {
+      // Node.js reads at most 64 KiB at a time.
+      expect((await http.send("PUT", "/kv/a", { body: "v".repeat(100_000) })).status).toBe(201);
+      expect((await http.send("GET", "/kv/a")).body.length).toBe(100_000);
+    });
+
     it("a pipelined DELETE does not overtake a PUT", async () => {
       const put = "PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nv";
       const client = http.raw(`${put}DELETE /kv/a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n`);
