@@ -67,7 +67,8 @@ function clusterContext(): CommandContext {
 function processContext(): ProcessContext {
   return {
     write: (data) => void process.stdout.write(data),
-    deliver,
+    deliver: (data) =>
+      new Promise((done, fail) => process.stdout.write(data, (error) => (error ? fail(error) : done()))),
     whenWritten,
     terminal: createTerminal(process.stdout, process.env),
     notes: createTerminal(process.stderr, process.env),
@@ -106,18 +107,9 @@ async function serveUntilSignalled(flags: ServeFlags): Promise<never> {
   const killLater = (): void => void setTimeout(kill, Math.max(flags.stopTimeoutMs, MIN_KILL_MS));
   void stopped.then(killLater);
   const tellParent = (message: object): void => void process.send?.(message, () => undefined); // see `disconnect`
-  const exitCode = await serve(flags, log, tellParent, stopped, reloads, killLater);
+  process.exitCode = await serve(flags, log, tellParent, stopped, reloads, killLater);
   await Promise.race([whenWritten(), sleep(LOG_FLUSH_MS)]);
-  process.exit(exitCode);
-}
-
-async function deliver(data: Uint8Array): Promise<void> {
-  const { fd } = process.stdout;
-  // If a file takes only a part, as on a full disk, `process.stdout` drops the rest and reports success.
-  if (!((process.stdout as object) instanceof Socket)) return writeFileSync(fd, data);
-  await new Promise<void>((resolve, reject) =>
-    process.stdout.write(data, (error) => (error ? reject(error) : resolve())),
-  );
+  process.exit();
 }
 
 function whenWritten(): Promise<void> {
@@ -132,8 +124,8 @@ async function ask(question: string): Promise<string | null> {
 }
 
 /**
- * Creates an `AbortSignal` that aborts at the first SIGINT, SIGTERM or SIGHUP. It also aborts when the program that
- * reads the output has ended. A second SIGINT, SIGTERM or SIGHUP ends the process at once.
+ * Creates an `AbortSignal` that aborts at the first SIGINT, SIGTERM or SIGHUP. It also aborts when a write to
+ * standard output has failed. A second SIGINT, SIGTERM or SIGHUP ends the process at once.
  */
 function interruptSignal(): AbortSignal {
   const controller = abortOn(["SIGINT", "SIGTERM", "SIGHUP"]);
@@ -156,7 +148,26 @@ function packageVersion(): string {
   return (createRequire(import.meta.url)("rxraft/package.json") as { readonly version: string }).version;
 }
 
-process.stdout.on("error", () => undefined); // the pipe may close early, as in `rxraft events | head`
+/** If a file takes only a part, as on a full disk, Node.js's own `_write` drops the rest and reports success. */
+function writeWhole(chunk: Uint8Array, _encoding: string, done: (error?: Error) => void): void {
+  try {
+    writeFileSync(process.stdout.fd, chunk);
+  } catch (error) {
+    return done(error as Error);
+  }
+  done();
+}
+
+let outputError: Error | undefined;
+if (!((process.stdout as object) instanceof Socket)) process.stdout._write = writeWhole;
+process.stdout.on("error", (error: NodeJS.ErrnoException) => {
+  if (!/^(EPIPE|ECONNRESET|EOF)$/.test(error.code ?? "")) outputError ??= error; // a pipe may close, as in `| head`
+});
+process.on("exit", (code) => {
+  if (outputError === undefined) return;
+  if (code === EXIT.ok || code === EXIT.interrupted) process.exitCode = EXIT.failed; // the other codes say more
+  process.stderr.write(`rxraft: the output is incomplete (${outputError.message}); free space, or send it elsewhere\n`);
+});
 try {
   process.exitCode = await runProgram(process.argv.slice(2), packageVersion(), actions, {
     out: (text) => process.stdout.write(text),
