@@ -204,7 +204,7 @@ export class LockTable {
     return place;
   }
 
-  private absent({ name }: ClaimId): ClaimState & { readonly type: "absent" } {
+  absent({ name }: ClaimId): ClaimState & { readonly type: "absent" } {
     const holder = this.holderOf(name);
     return { type: "absent", ...(holder === undefined ? { holder: null } : named(holder)) };
   }

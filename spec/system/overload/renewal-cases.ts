@@ -104,6 +104,60 @@ export const CASES = {
     expect(lock.held).toBe(false);
   },
 
+  async "a member that has applied a release says so ahead of its queue, also to a PUT"() {
+    await using cluster = await open();
+    const { leader } = cluster;
+    const renewal = await take(cluster, leader);
+    const handler = storeHandler(defined(leader.store), { authorize: () => "write" });
+    const coordinator = requireCoordinationService(leader.metrics).coordinatorOf(ANN);
+    await cluster.drive(coordinator.release(CLAIM, { timeoutMs: 1_000, signal: undefined }));
+    await fillQueue(cluster, 4_000);
+    expect(await answerOf(cluster, leader, claim(leader, renewal))).toEqual({
+      answer: { type: "absent", holder: null },
+      isAhead: true,
+    });
+    const put = new Request(`http://a/locks?name=door&claim=${CLAIM.id}&token=${renewal.token}`, { method: "PUT" });
+    expect(await answerOf(cluster, leader, handler.fetch(put))).toMatchObject({
+      answer: { status: 409 },
+      isAhead: true,
+    });
+  },
+
+  async "a member that has not applied the grant doesn't take the claim for ended"() {
+    await using cluster = await open();
+    const slow = defined(cluster.followers[0]);
+    for (const { id } of cluster.members) if (id !== slow.id) cluster.costMs[id] = 0;
+    await fillQueue(cluster, 4_000);
+    const renewal = await take(cluster, cluster.leader);
+    expect(requireCoordinationService(slow.metrics).tables.locks.find(CLAIM)).toBeUndefined();
+    expect(await cluster.drive(claim(slow, renewal))).toEqual({ type: "held", token: renewal.token });
+  },
+
+  async "a member that is installing a snapshot doesn't take the claim for ended"() {
+    await using cluster = await open();
+    const { leader } = cluster;
+    const behind = defined(cluster.followers[0]);
+    const renewal = await take(cluster, behind);
+    cluster.network.isolate(behind.id);
+    await cluster.drive(leader.write(-1).then(() => cluster.sleep(10_000)));
+    leader.node.compactLog((await cluster.drive(leader.node.takeSnapshot())).last.index);
+    await cluster.drive(cluster.sleep(1_000));
+    async function* slowly(chunks: AsyncIterable<Uint8Array>) {
+      await cluster.sleep(500);
+      yield* chunks;
+    }
+    const { readSnapshot } = MemoryStorage.prototype;
+    jest.spyOn(MemoryStorage.prototype, "readSnapshot").mockImplementation(async function (this: MemoryStorage) {
+      const snapshot = defined(await readSnapshot.call(this));
+      return { ...snapshot, chunks: slowly(snapshot.chunks) };
+    });
+    cluster.network.heal();
+    const hasClaim = () => requireCoordinationService(behind.metrics).tables.locks.find(CLAIM) !== undefined;
+    for (let left = 200; left > 0 && hasClaim(); left -= 1) await cluster.drive(cluster.sleep(50));
+    expect(hasClaim()).toBe(false);
+    expect(await cluster.drive(claim(behind, renewal))).toEqual({ type: "held", token: renewal.token });
+  },
+
   async "a request with another token is not confirmed"() {
     await using cluster = await open();
     const { leader } = cluster;

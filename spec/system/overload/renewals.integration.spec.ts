@@ -24,6 +24,16 @@ const MUTANTS: Record<Name, readonly Edit[]> = {
   "an answer after the holder's deadline revives nothing, even before any timer has fired": [
     ["lib/store/coordination/lock.ts", "this.check(); //", "//"],
   ],
+  "a member that has applied a release says so ahead of its queue, also to a PUT": [
+    [SERVICE, "if (this.tables.locks.find(step)?.token !==", "if (step.token !=="],
+    [SERVICE, "(step.token ?? Infinity) <=", "hasDeadline && (step.token ?? Infinity) <="],
+  ],
+  "a member that has not applied the grant doesn't take the claim for ended": [
+    [SERVICE, "<= this.machine.coordinationEvents.lastIndex", "< Infinity"],
+  ],
+  "a member that is installing a snapshot doesn't take the claim for ended": [
+    [SERVICE, "<= this.machine.coordinationEvents.lastIndex", "<= this.index"],
+  ],
   "a request with another token is not confirmed": [[SERVICE, "claim?.token !== token", "claim === undefined"]],
   "a request of another user is not confirmed": [[SERVICE, " || claim.user !== step.user", ""]],
   "a malformed renewal is not confirmed, and makes no other renewal void": [[SERVICE, "!isLockStep(step) || ", ""]],
