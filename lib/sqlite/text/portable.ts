@@ -37,11 +37,15 @@ const FUNCTIONS = [
   [
     Infinity,
     setOf(`
-      bm25 char coalesce concat concat_ws date datetime format highlight if iif json_array json_extract json_insert
+      bm25 char coalesce concat concat_ws format highlight if iif json_array json_extract json_insert
       json_object json_remove json_replace json_set jsonb_array jsonb_extract jsonb_insert jsonb_object jsonb_remove
-      jsonb_replace jsonb_set julianday max min printf snippet strftime time unixepoch`),
+      jsonb_replace jsonb_set max min printf snippet`),
   ],
 ] as const;
+
+/** A date function gives NULL for a modifier that it doesn't know. SQLite has changed what a shift by 24:00 does. */
+const OLD_MODIFIER =
+  /^([+-]?\d+(\.\d+)? +(second|minute|hour|day|month|year)s?|[+-]\d{4}-\d\d-\d\d|[+-]([01]\d|2[0-3]):\d\d(:\d\d)?|start of (day|month|year)|weekday [0-6]|unixepoch|julianday|auto|subsec(ond)?|ceiling|floor|localtime|utc)$/i;
 
 const GRAMMAR: Readonly<Record<string, string | Rule>> = {
   statement: `
@@ -109,8 +113,10 @@ const GRAMMAR: Readonly<Record<string, string | Rule>> = {
   operand: `
     { - | + | ~ | NOT } <
         constant | NULL | [ EXISTS ] ( select ) | row | CAST ( expression AS type ) | RAISE ( resolution [ , expression ] )
-      | CASE [ expression ] { WHEN expression THEN expression } [ ELSE expression ] END | call | path
+      | CASE [ expression ] { WHEN expression THEN expression } [ ELSE expression ] END | date | call | path
     >`,
+  date: "< DATE | TIME | DATETIME | JULIANDAY | UNIXEPOCH > ( [ time ] ) | STRFTIME ( expression [ , time ] )",
+  time: "expression { , modifier }",
   call: "function ( [ * | [ DISTINCT ] expression... [ order ] ] ) [ FILTER ( where ) ] [ OVER window ]",
   window:
     "( [ PARTITION BY expression... ] [ order ] [ < ROWS | RANGE | GROUPS > < BETWEEN bound AND bound | bound > ] )",
@@ -126,6 +132,7 @@ const GRAMMAR: Readonly<Record<string, string | Rule>> = {
   join: oneLexeme(({ word }) => JOINS.has(word)),
   operator: oneLexeme(({ word }) => OPERATORS.has(word)),
   constant: oneLexeme(({ kind }) => kind === "constant"),
+  modifier: oneLexeme(({ value }) => typeof value === "string" && OLD_MODIFIER.test(value)),
   collation: oneLexeme(({ word }) => /^(BINARY|NOCASE|RTRIM)$/.test(unquoted(word))),
   tokenizer: oneLexeme(({ word }) =>
     /^(PORTER|UNICODE61|ASCII|TRIGRAM|REMOVE_DIACRITICS [012]| )+$/.test(unquoted(word)),

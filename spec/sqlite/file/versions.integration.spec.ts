@@ -188,6 +188,14 @@ describeWithSqlite("members with different versions of SQLite", () => {
     });
 
     it.each([
+      ["end of month", 1],
+      ["start of month", 2],
+    ])("wait only for a new date modifier: with '%s', the schema has version %d", async (modifier, version) => {
+      await using members = await rollout({ text: `UPDATE notes SET text = date(text, '${modifier}')` });
+      expect(await members.member("b").read()).toEqual({ version });
+    });
+
+    it.each([
       ["the versions are equal", { ofA: "3.9" }],
       ["only the patch releases differ", { ofA: "3.9.1" }],
       ["the oldest member has tried it", { ofA: "3.8" }],

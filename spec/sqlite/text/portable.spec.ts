@@ -46,6 +46,9 @@ describe("the migrations that need not wait for an older SQLite", () => {
     "CREATE VIRTUAL TABLE f USING fts5(a, b UNINDEXED, content='t', tokenize='porter unicode61')",
     "INSERT INTO t (a) SELECT count(*) FROM u x LEFT JOIN json_each(x.a) ON 1 WHERE true ON CONFLICT DO UPDATE SET a = excluded.a",
     "BEGIN; UPDATE t SET a = CASE WHEN NOT EXISTS (SELECT 1) THEN CAST(b AS INTEGER) ELSE NULL END; COMMIT",
+    "UPDATE t SET a = date(b, 'start of month', '+1 MONTH', '-1.5 days', 'floor', 'weekday 0'), b = 'end of month'",
+    "UPDATE t SET a = strftime('%s', b || 'Z', 'unixepoch', '-05:30', '+0001-02-03')",
+    "CREATE TABLE date (date DATE, time DATETIME(3) DEFAULT (unixepoch()), b DEFAULT (strftime('%s')))",
   ])("include %s", (text) => {
     expect(isPortable(text)).toBe(true);
   });
@@ -64,6 +67,14 @@ describe("the migrations that need not wait for an older SQLite", () => {
     "UPDATE t SET a = lower(a, 'an argument of the future')",
     "CREATE TABLE t (a) OF THE FUTURE",
     "CREATE VIRTUAL TABLE f USING fts5(a, future=1)",
+    ...["date", "time", "datetime", "julianday", "unixepoch", '"date"'].map((f) => `SELECT ${f}(a, 'end of month')`),
+    "UPDATE t SET a = strftime('%F', a, '+1 day', 'weekday -1')",
+    "CREATE TABLE t (a DEFAULT (date('now', 'start of the future')))",
+    "UPDATE t SET a = date(date(a, 'end of year'), '+1 day')",
+    "UPDATE t SET a = datetime(a, '+24:00')",
+    "UPDATE t SET a = date(a, b)",
+    `UPDATE t SET a = date(a, "auto")`,
+    "UPDATE t SET a = date(a, '+1 day' || b)",
   ])("exclude %s", (text) => {
     expect(isPortable(text)).toBe(false);
   });
