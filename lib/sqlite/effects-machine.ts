@@ -5,7 +5,7 @@ import { invariant } from "../core/invariant.js";
 import { withLongStacks } from "../store/bug-warnings.js";
 import type { StoreEntry } from "../store/reducer/replicated-machine.js";
 import type { BatchReport, Connected, InnerMachine } from "./applying/inner-machine.js";
-import { definitionsOf, refusedTimesIn } from "./text/schema.js";
+import { definitionsOf, inexactCallIn, refusedTimesIn } from "./text/schema.js";
 import { ownSql } from "./base/sql-tag.js";
 import { migrationSkipped, timerWaits, type Warning } from "./base/warnings.js";
 import { type ApplyContext, applyEffects } from "./applying/apply.js";
@@ -109,6 +109,10 @@ export class EffectsMachine implements InnerMachine {
     if (isMigrating) return;
     const { program, warn } = this.parts;
     const { file, tables } = this.place;
+    for (const { type, name, sql } of definitionsOf(file.db)) {
+      const inexact = inexactCallIn(sql);
+      if (inexact !== null) warn({ code: "RXRAFT_SQL_HAZARD", message: `in the ${type} ${name}, ${inexact}` });
+    }
     const [refused] = refusedTimesIn(definitionsOf(file.db));
     if (refused !== undefined) warn({ code: "RXRAFT_SQL_HAZARD", message: refused.message });
     this.parts.onSchemaChecked(refused !== undefined);

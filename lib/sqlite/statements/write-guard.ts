@@ -1,7 +1,7 @@
 /** Keeps statements out of the log that would write other rows on other members. Only trials ask. */
 import type { Statement } from "better-sqlite3";
 import type { Database } from "../base/driver.js";
-import { unquoted } from "../text/schema.js";
+import { inexactCallIn, unquoted } from "../text/schema.js";
 import { quoted, wordsOf } from "../text/syntax.js";
 import { Explainer, type Table, type TableUse } from "./explain.js";
 
@@ -20,14 +20,16 @@ export class WriteGuard {
 
   /**
    * @returns the check that must follow each run of the statement.
-   * @throws if the statement uses a table whose rows differ between members.
+   * @throws if the statement uses a table whose rows differ between members, or calls an inexact function.
    */
-  admit(text: string, values: readonly unknown[], maySeeSchema = false): () => void {
+  admit(text: string, values: readonly unknown[], isInMigration = false): () => void {
+    const inexact = isInMigration ? null : inexactCallIn(text); // `Trial.migrate` judges a migration as a whole
+    if (inexact !== null) throw new TypeError(`in a writing statement, ${inexact}`);
     const { explainer } = this;
     const use = explainer.useOf(text, values);
     const local =
       [...use.written, ...use.read, ...use.cleared].find((table) => explainer.isInternal(table))?.name ??
-      (use.virtual.length > 0 ? this.localVirtualIn(text, use, maySeeSchema) : undefined);
+      (use.virtual.length > 0 ? this.localVirtualIn(text, use, isInMigration) : undefined);
     if (local !== undefined)
       throw new TypeError(
         `a writing statement can't use ${local.toLowerCase()}; read it first, and pass on the values`,

@@ -4,6 +4,14 @@ import { DATE_FUNCTIONS, timeWordsIn } from "./date-calls.js";
 import type { Database } from "../base/driver.js";
 import { wordsOf } from "./syntax.js";
 
+/** Their last digits depend on the C library. IEEE 754 fixes those of the other math functions, such as `sqrt` and `mod`. */
+const INEXACT = /\b(pow|power|exp|ln|log|log2|log10|a?(sin|cos|tan)h?|atan2|bm25)\b/i;
+const BEFORE_OPERAND =
+  /^([-+*/%&|~<>=(,]|SELECT|DISTINCT|ALL|WHERE|HAVING|ON|BY|LIMIT|OFFSET|RETURNING|AND|OR|NOT|IS|BETWEEN|LIKE|GLOB|MATCH|ESCAPE|CASE|WHEN|THEN|ELSE|ROWS|RANGE|GROUPS)$/;
+const CLAUSE = /^(WITH|FROM|INDEX|SELECT|SET|GROUP|ORDER|LIMIT|RETURNING)$/;
+/** A clause, and the word in it that comes before a table, as in `CREATE INDEX i ON log (at)`. */
+const BEFORE_TABLE = /^(WITH ,|FROM ,|INDEX ON)$/;
+
 export interface Definition {
   readonly type: "table" | "index" | "view" | "trigger";
   readonly name: string;
@@ -73,6 +81,23 @@ export function refusedTimeIn(definitions: readonly Definition[], withoutNow: re
     const refused = timeWordsIn(sql).find(({ called, isZone }) => isZone || withoutNow.includes(called));
     if (refused !== undefined)
       return `the ${type} ${name} has '${refused.word}' in ${refused.called}(), so each statement that needs it fails`;
+  }
+  return null;
+}
+
+/** Says which inexact function a definition or statement calls, and what to do; null if it calls none. */
+export function inexactCallIn(text: string): string | null {
+  const clauses = [""]; // the current one at each depth of parentheses
+  let [previous, operand, isOperandNext] = ["", "", false];
+  for (const word of INEXACT.test(text) ? wordsOf(text) : []) {
+    if (word === "(" && INEXACT.exec(operand)?.[0] === operand)
+      return `${operand.toLowerCase()}() may give other digits on another member's processor or C library; compute the value in JavaScript, or in a query`;
+    const isComparison = previous === "DISTINCT" && word === "FROM";
+    if (word === "(") clauses.push("");
+    else if (word === ")") clauses.pop();
+    else if (CLAUSE.test(word) && !isComparison) clauses.splice(-1, 1, word);
+    [previous, operand] = [word, isOperandNext ? unquoted(word) : ""];
+    isOperandNext = isComparison || (BEFORE_OPERAND.test(word) && !BEFORE_TABLE.test(`${clauses.at(-1)} ${word}`));
   }
   return null;
 }

@@ -21,12 +21,13 @@ import { invoke } from "../../base/invoke.js";
 import { problemIn } from "../../migrations/checks/leftovers.js";
 import type { SqlBatch } from "../../base/plain-sql.js";
 import type { AnyTransactions, TransactionContext } from "../../base/program.js";
-import { definitionsOf } from "../../text/schema.js";
+import { definitionsOf, inexactCallIn } from "../../text/schema.js";
 import { type ApplyContext, repeatWrites } from "../../applying/apply.js";
 import { deferForeignKeys, Deferral, isOfForeignKey } from "../../statements/deferred-foreign-keys.js";
 import { type Circumstances, type Effect, TIMER_WRITES, type TriedMigration } from "../../entries/effects.js";
 import { requireFinished } from "../../statements/orm-connection.js";
 import { RebuildLosses } from "../../migrations/checks/rebuild-losses.js";
+import { hasOnlySeeds } from "../../migrations/checks/seeds.js";
 import { NO_LAST_INSERT, NO_WRITES } from "../../statements/reading.js";
 import { Recording } from "../../statements/recording.js";
 import { mayDefer, runStatements } from "./sql-batch.js";
@@ -164,7 +165,7 @@ export class Trial {
   /**
    * Must be the first step of a trial, and ends it.
    * @param followsRestore true if the member has started from a backup. The migration may then be an old one that the
-   * cluster repeats, so the writes that it stops are only `hazards`.
+   * cluster repeats, so its inexact functions and the writes that it stops are only `hazards`.
    * @throws {ActionRefusedError} if the migration fails. Also throws like `call`.
    */
   migrate(text: string, followsRestore = false): Tried & { readonly hazards: readonly string[] } {
@@ -180,7 +181,9 @@ export class Trial {
         this.runMigration(entry);
         this.admission.admit();
         const timers = this.timerEdits();
-        const hazards = [losses.check(), stopped.check(followsRestore)].filter((hazard) => hazard !== null);
+        const inexact = inexactCallIn(text);
+        if (inexact !== null && !followsRestore) this.refuseIfNew(entry, inexact);
+        const hazards = [inexact, losses.check(), stopped.check(followsRestore)].filter((hazard) => hazard !== null);
         return { entry: timers.length === 0 ? entry : { ...entry, timers }, hazards };
       } catch (error) {
         this.throwIfLocal(error);
@@ -352,6 +355,14 @@ export class Trial {
     new WriteGuard(db).rowidCheckOf()();
     const problem = problemIn(db, { text: entry.text, before });
     if (problem !== null) throw new Error(problem);
+  }
+
+  /** Call it after `runMigration`. A new cluster may be repeating a list that has shipped, so it refuses only the last. */
+  private refuseIfNew(entry: TriedMigration, hazard: string): void {
+    const { runner, program } = this.place;
+    if (!hasOnlySeeds(runner, entry, program.migrations.slice(0, this.schema + 1))) throw new Error(hazard);
+    if (program.migrations.length === this.schema + 1)
+      throw new Error(`${hazard}. If this migration has shipped, keep it, and append another, which may be empty`);
   }
 
   private timerEdits(): TimerEdit[] {
