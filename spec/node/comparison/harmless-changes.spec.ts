@@ -30,7 +30,7 @@ function release(dice: Dice, { version = 0, limit = 1000, hasCodec = false, igno
     return written({ orders: { ...shop.orders, [id]: written({ id, cents, ...seenBy }) }, cents: shop.cents + cents });
   };
   const stateCodec = hasCodec ? JSON_CODEC : undefined;
-  const migration = { before: reducer, up: written, timers: written, ...(hasCodec && { stateCodec }) };
+  const migration = { before: reducer, up: written, timers: written, ...(stateCodec && { stateCodec }) };
   return {
     initial: { orders: {}, cents: 0 },
     context: true,
@@ -92,7 +92,7 @@ longButFirst(it.each)(seedsUpTo(40))("an edit never serves another past, and can
   await cluster.dispatch({ cents: 900 });
   await cluster.settle();
 
-  const edited = ids.filter((id, at) => at === 0 || dice.chance(0.6));
+  const edited = ids.filter((_, at) => at === 0 || dice.chance(0.6));
   for (const id of edited) await cluster[dice.pick(["stop", "crash"] as const)](id);
   const outcomes: unknown[] = [];
   const note = (error: unknown) => void outcomes.push(error instanceof DivergedError ? "refused" : error);
@@ -133,7 +133,10 @@ describe("the action of a timer", () => {
   const setting = (action: unknown): Program => ({
     initial: 0,
     context: true,
-    reducer: ((count: number, _: unknown, { now, at }: ReducerContext) => (at("t", now + 1e6, action), 1)) as never,
+    reducer: ((_state: number, _action: unknown, { now, at }: ReducerContext) => (
+      at("t", now + 1e6, action),
+      1
+    )) as never,
   });
 
   it("is compared by its values", async () => {
