@@ -21,7 +21,7 @@ export function describeComparison(comparison: Comparison): string {
 }
 
 const CAUSES =
-  "The cause is an edit of the reducer or the state machine, code that is not deterministic, another version of Node.js (which may change the result of `**` or `Math.pow`), or an edited `comparable`";
+  "The cause is an edit of the reducer, `initial` or the state machine, code that is not deterministic, another version of Node.js (which may change the result of `**` or `Math.pow`), or an edited `comparable`";
 /** The ways out of a changed replay, other than the old code. */
 const OTHER_WAYS_OUT =
   "If only `comparable` was edited, raise `version`. If no code gives the old state, or you want the replayed one, first copy the data directory, and then start each member once with `compare: { strict: false }`";

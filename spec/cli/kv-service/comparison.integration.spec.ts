@@ -38,6 +38,11 @@ describe("the key-value service with 2,500 keys, which are several pages", () =>
     const c: typeof openKvServer = (options, http) =>
       openKvServer({ ...options, stateMachine: new FaultyMachine() }, http);
     cluster = await KvCluster.open("abc", {}, { c });
+    // If c led, it would hand over in the middle of a test.
+    const { node } = cluster.server("a");
+    const { leaderId } = await waitFor(node, (m) => m.leaderId !== null);
+    if (leaderId !== "a") await node.transferLeadership("a");
+    await waitFor(node, (m) => m.leadership?.established === true);
     for (let start = 1000; start < 3500; start += 500)
       await cluster.server("a").node.proposeBatch(Array.from({ length: 500 }, (_, i) => put(`K${start + i}`, KEPT)));
   });
@@ -58,18 +63,21 @@ describe("the key-value service with 2,500 keys, which are several pages", () =>
     expect(comparison).toMatchObject({ verdict: "equal", difference: null, outvoted: [] });
   });
 
-  it("takes the backup of an outvoted leader from another member, and refuses watches there", async () => {
+  it("takes a backup from another member than the outvoted one, which gives its own only on request", async () => {
     await propose(put("K1000", CHANGED));
     const { node } = cluster.server("c");
     await compare();
     await waitFor(node, (m) => m.comparison?.outvoted.length === 1);
-    if (node.metrics.value.leaderId !== "c") await node.transferLeadership("c");
-    await waitFor(node, (m) => m.leadership?.established === true);
     const folder = await mkdtemp(join(tmpdir(), "rxraft-backup-"));
     const { code, out } = await command
       .run("backup", [join(folder, "x.backup")], [cluster.url("c")], { json: true })
       .finally(() => rm(folder, { recursive: true }));
     expect([code, JSON.parse(out)]).toMatchObject([0, { node: expect.stringMatching(/^[ab]$/) }]);
+    const backUp = (query: string) => fetch(`${cluster.url("c")}/backup${query}`, { method: "POST" });
+    const [refused, stale] = [await backUp(""), await backUp("?consistency=stale")];
+    expect([refused.status, await refused.text()]).toEqual([503, expect.stringContaining("consistency=stale")]);
+    expect([stale.status, (await stale.arrayBuffer()).byteLength > 2_500]).toEqual([200, true]);
+    expect((await fetch(`${cluster.url("c")}/kv/K1000?consistency=stale`)).status).toBe(503);
     const watch = await fetch(`${cluster.url("c")}/kv?watch`);
     expect([watch.status, await watch.text()]).toEqual([503, expect.stringContaining("diverged")]);
     await propose(put("K1000", KEPT));

@@ -57,17 +57,18 @@ describe("the page", () => {
     const cluster = await RolloutCluster.started(NOTES, { c: SHOUTED_NOTES });
     await cluster.dispatch(["ann", "hi"]);
     await cluster.settle();
+    const unfit = expect.stringMatching(/^warn: c is unfit, because a majority has another state\./);
     const difference = expect.stringMatching(/^error: The members' states differ at state.ann: a, b against c \(entry/);
     expect(accountOf(cluster.events)).toMatchObject({
-      headline: expect.stringMatching(/^error: The states differ: node . leads$/),
+      headline: expect.stringMatching(/^error: Node c is suspended: node . leads$/),
       verdict: "The states differ at state.ann: a, b against c; outvoted: c. Checked 3 s ago.",
-      incidents: [difference],
+      incidents: [difference, unfit],
     });
     await cluster.start("c", NOTES);
     await cluster.settle();
     expect(accountOf(cluster.events)).toMatchObject({
       headline: expect.stringMatching(/^good: Healthy/),
-      incidents: [difference, expect.stringMatching(/^good: The states are equal again at entry \d+\.$/)],
+      incidents: [difference, unfit, expect.stringMatching(/^good: The states are equal again at entry \d+\.$/)],
     });
   });
 

@@ -13,6 +13,8 @@ import { catchWarnings } from "../../support/warnings.js";
 /** Few heartbeats let minutes pass quickly. */
 const CALM = { heartbeatIntervalMs: 400, electionTimeoutMinMs: 1_500, electionTimeoutMaxMs: 2_500 };
 
+const LENIENT = { ...SHOUTED_NOTES, node: { compare: { strict: false } } };
+
 const migrating = (up: (old: object) => object): Program => ({
   ...NOTES,
   version: 1,
@@ -70,15 +72,19 @@ export const STATE_CASES: Cases<typeof STATE_PROBLEMS> = {
     await sees(await restarted(cluster, "c", SHOUTED_NOTES), "c");
     expect(codesIn(cluster)).not.toContain("statesDiffer");
     await seesHealth(await restarted(cluster, "cb", NOTES));
+
+    const outvoting = await withNote(NOTES, { c: SHOUTED_NOTES });
+    await sees(outvoting.running, "c");
+    await seesHealth(await restarted(outvoting, "c", NOTES));
   },
 
   async statesDiffer({ sees, seesHealth }) {
-    const cluster = await withNote(NOTES, { c: SHOUTED_NOTES });
+    const cluster = await withNote(NOTES, { c: LENIENT });
     expect((await sees(cluster.running, "cluster")).message).toContain("has outvoted c.");
     await seesHealth(await restarted(cluster, "c", NOTES));
 
     // A changed replay counts if it is served.
-    await sees(await restarted(cluster, "c", { ...SHOUTED_NOTES, node: { compare: { strict: false } } }), "cluster");
+    await sees(await restarted(cluster, "c", LENIENT), "cluster");
     await seesHealth(await restarted(cluster, "c", NOTES));
   },
 
@@ -91,8 +97,7 @@ export const STATE_CASES: Cases<typeof STATE_PROBLEMS> = {
     await seesHealth(await restarted(cluster, "c", NOTES));
 
     for (const id of "abc") await cluster.stop(id);
-    const lenient = { ...SHOUTED_NOTES, node: { compare: { strict: false } } };
-    expect((await sees(await restarted(cluster, "abc", lenient), "cluster")).message).toContain("on a, b, c:");
+    expect((await sees(await restarted(cluster, "abc", LENIENT), "cluster")).message).toContain("on a, b, c:");
     for (const { node } of cluster.running) await cluster.run(node.takeSnapshot());
     await cluster.settle();
     await seesHealth(cluster.running);

@@ -252,12 +252,12 @@ describe("the format of rxraft", () => {
       ...wiring(),
       stateMachine: replicatedMachine((count: number) => count + 1, 0),
       commandCodec: { encode: (payload) => payload, decode: (payload) => payload },
+      compare: false, // it only stands in for a newer rxraft, and has another machine
     });
     await during(newer.start());
     const { index } = await during(newer.propose(bytes));
     await during(newer.stop());
 
-    using _warnings = catchWarnings(/RXRAFT_STATES_DIFFER/); // the stand-in for a newer rxraft had another machine
     const stateMachine = withSessions(replicatedMachine(reducer, []), { resultCodec: msgpackCodec() });
     const node = createRaftNode({ ...wiring(), stateMachine, ...(commandCodec && { commandCodec }) });
     await during(node.start());
