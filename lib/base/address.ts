@@ -53,6 +53,11 @@ export function isSameAddress(one: string, other: string): boolean {
   return a !== null && b !== null && a.port !== 0 && a.port === b.port && nameOf(a) === nameOf(b);
 }
 
+/** True for an IP address on loopback, and for `localhost`. Where another name leads, only a name server knows. */
+export function isLoopback(host: string): boolean {
+  return /^(localhost|(::ffff:)?127\.[\d.]+|[0:]+:0*1)$/i.test(host);
+}
+
 /** True if a server can listen on the address, but no other machine can connect to it. */
 export function isOnlyForListening(address: string): boolean {
   const { host, port } = parseAddress(address) ?? {};

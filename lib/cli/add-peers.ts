@@ -1,10 +1,9 @@
 /** Plans `rxraft member add b c`, which takes the addresses from the option `peers` of a running member. */
 import { HTTP_LABEL } from "../base/address-text.js";
-import { isOnlyForListening, isSameAddress, parseAddress } from "../base/address.js";
+import { isLoopback, isOnlyForListening, isSameAddress, parseAddress } from "../base/address.js";
 import type { NodeInfo } from "../core/configuration.js";
 import { type NodeId, ofNode } from "../core/entry.js";
 import { infoOf } from "../core/membership.js";
-import { isLoopback } from "../node/transport/tcp/options.js";
 import { type ConfigurationReport, httpOf, type MembersReport } from "../ops/http/member-report.js";
 import { CliError, EXIT } from "./terminal.js";
 
@@ -80,5 +79,5 @@ function isAt(member: NodeInfo, { address }: NodeInfo): boolean {
 
 function isOnlyLocal(address: string): boolean {
   const host = parseAddress(address)?.host ?? "";
-  return host === "localhost" || isLoopback(host) || isOnlyForListening(address);
+  return isLoopback(host) || isOnlyForListening(address);
 }

@@ -17,15 +17,20 @@ export const initCommand: ClientCommand = {
   name: "init",
   arguments: "",
   summary:
-    "Bootstrap a cluster whose nodes run with --founding manual. Ask the node whose id sorts first. Run it once, by hand: in a start script, it may bootstrap a second cluster.",
+    "Bootstrap a new cluster; peers beyond loopback wait for this. Ask the node whose id sorts first. Run it once, by hand: it fails if the cluster exists, and after a loss of data it bootstraps a second one.",
   options: [],
   examples: [["rxraft init --endpoint 10.0.0.1:8101", ""]],
   run: async (context) => {
     const { cluster } = context;
+    const look = (): Promise<MembersReport> => cluster.json(cluster.anyNode("GET", "/members"));
+    const wasEmpty = (await look()).lastLog.index === 0;
     const done = await cluster.json<{ node: string; founded: boolean }>(cluster.anyNode("POST", "/init"));
+    // An earlier attempt, or somebody else, may have founded it meanwhile. A node that rejoins begins as a learner.
+    const isFounder = ({ role, effective }: MembersReport): boolean => role !== "learner" && effective.index === 1;
+    const isNew = done.founded || (wasEmpty && isFounder(await look()));
     const result = done.founded ? "has founded the cluster" : "belongs to a cluster already; nothing has changed";
     print(context, done, () => `${done.node} ${result}`);
-    return EXIT.ok;
+    return isNew ? EXIT.ok : EXIT.failed;
   },
 };
 

@@ -183,7 +183,7 @@ function serveCommand(): Command {
     .addOption(
       new Option(
         "--founding <mode>",
-        "when empty nodes bootstrap the cluster of --peers: once all are up (auto, the default), or only at `rxraft init` (manual)",
+        "when empty nodes bootstrap the cluster of --peers: once all are up (auto, the default if all are on loopback), or only at `rxraft init` (manual)",
       ).choices(["auto", "manual"]),
     )
     .option(

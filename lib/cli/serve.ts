@@ -8,7 +8,7 @@ import { isHostPattern } from "../ops/http/access.js";
 import { DEFAULT_HTTP_LIMITS, type HttpServiceOptions } from "./kv-service/http.js";
 import { type KvNode, type KvServer, openKvServer } from "./kv-service/kv-server.js";
 import type { SecretSource, TlsSource } from "../node/transport/tcp.js";
-import { isLoopback } from "../node/transport/tcp/options.js";
+import { isLoopback } from "../base/address.js";
 import { type Address, addressText, endpointUrl, nodesOf, parseAddress, type Peer } from "./addresses.js";
 import { accessLines } from "./serve-access-log.js";
 import { type Credentials, loadCredentials, secretOfEnvironment, tlsOptionsOf } from "./serve-credentials.js";

@@ -207,7 +207,7 @@ function reportDelay(
   const absent = founders.silent.filter((id) => !handshakeErrors.has(id));
   const failed = founders.silent.flatMap((id) => (absent.includes(id) ? [] : `${id} (${handshakeErrors.get(id)})`));
   const message =
-    "this node has no data, and bootstraps a cluster only when all its `peers` answer and have no data either." +
+    `this node has no data, and bootstraps a cluster only ${founding.isManual ? "on request, and " : ""}when all its \`peers\` answer and have no data either.` +
     (founding.isManual ? ` ${adviceForManual(founding)}.` : "") +
     sentence(
       "Refused, because their clusters have none of the other `peers` at the same address",
@@ -228,8 +228,8 @@ function reportDelay(
   raft.emit({ type: "FoundingDelayed", term: raft.term, ...founders, message });
 }
 
-function adviceForManual({ configuration: { voters } }: Founding): string {
-  return `The bootstrap is manual: if the cluster has never existed, run \`rxraft init\` or call found() on ${voters[0] ?? ""}; otherwise wait for its leader`;
+export function adviceForManual({ configuration: { voters } }: Founding): string {
+  return `If the cluster has never existed, bootstrap it once: run \`rxraft init\` or call found() on ${voters[0] ?? ""}. Otherwise check that the data directories are mounted, and wait for its leader`;
 }
 
 /**

@@ -9,7 +9,7 @@ import {
 } from "../base/errors.js";
 import { type Configuration, isMember } from "../core/configuration.js";
 import type { NodeId } from "../core/entry.js";
-import type { Founding } from "../core/founding.js";
+import { adviceForManual, type Founding } from "../core/founding.js";
 import type { RaftMetrics } from "./metrics.js";
 import type { Problem } from "../core/problem.js";
 import { describeProblem, problemOf, ruleOf } from "./problems/rules.js";
@@ -62,7 +62,7 @@ export function diagnose(view: ClusterView, suspect?: string): string {
     const hasMoreToSay = founding.isManual || founding.strangers.refused.size > 0;
     if ((outage === null || hasMoreToSay) && founding.reported !== "") return `no leader, because ${founding.reported}`;
     if (founding.isManual && !founding.isPermitted)
-      return "no leader, because this node has no data, and bootstraps a cluster only during `rxraft init` or found()";
+      return `no leader, because this node has no data. ${adviceForManual(founding)}`;
     if (others.length === 0)
       return "no leader, because this node has no data, and first listens whether a cluster lists it as a member; retry shortly";
     const silent = others.filter((id) => !founding.answers.has(id));
@@ -70,7 +70,7 @@ export function diagnose(view: ClusterView, suspect?: string): string {
     return `no leader, because a new cluster is bootstrapped only when all its peers are running; ${outage ?? wait}`;
   }
   if (!isMember(configuration, nodeId))
-    return "no leader, because this node is in no cluster; to create a cluster, start every node listed in `peers`; to join a cluster, call changeMembership() on one of its members";
+    return "no leader, because this node is in no cluster; to create a cluster, start every node listed in `peers`, and if `founding` is manual, run `rxraft init` or call found() once; to join a cluster, call changeMembership() on one of its members";
   return `no leader is known; ${outage ?? `an election needs a majority of ${list(voters)}; retry shortly`}`;
 }
 

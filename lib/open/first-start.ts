@@ -2,7 +2,7 @@ import { RaftError, TimeoutError } from "../base/errors.js";
 import { type Clock, systemClock } from "../base/ports.js";
 import { soleListenMs } from "../core/founding.js";
 import { DEFAULT_CORE_OPTIONS } from "../core/options.js";
-import type { NodeOptions } from "../node/engine/options.js";
+import { foundingOf, type NodeOptions } from "../node/engine/options.js";
 import { internalsOf } from "../events/internals.js";
 import { type ObservedNode, waitFor } from "../events/operators.js";
 import { runsByItself } from "../node/engine/clock-probe.js";
@@ -17,8 +17,8 @@ const MARGIN_MS = 500;
  * count against the time limits of the program's first calls. A clock of the program may stand still until this returns.
  */
 export async function awaitSoleFounding(node: ObservedNode, settings: Settings): Promise<void> {
-  const { peers = {}, founding, clock, electionTimeoutMaxMs = DEFAULT_CORE_OPTIONS.electionTimeoutMaxMs } = settings;
-  const isSoleFounder = Object.keys(peers).length === 1 && founding !== "manual";
+  const { peers = {}, clock, electionTimeoutMaxMs = DEFAULT_CORE_OPTIONS.electionTimeoutMaxMs } = settings;
+  const isSoleFounder = Object.keys(peers).length === 1 && foundingOf(settings) === "auto";
   if (!isSoleFounder || node.metrics.value.lastLog.index > 0) return;
   if (clock !== undefined && !(isOwnClock(clock) && (await runsByItself(clock)))) return;
   const timeoutMs = soleListenMs(electionTimeoutMaxMs) + MARGIN_MS;

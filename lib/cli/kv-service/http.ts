@@ -8,7 +8,7 @@ import type { Connections } from "../../ops/http/connections.js";
 import { BODY_STEP_BYTES, HttpProblem, type OpsRequest } from "../../ops/http/exchange.js";
 import { type OpsOptions, OpsService } from "../../ops/http/handler.js";
 import { AdmissionControl, DEFAULT_OPS_LIMITS, type OpsLimits, resolveLimits } from "../../ops/http/limits.js";
-import { isLoopback } from "../../node/transport/tcp/options.js";
+import { isLoopback } from "../../base/address.js";
 import type { KeyExpiry } from "./key-expiry.js";
 import { KV_LIMITS, type KvMachine } from "./kv-machine.js";
 import { kvRoutes } from "./kv-routes.js";

@@ -163,12 +163,12 @@ export const CLUSTER_PROBLEMS = {
     title: "A node is in no cluster",
     message: "<node> is in no cluster yet.",
     nextStep:
-      "Start all peers of a new cluster, and run `rxraft init` if it is bootstrapped manually. Or add <node> to a running cluster with `rxraft member add`.",
+      "If <node> had data, check that its directory is mounted. Otherwise start all peers of a new cluster and, with manual `founding` (the default beyond loopback), run `rxraft init` or call found() once; or add <node> to a running cluster with `rxraft member add`.",
     about:
       "It is normal for a moment at a first start. If it lasts, see [A new cluster doesn't start](../operations/troubleshooting.md#a-new-cluster-doesnt-start).",
     find: (m) => lacksLeader(m) && !isInCluster(m),
     unready: () =>
-      "no leader is known, because this node is in no cluster; start all peers of a new cluster, or add this node as a member",
+      "no leader is known, because this node is in no cluster; start all peers of a new cluster and, if `founding` is manual, run `rxraft init` or call found() once; or add this node as a member",
     costsVote: true,
   },
   awaitsVote: {

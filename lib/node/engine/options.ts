@@ -1,3 +1,4 @@
+import { isLoopback, parseAddress } from "../../base/address.js";
 import { isObject } from "../../base/fields.js";
 import type { PeersById } from "../../base/peers-option.js";
 import { MAX_TIMER_MS } from "../../base/call.js";
@@ -8,6 +9,7 @@ import { ConfigError, type ConfigProblem } from "../../base/errors.js";
 import type { Clock, Codec, StateMachine, Storage, Transport } from "../../base/ports.js";
 import type { NodeInfo } from "../../core/configuration.js";
 import { isValidId, type NodeId } from "../../core/entry.js";
+import { infoOf } from "../../core/membership.js";
 import { type CoreOptions, DEFAULT_CORE_OPTIONS } from "../../core/options.js";
 import { FORMAT } from "../../core/versions.js";
 import type { Reporter } from "../../events/reporter.js";
@@ -46,7 +48,8 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<
   /**
    * When nodes with empty storage found a cluster of their `peers`. `auto`: as soon as all of them are up. `manual`:
    * only during a call of `found()`, so that nodes which have lost their data never found a second cluster. Every node
-   * of the new cluster must have the same value. Default `auto`.
+   * of the new cluster must have the same value. Default: `manual` if an address in `peers` is a host and port beyond
+   * loopback, unless the storage is in memory; otherwise `auto`.
    *
    * Before empty nodes bootstrap by themselves, they listen for about one election timeout. If a member of an existing
    * cluster calls them meanwhile, they wait for that cluster. A node with a `dataDir` whose `peers` lists only itself
@@ -294,12 +297,21 @@ export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): Re
     limits: numbers,
     snapshotPolicy: options.snapshotPolicy === null ? null : { ...options.snapshotPolicy },
     compare,
-    founding: options.founding ?? "auto",
+    founding: foundingOf(options),
     clusterId: options.clusterId ?? "rxraft",
     runId: options.runId ?? randomUuid(),
     ...(hasFiles(databaseOf(options.stateMachine)) && { hasDatabaseFiles: true }),
     ...(comparableOf(options.stateMachine) !== null && { isComparable: true }),
   };
+}
+
+/** Empty disks don't prove that a cluster is new: its volumes may be missing. */
+export function foundingOf(
+  options: Partial<Pick<NodeOptions<never, never>, "founding" | "peers" | "storage">>,
+): "auto" | "manual" {
+  const addresses = Object.values(options.peers ?? {}).map((peer) => parseAddress(infoOf(peer).address));
+  const isBeyondLoopback = addresses.some((address) => address !== null && !isLoopback(address.host));
+  return options.founding ?? (isBeyondLoopback && options.storage?.isInMemory !== true ? "manual" : "auto");
 }
 
 /** Returns a version 4 UUID. Avoids `crypto.randomUUID`, which browsers provide only on secure (HTTPS) pages. */

@@ -1,5 +1,5 @@
 import { BehaviorSubject, distinctUntilChanged, type Observable, ReplaySubject, Subject } from "rxjs";
-import { parseAddress, SOCKET_ADDRESSES } from "../../base/address.js";
+import { isLoopback, parseAddress, SOCKET_ADDRESSES } from "../../base/address.js";
 import { ConfigError, TransportError } from "../../base/errors.js";
 import type {
   ConnectionChange,
@@ -15,13 +15,7 @@ import { type CertificateExpiry, expiryOf } from "./tcp/certificate-expiry.js";
 import { Dialer, Listener, type TransportContext } from "./tcp/connections.js";
 import { FRAME_HEADER_BYTES, FRAME_TYPE, PIECE_BYTES, sealFrame, splitIntoPieces } from "./tcp/frames.js";
 import type { Link } from "./tcp/link.js";
-import {
-  isLoopback,
-  openPortProblems,
-  type TcpSettings,
-  tcpSettings,
-  type TcpTransportOptions,
-} from "./tcp/options.js";
+import { openPortProblems, type TcpSettings, tcpSettings, type TcpTransportOptions } from "./tcp/options.js";
 import { SecretSockets } from "./tcp/secret.js";
 import type { SendQueue } from "./tcp/send-queue.js";
 import { plainSockets, type Sockets } from "./tcp/sockets.js";

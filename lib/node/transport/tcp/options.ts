@@ -1,5 +1,5 @@
 import { isIP } from "node:net";
-import { parseAddress } from "../../../base/address.js";
+import { isLoopback, parseAddress } from "../../../base/address.js";
 import { refuseUnknownOptions, unknownOptions } from "../../../base/check.js";
 import { ConfigError, type ConfigProblem, messageOf } from "../../../base/errors.js";
 import { parseSecrets, readSecret, SECRET_RULE, type SecretSource } from "./secret.js";
@@ -168,8 +168,4 @@ function tlsProblems(source: TlsSource): ConfigProblem[] {
       },
     ];
   }
-}
-
-export function isLoopback(ip: string): boolean {
-  return ip.startsWith("127.") || ip.startsWith("::ffff:127.") || /^[0:]+:0*1$/.test(ip);
 }
