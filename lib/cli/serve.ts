@@ -1,6 +1,7 @@
 import { lookup } from "node:dns/promises";
 import { existsSync, readFileSync } from "node:fs";
 import { exhaustMap, merge, NEVER, type Observable, Subject, Subscription, timer } from "rxjs";
+import { isLoopback } from "../base/address.js";
 import { ConfigError } from "../base/errors.js";
 import { DEFAULT_SNAPSHOT_POLICY, type SnapshotPolicy } from "../node/engine/options.js";
 import type { AccessRecord } from "../ops/http/access-trace.js";
@@ -8,7 +9,6 @@ import { isHostPattern } from "../ops/http/access.js";
 import { DEFAULT_HTTP_LIMITS, type HttpServiceOptions } from "./kv-service/http.js";
 import { type KvNode, type KvServer, openKvServer } from "./kv-service/kv-server.js";
 import type { SecretSource, TlsSource } from "../node/transport/tcp.js";
-import { isLoopback } from "../base/address.js";
 import { type Address, addressText, endpointUrl, nodesOf, parseAddress, type Peer } from "./addresses.js";
 import { accessLines } from "./serve-access-log.js";
 import { type Credentials, loadCredentials, secretOfEnvironment, tlsOptionsOf } from "./serve-credentials.js";

@@ -62,7 +62,7 @@ export interface EventBodies extends ApplicationEventBodies {
    */
   HistoryConflictChanged: {
     readonly foreignPeers: readonly NodeId[];
-    /** True while those peers are a majority of all members, this node included. */
+    /** True if the node also refuses writes, because too few members have joined it. */
     readonly isRefusingWrites?: boolean;
   };
   /** The node has taken another role. */

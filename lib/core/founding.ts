@@ -16,11 +16,9 @@ import { foundingVersions, withVersions } from "./versions.js";
  * first entry. The others receive the entry from that founder. The founding waits for as long as any founder is
  * unreachable.
  *
- * Empty disks don't prove that the cluster is new. For example, a cluster may grow from two founders to five members,
- * and then both founders may lose their data. To avoid founding a second cluster, founders first listen for a while
- * (`firstListenMs`). If a request from an existing cluster arrives, they postpone the founding. That fails if the
- * founders are cut off from their cluster. A manual founding closes this gap: it also needs a permission, which an
- * operator gives once and which is never stored.
+ * Empty disks don't prove that the cluster is new. So founders first listen for a while (`firstListenMs`), and postpone
+ * the founding if an existing cluster calls. That fails if they are cut off from it, or if all volumes are missing. A
+ * manual founding closes this gap: it also needs a permission, which an operator gives once and which is never stored.
  */
 export interface Founding {
   readonly configuration: Configuration;

@@ -1,18 +1,39 @@
 /**
  * `rxraft restore` and `rxraft recover --lost-majority` make one server the sole voter of a new history. The other
- * members must join it with empty disks. If they still run with their data, they have a leader of their own, and the
- * writes of one side will be thrown away.
+ * members must join it with empty disks. With their data, they elect a leader of their own, even if they are silent now.
  *
- * The restored server can't know which history the operator wants, so it goes on leading.
+ * So the new history leads, but takes no writes until a majority of the members that it began with has joined; removed
+ * ones don't count. Until then, those members carry a label in the configuration. The configuration that ends the wait
+ * drops the labels, so the wait outlasts restarts and changes of the leader, and never returns.
  *
- * - While the peers that answer from another history are a majority of all members, it refuses writes, reports an error
- *   and is not ready.
- * - Exactly half of the members can elect a leader only if the old cluster had other voters. So the server then takes
- *   writes. It still reports the error and is not ready, until a member joins it.
+ * If most of its peers answer from another history, the restored server also reports an error, and is not ready.
  */
-import { isMember, isOnlyVoter, majorityOf, membersOf } from "./configuration.js";
+import { type Configuration, isMember, isOnlyVoter, majorityOf, membersOf, type NodeInfo } from "./configuration.js";
 import type { NodeId } from "./entry.js";
 import type { RaftState } from "./state.js";
+
+const LABEL = "rxraft/restored";
+
+/** The members for which a new history waits; empty once it takes writes. `hasJoined` is asked only of learners. */
+export function awaitedMembers(configuration: Configuration, hasJoined?: (id: NodeId) => boolean): NodeId[] {
+  const restored = configuration.learners.length === 0 ? [] : labelledIn(configuration);
+  const missing = restored.filter((id) => configuration.learners.includes(id) && hasJoined?.(id) !== true);
+  return restored.length - missing.length < majorityOf(restored.length) ? missing : [];
+}
+
+export function labelledIn({ nodes }: Configuration): NodeId[] {
+  return Object.keys(nodes).filter((id) => nodes[id]?.metadata?.[LABEL] !== undefined);
+}
+
+/** Labels exactly the members in `restored`, or nobody if that leaves no member to wait for. */
+export function withLabels(configuration: Configuration, restored: readonly NodeId[]): Configuration {
+  const nodes = Object.entries(configuration.nodes).map(([id, node]): [NodeId, NodeInfo] => {
+    const labels = Object.entries(node.metadata ?? {}).filter(([key]) => key !== LABEL);
+    return [id, { ...node, metadata: Object.fromEntries(restored.includes(id) ? [...labels, [LABEL, ""]] : labels) }];
+  });
+  const labelled = { ...configuration, nodes: Object.fromEntries(nodes) };
+  return restored.length === 0 || awaitedMembers(labelled).length > 0 ? labelled : withLabels(configuration, []);
+}
 
 /** The state of a server that has started as the sole voter of a new history, until enough members have joined it. */
 export interface Unjoined {
@@ -23,7 +44,6 @@ export interface Unjoined {
   readonly answeredAt: Map<NodeId, number>;
   /** The peers in the last `HistoryConflictChanged`. */
   reported: readonly NodeId[];
-  isRefusingWrites: boolean;
   /** True until the first member joins. */
   isAlone: boolean;
 }
@@ -37,7 +57,7 @@ export function unjoinedAtStart({ configuration, id, incarnation }: RaftState): 
   const isFounder = identity === undefined || identity.history === incarnation;
   if (isFounder || !isOnlyVoter(configuration, id) || learners.length === 0) return null;
   const answeredAt = new Map(learners.map((peer) => [peer, -Infinity]));
-  return { answeredAt, reported: [], isRefusingWrites: false, isAlone: true };
+  return { answeredAt, reported: [], isAlone: true };
 }
 
 /** Notes that `peer` has answered from another history. */
@@ -59,11 +79,10 @@ export function judgeHistoryConflict(raft: RaftState, unjoined: Unjoined): void 
   const majority = majorityOf(membersOf(configuration).length);
   if (!unjoined.isAlone && peers.length < majority) raft.unjoined = null;
 
-  const isRefusingWrites = foreign.length >= majority;
-  const isConflict = isRefusingWrites || (unjoined.isAlone && foreign.length >= majorityOf(peers.length));
+  const isConflict = foreign.length >= (unjoined.isAlone ? majorityOf(peers.length) : majority);
   const foreignPeers = isConflict ? foreign : [];
-  if (foreignPeers.join() === unjoined.reported.join() && isRefusingWrites === unjoined.isRefusingWrites) return;
+  if (foreignPeers.join() === unjoined.reported.join()) return;
   unjoined.reported = [...foreignPeers];
-  unjoined.isRefusingWrites = isRefusingWrites;
+  const isRefusingWrites = isConflict && awaitedMembers(configuration).length > 0;
   raft.emit({ type: "HistoryConflictChanged", term, foreignPeers, ...(isRefusingWrites && { isRefusingWrites }) });
 }

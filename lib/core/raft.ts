@@ -281,15 +281,6 @@ export class RaftCore {
     return heedsGuests(this.#raft);
   }
 
-  /**
-   * The members that still run the old cluster, while they are a majority (see `history-conflict.ts`); otherwise null.
-   * @internal
-   */
-  get foreignMajority(): readonly NodeId[] | null {
-    const { unjoined } = this.#raft;
-    return unjoined?.isRefusingWrites === true ? unjoined.reported : null;
-  }
-
   get isStorageFull(): boolean {
     return this.#raft.isStorageFull;
   }

@@ -14,6 +14,7 @@ import {
 import { Entries } from "./entries.js";
 import type { Entry, Incarnation, LogIndex, NodeId } from "./entry.js";
 import type { Role } from "./events.js";
+import { awaitedMembers, labelledIn, withLabels } from "./history-conflict.js";
 import { isReplaced } from "./identity.js";
 import { invariant } from "./invariant.js";
 import { appendOwnEntries, syncPeers } from "./leader.js";
@@ -107,11 +108,18 @@ function appendConfiguration(
     () => "a configuration would be appended before the previous one and an entry of this term are committed",
   );
   const index = raft.log.last.index + 1;
-  const payload = encodeConfiguration(withIncarnations(raft, leadership, withVersions(configuration, versions)));
+  const labelled = withLabels(configuration, awaitsMembers(raft, leadership) ? labelledIn(raft.configuration) : []);
+  const payload = encodeConfiguration(withIncarnations(raft, leadership, withVersions(labelled, versions)));
   const entry: Entry = { index, term: raft.term, kind: "configuration", payload };
   appendOwnEntries(raft, leadership, Entries.of([entry]), "membership");
   leadership.urgentCommitIndex = index;
   leadership.isCommitDue = true; // with the new voters, more entries may already be on a quorum
+}
+
+/** See `history-conflict.ts`. A learner that won't be promoted has joined once it holds an entry. */
+function awaitsMembers({ configuration }: RaftState, { peers }: LeaderState): boolean {
+  const hasJoined = (id: NodeId): boolean => !configuration.nodes[id]?.autoPromote && (peers.get(id)?.match ?? 0) > 0;
+  return awaitedMembers(configuration, hasJoined).length > 0;
 }
 
 /**
@@ -146,12 +154,13 @@ export function advanceMembership(raft: RaftState, leadership: LeaderState): voi
   const { effective } = raft.membership;
   const isCommitted = raft.commitIndex >= leadership.noopIndex && effective.index <= raft.commitIndex;
   const mayAppend = raft.transfer?.isSent !== true;
+  const isWaitOver = awaitedMembers(effective.configuration).length > 0 && !awaitsMembers(raft, leadership);
   if (isCommitted && isJoint(effective.configuration)) {
     if (mayAppend) appendConfiguration(raft, leadership, afterJoint(effective.configuration));
   } else if (isCommitted && isBeforeMove(effective.configuration, raft.move)) {
     // An operator has set new addresses that are not in the log yet (see `move.ts`).
     if (mayAppend) appendConfiguration(raft, leadership, effective.configuration);
-  } else if (isCommitted && mayAppend && leadership.change === null && hasUnlistedVoter(raft, leadership)) {
+  } else if (isCommitted && mayAppend && !leadership.change && (isWaitOver || hasUnlistedVoter(raft, leadership))) {
     appendConfiguration(raft, leadership, effective.configuration);
   } else if (isCommitted) {
     if (leadership.change !== null) answerChange(raft, leadership.change, null);

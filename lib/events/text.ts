@@ -511,7 +511,7 @@ function fieldsOf(event: RaftEvent): string {
 /** Completes a sentence that begins with a node. */
 export function describeHistoryConflict(foreignPeers: readonly string[]): string {
   return (
-    `leads a new history, while the old cluster still runs on ${foreignPeers.join(", ")}; it refuses writes as long as they are a majority of the members. ` +
+    `leads a new history, while the old cluster still runs on ${foreignPeers.join(", ")}. ` +
     "To keep the old cluster, start this node with an empty directory. To keep the new history, do that with the other nodes"
   );
 }

@@ -1,4 +1,5 @@
 import { isMember } from "../../core/configuration.js";
+import { awaitedMembers } from "../../core/history-conflict.js";
 import { describeHistoryConflict, describeUnfit } from "../text.js";
 import { type Facts, type Rule, WEAKENED, whileUnfit } from "./rule.js";
 
@@ -84,6 +85,19 @@ export const CLUSTER_PROBLEMS = {
     about: "See [There are two clusters](../operations/troubleshooting.md#there-are-two-clusters).",
     find: (m) => (m.foreignPeers ? [{ peers: m.foreignPeers.join(", ") }] : false),
     unready: (m) => `the node ${describeHistoryConflict(m.foreignPeers ?? [])}`,
+  },
+  awaitsMembers: {
+    severity: "warning",
+    subject: "cluster",
+    title: "A restored cluster takes no writes yet",
+    message: "The cluster was restored or recovered, and refuses writes while <members> could go on as the old one.",
+    nextStep: "Start them with empty directories, or remove those that are gone for good with `rxraft member remove`.",
+    about: "See [After a recovery or a restore](../operations/backup-and-recovery.md#after-a-recovery-or-a-restore).",
+    find: ({ membership, role }) => {
+      const members = awaitedMembers(membership.effective).join(", ");
+      return role === "leader" && members !== "" && [{ members }];
+    },
+    blocksCalls: true,
   },
   memberHung: {
     severity: "warning",

@@ -51,12 +51,9 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<
    * of the new cluster must have the same value. Default: `manual` if an address in `peers` is a host and port beyond
    * loopback, unless the storage is in memory; otherwise `auto`.
    *
-   * Before empty nodes bootstrap by themselves, they listen for about one election timeout. If a member of an existing
-   * cluster calls them meanwhile, they wait for that cluster. A node with a `dataDir` whose `peers` lists only itself
-   * listens twice as long, unless its port is only on loopback. So its first start takes 2 s by default. If a member of
-   * an existing cluster calls after the node has bootstrapped a second cluster, the node stops with an error. A sole
-   * node doesn't listen if you give it a `clock` that stands still, as in a test. To find that out, its first start
-   * watches the clock for about 120 ms of real time.
+   * With `auto`, empty nodes first listen for an existing cluster, for about one election timeout. A sole node with a
+   * `dataDir` listens twice as long, unless its port is only on loopback, or its `clock` stands still for 120 ms, as in
+   * a test. If a member of an existing cluster calls only after that, the sole node stops with an error.
    */
   readonly founding?: "auto" | "manual";
   /**

@@ -20,6 +20,7 @@ import {
   type NodeInfo,
 } from "../../core/configuration.js";
 import { type Entry, type Incarnation, isValidId, type NodeId, type Term } from "../../core/entry.js";
+import { withLabels } from "../../core/history-conflict.js";
 import { jumpMarker } from "../../core/index-jump.js";
 import { isRecord } from "../../core/is-record.js";
 import { type NewNode, planChange, sizeFault } from "../../core/membership.js";
@@ -352,14 +353,15 @@ function newHistory(
   };
   const { machine, format } = versionsOf(old);
   const versions = { machine, format: Math.max(format, MIN_FORMAT) };
-  return { voters: [id], votersOutgoing: [], learners, nodes, identity, versions };
+  const first = { voters: [id], votersOutgoing: [], learners, nodes, identity, versions };
+  return withLabels(first, [id, ...learners.filter((member) => nodes[member]?.autoPromote === true)]);
 }
 
 function howOthersJoin(learners: readonly NodeId[]): string[] {
   if (learners.length === 0) return [];
   return [
     `The other members (${learners.join(", ")}) join when they start with empty directories; move their old data aside.`,
-    "Until they have caught up, new writes are on one disk only.",
+    "Writes are refused until a majority of the voters has joined. Remove those that are gone for good with rxraft member remove.",
   ];
 }
 

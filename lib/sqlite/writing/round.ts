@@ -1,10 +1,9 @@
 import type { Applied } from "../../base/call.js";
-import { TrialTimeoutError } from "../../base/caller-limit.js";
+import { IS_MIGRATION, IS_UPKEEP, TrialTimeoutError } from "../../base/caller-limit.js";
 import { releaseFrames } from "../../base/error-frames.js";
 import { CommandTooLargeError, EncodingError, OverloadedError, ProposalIndeterminateError } from "../../base/errors.js";
 import { fieldsOf } from "../../base/fields.js";
 import type { Clock } from "../../base/ports.js";
-import { IS_UPKEEP } from "../../base/caller-limit.js";
 import { invariant, InvariantError } from "../../core/invariant.js";
 import { type Basis, isStale } from "../../store/sessions/basis.js";
 import type { Host } from "../../store/sessions/hosting.js";
@@ -181,6 +180,7 @@ export class Round {
       commitTimeoutMs: ENTRY_MS.max,
       traceparent,
       [IS_UPKEEP]: pending.item.isUpkeep,
+      [IS_MIGRATION]: entry.kind === "migration",
       ...(limits.signal && { signal: limits.signal }),
     };
     // A build with a lower format looks for it only here. It must stop, rather than apply the entry by its own rules.

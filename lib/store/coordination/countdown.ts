@@ -2,6 +2,7 @@ import { calendarOf, canJump, jumpedMs } from "../../base/calendar.js";
 import { RaftError } from "../../base/errors.js";
 import type { Clock } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
+import { awaitedMembers } from "../../core/history-conflict.js";
 import type { RaftMetrics } from "../../events/metrics.js";
 
 /** Something in the replicated state that ends unless it is renewed: a claim, a session, or a minute. */
@@ -130,7 +131,8 @@ export class Countdown<T extends Expirable> {
   }
 }
 
-function takesRenewals({ runningState, leaderId, isStorageFull, storage }: RaftMetrics): boolean {
+function takesRenewals({ runningState, leaderId, isStorageFull, storage, membership }: RaftMetrics): boolean {
+  if (awaitedMembers(membership.effective).length > 0) return false;
   const lacksSpace = storage?.isApplyBlocked === true || (storage?.isLogFull ?? isStorageFull);
   return runningState === "running" && leaderId !== null && !lacksSpace;
 }

@@ -137,7 +137,7 @@ async function until(condition: () => boolean): Promise<void> {
 describe("the callers in the application's thread", () => {
   it("learn that their result is lost if the application has applied their command without knowing whose it was", () => {
     const node = { confirm: jest.fn(), refuse: jest.fn(), forget: jest.fn() };
-    const callers = new ThreadCallers(7, 2, false, node);
+    const callers = new ThreadCallers(7, 2, false, false, node);
     const first = { position: 0, count: 1, index: 10, term: 1 };
     const second = { ...first, position: 1, index: 11 };
     callers.handOver(first);
