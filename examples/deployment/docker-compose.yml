@@ -30,7 +30,6 @@ services:
       - serve
       - --id=a
       - *peers
-      - --founding=manual
       - --listen=0.0.0.0:7101
       - --http=0.0.0.0:8101
       - --plain-http
@@ -45,7 +44,6 @@ services:
       - serve
       - --id=b
       - *peers
-      - --founding=manual
       - --listen=0.0.0.0:7101
       - --http=0.0.0.0:8101
       - --plain-http
@@ -60,7 +58,6 @@ services:
       - serve
       - --id=c
       - *peers
-      - --founding=manual
       - --listen=0.0.0.0:7101
       - --http=0.0.0.0:8101
       - --plain-http

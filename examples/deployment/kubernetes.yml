@@ -86,8 +86,6 @@ spec:
             # Use host names: a new pod has a new IP address, and members look the name up for each connection.
             # With the namespace in the names, clients in other namespaces can follow the members.
             - --peers=rxraft-0=rxraft-0.rxraft-peers.$(NAMESPACE).svc:7101/8101,rxraft-1=rxraft-1.rxraft-peers.$(NAMESPACE).svc:7101/8101,rxraft-2=rxraft-2.rxraft-peers.$(NAMESPACE).svc:7101/8101
-            # Only `rxraft init` bootstraps the cluster, so pods with lost volumes can't bootstrap a second one.
-            - --founding=manual
             # The pod's own name may not resolve yet, or may still have the old IP address.
             - --listen=0.0.0.0:7101
             - --http=0.0.0.0:8101

@@ -9,7 +9,7 @@ export const node = {
   peers: PEERS.replace(/\/\d+(?=\s*(,|$))/g, "$&/raft"), // each HTTP port gets the path of opsHandler
   dataDir: process.env.DATA_DIR ?? `./data/orders-${id}`,
   secret,
-  founding: isProduction ? "manual" : "auto", // members that have lost their disks must not bootstrap a second cluster
+  ...(isProduction && { founding: "manual" as const }), // beyond loopback, this is the default
 } as const;
 
 const own = node.peers.split(",").find((peer) => peer.trim().startsWith(`${id}=`));

@@ -5,7 +5,6 @@
  * So the new history leads, but takes no writes until a majority of the members that it began with has joined; removed
  * ones don't count. Until then, those members carry a label in the configuration. The configuration that ends the wait
  * drops the labels, so the wait outlasts restarts and changes of the leader, and never returns.
- *
  * If most of its peers answer from another history, the restored server also reports an error, and is not ready.
  */
 import { type Configuration, isMember, isOnlyVoter, majorityOf, membersOf, type NodeInfo } from "./configuration.js";

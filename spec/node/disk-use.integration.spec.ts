@@ -17,7 +17,7 @@ let storage: FileStorage;
 async function start(): Promise<void> {
   storage = new FileStorage({ path });
   const transport = new MemoryNetwork().transport();
-  node = createRaftNode({ id: "a", peers: { a: "a:1" }, storage, transport, stateMachine: new ListMachine() });
+  node = createRaftNode({ id: "a", peers: { a: "a" }, storage, transport, stateMachine: new ListMachine() });
   await node.start();
   await waitFor(node, ({ leadership }) => leadership?.established === true);
 }
@@ -44,7 +44,7 @@ long(it)("a start deletes none of the log that an earlier run has kept behind it
   const open = async (snapshotPolicy: { keepEntries?: number }): Promise<void> => {
     const adapters = { storage: new FileStorage({ path }), transport: new MemoryNetwork().transport() };
     const stateMachine = Object.assign(new ListMachine(), { apply: (batch: readonly unknown[]) => batch.map(() => 0) });
-    node = createRaftNode({ id: "a", peers: { a: "a:1" }, ...adapters, stateMachine, snapshotPolicy });
+    node = createRaftNode({ id: "a", peers: { a: "a" }, ...adapters, stateMachine, snapshotPolicy });
     await node.start();
     await waitFor(node, ({ leadership }) => leadership?.established === true);
   };
@@ -123,7 +123,7 @@ it("a follower whose appends wait for space takes a snapshot ahead of its log, a
   const partsOf = (id: string) => ({ id, transport: network.transport(), drainTimeoutMs: 1 });
   const leader = createRaftNode({
     ...partsOf("a"),
-    peers: { a: "a:1" },
+    peers: { a: "a" },
     storage: new MemoryStorage(),
     stateMachine: new ListMachine(),
   });

@@ -1,4 +1,4 @@
-import type { NodeId } from "../../lib/index.js";
+import { createRaftNode, type NodeId } from "../../lib/index.js";
 import { MemoryCluster, type Outcome, outcomeOf } from "../support/memory-cluster.js";
 
 let cluster: MemoryCluster;
@@ -15,6 +15,47 @@ async function ended<T>(call: Promise<T>): Promise<Outcome<T>> {
 }
 
 const foundings = (): unknown[] => cluster.ids.flatMap((id) => cluster.eventsOf(id, "ClusterBootstrapped"));
+
+describe("without the option `founding`", () => {
+  async function startAt(address: string, isInMemory: boolean, founding?: "auto"): Promise<void> {
+    cluster = await MemoryCluster.started({
+      ids: ["a", "b"],
+      isFounded: false,
+      settings: { peers: { a: "127.0.0.1:1", b: { address } }, ...(founding && { founding }) },
+      createNode: (options) => createRaftNode({ ...options, storage: Object.assign(options.storage, { isInMemory }) }),
+    });
+  }
+
+  test.each(["10.0.0.2:1", "b:1", "127.example.com:1", "[2001:db8::2]:1", "0.0.0.0:1"])(
+    "empty disks with a peer at %s wait, and name both ways to bootstrap",
+    async (address) => {
+      await startAt(address, false);
+      const ways = /`rxraft init` or call found\(\)/;
+      for (const waitMs of [0, 20_000]) {
+        await cluster.advance(waitMs);
+        expect(String((await ended(cluster.node("b").propose("x"))).error)).toMatch(ways);
+        expect(String((await ended(cluster.node("b").read(""))).error)).toMatch(ways);
+      }
+      expect(cluster.node("b").metrics.value.problems[0]?.nextStep).toMatch(ways);
+      expect(foundings()).toEqual([]);
+      expect((await ended(cluster.node("a").found())).value).toBe(true);
+      await (await cluster.leader()).node.propose("x");
+    },
+  );
+
+  test.each([
+    ["127.0.0.2:1", false, undefined],
+    ["LOCALHOST:2", false, undefined],
+    ["[::1]:2", false, undefined],
+    ["b", false, undefined],
+    ["10.0.0.2:1", true, undefined],
+    ["10.0.0.2:1", false, "auto"],
+  ] as const)("a peer at %s, in memory: %s, with %s, needs no operator", async (address, isInMemory, founding) => {
+    await startAt(address, isInMemory, founding);
+    await cluster.advance(5_000);
+    expect(foundings()).toHaveLength(1);
+  });
+});
 
 describe("a manual founding", () => {
   test.each([[["a"]], [["a", "b", "c"]]])("of %j waits for found(), and says so", async (ids) => {

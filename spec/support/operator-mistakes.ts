@@ -1,5 +1,6 @@
-import { configurationOf, encodeConfiguration } from "../../lib/core/configuration.js";
+import { type Configuration, encodeConfiguration } from "../../lib/core/configuration.js";
 import type { Entry, NodeId } from "../../lib/core/entry.js";
+import { withLabels } from "../../lib/core/history-conflict.js";
 import { FORMAT } from "../../lib/core/versions.js";
 import { MemoryDisk } from "../../lib/node/storage/memory.js";
 import { MemoryCluster } from "./memory-cluster.js";
@@ -31,13 +32,15 @@ export function copyOf({ image: { incarnation, hardState, entries } }: MemoryDis
 export async function restore(cluster: MemoryCluster, id: NodeId): Promise<void> {
   cluster.empty(id);
   const { image } = cluster.disk(id);
-  const payload = encodeConfiguration({
-    ...configurationOf(Object.fromEntries(cluster.ids.map((each) => [each, `${each}:1`]))),
+  const first: Configuration = {
     voters: [id],
+    votersOutgoing: [],
+    nodes: Object.fromEntries(cluster.ids.map((each) => [each, { address: `${each}:1`, autoPromote: each !== id }])),
     learners: cluster.ids.filter((each) => each !== id),
     identity: { history: 99, incarnations: { [id]: image.incarnation } },
     versions: { machine: 0, format: FORMAT },
-  });
+  };
+  const payload = encodeConfiguration(withLabels(first, cluster.ids));
   const entries: Entry[] = [{ index: 1, term: 1, kind: "configuration", payload }];
   const hardState = { term: 1, votedFor: null };
   image.apply({ type: "append", write: { id: 0, hardState, truncateAfter: null, entries } });

@@ -91,11 +91,13 @@ export const CLUSTER_PROBLEMS = {
     subject: "cluster",
     title: "A restored cluster takes no writes yet",
     message: "The cluster was restored or recovered, and refuses writes while <members> could go on as the old one.",
-    nextStep: "Start them with empty directories, or remove those that are gone for good with `rxraft member remove`.",
-    about: "See [After a recovery or a restore](../operations/backup-and-recovery.md#after-a-recovery-or-a-restore).",
-    find: ({ membership, role }) => {
+    nextStep:
+      "Stop all of them, and start them with empty directories. If one is gone for good, run `rxraft member remove`.",
+    about:
+      "`twoClusters` replaces it. See [After a recovery or a restore](../operations/backup-and-recovery.md#after-a-recovery-or-a-restore).",
+    find: ({ membership, role, foreignPeers }) => {
       const members = awaitedMembers(membership.effective).join(", ");
-      return role === "leader" && members !== "" && [{ members }];
+      return role === "leader" && !foreignPeers && members !== "" && [{ members }];
     },
     blocksCalls: true,
   },

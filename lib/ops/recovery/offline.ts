@@ -122,7 +122,7 @@ function addressChange(before: NodeInfo | undefined, after: NodeInfo | undefined
  * data of one stopped node. **Acknowledged writes that never reached this node are lost.**
  *
  * The new cluster gets a new random id, called its "history". It therefore refuses nodes that still have the old
- * cluster's data. This node becomes the only voter. The other members rejoin when they start with empty directories.
+ * cluster's data. The other members rejoin with empty directories, and writes are refused until a majority has.
  *
  * Terms and indexes go on above all that the old cluster can have used. For that, the node replaces its log with a
  * snapshot at its next start.
@@ -256,7 +256,7 @@ export interface RestoreOptions extends NewHistoryOptions {
 
 /**
  * Starts a new cluster from a backup. **Every write after the backup is lost.** Call it on one node only. The other
- * nodes join when they start with empty directories. The restore is atomic: a crash never leaves a partial state.
+ * nodes join with empty directories, and writes are refused until a majority has. A crash leaves no partial state.
  *
  * After a restore, the agreed version `machine` shows 0 until all members have joined,
  * but actions of any version that the cluster had already used work at once.

@@ -84,7 +84,8 @@ describe.each([
 ])("%s", (_, plans) => {
   it.each(plans)("gives $host a valid command line, which names every container as a peer", async ({ args }) => {
     expect(await usageError(args)).toBeNull();
-    expect(args).toEqual(expect.arrayContaining(["--founding=manual", expect.stringMatching(/^--secret-file=/)]));
+    expect(args).toContainEqual(expect.stringMatching(/^--secret-file=/));
+    expect(args).not.toContain("--founding=auto");
     const peers = parsePeers(defined(/--peers=(\S+)/.exec(args.join(" "))?.[1]));
     expect(Object.values(peers).map(({ address }) => address.split(":")[0])).toEqual(plans.map(({ host }) => host));
   });

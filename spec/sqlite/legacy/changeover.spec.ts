@@ -1,6 +1,6 @@
 import { join } from "node:path";
 import Database from "better-sqlite3";
-import { firstValueFrom } from "rxjs";
+import { filter, firstValueFrom, ReplaySubject } from "rxjs";
 import { FORMAT } from "../../../lib/core/versions.js";
 import {
   ConfigError,
@@ -20,7 +20,7 @@ import { defined } from "../../support/defined.js";
 import { earlierDisks, earlierMembers } from "../../support/earlier-members.js";
 import { long, longButFirst } from "../../support/long.js";
 import { add, NOTES, PROGRAM, texts } from "../databases.js";
-import { clusters, until } from "../members.js";
+import { clusters, PATIENT, until } from "../members.js";
 import { describeWithSqlite, scratchDirectories } from "../support.js";
 import { VirtualDatabases } from "../virtual-databases.js";
 
@@ -202,7 +202,10 @@ describeWithSqlite("the data of openSqlite", () => {
     "changes over after a restore, before others join (isolate: %s)",
     async (isolate) => {
       const members = await restored();
-      const a = await members.open("a", PROGRAM, { isolate });
+      const events = new ReplaySubject<RaftEvent>();
+      const a = await members.open("a", PROGRAM, { isolate, reporter: (event) => events.next(event) });
+      await firstValueFrom(events.pipe(filter(({ type }) => type === "ChangedOver")));
+      await a.node.changeMembership({ remove: ["b", "c"] }, PATIENT);
       await a.run("add", "three");
       expect(await a.read(texts)).toEqual(["one", "two", "three"]);
     },

@@ -45,7 +45,7 @@ export class MistakeSteps {
     await service.stop("a");
     service.moveAside("a");
     await this.#restoreOnA();
-    // Until the old members have first answered it, a takes writes.
+    // Until the old members have first answered it, a is ready, and its reads lack the later orders.
     await users.whilePaused(async () => {
       await service.start("a");
       service.processes.pop(); // its history is thrown away, with the slots that it runs

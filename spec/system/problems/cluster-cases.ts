@@ -18,6 +18,7 @@ import { KvCluster } from "../../support/kv-cluster.js";
 import { reservePorts } from "../../support/ports.js";
 import { RolloutCluster } from "../../support/rollout-cluster.js";
 import { catchWarnings } from "../../support/warnings.js";
+import { restore } from "../../support/operator-mistakes.js";
 import type { Cases } from "./case.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { ListMachine } from "../../support/list-machine.js";
@@ -197,6 +198,19 @@ export const CLUSTER_CASES: Cases<Omit<typeof CLUSTER_PROBLEMS, "clusterUnavaila
     } finally {
       await cluster.close();
     }
+  },
+
+  async awaitsMembers({ sees, seesHealth }) {
+    const cluster = await MemoryCluster.started({ ids: ["a", "b"] });
+    cluster.crash("b");
+    await restore(cluster, "a");
+    await cluster.advance(1_000);
+    await sees([cluster.node("a")], "cluster");
+    cluster.empty("b");
+    await cluster.start("b");
+    await cluster.advance(5_000);
+    await seesHealth([cluster.node("a"), cluster.node("b")]);
+    await cluster.stop();
   },
 
   async leaderUnknown({ sees, seesHealth }) {

@@ -8,7 +8,6 @@ import {
   msgpackCodec,
   type NodeId,
   openRaftNode,
-  ProposalRejectedError,
   type RaftMetrics,
   type Storage,
   systemClock,
@@ -311,7 +310,8 @@ describe("a sole founder", () => {
     const startedAt = clock.now();
     let foundedAt = Infinity;
     const node = asInProduction({
-      ...{ id: "a", peers: { a: "a:1" }, stateMachine: new ListMachine(), storage, transport, clock, ...settings },
+      ...{ id: "a", peers: { a: "a:1" }, stateMachine: new ListMachine(), storage, transport, clock },
+      founding: settings.founding ?? "auto",
       reporter: ({ type, at }) => void (type === "ClusterBootstrapped" && (foundedAt = at)),
     });
     await node.start();
@@ -351,7 +351,7 @@ describe("a sole founder", () => {
 
   describe("with a clock of the program", () => {
     const standing: Clock = { ...systemClock, now: () => 0, schedule: () => () => undefined };
-    const settings = { id: "a", peers: { a: "0.0.0.0:0" }, drainTimeoutMs: 0 };
+    const settings = { id: "a", peers: { a: "0.0.0.0:0" }, founding: "auto", drainTimeoutMs: 0 } as const;
 
     async function votersAfterStart(clock: Clock): Promise<readonly NodeId[]> {
       const adapters = { storage: durable(new MemoryStorage()), transport: reachable(new MemoryNetwork().transport()) };
@@ -404,6 +404,7 @@ describe("a sole founder", () => {
       ...{
         id: "a",
         peers: { a: "0.0.0.0:0" },
+        founding: "auto",
         secret: SECRET,
         dataDir: root,
         isolate: false,
@@ -476,6 +477,7 @@ describe("a node that is restored beside the old cluster", () => {
       ["error", ["b", "c"]],
       ["info", []],
     ]);
+    expect(reports.map(({ isRefusingWrites }) => isRefusingWrites)).toEqual([true, undefined]);
   });
 
   test("is ready again once the old members are stopped", async () => {
@@ -492,74 +494,6 @@ describe("a node that is restored beside the old cluster", () => {
     await restore(cluster, "a");
     await cluster.advance(5_000);
     expect([cluster.eventsOf("a", "HistoryConflictChanged"), await obstacle()]).toEqual([[], null]);
-  });
-
-  /** Resolves with the error, if there is one. */
-  async function write(word: string, id = "a"): Promise<unknown> {
-    const outcome = cluster
-      .node(id)
-      .propose(word)
-      .then(
-        () => "acknowledged",
-        (error: unknown) => error,
-      );
-    await cluster.advance(1_000);
-    return outcome;
-  }
-
-  async function restoreAmong(ids: string, stopped: string): Promise<void> {
-    await cluster.stop();
-    cluster = await MemoryCluster.started({ ids: [...ids] });
-    await cluster.leader();
-    for (const id of stopped) cluster.crash(id);
-    await restore(cluster, "a");
-    await cluster.advance(5_000);
-  }
-
-  test.each([
-    ["abc", ""],
-    ["abcd", ""],
-    ["abcde", "e"],
-  ])("refuses writes until the old members of %s are no majority any more", async (ids, stopped) => {
-    await restoreAmong(ids, stopped);
-    const refusal = await write("refused");
-    expect(refusal).toBeInstanceOf(ProposalRejectedError);
-    expect(String(refusal)).toContain("the old cluster still runs on b, c");
-    expect(cluster.eventsOf("a", "HistoryConflictChanged").at(-1)).toMatchObject({ isRefusingWrites: true });
-    cluster.crash("b");
-    await cluster.advance(6_000);
-    expect(await write("taken")).toBe("acknowledged");
-    expect(wordsOf("a")).not.toContain("refused");
-    expect(cluster.eventsOf("a", "HistoryConflictChanged").at(-1)).not.toHaveProperty("isRefusingWrites");
-  });
-
-  test.each([
-    ["no old member", "abc", "bc"],
-    ["one forgotten member of two", "ab", ""],
-    ["one forgotten member of three", "abc", "c"],
-    ["two old members of four", "abcd", "d"],
-    ["two old members of five", "abcde", "de"],
-  ])("takes writes beside %s", async (_, ids, stopped) => {
-    await restoreAmong(ids, stopped);
-    expect(await write("taken")).toBe("acknowledged");
-  });
-
-  test("also refuses the writes of a member that has joined it, while the old ones are still a majority", async () => {
-    await restoreAmong("abcde", "");
-    const join = async (id: string): Promise<void> => {
-      cluster.empty(id);
-      await start(id);
-      await cluster.advance(2_000);
-      expect(metricsOf(id).leaderId).toBe("a");
-    };
-    for (const id of "cde") cluster.crash(id);
-    await join("b");
-    for (const id of "cde") await start(id);
-    await cluster.advance(2_000);
-    expect(await write("refused", "b")).toBeInstanceOf(ProposalRejectedError);
-    for (const id of "de") cluster.crash(id);
-    await join("c");
-    expect(await write("taken", "b")).toBe("acknowledged");
   });
 
   test("does not count strangers that are added later", async () => {

@@ -151,16 +151,17 @@ describe("a new history", () => {
     await cluster.stop();
 
     await recoverLostMajority(cluster.directory("c"));
-    await cluster.start(["b", "c"]);
-    expect(await cluster.write("new", ["c"])).toEqual(["first second new"]);
+    moveAside("a");
+    await cluster.start(ALL);
+    expect(await cluster.write("new", ["a", "c"])).toEqual(["first second new", "first second new"]);
     expect(cluster.node("c").metrics.value.term).toBeGreaterThan(term);
     await cluster.until(() => cluster.events.some((e) => JSON.stringify(e).includes("different clusters")), ["b"]);
     expect(await cluster.node("b").read("", { consistency: "stale" })).toContain("lost");
     expect(await cluster.node("b").read("", { consistency: "stale" })).not.toContain("new");
 
     await cluster.stop(["b"]);
-    for (const id of ["a", "b"]) moveAside(id);
-    await cluster.start(["a", "b"]);
+    moveAside("b");
+    await cluster.start(["b"]);
     await cluster.until(isVoterOfThree);
     expect(await cluster.write("last")).toEqual(onAll("first second new last"));
   });
