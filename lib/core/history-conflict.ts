@@ -36,10 +36,7 @@ export function withLabels(configuration: Configuration, restored: readonly Node
 
 /** The state of a server that has started as the sole voter of a new history, until enough members have joined it. */
 export interface Unjoined {
-  /**
-   * When each peer last answered from another history, monotonic ms. Servers that are added later don't count, so that
-   * a wrong address in a change of the members can't take a working server out of service.
-   */
+  /** When each peer last answered from another history, monotonic ms. A later member may just have a wrong address. */
   readonly answeredAt: Map<NodeId, number>;
   /** The peers in the last `HistoryConflictChanged`. */
   reported: readonly NodeId[];

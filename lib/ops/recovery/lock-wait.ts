@@ -29,7 +29,7 @@ export function planLockWait(
   const statement = [
     ms === 0
       ? "Locks are granted at once."
-      : `No lock is granted for ${ms / 1000} s after the start, unless the data has its holder, and that holder renews or releases it.`,
+      : `No lock is granted for ${ms / 1000} s after the cluster begins to take writes, unless the data has its holder, and that holder renews or releases it.`,
     `A process that holds a lock with a TTL above ${ms / 1000} s may share it with the next holder; ${known} is ${usualMs / 1000} s. Stop such processes first.`,
     "To wait shorter or longer, give --lock-wait-s, or the option lockWaitMs.",
   ];

@@ -25,8 +25,11 @@ afterAll(() => rmSync(root, { recursive: true, force: true }));
 
 describe("a restored store that waits for a member", () => {
   const peers = { a: "127.0.0.1:1", b: "127.0.0.1:2" };
-  function reducer(words: readonly string[], word: string, { at, now }: ReducerContext<string>): readonly string[] {
-    if (word === "set") at("timer", now + 5_000, "fired");
+  function reducer(words: readonly string[], word: string, context: ReducerContext<string>): readonly string[] {
+    if (word === "set") {
+      context.at("timer", context.now + 5_000, "fired");
+      context.whenGone("will", "gone");
+    }
     return [...words, word];
   }
   const up = (words: readonly string[]): readonly string[] => words.map((word) => word.toUpperCase());
@@ -46,7 +49,7 @@ describe("a restored store that waits for a member", () => {
     return settled(openReplicated({ node: adapters, reducer, initial: [], context: true, ...program }));
   }
 
-  /** The backup has a pending timer. The directory is copied into memory, because files don't follow virtual time. */
+  /** The backup has a timer and a will. The directory is copied into memory, because files don't follow virtual time. */
   async function restored(name: string): Promise<MemoryStorage> {
     clock = new ManualClock();
     network = new MemoryNetwork({ clock });
@@ -70,7 +73,7 @@ describe("a restored store that waits for a member", () => {
     return new MemoryStorage(disk);
   }
 
-  it("answers reads, and holds actions, timers, schedules and locks until it has joined", async () => {
+  it("answers reads, and holds actions, timers, wills, schedules and locks until it has joined", async () => {
     const a = await open("a", { storage: await restored("holds") });
     const [slots, errors]: [Date[], unknown[]] = [[], []];
     const job = onSchedule(a, "*/5 * * * * *", async ({ slot }) => void slots.push(slot), { name: "job", clock });
@@ -85,10 +88,12 @@ describe("a restored store that waits for a member", () => {
     const waiting = a.dispatch("taken");
     const b = await open("b", { peers });
     await settled(waiting);
-    await clock.advance(5_000);
+    await clock.advance(3_000);
+    expect(await settled(b.read())).not.toContain("gone"); // its client could not renew it until now
     expect(lock.state).toBe("pending"); // a holder of the old cluster may have renewed it until now
     await settled((await settled(locking)).release());
-    expect([...(await settled(b.read()))].sort()).toEqual(["fired", "set", "taken"]);
+    await clock.advance(10_000);
+    expect([...(await settled(b.read()))].sort()).toEqual(["fired", "gone", "set", "taken"]);
     expect(slots).not.toEqual([]);
     await settled(job.stop());
     await settled(Promise.all([a.stop(), b.stop()]));

@@ -1,4 +1,5 @@
-import { type MembershipChange, type NodeId, ProposalRejectedError } from "../../../lib/index.js";
+import type { MembershipChange } from "../../../lib/core/membership.js";
+import { type NodeId, ProposalRejectedError } from "../../../lib/index.js";
 import { Dice } from "../../../lib/testing/simulation/plan.js";
 import { MemoryCluster, outcomeOf } from "../../support/memory-cluster.js";
 import { restore } from "../../support/operator-mistakes.js";
