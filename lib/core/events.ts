@@ -590,9 +590,9 @@ export interface Comparison {
   readonly changedReplays: readonly NodeId[];
   /** The members that the latest check has not covered, each with the reason. */
   readonly unchecked: Readonly<Record<NodeId, string>>;
-  /** True if this node has `compare: { strict: true }`; otherwise missing. */
+  /** True unless this node has `compare: { strict: false }`. */
   readonly isStrict?: boolean;
-  /** True while this node serves nothing, because its replay contradicts a state that the members had agreed on. */
+  /** True while this node serves nothing, because its replay has led to another state than before its restart. */
   readonly isSuspended?: boolean;
 }
 
@@ -629,7 +629,7 @@ export type RoleChangeReason =
  *
  * - `outdated`: the log needs a newer version of the state machine.
  * - `storageFull`: the disk has no space for the log, or for applying it to the SQLite database.
- * - `outvoted`: the node has `compare: { strict: true }`, and a majority has another state; or `comparison.isSuspended` is true.
+ * - `outvoted`: a majority has another state, or `comparison.isSuspended` is true. Never with `compare: { strict: false }`.
  * - `damaged`: the node has met a damaged page of its SQLite database, or has lost its files.
  * - `storageStalled`: a write has been waiting for `storageStallMs`, or behind a backlog for up to ten times as long.
  * - `applicationHung`: the application's thread has stopped answering.
