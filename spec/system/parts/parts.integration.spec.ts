@@ -35,6 +35,6 @@ async function check(row: Row, way: Way): Promise<void> {
   else if ("told" in outcome)
     expect(report).toMatchObject({
       told: expect.arrayContaining([expect.stringMatching(outcome.told)]),
-      wrongStates: row.mayGoOnWrong === true ? expect.anything() : [],
+      wrongStates: [],
     });
 }

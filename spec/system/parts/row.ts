@@ -45,8 +45,6 @@ export interface Row {
   readonly isEverywhere?: boolean;
   /** Replaces `outcome`, in the one case in which the ways to open a node don't agree. */
   readonly withSessions?: Outcome;
-  /** True if the node only warns, because a part that works may look the same. */
-  readonly mayGoOnWrong?: boolean;
   /** True if only `withSessions` calls the method. */
   readonly needsSessions?: boolean;
 }

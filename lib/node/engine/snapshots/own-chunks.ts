@@ -1,23 +1,23 @@
+import { StorageError } from "../../../base/errors.js";
 import type { Storage } from "../../../base/ports.js";
-import { warn } from "../../../base/warning.js";
 
 /**
  * Copies a snapshot on its way into or out of a storage, because either side may keep, change or reuse its chunks.
- * `FileStorage`, the only storage with `space`, does none of that, and checks the length itself.
- * @param bytes a shorter stream is no error, because a wrapper that encrypts may report the stored length.
+ * `FileStorage`, the only storage with `space`, does none of that. The stream throws if it has fewer than `bytes`.
  */
-export function ownChunks(
-  storage: Pick<Storage, "space">,
+export async function* ownChunks(
+  { space }: Pick<Storage, "space">,
   chunks: AsyncIterable<Uint8Array>,
   bytes = 0,
-): AsyncIterable<Uint8Array> {
-  if (storage.space !== undefined) return chunks;
-  return (async function* () {
-    for await (const chunk of chunks) {
-      bytes -= chunk.length;
-      yield Uint8Array.prototype.slice.call(chunk); // a `Buffer` stays one, but its own `slice` would not copy
-    }
-    const message = `storage.readSnapshot has returned ${bytes} bytes fewer than \`meta.bytes\`, so a restored state may lack data; test the storage with \`storageSuite\``;
-    if (bytes > 0) warn("RXRAFT_SNAPSHOT_SHORT", message);
-  })();
+): AsyncGenerator<Uint8Array> {
+  let length = 0;
+  for await (const chunk of chunks) {
+    length += chunk.length;
+    yield space === undefined ? Uint8Array.prototype.slice.call(chunk) : chunk; // a `Buffer`'s own `slice` would not copy
+  }
+  if (length >= bytes) return;
+  throw new StorageError(
+    "readSnapshot",
+    `storage has returned ${length} of the snapshot's ${bytes} bytes, so the state would lack data; test the storage with \`storageSuite\`. If a wrapper that encrypts reports the stored length, no data is lost: let its \`readSnapshot\` return \`{ meta: { ...meta, bytes: decryptedLength }, chunks }\``,
+  );
 }
