@@ -53,7 +53,7 @@ function planMember(
   httpPort: number,
   place: readonly string[],
 ): NodePlan {
-  const nodeDir = join(dataDir, id);
+  const nodeDir = (dataDir.startsWith("./") ? "./" : "") + join(dataDir, id); // `./` keeps a path literal
   const http = addressText({ host: LOOPBACK, port: httpPort });
   const access = ["--http", http, "--trust-loopback"];
   return {

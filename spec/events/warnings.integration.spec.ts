@@ -1,6 +1,5 @@
 /** Errors and process warnings are events too, and alerts are true. */
-import { mkdirSync, rmSync } from "node:fs";
-import { join } from "node:path";
+import { rmSync } from "node:fs";
 import { opsHandler, storeHandler } from "../../lib/ops/http/index.js";
 import {
   describeEvent,
@@ -128,18 +127,17 @@ describe("a process warning is an event", () => {
       id: "a",
       peers: { a: "127.0.0.1:7101" },
       listen: "127.0.0.1:0",
-      dataDir: "$DATA",
       isolate,
       reporter,
     };
-    const open = () => openReplicated({ node, reducer: (sum: number, by: number) => sum + by, initial: 0 });
-    mkdirSync(join(folder, "$DATA"));
+    const open = (dataDir: string) =>
+      openReplicated({ node: { ...node, dataDir }, reducer: (sum: number, by: number) => sum + by, initial: 0 });
     process.chdir(folder);
     try {
-      const first = await open();
+      const first = await open("./$DATA");
       await first.dispatch(1).finally(() => first.stop());
       events = [];
-      await (await open()).stop();
+      await (await open("$DATA")).stop();
     } finally {
       process.chdir(repository);
       rmSync(folder, { recursive: true });

@@ -1,4 +1,4 @@
-import { existsSync } from "node:fs";
+import { existsSync, readdirSync, statSync } from "node:fs";
 import { homedir } from "node:os";
 import { join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -10,13 +10,17 @@ import { warn as warnProcess } from "../../base/warning.js";
  *
  * A leading `~` means the home directory, because no shell expands it in a program, a unit file or `--data=~/raft`. If
  * the path exists in a folder that is really named `~`, that one wins: a node must not start empty beside its data.
- * @throws {ConfigError} that names `option`, if `given` is no path.
+ * @throws {ConfigError} that names `option`, if `given` is no path, or if a shell should have expanded it and nothing is there.
  */
 export function userPath(option: string, given: unknown, warn = warnProcess): string {
   const path = textOf(option, given);
   const isInHome = (process.platform === "win32" ? /^~([/\\]|$)/ : /^~(\/|$)/).test(path);
   if (isInHome && !existsSync(path)) return join(home(option, path), path.slice(1));
   if (!isInHome && !UNEXPANDED.test(path)) return path;
+  if (!isInHome && (!existsSync(path) || (statSync(path).isDirectory() && readdirSync(path).length === 0))) {
+    const allowed = `a full path, because no shell has expanded this one. If you mean ${resolve(path)}, begin it with ./`;
+    throw new ConfigError([{ option, value: path, allowed }]);
+  }
   const advice = isInHome ? "move it to the home directory" : "write the full path";
   warn(
     "RXRAFT_LITERAL_PATH",

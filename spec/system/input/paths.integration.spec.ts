@@ -2,7 +2,7 @@ import { existsSync, mkdirSync, readdirSync, renameSync, rmSync } from "node:fs"
 import os from "node:os";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
-import { openReplicated, type ReplicatedStore } from "../../../lib/index.js";
+import { ConfigError, openReplicated, type ReplicatedStore } from "../../../lib/index.js";
 import {
   checkBackup,
   recoverAddresses,
@@ -70,15 +70,27 @@ it("data in a folder that is named ~ still opens, with one warning", async () =>
   ]);
 });
 
-it.each(["$HOME/raft", "%APPDATA%\\raft", "~alice/raft", "file:///raft"])(
-  "%s is taken literally, with a warning",
-  (path) => {
-    expect(userPath("dataDir", userPath("dataDir", path))).toBe(`./${path}`);
+describe.each(["$HOME/raft", "%APPDATA%\\raft", "~alice/raft", "file:///raft"])("the directory %s", (path) => {
+  it("is refused while it is new or empty, before anything is written", async () => {
+    await expect(open(path)).rejects.toThrow(ConfigError);
+    expect(readdirSync(work)).toEqual([]);
+    mkdirSync(path, { recursive: true });
+    await expect(open(path)).rejects.toThrow(/dataDir.*a full path.*begin it with \.\//);
+    expect(readdirSync(path)).toEqual([]);
+  });
+
+  it("is taken literally after ./, and then opens without it, with a warning", async () => {
+    const first = await open(`./${path}`);
+    await first.dispatch(5).finally(() => first.stop());
+    expect(warn).not.toHaveBeenCalled();
+    await using again = await open(path);
+    expect(await again.read()).toBe(5);
     expect(warn).toHaveBeenCalledTimes(1);
-  },
-);
+  });
+});
 
 it("the warning about a path escapes its control characters", () => {
+  mkdirSync("$HOME/\u001b[2J/state", { recursive: true });
   userPath("dataDir", "$HOME/\u001b[2J");
   expect(warn).toHaveBeenCalledWith(expect.stringMatching(/^\P{Cc}+$/u), expect.anything());
 });
