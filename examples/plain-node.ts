@@ -33,6 +33,7 @@ const stateMachine: StateMachine<number, string> = {
       return `booked, ${free} free`;
     }),
   snapshot: () => new Blob([JSON.stringify(free)]).stream(),
+  copiesState: true, // so bookings don't wait for a snapshot
   restore: async (chunks) => void (free = (await json(chunks)) as number),
   reset: () => void (free = 10),
 };

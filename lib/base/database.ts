@@ -15,11 +15,8 @@ export interface Owner extends StorageIdentity {
 /** What a database says about itself: whose it is, and the last entry that its state includes. */
 export interface Mark extends Owner, LogId {}
 
-/**
- * What the database adds to the next snapshot. `checkpoint`: nothing. `copy`: its whole state. `still copy`: the same,
- * but no command is applied until it is read, so that a second copy has the same state.
- */
-export type SnapshotKind = "checkpoint" | "copy" | "still copy";
+/** What the database adds to the next snapshot. `checkpoint`: nothing. `copy`: its whole state. */
+export type SnapshotKind = "checkpoint" | "copy";
 
 /**
  * The node still calls `reset`, `snapshot` and `restore` of the outermost state machine, because a wrapper may have

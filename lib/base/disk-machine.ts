@@ -58,15 +58,16 @@ export interface DiskMachine<C, R, Q = never, A = never> {
   /** Like `StateMachine.comparable`. Never called during `apply` or `restore`. */
   comparable?(from?: unknown): { readonly data: unknown; readonly next?: unknown };
   /**
-   * Returns the whole state at the moment of the call, as bytes. The node goes on calling `apply` and `sync` while it
-   * reads them, which must not change these bytes. So a generator must fix its view of the state before its first
-   * `await` or `yield`. The node can't notice a later state, or a stream that ends too early; `diskMachineSuite` does, if
-   * the snapshot of its fixture has several chunks. The bytes need contain neither the mark nor the results.
+   * Returns the whole state, as bytes, which need contain neither the mark nor the results. Without `copiesState`, `apply`
+   * waits until the node has read them; `sync` never does. The node can't notice a stream that ends too early;
+   * `diskMachineSuite` does.
    *
    * The node reads one snapshot at a time. It reads to the end or calls the iterator's `return`, always after at least
    * one `next`, and before it calls `snapshot`, `restore` or `close`.
    */
   snapshot(): AsyncIterable<Uint8Array>;
+  /** Like `StateMachine.copiesState`. A `snapshot` that begins a read transaction at once keeps that promise. */
+  readonly copiesState?: boolean | undefined;
   /**
    * Replaces the whole state with the bytes of a `snapshot`, which may be another node's, and stores `mark` with it. No
    * earlier result is needed afterwards. If `chunks` throws, reject. A chunk may end at any byte.

@@ -154,12 +154,16 @@ export interface StateMachine<C, R, Q = never, A = never> {
    */
   comparable?(from?: unknown): { readonly data: unknown; readonly next?: unknown };
   /**
-   * Returns the whole state at the moment of the call, as bytes. Commands that are applied later must not change these
-   * bytes. So a generator must copy the state before its first `await` or `yield`. It may overwrite a chunk once it is
-   * asked for the next. The node can't notice a later state, or a stream that ends too early; `stateMachineSuite` does, if
-   * the snapshot of its fixture has several chunks.
+   * Returns the whole state, as bytes. Without `copiesState`, `apply`, `reset` and `restore` wait until the node has read
+   * them, so don't await `read` or `propose` of the same node here. A generator may overwrite a chunk once it is asked for
+   * the next. The node can't notice a stream that ends too early; `stateMachineSuite` does.
    */
   snapshot(): AsyncIterable<Uint8Array>;
+  /**
+   * True promises that `snapshot` copies the state before its first `await` or `yield`, or fixes a view of it. Commands
+   * then don't wait for a snapshot. `stateMachineSuite` tests the promise, if the snapshot has several chunks.
+   */
+  readonly copiesState?: boolean | undefined;
   /** Replaces the whole state with the bytes of a `snapshot`. A chunk may end at any byte, and is yours to keep or change. */
   restore(chunks: AsyncIterable<Uint8Array>): Promise<void>;
   /**
@@ -228,7 +232,7 @@ export interface RecoveredState {
   /**
    * Identifies the data of this store: a random whole number from 1 to 2^53 − 1. The store chooses it once, when it
    * creates the data. If a server restarts with a different incarnation, the cluster knows that the server lost its
-   * data. If a store has no incarnation, the cluster can't notice such a loss.
+   * data. The node refuses an empty store without one. Data that was created without one must stay without.
    */
   readonly incarnation?: Incarnation;
   /** The hard state that was written last, with all its fields. In a new store: term 0 and no vote. */
@@ -421,7 +425,7 @@ export interface Storage {
   /**
    * Opens the latest snapshot; null if there is none. `chunks` yields the snapshot's bytes from `offset` on, in chunks
    * of at most 256 KiB, with their checksums verified. The chunks can be read to the end even if a newer snapshot is
-   * saved meanwhile.
+   * saved meanwhile. `meta.bytes` is the length of what `chunks` yields from offset 0, after any decryption.
    */
   readSnapshot(
     offset?: number,

@@ -71,6 +71,7 @@ type News = Pick<Shown<SqliteState>, "hasNewRows">;
  * database of `openSqlite` has entries before it, and a `LegacyMachine` applies those.
  */
 export class SqliteMachine implements DiskMachine<Logged, Reduced, Query, unknown>, OwnDatabase<Logged, Reduced> {
+  readonly copiesState = true;
   /** Emits after each batch, and after each restore. The state is the same object until the version changes. */
   readonly current = new BehaviorSubject<Shown<SqliteState>>({ state: Object.freeze({ version: 0 }), index: 0 });
   /** The logged migrations. A change emits before `current` does. */

@@ -155,6 +155,7 @@ const CASES: readonly MachineCase<DiskSubject>[] = [
       await database.apply(0, middle);
       const expected = await database.state();
       const read = database.beginSnapshot();
+      await database.machine.sync(SYNCED, 0); // unlike `apply`, it never waits for a snapshot
       await database.apply(middle, bench.size);
       await database.machine.sync(SYNCED, indexAt(bench.size));
       await expectOneOf(bench, await database.crash(), [[SYNCED, bench.size]]);
@@ -306,6 +307,7 @@ class Databases<C, R, Q, A> implements MachineBench<DiskSubject> {
         machine.apply(batch, markAfter(1 + this.entries.findIndex((entry) => entry === batch.at(-1)))),
       restore: (chunks: AsyncIterable<Uint8Array>) => machine.restore(chunks, RESTORED),
       snapshot: () => machine.snapshot(),
+      copiesState: machine.copiesState,
       ...(machine.query === undefined ? {} : { query: machine.query.bind(machine) }),
     };
     return subjectOf(marked, this.entries, { queries: this.fixture.queries, snapshotsMayDiffer: true });

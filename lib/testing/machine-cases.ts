@@ -20,7 +20,7 @@ export interface Subject {
   apply(from: number, to: number, batch?: number): Promise<unknown[]>;
   /** A value for comparing states: the answers to all queries and, unless `snapshotsMayDiffer` is true, a snapshot. */
   state(): Promise<unknown>;
-  /** Takes a snapshot. The returned function reads its chunks. */
+  /** Takes a snapshot. The returned function reads its chunks. Without `copiesState`, `apply` waits for them, as in a node. */
   beginSnapshot(): () => Promise<readonly Uint8Array[]>;
   restore(chunks: readonly Uint8Array[]): Promise<void>;
 }
@@ -161,8 +161,10 @@ export function subjectOf<C, R, Q, A>(
   entries: readonly Committed<C>[],
   { queries = [], snapshotsMayDiffer }: { readonly queries?: readonly Q[]; readonly snapshotsMayDiffer?: boolean },
 ): Subject {
+  const liveReads: (() => Promise<unknown>)[] = [];
   return {
     async apply(from, to, batch = to - from) {
+      for (const read of liveReads.splice(0)) await read();
       const results: R[] = [];
       for (let at = from; at < to; at += batch)
         results.push(...(await machine.apply(entries.slice(at, Math.min(at + batch, to)))));
@@ -182,7 +184,10 @@ export function subjectOf<C, R, Q, A>(
     },
     beginSnapshot() {
       const chunks = begun(machine.snapshot());
-      return () => collect(chunks);
+      let reading: Promise<Uint8Array[]> | undefined;
+      const read = (): Promise<Uint8Array[]> => (reading ??= collect(chunks));
+      if (machine.copiesState !== true) liveReads.push(read);
+      return read;
     },
     restore: (chunks) => machine.restore(streamOf(chunks)),
   };

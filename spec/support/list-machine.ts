@@ -2,6 +2,7 @@ import type { Committed, StateMachine } from "../../lib/base/ports.js";
 
 /** A list of words. Each command adds a word and returns the new length. Every query returns the whole list. */
 export class ListMachine implements StateMachine<string, number, string, string[]> {
+  readonly copiesState: boolean = true;
   words: string[] = [];
   resets = 0;
 

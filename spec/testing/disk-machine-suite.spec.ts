@@ -12,6 +12,7 @@ interface Stored {
 
 /** Adds numbers, and writes one file for each transaction. The specs below derive faulty machines from this class. */
 class Adder implements DiskMachine<number, number, "sum", number> {
+  readonly copiesState: boolean = true;
   protected stored: Stored = { mark: null, sum: 0, results: {} };
   protected readonly file: string;
 
@@ -81,6 +82,14 @@ describe("diskMachineSuite on a good machine", () => {
       }
     }
     expect(await failuresOf(Lazy)).toEqual([]);
+  });
+
+  it("allows a snapshot to read the live state, unless the machine has `copiesState`", async () => {
+    class Live extends Adder {
+      override readonly copiesState = false;
+      override snapshot = () => streamOf(() => this.stored.sum);
+    }
+    expect(await failuresOf(Live)).toEqual([]);
   });
 
   it("allows a restore to delete the old state first, and a machine to have no results", async () => {

@@ -68,8 +68,9 @@ describe("a simulation of a machine fails", () => {
     );
   });
 
-  long(test)("when a snapshot contains commands that were applied after the call of `snapshot()`", async () => {
+  long(test)("when a machine has `copiesState`, but its snapshot contains later commands", async () => {
     class Lazy extends Adder {
+      readonly copiesState = true;
       override async *snapshot(): AsyncGenerator<Uint8Array> {
         yield new TextEncoder().encode("0");
         yield new TextEncoder().encode(String(this.sum));

@@ -23,6 +23,13 @@ class Adder implements StateMachine<number, number, "sum", number> {
   }
 }
 
+class LazyAdder extends Adder {
+  override async *snapshot(): AsyncIterable<Uint8Array> {
+    await Promise.resolve();
+    yield Buffer.from(String(this.sum));
+  }
+}
+
 async function* streamOf(text: string): AsyncIterable<Uint8Array> {
   for (const character of text) yield await Promise.resolve(Buffer.from(character));
 }
@@ -31,7 +38,8 @@ const commands = [5, -3, 100, 7, 11];
 const suiteOf = (create: () => Adder) => stateMachineSuite({ create, commands, queries: ["sum" as const] });
 
 describe("stateMachineSuite on a good machine", () => {
-  for (const { name, run } of suiteOf(() => new Adder())) it(name, run);
+  for (const { name, run } of suiteOf(() => Object.assign(new Adder(), { copiesState: true }))) it(name, run);
+  for (const { name, run } of suiteOf(() => new LazyAdder())) it(`${name} (with a snapshot of the live state)`, run);
   for (const { name, run } of stateMachineSuite({ create: () => new Adder(), commands }))
     it(`${name} (without queries)`, run);
   for (const { name, run } of stateMachineSuite({
@@ -95,15 +103,8 @@ describe("stateMachineSuite finds", () => {
       /do not change the state/,
     ],
     [
-      "a snapshot that reads the state only after an await",
-      () =>
-        new (class extends Adder {
-          override snapshot = () => this.lazily();
-          async *lazily(): AsyncIterable<Uint8Array> {
-            await Promise.resolve();
-            yield Buffer.from(String(this.sum));
-          }
-        })(),
+      "`copiesState` with a snapshot that reads the state only after an await",
+      () => Object.assign(new LazyAdder(), { copiesState: true }),
       /time of the call/,
     ],
     [

@@ -147,6 +147,7 @@ const DIGEST_SLICE_BYTES = 1024 * 1024;
  */
 export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvAnswer>, CoordinatedMachine {
   readonly [OWN_MACHINE] = true;
+  readonly copiesState = true;
   readonly locksChanged = new Subject<void>();
   readonly coordinationEvents = new CoordinationEvents(() => this.#coordination);
   /** Emits after a batch that had a command for a key, and when the `history` has been replaced. */

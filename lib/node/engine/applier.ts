@@ -23,7 +23,9 @@ export class Applier {
   private readonly slices = new SliceLength();
   /** The entries of the latest slice. */
   private entries = Entries.NONE;
-  /** When the call of `apply` began whose promise is pending; Infinity if there is none. */
+  /** The readers of the live state, for which the next slice waits. */
+  private readonly holds = new Set<{ readonly released: Promise<void>; readonly onWanted: (() => void) | undefined }>();
+  /** Since when a slice waits for the promise of `apply`, or for a hold; Infinity if none does. */
   runningSince = Infinity;
   /** Called with each slice that the state machine applies asynchronously. */
   onPending: ((results: Promise<readonly unknown[]>) => void) | null = null;
@@ -57,6 +59,25 @@ export class Applier {
   /** Resolves when no batch is being applied. */
   async whenIdle(): Promise<void> {
     while (this.busy !== null) await this.busy;
+  }
+
+  /** Keeps the state as it is until the returned function is called. `onWanted` tells that a change waits. */
+  hold(onWanted?: () => void): () => void {
+    let release = (): void => undefined;
+    const hold = { released: new Promise<void>((resolve) => (release = resolve)), onWanted };
+    this.holds.add(hold);
+    return () => {
+      this.holds.delete(hold);
+      release();
+    };
+  }
+
+  /** Resolves when the state may change. */
+  async whenReleased(): Promise<void> {
+    for (const { onWanted, released } of this.holds) {
+      onWanted?.();
+      await released;
+    }
   }
 
   apply(effect: ApplyEffect): void {
@@ -135,6 +156,10 @@ export class Applier {
     const { clock, stateMachine } = this.node;
     const startedAt = clock.now();
     this.entries = entries;
+    if (this.holds.size > 0) {
+      this.runningSince = startedAt;
+      return this.whenReleased().then(() => (this.isClosed ? undefined : this.applyEntries(entries)));
+    }
     const runs = this.divide(entries);
     const count = runs.reduce((sum, run) => sum + run.count, 0);
     this.isInside = true;

@@ -218,7 +218,8 @@ export class Engine {
         ? new FileCopies(node, this.snapshots, checkpoints, database.files, 2 * electionTimeoutMaxMs)
         : this.copies;
     this.repairs = new Repairs(node, this.snapshots);
-    this.exports = new SnapshotExports(node, this.snapshots, this.repairs, copies, () => this.sources.isInDoubt);
+    const isInDoubt = (): boolean => this.sources.isInDoubt;
+    this.exports = new SnapshotExports(node, this.applier, this.snapshots, this.repairs, copies, isInDoubt);
     this.sender = new SnapshotSender(node, this.repairs, electionTimeoutMaxMs, copies);
     this.members = new MemberWatch(node, this.sender, options.inspector ?? null, electionTimeoutMaxMs);
     this.receiver = new SnapshotReceiver(node, this.applier, this.snapshots, (snapshot, isCopy) => {

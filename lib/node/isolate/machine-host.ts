@@ -41,6 +41,8 @@ export class MachineHost {
   private readonly subscription = new Subscription();
   /** Null unless the node has opened a database, and has not begun to close it. */
   private openDatabase: Database | null = null;
+  /** The snapshots that read the live state. The node's thread doesn't wait for the end of one that it cancels. */
+  private readonly liveReads = new Set<Promise<void>>();
 
   constructor(private readonly options: MachineHostOptions) {
     const { machine, post } = options;
@@ -53,6 +55,9 @@ export class MachineHost {
       { type: "apply" | "machine" | "database" | "files" | "deliver" | "declining" | "resume" | "finalDigest" }
     >,
   ): void {
+    const isChange = message.type === "apply" || (message.type === "machine" && message.operation !== "snapshot");
+    if (this.liveReads.size > 0 && isChange)
+      return void Promise.all(this.liveReads).then(() => (this.subscription.closed ? undefined : this.handle(message)));
     switch (message.type) {
       case "apply":
         return this.apply(message.runs);
@@ -144,7 +149,10 @@ export class MachineHost {
       try {
         // `send` never rejects: it sends any error to the node.
         const chunks = machine.snapshot();
-        void streams.send(request, databaseOf(machine) === null ? pacedSnapshot(chunks, clock) : paced(chunks, clock));
+        const isInMemory = databaseOf(machine) === null;
+        const sent = streams.send(request, isInMemory ? pacedSnapshot(chunks, clock) : paced(chunks, clock));
+        if (isInMemory && machine.copiesState !== true) this.liveReads.add(sent);
+        void sent.then(() => this.liveReads.delete(sent));
       } catch (error) {
         post({ type: "streamEnded", stream: request, error: errors.encode(error) });
       }

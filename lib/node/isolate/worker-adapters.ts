@@ -31,6 +31,7 @@ interface MachineProxyOptions {
   readonly postBatch: (runs: readonly CommandRun[]) => void;
   readonly isStateOnDisk: boolean;
   readonly hasDatabaseFiles?: boolean;
+  readonly copiesState?: boolean | undefined;
 }
 
 interface PendingRequest {
@@ -55,8 +56,10 @@ export class MachineProxy implements RemoteMachine, Inspector {
   #nextRequest = 1;
 
   readonly [DATABASE]: Database | undefined;
+  readonly copiesState: boolean | undefined;
 
   constructor(private readonly options: MachineProxyOptions) {
+    this.copiesState = options.copiesState;
     this[DATABASE] = options.isStateOnDisk ? this.#remoteDatabase() : undefined;
   }
 

@@ -59,8 +59,8 @@ interface Header {
  *
  * `timeoutMs` and `signal` apply to the whole call. Without `timeoutMs`, writing the file may take any time.
  *
- * A backup works on a full disk too. With your own state machine, that works only if two calls of `snapshot()` for the
- * same state give equally long results.
+ * A backup works on a full disk too. With your own state machine, two calls of `snapshot()` for the same state must then
+ * give equally long results. Without `copiesState`, a write ends such a backup if the state has more than 64 MiB.
  *
  * @throws the errors of `node.exportSnapshot()`.
  * @throws {TimeoutError} after `timeoutMs`.

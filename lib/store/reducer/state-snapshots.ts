@@ -13,7 +13,7 @@ export function stateSnapshots<S, A>(
   shown: ShownState<S>,
   initial: S,
   resetMachine: () => void | Promise<void>,
-): Pick<StateMachine<A, unknown>, "snapshot" | "restore" | "reset"> {
+): Pick<StateMachine<A, unknown>, "copiesState" | "snapshot" | "restore" | "reset"> {
   const { evolution, timers, contexts, recorder } = held;
   const { journal } = recorder;
   /** The state that `reset` has dropped, until a snapshot takes its place. */
@@ -29,6 +29,7 @@ export function stateSnapshots<S, A>(
   };
 
   return {
+    copiesState: true,
     snapshot() {
       evolution.requireRightBeginning(); // a snapshot would keep the wrong state for good
       const view = journal.view();

@@ -58,6 +58,7 @@ export class CheckedMembers {
         return checked.apply(batch);
       },
       snapshot: () => machine.snapshot(),
+      copiesState: machine.copiesState,
       restore: (chunks) => machine.restore(chunks),
       reset: () => machine.reset(),
       ...(machine.query && { query: (query) => machine.query?.(query) as A }),

@@ -57,6 +57,7 @@ const CONTRACT = "the node keeps the contract of DiskMachine";
 export class DatabaseMachine<C, R, Q, A> implements DiskMachine<C, R, Q, A> {
   readonly query?: (query: Q) => A | Promise<A>;
   readonly comparable?: Comparable;
+  readonly copiesState: boolean | undefined;
   readonly #results = new Map<LogIndex, R>();
   /** The call that is under way. */
   #state = "closed";
@@ -68,6 +69,7 @@ export class DatabaseMachine<C, R, Q, A> implements DiskMachine<C, R, Q, A> {
     private readonly options: DatabaseMachineOptions = {},
   ) {
     if (machine.query !== undefined) this.query = machine.query.bind(machine);
+    this.copiesState = machine.copiesState;
     const comparable = comparableOf(machine);
     if (comparable !== null) this.comparable = comparable;
   }
@@ -143,7 +145,7 @@ export class DatabaseMachine<C, R, Q, A> implements DiskMachine<C, R, Q, A> {
 
   #require(call: string, state: string): void {
     must(this.#state === state, CONTRACT, () => `${call} is called while the database is ${this.#state}`);
-    const mayOverlap = call === "apply" || call === "results" || call === "sync";
+    const mayOverlap = (call === "apply" && this.copiesState === true) || call === "results" || call === "sync";
     must(mayOverlap || !this.#isCopying, CONTRACT, () => `${call} is called while a snapshot is open`);
   }
 

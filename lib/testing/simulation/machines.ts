@@ -102,6 +102,7 @@ export function machineOptions(
  */
 export class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unknown, unknown, unknown> {
   readonly [OWN_MACHINE] = true;
+  readonly copiesState: boolean | undefined;
   readonly notices: Observable<MachineNotice>;
   readonly versioning: Versioning<SessionCommand<TaggedCommand>>;
   /** The machine under test, and the same with sessions. */
@@ -139,6 +140,7 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
       maxResultsPerSession: maxResultsPerSession * factor,
     });
     this.#sessions = sessions;
+    this.copiesState = sessions.copiesState;
     passDatabase(sessions, this);
     passComparable(sessions, this);
     this.notices = sessions.notices;
@@ -232,6 +234,7 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
  */
 class UntaggingMachine implements TaggedMachine {
   readonly query?: (query: unknown) => unknown;
+  readonly copiesState: boolean | undefined;
   private readonly machine: ReturnType<AnyMachine["create"]>;
   private readonly applier: Pick<UntaggingMachine["machine"], "apply">;
 
@@ -243,6 +246,7 @@ class UntaggingMachine implements TaggedMachine {
     private readonly onCommand: (entry: Committed<unknown>) => void,
   ) {
     const machine = (this.machine = database?.wrap(created, clock) ?? created);
+    this.copiesState = machine.copiesState;
     const comparable = comparableOf(machine);
     this.applier =
       (purity && comparable && new CheckedApply(machine, comparable, purity, purity.begin(id, version))) ?? machine;

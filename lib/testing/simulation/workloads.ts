@@ -106,6 +106,7 @@ export const WORKLOADS = {
 } as const;
 
 class JournalMachine implements StateMachine<JournalCommand, JournalState, null, JournalState> {
+  readonly copiesState = true;
   #state = EMPTY_JOURNAL;
 
   apply(batch: readonly Committed<JournalCommand>[]): JournalState[] {
@@ -161,6 +162,7 @@ interface StoredValue {
 }
 
 class KeyValueStore implements StateMachine<Write, KeyValueResult, Get, KeyValueResult> {
+  readonly copiesState = true;
   #entries = new Map<string, StoredValue>();
 
   apply(batch: readonly Committed<Write>[]): KeyValueResult[] {

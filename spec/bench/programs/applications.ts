@@ -132,6 +132,7 @@ function mapMachine(
     apply: (batch) => batch.map(({ command }) => void map.set(command.key, command.value)),
     query: () => map.size,
     snapshot: () => chunksOf([...map]),
+    copiesState: true,
     async restore(chunks) {
       const parts: Buffer[] = [];
       for await (const chunk of chunks) parts.push(Buffer.from(chunk));

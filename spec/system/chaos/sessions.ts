@@ -105,6 +105,7 @@ type StoreResult = KvResult | SessionResult<KvResult>;
 
 /** The key-value store for plain commands, which come over HTTP, and for commands of sessions. */
 export class SessionedStore implements StateMachine<StoreCommand, StoreResult, KvQuery, KvAnswer> {
+  readonly copiesState = true;
   readonly #machine = withSessions(new KvMachine(), { resultCodec: msgpackCodec<KvResult>() });
   readonly notices = this.#machine.notices;
 

@@ -147,6 +147,18 @@ const COMPARABLE: Cases = {
   ],
 };
 
+function withCopiesState(misbehaviour: Misbehaviour): Misbehaviour {
+  return (tools) => misbehaviour({ ...tools, part: Object.assign(tools.part, { copiesState: true }) });
+}
+
+/** A snapshot may read the live state, unless its machine promises otherwise. */
+function live(how: string, misbehaviour: Misbehaviour): Cases {
+  return {
+    [how]: [misbehaviour, "right"],
+    [`${how}, in spite of copiesState`]: [withCopiesState(misbehaviour), unnoticed(/Without `copiesState`/)],
+  };
+}
+
 const SNAPSHOT: Cases = {
   "is a generator": [
     ({ part }) =>
@@ -162,15 +174,16 @@ const SNAPSHOT: Cases = {
       },
     "right",
   ],
-  "is a generator that reads the state after an await": [
+  ...live(
+    "is a generator that reads the state after an await",
     ({ part, sleep }) =>
       async function* () {
         await sleep(10);
         yield part.counts.slice();
       },
-    unnoticed(/before its first `await` or `yield`/),
-  ],
-  "is a generator that walks the live state": [
+  ),
+  ...live(
+    "is a generator that walks the live state",
     ({ part, sleep }) =>
       async function* () {
         for (let at = 0; at < STATE_BYTES; at += CHUNK_BYTES) {
@@ -178,15 +191,14 @@ const SNAPSHOT: Cases = {
           await sleep(10);
         }
       },
-    unnoticed(/before its first `await` or `yield`/),
-  ],
-  "yields its live buffer": [
+  ),
+  ...live(
+    "yields its live buffer",
     ({ part }) =>
       async function* () {
         yield part.counts;
       },
-    unnoticed(/must not change these bytes/),
-  ],
+  ),
   "reuses its buffer": [
     ({ proper }) =>
       () =>
@@ -208,13 +220,15 @@ const SNAPSHOT: Cases = {
       },
     "right",
   ],
-  "awaits a read of its node": [
-    ({ part, node }) =>
-      async function* () {
-        const copy = part.counts.slice();
-        await node().read(null);
-        yield copy;
-      },
+  "awaits a read of its node, with copiesState": [
+    withCopiesState(
+      ({ part, node }) =>
+        async function* () {
+          const copy = part.counts.slice();
+          await node().read(null);
+          yield copy;
+        },
+    ),
     "right",
   ],
   throws: [throws, OWN_ERROR],
@@ -225,7 +239,7 @@ const SNAPSHOT: Cases = {
           .stop()
           .then(() => new Uint8Array(1));
       },
-    told(/the node is stopp|RXRAFT_STILL_RUNNING|has not closed/),
+    told(/the node is stopp|take effect \(stopped\)|RXRAFT_STILL_RUNNING|has not closed/),
     LONG,
   ],
   "has a stream that fails": [

@@ -7,7 +7,7 @@ import type { SnapshotMeta } from "../../../core/messages.js";
 import type { NodeContext } from "../context.js";
 import type { Base } from "./start.js";
 
-type Chunks = AsyncGenerator<Uint8Array, void>;
+export type Chunks = AsyncGenerator<Uint8Array, void>;
 
 /** A copy leaves this much of the disk free. A database that meets a full disk stops the node. */
 const HEADROOM_BYTES = 32 << 20;
@@ -67,26 +67,14 @@ export class Checkpoints {
     return isCopy ? this.whileRoom(this.copy(), sync) : checkpointOf(this.node, this.database, sync);
   }
 
-  /**
-   * Two copies of the present state, to be read one after the other. The database allows one at a time, so it applies
-   * nothing until the first is read. The second must be closed in any case.
-   */
-  copyTwice(): [Chunks, Chunks] {
-    this.requireNoCopy();
-    return [snapshotOf(this.node, this.database, "still copy"), this.copy()];
-  }
-
-  private copy(): Chunks {
-    this.requireNoCopy();
-    const chunks = snapshotOf(this.node, this.database, "copy");
-    this.isCopying = true;
-    return this.endingCopy(chunks);
-  }
-
-  private requireNoCopy(): void {
+  /** A copy of the present state. The database allows one at a time, so it must be closed in any case. */
+  copy(): Chunks {
     if (this.isStopping) throw new StoppedError("stopping");
     if (this.isCopying)
       throw new StorageError("snapshot", "the database is being copied for a backup or a peer; try again afterwards");
+    const chunks = snapshotOf(this.node, this.database, "copy");
+    this.isCopying = true;
+    return this.endingCopy(chunks);
   }
 
   private async *endingCopy(chunks: Chunks): Chunks {

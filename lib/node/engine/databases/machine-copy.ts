@@ -22,11 +22,7 @@ export class Copy {
   }
 }
 
-export async function* readCopy(beginning: Promise<Copy>, onEnd: () => void): AsyncGenerator<Uint8Array> {
-  try {
-    const copy = await beginning;
-    for (let next = await copy.next(); next.done !== true; next = await copy.next()) yield next.value;
-  } finally {
-    onEnd();
-  }
+export async function* readCopy(beginning: Promise<Copy>): AsyncGenerator<Uint8Array> {
+  const copy = await beginning;
+  for (let next = await copy.next(); next.done !== true; next = await copy.next()) yield next.value;
 }

@@ -26,8 +26,6 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
   private nextRestore: { readonly last: LogId | null; readonly isReceived: boolean } | null = null;
   private copy: Copy | null = null;
   private readonly fileCopies: CopiesWithHead | null;
-  /** Lets the calls go on that wait for a `still copy`. */
-  private resume = (): void => undefined;
 
   constructor(
     private readonly machine: DiskMachine<C, R, never, unknown>,
@@ -115,14 +113,10 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
       }),
     );
     begun.catch(() => undefined); // the reader gets the error, if there is a reader
-    if (kind === "copy") return readCopy(begun, () => undefined);
-    const isRead = new Promise<void>((resolve) => (this.resume = resolve));
-    void this.inTurn(() => isRead);
-    return readCopy(begun, this.resume);
+    return readCopy(begun);
   }
 
   async endCopy(): Promise<void> {
-    this.resume();
     await this.inTurn(() => this.closeCopy());
   }
 
@@ -148,7 +142,6 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
       this.refusal = { error: new StoppedError("stopped") };
       this.own?.disk.expectClose();
     }
-    this.resume();
     await this.inTurn(async () => {
       if (this.owner === null) return;
       this.owner = null;

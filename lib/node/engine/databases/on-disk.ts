@@ -42,6 +42,7 @@ export function onDiskInParts<C, R, Q, A>(
   const stateMachine: StateMachine<C, R, Q, A> = {
     apply: (batch) => database.apply(batch),
     snapshot: () => database.snapshot(),
+    copiesState: machine.copiesState,
     restore: (chunks) => database.restore(chunks),
     reset: () => database.reset(),
     ...(machine.prepare && { prepare: machine.prepare.bind(machine) }),

@@ -1,9 +1,10 @@
-import { closeChunks, pacedSnapshot } from "../../../base/chunks.js";
+import { ByteQueue, closeChunks, pacedSnapshot } from "../../../base/chunks.js";
 import { CorruptLogError, StoppedError, StorageError, StorageFullError } from "../../../base/errors.js";
-import type { Clock, ExportedSnapshot } from "../../../base/ports.js";
-import type { Waits } from "../../../base/waits.js";
+import type { ExportedSnapshot } from "../../../base/ports.js";
 import type { SnapshotMeta } from "../../../core/messages.js";
+import type { Applier } from "../applier.js";
 import type { NodeContext } from "../context.js";
+import type { Chunks } from "../databases/checkpoints.js";
 import type { Copies } from "../databases/copies.js";
 import { FileCopies } from "../databases/file-copies.js";
 import { ownChunks } from "./own-chunks.js";
@@ -11,6 +12,9 @@ import type { SnapshotKeeper } from "./keeper.js";
 import type { Repairs } from "./repairs.js";
 
 const MAX_UNREAD_MS = 60_000;
+const MAX_BUFFERED_BYTES = 64 << 20;
+const UNREAD = `nobody has read it for ${MAX_UNREAD_MS} ms; export again, and read without long pauses`;
+const OVERTAKEN = "the state has to change, and the machine lacks `copiesState`; export again while nobody writes";
 
 /** An export is read in steps of plain data, so that it works alike within a thread and between two. */
 export type ExportStep = { readonly action: "open" } | { readonly action: "read" | "close"; readonly id: number };
@@ -51,6 +55,7 @@ export class SnapshotExports {
 
   constructor(
     private readonly node: Pick<NodeContext, "clock" | "core" | "fail" | "stateMachine" | "storage">,
+    private readonly applier: Pick<Applier, "hold">,
     private readonly keeper: SnapshotKeeper,
     private readonly repairs: Repairs,
     private readonly copies: Copies | FileCopies | null,
@@ -71,7 +76,8 @@ export class SnapshotExports {
     });
     const { meta, chunks } = stored ?? (await this.fromMemory());
     this.lastId += 1;
-    this.opened.set(this.lastId, chunks[Symbol.asyncIterator]());
+    const checked = stored === null ? chunks : ownChunks(this.node.storage, chunks, meta.bytes);
+    this.opened.set(this.lastId, checked[Symbol.asyncIterator]());
     return { id: this.lastId, meta };
   }
 
@@ -110,64 +116,73 @@ export class SnapshotExports {
     }
     const snapshot = await storage.readSnapshot();
     if (snapshot === null) throw new StorageError("exportSnapshot", "storage saved a snapshot and now has none");
-    return { meta: snapshot.meta, chunks: ownChunks(storage, snapshot.chunks, snapshot.meta.bytes) };
+    return snapshot;
   }
 
-  /** The length must be known first. So the state is encoded twice, which takes no memory, unlike a copy. */
+  /**
+   * The length must be known first. So the state is encoded twice, which takes no memory, unlike a copy. But a live state
+   * can't wait for a slow reader: a small one is buffered, and the export of a large one ends when an entry is due.
+   */
   private fromMemory(): Promise<ExportedSnapshot> {
     const { stateMachine, clock } = this.node;
+    const { checkpoints } = this.keeper;
+    const isLive = stateMachine.copiesState !== true;
+    const begin = (): Chunks => checkpoints?.copy() ?? pacedSnapshot(stateMachine.snapshot(), clock);
     return this.keeper.whenStill(async (meta) => {
-      const [measured, chunks] = this.keeper.checkpoints?.copyTwice() ?? [
-        pacedSnapshot(stateMachine.snapshot(), clock),
-        pacedSnapshot(stateMachine.snapshot(), clock),
-      ];
+      // A database makes one copy at a time, so its state must stay as it is until the second one has begun.
+      const release = checkpoints === null ? null : this.applier.hold();
+      const early = isLive || checkpoints !== null ? null : begin();
+      const buffer = new ByteQueue(() => undefined);
       let bytes = 0;
       try {
-        for await (const { length } of measured) bytes += length;
+        for await (const chunk of begin()) {
+          bytes += chunk.length;
+          if (isLive && bytes <= MAX_BUFFERED_BYTES) buffer.push(new Uint8Array(chunk));
+        }
+        buffer.end();
+        const chunks = isLive && bytes <= MAX_BUFFERED_BYTES ? buffer : (early ?? this.whileRead(begin(), isLive));
+        return { meta: { ...meta, bytes }, chunks: exactly(bytes, chunks) };
       } catch (error) {
-        closeChunks(chunks).catch(() => undefined); // the caller gets the first error
+        if (early !== null) closeChunks(early).catch(() => undefined); // the caller gets the first error
         throw error;
+      } finally {
+        release?.();
       }
-      const watched = this.keeper.checkpoints === null ? chunks : whileRead(chunks, clock, this.keeper.waits);
-      return { meta: { ...meta, bytes }, chunks: exactly(bytes, watched) };
     });
   }
-}
 
-/**
- * Closes a copy of a database that nobody reads any more. While it is open, no peer can get one, and the database keeps
- * its old state besides the new one, on a disk that is short of space.
- */
-function whileRead(
-  chunks: AsyncGenerator<Uint8Array, void>,
-  clock: Pick<Clock, "now">,
-  waits: Waits,
-): AsyncIterable<Uint8Array> {
-  let readAt = clock.now();
-  let isOver = false as boolean;
-  const leftMs = (): number => readAt + MAX_UNREAD_MS - clock.now();
-  const watch = async (): Promise<void> => {
-    while (!isOver && leftMs() > 0) await waits.pause(leftMs());
-    isOver = true;
-    await closeChunks(chunks);
-  };
-  watch().catch(() => undefined); // the node has ended, or the copy has failed; its reader gets an error either way
-  return (async function* () {
-    try {
-      for await (const chunk of chunks) {
-        if (isOver) break;
-        readAt = clock.now();
-        yield chunk;
+  /**
+   * Closes a snapshot that nobody reads any more, and a live one that holds up an entry. While a copy of a database is open,
+   * no peer can get one, and the database keeps its old state besides the new one, on a disk that is short of space.
+   */
+  private whileRead(chunks: Chunks, isLive: boolean): AsyncIterable<Uint8Array> {
+    const { clock } = this.node;
+    let readAt = clock.now();
+    let problem = null as string | null;
+    const end = (reason: string): void => {
+      if (problem === null) closeChunks(chunks).then(release, release); // the reader gets an error either way
+      problem ??= `the export comes straight from the state machine, and was ended because ${reason}`;
+    };
+    const release = isLive ? this.applier.hold(() => end(OVERTAKEN)) : () => undefined;
+    const leftMs = (): number => readAt + MAX_UNREAD_MS - clock.now();
+    const watch = async (): Promise<void> => {
+      while (problem === null && leftMs() > 0) await this.keeper.waits.pause(leftMs());
+      end(UNREAD);
+    };
+    watch().catch(() => undefined); // the node has ended, and its reader gets an error
+    return (async function* () {
+      try {
+        for await (const chunk of chunks) {
+          if (problem !== null) break;
+          readAt = clock.now();
+          yield chunk;
+        }
+        if (problem !== null) throw new StorageError("exportSnapshot", problem);
+      } finally {
+        end(UNREAD); // releases the hold
       }
-      if (!isOver) return;
-      throw new StorageError(
-        "exportSnapshot",
-        `the export comes straight from the database, and was ended because nobody has read it for ${MAX_UNREAD_MS} ms; export again, and read without long pauses`,
-      );
-    } finally {
-      isOver = true;
-    }
-  })();
+    })();
+  }
 }
 
 async function* exactly(bytes: number, chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {

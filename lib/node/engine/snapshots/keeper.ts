@@ -23,8 +23,7 @@ type Kind = "checkpoint" | "copy";
 
 /**
  * Takes snapshots of this node's state machine (paper §7), when the snapshot policy requires one or `takeSnapshot()` is
- * called. Compacts the log after each snapshot, if there is a policy. Only one snapshot is saved at a time. While a
- * snapshot is being saved, the state machine goes on applying commands; these are not part of the snapshot. If a
+ * called. Compacts the log after each snapshot, if there is a policy. Only one snapshot is saved at a time. If a
  * snapshot fails, the previous one stays in force. If the state is in a database, `Checkpoints` supplies the bytes.
  */
 export class SnapshotKeeper {
@@ -57,7 +56,7 @@ export class SnapshotKeeper {
 
   constructor(
     private readonly node: Omit<NodeContext, "commandCodec" | "limits" | "transport">,
-    private readonly applier: Pick<Applier, "isIdle">,
+    private readonly applier: Pick<Applier, "isIdle" | "hold">,
     policy: Partial<SnapshotPolicy> | null,
     readonly checkpoints: Checkpoints | null = null,
   ) {
@@ -93,7 +92,7 @@ export class SnapshotKeeper {
   /** Saves a snapshot that begins after this call, and leaves the whole log in place. */
   async takeWithoutCompaction(): Promise<SnapshotMeta> {
     while (this.isTaking) await this.whenIdle();
-    this.taking = this.whenStill((meta) => this.save(meta, "policy", "checkpoint", false));
+    this.taking = this.whenStill((meta, release) => this.save(meta, release, "policy", "checkpoint", false));
     return await this.taking.finally(() => (this.taking = null));
   }
 
@@ -164,13 +163,16 @@ export class SnapshotKeeper {
 
   /**
    * Calls `use` as soon as the state machine is between two batches. `meta` describes its state at that moment. Rejects
-   * at once when the node ends, even if the state machine or the storage is still busy.
+   * at once when the node ends, even if the state machine or the storage is still busy. Without `copiesState`, the state
+   * stays as it is until `use` has ended, or has called `release`.
    */
-  whenStill<T>(use: (meta: Omit<SnapshotMeta, "bytes">) => Promise<T>): Promise<T> {
+  whenStill<T>(use: (meta: Omit<SnapshotMeta, "bytes">, release: () => void) => Promise<T>): Promise<T> {
     const used = new Promise<T>((resolve, reject) => {
-      const run = async (): Promise<T> => use(this.describeState());
+      const run = async (release: () => void): Promise<T> => use(this.describeState(), release);
       const begin = (): void => {
-        if (this.beginnings.delete(begin)) run().then(resolve, reject);
+        if (!this.beginnings.delete(begin)) return;
+        const release = this.node.stateMachine.copiesState === true ? () => undefined : this.applier.hold();
+        void run(release).then(resolve, reject).then(release);
       };
       const poll = async (): Promise<void> => {
         while (this.beginnings.has(begin) && this.outdated === null && !(this.applier.isIdle && this.isTakeable))
@@ -230,13 +232,13 @@ export class SnapshotKeeper {
     const { core } = this.node;
     const { compactedIndex } = core;
     try {
-      return await this.whenStill((meta) => this.save(meta, trigger, kind));
+      return await this.whenStill((meta, release) => this.save(meta, release, trigger, kind));
     } catch (error) {
       if (!(error instanceof StorageFullError)) throw error;
       await this.dropObsoleteLog(core.snapshot);
       if (core.compactedIndex === compactedIndex) throw error;
       await this.waits.unlessEnded(this.compacting);
-      return await this.whenStill((meta) => this.save(meta, trigger, kind));
+      return await this.whenStill((meta, release) => this.save(meta, release, trigger, kind));
     }
   }
 
@@ -248,6 +250,7 @@ export class SnapshotKeeper {
 
   private async save(
     meta: Omit<SnapshotMeta, "bytes">,
+    release: () => void,
     trigger: Trigger,
     kind: Kind,
     compacts = true,
@@ -266,7 +269,8 @@ export class SnapshotKeeper {
     try {
       chunks = checkpoints?.begin(last, isCopy) ?? pacedSnapshot(stateMachine.snapshot(), clock);
       const source = checkpoints === null || isCopy ? "snapshot" : "sync";
-      const progress = { isMidway: false };
+      if (source === "sync") release(); // a checkpoint doesn't read the database
+      const progress = { isMidway: false, onRead: release };
       const saved = await watch.streaming(source, ownChunks(storage, chunks), "storage.saveSnapshot", (watched) =>
         storage.saveSnapshot(meta, this.untilDurable(watched, last, progress), { replaceLog: false }),
       );
@@ -291,8 +295,9 @@ export class SnapshotKeeper {
       // Close the stream, because storage may have failed before it read a chunk. If the state machine runs in another
       // thread, an open stream would keep the snapshot's state in memory there forever.
       const closing = chunks && closeChunks(chunks).catch(() => undefined);
+      // A database makes one copy at a time, and a reader of the live state must end before the next `apply`.
+      if (isCopy || stateMachine.copiesState !== true) await closing;
       if (isCopy) {
-        await closing; // a database makes one copy at a time
         policy?.noteCopyFailed();
         if (error instanceof StoppedError) throw error; // given up for the checkpoint of a clean stop
       }
@@ -316,7 +321,7 @@ export class SnapshotKeeper {
   private async *untilDurable(
     chunks: AsyncIterable<Uint8Array>,
     last: LogId,
-    progress: { isMidway: boolean },
+    progress: { isMidway: boolean; readonly onRead: () => void },
   ): AsyncGenerator<Uint8Array> {
     progress.isMidway = true;
     for await (const chunk of chunks) {
@@ -324,6 +329,7 @@ export class SnapshotKeeper {
       yield chunk;
     }
     progress.isMidway = false;
+    progress.onRead();
     while (this.node.core.persistedIndex < last.index && !this.mayOvertakeLog(last)) await this.waitForLog();
     while ((this.checkpoints?.openings ?? 0) > 0) await this.waits.pause(RETRY_MS);
   }

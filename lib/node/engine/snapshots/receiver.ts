@@ -74,7 +74,7 @@ export class SnapshotReceiver {
 
   constructor(
     private readonly node: ReceiverContext,
-    private readonly applier: Pick<Applier, "whenIdle">,
+    private readonly applier: Pick<Applier, "whenIdle" | "whenReleased">,
     private readonly keeper: Pick<SnapshotKeeper, "noteRestored" | "savingIndex">,
     private readonly onRestored: (snapshot: SnapshotMeta, isCopy: boolean) => void = () => undefined,
   ) {
@@ -201,6 +201,7 @@ export class SnapshotReceiver {
   private async install(reception: Reception, saved: SnapshotMeta): Promise<void> {
     const { storage, stateMachine, loop, fail, watch } = this.node;
     try {
+      await this.applier.whenReleased();
       if (this.hasEnded()) return; // the next start restores the snapshot
       const snapshot = await watch.during("storage.readSnapshot", storage.readSnapshot());
       if (snapshot === null) throw new Error("storage saved a snapshot and now has none");

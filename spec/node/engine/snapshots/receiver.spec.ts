@@ -64,7 +64,7 @@ class Bench {
       },
       fail: (operation) => void this.faults.push(operation),
     },
-    { whenIdle: () => Promise.resolve() },
+    { whenIdle: () => Promise.resolve(), whenReleased: () => Promise.resolve() },
     this.keeper,
   );
 
