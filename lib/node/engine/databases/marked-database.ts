@@ -4,6 +4,7 @@ import type { LocalDatabase, Mark, Owner, SnapshotKind, Wrapper } from "../../..
 import type { DiskMachine } from "../../../base/disk-machine.js";
 import { messageOf, OutdatedError, StoppedError, StorageError, StorageFullError } from "../../../base/errors.js";
 import { type CallSignal, type Committed, isPromise } from "../../../base/ports.js";
+import { noteRunning } from "../../../base/running-machines.js";
 import { type LogId, type LogIndex, ORIGIN } from "../../../core/entry.js";
 import { Copy, readCopy } from "./machine-copy.js";
 import { CopiesWithHead } from "./copies-with-head.js";
@@ -142,12 +143,14 @@ export class MarkedDatabase<C, R> implements LocalDatabase {
       this.refusal = { error: new StoppedError("stopped") };
       this.own?.disk.expectClose();
     }
-    await this.inTurn(async () => {
+    const closed = this.inTurn(async () => {
       if (this.owner === null) return;
       this.owner = null;
       this.fileCopies?.forget();
       await this.closeCopy().finally(async () => this.machine.close());
     });
+    noteRunning(this.machine, closed);
+    await closed;
   }
 
   private applyNew(batch: readonly Committed<C>[]): readonly R[] | Promise<readonly R[]> {

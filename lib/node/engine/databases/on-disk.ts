@@ -3,6 +3,7 @@ import { DATABASE } from "../../../base/database.js";
 import type { DiskMachine } from "../../../base/disk-machine.js";
 import { ConfigError } from "../../../base/errors.js";
 import type { StateMachine } from "../../../base/ports.js";
+import { noteWrapper } from "../../../base/running-machines.js";
 import { MarkedDatabase } from "./marked-database.js";
 import type { OwnDatabase } from "./own-database.js";
 
@@ -49,5 +50,6 @@ export function onDiskInParts<C, R, Q, A>(
     ...(machine.query && { query: machine.query.bind(machine) }),
   };
   passComparable(machine, stateMachine);
+  noteWrapper(machine, stateMachine);
   return Object.assign(stateMachine, { [DATABASE]: database });
 }
