@@ -26,7 +26,7 @@ interface ClusterView extends Pick<RaftMetrics, "nodeId" | "leaderId" | "unreach
 export const REMOVED = "the cluster has removed this node; call a member instead";
 export const SLOW_QUERY = "the state machine's `query` is too slow";
 export const WAITING_APPLY =
-  "one call of `apply` has run all that time; a likely cause is that it awaits read() or propose() of its own node, which wait for it";
+  "one call of `apply` has run all that time, or has waited for a `snapshot` without `copiesState`; a likely cause is that one of them awaits read() or propose() of its own node, which wait for it";
 
 export function describeLostFiles(id: NodeId): string {
   return describeProblem(problemOf("filesLost", id));

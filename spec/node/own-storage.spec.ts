@@ -2,7 +2,16 @@
 import { createCipheriv, createDecipheriv } from "node:crypto";
 import { rmSync } from "node:fs";
 import { buffer } from "node:stream/consumers";
-import { createRaftNode, MemoryNetwork, type RaftNode, type Storage, StorageError, waitFor } from "../../lib/index.js";
+import { firstValueFrom } from "rxjs";
+import {
+  createRaftNode,
+  ofType,
+  MemoryNetwork,
+  type RaftNode,
+  type Storage,
+  StorageError,
+  waitFor,
+} from "../../lib/index.js";
 import { hashOf } from "../../lib/core/identity.js";
 import { FileStorage } from "../../lib/node/storage/file.js";
 import { MemoryDisk, MemoryStorage } from "../../lib/node/storage/memory.js";
@@ -64,6 +73,29 @@ describe("a storage without an incarnation", () => {
   });
 });
 
+test("a storage that reports too few bytes, as one that compresses may, sends no peer a cut snapshot", async () => {
+  const [network, storage, joiner] = [new MemoryNetwork(), new MemoryStorage(), new ListMachine()];
+  const read = storage.readSnapshot.bind(storage);
+  storage.readSnapshot = async () => {
+    const found = await read(0);
+    const bytes = found && (await buffer(found.chunks));
+    const chunks = (async function* () {
+      for (const byte of bytes ?? []) yield Uint8Array.of(byte);
+    })();
+    return found && { meta: { ...found.meta, bytes: 3 }, chunks };
+  };
+  const wiring = (id: string) => ({ id, transport: network.transport() });
+  await using a = createRaftNode({ ...wiring("a"), peers: { a: "a" }, stateMachine: new ListMachine(), storage });
+  await using b = createRaftNode({ ...wiring("b"), stateMachine: joiner, storage: new MemoryStorage() });
+  await Promise.all([a.start(), b.start()]);
+  await waitFor(a, ({ leadership }) => leadership?.established === true);
+  await a.proposeBatch(["one", "two"]);
+  a.compactLog((await a.takeSnapshot()).last.index);
+  const sent = firstValueFrom(a.events.pipe(ofType("SnapshotSent")));
+  await a.changeMembership({ add: { b: "b" } });
+  expect([(await sent).outcome, joiner.words]).toEqual(["failed", []]);
+});
+
 describe.each(["memory", "files"])("a wrapper of a storage in %s", (kind) => {
   const [key, iv] = [Buffer.alloc(32, 1), Buffer.alloc(16, 2)];
   let disk: MemoryDisk;
@@ -105,7 +137,7 @@ describe.each(["memory", "files"])("a wrapper of a storage in %s", (kind) => {
     await storeWords(inner());
     const opening = open(reading(inner(), (stored) => stored.subarray(0, 3)));
     await expect(opening).rejects.toThrow(StorageError);
-    await expect(opening).rejects.toThrow("storage has returned 3 of the snapshot's 7 bytes");
+    await expect(opening).rejects.toThrow("storage has returned 3 bytes of a snapshot whose `meta.bytes` is 7");
     expect(await wordsIn(inner())).toEqual(["one", "two", "three"]);
   });
 

@@ -48,9 +48,9 @@ export const CLUSTER_PROBLEMS = {
     subject: "node",
     title: "A state machine hangs",
     message: "The state machine of <node> doesn't finish applying its entries.",
-    nextStep: "Find what its `apply` waits for, and restart <node>.",
+    nextStep: "Find what its `apply` or `snapshot` waits for, and restart <node>.",
     about:
-      "One call of `apply` has lasted for 45 seconds. Or calls of `apply` have taken several seconds each for that long, while writes or reads time out.",
+      "One call of `apply` has lasted for 45 seconds, with its wait for a snapshot. Or calls of `apply` have taken several seconds each for that long, while writes or reads time out.",
     blocksCalls: true,
     stopsCalls: true,
   },

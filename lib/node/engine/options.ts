@@ -179,6 +179,7 @@ export interface ResolvedOptions {
   readonly runId: string;
   /** True if the state is in a database that has `files`. */
   readonly hasDatabaseFiles?: true;
+  readonly copiesState?: true;
   /** True if the state machine has `comparable`. The node then has a `Comparer`, even with `compare: false`. */
   readonly isComparable?: true;
 }
@@ -298,6 +299,7 @@ export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): Re
     clusterId: options.clusterId ?? "rxraft",
     runId: options.runId ?? randomUuid(),
     ...(hasFiles(databaseOf(options.stateMachine)) && { hasDatabaseFiles: true }),
+    ...(options.stateMachine?.copiesState === true && { copiesState: true }),
     ...(comparableOf(options.stateMachine) !== null && { isComparable: true }),
   };
 }

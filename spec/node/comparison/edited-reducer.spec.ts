@@ -123,6 +123,12 @@ describe("an edited reducer in a cluster", () => {
       }
     });
 
+    it("takes no snapshot, even if its policy wants one, so the next start is refused too", async () => {
+      const cluster = await booked();
+      await restartAll(cluster, limit(2, { snapshotPolicy: { entries: 1 } }));
+      expect(cluster.eventsOf("SnapshotStarted")).toEqual([]);
+    });
+
     const migrations = { 1: { before: booking(1), up: (state: unknown) => state } };
     it.each([
       ["the old code", limit(1), BOOKED],

@@ -158,7 +158,7 @@ export const STORAGE_ROWS = rowsOf("storage", {
     "reuses its buffer": [withChunks(inOneBuffer), "right"],
     "has a stream that ends early": [
       withChunks(endingEarly),
-      told(/readSnapshot: storage has returned \d+ of the snapshot's \d+ bytes/),
+      told(/readSnapshot: storage has returned \d+ bytes of a snapshot whose `meta.bytes` is \d+/),
     ],
     "has a stream that never ends": [withChunks(endingNever), stalled("storage.readSnapshot")],
     "never settles at an install": [neverSettles, stalled("storage.readSnapshot"), { from: "install" }],

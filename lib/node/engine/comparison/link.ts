@@ -30,7 +30,7 @@ interface LinkParts {
   readonly loop: Pick<TurnLoop, "enqueue" | "finish" | "report">;
   readonly applier: Applier;
   readonly calls: ClientCalls;
-  readonly keeper: Pick<SnapshotKeeper, "applied">;
+  readonly keeper: Pick<SnapshotKeeper, "applied" | "suspension">;
   readonly sources: SnapshotSources;
   readonly isStrict: boolean;
   /** See the event `SqliteVersionsChanged`. */
@@ -68,6 +68,7 @@ export class ComparisonLink {
     this.startedAt = node.clock.now();
     this.isEmpty = parts.inspector !== null && node.core.lastIndex === 0;
     const replay = { isReplayChanged: finding !== "unchanged", isSuspended: finding === "contradictory" };
+    if (replay.isSuspended) parts.keeper.suspension = new DivergedError(describeSuspension(node.core.id));
     parts.sources.follow({ ...NO_STANDING, ...replay, isOutvoted: note.isOutvoted });
     this.refuseCallsIfUnfit();
   }
@@ -161,11 +162,6 @@ export class ComparisonLink {
     this.parts.calls.release(command);
   }
 
-  /** @throws {DivergedError} while this node is suspended, because a snapshot would make its state last. */
-  allowSnapshot(): void {
-    if (this.parts.sources.isSuspended) throw new DivergedError(describeSuspension(this.node.core.id));
-  }
-
   /** Called when the node ends. Its calls end with it. */
   close(): void {
     this.hold?.cancel();
@@ -234,9 +230,9 @@ export class ComparisonLink {
   }
 
   private refuseCallsIfUnfit(): void {
-    const { calls, sources, versionConflict } = this.parts;
-    const { id } = this.node.core;
-    const message = sources.isSuspended ? describeSuspension(id) : describeOutvoted(id, versionConflict());
-    calls.refuseDiverged(this.trouble === "outvoted" ? new DivergedError(message) : null);
+    const { calls, keeper, versionConflict } = this.parts;
+    const isOutvoted = this.trouble === "outvoted";
+    const outvoted = isOutvoted ? new DivergedError(describeOutvoted(this.node.core.id, versionConflict())) : null;
+    calls.refuseDiverged(keeper.suspension ?? outvoted);
   }
 }

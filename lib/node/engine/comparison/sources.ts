@@ -99,9 +99,9 @@ export class SnapshotSources {
 
   /** How much log this member keeps for a restart with the right code, if its disk has room. */
   private get keptReplayBytes(): number {
-    const { isOutvoted, isSuspended, isReplayChanged, doStatesDiffer } = this.standing;
+    const { isOutvoted, isReplayChanged, doStatesDiffer } = this.standing;
     if (this.options.compare?.strict !== true) return 0;
-    if (isOutvoted || isSuspended || (isReplayChanged && doStatesDiffer)) return Infinity;
+    if (isOutvoted || (isReplayChanged && doStatesDiffer)) return Infinity;
     return isReplayChanged ? UNDISPUTED_REPLAY_BYTES : 0;
   }
 

@@ -1,6 +1,13 @@
 import { closeChunks, pacedSnapshot } from "../../../base/chunks.js";
 import type { LogPressure } from "../../../base/database-files.js";
-import { messageOf, type OutdatedError, StoppedError, StorageError, StorageFullError } from "../../../base/errors.js";
+import {
+  type DivergedError,
+  messageOf,
+  type OutdatedError,
+  StoppedError,
+  StorageError,
+  StorageFullError,
+} from "../../../base/errors.js";
 import { Waits } from "../../../base/waits.js";
 import type { Entries } from "../../../core/entries.js";
 import type { LogId, LogIndex } from "../../../core/entry.js";
@@ -35,6 +42,8 @@ export class SnapshotKeeper {
   outdated: OutdatedError | null = null;
   /** Set once the node has lost its files. No snapshot is stored from then on, but `whenStill` still works. */
   lostFiles: StorageError | null = null;
+  /** Set if the replay has changed. A snapshot would make that state last, and the next start would serve it. */
+  suspension: DivergedError | null = null;
   /** True from the discovery of damage in the stored snapshot until a new snapshot is saved. */
   isSnapshotDamaged = false;
   /** True while a database is close to its reserve. */
@@ -70,7 +79,8 @@ export class SnapshotKeeper {
    * machine or the storage fails, if nothing is applied yet, or if the node ends.
    */
   take(trigger: Trigger, kind: Kind = "checkpoint"): Promise<SnapshotMeta> {
-    if (this.lostFiles !== null) return Promise.reject(this.lostFiles);
+    const refusal = this.lostFiles ?? this.suspension;
+    if (refusal !== null) return Promise.reject(refusal);
     this.taking ??= this.saveOrMakeRoom(trigger, kind).finally(() => (this.taking = null));
     return this.taking;
   }

@@ -135,7 +135,7 @@ export class SnapshotSender {
         const snapshot = await (loan?.readSnapshot(offset) ??
           watch.during("storage.readSnapshot", storage.readSnapshot(offset)));
         if (snapshot === null) return "failed";
-        const chunks = ownChunks(storage, snapshot.chunks);
+        const chunks = ownChunks(storage, snapshot.chunks, Math.max(0, snapshot.meta.bytes - offset));
         source = new SnapshotSource(snapshot.meta, paced(chunks, clock), offset, watch);
         if (this.generations.get(transfer.peer) !== this.generationOf(loan)) {
           const isNewCopy = loan !== undefined && transfer.meta === null;
@@ -171,7 +171,7 @@ export class SnapshotSender {
 
   /**
    * Sends chunks until the transfer is over or must continue from a different offset. Returns false if the peer no
-   * longer replies, or if a faulty storage ends the snapshot too early.
+   * longer replies.
    */
   private async sendChunks(transfer: SnapshotTransfer, source: SnapshotSource): Promise<boolean> {
     const { attempt } = transfer;
@@ -187,7 +187,6 @@ export class SnapshotSender {
       if (!isOnCourse()) return true;
       this.sendChunk(transfer, meta, data);
     }
-    if (isOnCourse() && transfer.sent < meta.bytes) return false;
     while (isOnCourse()) if (!(await this.waitForReply(transfer))) return false;
     return true;
   }
