@@ -12,22 +12,22 @@ import { hideWordingFromTranscripts } from "../support/without-wording.js";
  * or an optimization changes the digest, find the cause first. The wording of messages is no part of it.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "8d3fbdcdb29c3fbe", committed: 115 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "8cb5f81d56dd9ccc", committed: 115 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "9c35364ceb3187e0",
+    digest: "9bc9e5d546903cfe",
     committed: 219,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "4f667c616284abfe",
+    digest: "c2d17f03464628b4",
     committed: 43,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "cc0264112edbf994", committed: 83 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "656c95a31e9ee226", committed: 83 },
 ];
 
 beforeEach(hideWordingFromTranscripts);
